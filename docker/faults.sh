@@ -43,7 +43,7 @@ before=$(count suspected)
 docker kill nodewright-gamma >/dev/null
 wait_for "gamma, killed, is suspected" above suspected "$before"
 docker start nodewright-gamma >/dev/null
-wait_for "gamma is back as a new life" healthy gamma
+wait_for "gamma is back as a new incarnation" healthy gamma
 
 before=$(count suspected) restored=$(count restored)
 docker pause nodewright-delta >/dev/null

@@ -29,7 +29,7 @@ mkdir -p "$NODEWRIGHT_DATA"/{0,1,2,3,4}
 head -c 24 /dev/urandom | od -An -tx1 | tr -d ' \n' >"$NODEWRIGHT_TOKEN"
 ring_compose up --detach --no-build >&2
 
-ring() { "$BINARY" ring "$@" --at "$GATEWAY" --token-file "$NODEWRIGHT_TOKEN" --within 30s; }
+ring() { "$BINARY" ring "$@" --at "$GATEWAY" --token-file "$NODEWRIGHT_TOKEN" --timeout 30s; }
 wait_for() {
     local what=$1 deadline=$((SECONDS + 120))
     shift

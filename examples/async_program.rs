@@ -3,9 +3,7 @@
 //! `cargo run --example async_program`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::node::{Node, start_together};
-use nodewright::protocol::delivery::Delivery;
-use nodewright::protocol::membership::View;
+use nodewright::{Delivery, Node, View, start_together};
 use std::error::Error;
 use std::pin::pin;
 use std::sync::Arc;

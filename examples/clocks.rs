@@ -1,4 +1,4 @@
-//! Lamport and vector time on every delivery: what happened before what.
+//! Lamport and vector timestamps show the causal order of delivered messages.
 //!
 //! `cargo run --example clocks`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
@@ -8,7 +8,7 @@ use std::error::Error;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-const WITHIN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn main() -> Result<(), Box<dyn Error>> {
     let (tell, told) = channel();
@@ -26,7 +26,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     });
     let mesh = start_together(nodes)?;
     let delivered_by = |wanted: &str| loop {
-        let (name, text, lamport, vector) = told.recv_timeout(WITHIN)?;
+        let (name, text, lamport, vector) = told.recv_timeout(TIMEOUT)?;
         println!("{name} delivers \"{text}\" of Lamport time {lamport:?}, vector time {vector:?}");
         if name == wanted {
             return Ok::<_, Box<dyn Error>>((lamport, vector));

@@ -1,14 +1,14 @@
-//! A component of your own, in both drivers: it greets every peer that joins.
+//! A custom component that greets every joining peer. Runs on threads and in the simulator.
 //!
 //! `cargo run --example custom_component`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::component::{Context, Input, Lane, Manifest, NetComponent, PeerChange, To};
+use nodewright::component::{Context, Input, Lane, NetComponent, PeerChange, To};
 use nodewright::error::Fault;
 use nodewright::event::Event;
 use nodewright::sim::World;
 use nodewright::{Node, start_together};
-use std::{convert::Infallible, error::Error, time::Duration};
+use std::{error::Error, time::Duration};
 
 struct Greeter(u32);
 
@@ -20,18 +20,13 @@ impl Event for Greeted {
 }
 
 impl NetComponent for Greeter {
+    const NAME: &'static str = "greeter";
     type Message = String;
-    type Signal = Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
+    type Signal = ();
 
-    fn manifest(&self) -> Manifest {
-        Manifest::new("greeter")
-    }
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        if let Input::Peer(PeerChange::Joined { life, name, .. }) = input {
-            cx.send(To::Life(*life), Lane::Data, &format!("hello {name}"));
+        if let Input::Peer(PeerChange::Known { incarnation, name, .. }) = input {
+            cx.send(To::Incarnation(*incarnation), Lane::Data, &format!("hello {name}"));
         } else if let Input::Message { .. } = input {
             self.0 += 1;
             cx.publish(Greeted(self.0));
@@ -45,7 +40,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mesh = start_together(["alpha", "beta", "gamma"].map(node))?;
     for running in &mesh {
         let events = running.events::<Greeted>(); // the last one is retained
-        while events.next_within(Duration::from_secs(30)).ok_or("nobody greets")?.0 < 2 {}
+        while events.next_timeout(Duration::from_secs(30)).ok_or("nobody greets")?.0 < 2 {}
     }
     mesh.iter().for_each(|running| running.stop());
 

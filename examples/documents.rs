@@ -30,9 +30,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         Node::new(name, 0, 5).has_documents(Documents::from(dir.join(name)).collections(["people"])).take()
     });
     let nodes = start_together(nodes)?;
-    let [alpha, beta, gamma] = [0, 1, 2].map(|n| nodes[n].documents().within(Duration::from_secs(30)));
+    let [alpha, beta, gamma] = [0, 1, 2].map(|n| nodes[n].documents().timeout(Duration::from_secs(30)));
 
-    // Each change from here on, at the third node.
+    // Subscribe to all later changes at the third node.
     let changes = gamma.changes("people")?;
 
     alpha.create_index("people", IndexSpec::over(["born"]))?;
@@ -40,7 +40,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("ada is stored on {} nodes, at index {}", ada.synced, ada.index);
     beta.upsert("people", person("alan", "Alan", 1912))?;
 
-    // Any node returns what was acknowledged before.
+    // A read on any node sees all acknowledged writes.
     let alan: Option<Person> = gamma.get("people", "alan")?;
     println!("{alan:?}");
     let old = Filter::parse(&json!({ "born": { "$lt": 1900 } }))?;
@@ -49,7 +49,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     println!("{} people in all", beta.iter::<Person>("people", Find::all()).count());
 
-    // Only if nobody changed the document meanwhile.
+    // The patch succeeds only if the document still has this revision.
     let patch = Patch::parse(&json!({ "$push": { "known_for": "notes" } }))?;
     let patched = beta.patch("people", "ada", patch.clone(), Some(ada.value.revision))?;
     let again = beta.patch("people", "ada", patch, Some(ada.value.revision));

@@ -3,13 +3,13 @@
 //! `cargo run --example election`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::{By, LeaderElection, Node, Running, start_together};
+use nodewright::{LeaderElection, Node, RankBy, Running, start_together};
 use std::error::Error;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{sleep, spawn};
 use std::time::Duration;
 
-const WITHIN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Every node runs this loop. Only the leader works.
 fn job(node: &Running, done: &Sender<String>) {
@@ -26,8 +26,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let nodes = ["alpha", "beta", "gamma"].map(|name| {
         Node::new(name, 0, 2)
             .has_failure_detector(Duration::from_millis(1000), Duration::from_millis(100))
-            // The highest name wins.
-            .has_election(LeaderElection::from(By::Id).timeout(Duration::from_millis(400)))
+            // The node with the highest name wins.
+            .has_election(LeaderElection::from(RankBy::Id).timeout(Duration::from_millis(400)))
             .take()
     });
     let mesh = start_together(nodes)?;
@@ -36,13 +36,13 @@ fn main() -> Result<(), Box<dyn Error>> {
         spawn(move || job(&node, &done));
     }
 
-    let first = jobs.recv_timeout(WITHIN)?;
+    let first = jobs.recv_timeout(TIMEOUT)?;
     println!("{first} leads and does the job");
     for node in mesh.iter().filter(|node| node.name() == first) {
         node.stop();
     }
     let second = loop {
-        let name = jobs.recv_timeout(WITHIN)?;
+        let name = jobs.recv_timeout(TIMEOUT)?;
         if name != first {
             break name;
         }

@@ -3,7 +3,7 @@
 //! `cargo run --example file_ring`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::node::{Node, start_together};
+use nodewright::{Node, start_together};
 use std::error::Error;
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -3,12 +3,12 @@
 //! `cargo run --example hello_mesh`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::{Delivery, MessageType, Node, Whom, start_together};
+use nodewright::{Delivery, MessageType, Node, NodeRef, start_together};
 use std::error::Error;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-const WITHIN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const NAMES: [&str; 4] = ["alpha", "beta", "gamma", "delta"];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -37,14 +37,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mesh = start_together(nodes)?;
     let wait_for = |what, mut count| -> Result<(), Box<dyn Error>> {
         while count > 0 {
-            count -= u32::from(told.recv_timeout(WITHIN)? == what);
+            count -= u32::from(told.recv_timeout(TIMEOUT)? == what);
         }
         Ok(())
     };
 
     wait_for("joined", 4 * 3)?;
     mesh[0].broadcast(Delivery::BestEffort, "good morning, everyone")?;
-    mesh[1].send(Whom::Name("gamma"), "a word for you alone")?;
+    mesh[1].send(NodeRef::Name("gamma"), "a word for you alone")?;
     wait_for("greeted", 4 + 1)?;
 
     mesh[3].stop();

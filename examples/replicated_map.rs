@@ -1,14 +1,14 @@
-//! A lock for the whole cluster: a map that all nodes agree on, with writes that depend on what is stored.
+//! A cluster-wide lock, built with conditional writes to the replicated map.
 //!
 //! `cargo run --example replicated_map`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::node::{Node, start_together};
-use nodewright::protocol::replicated_map::{Committed, Condition, Transaction};
+use nodewright::map::{Condition, Transaction, TxnOutcome};
+use nodewright::{Node, start_together};
 use std::error::Error;
 use std::time::Duration;
 
-const WITHIN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn main() -> Result<(), Box<dyn Error>> {
     let dir = std::env::temp_dir().join(format!("nodewright-map-{}", std::process::id()));
@@ -22,21 +22,21 @@ fn main() -> Result<(), Box<dyn Error>> {
             let take =
                 Transaction::default().when(Condition::Absent("lock".into())).put("lock", node.name().to_string());
             let node = node.clone();
-            std::thread::spawn(move || (node.name().to_string(), node.map().commit(take, WITHIN)))
+            std::thread::spawn(move || (node.name().to_string(), node.map().commit(take, TIMEOUT)))
         })
         .collect();
     for thread in wanted {
         let (name, outcome) = thread.join().map_err(|_| "a thread panicked")?;
         match outcome? {
-            Committed::Done { version } => println!("{name} has the lock, since entry {version} of the log"),
+            TxnOutcome::Done { version } => println!("{name} has the lock, since entry {version} of the log"),
             _ => println!("{name} has to wait"),
         }
     }
 
-    let holder = nodes[2].map().get("lock", WITHIN)?.ok_or("somebody has the lock")?;
+    let holder = nodes[2].map().get("lock", TIMEOUT)?.ok_or("somebody has the lock")?;
     println!("gamma reads that {} has the lock", String::from_utf8_lossy(&holder.value));
     let release = Transaction::default().when(Condition::Version("lock".into(), holder.version)).delete("lock");
-    let released = matches!(nodes[0].map().commit(release, WITHIN)?, Committed::Done { .. });
+    let released = matches!(nodes[0].map().commit(release, TIMEOUT)?, TxnOutcome::Done { .. });
     println!("released: {released}");
 
     nodes.iter().for_each(|node| node.stop());

@@ -3,10 +3,8 @@
 //! `cargo run --example steganography`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::node::StegoClient;
-use nodewright::service::stego::service::{Config, Work};
-use nodewright::service::stego::{Cover, Format, Output, Reading, extract};
-use nodewright::{By, LeaderElection, Node};
+use nodewright::stego::{Cover, ExtractOptions, Format, Output, StegoClient, TaskInput, extract};
+use nodewright::{LeaderElection, Node, RankBy};
 use std::error::Error;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -22,25 +20,25 @@ fn main() -> Result<(), Box<dyn Error>> {
     let addresses = free_addresses()?;
     let mut servers = Vec::new();
     for (name, address) in ["alpha", "beta", "gamma"].iter().zip(&addresses) {
-        let config = Config { address: address.clone(), ..Config::default() };
         let mut server = Node::new(*name, 0, 2);
         server
             .listen(address)
             .has_peers(&addresses)
             .has_failure_detector(Duration::from_millis(1000), Duration::from_millis(100))
-            .has_election(LeaderElection::from(By::Load).timeout(Duration::from_millis(400)))
-            .has_steganography(dir.join(name), config);
+            .has_election(LeaderElection::from(RankBy::Load).timeout(Duration::from_millis(400)))
+            .has_steganography(dir.join(name));
         servers.push(server.start()?);
     }
 
     let pixels = (0..64 * 64 * 3).map(|n| (n * n / 7) as u8).collect();
     let cover = Cover::rgb8(64, 64, pixels).write(Output::Fast)?;
-    let work = Work { cover: Some(cover.into()), payload: "meet at dawn".into(), is_text: true, format: Format::Boxed };
+    let work =
+        TaskInput { cover: Some(cover.into()), payload: "meet at dawn".into(), is_text: true, format: Format::Boxed };
     let mut client = StegoClient::new("client", &addresses);
     let done = client.embed(1, work, Some(Instant::now() + Duration::from_secs(60)))?;
     println!("{} has hidden the text in a picture of {} bytes", done.server, done.image.len());
 
-    let found = extract(&done.image, &Reading::default(), None)?;
+    let found = extract(&done.image, &ExtractOptions::default(), None)?;
     println!("the picture says: {}", String::from_utf8_lossy(found.payload.bytes()));
 
     servers.iter().for_each(|server| server.stop());

@@ -1,21 +1,19 @@
-//! A component of your own, tested under partitions, loss and pauses with a
-//! property of your own, in thousands of simulated worlds; then the same with
-//! a bug, which is found, shrunk and shown.
+//! Tests a custom component against your own property, in thousands of simulated worlds with partitions, loss and
+//! pauses. A second run adds a bug: the simulator finds the failure, shrinks it and prints it.
 //!
 //! `cargo run --release --example test_your_component`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::component::{Answers, Call, Context, Input, Lane, Manifest, NetComponent, Reply, Stack, To};
+use nodewright::component::{Answers, Call, ComponentStack, Context, Input, Lane, NetComponent, Reply, To};
 use nodewright::error::{CallError, Fault};
 use nodewright::id::NodeId;
 use nodewright::sim::check::Violation;
-use nodewright::sim::{Counts, Setup, Smallest, World, seeds};
+use nodewright::sim::{EventCounts, Setup, Smallest, World, seeds};
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
-/// A replicated counter: each node counts its own increments and gossips what
-/// it knows of everyone's; the total is their sum.
+/// A replicated counter. Each node counts its own increments and gossips all counts that it knows. The total is
+/// the sum of these counts.
 #[derive(Default)]
 struct Counter {
     known: BTreeMap<NodeId, u64>,
@@ -57,25 +55,18 @@ impl Answers<Total> for Counter {
 impl NetComponent for Counter {
     const NAME: &'static str = "counter";
     type Message = BTreeMap<NodeId, u64>;
-    type Signal = Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
-
-    fn manifest(&self) -> Manifest {
-        Manifest::new(Self::NAME)
-    }
+    type Signal = ();
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
             Input::Message { head, .. } => {
                 for (node, count) in head {
                     let known = self.known.entry(node).or_insert(0);
-                    *known = count.max(*known); // what comes twice or late counts once
+                    *known = count.max(*known); // the maximum makes duplicate and late messages harmless
                 }
             }
-            Input::Started(_) | Input::Timer(()) => {
-                // The bug: "they know that already." But gossip may be lost.
+            Input::Started(_) | Input::Signal(()) => {
+                // The bug: sending only after a change. Gossip can be lost, so it must be repeated.
                 if !self.bug || self.told != self.known {
                     self.told = self.known.clone();
                     cx.send(To::All, Lane::Probe, &self.known);
@@ -88,10 +79,10 @@ impl NetComponent for Counter {
     }
 }
 
-/// Increments under all faults but crashes; in the end all nodes show them all.
+/// Increments the counter under all faults except crashes, then checks that every node has the full total.
 fn run(setup: &Setup, bug: bool) -> (World, Result<(), Violation>) {
     let mut world = World::new(setup.seed);
-    let stack = || Stack::of(move || Counter { bug, ..Counter::default() });
+    let stack = || ComponentStack::new(move || Counter { bug, ..Counter::default() });
     let nodes: Vec<_> = (0..setup.nodes).map(|n| world.add_node(&format!("n{n}"), stack())).collect();
     let faults = setup.draw(&mut world.rng().fork(), 0); // at most 0 nodes are down at a time
     world.set_faults(faults);
@@ -112,11 +103,11 @@ fn run(setup: &Setup, bug: bool) -> (World, Result<(), Violation>) {
     (world, Ok(()))
 }
 
-fn explore(bug: bool) -> Result<Counts, String> {
+fn explore(bug: bool) -> Result<EventCounts, String> {
     seeds("counter", 0..2000)
         .replayed_by("cargo run --example test_your_component")
-        .sometimes(&["partitions", "pauses", "frames lost", "frames duplicated", "frames reordered"])
-        .measures(Setup { nodes: 4, calls: 10, ..Setup::default() }, Smallest { nodes: 2, calls: 1 })
+        .must_happen(&["partitions", "pauses", "frames lost", "frames duplicated", "frames reordered"])
+        .start_with(Setup { nodes: 4, calls: 10, ..Setup::default() }, Smallest { nodes: 2, calls: 1 })
         .explore(|setup| run(setup, bug))
 }
 

@@ -3,13 +3,13 @@
 //! `cargo run --example typed_messages`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::{Client, Delivery, MessageBody, Node, Security, start_together};
+use nodewright::{Delivery, MessageBody, Node, NodeClient, Security, start_together};
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-const WITHIN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Serialize, Deserialize)]
 struct Chat {
@@ -43,14 +43,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mesh = start_together(nodes)?;
 
     mesh[0].broadcast_typed(Delivery::Uniform.causal(), &Chat { line: "typed, and causes first".into() })?;
-    told.recv_timeout(WITHIN)?;
-    told.recv_timeout(WITHIN)?; // delivered by both: they are linked
-    let Square(answer) = mesh[0].request("beta", &Square(12), WITHIN)?;
-    let refusal = mesh[0].request::<_, Square>("beta", &Square(i64::MAX), WITHIN).err().ok_or("not refused")?;
+    told.recv_timeout(TIMEOUT)?;
+    told.recv_timeout(TIMEOUT)?; // both nodes have delivered, so they are connected
+    let Square(answer) = mesh[0].request("beta", &Square(12), TIMEOUT)?;
+    let refusal = mesh[0].request::<_, Square>("beta", &Square(i64::MAX), TIMEOUT).err().ok_or("not refused")?;
     println!("12 squared is {answer}; {refusal}");
 
     let addresses = mesh.iter().filter_map(|node| node.local_addr()).map(|address| address.to_string());
-    let mut client = Client::connect(addresses, Security::LoopbackOnly)?;
+    let mut client = NodeClient::connect(addresses, Security::LoopbackOnly)?;
     let shouted = client.send_data(b"a client is no member", "shout")?;
     println!("{}", String::from_utf8_lossy(&shouted));
 

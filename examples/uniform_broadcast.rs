@@ -1,15 +1,15 @@
-//! What one node delivers, every node that stays up delivers: receipts say when
-//! that is so, and when nobody lacks the message any more.
+//! Uniform broadcast: if one node delivers a message, all correct nodes deliver it. A receipt reports when this
+//! guarantee is met, and when all live nodes have the message.
 //!
 //! `cargo run --example uniform_broadcast`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::{Delivery, MessageType, Node, Outcome, start_together};
+use nodewright::{Delivery, DeliveryStage, MessageType, Node, start_together};
 use std::error::Error;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-const WITHIN: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn main() -> Result<(), Box<dyn Error>> {
     let (tell, told) = channel();
@@ -26,17 +26,17 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mesh = start_together(nodes)?;
 
     let receipt = mesh[0].broadcast(Delivery::Uniform, "to all or to none")?;
-    println!("delivered by a majority: {:?}", receipt.wait(WITHIN)?);
+    println!("delivered by a majority: {:?}", receipt.wait(TIMEOUT)?);
     for _ in 0..3 {
-        let (name, message, id) = told.recv_timeout(WITHIN)?;
+        let (name, message, id) = told.recv_timeout(TIMEOUT)?;
         println!("{name} delivers {message}");
         if let (Some(id), "alpha") = (id, name) {
             println!("explained: {}", mesh[0].explain(id));
         }
     }
-    let stable = receipt.wait_stable(WITHIN)?;
+    let stable = receipt.wait_stable(TIMEOUT)?;
     println!("held by everyone: {stable:?}");
 
     mesh.iter().for_each(|node| node.stop());
-    if stable == Outcome::Stable { Ok(()) } else { Err("not stable".into()) }
+    if stable == DeliveryStage::Stable { Ok(()) } else { Err("not stable".into()) }
 }

@@ -1,10 +1,9 @@
 //! Byte layouts inside a block: a run of length-prefixed messages, each a
-//! postcard head followed by raw body bytes.
+//! postcard header followed by raw body bytes.
 //!
-//! A *block* is what a component hands to a link: one encoded run shared by
-//! all peers. A *batch* is what a user hands to a delivery component. Both are
-//! `[length varint][bytes]` repeated; decoding checks every length against
-//! what is there and allocates nothing from a declared size.
+//! A component passes *blocks* to a link; a block is encoded once and shared by all peers. A user passes *batches*
+//! to a delivery component. Both have the format `[length varint][bytes]`, repeated. Decoding checks every length
+//! against the remaining input, and never allocates memory based on a declared size.
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
@@ -34,10 +33,9 @@ pub fn take_varint(input: &[u8]) -> Option<(u64, usize)> {
     None
 }
 
-/// Appends what `write` writes as one length-prefixed item.
+/// Appends the output of `write` as one length-prefixed item.
 ///
-/// The length is guessed to fit one byte and moved only when it does not:
-/// small messages are the ones that must be fast.
+/// Reserves one byte for the length, and moves the item only if the length needs more. This keeps small messages fast.
 pub fn put_item(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let at = out.len();
     out.push(0);
@@ -66,7 +64,7 @@ impl<'a> Items<'a> {
         Items { rest: run, at: 0, malformed: false }
     }
 
-    /// Whether the run ended in something that is no item.
+    /// Returns whether the iteration stopped at a malformed item.
     pub fn malformed(&self) -> bool {
         self.malformed
     }
@@ -107,26 +105,26 @@ impl<'a> Iterator for Items<'a> {
     }
 }
 
-/// Appends the head in postcard.
+/// Appends a header, encoded with postcard.
 pub fn put_head<T: Serialize + ?Sized>(out: &mut Vec<u8>, head: &T) {
-    // Writing to a Vec fails only if the type refuses to serialize; such a
-    // head is sent empty and counted as malformed by every receiver.
+    // Writing to a Vec fails only if the value cannot be serialized. The header is then sent empty, and every
+    // receiver counts it as malformed.
     let at = out.len();
     if postcard::to_io(head, &mut *out).is_err() {
-        log::error!("a message head of type {} refuses to serialize", std::any::type_name::<T>());
+        log::error!("cannot serialize a message header of type {}", std::any::type_name::<T>());
         out.truncate(at);
     }
 }
 
-/// Splits an item into its head and its body's offset in the item.
+/// Decodes the header of an item. Returns the header and the offset of the body.
 pub fn take_head<T: DeserializeOwned>(item: &[u8]) -> Option<(T, usize)> {
     let (head, body) = postcard::take_from_bytes(item).ok()?;
     Some((head, item.len() - body.len()))
 }
 
-/// A run of messages that travels, is kept and is delivered as one.
+/// A sequence of messages that is sent, stored and delivered as a unit.
 ///
-/// What a user broadcasts between two flushes becomes one batch: a message
+/// All messages that a user broadcasts between two flushes form one batch. Each message
 /// keeps its identity ([`MessageId`](crate::id::MessageId)), but windows,
 /// acknowledgements and copies are counted in batches.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
@@ -136,7 +134,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Takes a run from the network; `None` unless it holds exactly `count`
+    /// Validates bytes received from the network. Returns `None` unless they contain exactly `count`
     /// well-formed items.
     pub fn checked(run: Bytes, count: u32) -> Option<Self> {
         let mut items = Items::new(&run);
@@ -144,17 +142,17 @@ impl Batch {
         (seen == count as usize && !items.malformed() && count > 0).then_some(Batch { run, count })
     }
 
-    /// A run that was checked before, or made here.
+    /// Creates a batch without validation, from bytes that were checked before or encoded locally.
     pub(crate) fn known(run: Bytes, count: u32) -> Self {
         Batch { run, count }
     }
 
-    /// How many messages it holds.
+    /// Returns the number of messages.
     pub fn count(&self) -> u32 {
         self.count
     }
 
-    /// Its encoded bytes.
+    /// Returns the encoded messages.
     pub fn run(&self) -> &Bytes {
         &self.run
     }
@@ -202,12 +200,12 @@ impl BatchBuilder {
         self.count
     }
 
-    /// Takes what was built, leaving an empty builder; `None` when empty.
+    /// Returns the batch and resets the builder. Returns `None` if the builder is empty.
     pub fn take(&mut self) -> Option<Batch> {
         if self.count == 0 {
             return None;
         }
-        // A short run is copied, so that it does not keep the room of a longer one before it.
+        // Copy a short batch, so that it does not keep the large buffer of an earlier batch alive.
         let run = if self.run.len() < self.run.capacity() / 2 {
             let copy = Bytes::copy_from_slice(&self.run);
             self.run.clear();
@@ -220,14 +218,13 @@ impl BatchBuilder {
     }
 }
 
-/// What the fuzz targets in `tests/lab/fuzz` share.
+/// Helpers for the fuzz targets in `tests/lab/fuzz`.
 #[cfg(feature = "lab")]
 pub mod fuzzing {
     use super::{put_head, take_head};
     use serde::{Serialize, de::DeserializeOwned};
 
-    /// If `input` begins with a head, that head encodes to what decodes to the
-    /// same, in as many bytes at the most.
+    /// If `input` begins with a valid header, asserts that the header survives a round trip and does not grow.
     pub fn stays_itself<T: Serialize + DeserializeOwned + std::fmt::Debug>(input: &[u8]) {
         let Some((head, bytes)) = take_head::<T>(input) else { return };
         let mut once = Vec::new();

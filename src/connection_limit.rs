@@ -8,11 +8,11 @@
 //! | a client connects | closes the connection that has been idle for longest, among those of the address with most connections |
 //! | a request begins | cuts the request that made no progress for longest, among those of the address with most requests; but only if that address has more requests than the new client, or if the request has stalled |
 //!
-//! So an idle newcomer never ends a request, one address cannot occupy all places while others want one, and clients
-//! that connect and send nothing only close each other. On loopback all clients may have one address: there the idle
+//! So a new idle connection never aborts a request, and one address cannot crowd out the others. Clients that
+//! connect and stay silent only displace each other. On loopback, all clients may share one address; then the idle
 //! time decides.
 //!
-//! The type is pure: its owner closes the connections that it returns.
+//! [`ConnectionLimit`] does no I/O: the caller must close the returned connections.
 
 use crate::time::Time;
 use std::cmp::Reverse;
@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-/// Names a connection within one [`ConnectionLimit`].
+/// Identifies a connection within one [`ConnectionLimit`].
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ConnectionId(u64);
 
@@ -29,7 +29,7 @@ pub struct ConnectionId(u64);
 #[error("too many requests are being answered")]
 pub struct NoRoom;
 
-/// The connections of one listener. `H` is what the listener needs to close a connection.
+/// The connections of one listening socket. `H` is a handle for closing a connection.
 #[derive(Debug)]
 pub struct ConnectionLimit<H> {
     connections_max: usize,
@@ -93,7 +93,7 @@ impl<H> ConnectionLimit<H> {
         Ok(closed)
     }
 
-    /// Bytes of a request or of its answer have moved.
+    /// Records that bytes of a request or of its answer were transferred.
     pub fn progress(&mut self, id: ConnectionId, now: Time) {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.active = now;
@@ -113,16 +113,18 @@ impl<H> ConnectionLimit<H> {
     }
 
     /// The number of open connections.
+    #[cfg(feature = "lab")]
     pub fn len(&self) -> usize {
         self.connections.len()
     }
 
     /// Whether no connection is open.
+    #[cfg(feature = "lab")]
     pub fn is_empty(&self) -> bool {
         self.connections.is_empty()
     }
 
-    /// What is needed to close each of the open connections.
+    /// Returns the handles of all open connections.
     pub fn handles(&self) -> impl Iterator<Item = &H> {
         self.connections.values().map(|connection| &connection.handle)
     }
@@ -153,7 +155,7 @@ impl<H> ConnectionLimit<H> {
     }
 }
 
-/// The network that one client controls: an IPv4 address, or the first 64 bits of an IPv6 address.
+/// Returns the network that identifies a client: the whole IPv4 address, or the /64 prefix for IPv6.
 pub fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),

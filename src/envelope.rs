@@ -1,5 +1,5 @@
-//! A user's message on the wire: a byte that says whether it is typed, then for
-//! a typed one a fixed header with kind and version, then the body's bytes.
+//! The wire format of a user's message. The first byte marks the message as raw or typed. A typed message continues
+//! with a fixed header of kind and version. The body follows.
 //!
 //! ```text
 //! 00 body...                       bytes as they were given
@@ -9,12 +9,12 @@
 
 use crate::id::Kind;
 
-/// Nodes that know private messages say so in the handshake, by this name.
+/// Nodes announce this name in the handshake if they support private messages.
 pub const PRIVATE_MESSAGES: &str = "private_messages";
 /// The bit of the first byte that marks a message to one node.
 const PRIVATE: u8 = 2;
 
-/// Says of a body which type it is: a stable name, hashed, and a version.
+/// Identifies the type of a body by the hash of a stable name and a version.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct Envelope {
     /// Hash of the type's stable name.
@@ -25,6 +25,7 @@ pub struct Envelope {
 
 impl Envelope {
     /// Bytes of the header.
+    #[cfg(feature = "lab")]
     pub const BYTES: usize = 6;
 
     /// Appends the header.
@@ -52,10 +53,11 @@ pub enum Content<'a> {
 }
 
 impl<'a> Content<'a> {
-    /// Most bytes that stand before a body.
+    /// Maximum number of bytes before the body.
+    #[cfg(feature = "lab")]
     pub const HEAD_BYTES_MAX: usize = 1 + Envelope::BYTES;
 
-    /// Appends it in its wire form.
+    /// Appends the message in wire format.
     #[inline]
     pub fn put(self, out: &mut Vec<u8>) {
         match self {
@@ -71,7 +73,7 @@ impl<'a> Content<'a> {
         }
     }
 
-    /// Appends it in the wire form of a private message, which is for one node only.
+    /// Appends the message in wire format, marked as private (for one node only).
     pub fn put_private(self, out: &mut Vec<u8>) {
         let start = out.len();
         self.put(out);
@@ -84,7 +86,7 @@ impl<'a> Content<'a> {
         message.first().is_some_and(|first| first & PRIVATE != 0)
     }
 
-    /// Reads the wire form; `None` if it is none.
+    /// Parses the wire format. Returns `None` if the message is malformed.
     #[inline]
     pub fn take(message: &'a [u8]) -> Option<Self> {
         let (first, rest) = message.split_first()?;

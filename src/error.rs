@@ -21,22 +21,23 @@ pub enum Effect {
     Done,
     /// The request had no effect, and will have none.
     NotDone,
-    /// The request may have taken effect, or may still do so.
+    /// The outcome is unknown: the request may have taken effect, or may take effect later.
     Unknown,
 }
 
-/// A component cannot go on. The driver's supervisor decides what follows.
+/// The reason why a component cannot continue. The driver's supervisor reacts with a restart or a stop.
 #[derive(Debug, Error, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Fault {
-    /// An invariant of the component is broken; going on could break a
-    /// guarantee. A leaf restarts, a protocol component restarts the node.
+    /// An invariant of the component is broken, so continuing could break a guarantee. The component's restart policy
+    /// selects whether the component or the node restarts.
     #[error("invariant broken: {0}")]
     Broken(String),
-    /// The peers ended this life; the node goes on as a new one.
-    #[error("this life was ended by the other voters: {0}")]
-    LifeEnded(String),
-    /// The component asks to be stopped together with its node.
-    #[error("stop asked for: {0}")]
+    /// The other voters excluded this incarnation. The node restarts as a new incarnation.
+    #[error("this incarnation was excluded by the other voters: {0}")]
+    Excluded(String),
+    /// The component requests that the node stops.
+    #[error("stop requested: {0}")]
     Stop(String),
 }
 
@@ -51,21 +52,21 @@ pub enum CallError {
     #[error("not ready (not done): try again later")]
     NotReady,
     /// The deadline passed. The request may have taken effect.
-    #[error("no answer within {0:?} (outcome unknown): ask again with the same key, or raise the deadline")]
+    #[error("no answer within {0:?} (outcome unknown): retry with the same key, or increase the timeout")]
     TimedOut(Duration),
     /// The timeout passed for a known reason. The request may still take effect later.
     #[error("not finished within {after:?} (outcome unknown): {reason}")]
     Waiting {
         /// The timeout.
         after: Duration,
-        /// What is missing, as a text for people.
+        /// A human-readable reason for the delay.
         reason: String,
     },
     /// The node or component that had to answer ended. The request may have taken effect.
-    #[error("the answering life ended (outcome unknown): {0}")]
-    Ended(String),
+    #[error("the node or component ended (outcome unknown): {0}")]
+    PeerGone(String),
     /// The component that had to answer failed. The request may have taken effect.
-    #[error("failed while at it (outcome unknown): {0}")]
+    #[error("failed during the request (outcome unknown): {0}")]
     Failed(String),
     /// This node is stopping, so nothing was requested.
     #[error("the node is stopping (not done)")]
@@ -77,7 +78,7 @@ impl CallError {
     pub fn effect(&self) -> Effect {
         match self {
             CallError::Refused(_) | CallError::NotReady | CallError::Stopping => Effect::NotDone,
-            CallError::TimedOut(_) | CallError::Ended(_) | CallError::Failed(_) | CallError::Waiting { .. } => {
+            CallError::TimedOut(_) | CallError::PeerGone(_) | CallError::Failed(_) | CallError::Waiting { .. } => {
                 Effect::Unknown
             }
         }

@@ -4,18 +4,18 @@ use std::any::{Any, TypeId};
 use std::fmt;
 use std::sync::Arc;
 
-/// Something that a component publishes on its node.
+/// A value that a component publishes to subscribers on its node.
 ///
 /// State-like events are *retained*: a late subscriber receives the last one,
 /// so the order in which components are composed does not matter.
 pub trait Event: Any + Send + Sync + fmt::Debug {
     /// Stable name, for logs and traces.
     const NAME: &'static str;
-    /// Whether the last one is kept for late subscribers. Retained events are
+    /// Whether the last event is kept for late subscribers. Retained events are
     /// kept once per `retained_key`.
     const RETAINED: bool = false;
 
-    /// Which of several retained values of this type this one replaces.
+    /// Returns the key under which the event is retained. An event replaces the earlier event with the same key.
     fn retained_key(&self) -> u64 {
         0
     }
@@ -64,13 +64,13 @@ impl AnyEvent {
         self.value.downcast_ref()
     }
 
-    /// Its type.
+    /// Returns the type of the event.
     pub fn event_type(&self) -> EventType {
         self.event_type
     }
 
-    /// The key under which it is retained, if it is.
-    pub fn retained(&self) -> Option<u64> {
+    /// Returns the key of a retained event, or `None` for other events.
+    pub(crate) fn retained(&self) -> Option<u64> {
         self.retained
     }
 }

@@ -1,9 +1,8 @@
-//! Who sent it: node ids, lives, kinds.
+//! Identifiers of nodes, incarnations, components and messages.
 //!
-//! A *node* is a configured place in the cluster, a *life* one run of it.
-//! Windows, acknowledgements, votes and duplicate filters are keyed by the
-//! life, never by the node: what an earlier life promised, a later one that
-//! lost its memory cannot keep.
+//! A *node* is a configured participant in the cluster. An *incarnation* is one run of a node.
+//! Windows, acknowledgements, votes and duplicate filters are keyed by incarnation, because a restarted node that
+//! has lost its state cannot keep its earlier promises.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -11,7 +10,7 @@ use std::fmt;
 /// A node's identity, totally ordered (Bully election needs the order).
 ///
 /// Derived from the node's name unless it is given. Ids with the highest bit
-/// set belong to clients, which are linked but are no members.
+/// set belong to clients, which connect to nodes but are not members.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
@@ -34,13 +33,13 @@ impl NodeId {
     }
 }
 
-/// Reads what `Display` writes: `n<hex>`.
+/// Parses the `Display` format: `n<hex>`.
 impl std::str::FromStr for NodeId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let hex = text.strip_prefix('n').and_then(|hex| u64::from_str_radix(hex, 16).ok());
-        hex.map(NodeId).ok_or_else(|| format!("'{text}' is no node id (n<hex>)"))
+        hex.map(NodeId).ok_or_else(|| format!("'{text}' is not a node id (n<hex>)"))
     }
 }
 
@@ -56,45 +55,45 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// Counts a node's lives; rises with every start. Milliseconds of the wall
-/// clock, or one more than the greatest that peers remember.
+/// A number that increases with every start of a node. The value is the wall clock in milliseconds, or one more than
+/// the highest number that peers remember.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, Default)]
-pub struct Incarnation(pub u64);
+pub struct IncarnationNumber(pub u64);
 
-/// One run of one node: from its start to its crash, stop or end.
+/// One run of a node, from its start to its crash, stop or exclusion.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Life {
-    /// Which node.
+pub struct Incarnation {
+    /// The node's id, which stays the same across restarts.
     pub node: NodeId,
-    /// Which run of it.
-    pub incarnation: Incarnation,
+    /// Distinguishes the runs of the node. Later runs have higher numbers.
+    pub number: IncarnationNumber,
 }
 
-impl Life {
-    /// The life of `node` with the number `incarnation`.
-    pub fn new(node: NodeId, incarnation: u64) -> Self {
-        Life { node, incarnation: Incarnation(incarnation) }
+impl Incarnation {
+    /// Creates the incarnation of `node` with this incarnation number.
+    pub fn new(node: NodeId, number: u64) -> Self {
+        Incarnation { node, number: IncarnationNumber(number) }
     }
 }
 
-/// Reads what `Display` writes: `n<hex>.<incarnation>`.
-impl std::str::FromStr for Life {
+/// Parses the `Display` format: `n<hex>.<number>`.
+impl std::str::FromStr for Incarnation {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("'{text}' is no life (n<hex>.<incarnation>)");
-        let (node, incarnation) = text.split_once('.').ok_or_else(wrong)?;
-        Ok(Life::new(node.parse().map_err(|_| wrong())?, incarnation.parse().map_err(|_| wrong())?))
+        let wrong = || format!("'{text}' is not an incarnation (n<hex>.<number>)");
+        let (node, number) = text.split_once('.').ok_or_else(wrong)?;
+        Ok(Incarnation::new(node.parse().map_err(|_| wrong())?, number.parse().map_err(|_| wrong())?))
     }
 }
 
-impl fmt::Debug for Life {
+impl fmt::Debug for Incarnation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}.{}", self.node, self.incarnation.0)
+        write!(f, "{:?}.{}", self.node, self.number.0)
     }
 }
 
-impl fmt::Display for Life {
+impl fmt::Display for Incarnation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
@@ -119,17 +118,16 @@ impl fmt::Debug for Kind {
     }
 }
 
-/// One message of one broadcast: which life sent it, through which delivery
-/// component, in which batch, at which place in it.
+/// Identifies a broadcast message by its origin, delivery component, batch and position in the batch.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct MessageId {
-    /// The life that broadcast it.
-    pub origin: Life,
-    /// The delivery component that carried it.
+    /// The incarnation that broadcast the message.
+    pub origin: Incarnation,
+    /// The delivery component that carried the message.
     pub delivery: Kind,
     /// The batch, counted from 1 per origin and delivery.
     pub batch: u64,
-    /// The place in the batch, from 0.
+    /// The position in the batch, counted from 0.
     pub index: u32,
 }
 
@@ -139,7 +137,7 @@ impl fmt::Display for MessageId {
     }
 }
 
-/// Reads what `Display` writes: `n<hex>.<incarnation>/<delivery hex>/<batch>.<index>`.
+/// Parses the `Display` format: `n<hex>.<number>/<delivery hex>/<batch>.<index>`.
 impl std::str::FromStr for MessageId {
     type Err = String;
 
@@ -154,7 +152,7 @@ impl std::str::FromStr for MessageId {
             }
             Some(MessageId { origin, delivery: Kind(delivery), batch: batch.parse().ok()?, index: index.parse().ok()? })
         };
-        parse().ok_or_else(|| format!("'{text}' is no message id (n<hex>.<incarnation>/<hex>/<batch>.<index>)"))
+        parse().ok_or_else(|| format!("'{text}' is not a message id (n<hex>.<incarnation>/<hex>/<batch>.<index>)"))
     }
 }
 
@@ -176,7 +174,7 @@ mod tests {
     #[test]
     fn a_message_id_reads_what_it_writes() {
         let id = MessageId {
-            origin: Life::new(NodeId::from_name("alpha"), 3),
+            origin: Incarnation::new(NodeId::from_name("alpha"), 3),
             delivery: Kind::of("uniform"),
             batch: 41,
             index: 7,

@@ -27,10 +27,11 @@
 //! |---|---|---|
 //! | send a message to all nodes | [`Running::broadcast`] | [guide::guarantees] |
 //! | send a message to one node, or ask a question | [`Running::send`], [`Running::request`] | [guide::library] |
+//! | know who is online | [`Online`] | [guide::library] |
 //! | have a leader | [`Node::has_election`] | [guide::library] |
 //! | have the same order of commands on all nodes | [`Node::has_replicated_log`] | [guide::guarantees] |
 //! | store documents | [`Node::has_documents`] | [guide::documents] |
-//! | store files | [`Node::has_ring_store`] | [guide::ring] |
+//! | store files | [`Node::has_ring`] | [guide::ring] |
 //! | hide data in images | [`stego::embed`] | [guide::steganography] |
 //! | write a part of my own | [`component::NetComponent`] | [guide::library] |
 //! | test under crashes and network faults | [`sim::World`] | [guide::simulator] |
@@ -42,36 +43,43 @@
 
 // The feature `lab` opens private modules for `tests/lab`: their documentation is for developers.
 #![cfg_attr(feature = "lab", allow(missing_docs))]
+// Private modules re-export names for the laboratory. The build with `lab` finds the imports that nobody uses.
+#![cfg_attr(not(feature = "lab"), allow(unused_imports), warn(unnameable_types))]
+// A build with fewer features leaves shared helpers unused.
+#![cfg_attr(not(feature = "default"), allow(dead_code, unnameable_types))]
 
 pub use error::CallError;
 pub use node::{
-    Asked, AsyncEvents, Body, Bound, Client, Config, ConfigError, Events, Join, LeaderElection, MESSAGE_BYTES_MAX,
-    Message, MessageBody, MessageType, Node, NodeError, NodeSender, Online, Outcome, Peer, Publisher, Receipt,
-    ReceiptFuture, Running, Security, SendError, SlowCallback, StartError, Typed, Whom, config_example, start_together,
+    AsyncEvents, Body, BoundNode, Config, ConfigError, DeliveryStage, EventStream, Join, LeaderElection,
+    MESSAGE_BYTES_MAX, Message, MessageBody, MessageType, Node, NodeClient, NodeError, NodeRef, NodeSender, Online,
+    Peer, Publisher, Receipt, ReceiptFuture, Running, Security, SendError, SlowCallback, StartError, TypedMessage,
+    TypedRequest, config_example, start_together,
 };
 pub use protocol::clock::{Lamport, VectorClock};
-pub use protocol::delivery::{Delivery, Gap};
-pub use protocol::election::{By, Epoch, Fence, LeaderElected, LeaderLost, Outdated};
+pub use protocol::delivery::{Delivery, Gap, GapReason, Guarantee, Order};
+pub use protocol::election::{Epoch, Fence, LeaderElected, LeaderLost, RankBy, StaleEpoch};
 pub use protocol::failure_detector::Suspicion;
-pub use protocol::membership::View;
-pub use runtime::{Ended, NewLife};
+pub use protocol::membership::{Member, View};
+pub use runtime::{DeadLetter, ExitReason, NodeCounters, NodeRestarted, Pending};
+pub use transport::Credentials;
 pub use transport::keys::{ClusterSecret, KeyError, KeyPair, PublicKey};
 
 /// The names that most programs need: `use nodewright::prelude::*;`.
 pub mod prelude {
-    pub use crate::node::{Join, MessageType, Node};
+    #[doc(no_inline)]
+    pub use crate::{Delivery, Join, MessageType, Node};
 }
 
 /// The replicated map: keys and values on all voters, with transactions and watches.
 ///
-/// [`Running::map`] returns the [`Map`](map::Map) of a node with [`Node::has_replicated_log`]. Needs the feature
+/// [`Running::map`] returns the [`MapHandle`](map::MapHandle) of a node with [`Node::has_replicated_log`]. Needs the feature
 /// `replicated_log`.
 #[cfg(feature = "replicated_log")]
 pub mod map {
-    pub use crate::node::Map;
-    pub use crate::protocol::replicated_log::{Key, Level, LogLeader, Status};
+    pub use crate::node::MapHandle;
+    pub use crate::protocol::replicated_log::{Consistency, GroupMember, IdempotencyKey, LogLeader, ReplicaStatus};
     pub use crate::protocol::replicated_map::{
-        Change, Committed, Condition, Entry, Got, Operation, Page, Refusal, Transaction, Watched,
+        Condition, KeyChange, KeyPage, KeyValue, MapChanges, Operation, ReadResult, Transaction, TxnError, TxnOutcome,
     };
 }
 
@@ -79,22 +87,29 @@ pub mod map {
 ///
 /// [`Documents`](documents::Documents) are the settings for [`Node::has_documents`], and
 /// [`DocumentsHandle`](documents::DocumentsHandle) reads and writes in a running node.
-/// [`Client`](documents::Client) uses the store from another program. Needs the feature `documents`; the client and the
+/// [`HttpClient`](documents::HttpClient) uses the store from another program. Needs the feature `documents`; the client and the
 /// HTTP server need the feature `http`.
 #[cfg(feature = "documents")]
 pub mod documents {
     #[cfg(feature = "http")]
-    pub use crate::http::{Client, Problem, Token, TokenError};
+    pub use crate::http::client::{
+        HttpClient, HttpClientRequest, HttpResponse, RemoteDocument, ServerEvent, ServerEvents, segment,
+    };
+    #[cfg(feature = "http")]
+    pub use crate::http::{BearerToken, Problem, TokenError};
     #[cfg(feature = "http")]
     pub use crate::node::Http;
-    pub use crate::node::{AsyncChanges, Batch, Changes, DocumentIter, Documents, DocumentsHandle, Follow, Followed};
-    pub use crate::protocol::replicated_log::{Key, Level};
+    pub use crate::node::{
+        AsyncChanges, Changes, CollectionEvent, CollectionStream, DocumentIter, Documents, DocumentsHandle, WriteBatch,
+    };
+    pub use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
     pub use crate::service::documents::query::{
         Direction, Filter, Patch, PatchError, Path, Projection, QueryError, Sort,
     };
     pub use crate::service::documents::{
-        Access, Change, Changed, CollectionOptions, CollectionStats, Document, DocumentError, Find, Found, Got,
-        IndexSpec, IndexState, IndexStats, Matched, Page, Plan, Receipt, Refusal, Stats, Watched, Write, Written,
+        Access, ChangeKind, CollectionOptions, CollectionStats, CommandResult, Document, DocumentChange,
+        DocumentChanges, DocumentError, DocumentPage, Find, FoundDocument, IndexSpec, IndexState, IndexStats, Matched,
+        QueryPlan, StoreError, StoreReadResult, StoreStats, Write, WriteReceipt, Written,
     };
 }
 
@@ -105,55 +120,97 @@ pub mod documents {
 #[cfg(feature = "ring")]
 pub mod ring {
     pub use crate::node::{Durability, Ring, RingError, RingHandle};
-    pub use crate::service::ring::name::NameError;
-    pub use crate::service::ring::text::answer::{Pushed, Row, Stat};
-    pub use crate::service::ring::text::reply::{Code, RequestError};
+    pub use crate::service::ring::member::ConnectionReset;
+    pub use crate::service::ring::name::{FileName, NameError};
+    pub use crate::service::ring::text::client_replies::{FileRow, FileStat, PushReceipt};
+    pub use crate::service::ring::text::reply::{ErrorCode, RequestError};
 }
 
 /// Steganography: hides texts and files in images, in this process or by a service of several nodes.
 ///
 /// [`embed`](stego::embed) and [`extract`](stego::extract) work in this process.
-/// [`Config`](stego::Config) has the settings for [`Node::has_steganography`], and
+/// [`Steganography`](stego::Steganography) has the settings for [`Node::has_steganography`], and
 /// [`StegoClient`](stego::StegoClient) sends tasks to the service. Needs the feature `stego`, and the service needs the
 /// feature `stego_service`.
 #[cfg(feature = "stego")]
 pub mod stego {
     #[cfg(feature = "stego_service")]
-    pub use crate::node::{StegoClient, TaskError, TaskImage, hides_exactly};
+    pub use crate::node::{Steganography, StegoClient, TaskError, TaskImage, verify_payload};
     #[cfg(feature = "stego_service")]
-    pub use crate::service::stego::service::{Config, Stats, TaskDone, Work};
+    pub use crate::service::stego::service::{OwnerKey, StegoStats, TaskDone, TaskId, TaskInput};
     pub use crate::service::stego::{
-        Cost, Cover, Detection, Embedded, Error, Extracted, Format, Found, Limits, Options, Outcome, Output, Payload,
-        Reading, Report, Session, capacity, changed_bits, embed, embed_over, extract, extract_over, probe, report,
+        ColourChunks, Cost, Cover, Detection, EmbedOptions, Error, ErrorKind, ExtractOptions, Extracted, Format,
+        ImageLimits, ImageReport, Output, PasswordSession, Payload, ProbeResult, StegoImage, capacity, changed_bits,
+        embed, embed_over, extract, extract_over, probe, report,
     };
 }
 
 // L0: plain values and pure functions
+#[macro_use]
+mod lab;
+#[cfg(not(feature = "lab"))]
+mod codec;
+#[cfg(feature = "lab")]
 pub mod codec;
+#[cfg(not(feature = "lab"))]
+mod connection_limit;
+#[cfg(feature = "lab")]
 pub mod connection_limit;
+#[cfg(not(feature = "lab"))]
+mod envelope;
+#[cfg(feature = "lab")]
 pub mod envelope;
 pub mod error;
 pub mod event;
 pub mod id;
 pub mod lsb;
 mod settings;
+#[cfg(not(feature = "lab"))]
+mod time;
+#[cfg(feature = "lab")]
 pub mod time;
+#[cfg(not(feature = "lab"))]
+mod trace;
+#[cfg(feature = "lab")]
 pub mod trace;
 // L1: the component contract
 pub mod component;
 // L2: protocols
+#[cfg(not(feature = "lab"))]
+mod protocol;
+#[cfg(feature = "lab")]
 pub mod protocol;
 // L3: services
+#[cfg(not(feature = "lab"))]
+mod service;
+#[cfg(feature = "lab")]
 pub mod service;
 // L4: the two drivers, the front of the document store, the gateway of the ring
 #[cfg(feature = "http")]
+#[cfg(not(feature = "lab"))]
+mod http;
+#[cfg(feature = "http")]
+#[cfg(feature = "lab")]
 pub mod http;
 #[cfg(all(feature = "http", feature = "ring"))]
+#[cfg(not(feature = "lab"))]
+mod ring_gateway;
+#[cfg(all(feature = "http", feature = "ring"))]
+#[cfg(feature = "lab")]
 pub mod ring_gateway;
+#[cfg(not(feature = "lab"))]
+mod runtime;
+#[cfg(feature = "lab")]
 pub mod runtime;
 pub mod sim;
+#[cfg(not(feature = "lab"))]
+mod transport;
+#[cfg(feature = "lab")]
 pub mod transport;
 // L5: the node
+#[cfg(not(feature = "lab"))]
+mod node;
+#[cfg(feature = "lab")]
 pub mod node;
 // L6: the command
 #[cfg(all(feature = "cli", not(feature = "lab")))]

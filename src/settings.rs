@@ -9,22 +9,22 @@ use toml::Value;
 
 /// A type that can be the value of a setting.
 pub(crate) trait Setting: Sized {
-    /// Describes the accepted form, for people.
+    /// Describes the accepted values, for error messages.
     fn accepts() -> String;
 
     /// Reads a value of a configuration file.
     fn read(value: &Value) -> Option<Self>;
 
-    /// Returns the value as a file has it, or `None` if a file has this value by leaving the key out.
+    /// Formats the value as TOML. Returns `None` if the key should be omitted from the file.
     fn write(&self) -> Option<String>;
 
-    /// Turns the text of an environment variable into a value of a file.
+    /// Converts the text of an environment variable into a TOML value.
     fn variable(text: &str) -> Value {
         toml_value(text)
     }
 }
 
-/// Reads one value as it stands in a file; any other text is a text.
+/// Parses `text` as a single TOML value. Any other text becomes a string.
 fn toml_value(text: &str) -> Value {
     let table: Option<toml::Table> = format!("value = {text}").parse().ok();
     let mut entries = table.into_iter().flatten();
@@ -64,7 +64,7 @@ pub(crate) struct Wrong {
     /// The call with the value.
     pub(crate) call: String,
     pub(crate) problem: String,
-    /// A call with a right value.
+    /// An example call with a valid value.
     pub(crate) fix: String,
 }
 
@@ -198,7 +198,7 @@ numbers! {
     usize, "a whole number";
 }
 
-/// Numbers of 64 bits are bytes.
+/// `u64` settings are sizes in bytes.
 impl Setting for u64 {
     fn accepts() -> String {
         "bytes as a number, \"64KiB\" or \"4MiB\"".into()

@@ -1,4 +1,4 @@
-//! The time that a component sees: handed in, never read.
+//! The time of a component. The driver provides the time; components never read a clock.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -14,7 +14,7 @@ impl Time {
     /// The start of the driver.
     pub const ZERO: Time = Time(0);
 
-    /// How long after `earlier` this is; zero if it is not after it.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }

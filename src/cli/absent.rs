@@ -1,4 +1,4 @@
-//! Commands that this build does not contain: they need another feature, or belong to the laboratory.
+//! Commands that are missing from this build: they need another Cargo feature or are in `nodewright-lab`.
 
 /// Commands of the package `nodewright-lab`.
 const LABORATORY: [&str; 3] = ["bench", "sim", "soak"];

@@ -1,41 +1,40 @@
-//! `nodewright check`: judges recorded runs, simulated or live.
+//! `nodewright check`: checks recorded runs, simulated or live.
 
-use super::terminal::{Paint, Terminal};
-use super::{Failure, traces};
-use crate::sim::recorded::{Judged, Judgement, judge};
+use super::terminal::{Colour, Terminal};
+use super::{CliError, traces};
+use crate::sim::recorded::{Judgement, PropertyResult, judge};
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Judges recorded runs by what their deliveries promise
+/// Check recorded runs against their delivery guarantees
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   nodewright mesh --kill 2@5s --restart 2@10s --trace run.trace && nodewright check run.trace
       Real processes, one of them killed
   nodewright check traces/ --json
-      The traces of several nodes, merged; one JSON object a property, the verdict last
+      Merge and check the traces of several nodes; one JSON object per property, with the verdict last
 
-The properties: no creation, no duplication, FIFO and causal order, agreement,
-uniform agreement, validity; of links: no creation, no duplication, order; of
-membership: a life is ended by a majority only. Each is judged where the trace
-shows enough; what was not judged is said, and the verdict is then partial.
+Properties of broadcasts: no creation, no duplication, FIFO and causal order, agreement, uniform agreement, validity.
+Properties of links: no creation, no duplication, order. Membership: only a majority excludes an incarnation.
+If the trace has too little data for a property, the command reports this, and the verdict is partial.
 
-Exit status: 0 no property is violated, 1 one is, 2 the traces cannot be read")]
+Exit status: 0 no property is violated, 1 a property is violated, 2 the traces cannot be read")]
 pub(super) struct Args {
-    /// Traces of one run, or directories of them
+    /// Trace files of one run, or directories with trace files
     #[arg(required = true)]
     traces: Vec<PathBuf>,
-    /// One JSON object a line, the verdict last
+    /// Print one JSON object per line, with the verdict last
     #[arg(long)]
     json: bool,
 }
 
 /// Runs the subcommand.
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let trace = traces::load(&args.traces)?;
     let judgement = judge(&trace);
     tell(&judgement, args.json, terminal);
-    if judgement.ok() { Ok(()) } else { Err(Failure::told()) }
+    if judgement.ok() { Ok(()) } else { Err(CliError::told()) }
 }
 
 fn tell(judgement: &Judgement, json: bool, terminal: &Terminal) {
@@ -46,7 +45,7 @@ fn tell(judgement: &Judgement, json: bool, terminal: &Terminal) {
         (true, true) => "ok",
     };
     if json {
-        for Judged { of, property, result } in judged {
+        for PropertyResult { of, property, result } in judged {
             let what = result.as_ref().err().map(|violation| &violation.what);
             terminal.json(&json!({"of": of, "property": property, "holds": result.is_ok(), "violation": what}));
         }
@@ -56,20 +55,20 @@ fn tell(judgement: &Judgement, json: bool, terminal: &Terminal) {
             "partial": partial,
         }));
     }
-    for Judged { of, property, result } in judged {
+    for PropertyResult { of, property, result } in judged {
         let (word, what) = match result {
-            Ok(()) => (terminal.paint(Paint::Green, "holds   "), String::new()),
-            Err(violation) => (terminal.paint(Paint::Red, "VIOLATED"), format!("\n    {violation}")),
+            Ok(()) => (terminal.paint(Colour::Green, "holds   "), String::new()),
+            Err(violation) => (terminal.paint(Colour::Red, "VIOLATED"), format!("\n    {violation}")),
         };
         terminal.line(&format!("{word} {of}: {property}{what}"));
     }
     for why in partial {
-        terminal.line(&format!("{} {why}", terminal.paint(Paint::Yellow, "in part ")));
+        terminal.line(&format!("{} {why}", terminal.paint(Colour::Yellow, "in part ")));
     }
     let paint = match verdict {
-        "ok" => Paint::Green,
-        "partial" => Paint::Yellow,
-        _ => Paint::Red,
+        "ok" => Colour::Green,
+        "partial" => Colour::Yellow,
+        _ => Colour::Red,
     };
     terminal.line(&format!(
         "verdict {}: {} properties judged on {records} events, {broadcasts} broadcasts, {deliveries} deliveries",

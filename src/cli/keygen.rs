@@ -1,15 +1,15 @@
 //! `nodewright keygen`: the cluster's secret and a node's key pair.
 
-use super::Failure;
+use super::CliError;
 use super::terminal::Terminal;
 use crate::transport::keys::{ClusterSecret, KeyPair};
 use std::path::{Path, PathBuf};
 
-/// Make a cluster secret and a node's key pair, each a file that only you may read
+/// Generate a cluster secret and a node's key pair, in files that only you can read
 #[derive(clap::Args)]
 #[command(after_help = "\
-The cluster secret is the same on every node; a private key never leaves its node, and its public half, which
-is printed, goes into the others' allow lists or pins. A file that is there is never overwritten.
+All nodes share the cluster secret. A private key never leaves its node; add the printed public key to the allow lists
+or pins of the other nodes. Existing files are never overwritten.
 
 Examples:
   nodewright keygen
@@ -19,39 +19,39 @@ Examples:
   nodewright keygen --key alpha.key --json
       A key pair only: {\"key\":\"alpha.key\",\"public\":\"nwp1-...\"}
 
-Exit status: 0 done, 2 a file is there already or cannot be written")]
+Exit status: 0 done, 2 a file already exists or cannot be written")]
 pub(crate) struct Args {
-    /// Where the cluster secret goes
+    /// Output file for the cluster secret
     #[arg(long, value_name = "FILE")]
     secret: Option<PathBuf>,
-    /// Where the private key goes
+    /// Output file for the private key
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
 
 /// Runs the subcommand.
-pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let both = args.secret.is_none() && args.key.is_none();
     let named = |given: &Option<PathBuf>, usual: &str| given.clone().or_else(|| both.then(|| PathBuf::from(usual)));
     let (secret, key) = (named(&args.secret, "cluster.secret"), named(&args.key, "node.key"));
-    // Nothing is made unless all of it can be.
+    // Check both paths first, so that no file is created if either exists.
     for path in [&secret, &key].into_iter().flatten() {
         if path.symlink_metadata().is_ok() {
             let path = path.display();
-            return Err(Failure::usage(format!(
+            return Err(CliError::usage(format!(
                 "{path} exists and is not overwritten: name another file or move it away"
             )));
         }
     }
     if let Some(path) = secret {
-        ClusterSecret::generate().and_then(|secret| secret.create(&path)).map_err(Failure::usage)?;
+        ClusterSecret::generate().and_then(|secret| secret.create(&path)).map_err(CliError::usage)?;
         tell(terminal, args.json, "secret", &path, None);
     }
     if let Some(path) = key {
-        let pair = KeyPair::generate().and_then(|pair| pair.create(&path).map(|()| pair)).map_err(Failure::usage)?;
+        let pair = KeyPair::generate().and_then(|pair| pair.create(&path).map(|()| pair)).map_err(CliError::usage)?;
         tell(terminal, args.json, "key", &path, Some(pair.public().to_string()));
     }
     Ok(())

@@ -1,7 +1,7 @@
-//! The command `nodewright`: raw arguments become typed options once, each
-//! subcommand is one module with `Args` and `run`.
+//! The `nodewright` command. Arguments are parsed into typed options once. Each subcommand is a module with `Args`
+//! and `run`.
 //!
-//! Exit status: 0 done and well, 1 a verdict failed or something is unhealthy,
+//! Exit status: 0 success, 1 a verdict failed or a node is unhealthy,
 //! 2 the usage or the configuration is wrong (nothing was started).
 
 mod absent;
@@ -33,7 +33,7 @@ pub mod ring;
 #[cfg(feature = "stego")]
 pub mod stego;
 mod trace;
-pub mod verdict_command;
+pub mod verdict_args;
 
 use clap::{Parser, Subcommand};
 use std::fmt;
@@ -44,7 +44,7 @@ use terminal::Terminal;
 #[command(name = "nodewright", version, about = "Runs nodes, clusters and their services; tests them under faults", after_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
-    command: Command,
+    command: CliCommand,
 }
 
 const EXAMPLES: &str = "\
@@ -64,7 +64,7 @@ Examples:
 Exit status: 0 ok, 1 a verdict failed or a node is unhealthy, 2 wrong usage or configuration";
 
 #[derive(Subcommand)]
-enum Command {
+enum CliCommand {
     Mesh(mesh::Args),
     Node(node::Args),
     Plan(plan::Args),
@@ -73,7 +73,7 @@ enum Command {
     Stego(stego::Args),
     Keygen(keygen::Args),
     Health(health::Args),
-    Verdict(verdict_command::Args),
+    Verdict(verdict_args::Args),
     Check(check::Args),
     Trace(trace::Args),
     #[cfg(feature = "http")]
@@ -81,43 +81,43 @@ enum Command {
     #[cfg(feature = "ring")]
     Ring(ring::Args),
     #[cfg(feature = "ring")]
-    SetNetwork(ring::original::SetNetworkArgs),
+    SetNetwork(ring::ouroboros_compat::SetNetworkArgs),
     #[cfg(feature = "ring")]
-    Run(ring::original::RunArgs),
+    Run(ring::ouroboros_compat::RunArgs),
 }
 
 /// Runs the command with the arguments of the process.
 pub fn main() -> ExitCode {
     run(|terminal| {
         if let Some(answer) = std::env::args().nth(1).and_then(|name| absent::explain(&name)) {
-            return Err(Failure::usage(answer));
+            return Err(CliError::usage(answer));
         }
         match Cli::parse().command {
-            Command::Mesh(args) => mesh::run(args, terminal),
-            Command::Node(args) => node::run(args, terminal),
-            Command::Plan(args) => plan::run(&args, terminal),
-            Command::Config(args) => plan::example(&args, terminal),
+            CliCommand::Mesh(args) => mesh::run(args, terminal),
+            CliCommand::Node(args) => node::run(args, terminal),
+            CliCommand::Plan(args) => plan::run(&args, terminal),
+            CliCommand::Config(args) => plan::example(&args, terminal),
             #[cfg(feature = "stego")]
-            Command::Stego(args) => stego::run(&args, terminal),
-            Command::Keygen(args) => keygen::run(&args, terminal),
-            Command::Health(args) => health::run(&args, terminal),
-            Command::Verdict(args) => verdict_command::run(&args, terminal),
-            Command::Check(args) => check::run(&args, terminal),
-            Command::Trace(args) => trace::run(&args, terminal),
+            CliCommand::Stego(args) => stego::run(&args, terminal),
+            CliCommand::Keygen(args) => keygen::run(&args, terminal),
+            CliCommand::Health(args) => health::run(&args, terminal),
+            CliCommand::Verdict(args) => verdict_args::run(&args, terminal),
+            CliCommand::Check(args) => check::run(&args, terminal),
+            CliCommand::Trace(args) => trace::run(&args, terminal),
             #[cfg(feature = "http")]
-            Command::Docs(args) => docs::run(args, terminal),
+            CliCommand::Docs(args) => docs::run(args, terminal),
             #[cfg(feature = "ring")]
-            Command::Ring(args) => ring::run(&args, terminal),
+            CliCommand::Ring(args) => ring::run(&args, terminal),
             #[cfg(feature = "ring")]
-            Command::SetNetwork(args) => ring::original::set_network(&args, terminal),
+            CliCommand::SetNetwork(args) => ring::ouroboros_compat::set_network(&args, terminal),
             #[cfg(feature = "ring")]
-            Command::Run(args) => ring::original::run(&args, terminal),
+            CliCommand::Run(args) => ring::ouroboros_compat::run(&args, terminal),
         }
     })
 }
 
 /// Prepares the process, runs `command` and returns its exit status.
-pub fn run(command: impl FnOnce(&Terminal) -> Result<(), Failure>) -> ExitCode {
+pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode {
     // All files of all commands hold data or secrets: other users of the machine cannot read them.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("warn")).init();
@@ -133,26 +133,26 @@ pub fn run(command: impl FnOnce(&Terminal) -> Result<(), Failure>) -> ExitCode {
 
 /// Why the command ends with a status other than 0.
 #[derive(Debug)]
-pub struct Failure {
+pub struct CliError {
     status: u8,
-    /// What to tell the person; empty when it was already told.
+    /// Error message for the user; empty if the error was already printed.
     pub message: String,
 }
 
-impl Failure {
+impl CliError {
     /// The usage or the configuration is wrong; nothing was started.
     pub fn usage(message: impl fmt::Display) -> Self {
-        Failure { status: 2, message: message.to_string() }
+        CliError { status: 2, message: message.to_string() }
     }
 
-    /// It ran, and failed.
+    /// The command ran and failed.
     pub fn failed(message: impl fmt::Display) -> Self {
-        Failure { status: 1, message: message.to_string() }
+        CliError { status: 1, message: message.to_string() }
     }
 
-    /// It ran, failed, and the output already says how.
+    /// The command failed and has already printed the reason.
     pub fn told() -> Self {
-        Failure { status: 1, message: String::new() }
+        CliError { status: 1, message: String::new() }
     }
 }
 

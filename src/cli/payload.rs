@@ -1,18 +1,17 @@
-//! What the demo broadcasts: a payload that says whose it is and which, and
-//! that knows when it was damaged.
+//! Test payloads for broadcasts. Each contains its origin, a sequence number and a checksum.
 //!
-//! `[node u64][incarnation u64][n u64][filling][crc32c u32]`, little endian.
+//! `[node u64][incarnation_number u64][n u64][filling][crc32c u32]`, little endian.
 
-use crate::id::{Life, NodeId};
+use crate::id::{Incarnation, NodeId};
 
 /// Bytes of the smallest payload.
 pub const BYTES_MIN: usize = 28;
 
-/// The `n`th payload of `life`, `size` bytes long (at least [`BYTES_MIN`]).
-pub fn write(life: Life, n: u64, size: usize) -> Vec<u8> {
+/// The `n`th payload of `incarnation`, `size` bytes long (at least [`BYTES_MIN`]).
+pub fn write(incarnation: Incarnation, n: u64, size: usize) -> Vec<u8> {
     let mut out = Vec::with_capacity(size.max(BYTES_MIN));
-    out.extend_from_slice(&life.node.0.to_le_bytes());
-    out.extend_from_slice(&life.incarnation.0.to_le_bytes());
+    out.extend_from_slice(&incarnation.node.0.to_le_bytes());
+    out.extend_from_slice(&incarnation.number.0.to_le_bytes());
     out.extend_from_slice(&n.to_le_bytes());
     while out.len() + 4 < size {
         out.push(out.len() as u8 ^ n as u8);
@@ -22,17 +21,17 @@ pub fn write(life: Life, n: u64, size: usize) -> Vec<u8> {
     out
 }
 
-/// Whose payload it is and which; `None` if it is not whole.
-pub fn read(bytes: &[u8]) -> Option<(Life, u64)> {
+/// Returns the origin and sequence number of a payload, or `None` if the payload is damaged.
+pub fn read(bytes: &[u8]) -> Option<(Incarnation, u64)> {
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     if crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
         return None;
     }
     let (node, rest) = body.split_first_chunk::<8>()?;
-    let (incarnation, rest) = rest.split_first_chunk::<8>()?;
+    let (incarnation_number, rest) = rest.split_first_chunk::<8>()?;
     let (n, _) = rest.split_first_chunk::<8>()?;
-    let life = Life::new(NodeId(u64::from_le_bytes(*node)), u64::from_le_bytes(*incarnation));
-    Some((life, u64::from_le_bytes(*n)))
+    let incarnation = Incarnation::new(NodeId(u64::from_le_bytes(*node)), u64::from_le_bytes(*incarnation_number));
+    Some((incarnation, u64::from_le_bytes(*n)))
 }
 
 #[cfg(test)]
@@ -41,11 +40,11 @@ mod tests {
 
     #[test]
     fn a_payload_knows_itself_and_its_damage() {
-        let life = Life::new(NodeId(5), 1_700_000_000_000);
+        let incarnation = Incarnation::new(NodeId(5), 1_700_000_000_000);
         for size in [0, BYTES_MIN, 64, 1000] {
-            let bytes = write(life, 42, size);
+            let bytes = write(incarnation, 42, size);
             assert_eq!(bytes.len(), size.max(BYTES_MIN));
-            assert_eq!(read(&bytes), Some((life, 42)));
+            assert_eq!(read(&bytes), Some((incarnation, 42)));
             for bit in 0..bytes.len() * 8 {
                 let mut flipped = bytes.clone();
                 flipped[bit / 8] ^= 1 << (bit % 8);

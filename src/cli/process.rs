@@ -1,7 +1,6 @@
-//! This process, seen through the operating system: what it costs, its
-//! parent's death, its connections.
+//! Operating system access for this process: resource usage, the parent's death, and open connections.
 
-use super::records::Sample;
+use super::records::ProcessSample;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal};
 use std::io;
 use std::time::Instant;
@@ -9,21 +8,21 @@ use std::time::Instant;
 /// Scheduler ticks of `/proc/self/stat` in a second: fixed by Linux's ABI.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// What this process costs, `started` being the start of its life.
+/// Samples the resource usage of this process. `started` is the start time of the incarnation.
 ///
 /// # Errors
 /// When `/proc` cannot be read.
-pub fn sample(started: Instant) -> io::Result<Sample> {
+pub fn sample(started: Instant) -> io::Result<ProcessSample> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let field = |name: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(name))?;
         line.split_ascii_whitespace().next()?.parse::<u64>().ok()
     };
     let stat = std::fs::read_to_string("/proc/self/stat")?;
-    // The name may hold spaces; what follows its bracket does not.
+    // The process name may contain spaces, so count the fields from its closing bracket.
     let times = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_ascii_whitespace();
     let ticks: u64 = times.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
-    Ok(Sample {
+    Ok(ProcessSample {
         at_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
         rss_bytes: field("VmRSS:").unwrap_or(0) * 1024,
         rss_bytes_max: field("VmHWM:").unwrap_or(0) * 1024,
@@ -34,7 +33,7 @@ pub fn sample(started: Instant) -> io::Result<Sample> {
     })
 }
 
-/// Has this process killed when its parent dies, however that dies.
+/// Asks the kernel to kill this process when its parent dies for any reason.
 ///
 /// # Errors
 /// When the system refuses, or the parent is dead already.
@@ -47,14 +46,14 @@ pub fn die_with_parent() -> io::Result<()> {
     Ok(())
 }
 
-/// Cuts about every second TCP connection of this process, chosen at random,
-/// in both directions and without a word: how many.
+/// Shuts down a random half of this process's TCP connections, in both directions and without warning. Returns the
+/// number of connections cut.
 ///
-/// A process may always take a second descriptor of its own sockets, so this
-/// needs no hook in the code that owns them, and they cannot prepare for it.
+/// A process can duplicate its own socket descriptors. The code that owns the sockets therefore needs no hook, and
+/// cannot prepare for the cut.
 ///
 /// # Errors
-/// When the system refuses to hand the descriptors out.
+/// Fails if the system refuses to duplicate the descriptors.
 pub fn cut_connections(random: &mut fastrand::Rng) -> io::Result<usize> {
     let me = rustix::process::pidfd_open(rustix::process::getpid(), PidfdFlags::empty())?;
     let mut cut = 0;
@@ -86,7 +85,7 @@ pub fn cut_connections(random: &mut fastrand::Rng) -> io::Result<usize> {
 /// Sends `signal` to a child.
 ///
 /// # Errors
-/// When it is gone.
+/// Fails if the child no longer exists.
 pub fn signal(child: &std::process::Child, signal: Signal) -> io::Result<()> {
     let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::NotFound)?;
     Ok(rustix::process::kill_process(pid, signal)?)

@@ -1,47 +1,49 @@
-//! What a node tells: one value for people and for the command that started
-//! it.
+//! Reports of a node, printed for the user or for the parent process.
 
-use super::records::Standing;
-use super::terminal::{Paint, Terminal};
+use super::records::PeerState;
+use super::terminal::{Colour, Terminal};
 use serde::{Deserialize, Serialize};
 
-/// Something that happened at a node; as JSON
-/// `{"node":"alpha","at_ms":1200,"event":"suspected","peer":"beta",...}`.
+/// An event at a node. As JSON:
+/// `{"node":"alpha","at_ms":1200,"event":"peer","peer":"beta",...}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Report {
+pub(crate) struct NodeReport {
     /// The node's name.
     pub(crate) node: String,
-    /// Since its process started.
+    /// Time since the node's process started.
     pub(crate) at_ms: u64,
-    /// What happened.
+    /// The reported event.
     #[serde(flatten)]
-    pub(crate) what: What,
+    pub(crate) what: ReportEvent,
 }
 
-/// What happened.
+/// Events that a node reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-pub(crate) enum What {
-    /// A life began.
+pub(crate) enum ReportEvent {
+    /// An incarnation started.
     Up {
-        /// Which life.
-        incarnation: u64,
+        /// Number of the new incarnation.
+        #[serde(rename = "incarnation")]
+        incarnation_number: u64,
     },
-    /// A peer's standing changed in this node's eyes.
+    /// A peer's state changed, as seen by this node.
     Peer {
-        /// Its name.
+        /// The peer's name.
         peer: String,
-        /// Its life.
-        incarnation: u64,
-        /// What happened to it.
-        standing: Standing,
+        /// The peer's incarnation number.
+        #[serde(rename = "incarnation")]
+        incarnation_number: u64,
+        /// The peer's new state.
+        standing: PeerState,
     },
-    /// A leader was elected, where the node has an election.
+    /// A leader was elected. Reported only by nodes with leader election.
     Leader {
         /// The leader's name.
         leader: String,
         /// The leader's incarnation number.
-        incarnation: u64,
+        #[serde(rename = "incarnation")]
+        incarnation_number: u64,
         /// The number of the leader's epoch.
         epoch: u64,
     },
@@ -52,7 +54,7 @@ pub(crate) enum What {
         /// The message as text.
         text: String,
     },
-    /// How far it has come.
+    /// Progress counters.
     Status {
         /// Own broadcasts.
         broadcasts: u64,
@@ -61,52 +63,51 @@ pub(crate) enum What {
         /// Own broadcasts whose guarantee is not met yet.
         pending: u64,
     },
-    /// It broadcasts no more, all its broadcasts were delivered and nothing
-    /// has arrived for a while.
+    /// The node has stopped broadcasting, all its broadcasts were delivered, and no message has arrived for a while.
     Quiet {
         /// Own broadcasts.
         broadcasts: u64,
         /// Deliveries.
         delivered: u64,
     },
-    /// Something that the person should know.
+    /// A notice for the user.
     Notice {
-        /// What.
+        /// Text of the notice.
         text: String,
     },
-    /// It stopped as it was asked to.
+    /// The node stopped on request.
     Stopped,
 }
 
-impl Report {
-    /// The line for people; the time stands in front of it.
+impl NodeReport {
+    /// Formats the report as a human-readable line that starts with the time.
     pub(crate) fn human(&self, terminal: &Terminal) -> String {
         let what = match &self.what {
-            What::Up { .. } => terminal.paint(Paint::Green, "started"),
-            What::Peer { peer, standing, .. } => match standing {
-                Standing::Joined => terminal.paint(Paint::Green, &format!("is connected to {peer}")),
-                Standing::Suspected => {
-                    terminal.paint(Paint::Yellow, &format!("gets no answer from {peer}: it may have crashed"))
+            ReportEvent::Up { .. } => terminal.paint(Colour::Green, "started"),
+            ReportEvent::Peer { peer, standing, .. } => match standing {
+                PeerState::Joined => terminal.paint(Colour::Green, &format!("is connected to {peer}")),
+                PeerState::Suspected => {
+                    terminal.paint(Colour::Yellow, &format!("gets no answer from {peer}: it may have crashed"))
                 }
-                Standing::Restored => terminal.paint(Paint::Green, &format!("gets answers from {peer} again")),
-                Standing::Ended => terminal.paint(Paint::Red, &format!("knows that {peer} has crashed")),
-                Standing::Left => format!("knows that {peer} has stopped"),
+                PeerState::Restored => terminal.paint(Colour::Green, &format!("gets answers from {peer} again")),
+                PeerState::Ended => terminal.paint(Colour::Red, &format!("knows that {peer} has crashed")),
+                PeerState::Left => format!("knows that {peer} has stopped"),
             },
-            What::Leader { leader, epoch, .. } => {
-                terminal.paint(Paint::Green, &format!("has the leader {leader} (epoch {epoch})"))
+            ReportEvent::Leader { leader, epoch, .. } => {
+                terminal.paint(Colour::Green, &format!("has the leader {leader} (epoch {epoch})"))
             }
-            What::Received { from, text } if *from == self.node => format!("received its own {text}"),
-            What::Received { from, text } => format!("received {text} from {from}"),
-            What::Status { broadcasts, delivered, pending } => {
+            ReportEvent::Received { from, text } if *from == self.node => format!("received its own {text}"),
+            ReportEvent::Received { from, text } => format!("received {text} from {from}"),
+            ReportEvent::Status { broadcasts, delivered, pending } => {
                 format!("sent {broadcasts} messages ({pending} not delivered yet), received {delivered}")
             }
-            What::Quiet { broadcasts, delivered } => {
+            ReportEvent::Quiet { broadcasts, delivered } => {
                 format!("has no messages in flight: sent {broadcasts}, received {delivered}")
             }
-            What::Notice { text } => text.clone(),
-            What::Stopped => "has stopped".to_string(),
+            ReportEvent::Notice { text } => text.clone(),
+            ReportEvent::Stopped => "has stopped".to_string(),
         };
-        format!("{} {:<8} {what}", terminal.paint(Paint::Dim, &seconds(self.at_ms)), self.node)
+        format!("{} {:<8} {what}", terminal.paint(Colour::Dim, &seconds(self.at_ms)), self.node)
     }
 }
 
@@ -121,16 +122,16 @@ mod tests {
 
     #[test]
     fn a_report_is_a_flat_object_and_reads_back() {
-        let report = Report {
+        let report = NodeReport {
             node: "alpha".to_string(),
             at_ms: 1200,
-            what: What::Peer { peer: "beta".to_string(), incarnation: 7, standing: Standing::Suspected },
+            what: ReportEvent::Peer { peer: "beta".to_string(), incarnation_number: 7, standing: PeerState::Suspected },
         };
         let text = serde_json::to_string(&report).unwrap();
         assert_eq!(
             text,
             r#"{"node":"alpha","at_ms":1200,"event":"peer","peer":"beta","incarnation":7,"standing":"suspected"}"#
         );
-        assert_eq!(serde_json::from_str::<Report>(&text).unwrap(), report);
+        assert_eq!(serde_json::from_str::<NodeReport>(&text).unwrap(), report);
     }
 }

@@ -1,34 +1,34 @@
-//! A node that runs until it is stopped: what the `serve` of every system shares.
+//! Shared code of all `serve` commands: runs a node until it is stopped.
 
-use super::Failure;
+use super::CliError;
 use super::process::die_with_parent;
 use super::terminal::Terminal;
 use crate::node::{Node, Running, StartError};
 use serde_json::{Map, Value, json};
 
-/// Says that it is up, in JSON with `facts` beside its name and process, or as `line`.
-pub(super) struct Up {
+/// Startup message. JSON output contains `facts`, the node name and the process id; text output contains `line`.
+pub(super) struct ReadyMessage {
     pub(super) facts: Value,
     pub(super) line: String,
 }
 
-/// Starts the node, says so, and returns when it has stopped: by Ctrl-C, or where it is
-/// `supervised`, with its standard input or the process that started it.
+/// Starts the node, prints the startup message, and blocks until the node stops. Ctrl-C stops the node. A `supervised`
+/// node also stops when its standard input closes or its parent exits.
 pub(super) fn serve(
     node: &mut Node,
     supervised: bool,
     json: bool,
     terminal: &Terminal,
-    up: impl FnOnce(&Running) -> Up,
-) -> Result<(), Failure> {
+    up: impl FnOnce(&Running) -> ReadyMessage,
+) -> Result<(), CliError> {
     if supervised {
-        die_with_parent().map_err(Failure::failed)?;
+        die_with_parent().map_err(CliError::failed)?;
     }
     let running = node.start().map_err(|error| match error {
-        StartError::Wiring(report) => Failure::usage(report),
-        error => Failure::failed(error),
+        StartError::Wiring(report) => CliError::usage(report),
+        error => CliError::failed(error),
     })?;
-    let Up { facts, line } = up(&running);
+    let ReadyMessage { facts, line } = up(&running);
     if json {
         let mut all = Map::new();
         all.insert("event".into(), json!("up"));
@@ -39,16 +39,16 @@ pub(super) fn serve(
     } else {
         terminal.line(&format!("{} {line}; Ctrl-C stops it", running.name()));
     }
-    running.stop_on_ctrl_c().map_err(Failure::failed)?;
+    running.stop_on_ctrl_c().map_err(CliError::failed)?;
     if supervised {
         let stopped = running.clone();
         at_end_of_input(move || stopped.stop());
     }
-    running.join().map_err(Failure::failed)
+    running.join().map_err(CliError::failed)
 }
 
-/// Calls `act` when the standard input ends: the process that started this one has ended, or asks this one to end.
-/// This also works if the other process ended before [`die_with_parent`] was called.
+/// Calls `act` when standard input closes, which means that the parent has exited or requests a stop.
+/// This also works if the parent exited before [`die_with_parent`] was called.
 pub(super) fn at_end_of_input(act: impl FnOnce() + Send + 'static) {
     std::thread::spawn(move || {
         // The content has no meaning.
@@ -57,7 +57,7 @@ pub(super) fn at_end_of_input(act: impl FnOnce() + Send + 'static) {
     });
 }
 
-/// Where it links, as it came out.
+/// Returns the address that the node actually listens on.
 pub(super) fn listens(running: &Running) -> String {
     running.local_addr().map(|address| address.to_string()).unwrap_or_default()
 }

@@ -1,12 +1,12 @@
-//! What the command writes: results on standard output, everything else on
-//! standard error; colours and progress only where a person is watching.
+//! Output of the command. Results go to standard output, everything else to standard error. Colours and progress are
+//! shown only on a terminal.
 
 use serde::Serialize;
 use std::io::{IsTerminal, Write};
 
 /// A colour of a word in human output.
 #[derive(Copy, Clone)]
-pub enum Paint {
+pub enum Colour {
     /// Good: up, restored, ok.
     Green,
     /// Bad: killed, failed, lost.
@@ -30,7 +30,7 @@ impl Default for Terminal {
 }
 
 impl Terminal {
-    /// Looks at what the process is connected to. `NO_COLOR` is respected.
+    /// Detects whether the outputs are terminals. Respects `NO_COLOR`.
     pub fn new() -> Self {
         let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         Terminal {
@@ -39,8 +39,7 @@ impl Terminal {
         }
     }
 
-    /// One line on standard output. A reader that went away (a closed pipe)
-    /// is no reason to fail: the run and its verdict go on.
+    /// Prints one line to standard output. Ignores a closed pipe, so that the run continues to its verdict.
     pub fn line(&self, text: &str) {
         let mut out = std::io::stdout().lock();
         let _ = writeln!(out, "{text}").and_then(|()| out.flush());
@@ -50,24 +49,24 @@ impl Terminal {
     pub fn json(&self, value: &impl Serialize) {
         match serde_json::to_string(value) {
             Ok(text) => self.line(&text),
-            Err(error) => log::error!("an output object refuses to serialize: {error}"),
+            Err(error) => log::error!("cannot serialize the output: {error}"),
         }
     }
 
     #[cfg(feature = "http")]
-    /// A remark for the person, on standard error. Standard output has only what programs such as `jq` can read.
+    /// Prints a note to standard error, so that standard output stays readable for programs such as `jq`.
     pub fn note(&self, text: &str) {
         let _ = writeln!(std::io::stderr().lock(), "{text}"); // nobody may read it
     }
 
-    /// An error for the person, on standard error.
+    /// Prints an error message to standard error.
     pub fn complain(&self, text: &str) {
         if !text.is_empty() {
             let _ = writeln!(std::io::stderr().lock(), "nodewright: {text}");
         }
     }
 
-    /// Replaces the progress line, if a person watches standard error.
+    /// Replaces the progress line, if standard error is a terminal.
     pub fn progress(&self, text: &str) {
         if self.err_is_terminal {
             let mut err = std::io::stderr().lock();
@@ -75,21 +74,21 @@ impl Terminal {
         }
     }
 
-    /// Takes the progress line away.
+    /// Clears the progress line.
     pub fn progress_done(&self) {
         self.progress("");
     }
 
-    /// `text` in colour where standard output is a terminal.
-    pub fn paint(&self, paint: Paint, text: &str) -> String {
+    /// Returns `text`, coloured if standard output is a terminal.
+    pub fn paint(&self, paint: Colour, text: &str) -> String {
         if !self.out_is_terminal {
             return text.to_string();
         }
         let code = match paint {
-            Paint::Green => 32,
-            Paint::Red => 31,
-            Paint::Yellow => 33,
-            Paint::Dim => 2,
+            Colour::Green => 32,
+            Colour::Red => 31,
+            Colour::Yellow => 33,
+            Colour::Dim => 2,
         };
         format!("\x1b[{code}m{text}\x1b[0m")
     }

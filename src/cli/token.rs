@@ -1,15 +1,15 @@
 //! The token that a client sends to servers on other machines.
 
-use super::Failure;
+use super::CliError;
 use std::path::PathBuf;
 
 /// Reads the token from its file, if one is given.
-pub(super) fn token(path: Option<&PathBuf>) -> Result<Option<String>, Failure> {
+pub(super) fn token(path: Option<&PathBuf>) -> Result<Option<String>, CliError> {
     let read = |path: &PathBuf| {
         let text = std::fs::read_to_string(path);
-        let text = text.map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
+        let text = text.map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
         match text.trim() {
-            "" => Err(Failure::usage(format!("{} holds no token: write one line into it", path.display()))),
+            "" => Err(CliError::usage(format!("{} holds no token: write one line into it", path.display()))),
             text => Ok(text.to_owned()),
         }
     };

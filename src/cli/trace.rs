@@ -1,12 +1,12 @@
 //! `nodewright trace`: draws recorded runs.
 
 use super::terminal::Terminal;
-use super::{Failure, traces};
+use super::{CliError, traces};
 use crate::trace::diagram;
 use std::io::Write;
 use std::path::PathBuf;
 
-/// Draws recorded runs as a space-time diagram, or merges them
+/// Draw recorded runs as a space-time diagram, or merge them
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -17,24 +17,24 @@ Examples:
   nodewright trace traces/ --merge run.trace
       The same, as one trace
 
-A lane for each node, time to the right, messages as arrows; lives, crashes,
-suspicions and partitions. Keys: press ? on the page.
+Each node has a row, time runs to the right, and messages are arrows. The diagram also shows incarnations, crashes,
+suspicions and partitions. Press ? on the page for keyboard shortcuts.
 
-Exit status: 0 written, 1 it could not be, 2 the traces cannot be read")]
+Exit status: 0 written, 1 the output cannot be written, 2 the traces cannot be read")]
 pub(super) struct Args {
-    /// Traces of one run, or directories of them
+    /// Trace files of one run, or directories with trace files
     #[arg(required = true)]
     traces: Vec<PathBuf>,
-    /// Where to write the diagram
+    /// Output file for the diagram
     #[arg(long, value_name = "FILE", required_unless_present = "merge")]
     html: Option<PathBuf>,
-    /// Where to write all of them as one trace
+    /// Output file for the merged trace
     #[arg(long, value_name = "FILE")]
     merge: Option<PathBuf>,
 }
 
 /// Runs the subcommand.
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let trace = traces::load(&args.traces)?;
     let records = trace.records.len();
     if let Some(path) = &args.merge {

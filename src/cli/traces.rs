@@ -1,6 +1,6 @@
-//! Traces as files: saved whole or not at all, found in directories, merged.
+//! Saves, finds and merges trace files.
 
-use super::Failure;
+use super::CliError;
 use crate::trace::{Trace, merge};
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Write};
@@ -9,14 +9,13 @@ use std::path::{Path, PathBuf};
 /// Extension of traces in a directory.
 pub const EXTENSION: &str = "trace";
 
-/// Writes `trace` to `path`: beside it first, so that no half of one stands
-/// there.
-pub fn save(trace: &Trace, path: &Path) -> Result<(), Failure> {
+/// Writes `trace` to `path` through a temporary file, so that `path` never contains a partial trace.
+pub fn save(trace: &Trace, path: &Path) -> Result<(), CliError> {
     replace(path, |out| trace.save(out).map(drop))
 }
 
-/// Puts what `write` writes in the place of `path`.
-pub fn replace(path: &Path, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>) -> Result<(), Failure> {
+/// Atomically replaces `path` with the output of `write`.
+pub fn replace(path: &Path, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>) -> Result<(), CliError> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".part");
     let beside = PathBuf::from(beside);
@@ -28,20 +27,20 @@ pub fn replace(path: &Path, write: impl FnOnce(&mut BufWriter<File>) -> std::io:
     });
     written.map_err(|error| {
         _ = std::fs::remove_file(&beside); // of no use, and perhaps never made
-        Failure::failed(format!("{} is not written: {error}", path.display()))
+        CliError::failed(format!("cannot write {}: {error}", path.display()))
     })
 }
 
 /// Loads the traces at `paths` (a directory stands for all `*.trace` in it)
 /// and merges them.
-pub fn load(paths: &[PathBuf]) -> Result<Trace, Failure> {
+pub fn load(paths: &[PathBuf]) -> Result<Trace, CliError> {
     let mut files = Vec::new();
     for path in paths {
         if !path.is_dir() {
             files.push(path.clone());
             continue;
         }
-        let wrong = |error| Failure::usage(format!("{}: {error}", path.display()));
+        let wrong = |error| CliError::usage(format!("{}: {error}", path.display()));
         let before = files.len();
         for entry in std::fs::read_dir(path).map_err(wrong)? {
             let file = entry.map_err(wrong)?.path();
@@ -50,15 +49,15 @@ pub fn load(paths: &[PathBuf]) -> Result<Trace, Failure> {
             }
         }
         if files.len() == before {
-            return Err(Failure::usage(format!("{}: there is no *.{EXTENSION} in it", path.display())));
+            return Err(CliError::usage(format!("{}: there is no *.{EXTENSION} in it", path.display())));
         }
         files[before..].sort();
     }
-    let traces: Result<Vec<_>, Failure> = files.iter().map(|file| read(file)).collect();
-    merge(traces?).map_err(Failure::usage)
+    let traces: Result<Vec<_>, CliError> = files.iter().map(|file| read(file)).collect();
+    merge(traces?).map_err(CliError::usage)
 }
 
-fn read(path: &Path) -> Result<Trace, Failure> {
-    let file = File::open(path).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
-    Trace::load(BufReader::new(file)).map_err(|error| Failure::usage(format!("{}, {error}", path.display())))
+fn read(path: &Path) -> Result<Trace, CliError> {
+    let file = File::open(path).map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
+    Trace::load(BufReader::new(file)).map_err(|error| CliError::usage(format!("{}, {error}", path.display())))
 }

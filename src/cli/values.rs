@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Reads `500ms`, `20s`, `1.5s`, `10m`, `2h`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("'{text}' is no duration: write 500ms, 20s, 1.5s, 10m or 2h");
+    let wrong = || format!("'{text}' is not a duration: write 500ms, 20s, 1.5s, 10m or 2h");
     let unit_at = text.find(|c: char| c.is_ascii_alphabetic()).ok_or_else(wrong)?;
     let (number, unit) = text.split_at(unit_at);
     let factor = match unit {
@@ -20,49 +20,49 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(number * factor).map_err(|_| wrong())
 }
 
-/// Reads how often something happens in a second: `100`, `0.25`.
+/// Parses a rate per second, such as `100` or `0.25`.
 pub fn rate(text: &str) -> Result<f64, String> {
     let rate = text.parse().ok().filter(|rate| (0.0..=1e6).contains(rate) && (*rate == 0.0 || *rate >= 1e-3));
-    rate.ok_or_else(|| format!("'{text}' is no rate: write a number from 0.001 to 1000000, or 0 for none"))
+    rate.ok_or_else(|| format!("'{text}' is not a rate: write a number from 0.001 to 1000000, or 0 for none"))
 }
 
-/// A duration as people write it.
+/// Formats a duration for display.
 pub fn show(duration: Duration) -> String {
     let seconds = duration.as_secs_f64();
     match seconds {
         s if s < 1.0 => format!("{:.0}ms", s * 1000.0),
         s if s < 120.0 && s.fract() < 0.05 => format!("{s:.0}s"),
         s if s < 120.0 => format!("{s:.1}s"),
-        s => format!("{:.0}m{:02.0}s", (s / 60.0).floor(), s % 60.0),
+        s => format!("{:.0}m{:02.0}s", (s.round() / 60.0).floor(), s.round() % 60.0),
     }
 }
 
-/// Something done to one node at a time of the run: `2@5s`.
+/// A node and a time in the run: `2@5s`.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub struct At {
+pub struct NodeTime {
     /// The node, counted from 1.
     pub node: usize,
     /// When, from the start of the run.
     pub when: Duration,
 }
 
-impl FromStr for At {
+impl FromStr for NodeTime {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (node, when) = text.split_once('@').ok_or_else(|| format!("'{text}' is not NODE@TIME, as in 2@5s"))?;
-        Ok(At { node: node_number(node)?, when: duration(when)? })
+        Ok(NodeTime { node: node_number(node)?, when: duration(when)? })
     }
 }
 
-/// Something done to one node over a span of the run: `3@6s..9s`.
+/// A node and a time span in the run: `3@6s..9s`.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     /// The node, counted from 1.
     pub node: usize,
-    /// From when.
+    /// Start of the span.
     pub from: Duration,
-    /// Until when.
+    /// End of the span.
     pub until: Duration,
 }
 
@@ -82,7 +82,7 @@ impl FromStr for Span {
 }
 
 fn node_number(text: &str) -> Result<usize, String> {
-    text.parse().ok().filter(|n| *n > 0).ok_or_else(|| format!("'{text}' is no node number: nodes count from 1"))
+    text.parse().ok().filter(|n| *n > 0).ok_or_else(|| format!("'{text}' is not a node number: nodes count from 1"))
 }
 
 #[cfg(test)]
@@ -113,13 +113,13 @@ mod tests {
 
     #[test]
     fn faults_read_as_written() {
-        assert_eq!("2@5s".parse(), Ok(At { node: 2, when: Duration::from_secs(5) }));
+        assert_eq!("2@5s".parse(), Ok(NodeTime { node: 2, when: Duration::from_secs(5) }));
         assert_eq!(
             "3@6s..9s".parse(),
             Ok(Span { node: 3, from: Duration::from_secs(6), until: Duration::from_secs(9) })
         );
-        assert!("0@5s".parse::<At>().is_err());
-        assert!("2".parse::<At>().is_err());
+        assert!("0@5s".parse::<NodeTime>().is_err());
+        assert!("2".parse::<NodeTime>().is_err());
         assert!("3@9s..6s".parse::<Span>().is_err());
         assert!("3@9s".parse::<Span>().is_err());
     }

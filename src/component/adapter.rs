@@ -1,54 +1,62 @@
-//! From erased items to typed inputs: the one place where bytes become heads.
+//! Converts type-erased inputs into typed inputs. Message headers are decoded only here.
 
-use super::call::Waiting;
-use super::context::{Context, Ledger, shown};
+use super::call::OpenCalls;
+use super::context::{Context, ContextState, shown};
 use super::effect::Outbox;
-use super::input::{Boot, Delivered, Input};
-use super::item::Item;
-use super::parked::{self, Parked};
+use super::input::{Delivered, Input, StartInfo};
+use super::item::ErasedInput;
+use super::members::{Members, Suspicion};
+use super::parked::{self, ParkedCalls};
+use super::timers::NamedTimers;
 use super::{Manifest, NetComponent};
 use crate::codec::{Items, take_head};
 use crate::error::{CallError, Fault};
-use crate::id::{Kind, Life, MessageId, NodeId};
+use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::time::Time;
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
 
-/// A component's state for people, as names and values.
+/// A component's state in human-readable form, as names and values.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inspection {
     /// Names and values, in the component's order.
     pub rows: Vec<(String, String)>,
+    members: Members,
 }
 
 impl Inspection {
+    /// Returns the members as the component sees them, so that rows can show names.
+    pub(crate) fn members(&self) -> Members {
+        self.members.clone()
+    }
+
     /// Adds a row.
     pub fn row(&mut self, name: impl Into<String>, value: impl ToString) {
         self.rows.push((name.into(), value.to_string()));
     }
 }
 
-/// A component with its types erased: what drivers run.
+/// A type-erased component. Drivers run components through this trait.
 pub trait AnyComponent: Send {
     /// The component's manifest.
     fn manifest(&self) -> &Manifest;
-    /// Hands over one item.
+    /// Passes one input to the component.
     ///
     /// # Errors
     /// The component's fault.
-    fn step(&mut self, item: Item, now: Time, out: &mut dyn Outbox) -> Result<(), Fault>;
-    /// Ends a run of items.
+    fn step(&mut self, item: ErasedInput, now: Time, out: &mut dyn Outbox) -> Result<(), Fault>;
+    /// Ends a run of inputs.
     ///
     /// # Errors
     /// The component's fault.
     fn flush(&mut self, now: Time, out: &mut dyn Outbox) -> Result<(), Fault>;
-    /// Answers the calls that waited until the component is ready. The driver calls this method
+    /// Refuses the calls that are waiting for the component to become ready. The driver calls this method
     /// before it drops a component that failed.
     fn abandon(&mut self, out: &mut dyn Outbox);
     /// How many messages were dropped because they did not decode.
+    #[cfg(feature = "lab")]
     fn malformed(&self) -> u64;
-    /// How many messages of the last block or delivered batch were handled: if
-    /// a step did not return, the next one is that under which it fell.
+    /// Returns how many messages of the last block or delivered batch were handled. After a failed step, this is the
+    /// index of the message that caused the failure.
     fn handled(&self) -> u32;
 }
 
@@ -56,12 +64,13 @@ pub trait AnyComponent: Send {
 pub struct Adapter<C: NetComponent> {
     pub(super) component: C,
     pub(super) manifest: Manifest,
-    pub(super) ledger: Ledger<C>,
-    pub(super) me: Life,
+    pub(super) state: ContextState<C>,
+    pub(super) members: Members,
+    pub(super) me: Incarnation,
     pub(super) malformed: u64,
     pub(super) handled: u32,
     pub(super) consumed: BTreeMap<Kind, u64>,
-    pub(super) parked: Parked,
+    pub(super) parked: ParkedCalls,
 }
 
 impl<C: NetComponent> Adapter<C> {
@@ -71,26 +80,40 @@ impl<C: NetComponent> Adapter<C> {
         Adapter {
             component,
             manifest,
-            ledger: Ledger {
-                timers: Vec::new(),
-                next_timer: 0,
+            state: ContextState {
+                timers: NamedTimers::new(),
+                ended: None,
                 next_token: 0,
                 next_stream: 1,
                 requested: BTreeMap::new(),
-                waiting: Waiting::default(),
+                waiting: OpenCalls::default(),
                 rng: fastrand::Rng::with_seed(seed),
             },
-            me: Life::new(NodeId(0), 0),
+            members: Members::default(),
+            me: Incarnation::new(NodeId(0), 0),
             malformed: 0,
             handled: 0,
             consumed: BTreeMap::new(),
-            parked: Parked::default(),
+            parked: ParkedCalls::default(),
         }
     }
 
     /// The component itself, for tests and checkers.
+    #[cfg(feature = "lab")]
     pub fn component(&self) -> &C {
         &self.component
+    }
+
+    /// Returns the component's description of its state.
+    pub fn inspect(&self) -> Inspection {
+        let mut inspection = Inspection { rows: Vec::new(), members: self.members.clone() };
+        self.component.inspect(&mut inspection);
+        inspection
+    }
+
+    /// Returns the component's description of a message.
+    pub fn explain(&self, message: MessageId) -> Option<String> {
+        self.component.explain(message, &self.members)
     }
 
     fn split(
@@ -99,12 +122,18 @@ impl<C: NetComponent> Adapter<C> {
         out: &mut dyn Outbox,
         run: impl FnOnce(&mut C, &mut Context<'_, C>, &mut u32) -> Result<(), Fault>,
     ) -> Result<(), Fault> {
-        let mut cx = Context { out, ledger: &mut self.ledger, me: self.me, now, component: PhantomData };
+        let mut cx = Context { out, state: &mut self.state, me: self.me, now, members: &self.members };
         self.handled = 0;
         run(&mut self.component, &mut cx, &mut self.handled)
     }
 
-    fn messages(&mut self, from: Life, block: bytes::Bytes, now: Time, out: &mut dyn Outbox) -> Result<(), Fault> {
+    fn messages(
+        &mut self,
+        from: Incarnation,
+        block: bytes::Bytes,
+        now: Time,
+        out: &mut dyn Outbox,
+    ) -> Result<(), Fault> {
         let mut malformed = 0;
         let result = self.split(now, out, |component, cx, handled| {
             let mut items = Items::new(&block);
@@ -128,24 +157,24 @@ impl<C: NetComponent> Adapter<C> {
 }
 
 impl<C: NetComponent> Adapter<C> {
-    /// Hands over the calls that waited, if the component is ready now. Returns whether there were any.
+    /// Passes the parked calls to the component if it is ready now. Returns whether any call was passed.
     fn unpark(&mut self, now: Time, out: &mut dyn Outbox) -> bool {
         let mut any = false;
         while !self.parked.is_empty() && self.component.is_ready() {
             let Some((call, reply_to, deadline)) = self.parked.next(out) else { break };
-            // The item before is handled completely: if a call fails now, only the call is lost.
+            // The previous input was handled completely: if a call fails now, only the call is lost.
             self.handled = u32::MAX;
             any = true;
-            let mut cx = Context { out: &mut *out, ledger: &mut self.ledger, me: self.me, now, component: PhantomData };
+            let mut cx = Context { out: &mut *out, state: &mut self.state, me: self.me, now, members: &self.members };
             call.open(&mut self.component, reply_to, deadline, &mut cx);
         }
         any
     }
 
-    fn take(&mut self, item: Item, now: Time, out: &mut dyn Outbox) -> Result<(), Fault> {
+    fn take(&mut self, item: ErasedInput, now: Time, out: &mut dyn Outbox) -> Result<(), Fault> {
         let input = match item {
-            Item::Messages { from, block } => return self.messages(from, block, now, out),
-            Item::Delivered(delivered) => {
+            ErasedInput::Messages { from, block } => return self.messages(from, block, now, out),
+            ErasedInput::Delivered(delivered) => {
                 *self.consumed.entry(delivered.via).or_insert(0) += delivered.batch.run().len() as u64;
                 return self.split(now, out, |component, cx, handled| {
                     for (index, body) in delivered.batch.iter().enumerate() {
@@ -163,42 +192,49 @@ impl<C: NetComponent> Adapter<C> {
                     Ok(())
                 });
             }
-            Item::Started(boot) => {
-                self.me = boot.me;
-                return self.split(now, out, |component, cx, _| component.handle(Input::Started(&boot), cx));
+            ErasedInput::Started(start_info) => {
+                self.me = start_info.me;
+                return self.split(now, out, |component, cx, _| component.handle(Input::Started(&start_info), cx));
             }
-            Item::Event(event) => {
+            ErasedInput::Event(event) => {
+                if let Some(suspicion) = event.get::<Suspicion>() {
+                    self.members.suspect(suspicion);
+                    if !self.manifest.subscribes.contains(&event.event_type()) {
+                        return Ok(());
+                    }
+                }
                 return self.split(now, out, |component, cx, _| component.handle(Input::Event(&event), cx));
             }
-            Item::Peer(change) => {
-                return self.split(now, out, |component, cx, _| component.handle(Input::Peer(&change), cx));
+            ErasedInput::Peer(change) => {
+                self.state.ended = self.members.apply(&change);
+                let result = self.split(now, out, |component, cx, _| component.handle(Input::Peer(&change), cx));
+                self.state.ended = None;
+                return result;
             }
-            Item::Call { call, reply_to, deadline } => {
+            ErasedInput::Call { call, reply_to, deadline } => {
                 self.handled = 0;
                 if !self.component.is_ready() {
                     self.parked.add(call, reply_to, deadline, out);
                     return Ok(());
                 }
-                let mut cx = Context { out, ledger: &mut self.ledger, me: self.me, now, component: PhantomData };
+                let mut cx = Context { out, state: &mut self.state, me: self.me, now, members: &self.members };
                 call.open(&mut self.component, reply_to, deadline, &mut cx);
                 return Ok(());
             }
-            Item::Timer(parked::DEADLINE) => {
+            ErasedInput::Timer(parked::DEADLINE) => {
                 self.parked.expire(now, out);
                 return Ok(());
             }
-            Item::Timer(id) => {
-                let Some(at) = self.ledger.timers.iter().position(|(_, set)| *set == id) else {
-                    return Ok(()); // cancelled or replaced after it fired
-                };
-                Input::Timer(self.ledger.timers.swap_remove(at).0)
+            ErasedInput::Timer(id) => match self.state.timers.remove(id) {
+                Some(signal) => Input::Signal(signal),
+                None => return Ok(()), // cancelled or replaced after it fired
+            },
+            ErasedInput::Done { token, done } => {
+                let value = done.ok_or_else(|| CallError::Failed("the job panicked".into()));
+                return self.take(ErasedInput::Reply { token, value }, now, out);
             }
-            Item::Done { token, done } => {
-                Input::Done { token, done: done.and_then(|done| done.downcast::<C::Done>().ok()).map(|done| *done) }
-            }
-            Item::Inspect(reply_to) => {
-                let mut inspection = Inspection::default();
-                self.component.inspect(&mut inspection);
+            ErasedInput::Inspect(reply_to) => {
+                let mut inspection = self.inspect();
                 if self.malformed > 0 {
                     inspection.row("malformed messages dropped", self.malformed);
                 }
@@ -208,26 +244,26 @@ impl<C: NetComponent> Adapter<C> {
                 out.reply(reply_to, Box::new(inspection));
                 return Ok(());
             }
-            Item::Explain(message, reply_to) => {
-                out.reply(reply_to, Box::new(self.component.explain(message)));
+            ErasedInput::Explain(message, reply_to) => {
+                out.reply(reply_to, Box::new(self.explain(message)));
                 return Ok(());
             }
-            Item::ExplainRequest(request, reply_to) => {
+            ErasedInput::ExplainRequest(request, reply_to) => {
                 out.reply(reply_to, Box::new(self.component.explain_request(&request)));
                 return Ok(());
             }
-            Item::Request { from, target, batch } => Input::Request { from, target, batch },
-            Item::Progress(progress) => Input::Progress(progress),
-            Item::Reply { token, value } => match self.ledger.waiting.take(token) {
+            ErasedInput::Request { from, target, batch } => Input::Request { from, target, batch },
+            ErasedInput::Progress(progress) => Input::Progress(progress),
+            ErasedInput::Reply { token, value } => match self.state.waiting.take(token) {
                 Some(then) => Input::Signal(then.signal(value)),
                 None => return Ok(()), // see `Context::call_and_forget`
             },
-            Item::Disk { token, result } => Input::Disk { token, result },
-            Item::Stream { id, input } => Input::Stream { id, input },
-            Item::Credit { life, bytes } => Input::Credit { life, bytes },
-            Item::Consumed { channel, bytes } => Input::Consumed { channel, bytes },
-            Item::Load(sample) => Input::Load(sample),
-            Item::Stop => {
+            ErasedInput::Disk { token, result } => Input::Disk { token, result },
+            ErasedInput::Stream { id, input } => Input::Stream { id, input },
+            ErasedInput::Credit { incarnation, bytes } => Input::Credit { incarnation, bytes },
+            ErasedInput::Consumed { channel, bytes } => Input::Consumed { channel, bytes },
+            ErasedInput::Load(sample) => Input::Load(sample),
+            ErasedInput::Stop => {
                 self.parked.refuse_all(&CallError::Stopping, out);
                 Input::Stop
             }
@@ -241,6 +277,7 @@ impl<C: NetComponent> AnyComponent for Adapter<C> {
         &self.manifest
     }
 
+    #[cfg(feature = "lab")]
     fn malformed(&self) -> u64 {
         self.malformed
     }
@@ -249,7 +286,7 @@ impl<C: NetComponent> AnyComponent for Adapter<C> {
         self.handled
     }
 
-    fn step(&mut self, item: Item, now: Time, out: &mut dyn Outbox) -> Result<(), Fault> {
+    fn step(&mut self, item: ErasedInput, now: Time, out: &mut dyn Outbox) -> Result<(), Fault> {
         self.take(item, now, out)?;
         self.unpark(now, out);
         Ok(())
@@ -262,7 +299,7 @@ impl<C: NetComponent> AnyComponent for Adapter<C> {
         }
         self.split(now, out, |component, cx, _| component.flush(cx))?;
         if self.unpark(now, out) {
-            // The flush made the component ready: what it did for the calls is flushed as well.
+            // The flush made the component ready, so flush the effects of the parked calls too.
             self.split(now, out, |component, cx, _| component.flush(cx))?;
         }
         Ok(())
@@ -273,16 +310,16 @@ impl<C: NetComponent> AnyComponent for Adapter<C> {
     }
 }
 
-/// What a component is at the start of a life, for drivers that show it.
+/// Shows the component's name and the node's incarnation.
 impl<C: NetComponent> std::fmt::Debug for Adapter<C> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Adapter({} of {})", self.manifest.name, self.me)
     }
 }
 
-/// The first item of a life.
-impl From<Boot> for Item {
-    fn from(boot: Boot) -> Self {
-        Item::Started(boot)
+/// The first input of an incarnation.
+impl From<StartInfo> for ErasedInput {
+    fn from(start_info: StartInfo) -> Self {
+        ErasedInput::Started(start_info)
     }
 }

@@ -1,72 +1,4 @@
 //! Typed calls between the components of one node.
-//!
-//! The type of a question names the component that answers, and the type of the
-//! answer. A call to the wrong component does not compile.
-//!
-//! ```text
-//!   caller                     driver                     component that answers
-//!   cx.call(question, deadline, signal) -> mailbox -> answer(question, reply, cx)
-//!   Input::Signal(signal(outcome))      <- mailbox <- reply.send(outcome, cx)
-//! ```
-//!
-//! **One deadline.** A call has an absolute deadline in the node's time. A component
-//! that makes further calls for an answer passes [`Reply::deadline`] on. The drivers
-//! wait [`SLACK`] longer, so a component can still report at the deadline what
-//! happened to the data. After that the caller gets [`CallError::TimedOut`].
-//!
-//! **Not ready.** While [`NetComponent::is_ready`] returns `false`, calls wait in the
-//! [`Adapter`](super::Adapter). At their deadline they are answered with
-//! [`CallError::NotReady`].
-//!
-//! A component with a call, used in the simulator:
-//!
-//! ```
-//! use nodewright::component::{Adapter, Answers, Call, Context, Input, Manifest, NetComponent, Reply, Stack};
-//! use nodewright::error::{CallError, Fault};
-//! use nodewright::sim::World;
-//! use std::convert::Infallible;
-//! use std::time::Duration;
-//!
-//! #[derive(Default)]
-//! struct Counter(u64);
-//!
-//! /// Adds a number and returns the total.
-//! struct Add(u64);
-//!
-//! impl Call for Add {
-//!     type To = Counter;
-//!     type Reply = u64;
-//!     type Error = CallError;
-//! }
-//!
-//! impl Answers<Add> for Counter {
-//!     fn answer(&mut self, Add(more): Add, reply: Reply<Add>, cx: &mut Context<'_, Self>) {
-//!         self.0 += more;
-//!         reply.send(Ok(self.0), cx);
-//!     }
-//! }
-//!
-//! impl NetComponent for Counter {
-//!     const NAME: &'static str = "counter";
-//!     type Message = ();
-//!     type Signal = Infallible;
-//!     type Timer = ();
-//!     type Job = Infallible;
-//!     type Done = Infallible;
-//!
-//!     fn manifest(&self) -> Manifest {
-//!         Manifest::new(Self::NAME)
-//!     }
-//!     fn handle(&mut self, _: Input<'_, Self>, _: &mut Context<'_, Self>) -> Result<(), Fault> {
-//!         Ok(())
-//!     }
-//! }
-//!
-//! let mut world = World::new(7);
-//! let alpha = world.add_node("alpha", Stack::of(Counter::default));
-//! assert_eq!(world.call(alpha, Add(2), Duration::from_secs(1)), Ok(2));
-//! assert_eq!(world.call(alpha, Add(3), Duration::from_secs(1)), Ok(5));
-//! ```
 
 use super::context::Context;
 use super::effect::{Erased, ReplyTo};
@@ -84,18 +16,73 @@ use std::time::Duration;
 
 /// How long after the deadline of a call the drivers wait for the answer: 1 s.
 ///
-/// A component that answers exactly at the deadline says more than the driver can.
+/// The extra time lets a component answer at the deadline, with a more precise error than the driver's timeout.
 pub const SLACK: Duration = Duration::from_secs(1);
 
-/// A question to one component of the same node.
+/// A request to one component of the same node.
 ///
-/// See [the module](self) for an example.
+/// The type of a call determines the component that answers, and the type of the
+/// answer. A call to the wrong component does not compile.
+///
+/// ```text
+///   caller                     driver                     component that answers
+///   cx.call(call, deadline, signal) -> mailbox -> answer(call, reply, cx)
+///   Input::Signal(signal(outcome))  <- mailbox <- reply.send(outcome, cx)
+/// ```
+///
+/// **One deadline.** A call has an absolute deadline in the node's time. A component
+/// that makes further calls for an answer passes [`Reply::deadline`] on. The drivers
+/// wait [`SLACK`] longer, so a component can still report at the deadline what
+/// happened to the data. After that the caller gets [`CallError::TimedOut`].
+///
+/// **Not ready.** While [`NetComponent::is_ready`] returns `false`, calls wait.
+/// At their deadline they are answered with
+/// [`CallError::NotReady`].
+///
+/// A component with a call, used in the simulator:
+///
+/// ```
+/// use nodewright::component::{Answers, Call, ComponentStack, Context, NetComponent, Reply};
+/// use nodewright::error::CallError;
+/// use nodewright::sim::World;
+/// use std::time::Duration;
+///
+/// #[derive(Default)]
+/// struct Counter(u64);
+///
+/// /// Adds a number and returns the total.
+/// struct Add(u64);
+///
+/// impl Call for Add {
+///     type To = Counter;
+///     type Reply = u64;
+///     type Error = CallError;
+/// }
+///
+/// impl Answers<Add> for Counter {
+///     fn answer(&mut self, Add(more): Add, reply: Reply<Add>, cx: &mut Context<'_, Self>) {
+///         self.0 += more;
+///         reply.send(Ok(self.0), cx);
+///     }
+/// }
+///
+/// impl NetComponent for Counter {
+///     const NAME: &'static str = "counter";
+///     type Message = ();
+///     type Signal = ();
+/// }
+///
+/// let mut world = World::new(7);
+/// let alpha = world.add_node("alpha", ComponentStack::new(Counter::default));
+/// assert_eq!(world.call(alpha, Add(2), Duration::from_secs(1)), Ok(2));
+/// assert_eq!(world.call(alpha, Add(3), Duration::from_secs(1)), Ok(5));
+/// ```
 pub trait Call: Sized + Send + 'static {
     /// The component that answers.
     type To: Answers<Self>;
-    /// The answer.
+    /// The result of a successful call.
     type Reply: Send + 'static;
-    /// Why there is no answer. Most calls use [`CallError`].
+    /// The error of a failed call. Most calls use [`CallError`].
     type Error: From<CallError> + Send + 'static;
 }
 
@@ -105,7 +92,7 @@ pub trait Answers<Q: Call<To = Self>>: NetComponent {
     fn answer(&mut self, call: Q, reply: Reply<Q>, cx: &mut Context<'_, Self>);
 }
 
-/// The way back to the caller of one call, and the time until which the caller waits.
+/// A handle for answering one call. Also carries the call's deadline.
 ///
 /// The caller gets the first answer; further answers are dropped. `Reply` can be
 /// cloned because exhaustive models copy components.
@@ -131,9 +118,9 @@ impl<Q: Call> Reply<Q> {
         cx.out.reply(self.to, Box::new(answer));
     }
 
-    /// Returns the way back as that of another question with the same answer. So a component can
-    /// keep the callers of both questions in one list.
-    pub fn cast<P: Call<Reply = Q::Reply, Error = Q::Error>>(self) -> Reply<P> {
+    /// Converts this handle to another call type with the same answer type. A component can then keep the callers of
+    /// both types in one list.
+    pub(crate) fn cast<P: Call<Reply = Q::Reply, Error = Q::Error>>(self) -> Reply<P> {
         Reply::new(self.to, self.deadline)
     }
 
@@ -170,10 +157,10 @@ impl<Q> fmt::Debug for Reply<Q> {
     }
 }
 
-/// Answers a question of one type. `C` is the component.
+/// Answers a call of one type. `C` is the component.
 type Opener<C> = fn(&mut C, Erased, ReplyTo, Time, &mut Context<'_, C>);
 
-/// Everything that depends on the type of a question.
+/// The target and the functions for one type of call.
 struct Route {
     to: Kind,
     name: fn() -> &'static str,
@@ -183,13 +170,10 @@ struct Route {
     refuse: fn(CallError) -> Erased,
 }
 
-/// Has one [`Route`] for each type of question.
+/// Provides one [`Route`] for each type of call.
 trait Routed: Call {
     const ROUTE: &'static Route = &Route {
-        to: {
-            assert!(!<Self::To as NetComponent>::NAME.is_empty(), "a component that answers calls needs a `NAME`");
-            Kind::of(<Self::To as NetComponent>::NAME)
-        },
+        to: Kind::of(<Self::To as NetComponent>::NAME),
         name: type_name::<Self>,
         open: &(open::<Self> as Opener<Self::To>),
         refuse: |error| Box::new(Err::<Self::Reply, Self::Error>(error.into())),
@@ -199,13 +183,13 @@ trait Routed: Call {
 impl<Q: Call> Routed for Q {}
 
 fn open<Q: Call>(component: &mut Q::To, call: Erased, to: ReplyTo, deadline: Time, cx: &mut Context<'_, Q::To>) {
-    // `AnyCall::new` is the only place that joins a question and its route, so the types agree.
+    // Only `AnyCall::new` pairs a call with its route, so the types always match.
     if let Ok(call) = call.downcast::<Q>() {
         component.answer(*call, Reply::new(to, deadline), cx);
     }
 }
 
-/// A call whose type only its caller and the component that answers know.
+/// A type-erased call. Only the caller and the answering component know its type.
 pub struct AnyCall {
     call: Erased,
     to: Kind,
@@ -213,7 +197,7 @@ pub struct AnyCall {
 }
 
 impl AnyCall {
-    /// Wraps a question.
+    /// Erases the type of a call.
     pub fn new<Q: Call>(call: Q) -> Self {
         AnyCall { call: Box::new(call), to: Q::ROUTE.to, route: Q::ROUTE }
     }
@@ -229,10 +213,11 @@ impl AnyCall {
         self.to
     }
 
-    /// Returns the question, for models and tests that answer in the place of a component.
+    /// Returns the typed call, for models and tests that answer in place of a component.
     ///
     /// # Errors
-    /// The call, if the question has another type.
+    /// Returns `self` if the call has another type.
+    #[cfg(feature = "lab")]
     pub fn downcast<Q: Call>(self) -> Result<Q, AnyCall> {
         let AnyCall { call, to, route } = self;
         call.downcast::<Q>().map(|call| *call).map_err(|call| AnyCall { call, to, route })
@@ -243,7 +228,7 @@ impl AnyCall {
         (self.route.refuse)(error)
     }
 
-    /// Hands the question to `component`. A component of another type refuses it.
+    /// Passes the call to `component`. A component of another type refuses the call.
     pub(super) fn open<C: NetComponent>(self, component: &mut C, to: ReplyTo, deadline: Time, cx: &mut Context<'_, C>) {
         match self.route.open.downcast_ref::<Opener<C>>() {
             Some(open) => open(component, self.call, to, deadline, cx),
@@ -263,6 +248,7 @@ impl fmt::Debug for AnyCall {
 
 /// Makes the value that answers a call of type `Q`, for models and tests that answer in the
 /// place of a component.
+#[cfg(feature = "lab")]
 pub fn answer_to<Q: Call>(answer: Result<Q::Reply, Q::Error>) -> Erased {
     Box::new(answer)
 }
@@ -277,10 +263,10 @@ pub(crate) fn outcome<R: 'static, E: From<CallError> + 'static>(answer: Result<E
 }
 
 /// Turns the outcome of one call into the signal that the caller chose.
-pub(super) trait Then<C: NetComponent>: Send {
+pub(super) trait Continuation<C: NetComponent>: Send {
     fn signal(self: Box<Self>, answer: Result<Erased, CallError>) -> C::Signal;
     /// Copies the closure, for exhaustive models.
-    fn copy(&self) -> Box<dyn Then<C>>;
+    fn copy(&self) -> Box<dyn Continuation<C>>;
 }
 
 /// A closure that expects a `Result<R, E>`.
@@ -292,7 +278,7 @@ impl<F, R, E> Expects<F, R, E> {
     }
 }
 
-impl<C, F, R, E> Then<C> for Expects<F, R, E>
+impl<C, F, R, E> Continuation<C> for Expects<F, R, E>
 where
     C: NetComponent,
     F: FnOnce(Result<R, E>) -> C::Signal + Clone + Send + 'static,
@@ -303,7 +289,7 @@ where
         (self.0)(outcome(answer))
     }
 
-    fn copy(&self) -> Box<dyn Then<C>> {
+    fn copy(&self) -> Box<dyn Continuation<C>> {
         Box::new(Expects::<F, R, E>::new(self.0.clone()))
     }
 }
@@ -312,36 +298,36 @@ where
 ///
 /// Models share components between threads. The lock makes that possible for closures that are
 /// not `Sync`; no thread ever waits for it.
-pub(super) struct Waiting<C: NetComponent>(BTreeMap<Token, Mutex<Box<dyn Then<C>>>>);
+pub(super) struct OpenCalls<C: NetComponent>(BTreeMap<Token, Mutex<Box<dyn Continuation<C>>>>);
 
-impl<C: NetComponent> Waiting<C> {
-    pub(super) fn add(&mut self, token: Token, then: Box<dyn Then<C>>) {
+impl<C: NetComponent> OpenCalls<C> {
+    pub(super) fn add(&mut self, token: Token, then: Box<dyn Continuation<C>>) {
         self.0.insert(token, Mutex::new(then));
     }
 
-    pub(super) fn take(&mut self, token: Token) -> Option<Box<dyn Then<C>>> {
+    pub(super) fn take(&mut self, token: Token) -> Option<Box<dyn Continuation<C>>> {
         self.0.remove(&token).map(|then| then.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns the signals that the component would get if all calls were refused now. They
-    /// contain what the closures captured, so models can compare them.
+    /// Returns the signal that each open call would produce if refused now. The signals contain the values that the
+    /// closures captured, so models can compare them.
     pub(super) fn refused(&self) -> Vec<(Token, C::Signal)> {
         self.0.iter().map(|(token, then)| (*token, copy(then).signal(Err(CallError::NotReady)))).collect()
     }
 }
 
-fn copy<C: NetComponent>(then: &Mutex<Box<dyn Then<C>>>) -> Box<dyn Then<C>> {
+fn copy<C: NetComponent>(then: &Mutex<Box<dyn Continuation<C>>>) -> Box<dyn Continuation<C>> {
     then.lock().unwrap_or_else(PoisonError::into_inner).copy()
 }
 
-impl<C: NetComponent> Default for Waiting<C> {
+impl<C: NetComponent> Default for OpenCalls<C> {
     fn default() -> Self {
-        Waiting(BTreeMap::new())
+        OpenCalls(BTreeMap::new())
     }
 }
 
-impl<C: NetComponent> Clone for Waiting<C> {
+impl<C: NetComponent> Clone for OpenCalls<C> {
     fn clone(&self) -> Self {
-        Waiting(self.0.iter().map(|(token, then)| (*token, Mutex::new(copy(then)))).collect())
+        OpenCalls(self.0.iter().map(|(token, then)| (*token, Mutex::new(copy(then)))).collect())
     }
 }

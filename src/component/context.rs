@@ -1,27 +1,28 @@
-//! What a component can do, typed.
+//! The typed interface through which a component causes effects.
 
 use super::NetComponent;
-use super::call::{AnyCall, Call, Expects, Waiting};
-use super::effect::{DiskOp, Outbox, StreamId, StreamOp, TimerId, Token};
+use super::call::{AnyCall, Call, Expects, OpenCalls};
+use super::effect::{DiskOp, Outbox, StreamId, StreamOp, Token};
 use super::input::{DeliveredBatch, Lane, Progress, Target, To};
+use super::members::{Members, Peer};
+use super::timers::NamedTimers;
 use crate::codec;
 use crate::error::CallError;
 use crate::event::{AnyEvent, Event};
-use crate::id::{Kind, Life};
+use crate::id::{Incarnation, Kind};
 use crate::time::Time;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::marker::PhantomData;
 use std::time::Duration;
 
 /// Characters of a message that a transcript shows.
 const SHOWN_MAX: usize = 160;
 
-/// A message as JSON, for people. `None` if it has no content, as heartbeats do.
+/// Formats a message as JSON for transcripts. Returns `None` for empty messages such as heartbeats.
 pub(super) fn shown<T: Serialize>(message: &T) -> Option<String> {
     let text = match serde_json::to_string(message) {
         Ok(text) => text,
-        Err(_) => format!("({})", std::any::type_name::<T>()), // JSON has no such keys
+        Err(_) => format!("({})", std::any::type_name::<T>()), // for example, map keys that JSON cannot represent
     };
     let end = text.char_indices().nth(SHOWN_MAX).map(|(end, _)| end);
     match end {
@@ -31,44 +32,58 @@ pub(super) fn shown<T: Serialize>(message: &T) -> Option<String> {
     }
 }
 
-/// What an [`super::Adapter`] keeps for its component between inputs.
-pub(super) struct Ledger<C: NetComponent> {
-    pub(super) timers: Vec<(C::Timer, TimerId)>,
-    pub(super) next_timer: u64,
+/// State that an [`super::Adapter`] keeps for its component between inputs.
+pub(super) struct ContextState<C: NetComponent> {
+    pub(super) timers: NamedTimers<C::Signal>,
     pub(super) next_token: u64,
     pub(super) next_stream: u64,
     pub(super) requested: BTreeMap<(Kind, Target), u64>,
-    pub(super) waiting: Waiting<C>,
+    pub(super) waiting: OpenCalls<C>,
+    /// The peer whose end is the current input.
+    pub(super) ended: Option<Peer>,
     pub(super) rng: fastrand::Rng,
 }
 
 /// Effects, time and randomness for one run of inputs.
 pub struct Context<'a, C: NetComponent> {
     pub(super) out: &'a mut dyn Outbox,
-    pub(super) ledger: &'a mut Ledger<C>,
-    pub(super) me: Life,
+    pub(super) state: &'a mut ContextState<C>,
+    pub(super) me: Incarnation,
     pub(super) now: Time,
-    pub(super) component: PhantomData<C>,
+    pub(super) members: &'a Members,
 }
 
-impl<C: NetComponent> Context<'_, C> {
+impl<'a, C: NetComponent> Context<'a, C> {
     /// The time at which this run of inputs began.
     pub fn now(&self) -> Time {
         self.now
     }
 
-    /// This node's life.
-    pub fn me(&self) -> Life {
+    /// Returns this node's current incarnation.
+    pub fn me(&self) -> Incarnation {
         self.me
     }
 
-    /// Seeded randomness.
-    pub fn rng(&mut self) -> &mut fastrand::Rng {
-        &mut self.ledger.rng
+    /// Returns the known peers, with their names, roles and states.
+    pub fn members(&self) -> &'a Members {
+        self.members
     }
 
-    /// Sends a message to the same component of peers; returns the bytes that
-    /// [`super::Input::Credit`] counts for each of them.
+    /// Returns the peer that the current input, a `PeerChange::Ended`, has removed from the members.
+    pub(crate) fn ended_peer(&self) -> Option<&Peer> {
+        self.state.ended.as_ref()
+    }
+
+    /// Returns the component's seeded random number generator.
+    ///
+    /// The type is [`fastrand::Rng`](https://docs.rs/fastrand/2/fastrand/struct.Rng.html): for example `u64(0..10)`,
+    /// `bool()`, and `fork()` for an independent generator.
+    pub fn rng(&mut self) -> &mut fastrand::Rng {
+        &mut self.state.rng
+    }
+
+    /// Sends a message to the same component on other nodes. Returns the size in bytes that
+    /// [`super::Input::Credit`] counts for each receiver.
     pub fn send(&mut self, to: To, lane: Lane, head: &C::Message) -> u64 {
         self.out.show_sent(&|| shown(head));
         self.out.send(to, lane, &mut |out| codec::put_head(out, head))
@@ -83,7 +98,7 @@ impl<C: NetComponent> Context<'_, C> {
         })
     }
 
-    /// Hands a delivered batch up.
+    /// Delivers a batch to the component `channel`.
     pub fn deliver(&mut self, channel: Kind, batch: DeliveredBatch) {
         self.out.deliver(channel, batch);
     }
@@ -98,12 +113,12 @@ impl<C: NetComponent> Context<'_, C> {
                 write(out);
             }
         });
-        let number = self.ledger.requested.entry((via, target)).or_insert(0);
+        let number = self.state.requested.entry((via, target)).or_insert(0);
         *number += 1;
         *number
     }
 
-    /// Tells a component above how far its requests have come.
+    /// Reports to the component `to` the progress of its requests.
     pub fn progress(&mut self, to: Kind, progress: Progress) {
         self.out.progress(to, progress);
     }
@@ -131,14 +146,14 @@ impl<C: NetComponent> Context<'_, C> {
     /// Makes a call whose type is not known here, as [`Context::call`] does.
     ///
     /// The outcome is `Err` if the component answers with another type than `Result<R, E>`.
-    pub fn call_any<R: 'static, E: From<CallError> + 'static>(
+    pub(crate) fn call_any<R: 'static, E: From<CallError> + 'static>(
         &mut self,
         call: AnyCall,
         deadline: Time,
         signal: impl FnOnce(Result<R, E>) -> C::Signal + Clone + Send + 'static,
     ) {
         let token = self.token();
-        self.ledger.waiting.add(token, Box::new(Expects::<_, R, E>::new(signal)));
+        self.state.waiting.add(token, Box::new(Expects::<_, R, E>::new(signal)));
         self.out.call(token, call, deadline);
     }
 
@@ -147,32 +162,46 @@ impl<C: NetComponent> Context<'_, C> {
         self.out.publish(AnyEvent::new(event));
     }
 
-    /// Sets `timer` to fire after `after`, in place of an equal one.
-    pub fn set_timer(&mut self, timer: C::Timer, after: Duration) {
+    /// Sets a timer that fires once, and then arrives as [`Input::Signal`](super::Input::Signal).
+    ///
+    /// `timer` is a signal, or a value that converts into a signal. An equal timer is replaced and never fires.
+    pub fn set_timer<T>(&mut self, timer: T, after: Duration)
+    where
+        T: Into<C::Signal> + PartialEq + Clone + Send + Sync + 'static,
+    {
         self.cancel_timer(&timer);
-        let id = TimerId(self.ledger.next_timer);
-        self.ledger.next_timer += 1;
-        self.ledger.timers.push((timer, id));
+        let id = self.state.timers.add(timer);
         self.out.timer(id, Some(self.now + after));
     }
 
-    /// Cancels `timer` if it is set.
-    pub fn cancel_timer(&mut self, timer: &C::Timer) {
-        if let Some(at) = self.ledger.timers.iter().position(|(set, _)| set == timer) {
-            let (_, id) = self.ledger.timers.swap_remove(at);
+    /// Cancels `timer` if it is set. A cancelled timer never fires.
+    pub fn cancel_timer<T: Into<C::Signal> + PartialEq + 'static>(&mut self, timer: &T) {
+        if let Some(id) = self.state.timers.find(timer) {
+            self.state.timers.remove(id);
             self.out.timer(id, None);
         }
     }
 
-    /// Whether `timer` is set.
-    pub fn has_timer(&self, timer: &C::Timer) -> bool {
-        self.ledger.timers.iter().any(|(set, _)| set == timer)
+    /// Returns whether `timer` is set.
+    pub fn has_timer<T: Into<C::Signal> + PartialEq + 'static>(&self, timer: &T) -> bool {
+        self.state.timers.find(timer).is_some()
     }
 
-    /// Starts a job.
-    pub fn job(&mut self, job: C::Job) -> Token {
+    /// Runs long `work` on a worker thread, and returns the job's token.
+    ///
+    /// `signal` gets the token and the result, or `None` if the job panicked. Its value arrives as
+    /// [`Input::Signal`](super::Input::Signal).
+    ///
+    /// In the simulator, a job takes up to 5 ms of virtual time. [`NetComponent`] has an example.
+    pub fn job<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce() -> T + Send + 'static,
+        signal: impl FnOnce(Token, Option<T>) -> C::Signal + Clone + Send + 'static,
+    ) -> Token {
         let token = self.token();
-        self.out.job(token, Box::new(move || Box::new(C::run(job))));
+        let signal = move |result: Result<T, CallError>| signal(token, result.ok());
+        self.state.waiting.add(token, Box::new(Expects::<_, T, CallError>::new(signal)));
+        self.out.job(token, Box::new(move || Box::new(Ok::<T, CallError>(work()))));
         token
     }
 
@@ -185,8 +214,8 @@ impl<C: NetComponent> Context<'_, C> {
 
     /// Opens a stream ([`StreamOp::OpenPeer`] or [`StreamOp::OpenFile`]).
     pub fn open_stream(&mut self, open: StreamOp) -> StreamId {
-        let id = StreamId(self.ledger.next_stream);
-        self.ledger.next_stream += 2;
+        let id = StreamId(self.state.next_stream);
+        self.state.next_stream += 2;
         self.out.stream(id, open);
         id
     }
@@ -196,20 +225,19 @@ impl<C: NetComponent> Context<'_, C> {
         self.out.stream(id, op);
     }
 
-    /// Ends a peer's life on this node.
-    pub fn end_life(&mut self, life: Life) {
-        self.out.end_life(life);
+    /// Excludes a peer's incarnation on this node.
+    pub fn exclude(&mut self, incarnation: Incarnation) {
+        self.out.exclude(incarnation);
     }
 
-    /// When this life was last heard of on the wire, link acknowledgements
-    /// not counted.
-    pub fn last_heard(&self, life: Life) -> Option<Time> {
-        self.out.last_heard(life)
+    /// Returns when data from this incarnation was last received. Link acknowledgements do not count.
+    pub fn last_heard(&self, incarnation: Incarnation) -> Option<Time> {
+        self.out.last_heard(incarnation)
     }
 
     fn token(&mut self) -> Token {
-        let token = Token(self.ledger.next_token);
-        self.ledger.next_token += 1;
+        let token = Token(self.state.next_token);
+        self.state.next_token += 1;
         token
     }
 }

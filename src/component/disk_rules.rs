@@ -1,28 +1,28 @@
-//! What every driver refuses before it touches a file, so that a component
-//! meets one rule in the world and on a machine.
+//! Validates disk operations. Every driver runs these checks first, so the simulator and a real machine apply the
+//! same rules.
 
 use super::effect::DiskOp;
 use std::io::{self, ErrorKind};
 
-/// Most bytes of a name between two `/`: one less than file systems take,
-/// since a driver puts [`RESERVED`] behind it.
+/// Maximum length of a path segment in bytes. One byte below the limit of file systems, because a driver may
+/// append [`RESERVED`].
 const PART_BYTES_MAX: usize = 254;
-/// Most bytes of a whole name.
+/// Maximum length of a whole name in bytes.
 const NAME_BYTES_MAX: usize = 1024;
-/// Names that end so are the driver's own.
+/// Names that end with this character are reserved for the driver.
 pub(crate) const RESERVED: char = '~';
 
 impl DiskOp {
-    /// Most bytes that one [`DiskOp::Read`] brings; a longer file is read in
-    /// several, each from where the last one ended.
+    /// Maximum number of bytes that one [`DiskOp::Read`] returns. Read longer files in several operations with
+    /// increasing offsets.
     pub const READ_BYTES_MAX: u64 = 16 << 20;
-    /// Longest file, in bytes.
+    /// Maximum file size in bytes.
     pub const FILE_BYTES_MAX: u64 = 1 << 40;
 
-    /// Whether an operation may be performed at all.
+    /// Checks the names and sizes of the operation.
     ///
     /// # Errors
-    /// `InvalidInput` for a name that is none, `FileTooLarge` for a file that
+    /// `InvalidInput` for an invalid name, `FileTooLarge` for a file that
     /// would be longer than [`DiskOp::FILE_BYTES_MAX`].
     pub(crate) fn check(&self) -> io::Result<()> {
         match self {
@@ -49,10 +49,10 @@ impl DiskOp {
     }
 }
 
-/// Whether `name` is a plain name inside a component's directory.
+/// Checks that `name` is a plain relative path inside a component's directory.
 ///
 /// # Errors
-/// `InvalidInput` where it is not.
+/// `InvalidInput` for any other name.
 pub(crate) fn check_name(name: &str) -> io::Result<()> {
     let plain = |part: &str| {
         !matches!(part, "" | "." | "..")
@@ -63,7 +63,7 @@ pub(crate) fn check_name(name: &str) -> io::Result<()> {
     if name.len() <= NAME_BYTES_MAX && name.split('/').all(plain) {
         return Ok(());
     }
-    let text = format!("'{name}' is no plain name inside the component's directory");
+    let text = format!("'{name}' is not a valid name inside the component's directory");
     Err(io::Error::new(ErrorKind::InvalidInput, text))
 }
 

@@ -1,13 +1,13 @@
-//! Everything that can leave a component.
+//! The effects that a component can cause.
 //!
-//! Effects are performed in the order in which they were made; a crash may
-//! fall after any of them. Nothing that acknowledges comes before the sync
-//! that it rests on.
+//! Effects are performed in the order of their creation, and the node may crash after any effect. So a component
+//! must sync data to disk before it acknowledges that data.
 
 use super::call::AnyCall;
 use super::input::{DeliveredBatch, Lane, Progress, Target, To};
+use super::timers::TimerId;
 use crate::event::AnyEvent;
-use crate::id::{Kind, Life};
+use crate::id::{Incarnation, Kind};
 use crate::time::Time;
 use bytes::Bytes;
 use std::any::Any;
@@ -15,30 +15,26 @@ use std::any::Any;
 /// A value whose type the receiving component knows.
 pub type Erased = Box<dyn Any + Send>;
 
-/// Names an outstanding call, job or disk operation of one component.
+/// Identifies a pending call, job or disk operation of one component.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Token(pub u64);
 
-/// Where a call's answer goes: a component of this node, or the user
+/// The receiver of a call's answer: a component of this node, or the user
 /// ([`ReplyTo::USER`]).
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReplyTo {
     /// The calling component.
     pub component: Kind,
-    /// Its token.
+    /// Identifies the call within the calling component.
     pub token: Token,
 }
 
 impl ReplyTo {
-    /// The component number under which the node's handle calls.
+    /// The component kind used for calls from the node's handle.
     pub const USER: Kind = Kind(0);
 }
 
-/// Names a timer of one component.
-#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct TimerId(pub u64);
-
-/// Names a stream of one component.
+/// Identifies a stream of one component.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
 
@@ -46,65 +42,61 @@ pub struct StreamId(pub u64);
 /// simulator.
 pub type ErasedJob = Box<dyn FnOnce() -> Erased + Send>;
 
-/// A disk operation inside the component's own directory. Names are plain file
-/// names with `/` between directories: never absolute, no empty part, no `.` or
-/// `..`, and none that ends with `~`, which is the driver's own; at most 254
-/// bytes a part and 1024 in all. Anything else is refused as `InvalidInput`.
-/// Directories that are missing above a file that is written are made, durably.
+/// A disk operation inside the component's own directory.
 ///
-/// What the operations promise is all that a component may rest on, on a
-/// machine and in the simulator's disk ([`crate::sim::DiskFaults`]): after a
-/// crash what was not synced is there or not, each write by itself, in part, or
-/// as zeros. After a failed sync the same holds of all that it was to make
-/// durable, *and a later sync that succeeds says nothing of it*: write it again,
-/// to another file (Rebello et al., *Can Applications Recover from fsync
-/// Failures?*, ATC 2020). After a failed write any part of it may be in the
-/// file.
+/// Names are relative paths with `/` as the separator, at most 254 bytes per segment and 1024 bytes in total.
+/// A segment must not be empty, be `.` or `..`, or end with `~`, which is reserved for the driver. Invalid names fail
+/// with `InvalidInput`. Writing a file creates its missing parent directories durably.
+///
+/// A component may rely only on the documented guarantees, both on a real disk and in the simulator
+/// ([`crate::sim::DiskFaults`]):
+///
+/// - After a crash, each unsynced write may independently be complete, partial, missing, or replaced by zeros.
+/// - After a failed sync, the same applies to all writes that the sync covered, *even if a later sync succeeds*.
+///   Write the data again to another file (Rebello et al., *Can Applications Recover from fsync Failures?*, ATC 2020).
+/// - After a failed write, the file may contain any part of the data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DiskOp {
-    /// Appends to a file, making it where it is not there. Not durable.
+    /// Appends to a file, and creates the file if necessary. Not durable.
     Append {
-        /// File.
+        /// Path of the file, relative to the component's directory.
         name: String,
-        /// What to append.
+        /// The data to append.
         bytes: Bytes,
     },
-    /// Writes at an offset, with zeros before it where the file is shorter.
+    /// Writes at an offset. A shorter file is first extended with zeros.
     /// Not durable.
     WriteAt {
-        /// File.
+        /// Path of the file, relative to the component's directory.
         name: String,
-        /// Where.
+        /// Position in the file, in bytes.
         offset: u64,
-        /// What.
+        /// The data to write.
         bytes: Bytes,
     },
-    /// Makes all earlier writes to the file durable (fdatasync); a new file's
-    /// name only [`DiskOp::SyncDir`] does.
+    /// Makes all earlier writes to the file durable (fdatasync). The name of a new file becomes durable only after
+    /// [`DiskOp::SyncDir`].
     Sync {
-        /// File.
+        /// Path of the file, relative to the component's directory.
         name: String,
     },
-    /// Gives the file this length, in preallocated zeros where it grows. Not
-    /// durable.
+    /// Sets the file's length. A growing file is extended with preallocated zeros. Not durable.
     Allocate {
-        /// File.
+        /// Path of the file, relative to the component's directory.
         name: String,
-        /// Bytes.
+        /// The new length in bytes.
         bytes: u64,
     },
-    /// Replaces the file's whole content, durably, all or nothing; its
-    /// directory is synced with it. After an error the file is the old one or
-    /// the new one, and a crash may still turn the new one into the old.
+    /// Replaces the file's content atomically and durably, and syncs its directory. After an error, the file has
+    /// either the old or the new content, and a crash may still restore the old content.
     Replace {
-        /// File.
+        /// Path of the file, relative to the component's directory.
         name: String,
         /// The new content.
         bytes: Bytes,
     },
-    /// Renames a file within the component's directory, in place of one that
-    /// has that name: a crash leaves the old state or the new one. Durable once
-    /// the directories of both names are synced.
+    /// Atomically renames a file within the component's directory, replacing any file with the new name. The rename
+    /// is durable once the directories of both names are synced.
     Rename {
         /// Old name.
         from: String,
@@ -116,71 +108,68 @@ pub enum DiskOp {
         /// Directory; empty for the component's own.
         name: String,
     },
-    /// Reads at most `bytes` from `offset`, and at most
-    /// [`DiskOp::READ_BYTES_MAX`]; fewer otherwise only at the end of the file.
+    /// Reads `bytes` bytes from `offset`, but at most [`DiskOp::READ_BYTES_MAX`]. Apart from this limit, a short read
+    /// happens only at the end of the file.
     Read {
-        /// File.
+        /// Path of the file, relative to the component's directory.
         name: String,
-        /// Where.
+        /// Position in the file, in bytes.
         offset: u64,
-        /// How much at the most.
+        /// Maximum number of bytes to read.
         bytes: u64,
     },
-    /// Lists a directory's files by name, without its directories; nothing for
-    /// a directory that is not there.
+    /// Lists the files of a directory by name, skipping subdirectories. A missing directory gives an empty list.
     List {
         /// Directory; empty for the component's own.
         name: String,
     },
     /// Removes a file. Succeeds also if the file does not exist.
     Remove {
-        /// File.
+        /// Path of the file, relative to the component's directory.
         name: String,
     },
 }
 
-/// What a component does on streams.
+/// An operation of a component on a stream.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StreamOp {
     /// Opens a stream to the same component of a peer.
     OpenPeer {
-        /// The peer's life.
-        life: Life,
-        /// Name told to the peer.
+        /// The peer to open the stream to.
+        incarnation: Incarnation,
+        /// The stream's name, which the peer receives.
         name: String,
     },
     /// Opens a file of the component's directory for reading from `offset`.
     OpenFile {
-        /// File.
+        /// Path of the file, relative to the component's directory.
         name: String,
-        /// Where to begin.
+        /// Position of the first byte to read.
         offset: u64,
     },
-    /// Writes; only as much as was said to be writable.
+    /// Writes bytes, at most as many as `StreamInput::Writable` has allowed.
     Write(Bytes),
     /// Grants the other side this many more bytes.
     Grant(u64),
     /// No more bytes follow.
     Finish,
-    /// Cuts the stream, telling the other side why.
+    /// Aborts the stream and sends the reason to the other side.
     Reset(String),
 }
 
-/// Where a component's effects go: threads in the runtime, a list in the
-/// simulator and in tests.
+/// Receives a component's effects. The runtime passes them to threads; the simulator and tests collect them in a list.
 pub trait Outbox {
-    /// Sends what `write` encodes to the same component of peers. Encoded
-    /// once, straight into the lane's block, whatever the number of peers.
+    /// Sends a message to the same component on other nodes. `write` encodes the message directly into the lane's
+    /// block, once for all receivers.
     /// Never blocks. Returns the bytes counted by [`super::Input::Credit`].
     fn send(&mut self, to: To, lane: Lane, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64;
-    /// Hands a delivered batch up to the component with kind `channel`.
+    /// Delivers a batch to the component with kind `channel`.
     fn deliver(&mut self, channel: Kind, batch: DeliveredBatch);
-    /// Tells the delivery component `via` that `bytes` of what it delivered
-    /// on channel `channel` were handled.
+    /// Reports to the delivery component `via` that `bytes` delivered bytes on `channel` were handled.
     fn consumed(&mut self, via: Kind, channel: Kind, bytes: u64);
-    /// Asks the delivery component `via` to broadcast what `write` encodes.
+    /// Requests that the delivery component `via` broadcasts the message encoded by `write`.
     fn request(&mut self, via: Kind, target: Target, write: &mut dyn FnMut(&mut Vec<u8>));
-    /// Tells a component above how far its requests have come.
+    /// Reports to the component `to` the progress of its requests.
     fn progress(&mut self, to: Kind, progress: Progress);
     /// Calls a component of this node. If there is no answer, the driver answers with
     /// [`CallError::TimedOut`](crate::error::CallError) [`SLACK`](super::SLACK) after
@@ -197,32 +186,32 @@ pub trait Outbox {
     /// Starts a disk operation. One component's operations are performed in
     /// order.
     fn disk(&mut self, token: Token, op: DiskOp);
-    /// Acts on a stream. Streams that a component opens have ids with the
-    /// lowest bit set; those opened towards it have it clear.
+    /// Performs an operation on a stream. Streams that the component opens have odd ids; incoming streams have
+    /// even ids.
     fn stream(&mut self, id: StreamId, op: StreamOp);
-    /// Ends a peer's life on this node: its session is closed, it is refused
-    /// from now on, and every component is told.
-    fn end_life(&mut self, life: Life);
-    /// When bytes from this life, other than link acknowledgements, were last
-    /// received.
-    fn last_heard(&self, life: Life) -> Option<Time>;
+    /// Excludes a peer's incarnation on this node: closes its session, rejects it from now on, and notifies all
+    /// components.
+    fn exclude(&mut self, incarnation: Incarnation);
+    /// Returns when data from this incarnation was last received. Link acknowledgements do not count.
+    fn last_heard(&self, incarnation: Incarnation) -> Option<Time>;
     /// Shows the message that is sent next, for transcripts of the simulator. Other drivers ignore it.
     fn show_sent(&mut self, text: &dyn Fn() -> Option<String>) {
         let _ = text;
     }
     /// Shows a message that the component receives now. Other drivers ignore it.
-    fn show_received(&mut self, from: Life, text: &dyn Fn() -> Option<String>) {
+    fn show_received(&mut self, from: Incarnation, text: &dyn Fn() -> Option<String>) {
         let _ = (from, text);
     }
 }
 
 /// An effect as a value.
-pub enum Effect {
+#[cfg(feature = "lab")]
+pub enum ComponentEffect {
     /// See [`Outbox::send`]; the message is one item's content.
     Send {
-        /// To whom.
+        /// The receivers.
         to: To,
-        /// On which lane.
+        /// The lane that carries the message.
         lane: Lane,
         /// The encoded message.
         message: Bytes,
@@ -235,14 +224,14 @@ pub enum Effect {
         via: Kind,
         /// The channel.
         channel: Kind,
-        /// Bytes.
+        /// Number of bytes handled.
         bytes: u64,
     },
     /// See [`Outbox::request`].
     Request {
         /// The delivery component.
         via: Kind,
-        /// To whom.
+        /// The receivers.
         target: Target,
         /// The encoded message.
         message: Bytes,
@@ -253,9 +242,9 @@ pub enum Effect {
     Call {
         /// The caller's token.
         token: Token,
-        /// The question.
+        /// The type-erased call.
         call: AnyCall,
-        /// Until when the caller waits.
+        /// The caller's deadline, in the node's time.
         deadline: Time,
     },
     /// See [`Outbox::reply`].
@@ -270,71 +259,74 @@ pub enum Effect {
     Disk(Token, DiskOp),
     /// See [`Outbox::stream`].
     Stream(StreamId, StreamOp),
-    /// See [`Outbox::end_life`].
-    EndLife(Life),
+    /// See [`Outbox::exclude`].
+    Exclude(Incarnation),
 }
 
-/// An outbox that keeps effects as a list, which its owner can cut anywhere.
+/// An outbox that collects effects in a list. The owner can truncate the list to simulate a crash.
+#[cfg(feature = "lab")]
 #[derive(Default)]
 pub struct Effects {
     /// The effects so far, in order.
-    pub list: Vec<Effect>,
-    /// What [`Outbox::last_heard`] answers.
-    pub heard: std::collections::BTreeMap<Life, Time>,
+    pub list: Vec<ComponentEffect>,
+    /// The times that [`Outbox::last_heard`] returns.
+    pub heard: std::collections::BTreeMap<Incarnation, Time>,
 }
 
-/// What `write` writes, as shared bytes.
+/// Runs `write` and returns its output as shared bytes.
+#[cfg(feature = "lab")]
 fn encoded(write: &mut dyn FnMut(&mut Vec<u8>)) -> Bytes {
     let mut message = Vec::new();
     write(&mut message);
     Bytes::from(message)
 }
 
+#[cfg(feature = "lab")]
 impl Outbox for Effects {
     fn send(&mut self, to: To, lane: Lane, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
         let message = encoded(write);
         let bytes = message.len() as u64;
-        self.list.push(Effect::Send { to, lane, message });
+        self.list.push(ComponentEffect::Send { to, lane, message });
         bytes
     }
     fn deliver(&mut self, channel: Kind, batch: DeliveredBatch) {
-        self.list.push(Effect::Deliver(channel, batch));
+        self.list.push(ComponentEffect::Deliver(channel, batch));
     }
     fn consumed(&mut self, via: Kind, channel: Kind, bytes: u64) {
-        self.list.push(Effect::Consumed { via, channel, bytes });
+        self.list.push(ComponentEffect::Consumed { via, channel, bytes });
     }
     fn request(&mut self, via: Kind, target: Target, write: &mut dyn FnMut(&mut Vec<u8>)) {
         let message = encoded(write);
-        self.list.push(Effect::Request { via, target, message });
+        self.list.push(ComponentEffect::Request { via, target, message });
     }
     fn progress(&mut self, to: Kind, progress: Progress) {
-        self.list.push(Effect::Progress(to, progress));
+        self.list.push(ComponentEffect::Progress(to, progress));
     }
     fn call(&mut self, token: Token, call: AnyCall, deadline: Time) {
-        self.list.push(Effect::Call { token, call, deadline });
+        self.list.push(ComponentEffect::Call { token, call, deadline });
     }
     fn reply(&mut self, to: ReplyTo, value: Erased) {
-        self.list.push(Effect::Reply(to, value));
+        self.list.push(ComponentEffect::Reply(to, value));
     }
     fn publish(&mut self, event: AnyEvent) {
-        self.list.push(Effect::Publish(event));
+        self.list.push(ComponentEffect::Publish(event));
     }
     fn timer(&mut self, timer: TimerId, at: Option<Time>) {
-        self.list.push(Effect::Timer(timer, at));
+        self.list.push(ComponentEffect::Timer(timer, at));
     }
     fn job(&mut self, token: Token, job: ErasedJob) {
-        self.list.push(Effect::Job(token, job));
+        self.list.push(ComponentEffect::Job(token, job));
     }
     fn disk(&mut self, token: Token, op: DiskOp) {
-        self.list.push(Effect::Disk(token, op));
+        self.list.push(ComponentEffect::Disk(token, op));
     }
     fn stream(&mut self, id: StreamId, op: StreamOp) {
-        self.list.push(Effect::Stream(id, op));
+        self.list.push(ComponentEffect::Stream(id, op));
     }
-    fn end_life(&mut self, life: Life) {
-        self.list.push(Effect::EndLife(life));
+    fn exclude(&mut self, incarnation: Incarnation) {
+        self.list.push(ComponentEffect::Exclude(incarnation));
     }
-    fn last_heard(&self, life: Life) -> Option<Time> {
-        self.heard.get(&life).copied()
+    fn last_heard(&self, incarnation: Incarnation) -> Option<Time> {
+        self.heard.get(&incarnation).copied()
     }
 }

@@ -1,100 +1,50 @@
-//! Everything that can reach a component.
+//! The inputs that a component can receive.
 
 use super::NetComponent;
 use super::effect::{StreamId, Token};
+use super::members::PeerChange;
 use crate::codec::Batch;
 use crate::event::AnyEvent;
-use crate::id::{Kind, Life, MessageId, NodeId};
+use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
 
-/// What a component is told at the start of a life.
+/// Information that a component receives when an incarnation of its node starts.
 #[derive(Clone, Debug)]
-pub struct Boot {
-    /// This life.
-    pub me: Life,
+pub struct StartInfo {
+    /// This node's current incarnation.
+    pub me: Incarnation,
     /// The node's name.
     pub name: Arc<str>,
-    /// How many voters are configured, this node included where it is one. Where the
-    /// node has a replicated log, they are the first list of several
-    /// ([`VoterList`](crate::protocol::membership::VoterList)).
+    /// Number of configured voters, including this node if it is a voter. With a replicated log, this is only the size
+    /// of the initial voter set.
     pub voters: usize,
-    /// Whether this node is a configured voter (else a listener, or a joiner).
+    /// Whether this node is a configured voter. False for observers and joining nodes.
     pub voter: bool,
 }
 
-impl Boot {
-    /// How many voters are a majority.
+impl StartInfo {
+    /// Returns the size of a majority of the configured voters.
     pub fn majority(&self) -> usize {
         self.voters / 2 + 1
     }
 }
 
-/// What a peer is to this node.
-#[derive(Copy, Clone, PartialEq, Eq, Debug, Hash, PartialOrd, Ord)]
-pub enum PeerRole {
-    /// A configured member with a vote.
-    Voter,
-    /// A member that joined through a sponsor, without a vote.
-    Listener,
-    /// A member that came at run time and links with all: without a vote in
-    /// the configured list; what it takes part in is for that to decide.
-    Joiner,
-    /// A client: linked, no member, not part of [`To::All`].
-    Client,
-}
-
-/// Something that happened to a peer's life, told to every component in the
-/// same order relative to that peer's messages.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PeerChange {
-    /// A life of a peer is known and linked: before its first message.
-    Joined {
-        /// The life.
-        life: Life,
-        /// What it is to this node.
-        role: PeerRole,
-        /// Its name.
-        name: Arc<str>,
-    },
-    /// That life is over for this node: a newer life took its place, a
-    /// majority ended it, or it said that it leaves. What was queued for it is
-    /// gone, and nothing from it arrives any more.
-    Ended {
-        /// The life.
-        life: Life,
-        /// Why.
-        why: EndedWhy,
-    },
-}
-
-/// Why a peer's life is over.
-#[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
-pub enum EndedWhy {
-    /// A newer life of the same node appeared.
-    Succeeded,
-    /// A majority of the voters ended it.
-    Decided,
-    /// It announced that it leaves (or, a client, closed its connection).
-    Left,
-}
-
-/// To whom a frame goes.
+/// The receivers of a frame.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
 pub enum To {
-    /// Every other voter, linked or not yet: what is sent before the first
-    /// contact is queued for the first life that appears.
+    /// All other voters. Messages for a voter that has never connected are queued for its first incarnation.
     All,
-    /// One life; dropped if that life is over or was never linked.
-    Life(Life),
+    /// One incarnation. The message is dropped if that incarnation has ended or was never connected.
+    Incarnation(Incarnation),
 }
 
-/// Links keep order within a lane, not between lanes.
+/// A channel within a link. Messages keep their order within a lane, but not between lanes.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Lane {
-    /// Not sequenced, not resent, dropped while the link is down: heartbeats.
+    /// Heartbeats. This lane is unordered and unreliable: messages are sent once, and dropped while the link is down.
     Probe = 0,
     /// Acknowledgements, votes, small requests.
     Control = 1,
@@ -114,7 +64,7 @@ impl Lane {
     }
 }
 
-/// To whom a broadcast request goes.
+/// The receivers of a broadcast request.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash, PartialOrd, Ord)]
 pub enum Target {
     /// All members, this node included.
@@ -123,25 +73,24 @@ pub enum Target {
     Node(NodeId),
 }
 
-/// Clock readings that a delivery carries, where the node has clocks.
+/// Logical timestamps of a delivered batch, if the node has clocks.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash)]
-pub struct Stamp {
+pub struct Timestamps {
     /// Lamport time of the batch's first message; message i has this plus i.
     pub lamport: Option<u64>,
     /// Vector time of the batch's last message.
-    pub vector: Option<Arc<[(Life, u64)]>>,
+    pub vector: Option<Arc<[(Incarnation, u64)]>>,
 }
 
-/// A batch on its way up, from a delivery component to the component (or the
-/// user) whose channel it was broadcast on.
+/// A batch that a delivery component passes to the component, or the user, on whose channel it was broadcast.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeliveredBatch {
     /// The first message's id; the others differ in `index`.
     pub id: MessageId,
     /// The delivery component, to which consumption is reported.
     pub via: Kind,
-    /// Clock readings.
-    pub stamp: Stamp,
+    /// Logical times of the broadcast.
+    pub stamp: Timestamps,
     /// The messages.
     pub batch: Batch,
 }
@@ -149,20 +98,20 @@ pub struct DeliveredBatch {
 /// One delivered message.
 #[derive(Debug)]
 pub struct Delivered<'a> {
-    /// Its id.
+    /// Identifies the message in the whole cluster.
     pub id: MessageId,
-    /// The delivery component it came through.
+    /// The delivery component that carried the message.
     pub via: Kind,
-    /// Clock readings of its batch.
-    pub stamp: &'a Stamp,
+    /// Timestamps of the message's batch.
+    pub stamp: &'a Timestamps,
     /// The message's bytes as they were broadcast.
     pub body: &'a [u8],
-    /// The batch it stands in, for those who keep bytes without copying.
+    /// The batch that contains the message. Use it to keep the bytes without copying.
     pub batch: &'a Batch,
 }
 
-/// How far a component's requests to one delivery and target have come. All
-/// counts are cumulative over a life, so a lost or joined report costs nothing.
+/// Progress of a component's requests to one delivery and target. All counts are cumulative within an incarnation,
+/// so reports can safely be lost or merged.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
 pub struct Progress {
     /// The delivery component.
@@ -171,16 +120,16 @@ pub struct Progress {
     pub target: Target,
     /// Messages for which the guarantee is met.
     pub delivered: u64,
-    /// Messages that no live node lacks.
+    /// Messages that all live nodes have.
     pub stable: u64,
-    /// Bytes of batches whose copy was released: room for more.
+    /// Bytes of batches whose stored copy was released, which frees space in the window.
     pub released_bytes: u64,
-    /// Messages that were refused or whose target's life ended; counted in
-    /// `delivered` and `stable` too, so that those stay cumulative.
-    pub failed: Option<Failed>,
+    /// Messages that were refused or whose target has ended. They also count in `delivered` and `stable`, to keep
+    /// these counts cumulative.
+    pub failed: Option<FailedRange>,
 }
 
-/// Names one requested broadcast.
+/// Identifies one requested broadcast.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
 pub struct RequestNumber {
     /// The component that requested it.
@@ -191,39 +140,39 @@ pub struct RequestNumber {
     pub number: u64,
 }
 
-/// What a delivery component knows of a broadcast that is still in progress.
+/// The state of a broadcast in progress, as reported by its delivery component.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RequestState {
-    /// The message's id, once it has one.
+    /// The message's id, if already assigned.
     pub id: Option<MessageId>,
-    /// What is missing, for people.
+    /// A human-readable reason for the delay.
     pub waits_for: String,
 }
 
-/// The newest run of failed requests.
+/// The most recent range of failed requests.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
-pub struct Failed {
+pub struct FailedRange {
     /// First failed request, counted from 1.
     pub first: u64,
     /// Last failed request.
     pub last: u64,
-    /// Why.
-    pub why: FailedWhy,
+    /// The reason for the failure.
+    pub why: FailureReason,
 }
 
 /// Why a request failed.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
-pub enum FailedWhy {
-    /// The life it was for ended, or this node was removed from the voters: others
-    /// may or may not have received it.
+pub enum FailureReason {
+    /// The target incarnation ended, or this node was removed from the voters. Other nodes may have received the
+    /// message.
     Ended,
-    /// Who has no vote cannot broadcast: a listener, a node that its log does not list.
+    /// Only voters can broadcast. This node is an observer, or is missing from the log's voter set.
     NotAVoter,
     /// This delivery does not support the target.
     Target,
 }
 
-/// A sample of this machine's load, handed in by the driver.
+/// A sample of this machine's load, provided by the driver.
 #[derive(Copy, Clone, PartialEq, Debug)]
 pub struct LoadSample {
     /// Processor use, 0 to 100.
@@ -232,10 +181,10 @@ pub struct LoadSample {
     pub memory_percent: f64,
 }
 
-/// What a disk operation brought.
+/// The result of a successful disk operation.
 #[derive(Debug)]
 pub enum DiskDone {
-    /// Done, and where it was a sync or an atomic replace, durable.
+    /// The operation completed. After a sync or an atomic replace, the data is durable.
     Ok,
     /// The bytes read (shorter than asked at the end of the file).
     Read(Bytes),
@@ -243,14 +192,14 @@ pub enum DiskDone {
     List(Vec<(String, u64)>),
 }
 
-/// What happens on a stream. Bytes flow only as far as the consumer granted.
+/// An event on a stream. The sender may write only as many bytes as the receiver has granted.
 #[derive(Debug)]
 pub enum StreamInput {
-    /// It is open; for an incoming one, by whom and under which name.
+    /// The stream is open. For an incoming stream, the fields give the opener and the name.
     Opened {
         /// The peer, or `None` for a client's connection or a file.
-        peer: Option<Life>,
-        /// Name given by the opener (dialect, file, transfer).
+        peer: Option<Incarnation>,
+        /// Name given by the opener (client protocol, file or transfer).
         name: String,
     },
     /// The next bytes.
@@ -259,49 +208,41 @@ pub enum StreamInput {
     Writable(u64),
     /// The other side wrote its last byte; all bytes arrived.
     Finished,
-    /// Cut: what was not acknowledged by the other side is unknown.
+    /// The stream was aborted. Bytes that the other side has not acknowledged may be lost.
     Reset(String),
 }
 
 /// One input, typed for the component `C`.
+#[non_exhaustive]
 pub enum Input<'a, C: NetComponent> {
-    /// The life begins; always the first input.
-    Started(&'a Boot),
-    /// A message from a peer's same component.
+    /// The incarnation has started. Always the first input.
+    Started(&'a StartInfo),
+    /// A message from the same component on another node.
     Message {
-        /// The sending life.
-        from: Life,
-        /// The typed head.
+        /// The sender.
+        from: Incarnation,
+        /// The message that the peer passed to [`Context::send`](super::Context::send).
         head: C::Message,
-        /// What follows the head.
+        /// The raw bytes after the header.
         body: Bytes,
     },
     /// A request from a component above, to broadcast a batch (deliveries only).
     Request {
         /// The requesting component: the channel of the broadcast.
         from: Kind,
-        /// To whom.
+        /// The receivers.
         target: Target,
         /// The messages.
         batch: Batch,
     },
     /// A message was delivered on this component's channel.
     Delivered(Delivered<'a>),
-    /// How far this component's broadcasts have come.
+    /// The progress of this component's broadcasts.
     Progress(Progress),
-    /// An event that the manifest says it hears.
+    /// An event to which the component's manifest subscribes.
     Event(&'a AnyEvent),
-    /// A timer fired.
-    Timer(C::Timer),
-    /// The outcome of a [typed call](super::call) that this component made.
+    /// A timer has fired, a call has its outcome, or a job is done.
     Signal(C::Signal),
-    /// A job is done.
-    Done {
-        /// The job's token.
-        token: Token,
-        /// Its result, or `None` if it panicked.
-        done: Option<C::Done>,
-    },
     /// A disk operation is done.
     Disk {
         /// The operation's token.
@@ -309,20 +250,19 @@ pub enum Input<'a, C: NetComponent> {
         /// Its result.
         result: io::Result<DiskDone>,
     },
-    /// Something happened on a stream.
+    /// An event on a stream.
     Stream {
-        /// Which.
+        /// The affected stream.
         id: StreamId,
-        /// What.
+        /// The stream event.
         input: StreamInput,
     },
-    /// Something happened to a peer's life.
+    /// An incarnation of a peer has connected or ended.
     Peer(&'a PeerChange),
-    /// A life's link acknowledged this many of the bytes that this component
-    /// sent to it (manifest `wants_credit`).
+    /// A peer's link acknowledged bytes that this component sent. Needs `wants_credit` in the manifest.
     Credit {
-        /// The acknowledging life.
-        life: Life,
+        /// The peer that acknowledged.
+        incarnation: Incarnation,
         /// Bytes, counted as they were sent.
         bytes: u64,
     },
@@ -330,7 +270,7 @@ pub enum Input<'a, C: NetComponent> {
     Consumed {
         /// The channel.
         channel: Kind,
-        /// Bytes.
+        /// Number of bytes handled.
         bytes: u64,
     },
     /// A sample of the machine's load.

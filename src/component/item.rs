@@ -1,28 +1,27 @@
-//! Inputs with their types erased: what mailboxes carry, in both drivers.
+//! Type-erased inputs, which the mailboxes of both drivers carry.
 
 use super::call::AnyCall;
-use super::effect::{Erased, ReplyTo, StreamId, TimerId, Token};
-use super::input::{
-    Boot, DeliveredBatch, DiskDone, LoadSample, PeerChange, Progress, RequestNumber, StreamInput, Target,
-};
+use super::effect::{Erased, ReplyTo, StreamId, Token};
+use super::input::{DeliveredBatch, DiskDone, LoadSample, Progress, RequestNumber, StartInfo, StreamInput, Target};
+use super::members::PeerChange;
+use super::timers::TimerId;
 use crate::codec::Batch;
 use crate::error::CallError;
 use crate::event::AnyEvent;
-use crate::id::{Kind, Life, MessageId};
+use crate::id::{Incarnation, Kind, MessageId};
 use crate::time::Time;
 use bytes::Bytes;
 use std::io;
 
-/// One input with its types erased; [`Adapter`](super::Adapter) gives the types
-/// back.
+/// A type-erased input. The [`Adapter`](super::Adapter) restores its types.
 #[derive(Debug)]
-pub enum Item {
+pub enum ErasedInput {
     /// See [`Input::Started`](super::Input::Started).
-    Started(Boot),
-    /// A block of messages from a peer's same component.
+    Started(StartInfo),
+    /// A block of messages from the same component on another node.
     Messages {
-        /// The sending life.
-        from: Life,
+        /// The sender.
+        from: Incarnation,
         /// The block: see [`crate::codec`].
         block: Bytes,
     },
@@ -30,7 +29,7 @@ pub enum Item {
     Request {
         /// The requesting component.
         from: Kind,
-        /// To whom.
+        /// The receivers.
         target: Target,
         /// The messages.
         batch: Batch,
@@ -41,15 +40,15 @@ pub enum Item {
     Progress(Progress),
     /// See [`Input::Event`](super::Input::Event).
     Event(AnyEvent),
-    /// See [`Input::Timer`](super::Input::Timer).
+    /// A timer has fired.
     Timer(TimerId),
     /// A [typed call](super::call).
     Call {
-        /// The question.
+        /// The type-erased call.
         call: AnyCall,
-        /// Where the answer goes.
+        /// The receiver of the answer.
         reply_to: ReplyTo,
-        /// Until when the caller waits, in the node's time.
+        /// The caller's deadline, in the node's time.
         deadline: Time,
     },
     /// The answer to a call of this component, which becomes an
@@ -60,11 +59,11 @@ pub enum Item {
         /// The answer.
         value: Result<Erased, CallError>,
     },
-    /// See [`Input::Done`](super::Input::Done).
+    /// A job is done.
     Done {
         /// The job's token.
         token: Token,
-        /// A boxed `C::Done`; `None` if the job panicked.
+        /// The job's result; `None` if the job panicked.
         done: Option<Erased>,
     },
     /// See [`Input::Disk`](super::Input::Disk).
@@ -76,38 +75,43 @@ pub enum Item {
     },
     /// See [`Input::Stream`](super::Input::Stream).
     Stream {
-        /// Which.
+        /// The affected stream.
         id: StreamId,
-        /// What.
+        /// The stream event.
         input: StreamInput,
     },
     /// See [`Input::Peer`](super::Input::Peer).
     Peer(PeerChange),
     /// See [`Input::Credit`](super::Input::Credit).
     Credit {
-        /// The acknowledging life.
-        life: Life,
-        /// Bytes.
+        /// The peer that acknowledged.
+        incarnation: Incarnation,
+        /// Number of bytes acknowledged.
         bytes: u64,
     },
     /// See [`Input::Consumed`](super::Input::Consumed).
     Consumed {
         /// The channel.
         channel: Kind,
-        /// Bytes.
+        /// Number of bytes handled.
         bytes: u64,
     },
     /// See [`Input::Load`](super::Input::Load).
     Load(LoadSample),
-    /// Asks for the component's state, for people: answered with an
+    /// Requests the component's state in human-readable form. The answer is an
     /// [`Inspection`](super::Inspection).
     Inspect(ReplyTo),
-    /// Asks what the component knows of a message: answered with an
+    /// Requests a description of a message's state. The answer is an
     /// `Option<String>`.
     Explain(MessageId, ReplyTo),
-    /// Asks a delivery component for the state of a requested broadcast: answered with an
+    /// Requests the state of a broadcast from a delivery component. The answer is an
     /// `Option<RequestState>`.
     ExplainRequest(RequestNumber, ReplyTo),
     /// See [`Input::Stop`](super::Input::Stop).
     Stop,
+}
+
+/// Opens the answer to `Inspect`, `Explain` or `ExplainRequest`. `T` is the type that the variant names.
+pub(crate) fn description<T: 'static>(answer: Erased) -> Option<T> {
+    answer.downcast().ok().map(|answer| *answer)
 }

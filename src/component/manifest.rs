@@ -1,5 +1,4 @@
-//! What a component says of itself before it runs: the resolver composes
-//! nodes from manifests alone.
+//! The static description of a component. The resolver composes nodes using only these manifests.
 
 use crate::event::EventType;
 use crate::id::Kind;
@@ -13,35 +12,34 @@ pub type Capability = &'static str;
 
 /// How a component is run.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
-pub enum Run {
+pub enum RunMode {
     /// On a thread of its own.
     #[default]
     Thread,
-    /// On a thread of its own, but whoever hands it an input while it is idle
-    /// may run it in place and save the hand-over (about 20 us to a sleeping
-    /// thread). Only for components whose steps are short and never block.
-    InPlace,
+    /// On its own thread, or inline: while the component is idle, a thread that passes an input may run it directly.
+    /// This saves about 20 us for waking a thread. Only for components whose steps are short and never block.
+    Inline,
 }
 
-/// What follows when a component panics.
+/// Selects whether a component's failure restarts the component or the whole node.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
-pub enum Role {
-    /// Its lost state would break a guarantee: the node restarts as a new life.
-    Protocol,
-    /// It can begin anew alone (budget 5 restarts in 30 s, then the node).
+pub enum RestartPolicy {
+    /// The node restarts as a new incarnation, because losing the component's state would break a guarantee.
+    RestartNode,
+    /// Only the component restarts. After 5 restarts within 30 s, the node restarts instead.
     #[default]
-    Leaf,
+    RestartComponent,
 }
 
-/// Something excluded, and why.
+/// A capability that cannot be combined with a component, and the reason.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Exclusion {
-    /// The capability that must not be there.
+pub struct ComponentConflict {
+    /// The conflicting capability.
     pub capability: Capability,
-    /// The reason, for people.
+    /// The reason, shown in the error message.
     pub why: &'static str,
-    /// The builder call that mends it.
-    pub mend: &'static str,
+    /// The builder call that fixes the conflict.
+    pub fix: &'static str,
 }
 
 /// A component's description of itself.
@@ -49,43 +47,43 @@ pub struct Exclusion {
 pub struct Manifest {
     /// Stable name, unique in a node.
     pub name: ComponentName,
-    /// What it offers.
+    /// Capabilities that the component offers to others.
     pub provides: Vec<Capability>,
-    /// What must be there; a missing part with a default is added.
+    /// Capabilities that the component needs. A missing provider is added if there is a default.
     pub requires: Vec<Capability>,
-    /// What it uses where it is there.
+    /// Capabilities that the component uses if they are present.
     pub wants: Vec<Capability>,
-    /// What must not be there.
-    pub excludes: Vec<Exclusion>,
-    /// Events that it hears.
-    pub hears: Vec<EventType>,
-    /// How it is run.
-    pub run: Run,
-    /// What follows when it panics.
-    pub role: Role,
-    /// Whether it is told what links acknowledged (`Input::Credit`).
+    /// Capabilities that must be absent from the node.
+    pub conflicts: Vec<ComponentConflict>,
+    /// Event types that the component receives.
+    pub subscribes: Vec<EventType>,
+    /// Selects the threads that may run the component.
+    pub run_mode: RunMode,
+    /// Selects whether a failure restarts the component or the node.
+    pub restart_policy: RestartPolicy,
+    /// Whether the component receives link acknowledgements (`Input::Credit`).
     pub wants_credit: bool,
-    /// Whether it is handed samples of the machine's load (`Input::Load`), about
-    /// one a second. Nothing is measured where nobody wants it.
+    /// Whether the component receives samples of the machine's load (`Input::Load`), about once a second. The load is
+    /// measured only if a component sets this flag.
     pub wants_load: bool,
-    /// Threads that run only this component's jobs. 0: the jobs run on the threads that all
-    /// components share. The simulator has no threads and ignores the number.
+    /// Number of threads reserved for this component's jobs. With 0, the jobs run on the shared worker pool.
+    /// The simulator has no threads and ignores the number.
     pub job_threads: usize,
-    /// Client dialects that it speaks on the node's port: the first bytes of a
-    /// connection that are its own. An empty one takes every connection that says
-    /// something and is nobody else's; one component of a node may have it.
-    pub dialects: Vec<&'static [u8]>,
-    /// Whether its directory is the node's own, rather than one of its name below it:
-    /// for what people look for there.
-    pub at_home: bool,
+    /// Client protocols that the component serves on the node's port, each identified by the first bytes of a
+    /// connection. An empty prefix matches all remaining connections that send data. Only one component per node may
+    /// use the empty prefix.
+    pub client_protocols: Vec<&'static [u8]>,
+    /// Whether the component stores its files directly in the node's directory, where users can find them easily.
+    /// By default, it uses a subdirectory with its name.
+    pub uses_node_directory: bool,
     /// The guarantee, with its failure assumption, for the plan.
     pub guarantee: &'static str,
-    /// Ceiling of what it keeps in memory, in bytes, for `peers` other nodes.
+    /// Returns the component's maximum memory use in bytes, for `peers` other nodes.
     pub memory_ceiling: Option<fn(peers: usize) -> u64>,
 }
 
 impl Manifest {
-    /// A manifest with this name and nothing else.
+    /// Creates a manifest with this name and defaults for all other fields.
     pub fn new(name: ComponentName) -> Self {
         Manifest { name, ..Manifest::default() }
     }
@@ -93,5 +91,11 @@ impl Manifest {
     /// The component's wire kind.
     pub fn kind(&self) -> Kind {
         Kind::of(self.name)
+    }
+
+    /// Returns the events that a driver passes to the component. The table of members always needs the suspicions.
+    pub(crate) fn events(&self) -> Vec<EventType> {
+        let suspicion = EventType::of::<super::members::Suspicion>();
+        self.subscribes.iter().copied().filter(|event| *event != suspicion).chain([suspicion]).collect()
     }
 }

@@ -1,9 +1,8 @@
 //! The component contract: inputs and the time go in, effects come out.
 //!
-//! A component is a pure state machine. It never names a thread, a channel, a
-//! socket, a file, the clock or a source of randomness; all of these are
-//! handed in or asked for. The same component therefore runs on threads
-//! ([`crate::runtime`]) and in virtual time ([`crate::sim`]).
+//! A component is a pure state machine. It never accesses threads, channels, sockets, files, the clock or a source
+//! of randomness directly: a driver provides them. The same component therefore runs on threads
+//! ([`Node::start`](crate::Node::start)) and in virtual time ([`crate::sim`]).
 //!
 //! ```text
 //!   above    request v   ^ delivered, progress        user, services, own components
@@ -14,43 +13,61 @@
 //!   below    send v      ^ message                    the same component of peers
 //! ```
 //!
-//! A driver drains a component's mailbox, hands over the inputs one by one,
-//! calls [`NetComponent::flush`] once and only then lets blocks go: what can
-//! be joined is joined.
+//! A driver drains a component's mailbox and passes the inputs one by one. This is a *run* of inputs. The driver
+//! then calls [`NetComponent::flush`] once, and only then sends the blocks, so that messages are batched.
 
 mod adapter;
-pub mod call;
+pub(crate) mod call;
 mod context;
 mod disk_rules;
-pub mod effect;
-pub mod input;
+pub(crate) mod effect;
+pub(crate) mod input;
 mod item;
-pub mod manifest;
+pub(crate) mod manifest;
+mod members;
 mod modelled;
 mod parked;
 mod plan;
-pub mod resolve;
-pub mod stack;
+pub(crate) mod resolve;
+pub(crate) mod stack;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod wiring;
 
-pub use adapter::{Adapter, AnyComponent, Inspection};
-pub use call::{Answers, AnyCall, Call, Reply, SLACK, answer_to};
+pub use crate::codec::Batch;
+pub use crate::time::Time;
+pub use adapter::Inspection;
+pub use call::{Answers, Call, Reply, SLACK};
 pub use context::Context;
 pub(crate) use disk_rules::{RESERVED, check_name};
-pub use effect::{DiskOp, Effect, Effects, Erased, Outbox, ReplyTo, StreamId, StreamOp, TimerId, Token};
+pub use effect::{DiskOp, StreamId, StreamOp, Token};
 pub use input::{
-    Boot, Delivered, DeliveredBatch, DiskDone, EndedWhy, Failed, FailedWhy, Input, Lane, LoadSample, PeerChange,
-    PeerRole, Progress, RequestNumber, RequestState, Stamp, StreamInput, Target, To,
+    Delivered, DeliveredBatch, DiskDone, FailedRange, FailureReason, Input, Lane, LoadSample, Progress, RequestNumber,
+    RequestState, StartInfo, StreamInput, Target, Timestamps, To,
 };
-pub use item::Item;
-pub use manifest::{Capability, ComponentName, Exclusion, Manifest, Role, Run};
-pub use modelled::{Modelled, Uncompared};
-pub use plan::{Plan, Planned, Why};
-pub use resolve::{Catalogue, Part, WhenMissing, resolve};
-pub use stack::{Factory, Stack};
+pub(crate) use item::description;
+pub use manifest::{Capability, ComponentConflict, ComponentName, Manifest, RestartPolicy, RunMode};
+pub use members::{EndReason, Members, Peer, PeerChange, PeerRole, Suspicion};
+pub use plan::{InclusionReason, Plan, Planned};
+pub use stack::ComponentStack;
 pub use wiring::{WiringFault, WiringReport};
+
+#[cfg(feature = "lab")]
+pub use {
+    call::answer_to,
+    effect::{ComponentEffect, Effects},
+};
+internal! {
+    use adapter::{Adapter, AnyComponent};
+    use call::AnyCall;
+    use effect::{Erased, Outbox, ReplyTo};
+    use item::ErasedInput;
+    use modelled::{ModelState, NotCompared};
+    use resolve::{Catalogue, RequestedComponent, WhenMissing, resolve};
+    use stack::Factory;
+    use timers::TimerId;
+}
 
 use crate::error::Fault;
 use crate::id::MessageId;
@@ -58,29 +75,84 @@ use serde::{Serialize, de::DeserializeOwned};
 
 /// A pluggable part of a node.
 ///
-/// Types that a component has no use for are `()` (message, timer) or
-/// [`std::convert::Infallible`] (signal, job, done).
+/// [`Node::has_component`](crate::Node::has_component) adds a component to a node. [`Call`] explains calls.
+///
+/// This component has a timer, messages, and a call that a job answers:
+///
+/// ```
+/// use nodewright::component::{Answers, Call, ComponentStack, Context, Input, Lane, NetComponent, Reply, To};
+/// use nodewright::error::{CallError, Fault};
+/// use nodewright::sim::World;
+/// use std::time::Duration;
+///
+/// /// Sends a number to each peer once a second, and stores the received numbers.
+/// #[derive(Default)]
+/// struct Collector(Vec<u64>);
+///
+/// #[derive(Clone, PartialEq)]
+/// enum Signal {
+///     Tick,
+///     Summed(Reply<Sum>, Option<u64>),
+/// }
+///
+/// impl NetComponent for Collector {
+///     const NAME: &'static str = "collector";
+///     type Message = u64;
+///     type Signal = Signal;
+///
+///     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+///         match input {
+///             Input::Started(_) | Input::Signal(Signal::Tick) => {
+///                 for peer in cx.members().iter().filter(|peer| peer.connected) {
+///                     cx.send(To::Incarnation(peer.incarnation), Lane::Data, &7);
+///                 }
+///                 cx.set_timer(Signal::Tick, Duration::from_secs(1)); // a timer fires only once
+///             }
+///             Input::Message { head: number, .. } => self.0.push(number),
+///             Input::Signal(Signal::Summed(reply, sum)) => {
+///                 reply.send(sum.ok_or(CallError::Failed("the job panicked".into())), cx);
+///             }
+///             _ => {}
+///         }
+///         Ok(())
+///     }
+/// }
+///
+/// /// Returns the sum of the numbers since the last call.
+/// struct Sum;
+///
+/// impl Call for Sum {
+///     type To = Collector;
+///     type Reply = u64;
+///     type Error = CallError;
+/// }
+///
+/// impl Answers<Sum> for Collector {
+///     fn answer(&mut self, _: Sum, reply: Reply<Sum>, cx: &mut Context<'_, Self>) {
+///         let numbers = std::mem::take(&mut self.0);
+///         cx.job(move || numbers.iter().sum(), |_, sum| Signal::Summed(reply, sum));
+///     }
+/// }
+///
+/// let mut world = World::new(1);
+/// let [alpha, _] = ["alpha", "beta"].map(|name| world.add_node(name, ComponentStack::new(Collector::default)));
+/// world.run_for(Duration::from_millis(3500));
+/// assert_eq!(world.call(alpha, Sum, Duration::from_secs(1)), Ok(21));
+/// ```
 pub trait NetComponent: Sized + Send + 'static {
-    /// Name of the component, as in its manifest. Calls find the component by this name, so
-    /// a component that answers calls must set it.
-    const NAME: &'static str = "";
+    /// The component's name, unique in a node. Calls and messages find the component by this name.
+    const NAME: &'static str;
 
-    /// Heads of the messages between peers' same components; whatever follows
-    /// a head is its body, raw bytes.
+    /// Messages to the same component of other nodes; `()` if there are none.
     type Message: Serialize + DeserializeOwned;
-    /// Outcomes of the component's own calls, as [`Context::call`] returns them: see
-    /// [`Input::Signal`].
+    /// The component's own inputs: fired timers, outcomes of calls, and results of jobs; `()` if there are none.
+    /// Signals arrive as [`Input::Signal`].
     type Signal: Send + 'static;
-    /// Its named timers: setting an equal one replaces it, a cancelled or
-    /// replaced one never fires.
-    type Timer: Clone + Eq + Send + 'static;
-    /// Long work, as data.
-    type Job: Send + 'static;
-    /// What a job brings.
-    type Done: Send + 'static;
 
-    /// What it is and needs; must not depend on state.
-    fn manifest(&self) -> Manifest;
+    /// Describes the component and its requirements. The result must not depend on the component's state.
+    fn manifest(&self) -> Manifest {
+        Manifest::new(Self::NAME)
+    }
 
     /// Returns whether the component can answer calls. Until then, calls wait; at their
     /// deadline they are answered with [`NotReady`](crate::error::CallError::NotReady).
@@ -91,11 +163,13 @@ pub trait NetComponent: Sized + Send + 'static {
     /// Handles one input.
     ///
     /// # Errors
-    /// A [`Fault`] stops the component; its [`Role`] says what follows.
-    fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault>;
+    /// A [`Fault`] stops the component. Its [`RestartPolicy`] selects whether the component or the node restarts.
+    fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        let _ = (input, cx);
+        Ok(())
+    }
 
-    /// Called once after a run of inputs: acknowledgements and sends that can
-    /// be joined belong here.
+    /// Called once after a run of inputs. Send batched acknowledgements and messages here.
     ///
     /// # Errors
     /// As [`NetComponent::handle`].
@@ -104,20 +178,14 @@ pub trait NetComponent: Sized + Send + 'static {
         Ok(())
     }
 
-    /// Performs a job, off the component's thread.
-    fn run(job: Self::Job) -> Self::Done {
-        let _ = job;
-        unreachable!("a component that starts jobs implements `run`")
-    }
-
-    /// Describes its state, for people.
+    /// Describes the component's state in human-readable form.
     fn inspect(&self, into: &mut Inspection) {
         let _ = into;
     }
 
-    /// Says what it knows of a message and what that waits for.
-    fn explain(&self, message: MessageId) -> Option<String> {
-        let _ = message;
+    /// Describes the state of a message and the reason for any delay. Returns `None` for an unknown message.
+    fn explain(&self, message: MessageId, members: &Members) -> Option<String> {
+        let _ = (message, members);
         None
     }
 

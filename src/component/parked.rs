@@ -1,7 +1,8 @@
 //! Calls that wait because their component is not ready.
 
 use super::call::AnyCall;
-use super::effect::{Outbox, ReplyTo, TimerId};
+use super::effect::{Outbox, ReplyTo};
+use super::timers::TimerId;
 use crate::error::CallError;
 use crate::time::Time;
 use std::collections::VecDeque;
@@ -9,26 +10,26 @@ use std::sync::{Mutex, PoisonError};
 
 /// The timer for the earliest deadline. Components number their timers from 0.
 pub(super) const DEADLINE: TimerId = TimerId(u64::MAX);
-/// Most calls that wait; further calls are answered with `NotReady` at once.
+/// Maximum number of waiting calls. Further calls are answered with `NotReady` at once.
 const PARKED_MAX: usize = 4096;
 
-struct Call {
+struct ParkedCall {
     /// The lock is never contended: it lets models share components between threads.
     call: Mutex<AnyCall>,
     reply_to: ReplyTo,
     deadline: Time,
 }
 
-/// Takes the lock of a call that nobody else uses.
+/// Accesses a call through an exclusive reference, without locking.
 fn question(call: &mut Mutex<AnyCall>) -> &mut AnyCall {
     call.get_mut().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Calls in the order in which they arrived.
+/// Waiting calls in arrival order.
 #[derive(Default)]
-pub(super) struct Parked(VecDeque<Call>);
+pub(super) struct ParkedCalls(VecDeque<ParkedCall>);
 
-impl Parked {
+impl ParkedCalls {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -43,7 +44,7 @@ impl Parked {
             return out.reply(reply_to, call.refusal(CallError::NotReady));
         }
         let earliest = self.earliest();
-        self.0.push_back(Call { call: Mutex::new(call), reply_to, deadline });
+        self.0.push_back(ParkedCall { call: Mutex::new(call), reply_to, deadline });
         if earliest.is_none_or(|earliest| deadline < earliest) {
             out.timer(DEADLINE, Some(deadline));
         }
@@ -51,7 +52,7 @@ impl Parked {
 
     /// Returns the oldest call.
     pub(super) fn next(&mut self, out: &mut dyn Outbox) -> Option<(AnyCall, ReplyTo, Time)> {
-        let Call { call, reply_to, deadline } = self.0.pop_front()?;
+        let ParkedCall { call, reply_to, deadline } = self.0.pop_front()?;
         if self.0.is_empty() {
             out.timer(DEADLINE, None);
         }

@@ -1,14 +1,14 @@
-//! What a node consists of, and why: the outcome of the resolver, for people.
+//! The resolver's result in human-readable form: a node's components and the reason why each is included.
 
 use super::wiring::listed;
-use super::{Capability, ComponentName, Manifest, Role, Run};
+use super::{Capability, ComponentName, Manifest, RestartPolicy, RunMode};
 use crate::id::Kind;
 use std::fmt;
 
 /// A resolved composition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// What is said of the node as a whole, as names and values.
+    /// Properties of the whole node, as names and values.
     pub about: Vec<(String, String)>,
     /// The components in start order; they stop in reverse.
     pub components: Vec<Planned>,
@@ -19,42 +19,42 @@ pub struct Plan {
 /// One component of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Planned {
-    /// Its name.
+    /// The name in the component's manifest.
     pub name: ComponentName,
-    /// Its wire kind.
+    /// The number that identifies the component on the wire.
     pub kind: Kind,
-    /// The builder call that composes it.
+    /// The builder call that adds the component.
     pub call: String,
-    /// Why it is there.
-    pub why: Why,
-    /// What it provides.
+    /// The reason why the component is included.
+    pub why: InclusionReason,
+    /// Capabilities that the component provides.
     pub provides: Vec<Capability>,
-    /// What it requires or wants, and who provides that.
+    /// Required and wanted capabilities, each with its provider.
     pub uses: Vec<(Capability, ComponentName)>,
-    /// What it promises, and under which failure assumption.
+    /// The component's guarantee and its failure assumption.
     pub guarantee: &'static str,
-    /// Most bytes that it keeps, for [`Plan::peers`] other nodes.
+    /// Maximum memory use in bytes, for [`Plan::peers`] other nodes.
     pub memory_ceiling: Option<u64>,
-    /// How it is run.
-    pub run: Run,
-    /// What follows when it panics.
-    pub role: Role,
+    /// Selects the threads that may run the component.
+    pub run: RunMode,
+    /// Selects whether a failure restarts the component or the node.
+    pub role: RestartPolicy,
 }
 
 /// Why a component is part of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Why {
-    /// Its builder call was made.
+pub enum InclusionReason {
+    /// A builder call requested the component.
     AskedFor,
-    /// Others require what it provides, and it is the default.
+    /// The component is the default provider of a required capability.
     Required {
-        /// Who requires, and which capability.
+        /// The requiring components, each with the required capability.
         by: Vec<(ComponentName, Capability)>,
     },
 }
 
 impl Planned {
-    pub(super) fn new(manifest: &Manifest, call: &str, why: Why, peers: usize) -> Self {
+    pub(super) fn new(manifest: &Manifest, call: &str, why: InclusionReason, peers: usize) -> Self {
         Planned {
             name: manifest.name,
             kind: manifest.kind(),
@@ -64,20 +64,19 @@ impl Planned {
             uses: Vec::new(),
             guarantee: manifest.guarantee,
             memory_ceiling: manifest.memory_ceiling.map(|ceiling| ceiling(peers)),
-            run: manifest.run,
-            role: manifest.role,
+            run: manifest.run_mode,
+            role: manifest.restart_policy,
         }
     }
 }
 
 impl Plan {
-    /// Threads that the components take; links and the pool add theirs.
+    /// Returns the number of component threads. Links and the worker pool use additional threads.
     pub fn threads(&self) -> usize {
         self.components.len()
     }
 
-    /// Sum of the components' ceilings, in bytes; those that state none are
-    /// not in it.
+    /// Returns the sum of the components' memory ceilings in bytes. Components without a ceiling are skipped.
     pub fn memory_ceiling(&self) -> u64 {
         self.components.iter().filter_map(|component| component.memory_ceiling).sum()
     }
@@ -88,7 +87,7 @@ impl Plan {
     }
 }
 
-/// Bytes for people, in powers of 1024.
+/// Formats a size in B, KiB, MiB or GiB.
 fn bytes_text(bytes: u64) -> String {
     match bytes {
         0..1024 => format!("{bytes} B"),
@@ -108,10 +107,10 @@ impl fmt::Display for Plan {
         for component in &self.components {
             writeln!(f, "  {} {:?}", component.name, component.kind)?;
             match &component.why {
-                Why::AskedFor => writeln!(f, "    asked for by {}", component.call)?,
-                Why::Required { by } => {
+                InclusionReason::AskedFor => writeln!(f, "    asked for by {}", component.call)?,
+                InclusionReason::Required { by } => {
                     let by = by.iter().map(|(name, capability)| format!("{name} requires \"{capability}\""));
-                    writeln!(f, "    added because {}; {} would say so", listed(by), component.call)?;
+                    writeln!(f, "    added because {}; to add it explicitly, use {}", listed(by), component.call)?;
                 }
             }
             if !component.guarantee.is_empty() {
@@ -122,12 +121,12 @@ impl fmt::Display for Plan {
                 writeln!(f, "    uses {}", listed(uses))?;
             }
             let run = match component.run {
-                Run::Thread => "a thread of its own",
-                Run::InPlace => "a thread of its own, run in place while idle",
+                RunMode::Thread => "a thread of its own",
+                RunMode::Inline => "a thread of its own, run inline while idle",
             };
             let role = match component.role {
-                Role::Protocol => "a panic begins a new life of the node",
-                Role::Leaf => "a panic restarts it alone",
+                RestartPolicy::RestartNode => "a panic restarts the node",
+                RestartPolicy::RestartComponent => "a panic restarts only the component",
             };
             let memory = component
                 .memory_ceiling

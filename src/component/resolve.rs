@@ -1,31 +1,29 @@
-//! From builder calls to a stack: the order of the calls does not matter, a
-//! missing part with a sensible default is added and the plan says why, and
-//! all faults are reported together.
+//! Resolves builder calls into a component stack. The order of the calls does not matter. Missing components that
+//! have a default are added, and the plan gives the reason. All faults are reported together.
 //!
-//! Components start in the order of their requirements (Kahn's topological
-//! sort; among those that are ready the ones whose wants are there come first,
-//! then the lesser name). What a component wants orders it too, but never
-//! makes a circle a fault.
+//! Components start after the components that they require (Kahn's topological sort). Among the ready components,
+//! the resolver prefers those whose wanted capabilities have started, and then sorts by name. So `wants` affects the
+//! order, but a cycle through `wants` is allowed.
 
-use super::plan::{Plan, Planned, Why};
+use super::plan::{InclusionReason, Plan, Planned};
 use super::wiring::{WiringFault, WiringReport};
-use super::{Capability, ComponentName, Factory, Manifest, Stack};
+use super::{Capability, ComponentName, ComponentStack, Factory, Manifest};
 use crate::id::Kind;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A component and the builder call that composes it.
+/// A component and the builder call that adds it.
 #[derive(Clone, Debug)]
-pub struct Part {
-    /// Makes it.
+pub struct RequestedComponent {
+    /// Creates the component.
     pub factory: Factory,
     /// The call, as a user writes it: `.has_reliable_delivery()`.
     pub call: String,
 }
 
-impl Part {
-    /// The component of `factory`, composed by `call`.
+impl RequestedComponent {
+    /// Pairs a factory with the builder call that added it.
     pub fn new(factory: Factory, call: impl Into<String>) -> Self {
-        Part { factory, call: call.into() }
+        RequestedComponent { factory, call: call.into() }
     }
 
     fn manifest(&self) -> &Manifest {
@@ -41,35 +39,35 @@ impl Part {
     }
 }
 
-/// What is done about a required capability that nobody provides.
+/// The resolver's action for a required capability that has no provider.
 #[derive(Clone, Debug)]
 pub enum WhenMissing {
     /// This component is added.
-    Add(Part),
-    /// Nothing: it stands for an assumption that only the user can make.
+    Add(RequestedComponent),
+    /// A fault is reported: the capability is an assumption that only the user can declare.
     Assume {
         /// The assumption, in words.
         assumption: &'static str,
-        /// The call that makes it.
-        mend: String,
+        /// The builder call that declares the assumption.
+        fix: String,
     },
 }
 
-/// What is done about a missing capability, by capability.
+/// Maps each capability to the resolver's action if the capability is missing.
 pub type Catalogue = BTreeMap<Capability, WhenMissing>;
 
-/// Composes a node named `node` of the parts that were asked for; `peers` is
-/// the number of other nodes for which the plan states memory.
+/// Composes the node named `node` from the requested components. The plan calculates its memory ceilings for
+/// `peers` other nodes.
 ///
 /// # Errors
-/// Everything that is wrong, in one report.
+/// Returns all faults in one report.
 pub fn resolve(
     node: &str,
-    mut asked: Vec<Part>,
+    mut asked: Vec<RequestedComponent>,
     catalogue: &Catalogue,
     peers: usize,
-) -> Result<(Stack, Plan), WiringReport> {
-    asked.sort_by_cached_key(Part::named);
+) -> Result<(ComponentStack, Plan), WiringReport> {
+    asked.sort_by_cached_key(RequestedComponent::named);
     let asked_for = asked.len();
     let mut composition = Composition { parts: asked, faults: BTreeSet::new() };
     composition.add_defaults(catalogue);
@@ -82,12 +80,12 @@ pub fn resolve(
     }
     let components = order.iter().map(|&at| composition.planned(at, at < asked_for, peers)).collect();
     let factories = order.iter().map(|&at| composition.parts[at].factory.clone()).collect();
-    Ok((Stack { factories }, Plan { about: Vec::new(), components, peers }))
+    Ok((ComponentStack { factories }, Plan { about: Vec::new(), components, peers }))
 }
 
 struct Composition {
-    /// Those asked for, by name; after them those added.
-    parts: Vec<Part>,
+    /// The requested components, sorted by name, followed by the added defaults.
+    parts: Vec<RequestedComponent>,
     faults: BTreeSet<WiringFault>,
 }
 
@@ -97,7 +95,11 @@ impl Composition {
     }
 
     fn requiring(&self, capability: Capability) -> Vec<(ComponentName, String)> {
-        self.parts.iter().filter(|part| part.manifest().requires.contains(&capability)).map(Part::named).collect()
+        self.parts
+            .iter()
+            .filter(|part| part.manifest().requires.contains(&capability))
+            .map(RequestedComponent::named)
+            .collect()
     }
 
     fn unprovided(&self) -> BTreeSet<Capability> {
@@ -105,8 +107,8 @@ impl Composition {
         required.filter(|capability| self.providers(capability).next().is_none()).collect()
     }
 
-    /// Adds defaults until nothing is missing that has one; each round either
-    /// adds a part of the catalogue or is the last.
+    /// Adds the default provider for each missing capability, and reports the capabilities without a default.
+    /// The loop ends because each round settles one capability.
     fn add_defaults(&mut self, catalogue: &Catalogue) {
         let mut hopeless = BTreeSet::new();
         while let Some(capability) = self.unprovided().into_iter().find(|missing| !hopeless.contains(missing)) {
@@ -120,15 +122,15 @@ impl Composition {
         for capability in hopeless {
             let by = self.requiring(capability);
             self.faults.insert(match catalogue.get(capability) {
-                Some(WhenMissing::Assume { assumption, mend }) => {
-                    WiringFault::Assumption { capability, assumption, by, mend: mend.clone() }
+                Some(WhenMissing::Assume { assumption, fix }) => {
+                    WiringFault::Assumption { capability, assumption, by, fix: fix.clone() }
                 }
                 _ => WiringFault::Missing { capability, by },
             });
         }
     }
 
-    /// Names are checked but for those that are ambiguous already.
+    /// Reports duplicate names and clashing kinds. Components already reported as ambiguous do not count as duplicates.
     fn check_names(&mut self, ambiguous: &BTreeSet<(ComponentName, String)>) {
         let mut names = BTreeMap::<ComponentName, Vec<String>>::new();
         let mut kinds = BTreeMap::<Kind, (ComponentName, String)>::new();
@@ -150,20 +152,19 @@ impl Composition {
     fn check_exclusions(&mut self) {
         let mut found = Vec::new();
         for (at, part) in self.parts.iter().enumerate() {
-            for exclusion in &part.manifest().excludes {
+            for exclusion in &part.manifest().conflicts {
                 let capability = exclusion.capability;
                 for provider in self.providers(capability).filter(|provider| *provider != at) {
                     let (by, provider) = (part.named(), self.parts[provider].named());
-                    let (why, mend) = (exclusion.why, exclusion.mend);
-                    found.push(WiringFault::Excluded { by, capability, provider, why, mend });
+                    let (why, fix) = (exclusion.why, exclusion.fix);
+                    found.push(WiringFault::Excluded { by, capability, provider, why, fix });
                 }
             }
         }
         self.faults.extend(found);
     }
 
-    /// One provider is needed of what is required, and of what is wanted.
-    /// Returns those of which there are several.
+    /// Reports each required or wanted capability that has several providers, and returns these providers.
     fn check_ambiguity(&mut self) -> BTreeSet<(ComponentName, String)> {
         let mut users = BTreeMap::<Capability, BTreeSet<ComponentName>>::new();
         for part in &self.parts {
@@ -183,8 +184,8 @@ impl Composition {
         ambiguous
     }
 
-    /// The other parts that provide one of `capabilities`; what a part
-    /// provides itself it needs of nobody.
+    /// Returns the other components that provide one of `capabilities`. Skips the capabilities that the component
+    /// `at` provides itself.
     fn below(&self, at: usize, capabilities: &[Capability]) -> BTreeMap<usize, Capability> {
         let of_others = capabilities.iter().copied().filter(|capability| !self.parts[at].provides(capability));
         of_others.flat_map(|capability| self.providers(capability).map(move |below| (below, capability))).collect()
@@ -210,8 +211,8 @@ impl Composition {
         order
     }
 
-    /// Every part that is left requires one that is left: following the
-    /// requirements must come round. The circle is reported and taken out.
+    /// Reports one dependency cycle and removes it from `left`. Each remaining component requires another remaining
+    /// component, so following the requirements always leads to a cycle.
     fn take_circle(&mut self, hard: &[BTreeMap<usize, Capability>], left: &mut BTreeSet<usize>) {
         let mut path: Vec<(usize, Capability)> = Vec::new();
         let mut next = left.first().copied();
@@ -235,13 +236,13 @@ impl Composition {
     fn planned(&self, at: usize, asked_for: bool, peers: usize) -> Planned {
         let part = &self.parts[at];
         let why = if asked_for {
-            Why::AskedFor
+            InclusionReason::AskedFor
         } else {
             let by = self.parts.iter().flat_map(|user| {
                 let used = user.manifest().requires.iter().filter(|capability| part.provides(capability));
                 used.map(|capability| (user.manifest().name, *capability))
             });
-            Why::Required { by: by.collect::<BTreeSet<_>>().into_iter().collect() }
+            InclusionReason::Required { by: by.collect::<BTreeSet<_>>().into_iter().collect() }
         };
         let mut planned = Planned::new(part.manifest(), &part.call, why, peers);
         for capability in part.manifest().requires.iter().chain(&part.manifest().wants) {

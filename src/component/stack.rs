@@ -1,11 +1,11 @@
 //! A composed node before it runs: a list of component factories in start
-//! order. Each driver builds the components anew for every life.
+//! order. The driver creates new components for every incarnation.
 
 use super::adapter::{Adapter, AnyComponent};
 use super::{Manifest, NetComponent};
 use std::sync::Arc;
 
-/// Makes a component for a new life (or for a restarted leaf).
+/// Creates a component when the node starts or the component restarts.
 #[derive(Clone)]
 pub struct Factory {
     manifest: Arc<Manifest>,
@@ -19,25 +19,25 @@ impl Factory {
         Factory { manifest, make: Arc::new(move |seed| Box::new(Adapter::new(make(), seed))) }
     }
 
-    /// The manifest of what it makes.
+    /// Returns the component's manifest.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }
 
-    /// Makes one, with randomness from `seed`.
+    /// Creates a component whose random generator is seeded with `seed`.
     pub fn make(&self, seed: u64) -> Box<dyn AnyComponent> {
         (self.make)(seed)
     }
 }
 
-impl Stack {
-    /// A node of one component.
-    pub fn of<C: NetComponent>(make: impl Fn() -> C + Send + Sync + 'static) -> Self {
-        Stack { factories: vec![Factory::new(make)] }
+impl ComponentStack {
+    /// Creates a stack with one component.
+    pub fn new<C: NetComponent>(make: impl Fn() -> C + Send + Sync + 'static) -> Self {
+        ComponentStack { factories: vec![Factory::new(make)] }
     }
 
-    /// The same with one more component.
-    pub fn and<C: NetComponent>(mut self, make: impl Fn() -> C + Send + Sync + 'static) -> Self {
+    /// Appends a component to the stack.
+    pub fn with<C: NetComponent>(mut self, make: impl Fn() -> C + Send + Sync + 'static) -> Self {
         self.factories.push(Factory::new(make));
         self
     }
@@ -49,10 +49,12 @@ impl std::fmt::Debug for Factory {
     }
 }
 
-/// The components of one node in start order: what requires comes after what
-/// provides. Stopped in reverse.
+/// The components of one node in start order: providers start before the components that require them.
+/// Components stop in reverse order.
 #[derive(Clone, Debug, Default)]
-pub struct Stack {
-    /// The factories.
+pub struct ComponentStack {
+    #[cfg(feature = "lab")]
     pub factories: Vec<Factory>,
+    #[cfg(not(feature = "lab"))]
+    pub(crate) factories: Vec<Factory>,
 }

@@ -6,7 +6,6 @@ use super::*;
 use crate::error::{CallError, Fault};
 use crate::id::Kind;
 use crate::time::Time;
-use std::convert::Infallible;
 use std::time::Duration;
 
 /// Becomes ready when it gets a sample of the load.
@@ -37,14 +36,7 @@ impl Answers<Put> for Store {
 impl NetComponent for Store {
     const NAME: &'static str = "store";
     type Message = ();
-    type Signal = Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
-
-    fn manifest(&self) -> Manifest {
-        Manifest::new(Self::NAME)
-    }
+    type Signal = ();
 
     fn is_ready(&self) -> bool {
         self.ready
@@ -65,7 +57,7 @@ impl NetComponent for Store {
     }
 }
 
-/// Puts each load sample into the store; the percentage is the value.
+/// Puts the byte count of each `Consumed` input into the store.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 struct Writer {
     heard: Vec<Signal>,
@@ -75,15 +67,9 @@ struct Writer {
 struct Signal(u64, Result<usize, CallError>);
 
 impl NetComponent for Writer {
+    const NAME: &'static str = "writer";
     type Message = ();
     type Signal = Signal;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
-
-    fn manifest(&self) -> Manifest {
-        Manifest::new("writer")
-    }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
@@ -97,23 +83,25 @@ impl NetComponent for Writer {
     }
 }
 
-impl Modelled for Writer {}
-
-const READY: Item = Item::Load(LoadSample { cpu_percent: 0.0, memory_percent: 0.0 });
-
-fn consumed(bytes: u64) -> Item {
-    Item::Consumed { channel: Kind(1), bytes }
+impl ModelState for Writer {
+    type Timer = ();
 }
 
-fn put(value: u64, deadline: u64) -> Item {
+const READY: ErasedInput = ErasedInput::Load(LoadSample { cpu_percent: 0.0, memory_percent: 0.0 });
+
+fn consumed(bytes: u64) -> ErasedInput {
+    ErasedInput::Consumed { channel: Kind(1), bytes }
+}
+
+fn put(value: u64, deadline: u64) -> ErasedInput {
     let reply_to = ReplyTo { component: ReplyTo::USER, token: Token(value) };
-    Item::Call { call: AnyCall::new(Put(value)), reply_to, deadline: Time(deadline) }
+    ErasedInput::Call { call: AnyCall::new(Put(value)), reply_to, deadline: Time(deadline) }
 }
 
 /// The answers in `out`, by the tokens of the calls.
 fn answers(out: &mut Effects) -> Vec<(u64, Result<usize, CallError>)> {
     let answers = out.list.drain(..).filter_map(|effect| match effect {
-        Effect::Reply(to, value) => Some((to.token.0, outcome::<usize, CallError>(Ok(value)))),
+        ComponentEffect::Reply(to, value) => Some((to.token.0, outcome::<usize, CallError>(Ok(value)))),
         _ => None,
     });
     answers.collect()
@@ -149,14 +137,14 @@ fn at_its_deadline_a_waiting_call_is_answered_not_ready() {
     store.step(put(8, 100), Time(0), &mut out).expect("no fault");
     let timers = |out: &mut Effects| -> Vec<Option<Time>> {
         let timers = out.list.drain(..).filter_map(|effect| match effect {
-            Effect::Timer(parked::DEADLINE, at) => Some(at),
+            ComponentEffect::Timer(parked::DEADLINE, at) => Some(at),
             _ => None,
         });
         timers.collect()
     };
     assert_eq!(timers(&mut out), [Some(Time(200)), Some(Time(100))], "the earliest deadline counts");
-    store.step(Item::Timer(parked::DEADLINE), Time(100), &mut out).expect("no fault");
-    assert!(matches!(out.list.last(), Some(Effect::Timer(parked::DEADLINE, Some(Time(200))))));
+    store.step(ErasedInput::Timer(parked::DEADLINE), Time(100), &mut out).expect("no fault");
+    assert!(matches!(out.list.last(), Some(ComponentEffect::Timer(parked::DEADLINE, Some(Time(200))))));
     assert_eq!(answers(&mut out), [(8, Err(CallError::NotReady))]);
     store.step(READY, Time(150), &mut out).expect("no fault");
     assert_eq!(answers(&mut out), [(7, Ok(1))]);
@@ -169,7 +157,7 @@ fn waiting_calls_are_answered_when_the_node_stops_or_the_component_fails() {
     store.abandon(&mut out);
     assert_eq!(answers(&mut out), [(7, Err(CallError::NotReady))]);
     store.step(put(8, 100), Time(0), &mut out).expect("no fault");
-    store.step(Item::Stop, Time(1), &mut out).expect("no fault");
+    store.step(ErasedInput::Stop, Time(1), &mut out).expect("no fault");
     assert_eq!(answers(&mut out), [(8, Err(CallError::Stopping))]);
 }
 
@@ -179,16 +167,16 @@ fn each_outcome_arrives_with_what_the_closure_captured_and_only_once() {
     let mut tokens = Vec::new();
     for bytes in [7, 8] {
         writer.step(consumed(bytes), Time(5), &mut out).expect("no fault");
-        let Some(Effect::Call { token, call, deadline }) = out.list.pop() else { panic!("no call") };
+        let Some(ComponentEffect::Call { token, call, deadline }) = out.list.pop() else { panic!("no call") };
         assert_eq!((call.to(), deadline), (Kind::of("store"), Time(5) + Duration::from_secs(3)));
         assert_eq!(call.downcast::<Put>().expect("a put").0, bytes);
         tokens.push(token);
     }
-    let second = Item::Reply { token: tokens[1], value: Ok(answer_to::<Put>(Ok(3))) };
+    let second = ErasedInput::Reply { token: tokens[1], value: Ok(answer_to::<Put>(Ok(3))) };
     writer.step(second, Time(6), &mut out).expect("no fault");
     for _ in 0..2 {
         // The second answer to the same call is dropped.
-        let first = Item::Reply { token: tokens[0], value: Err(CallError::Stopping) };
+        let first = ErasedInput::Reply { token: tokens[0], value: Err(CallError::Stopping) };
         writer.step(first, Time(6), &mut out).expect("no fault");
     }
     assert_eq!(writer.component().heard, [Signal(8, Ok(3)), Signal(7, Err(CallError::Stopping))]);
@@ -198,8 +186,8 @@ fn each_outcome_arrives_with_what_the_closure_captured_and_only_once() {
 fn an_answer_of_another_type_is_an_error_and_no_fault() {
     let (mut writer, mut out) = (Adapter::new(Writer::default(), 1), Effects::default());
     writer.step(consumed(7), Time(5), &mut out).expect("no fault");
-    let Some(Effect::Call { token, .. }) = out.list.pop() else { panic!("no call") };
-    writer.step(Item::Reply { token, value: Ok(Box::new("text")) }, Time(6), &mut out).expect("no fault");
+    let Some(ComponentEffect::Call { token, .. }) = out.list.pop() else { panic!("no call") };
+    writer.step(ErasedInput::Reply { token, value: Ok(Box::new("text")) }, Time(6), &mut out).expect("no fault");
     assert!(matches!(writer.component().heard[..], [Signal(7, Err(CallError::Failed(_)))]));
 }
 
@@ -212,8 +200,8 @@ fn a_model_copies_open_calls_and_compares_what_they_captured() {
     assert!(writer != other, "the open calls differ in what their closures captured");
     let mut copy = writer.clone();
     assert!(writer == copy);
-    let Some(Effect::Call { token, .. }) = out.list.pop() else { panic!("no call") };
-    copy.step(Item::Reply { token, value: Ok(answer_to::<Put>(Ok(1))) }, Time(6), &mut out).expect("no fault");
+    let Some(ComponentEffect::Call { token, .. }) = out.list.pop() else { panic!("no call") };
+    copy.step(ErasedInput::Reply { token, value: Ok(answer_to::<Put>(Ok(1))) }, Time(6), &mut out).expect("no fault");
     assert_eq!(copy.component().heard, [Signal(7, Ok(1))]);
     assert_eq!(writer.component().heard, [], "the copy shares nothing with the original");
 }

@@ -1,90 +1,98 @@
-//! What can be wrong with a composition: every fault names the builder calls
-//! that made it and the line that mends it.
+//! Errors in a node's composition. Each fault names the builder calls that caused it and suggests a fix.
 
 use super::{Capability, ComponentName};
+use crate::error::Effect;
 use std::fmt;
 
-/// All that is wrong with a composition, found in one pass.
+/// All faults of a composition, found in one pass.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WiringReport {
-    /// Whose composition, for people.
+    /// The node's name.
     pub node: String,
-    /// The faults, in an order that does not depend on that of the calls.
+    /// The faults. Their order is independent of the order of the builder calls.
     pub faults: Vec<WiringFault>,
+}
+
+impl WiringReport {
+    /// Returns [`Effect::NotDone`]: this error never changes data.
+    pub fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
 }
 
 /// One fault of a composition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
 pub enum WiringFault {
-    /// A value given to a builder call is no good.
+    /// A builder call received an invalid value.
     BadValue {
         /// The call as it was written.
         call: String,
-        /// What is wrong with it.
+        /// The reason why the value is invalid.
         problem: String,
-        /// What to write.
-        mend: String,
+        /// The suggested fix.
+        fix: String,
     },
-    /// Two components have one name.
+    /// Two components have the same name.
     DuplicateName {
         /// The name.
         name: ComponentName,
-        /// The calls that composed them.
+        /// The builder calls that added the components.
         calls: Vec<String>,
     },
-    /// Two names hash to one wire kind.
+    /// Two names hash to the same wire kind.
     KindClash {
         /// The names.
         names: [ComponentName; 2],
-        /// The calls that composed them.
+        /// The builder calls that added the components.
         calls: [String; 2],
     },
-    /// Nothing provides what is required, and there is no default.
+    /// A required capability lacks both a provider and a default.
     Missing {
-        /// What is required.
+        /// The missing capability.
         capability: Capability,
-        /// By which components, and the calls that composed them.
+        /// The components that require the capability, with their builder calls.
         by: Vec<(ComponentName, String)>,
     },
-    /// A component rests on an assumption that nobody made.
+    /// A component depends on an assumption that the user has not declared.
     Assumption {
-        /// What is required.
+        /// The capability that represents the assumption.
         capability: Capability,
         /// The assumption, in words.
         assumption: &'static str,
-        /// By which components, and the calls that composed them.
+        /// The components that require the capability, with their builder calls.
         by: Vec<(ComponentName, String)>,
-        /// The call that makes the assumption.
-        mend: String,
+        /// The builder call that declares the assumption.
+        fix: String,
     },
-    /// Several components provide what exactly one is to provide.
+    /// Several components provide a capability that must have a single provider.
     Ambiguous {
         /// The capability.
         capability: Capability,
-        /// The providers and the calls that composed them.
+        /// The providers, with their builder calls.
         providers: Vec<(ComponentName, String)>,
-        /// Who needs one of them.
+        /// The components that require or want the capability.
         by: Vec<ComponentName>,
     },
-    /// Components require one another in a circle.
+    /// The requirements of several components form a cycle.
     Cyclic {
-        /// Each requires the capability, which the next one provides.
+        /// Each component with the capability that it requires from the next component.
         circle: Vec<(ComponentName, Capability)>,
-        /// The calls that composed them.
+        /// The builder calls that added the components.
         calls: Vec<String>,
     },
-    /// A component cannot stand beside what another provides.
+    /// A component conflicts with a capability of another component.
     Excluded {
-        /// Who excludes, and the call that composed it.
+        /// The component that declares the conflict, with its builder call.
         by: (ComponentName, String),
-        /// What it excludes.
+        /// The conflicting capability.
         capability: Capability,
-        /// Who provides that, and the call that composed it.
+        /// The provider of the capability, with its builder call.
         provider: (ComponentName, String),
-        /// Why.
+        /// The reason for the conflict.
         why: &'static str,
-        /// The call that mends it.
-        mend: &'static str,
+        /// The builder call that fixes the conflict.
+        fix: &'static str,
     },
 }
 
@@ -103,10 +111,10 @@ fn with_calls(parts: &[(ComponentName, String)]) -> String {
 }
 
 impl WiringFault {
-    /// The line that mends it.
-    pub fn mend(&self) -> String {
+    /// Returns the suggested fix.
+    pub fn fix(&self) -> String {
         match self {
-            WiringFault::BadValue { mend, .. } | WiringFault::Assumption { mend, .. } => mend.clone(),
+            WiringFault::BadValue { fix, .. } | WiringFault::Assumption { fix, .. } => fix.clone(),
             WiringFault::DuplicateName { calls, .. } => format!("keep one of {}", listed(calls)),
             WiringFault::KindClash { names, .. } => {
                 format!("give {} or {} another name in its manifest", names[0], names[1])
@@ -120,7 +128,7 @@ impl WiringFault {
             WiringFault::Cyclic { calls, .. } => {
                 format!("remove one of {}, or let one of them want instead of require", listed(calls))
             }
-            WiringFault::Excluded { mend, .. } => (*mend).into(),
+            WiringFault::Excluded { fix, .. } => (*fix).into(),
         }
     }
 }
@@ -139,7 +147,7 @@ impl fmt::Display for WiringFault {
                 write!(f, "nothing provides \"{capability}\", which {} requires", with_calls(by))
             }
             WiringFault::Assumption { capability, assumption, by, .. } => {
-                write!(f, "{} requires \"{capability}\": nobody assumed that {assumption}", with_calls(by))
+                write!(f, "{} requires \"{capability}\": you must declare that {assumption}", with_calls(by))
             }
             WiringFault::Ambiguous { capability, providers, by } => {
                 write!(f, "{} all provide \"{capability}\", of which {} needs one", with_calls(providers), listed(by))
@@ -156,7 +164,7 @@ impl fmt::Display for WiringFault {
             WiringFault::Excluded { by, capability, provider, why, .. } => {
                 write!(
                     f,
-                    "{} ({}) excludes \"{capability}\", which {} ({}) provides: {why}",
+                    "{} ({}) conflicts with \"{capability}\", which {} ({}) provides: {why}",
                     by.0, by.1, provider.0, provider.1
                 )
             }
@@ -169,7 +177,7 @@ impl fmt::Display for WiringReport {
         let (n, s) = (self.faults.len(), if self.faults.len() == 1 { "" } else { "s" });
         write!(f, "{n} fault{s} in the composition of node \"{}\":", self.node)?;
         for (i, fault) in self.faults.iter().enumerate() {
-            write!(f, "\n{}. {fault}\n   mend: {}", i + 1, fault.mend())?;
+            write!(f, "\n{}. {fault}\n   fix: {}", i + 1, fault.fix())?;
         }
         Ok(())
     }

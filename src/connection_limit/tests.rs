@@ -14,7 +14,7 @@ impl Listener {
         Listener { limit: ConnectionLimit::new(connections_max, STALLED_AFTER), ids: Vec::new(), now: Time::ZERO }
     }
 
-    /// Opens a connection one millisecond later; returns the one that was closed for it.
+    /// Opens a connection one millisecond later, and returns the connection that was closed to make room.
     fn connect(&mut self, from: &str) -> Option<usize> {
         self.pass(Duration::from_millis(1));
         let from = from.parse().expect("an address");
@@ -148,7 +148,7 @@ fn addresses_of_one_ipv6_network_count_as_one_client() {
     assert_eq!(listener.open()[0], 0);
 }
 
-/// Whatever happens, the limits hold, and an address with few requests is not cut for one with many.
+/// The limits hold for any sequence of events, and a new connection never aborts a request.
 #[test]
 fn the_limits_hold_for_random_events() {
     let mut rng = fastrand::Rng::with_seed(1);

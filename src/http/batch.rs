@@ -1,32 +1,32 @@
-//! Many writes, all or none.
+//! The route for atomic batches of writes.
 
-use super::asked::Asked;
-use super::documents::{Synced, answer, receipt_headers};
+use super::documents::{ReceiptBody, answer, receipt_headers};
 use super::problem::Problem;
-use super::server::Front;
+use super::request::HttpRequest;
+use super::server::AppState;
 use crate::service::documents::query::{Filter, Patch};
-use crate::service::documents::{Document, DocumentError, Refusal, Step, Write, Written};
+use crate::service::documents::{BatchWrite, Document, DocumentError, StoreError, Write, Written};
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::sync::Arc;
 
-/// What a batch came to.
+/// The response body for a batch.
 #[derive(Serialize)]
-pub(super) struct Wrote {
+pub(super) struct BatchReply {
     pub(super) results: Vec<Written>,
-    pub(super) receipt: Synced,
+    pub(super) receipt: ReceiptBody,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Body {
-    writes: Vec<Op>,
+struct BatchBody {
+    writes: Vec<BatchOperation>,
 }
 
 #[derive(Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
-enum Op {
+enum BatchOperation {
     Insert {
         collection: String,
         document: Value,
@@ -64,32 +64,35 @@ enum Op {
     },
 }
 
-impl Op {
-    fn step(self) -> Result<Step, Refusal> {
+impl BatchOperation {
+    fn step(self) -> Result<BatchWrite, StoreError> {
         let (collection, write) = match self {
-            Op::Insert { collection, document } => (collection, Write::Insert(Document::new(&document)?)),
-            Op::Replace { collection, document, revision } => {
+            BatchOperation::Insert { collection, document } => (collection, Write::Insert(Document::new(&document)?)),
+            BatchOperation::Replace { collection, document, revision } => {
                 (collection, Write::Replace(Document::new(&document)?, revision))
             }
-            Op::Upsert { collection, document } => (collection, Write::Upsert(Document::new(&document)?)),
-            Op::Patch { collection, id, patch, revision, upsert } => {
+            BatchOperation::Upsert { collection, document } => (collection, Write::Upsert(Document::new(&document)?)),
+            BatchOperation::Patch { collection, id, patch, revision, upsert } => {
                 (collection, Write::Patch { id, patch: Patch::parse(&patch)?, revision, upsert })
             }
-            Op::PatchWhere { collection, filter, patch } => {
+            BatchOperation::PatchWhere { collection, filter, patch } => {
                 (collection, Write::PatchWhere(Filter::parse(&filter)?, Patch::parse(&patch)?))
             }
-            Op::Delete { collection, id, revision } => (collection, Write::Delete(id, revision)),
-            Op::DeleteWhere { collection, filter } => (collection, Write::DeleteWhere(Filter::parse(&filter)?)),
+            BatchOperation::Delete { collection, id, revision } => (collection, Write::Delete(id, revision)),
+            BatchOperation::DeleteWhere { collection, filter } => {
+                (collection, Write::DeleteWhere(Filter::parse(&filter)?))
+            }
         };
-        Ok(Step { collection, write })
+        Ok(BatchWrite { collection, write })
     }
 }
 
-pub(super) async fn commit(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
-    let Body { writes } = asked.json()?;
-    let step =
-        |(at, op): (usize, Op)| op.step().map_err(|why| Problem::from(DocumentError::Refused { at: 0, step: at, why }));
+pub(super) async fn commit(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+    let BatchBody { writes } = asked.json()?;
+    let step = |(at, op): (usize, BatchOperation)| {
+        op.step().map_err(|why| Problem::from(DocumentError::Refused { at: 0, step: at, why }))
+    };
     let steps = writes.into_iter().enumerate().map(step).collect::<Result<Vec<_>, _>>()?;
     let (receipt, results) = front.write(steps, &asked).await?;
-    answer(200, receipt_headers(receipt), &Wrote { results, receipt })
+    answer(200, receipt_headers(receipt), &BatchReply { results, receipt })
 }

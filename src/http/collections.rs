@@ -1,57 +1,58 @@
 //! Collections and their indexes.
 
-use super::asked::Asked;
-use super::documents::{Synced, answer, index_headers, lost, receipt_headers, strange};
+use super::documents::{ReceiptBody, answer, index_headers, lost, receipt_headers, strange};
 use super::problem::Problem;
-use super::server::Front;
+use super::request::HttpRequest;
+use super::server::AppState;
 use crate::service::documents::{
-    Answer, CollectionOptions, CollectionStats, Command, Done, IndexSpec, Question, Refusal, Stats,
+    CollectionOptions, CollectionStats, CommandResult, IndexSpec, QueryAnswer, StoreCommand, StoreError, StoreQuery,
+    StoreStats,
 };
 use axum::response::Response;
 use serde::Deserialize;
 use serde_json::json;
 use std::sync::Arc;
 
-impl Front {
-    async fn change(&self, command: Command, asked: &Asked) -> Result<Response, Problem> {
-        let makes = matches!(command, Command::CreateCollection(..) | Command::CreateIndex(..));
-        let receipt = self.store.commit(command, asked.key()?, asked.within()?).await?;
-        let synced = Synced::from(&receipt);
-        let Done::Changed(changed) = receipt.value else { return Err(lost("an answer of another kind")) };
+impl AppState {
+    async fn change(&self, command: StoreCommand, asked: &HttpRequest) -> Result<Response, Problem> {
+        let makes = matches!(command, StoreCommand::CreateCollection(..) | StoreCommand::CreateIndex(..));
+        let receipt = self.store.commit(command, asked.key()?, asked.timeout()?).await?;
+        let synced = ReceiptBody::from(&receipt);
+        let CommandResult::Changed(changed) = receipt.value else { return Err(lost("an answer of another kind")) };
         let status = if changed && makes { 201 } else { 200 };
         answer(status, receipt_headers(synced), &json!({ "changed": changed, "receipt": synced }))
     }
 
-    /// All there is, and the index of that state.
-    pub(super) async fn stats(&self, asked: &Asked) -> Result<(u64, Stats), Problem> {
-        let got = self.ask(Question::Collections, asked.level()?, asked).await?;
+    /// Returns the applied log index and the statistics of all collections.
+    pub(super) async fn stats(&self, asked: &HttpRequest) -> Result<(u64, StoreStats), Problem> {
+        let got = self.ask(StoreQuery::Collections, asked.level()?, asked).await?;
         match got.value {
-            Answer::Collections(stats) => Ok((got.applied, stats)),
+            QueryAnswer::Collections(stats) => Ok((got.applied, stats)),
             _ => Err(strange()),
         }
     }
 
-    async fn one(&self, asked: &Asked) -> Result<(u64, CollectionStats), Problem> {
+    async fn one(&self, asked: &HttpRequest) -> Result<(u64, CollectionStats), Problem> {
         let (index, stats) = self.stats(asked).await?;
         let name = asked.param("collection");
         match stats.collections.into_iter().find(|collection| collection.name == name) {
             Some(collection) => Ok((index, collection)),
-            None => Err(Refusal::NoCollection(name).into()),
+            None => Err(StoreError::NoCollection(name).into()),
         }
     }
 }
 
-pub(super) async fn list(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn list(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let (index, stats) = front.stats(&asked).await?;
     answer(200, index_headers(index), &json!({ "collections": stats.collections, "index": index }))
 }
 
-pub(super) async fn show(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn show(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let (index, collection) = front.one(&asked).await?;
     answer(200, index_headers(index), &collection)
 }
 
-pub(super) async fn create(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn create(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     #[derive(Deserialize, Default)]
     #[serde(deny_unknown_fields, default)]
     struct Body {
@@ -59,19 +60,19 @@ pub(super) async fn create(front: Arc<Front>, asked: Asked) -> Result<Response, 
     }
     let Body { expire_after_ms } = asked.json_or_default()?;
     let options = CollectionOptions { expire_after_ms };
-    front.change(Command::CreateCollection(asked.param("collection"), options), &asked).await
+    front.change(StoreCommand::CreateCollection(asked.param("collection"), options), &asked).await
 }
 
-pub(super) async fn remove(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
-    front.change(Command::DropCollection(asked.param("collection")), &asked).await
+pub(super) async fn remove(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+    front.change(StoreCommand::DropCollection(asked.param("collection")), &asked).await
 }
 
-pub(super) async fn indexes(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn indexes(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let (index, collection) = front.one(&asked).await?;
     answer(200, index_headers(index), &json!({ "indexes": collection.indexes, "index": index }))
 }
 
-pub(super) async fn create_index(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn create_index(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
@@ -83,9 +84,9 @@ pub(super) async fn create_index(front: Arc<Front>, asked: Asked) -> Result<Resp
     }
     let Body { fields, unique, sparse } = asked.json()?;
     let spec = IndexSpec { name: asked.param("index"), fields, unique, sparse };
-    front.change(Command::CreateIndex(asked.param("collection"), spec), &asked).await
+    front.change(StoreCommand::CreateIndex(asked.param("collection"), spec), &asked).await
 }
 
-pub(super) async fn drop_index(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
-    front.change(Command::DropIndex(asked.param("collection"), asked.param("index")), &asked).await
+pub(super) async fn drop_index(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+    front.change(StoreCommand::DropIndex(asked.param("collection"), asked.param("index")), &asked).await
 }

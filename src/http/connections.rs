@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// A request that made no progress for this long may be cut if another one needs its place.
+/// Time without progress after which a request may be closed to make room for a new request.
 const STALLED_AFTER: Duration = Duration::from_secs(5);
 
 pub(crate) struct Connections {
-    /// Locked for one look at a table, by the one thread that serves.
+    /// Locked only briefly, and only by the server thread.
     limit: Mutex<ConnectionLimit<Arc<Notify>>>,
     started: Instant,
 }
@@ -25,11 +25,11 @@ impl Connections {
     }
 
     /// Adds a new connection. If there is no room, an idle one is closed.
-    pub(crate) fn connected(self: &Arc<Self>, from: IpAddr) -> Connection {
+    pub(crate) fn connected(self: &Arc<Self>, from: IpAddr) -> AcceptedConnection {
         let close = Arc::new(Notify::new());
         let (id, closed) = self.limit().connected(from, close.clone(), self.now());
         closed.inspect(|closed| closed.notify_one());
-        Connection(Arc::new(Place { all: self.clone(), id, close }))
+        AcceptedConnection(Arc::new(Place { all: self.clone(), id, close }))
     }
 
     fn limit(&self) -> MutexGuard<'_, ConnectionLimit<Arc<Notify>>> {
@@ -43,7 +43,7 @@ impl Connections {
 
 /// One open connection. It keeps its place until the last clone is dropped.
 #[derive(Clone)]
-pub(crate) struct Connection(Arc<Place>);
+pub(crate) struct AcceptedConnection(Arc<Place>);
 
 struct Place {
     all: Arc<Connections>,
@@ -51,7 +51,7 @@ struct Place {
     close: Arc<Notify>,
 }
 
-impl Connection {
+impl AcceptedConnection {
     /// Serves the connection with `serve`, until it ends or has to make room for another one.
     pub(crate) async fn serve<T>(&self, serve: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
@@ -60,7 +60,7 @@ impl Connection {
         }
     }
 
-    /// Bytes of a request or of its answer have moved.
+    /// Records that bytes of a request or response were transferred.
     pub(crate) fn progress(&self) {
         self.0.all.limit().progress(self.0.id, self.0.all.now());
     }
@@ -68,7 +68,7 @@ impl Connection {
     /// A request begins. It ends when the result is dropped.
     ///
     /// # Errors
-    /// Too many others are being answered.
+    /// Too many other requests are in progress.
     pub(crate) fn request(&self) -> Result<RequestInProgress, NoRoom> {
         let Place { all, id, .. } = &*self.0;
         let closed = all.limit().request_begins(*id, all.now())?;
@@ -84,7 +84,7 @@ impl Drop for Place {
 }
 
 /// A request that is being received, processed or answered.
-pub(crate) struct RequestInProgress(Connection);
+pub(crate) struct RequestInProgress(AcceptedConnection);
 
 impl RequestInProgress {
     /// Ends the request when the last byte of its answer has been handed to the connection.

@@ -1,14 +1,15 @@
-//! One document at a time.
+//! Routes for single documents.
 
-use super::asked::{Asked, Condition};
 use super::problem::Problem;
+use super::request::{HttpRequest, Precondition};
 use super::routes::json;
-use super::server::Front;
+use super::server::AppState;
 use super::{INDEX, RECEIPT};
-use crate::protocol::replicated_log::Level;
+use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::query::{ID, Projection};
 use crate::service::documents::{
-    Answer, Command, Document, DocumentError, Done, Found, Got, Question, Receipt, Refusal, Step, Write, Written,
+    BatchWrite, CommandResult, Document, DocumentError, FoundDocument, QueryAnswer, StoreCommand, StoreError,
+    StoreQuery, StoreReadResult, Write, WriteReceipt, Written,
 };
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::Response;
@@ -18,29 +19,29 @@ use std::sync::Arc;
 
 /// A receipt in an answer's body.
 #[derive(Serialize, Clone, Copy)]
-pub(super) struct Synced {
+pub(super) struct ReceiptBody {
     pub(super) term: u64,
     pub(super) index: u64,
     pub(super) synced: usize,
 }
 
-impl<T> From<&Receipt<T>> for Synced {
-    fn from(receipt: &Receipt<T>) -> Self {
-        Synced { term: receipt.term, index: receipt.index, synced: receipt.synced }
+impl<T> From<&WriteReceipt<T>> for ReceiptBody {
+    fn from(receipt: &WriteReceipt<T>) -> Self {
+        ReceiptBody { term: receipt.term, index: receipt.index, synced: receipt.synced }
     }
 }
 
-/// What a write came to.
+/// The response body for a single write.
 #[derive(Serialize)]
-struct Wrote {
+struct WriteReply {
     #[serde(flatten)]
     written: Written,
-    receipt: Synced,
+    receipt: ReceiptBody,
 }
 
 /// The headers of an acknowledgement.
-pub(super) fn receipt_headers(receipt: Synced) -> HeaderMap {
-    let Synced { term, index, synced } = receipt;
+pub(super) fn receipt_headers(receipt: ReceiptBody) -> HeaderMap {
+    let ReceiptBody { term, index, synced } = receipt;
     let mut headers = index_headers(index);
     insert(&mut headers, RECEIPT, format!("term={term},index={index},synced={synced}"));
     headers
@@ -59,31 +60,35 @@ fn insert(headers: &mut HeaderMap, name: &'static str, value: String) {
     }
 }
 
-/// An answer of plain values.
+/// Builds a JSON response.
 pub(super) fn answer(status: u16, headers: HeaderMap, body: &impl Serialize) -> Result<Response, Problem> {
     let body = serde_json::to_vec(body).map_err(|error| lost(&error.to_string()))?;
     Ok(json(status, headers, body))
 }
 
-/// It was done, and cannot be told.
+/// Returns the error for a request that took effect but whose result cannot be returned.
 pub(super) fn lost(why: &str) -> Problem {
     DocumentError::Done(why.to_string()).into()
 }
 
-impl Front {
+impl AppState {
     /// Commits writes.
-    pub(super) async fn write(&self, steps: Vec<Step>, asked: &Asked) -> Result<(Synced, Vec<Written>), Problem> {
-        let receipt = self.store.commit(Command::Write(steps), asked.key()?, asked.within()?).await?;
-        let synced = Synced::from(&receipt);
+    pub(super) async fn write(
+        &self,
+        steps: Vec<BatchWrite>,
+        asked: &HttpRequest,
+    ) -> Result<(ReceiptBody, Vec<Written>), Problem> {
+        let receipt = self.store.commit(StoreCommand::Write(steps), asked.key()?, asked.timeout()?).await?;
+        let synced = ReceiptBody::from(&receipt);
         match receipt.value {
-            Done::Written(written) => Ok((synced, written)),
-            Done::Changed(_) => Err(lost("an answer of another kind")),
+            CommandResult::Written(written) => Ok((synced, written)),
+            CommandResult::Changed(_) => Err(lost("an answer of another kind")),
         }
     }
 
     /// Commits one write. The answer has this `status`, or 201 if there is a new document.
-    pub(super) async fn write_one(&self, write: Write, asked: &Asked, status: u16) -> Result<Response, Problem> {
-        let step = Step { collection: asked.param("collection"), write };
+    pub(super) async fn write_one(&self, write: Write, asked: &HttpRequest, status: u16) -> Result<Response, Problem> {
+        let step = BatchWrite { collection: asked.param("collection"), write };
         let (receipt, mut written) = self.write(vec![step], asked).await?;
         let written = written.pop().unwrap_or_default();
         let status = if written.inserted > 0 { 201 } else { status };
@@ -93,25 +98,30 @@ impl Front {
         {
             headers.insert(header::ETAG, tag);
         }
-        answer(status, headers, &Wrote { written, receipt })
+        answer(status, headers, &WriteReply { written, receipt })
     }
 
-    /// Asks a question that has an answer.
-    pub(super) async fn ask(&self, question: Question, level: Level, asked: &Asked) -> Result<Got<Answer>, Problem> {
-        match self.store.ask(question, level, asked.within()?).await? {
+    /// Runs a query. A missing result is reported as a timeout.
+    pub(super) async fn ask(
+        &self,
+        question: StoreQuery,
+        level: Consistency,
+        asked: &HttpRequest,
+    ) -> Result<StoreReadResult<QueryAnswer>, Problem> {
+        match self.store.ask(question, level, asked.timeout()?).await? {
             Some(got) => Ok(got),
             None => Err(DocumentError::NotDone("nothing was read in time".into()).into()),
         }
     }
 }
 
-/// An answer that is not of its question: a bug.
+/// Returns the error for an answer whose type does not match the query. This indicates a bug.
 pub(super) fn strange() -> Problem {
-    Problem::from(Refusal::Unreadable)
+    Problem::from(StoreError::Unreadable)
 }
 
-/// A document found, with its text as it is.
-pub(super) fn append_found(out: &mut Vec<u8>, found: &Found) {
+/// Appends a found document as JSON, without parsing its text again.
+pub(super) fn append_found(out: &mut Vec<u8>, found: &FoundDocument) {
     out.extend_from_slice(b"{\"id\":");
     out.extend_from_slice(Value::from(found.id.as_str()).to_string().as_bytes());
     out.extend_from_slice(format!(",\"revision\":{},\"document\":", found.revision).as_bytes());
@@ -119,30 +129,30 @@ pub(super) fn append_found(out: &mut Vec<u8>, found: &Found) {
     out.push(b'}');
 }
 
-pub(super) async fn add(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn add(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let collection = asked.param("collection");
     let documents = match asked.value()? {
         Value::Array(documents) => documents,
         document => return front.write_one(Write::Insert(Document::new(&document)?), &asked, 201).await,
     };
     let insert = |(at, document): (usize, Value)| match Document::new(&document) {
-        Ok(document) => Ok(Step { collection: collection.clone(), write: Write::Insert(document) }),
+        Ok(document) => Ok(BatchWrite { collection: collection.clone(), write: Write::Insert(document) }),
         Err(why) => Err(Problem::from(DocumentError::Refused { at: 0, step: at, why })),
     };
     let steps = documents.into_iter().enumerate().map(insert).collect::<Result<Vec<_>, _>>()?;
     let (receipt, written) = front.write(steps, &asked).await?;
-    answer(201, receipt_headers(receipt), &super::batch::Wrote { results: written, receipt })
+    answer(201, receipt_headers(receipt), &super::batch::BatchReply { results: written, receipt })
 }
 
-pub(super) async fn get(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn get(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let (collection, id) = (asked.param("collection"), asked.param("id"));
     let projection = asked.query.get("projection").map_or(Value::Null, |names| Value::from(names.as_str()));
-    let projection = Projection::parse(&projection).map_err(Refusal::from)?;
-    let question = Question::Get { collection: collection.clone(), ids: vec![id.clone()], projection };
+    let projection = Projection::parse(&projection).map_err(StoreError::from)?;
+    let question = StoreQuery::Get { collection: collection.clone(), ids: vec![id.clone()], projection };
     let got = front.ask(question, asked.level()?, &asked).await?;
-    let Answer::Documents(mut found) = got.value else { return Err(strange()) };
+    let QueryAnswer::Documents(mut found) = got.value else { return Err(strange()) };
     let Some(found) = found.pop().flatten() else {
-        return Err(Refusal::NoDocument { collection, id }.into());
+        return Err(StoreError::NoDocument { collection, id }.into());
     };
     let tag = format!("\"{}\"", found.revision);
     let mut headers = index_headers(got.applied);
@@ -160,7 +170,7 @@ pub(super) async fn get(front: Arc<Front>, asked: Asked) -> Result<Response, Pro
     Ok(json(200, headers, body))
 }
 
-pub(super) async fn put(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn put(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let id = asked.param("id");
     let mut value = asked.value()?;
     if let Value::Object(fields) = &mut value {
@@ -174,38 +184,38 @@ pub(super) async fn put(front: Arc<Front>, asked: Asked) -> Result<Response, Pro
     let document = Document::new(&value)?;
     let condition = asked.condition()?;
     let write = match condition {
-        Condition::Absent if asked.flag("replace")? => {
+        Precondition::Absent if asked.flag("replace")? => {
             return Err(Problem::bad(
                 "replace",
                 "'replace' needs a document, If-None-Match needs none: send one of them",
             ));
         }
-        Condition::Absent => Write::Insert(document),
-        Condition::None if !asked.flag("replace")? => Write::Upsert(document),
-        Condition::None | Condition::Exists => Write::Replace(document, None),
-        Condition::Revision(revision) => Write::Replace(document, Some(revision)),
+        Precondition::Absent => Write::Insert(document),
+        Precondition::None if !asked.flag("replace")? => Write::Upsert(document),
+        Precondition::None | Precondition::Exists => Write::Replace(document, None),
+        Precondition::Revision(revision) => Write::Replace(document, Some(revision)),
     };
     front.write_one(write, &asked, 200).await.map_err(|problem| condition.failed(problem))
 }
 
-pub(super) async fn patch(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let patch = asked.value()?;
-    let patch = crate::service::documents::query::Patch::parse(&patch).map_err(Refusal::from)?;
+    let patch = crate::service::documents::query::Patch::parse(&patch).map_err(StoreError::from)?;
     let (id, condition, upsert) = (asked.param("id"), asked.condition()?, asked.flag("upsert")?);
-    if upsert && condition != Condition::None {
+    if upsert && condition != Precondition::None {
         return Err(Problem::bad("upsert", "a precondition needs a document, 'upsert' creates one: send one of them"));
     }
     let write = Write::Patch { id, patch, revision: condition.revision()?, upsert };
     front.write_one(write, &asked, 200).await
 }
 
-pub(super) async fn delete(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn delete(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let (collection, id, condition) = (asked.param("collection"), asked.param("id"), asked.condition()?);
-    let step = Step { collection: collection.clone(), write: Write::Delete(id.clone(), condition.revision()?) };
+    let step = BatchWrite { collection: collection.clone(), write: Write::Delete(id.clone(), condition.revision()?) };
     let (receipt, mut written) = front.write(vec![step], &asked).await.map_err(|problem| condition.failed(problem))?;
     let written = written.pop().unwrap_or_default();
-    if condition == Condition::Exists && written.deleted == 0 {
-        return Err(condition.failed(Refusal::NoDocument { collection, id }.into()));
+    if condition == Precondition::Exists && written.deleted == 0 {
+        return Err(condition.failed(StoreError::NoDocument { collection, id }.into()));
     }
-    answer(200, receipt_headers(receipt), &Wrote { written, receipt })
+    answer(200, receipt_headers(receipt), &WriteReply { written, receipt })
 }

@@ -1,9 +1,9 @@
 //! The description of all routes, as OpenAPI 3.1. The schemas of bodies are in `schemas.json`.
 
-use super::asked::Asked;
 use super::problem::Problem;
-use super::routes::{NOTHING, ROUTES, Route, RouteKind, json};
-use super::server::Front;
+use super::request::HttpRequest;
+use super::routes::{HttpRoute, NOTHING, ROUTES, RouteKind, json};
+use super::server::AppState;
 use super::{IDEMPOTENCY_KEY, INDEX, RECEIPT};
 use axum::http::HeaderMap;
 use axum::response::Response;
@@ -12,11 +12,11 @@ use std::sync::Arc;
 
 const SCHEMAS: &str = include_str!("schemas.json");
 
-pub(super) async fn describe(front: Arc<Front>, _: Asked) -> Result<Response, Problem> {
+pub(super) async fn describe(front: Arc<AppState>, _: HttpRequest) -> Result<Response, Problem> {
     Ok(json(200, HeaderMap::new(), description(front.options.token.is_some()).to_string().into_bytes()))
 }
 
-/// The document.
+/// Returns the OpenAPI document.
 pub(super) fn description(secured: bool) -> Value {
     let mut paths = Map::new();
     for route in ROUTES {
@@ -29,8 +29,8 @@ pub(super) fn description(secured: bool) -> Value {
         "info": {
             "title": "Nodewright documents",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "A replicated document store. What is answered with a receipt is done, synced on a majority \
-                of the nodes; any node answers. Every error says whether it was done: done, not_done or unknown.",
+            "description": "A replicated document store. A write with a receipt is synced on a majority of the nodes. \
+    Every node accepts requests. Every error reports the effect: done, not_done or unknown.",
         },
         "paths": paths,
         "components": {
@@ -48,7 +48,7 @@ fn schema(name: &str) -> Value {
     value!({"$ref": format!("#/components/schemas/{name}")})
 }
 
-fn operation(route: &Route) -> Value {
+fn operation(route: &HttpRoute) -> Value {
     let in_path = route.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let described = |name: &str, place: &str| {
         let (meaning, schema) = parameter(name);
@@ -82,7 +82,7 @@ fn operation(route: &Route) -> Value {
     };
     let done = |description: &str| value!({"description": description, "headers": headers, "content": content});
     let problem = value!({
-        "description": "It was not done, or it is unknown whether it was: see 'state'",
+        "description": "The request failed; 'state' says whether it took effect",
         "content": {"application/json": {"schema": schema("Problem")}},
     });
     let mut operation = value!({
@@ -121,7 +121,7 @@ fn parameter(name: &str) -> (&'static str, Value) {
         IDEMPOTENCY_KEY => ("A write with the same key is done once", value!({"type": "string", "pattern": key})),
         "within" => {
             let pattern = "^([1-9][0-9]{2,4}ms|[1-9][0-9]?s?|[1-5]m)$";
-            ("How long it is tried: 500ms, 10s, 2m; at most 5m", value!({"type": "string", "pattern": pattern}))
+            ("Timeout: 500ms, 10s, 2m; at most 5m", value!({"type": "string", "pattern": pattern}))
         }
         "level" => {
             let pattern = "^(linearizable|stale|at_least:[0-9]{1,18})$";
@@ -139,7 +139,7 @@ fn parameter(name: &str) -> (&'static str, Value) {
         "filter" => ("A filter as JSON: other documents that change are reported as 'out'", text),
         "if-match" => ("Only at this revision, as the header 'ETag' names it; '*': only if the document exists", tag),
         "if-none-match" => {
-            ("PUT with '*': only if the document does not exist. GET: only if the revision is another", tag)
+            ("PUT with '*': only if the document does not exist. GET: only if the revision differs", tag)
         }
         "last-event-id" => ("Continue after the event with this id, on any node", index),
         _ => ("", text),

@@ -1,33 +1,33 @@
-//! What goes wrong, as JSON: `{"code", "message", "state", "hint"}`.
+//! Error responses, as JSON: `{"code", "message", "state", "hint"}`.
 
 use crate::error::Effect;
-use crate::service::documents::{DocumentError, Refusal};
+use crate::service::documents::{DocumentError, StoreError};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Why a request brought no result.
+/// The error of a failed request.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
-    /// A short name for programs.
+    /// Machine-readable error code.
     pub code: String,
-    /// What happened, for people.
+    /// Human-readable description of the error.
     pub message: String,
     /// Whether the request took effect.
     pub state: Effect,
-    /// What to do next.
+    /// Advice on how to fix the error.
     pub hint: String,
-    /// Which write of a batch, counted from 0.
+    /// Position of the failed write in its batch, counted from 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub write: Option<usize>,
-    /// The status of the answer.
+    /// The HTTP status code.
     #[serde(default)]
     pub status: u16,
 }
 
 impl Problem {
-    /// Nothing was done.
+    /// Creates an error for a request that had no effect.
     pub(super) fn new(status: StatusCode, code: &str, message: impl fmt::Display, hint: impl Into<String>) -> Self {
         Problem {
             code: code.into(),
@@ -44,9 +44,9 @@ impl Problem {
         self.state
     }
 
-    /// The request itself is wrong.
+    /// Creates a 400 error for an invalid request.
     pub(super) fn bad(code: &str, message: impl fmt::Display) -> Self {
-        Problem::new(StatusCode::BAD_REQUEST, code, message, "see /v1/openapi.json for what is taken")
+        Problem::new(StatusCode::BAD_REQUEST, code, message, "see /v1/openapi.json for the request format")
     }
 }
 
@@ -67,32 +67,32 @@ impl fmt::Display for Problem {
 
 impl std::error::Error for Problem {}
 
-/// The status of a refusal, and what to do.
-fn of_refusal(why: &Refusal) -> (StatusCode, &'static str) {
+/// Returns the HTTP status and the hint for a store error.
+fn of_refusal(why: &StoreError) -> (StatusCode, &'static str) {
     match why {
-        Refusal::NoCollection(_) => {
+        StoreError::NoCollection(_) => {
             (StatusCode::NOT_FOUND, "`nodewright docs create NAME` or PUT /v1/collections/NAME creates it")
         }
-        Refusal::NoDocument { .. } | Refusal::NoIndex { .. } => (StatusCode::NOT_FOUND, "check the name"),
-        Refusal::Exists { .. } | Refusal::Unique { .. } | Refusal::Differs(_) => {
+        StoreError::NoDocument { .. } | StoreError::NoIndex { .. } => (StatusCode::NOT_FOUND, "check the name"),
+        StoreError::Exists { .. } | StoreError::Unique { .. } | StoreError::Differs(_) => {
             (StatusCode::CONFLICT, "read what is there, then decide")
         }
-        Refusal::Duplicates { .. } => (StatusCode::CONFLICT, "read the two documents, then decide"),
-        Refusal::Outdated(_) => (StatusCode::CONFLICT, "send it again, here or at another node"),
-        Refusal::Work { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "create an index, or split the request"),
-        Refusal::Revision { .. } => {
+        StoreError::Duplicates { .. } => (StatusCode::CONFLICT, "read the two documents, then decide"),
+        StoreError::Outdated(_) => (StatusCode::CONFLICT, "send it again, here or at another node"),
+        StoreError::Work { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "create an index, or split the request"),
+        StoreError::Revision { .. } => {
             (StatusCode::PRECONDITION_FAILED, "read the document again, and repeat with its revision")
         }
-        Refusal::Full { .. } => (StatusCode::INSUFFICIENT_STORAGE, "delete something, or raise the memory budget"),
-        Refusal::Patch { .. } => {
+        StoreError::Full { .. } => (StatusCode::INSUFFICIENT_STORAGE, "delete something, or raise the memory budget"),
+        StoreError::Patch { .. } => {
             (StatusCode::UNPROCESSABLE_ENTITY, "read the document, and write a patch that fits it")
         }
-        Refusal::TooMany { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "split it"),
-        Refusal::Scan { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "create an index, or raise 'examined_max'"),
-        Refusal::CursorExpired { .. } => (StatusCode::GONE, "begin anew without a cursor"),
-        Refusal::CursorForeign(_) => (StatusCode::BAD_REQUEST, "begin anew without a cursor"),
-        Refusal::KeyReused => (StatusCode::UNPROCESSABLE_ENTITY, "send the request again with a new key"),
-        Refusal::Unreadable => (StatusCode::INTERNAL_SERVER_ERROR, "bring all nodes to one version"),
+        StoreError::TooMany { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "split it"),
+        StoreError::Scan { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "create an index, or raise 'max_examined'"),
+        StoreError::CursorExpired { .. } => (StatusCode::GONE, "start again without a cursor"),
+        StoreError::CursorForeign(_) => (StatusCode::BAD_REQUEST, "start again without a cursor"),
+        StoreError::KeyReused => (StatusCode::UNPROCESSABLE_ENTITY, "send the request again with a new key"),
+        StoreError::Unreadable => (StatusCode::INTERNAL_SERVER_ERROR, "bring all nodes to one version"),
         _ => (StatusCode::BAD_REQUEST, "correct it; nothing was changed"),
     }
 }
@@ -106,11 +106,11 @@ impl From<DocumentError> for Problem {
                 (status, why.code(), hint, Some(*step).filter(|step| *step > 0))
             }
             DocumentError::NotDone(_) => {
-                let hint = "ask again, here or at another node: a majority of the nodes must be up and in touch";
+                let hint = "ask again, here or at another node: a majority of the nodes must be up and connected";
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", hint, None)
             }
             DocumentError::Done(_) => {
-                let hint = "GET /v1/outcome/KEY tells what it came to, where it had a key";
+                let hint = "if the write had an idempotency key, GET /v1/outcome/KEY returns its result";
                 (StatusCode::INTERNAL_SERVER_ERROR, "answer_lost", hint, None)
             }
             DocumentError::Unknown(_) => {
@@ -126,8 +126,8 @@ impl From<DocumentError> for Problem {
     }
 }
 
-impl From<Refusal> for Problem {
-    fn from(why: Refusal) -> Self {
+impl From<StoreError> for Problem {
+    fn from(why: StoreError) -> Self {
         DocumentError::refused(why).into()
     }
 }

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Instant;
 
-/// Addresses that are remembered; when there are more, those with full buckets go,
-/// and without any the newcomer is refused.
+/// Maximum number of tracked addresses. At the limit, addresses with full buckets are removed. If that frees no entry,
+/// the new address is refused.
 const ADDRESSES_MAX: usize = 4096;
 
 pub(crate) struct Rates {
@@ -21,7 +21,7 @@ struct Bucket {
 }
 
 impl Rates {
-    /// At most so many a second, and as many at once.
+    /// Allows each address `per_second` requests per second, with bursts of the same size.
     pub(crate) fn new(per_second: u32) -> Self {
         Rates { per_second: f64::from(per_second), buckets: BTreeMap::new() }
     }

@@ -1,9 +1,9 @@
 //! One table of routes: the router and the description are made from it.
 
-use super::asked::{Asked, read_body};
 use super::problem::Problem;
-use super::server::Front;
-use super::{batch, collections, documents, group, openapi, queries, watch};
+use super::request::{HttpRequest, read_body};
+use super::server::AppState;
+use super::{batch, cluster_routes, collections, documents, openapi, queries, watch};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -18,16 +18,16 @@ use std::sync::Arc;
 /// Stands for the schema of a request without a body, and of an answer that is a stream.
 pub(super) const NOTHING: &str = "None";
 
-/// What a route brings.
-pub(super) type Answering = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
-type Does = fn(Arc<Front>, Asked) -> Answering;
+/// The future that a route handler returns.
+pub(super) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response, Problem>> + Send>>;
+type RouteHandler = fn(Arc<AppState>, HttpRequest) -> ResponseFuture;
 
 /// A route.
-pub(super) struct Route {
+pub(super) struct HttpRoute {
     /// In lower case.
     pub(super) method: &'static str,
     pub(super) path: &'static str,
-    /// Unique; its name in clients that are generated.
+    /// Unique name of the operation, used by generated clients.
     pub(super) name: &'static str,
     pub(super) summary: &'static str,
     /// Parameters of the query, besides those of its kind.
@@ -41,9 +41,9 @@ pub(super) struct Route {
     pub(super) body: &'static str,
     /// The schema of the answer, or [`NOTHING`].
     pub(super) gives: &'static str,
-    /// The status when it is well.
+    /// The HTTP status on success.
     pub(super) status: u16,
-    does: Does,
+    does: RouteHandler,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(super) enum RouteKind {
     Other,
 }
 
-/// What a query may hold at each route of a kind.
+/// The query parameters that all routes of a kind accept.
 impl RouteKind {
     pub(super) fn query(self) -> &'static [&'static str] {
         match self {
@@ -67,7 +67,7 @@ impl RouteKind {
 macro_rules! routes {
     ($($method:ident $path:literal $name:ident $kind:ident $status:literal $query:expr, $summary:literal,
        $takes:ident $($body:literal)? => $gives:ident, $does:path;)*) => {
-        &[$(Route {
+        &[$(HttpRoute {
             method: stringify!($method),
             path: $path,
             name: stringify!($name),
@@ -83,23 +83,23 @@ macro_rules! routes {
     };
 }
 
-/// All there are.
-pub(super) const ROUTES: &[Route] = routes! {
+/// All routes of the API.
+pub(super) const ROUTES: &[HttpRoute] = routes! {
     get "/v1/openapi.json" openapi Other 200 &[], "This description", None => Description, openapi::describe;
-    get "/v1/status" status Other 200 &[], "This node and its view of the group", None => Status, group::status;
-    get "/v1/members" members Other 200 &[], "The nodes of the group", None => Members, group::members;
-    delete "/v1/members/{node}" remove_member Other 200 &[], "Removes a node from the group", None => Removed, group::remove;
-    get "/v1/outcome/{key}" outcome Other 200 &[], "What became of the write with this idempotency key", None => Outcome, group::outcome;
+    get "/v1/status" status Other 200 &[], "This node and its view of the group", None => Status, cluster_routes::status;
+    get "/v1/members" members Other 200 &[], "The nodes of the group", None => Members, cluster_routes::members;
+    delete "/v1/members/{node}" remove_member Other 200 &[], "Removes a node from the group", None => Removed, cluster_routes::remove;
+    get "/v1/outcome/{key}" outcome Other 200 &[], "The outcome of the write with this idempotency key", None => Outcome, cluster_routes::outcome;
     get "/v1/collections" list_collections Reads 200 &[], "All collections, with counts and indexes", None => Collections, collections::list;
-    put "/v1/collections/{collection}" create_collection Writes 200 &[], "Creates a collection; one that is there alike is no error",
+    put "/v1/collections/{collection}" create_collection Writes 200 &[], "Creates a collection; succeeds if it exists with the same options",
         CollectionOptions r#"{"expire_after_ms":60000}"# => Changed, collections::create;
     get "/v1/collections/{collection}" read_collection Reads 200 &[], "A collection, with counts and indexes", None => Collection, collections::show;
-    delete "/v1/collections/{collection}" drop_collection Writes 200 &[], "Drops a collection with all it holds", None => Changed, collections::remove;
+    delete "/v1/collections/{collection}" drop_collection Writes 200 &[], "Drops a collection and its documents", None => Changed, collections::remove;
     get "/v1/collections/{collection}/indexes" list_indexes Reads 200 &[], "The indexes of a collection", None => Indexes, collections::indexes;
-    put "/v1/collections/{collection}/indexes/{index}" create_index Writes 200 &[], "Creates an index; it is built while writes go on",
+    put "/v1/collections/{collection}/indexes/{index}" create_index Writes 200 &[], "Creates an index; it is built while writes continue",
         IndexOptions r#"{"fields":["city","age"],"unique":false,"sparse":false}"# => Changed, collections::create_index;
     delete "/v1/collections/{collection}/indexes/{index}" drop_index Writes 200 &[], "Drops an index", None => Changed, collections::drop_index;
-    post "/v1/collections/{collection}/documents" add_documents Writes 201 &[], "Adds a document, or all of a list in one step; one without '_id' gets one",
+    post "/v1/collections/{collection}/documents" add_documents Writes 201 &[], "Adds a document, or all of a list in one step; a missing '_id' is generated",
         NewDocuments r#"{"name":"Ada","age":36}"# => Added, documents::add;
     get "/v1/collections/{collection}/documents/{id}" get_document Reads 200 &["projection"], "A document", None => Read, documents::get;
     put "/v1/collections/{collection}/documents/{id}" put_document Writes 200 &["revision", "replace"],
@@ -109,27 +109,27 @@ pub(super) const ROUTES: &[Route] = routes! {
         "Changes a document by operators or a merge patch",
         Patch r#"{"$inc":{"age":1}}"# => WriteResult, documents::patch;
     delete "/v1/collections/{collection}/documents/{id}" delete_document Writes 200 &["revision"], "Deletes a document", None => WriteResult, documents::delete;
-    post "/v1/collections/{collection}/find" find Reads 200 &[], "A page of the documents that pass a filter; 'cursor' for the next one",
+    post "/v1/collections/{collection}/find" find Reads 200 &[], "A page of the documents that match a filter; 'cursor' for the next one",
         Query r#"{"filter":{"age":{"$gte":18}},"sort":["-age"],"projection":["name"],"limit":100}"# => Page, queries::find;
-    post "/v1/collections/{collection}/count" count Reads 200 &[], "How many documents pass",
+    post "/v1/collections/{collection}/count" count Reads 200 &[], "How many documents match",
         CountQuery r#"{"filter":{"age":{"$gte":18}}}"# => Count, queries::count;
     post "/v1/collections/{collection}/explain" explain Reads 200 &[], "The query plan: how the documents are found, and how many are read",
         Query r#"{"filter":{"age":{"$gte":18}}}"# => Plan, queries::explain;
-    post "/v1/collections/{collection}/patch" patch_where Writes 200 &[], "Changes all documents that pass, or none",
+    post "/v1/collections/{collection}/patch" patch_where Writes 200 &[], "Changes all matching documents atomically",
         PatchQuery r#"{"filter":{"age":{"$gte":18}},"patch":{"$set":{"adult":true}}}"# => WriteResult, queries::patch;
     post "/v1/collections/{collection}/delete" delete_where Writes 200 &[],
-        "Deletes all documents that pass; 'exact' instead of 'filter' names attributes to be equal",
+        "Deletes all documents that match; 'exact' instead of 'filter' names attributes to be equal",
         DeleteQuery r#"{"filter":{"age":{"$lt":18}}}"# => WriteResult, queries::delete;
     post "/v1/batch" batch Writes 200 &[], "Writes of several documents and collections, all or none",
         Batch r#"{"writes":[{"op":"insert","collection":"people","document":{"name":"Bo"}},{"op":"delete","collection":"people","id":"0ax1"}]}"# => BatchResult, batch::commit;
     get "/v1/changes" changes Reads 200 &["after"], "Changes of all collections after an index, at most about 1000; 'through' is the index for the next request", None => Changes, watch::changes;
-    get "/v1/watch" watch_all Other 200 &["after", "state"], "Changes of all collections, as server-sent events; 'Last-Event-ID' goes on behind one", None => None, watch::all;
+    get "/v1/watch" watch_all Other 200 &["after", "state"], "Changes of all collections, as server-sent events; 'Last-Event-ID' resumes after an event", None => None, watch::all;
     get "/v1/collections/{collection}/watch" watch_collection Other 200 &["after", "state", "filter"],
         "Changes of a collection, as server-sent events; with 'state' all its documents first", None => None, watch::one;
 };
 
 /// The router of the table.
-pub(super) fn router(front: &Arc<Front>) -> Router {
+pub(super) fn router(front: &Arc<AppState>) -> Router {
     let router = ROUTES.iter().fold(Router::new(), |router, route| {
         let front = front.clone();
         let answer = move |params, query, request: Request| async move {
@@ -161,8 +161,8 @@ fn filter(method: &str) -> MethodFilter {
 }
 
 async fn answered(
-    front: Arc<Front>,
-    route: &'static Route,
+    front: Arc<AppState>,
+    route: &'static HttpRoute,
     params: Result<Path<BTreeMap<String, String>>, PathRejection>,
     query: Result<Query<Vec<(String, String)>>, QueryRejection>,
     request: Request,
@@ -173,7 +173,7 @@ async fn answered(
     for (name, value) in pairs {
         if !takes(route, &name) {
             let known: Vec<_> = route.kind.query().iter().chain(route.query).copied().collect();
-            return Err(Problem::bad("query", format!("'{name}' is not taken here: {}", known.join(", "))));
+            return Err(Problem::bad("query", format!("unknown parameter '{name}'; allowed: {}", known.join(", "))));
         }
         if query.insert(name.clone(), value).is_some() {
             return Err(Problem::bad("query", format!("'{name}' is given twice")));
@@ -181,15 +181,15 @@ async fn answered(
     }
     let (parts, body) = request.into_parts();
     let body = read_body(&parts.headers, body, &front.options.limits).await?;
-    let asked = Asked { params, query, headers: parts.headers, body };
+    let asked = HttpRequest { params, query, headers: parts.headers, body };
     if route.takes == NOTHING && !asked.is_empty() {
-        return Err(Problem::bad("body", "no body is taken here"));
+        return Err(Problem::bad("body", "this route does not accept a body"));
     }
-    asked.within()?; // also where nothing is waited for: a wrong value never goes unnoticed
+    asked.timeout()?; // reject an invalid value even if the route never waits
     (route.does)(front, asked).await
 }
 
-fn takes(route: &Route, name: &str) -> bool {
+fn takes(route: &HttpRoute, name: &str) -> bool {
     route.kind.query().contains(&name) || route.query.contains(&name)
 }
 

@@ -1,13 +1,13 @@
-//! One thread that serves all connections.
+//! The HTTP server, which serves all connections on one thread.
 
-use super::connections::{Connection, Connections};
-use super::gate::{self, Token};
-use super::patient::Patient;
+use super::auth::{self, BearerToken};
+use super::backend::StoreBackend;
+use super::connections::{AcceptedConnection, Connections};
 use super::problem::Problem;
 use super::rate::Rates;
 use super::routes;
-use super::serving::{Serving, accept, drain};
-use super::store::Store;
+use super::server_thread::{ServerThread, accept, drain};
+use super::write_timeout::WriteTimeout;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -25,75 +25,74 @@ use tokio::task::JoinSet;
 /// Longest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
-/// What a front takes.
+/// Resource limits and timeouts of an HTTP server.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Limits {
-    /// Longest body, in bytes. 4 MiB. A longer one is refused before it is read.
+pub struct HttpLimits {
+    /// Maximum size of a request body, in bytes. Default: 4 MiB. A larger declared size is refused before reading.
     pub body_bytes: usize,
     /// Open connections, including watches. Default: 256. If more clients connect, idle connections are closed. At most
     /// three quarters may have a request in progress; a further request is answered with 503. See
     /// [`ConnectionLimit`](crate::connection_limit::ConnectionLimit).
     pub connections: usize,
-    /// Watches at a time. 64.
+    /// Maximum number of open watches. Default: 64.
     pub watches: usize,
-    /// Requests of one address, a second, and as many at once. 50,000.
+    /// Maximum requests per second from one address, and also the burst size. Default: 50,000.
     pub requests_per_second: u32,
-    /// For the head of a request, and between two requests. 30 s.
-    pub head_within: Duration,
-    /// For the body of a request. 30 s.
-    pub body_within: Duration,
-    /// For a client that does not read. 30 s.
-    pub write_within: Duration,
+    /// Timeout for the head of a request, and for the idle time between requests. Default: 30 s.
+    pub head_timeout: Duration,
+    /// Timeout for the body of a request. Default: 30 s.
+    pub body_timeout: Duration,
+    /// Timeout for a client that stops reading its response. Default: 30 s.
+    pub write_timeout: Duration,
 }
 
-impl Default for Limits {
+impl Default for HttpLimits {
     fn default() -> Self {
         let half_a_minute = Duration::from_secs(30);
-        Limits {
+        HttpLimits {
             body_bytes: 4 << 20,
             connections: 256,
             watches: 64,
             requests_per_second: 50_000,
-            head_within: half_a_minute,
-            body_within: half_a_minute,
-            write_within: half_a_minute,
+            head_timeout: half_a_minute,
+            body_timeout: half_a_minute,
+            write_timeout: half_a_minute,
         }
     }
 }
 
-/// How a front is.
+/// The configuration of an HTTP server.
 #[derive(Clone, Debug, Default)]
-pub struct Options {
-    /// What each request has to carry. Without one only loopback is served.
-    pub token: Option<Token>,
-    /// Bounds.
-    pub limits: Limits,
+pub struct HttpOptions {
+    /// The token that every request must include. Required unless the server listens on a loopback address.
+    pub token: Option<BearerToken>,
+    /// Resource limits and timeouts.
+    pub limits: HttpLimits,
 }
 
-/// What the routes share.
-pub(super) struct Front {
-    pub(super) store: Arc<dyn Store>,
-    pub(super) options: Options,
+/// State that all route handlers share.
+pub(super) struct AppState {
+    pub(super) store: Arc<dyn StoreBackend>,
+    pub(super) options: HttpOptions,
     pub(super) watches: Arc<Semaphore>,
-    /// Held for one look at a table by the one thread that serves.
+    /// Locked only briefly, and only by the server thread.
     rates: Mutex<Rates>,
     /// Changes when the server stops: streams end then.
     pub(super) stopping: watch::Receiver<bool>,
 }
 
-/// A front that serves. Dropping it stops it.
-pub struct Server(Serving);
+/// A running HTTP server, which stops when it is dropped.
+pub struct HttpServer(ServerThread);
 
-impl Server {
+impl HttpServer {
     /// Serves on a bound listener, on a thread of its own.
     ///
     /// # Errors
-    /// The machine refuses a thread; or others can reach the address, and there is
-    /// no token.
-    pub fn start(listener: TcpListener, options: Options, store: Arc<dyn Store>) -> io::Result<Self> {
+    /// The thread cannot be started, or the token is missing for a non-loopback address.
+    pub fn start(listener: TcpListener, options: HttpOptions, store: Arc<dyn StoreBackend>) -> io::Result<Self> {
         let token = options.token.clone();
-        let serving = Serving::start("http", listener, token.as_ref(), |listener, stopping| {
-            let front = Arc::new(Front {
+        let serving = ServerThread::start("http", listener, token.as_ref(), |listener, stopping| {
+            let front = Arc::new(AppState {
                 store,
                 watches: Arc::new(Semaphore::new(options.limits.watches)),
                 rates: Mutex::new(Rates::new(options.limits.requests_per_second)),
@@ -102,42 +101,43 @@ impl Server {
             });
             serve(listener, front)
         });
-        serving.map(Server)
+        serving.map(HttpServer)
     }
 
-    /// Where it listens.
+    /// Returns the address on which the server listens.
     pub fn local_addr(&self) -> SocketAddr {
         self.0.address()
     }
 
-    /// Takes no more requests, lets those under way end for two seconds, and stops.
+    /// Stops the server. Blocks for up to two seconds, so that requests in progress can finish.
+    #[cfg(feature = "lab")]
     pub fn stop(&mut self) {
         self.0.stop();
     }
 }
 
-impl std::fmt::Debug for Server {
+impl std::fmt::Debug for HttpServer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Server({})", self.0.address())
     }
 }
 
-async fn serve(listener: tokio::net::TcpListener, front: Arc<Front>) {
+async fn serve(listener: tokio::net::TcpListener, front: Arc<AppState>) {
     let limits = &front.options.limits;
     let (connections, mut tasks) = (Connections::new(limits.connections), JoinSet::new());
     let (mut stopping, router) = (front.stopping.clone(), routes::router(&front));
     while let Some((stream, from)) = accept(&listener, &mut stopping).await {
-        while tasks.try_join_next().is_some() {} // those that have ended
+        while tasks.try_join_next().is_some() {} // remove finished tasks
         let connection = connections.connected(from.ip());
-        let _ = stream.set_nodelay(true); // answers leave late without it, and still leave
+        let _ = stream.set_nodelay(true); // a failure only delays responses
         let gate = (front.clone(), connection.clone());
         let service = router.clone().layer(middleware::from_fn(move |request: Request, next: Next| {
             let (front, connection) = gate.clone();
             async move { front.let_in(from, &connection, request, next).await }
         }));
         let mut http = hyper::server::conn::http1::Builder::new();
-        http.timer(TokioTimer::new()).header_read_timeout(limits.head_within).max_buf_size(HEAD_BYTES_MAX);
-        let io = TokioIo::new(Patient::new(stream, connection.clone(), limits.write_within));
+        http.timer(TokioTimer::new()).header_read_timeout(limits.head_timeout).max_buf_size(HEAD_BYTES_MAX);
+        let io = TokioIo::new(WriteTimeout::new(stream, connection.clone(), limits.write_timeout));
         let mut stopping = front.stopping.clone();
         tasks.spawn(async move {
             let serve = async {
@@ -161,9 +161,15 @@ async fn serve(listener: tokio::net::TcpListener, front: Arc<Front>) {
     drain(tasks).await;
 }
 
-impl Front {
+impl AppState {
     /// Answers a request, if its client may send one now.
-    async fn let_in(&self, from: SocketAddr, connection: &Connection, request: Request, next: Next) -> Response {
+    async fn let_in(
+        &self,
+        from: SocketAddr,
+        connection: &AcceptedConnection,
+        request: Request,
+        next: Next,
+    ) -> Response {
         let Ok(in_progress) = connection.request() else {
             let why = "too many other requests are being answered: nothing was done";
             let hint = "try again, or ask another node";
@@ -177,10 +183,10 @@ impl Front {
         if !may {
             let most = self.options.limits.requests_per_second;
             let why = format!("more than {most} requests a second come from {}", from.ip());
-            let hint = "wait a second, and join writes to batches";
+            let hint = "wait a second, and combine writes into batches";
             return Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why, hint).into_response();
         }
-        match gate::check(self.options.token.as_ref(), request.headers()) {
+        match auth::check(self.options.token.as_ref(), request.headers()) {
             Ok(()) => next.run(request).await,
             Err(problem) => problem.into_response(),
         }

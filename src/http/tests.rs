@@ -1,11 +1,13 @@
-//! The front over sockets, before a store that answers at once.
+//! Tests the HTTP server over real sockets, with a stub store that answers at once.
 
-use super::routes::{NOTHING, ROUTES, Route};
-use super::store::{Later, Store};
-use super::{Limits, Options, Server, Token, openapi};
+use super::backend::{StoreBackend, StoreFuture};
+use super::routes::{HttpRoute, NOTHING, ROUTES};
+use super::{BearerToken, HttpLimits, HttpOptions, HttpServer, openapi};
 use crate::id::NodeId;
-use crate::protocol::replicated_log::{Key, Level, Status};
-use crate::service::documents::{Answer, Command, DocumentError, Done, Got, Question, Receipt, Written};
+use crate::protocol::replicated_log::{Consistency, IdempotencyKey, ReplicaStatus};
+use crate::service::documents::{
+    CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, WriteReceipt, Written,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -13,33 +15,43 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Says yes to all; knows nothing.
+/// A stub store that accepts every write and stores nothing.
 struct Yes;
 
-impl Store for Yes {
-    fn commit(&self, command: Command, _: Option<Key>, _: Duration) -> Later<Receipt<Done>> {
+impl StoreBackend for Yes {
+    fn commit(
+        &self,
+        command: StoreCommand,
+        _: Option<IdempotencyKey>,
+        _: Duration,
+    ) -> StoreFuture<WriteReceipt<CommandResult>> {
         let value = match command {
-            Command::Write(steps) => Done::Written(vec![Written::default(); steps.len()]),
-            _ => Done::Changed(true),
+            StoreCommand::Write(steps) => CommandResult::Written(vec![Written::default(); steps.len()]),
+            _ => CommandResult::Changed(true),
         };
-        Box::pin(async { Ok(Receipt { term: 1, index: 7, synced: 2, value }) })
+        Box::pin(async { Ok(WriteReceipt { term: 1, index: 7, synced: 2, value }) })
     }
 
-    fn ask(&self, question: Question, level: Level, _: Duration) -> Later<Option<Got<Answer>>> {
+    fn ask(
+        &self,
+        question: StoreQuery,
+        level: Consistency,
+        _: Duration,
+    ) -> StoreFuture<Option<StoreReadResult<QueryAnswer>>> {
         let value = match question {
-            Question::Collections => Answer::Collections(Default::default()),
-            Question::Count(..) => Answer::Count(0),
+            StoreQuery::Collections => QueryAnswer::Collections(Default::default()),
+            StoreQuery::Count(..) => QueryAnswer::Count(0),
             _ => return Box::pin(async { Err(DocumentError::NotDone("there is no leader".into())) }),
         };
-        Box::pin(async move { Ok(Some(Got { applied: 7, level, value })) })
+        Box::pin(async move { Ok(Some(StoreReadResult { applied: 7, level, value })) })
     }
 
-    fn outcome(&self, _: Key, _: Duration) -> Later<Option<Receipt<Done>>> {
+    fn outcome(&self, _: IdempotencyKey, _: Duration) -> StoreFuture<Option<WriteReceipt<CommandResult>>> {
         Box::pin(async { Ok(None) })
     }
 
-    fn status(&self) -> Later<Status> {
-        Box::pin(async { Ok(Status::default()) })
+    fn status(&self) -> StoreFuture<ReplicaStatus> {
+        Box::pin(async { Ok(ReplicaStatus::default()) })
     }
 
     fn about(&self) -> Value {
@@ -50,18 +62,18 @@ impl Store for Yes {
         None
     }
 
-    fn remove(&self, _: NodeId, _: Duration) -> Later<()> {
+    fn remove(&self, _: NodeId, _: Duration) -> StoreFuture<()> {
         Box::pin(async { Ok(()) })
     }
 }
 
-fn serve(options: Options) -> Server {
+fn serve(options: HttpOptions) -> HttpServer {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    Server::start(listener, options, Arc::new(Yes)).expect("serves")
+    HttpServer::start(listener, options, Arc::new(Yes)).expect("serves")
 }
 
-fn limited(change: impl FnOnce(&mut Limits)) -> Server {
-    let mut options = Options::default();
+fn limited(change: impl FnOnce(&mut HttpLimits)) -> HttpServer {
+    let mut options = HttpOptions::default();
     change(&mut options.limits);
     serve(options)
 }
@@ -102,13 +114,13 @@ fn refused(answer: (u16, Value), status: u16, code: &str) -> String {
     answer.1["message"].as_str().unwrap_or_default().to_string()
 }
 
-fn path_of(route: &Route) -> String {
+fn path_of(route: &HttpRoute) -> String {
     route.path.replace("{key}", &"a".repeat(32)).replace(['{', '}'], "")
 }
 
 #[test]
 fn the_description_has_every_route_of_the_router_and_nothing_else() {
-    let server = serve(Options::default());
+    let server = serve(HttpOptions::default());
     let described = ask(server.local_addr(), "GET", "/v1/openapi.json", "").1;
     assert_eq!(described, openapi::description(false));
     let mut found = BTreeSet::new();
@@ -121,7 +133,7 @@ fn the_description_has_every_route_of_the_router_and_nothing_else() {
     assert_eq!(found, table.collect());
     let names: BTreeSet<_> = ROUTES.iter().map(|route| route.name).collect();
     assert_eq!(names.len(), ROUTES.len(), "names are unique");
-    // What the router really takes: each path with each method.
+    // Try each path with each method, to see which the router really accepts.
     for path in ROUTES.iter().map(path_of).collect::<BTreeSet<_>>() {
         for method in ["get", "put", "post", "patch", "delete"] {
             let described = ROUTES.iter().any(|route| path_of(route) == path && route.method == method);
@@ -142,10 +154,10 @@ fn the_description_has_every_route_of_the_router_and_nothing_else() {
     }
 }
 
-/// The example of each route that writes is taken as it stands.
+/// The server accepts the example body of every write route.
 #[test]
 fn the_examples_of_the_description_are_taken() {
-    let server = serve(Options::default());
+    let server = serve(HttpOptions::default());
     for route in ROUTES.iter().filter(|route| route.kind == super::routes::RouteKind::Writes) {
         let (status, body) = ask(server.local_addr(), &route.method.to_uppercase(), &path_of(route), route.body);
         let created = route.name.starts_with("create_");
@@ -156,10 +168,10 @@ fn the_examples_of_the_description_are_taken() {
 
 #[test]
 fn bad_bodies_are_refused_and_say_why() {
-    let server = serve(Options::default());
+    let server = serve(HttpOptions::default());
     let to = server.local_addr();
     let add = |body: &str| ask(to, "POST", "/v1/collections/c/documents", body);
-    assert!(refused(add("{\"a\":"), 400, "json").contains("no JSON"));
+    assert!(refused(add("{\"a\":"), 400, "json").contains("not valid JSON"));
     refused(add("{\"a\": NaN}"), 400, "json");
     refused(add("{\"a\": 1e400}"), 400, "json");
     refused(add(""), 400, "json");
@@ -189,7 +201,7 @@ fn bad_bodies_are_refused_and_say_why() {
 
 #[test]
 fn bad_heads_are_refused_and_say_why() {
-    let server = serve(Options::default());
+    let server = serve(HttpOptions::default());
     let to = server.local_addr();
     refused(ask(to, "GET", "/v2/collections", ""), 404, "route");
     refused(ask(to, "POST", "/v1/status", ""), 405, "method");
@@ -217,20 +229,20 @@ fn bad_heads_are_refused_and_say_why() {
 
 #[test]
 fn strangers_do_not_get_in() {
-    let open = serve(Options::default());
+    let open = serve(HttpOptions::default());
     let foreign = "GET /v1/status HTTP/1.1\r\nhost: evil.example\r\nconnection: close\r\n\r\n";
     assert_eq!(raw(open.local_addr(), foreign).0, 403);
     refused(ask_with(open.local_addr(), "GET", "/v1/status", "origin: http://evil.example\r\n", ""), 403, "foreign");
-    let token = Some(Token::new("0123456789abcdef").expect("one"));
-    let secured = serve(Options { token: token.clone(), ..Options::default() });
+    let token = Some(BearerToken::new("0123456789abcdef").expect("one"));
+    let secured = serve(HttpOptions { token: token.clone(), ..HttpOptions::default() });
     let with = |headers: &str| ask_with(secured.local_addr(), "GET", "/v1/status", headers, "");
     refused(with(""), 401, "unauthorized");
     refused(with("authorization: Bearer 0123456789abcdeX\r\n"), 401, "unauthorized");
     assert_eq!(with("authorization: Bearer 0123456789abcdef\r\n").0, 200);
     let everywhere = || TcpListener::bind("0.0.0.0:0").expect("a port");
-    let refusal = Server::start(everywhere(), Options::default(), Arc::new(Yes)).expect_err("no token");
+    let refusal = HttpServer::start(everywhere(), HttpOptions::default(), Arc::new(Yes)).expect_err("no token");
     assert!(refusal.to_string().contains("there is no token"), "{refusal}");
-    assert!(Server::start(everywhere(), Options { token, ..Options::default() }, Arc::new(Yes)).is_ok());
+    assert!(HttpServer::start(everywhere(), HttpOptions { token, ..HttpOptions::default() }, Arc::new(Yes)).is_ok());
 }
 
 #[test]
@@ -251,8 +263,8 @@ fn a_body_has_a_bound_whether_it_is_declared_or_not() {
 #[test]
 fn who_is_slow_is_closed() {
     let server = limited(|limits| {
-        limits.head_within = Duration::from_millis(200);
-        limits.body_within = Duration::from_millis(200);
+        limits.head_timeout = Duration::from_millis(200);
+        limits.body_timeout = Duration::from_millis(200);
     });
     let to = server.local_addr();
     let (status, _) = raw(to, "GET /v1/status HTTP/1.1\r\nhost:");
@@ -327,7 +339,7 @@ fn an_address_has_one_rate_however_many_connections_it_asks_on() {
 
 #[test]
 fn a_stopped_server_is_gone_and_its_streams_end() {
-    let mut server = serve(Options::default());
+    let mut server = serve(HttpOptions::default());
     let to = server.local_addr();
     let mut stream = TcpStream::connect(to).expect("listens");
     stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a socket");

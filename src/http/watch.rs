@@ -8,21 +8,22 @@
 //!   event: gone                data: {"after","oldest"}                  history is not held: a fresh state follows
 //! ```
 //!
-//! **Guarantee.** Without a gap, a repetition or disorder: the state at an index and
-//! every change after it. The id of an event is a token: with it as `Last-Event-ID`
-//! (or `after=`) any node goes on behind it. Changes of one index (a batch) carry it
-//! at the last of them only, so that none of them is skipped by a reader that stops
-//! in between. The state of all collections at once (`/v1/watch?state`) is read one
-//! after the other: its index is the earliest, and changes behind that one may repeat
-//! what a later collection already showed.
+//! **Guarantee.** A watch sends the state at an index and then every later change, in order and exactly once.
+//! The id of an event is a resume token: pass it as `Last-Event-ID` (or `after=`) to continue on any node.
+//! If several changes share an index (a batch), only the last has an id, so an interrupted reader misses nothing.
+//!
+//! `/v1/watch?state` reads the collections one after another and reports the earliest index.
+//! The following changes may therefore repeat data that the state of a later collection already contained.
 
-use super::asked::Asked;
 use super::documents::{answer, append_found, index_headers, strange};
 use super::problem::Problem;
-use super::server::Front;
-use crate::protocol::replicated_log::Level;
+use super::request::HttpRequest;
+use super::server::AppState;
+use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::query::Filter;
-use crate::service::documents::{Answer, Change, Changed, Find, Question, Refusal, Watch, Watched};
+use crate::service::documents::{
+    ChangeKind, DocumentChange, DocumentChanges, Find, QueryAnswer, StoreError, StoreQuery, WatchQuery,
+};
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
@@ -34,37 +35,35 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// Changes of one answer of the store, and documents of a page of the state.
+/// Number of changes or documents to request from the store at once.
 const PAGE: u32 = 500;
-/// After so long without an event a comment is sent, which finds out whether the
-/// other side is there.
+/// Idle time after which the server sends a comment, to detect a disconnected client.
 const QUIET: Duration = Duration::from_secs(10);
-/// Pieces that wait for a slow reader, each of a page at most; then the store is not
-/// asked for more.
+/// Number of chunks to buffer for a slow reader, each at most one page. A full buffer pauses the queries to the store.
 const PIECES: usize = 2;
 
-pub(super) async fn all(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn all(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     begin(front, asked, None).await
 }
 
-pub(super) async fn one(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn one(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let collection = asked.param("collection");
     begin(front, asked, Some(collection)).await
 }
 
 /// Answers with the changes after an index, without waiting for new ones.
-pub(super) async fn changes(front: Arc<Front>, asked: Asked) -> Result<Response, Problem> {
+pub(super) async fn changes(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let after = asked.number("after")?.unwrap_or(0);
-    let watch = Watch { collection: None, after, limit: PAGE };
-    let got = front.ask(Question::Changes(watch), asked.level()?, &asked).await?;
+    let watch = WatchQuery { collection: None, after, limit: PAGE };
+    let got = front.ask(StoreQuery::Changes(watch), asked.level()?, &asked).await?;
     match got.value {
-        Answer::Watched(Watched::Changes { changes, through }) => {
+        QueryAnswer::Watched(DocumentChanges::Changes { changes, through }) => {
             let all = Filter::default();
             let changes: Vec<Value> = changes.iter().map(|change| told(change, &all)).collect();
             let body = json!({ "changes": changes, "through": through, "index": got.applied });
             answer(200, index_headers(got.applied), &body)
         }
-        Answer::Watched(Watched::Gone { oldest }) => {
+        QueryAnswer::Watched(DocumentChanges::Gone { oldest }) => {
             let why = format!("the changes after index {after} are no longer stored");
             let hint = format!("read the documents again, then ask for the changes after index {oldest}");
             Err(Problem::new(StatusCode::GONE, "history", why, hint))
@@ -74,26 +73,26 @@ pub(super) async fn changes(front: Arc<Front>, asked: Asked) -> Result<Response,
 }
 
 struct Stream {
-    front: Arc<Front>,
+    front: Arc<AppState>,
     collection: Option<String>,
     filter: Filter,
     out: Sender<Bytes, Infallible>,
     _permit: OwnedSemaphorePermit,
 }
 
-/// The other side is gone, or the store cannot be asked.
-enum End {
+/// Why a watch ended: the connection closed, or a query to the store failed.
+enum WatchEnd {
     Closed,
     Problem(Problem),
 }
 
-impl From<Problem> for End {
+impl From<Problem> for WatchEnd {
     fn from(problem: Problem) -> Self {
-        End::Problem(problem)
+        WatchEnd::Problem(problem)
     }
 }
 
-async fn begin(front: Arc<Front>, asked: Asked, collection: Option<String>) -> Result<Response, Problem> {
+async fn begin(front: Arc<AppState>, asked: HttpRequest, collection: Option<String>) -> Result<Response, Problem> {
     let Ok(permit) = front.watches.clone().try_acquire_owned() else {
         let why = format!("{} watches are open already", front.options.limits.watches);
         return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "watches", why, "close some, or ask another node"));
@@ -102,26 +101,26 @@ async fn begin(front: Arc<Front>, asked: Asked, collection: Option<String>) -> R
     let after = match last {
         Some(token) => match token.parse() {
             Ok(index) => Some(index),
-            Err(_) => return Err(Problem::bad("token", format!("'{token}' is no token of a watch"))),
+            Err(_) => return Err(Problem::bad("token", format!("'{token}' is not a valid watch token"))),
         },
         None => asked.number("after")?,
     };
     let filter = match asked.query.get("filter") {
-        Some(text) => text.parse::<Filter>().map_err(Refusal::from)?,
+        Some(text) => text.parse::<Filter>().map_err(StoreError::from)?,
         None => Filter::default(),
     };
-    let (state, level) = (asked.flag("state")?, Level::Linearizable);
-    // The first question is asked before the answer begins, so that what is wrong is an error.
-    let got = front.ask(Question::Collections, level, &asked).await?;
-    let Answer::Collections(stats) = got.value else { return Err(strange()) };
+    let (state, level) = (asked.flag("state")?, Consistency::Linearizable);
+    // Run the first query before the response starts, so that a failure gets an HTTP error status.
+    let got = front.ask(StoreQuery::Collections, level, &asked).await?;
+    let QueryAnswer::Collections(stats) = got.value else { return Err(strange()) };
     if let Some(name) = &collection
         && after.is_none()
         && !stats.collections.iter().any(|it| it.name == *name)
     {
-        return Err(Refusal::NoCollection(name.clone()).into());
+        return Err(StoreError::NoCollection(name.clone()).into());
     }
     if let Some(after) = after.filter(|after| *after > got.applied) {
-        return Err(Problem::bad("token", format!("index {after} is still to come: the newest is {}", got.applied)));
+        return Err(Problem::bad("token", format!("index {after} is in the future: the newest is {}", got.applied)));
     }
     let (out, body) = Channel::<Bytes, Infallible>::new(PIECES);
     let mut stream = Stream { front, collection, filter, out, _permit: permit };
@@ -130,9 +129,9 @@ async fn begin(front: Arc<Front>, asked: Asked, collection: Option<String>) -> R
         let mut stopping = stream.front.stopping.clone();
         let ended = tokio::select! {
             ended = stream.run(from) => ended,
-            _ = stopping.changed() => End::Closed,
+            _ = stopping.changed() => WatchEnd::Closed,
         };
-        if let End::Problem(problem) = ended {
+        if let WatchEnd::Problem(problem) = ended {
             let _ = stream.send("problem", None, &json!(problem)).await; // the other side may be gone as well
         }
     });
@@ -144,7 +143,7 @@ async fn begin(front: Arc<Front>, asked: Asked, collection: Option<String>) -> R
 }
 
 impl Stream {
-    async fn run(&mut self, from: Option<u64>) -> End {
+    async fn run(&mut self, from: Option<u64>) -> WatchEnd {
         let mut after = from;
         loop {
             let told = match after {
@@ -158,26 +157,31 @@ impl Stream {
         }
     }
 
-    async fn piece(&mut self, piece: Vec<u8>) -> Result<(), End> {
-        self.out.send_data(piece.into()).await.map_err(|_| End::Closed)
+    async fn piece(&mut self, piece: Vec<u8>) -> Result<(), WatchEnd> {
+        self.out.send_data(piece.into()).await.map_err(|_| WatchEnd::Closed)
     }
 
-    async fn send(&mut self, event: &str, id: Option<u64>, data: &Value) -> Result<(), End> {
+    async fn send(&mut self, event: &str, id: Option<u64>, data: &Value) -> Result<(), WatchEnd> {
         let mut piece = Vec::new();
         append(&mut piece, event, id, data.to_string().as_bytes());
         self.piece(piece).await
     }
 
-    async fn ask(&self, question: Question, level: Level, within: Duration) -> Result<Option<(u64, Answer)>, End> {
-        let got = self.front.store.ask(question, level, within).await.map_err(Problem::from)?;
+    async fn ask(
+        &self,
+        question: StoreQuery,
+        level: Consistency,
+        timeout: Duration,
+    ) -> Result<Option<(u64, QueryAnswer)>, WatchEnd> {
+        let got = self.front.store.ask(question, level, timeout).await.map_err(Problem::from)?;
         Ok(got.map(|got| (got.applied, got.value)))
     }
 
-    /// All documents, each page of one state; then its index.
-    async fn state(&mut self) -> Result<u64, End> {
-        let within = Duration::from_secs(10);
-        let asked = self.ask(Question::Collections, Level::Linearizable, within).await?;
-        let Some((start, Answer::Collections(stats))) = asked else { return Err(strange().into()) };
+    /// Sends all documents page by page, followed by the index of that state.
+    async fn state(&mut self) -> Result<u64, WatchEnd> {
+        let timeout = Duration::from_secs(10);
+        let asked = self.ask(StoreQuery::Collections, Consistency::Linearizable, timeout).await?;
+        let Some((start, QueryAnswer::Collections(stats))) = asked else { return Err(strange().into()) };
         let names: Vec<String> = match &self.collection {
             Some(name) => vec![name.clone()],
             None => stats.collections.into_iter().map(|it| it.name).collect(),
@@ -186,8 +190,10 @@ impl Stream {
         for (at, name) in names.iter().enumerate() {
             let mut find = Find { filter: self.filter.clone(), limit: PAGE, ..Find::default() };
             loop {
-                let asked = self.ask(Question::Find(name.clone(), find.clone()), Level::AtLeast(start), within).await?;
-                let Some((_, Answer::Page(page))) = asked else { return Err(strange().into()) };
+                let asked = self
+                    .ask(StoreQuery::Find(name.clone(), find.clone()), Consistency::AtLeast(start), timeout)
+                    .await?;
+                let Some((_, QueryAnswer::Page(page))) = asked else { return Err(strange().into()) };
                 let mut piece = Vec::new();
                 for found in &page.documents {
                     let mut data = format!("{{\"collection\":{},\"found\":", Value::from(name.as_str())).into_bytes();
@@ -196,8 +202,7 @@ impl Stream {
                     append(&mut piece, "document", None, &data);
                 }
                 self.piece(piece).await?;
-                // Of several collections, the states are of several indexes: the first
-                // counts, and what came between is told again as changes.
+                // Each collection is read at its own index. Use the earliest; later writes are sent again as changes.
                 index = if at == 0 { page.at } else { index.min(page.at) };
                 match page.cursor {
                     Some(cursor) => find.cursor = Some(cursor),
@@ -209,25 +214,25 @@ impl Stream {
         Ok(index)
     }
 
-    /// What happened behind an index: where the next question goes on, or that a
-    /// fresh state has to follow.
-    async fn changes(&mut self, after: u64) -> Result<Option<u64>, End> {
-        let watch = Watch { collection: self.collection.clone(), after, limit: PAGE };
-        let asked = self.ask(Question::Watch(watch), Level::Stale, QUIET).await?;
+    /// Sends the changes after an index. Returns the index for the next query, or `None` if the history is gone and the
+    /// full state must be sent.
+    async fn changes(&mut self, after: u64) -> Result<Option<u64>, WatchEnd> {
+        let watch = WatchQuery { collection: self.collection.clone(), after, limit: PAGE };
+        let asked = self.ask(StoreQuery::Watch(watch), Consistency::Stale, QUIET).await?;
         let watched = match asked {
             None => {
                 self.piece(b": nothing new\n\n".to_vec()).await?;
                 return Ok(Some(after));
             }
-            Some((_, Answer::Watched(watched))) => watched,
+            Some((_, QueryAnswer::Watched(watched))) => watched,
             Some(_) => return Err(strange().into()),
         };
         match watched {
-            Watched::Gone { oldest } => {
+            DocumentChanges::Gone { oldest } => {
                 self.send("gone", None, &json!({ "after": after, "oldest": oldest })).await?;
                 Ok(None)
             }
-            Watched::Changes { changes, through } => {
+            DocumentChanges::Changes { changes, through } => {
                 let mut piece = Vec::new();
                 for (at, change) in changes.iter().enumerate() {
                     let last = changes.get(at + 1).is_none_or(|next| next.index != change.index);
@@ -244,10 +249,10 @@ impl Stream {
     }
 }
 
-fn told(change: &Change, filter: &Filter) -> Value {
+fn told(change: &DocumentChange, filter: &Filter) -> Value {
     let (index, collection) = (change.index, &change.collection);
     match &change.what {
-        Changed::Put(id, document) => {
+        ChangeKind::Put(id, document) => {
             let value = document.value();
             if filter.matches(&value) {
                 json!({ "index": index, "collection": collection, "type": "put", "id": id, "document": value })
@@ -255,8 +260,8 @@ fn told(change: &Change, filter: &Filter) -> Value {
                 json!({ "index": index, "collection": collection, "type": "out", "id": id })
             }
         }
-        Changed::Deleted(id) => json!({ "index": index, "collection": collection, "type": "deleted", "id": id }),
-        Changed::Dropped => json!({ "index": index, "collection": collection, "type": "dropped" }),
+        ChangeKind::Deleted(id) => json!({ "index": index, "collection": collection, "type": "deleted", "id": id }),
+        ChangeKind::Dropped => json!({ "index": index, "collection": collection, "type": "dropped" }),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Two to four bits a carrier, and single carriers at any place.
+//! Embedding with two to four bits per carrier, and access to single carriers.
 
 use super::Bits;
 
@@ -12,8 +12,8 @@ pub fn read_bits(carrier: u8, bits: Bits) -> u8 {
     carrier & bits.mask()
 }
 
-/// Eight carriers hold as many bytes as a carrier has bits: a group is one
-/// number that is cut into carriers on one side and into bytes on the other.
+/// Embeds in groups: eight carriers hold exactly `bits` bytes. Each group of bytes is read as one number, which is
+/// then split over the carriers.
 pub(super) fn embed(carriers: &mut [u8], payload: &[u8], bits: Bits) {
     let per = usize::from(bits.get());
     let (groups, rest) = payload.split_at(payload.len() - payload.len() % per);

@@ -1,16 +1,15 @@
-//! One bit a carrier, eight carriers at a time.
+//! Embedding with one bit per carrier, eight carriers at a time.
 //!
-//! A table of 2 KiB spreads a byte over the low bits of a 64-bit word; gathering
-//! is one multiplication, which moves the low bit of byte *i* to bit 63 - *i* and
-//! lets no two of them meet. Both loops are bound by memory, not by arithmetic.
+//! Embedding uses a table of 2 KiB that spreads a byte over the low bits of a 64-bit word. Extraction uses one
+//! multiplication, which moves the low bit of byte *i* to bit 63 - *i* without collisions. Both loops are memory-bound.
 
 /// The low bit of each of eight bytes.
 const LOW: u64 = 0x0101_0101_0101_0101;
 /// Moves bit 8 *i* to bit 63 - *i*.
 const GATHER: u64 = 0x8040_2010_0804_0201;
 
-/// Byte by byte: its bits, most significant first, as the low bits of a word's
-/// bytes, lowest address first.
+/// Maps a byte to a word with one of its bits in the low bit of each byte. The most significant bit goes to the
+/// lowest address.
 static SPREAD: [u64; 256] = spread();
 /// The same for three bits over the colours of one RGBA pixel.
 const SPREAD_PIXEL: [u32; 8] = spread_pixel();
@@ -39,8 +38,7 @@ const fn spread_pixel() -> [u32; 8] {
     table
 }
 
-/// A cache line of carriers at a time: the table's loads do not wait for one
-/// another, which makes half as much again.
+/// Processes one cache line of carriers at a time. The table lookups are then independent, which is about 50 % faster.
 pub(super) fn embed(carriers: &mut [u8], payload: &[u8]) {
     let (groups, rest) = payload.as_chunks::<8>();
     let (lines, tail) = carriers.split_at_mut(groups.len() * 64);
@@ -65,7 +63,7 @@ pub(super) fn extract(carriers: &[u8], out: &mut [u8]) {
     }
 }
 
-/// Three bytes are eight pixels.
+/// Embeds three payload bytes into each group of eight pixels.
 pub(super) fn embed_rgba(pixels: &mut [u8], payload: &[u8]) {
     let (groups, rest) = payload.as_chunks::<3>();
     let (blocks, _) = pixels.as_chunks_mut::<32>();

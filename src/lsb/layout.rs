@@ -1,9 +1,8 @@
-//! Where the carriers lie in an image's bytes.
+//! The positions of the carriers in an image's bytes.
 
 use std::fmt;
 
-/// Which colours of a pixel carry. A gray pixel has one, which carries whatever
-/// the set is.
+/// The colour channels that carry the payload. A gray pixel always uses its single channel.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Channels(u8);
 
@@ -11,12 +10,12 @@ impl Channels {
     /// Red, green and blue.
     pub const ALL: Channels = Channels(7);
 
-    /// From a set of bits: 1 red, 2 green, 4 blue; none of an empty or a greater one.
+    /// Creates a set from a bit mask: 1 red, 2 green, 4 blue. Returns `None` for 0 and for values above 7.
     pub fn from_bits(bits: u8) -> Option<Self> {
         (1..=7).contains(&bits).then_some(Channels(bits))
     }
 
-    /// From letters in any order: `rgb`, `b`, `rg`.
+    /// Parses letters in any order: `rgb`, `b`, `rg`.
     pub fn from_letters(letters: &str) -> Option<Self> {
         let bits = letters.chars().try_fold(0, |bits, letter| {
             let bit = "rgb".find(letter.to_ascii_lowercase())?;
@@ -25,17 +24,17 @@ impl Channels {
         Channels::from_bits(bits)
     }
 
-    /// The set as [`Channels::from_bits`] takes it.
+    /// Returns the bit mask: see [`Channels::from_bits`].
     pub fn bits(self) -> u8 {
         self.0
     }
 
-    /// Whether the colour of this place (0 red, 1 green, 2 blue) carries.
+    /// Returns whether this colour (0 red, 1 green, 2 blue) carries payload.
     pub fn has(self, colour: usize) -> bool {
         self.0 >> colour & 1 != 0
     }
 
-    /// How many of a pixel's `colours` carry.
+    /// Returns how many of a pixel's `colours` carry payload.
     pub fn count(self, colours: usize) -> usize {
         if colours < 3 { 1 } else { self.0.count_ones() as usize }
     }
@@ -53,15 +52,15 @@ impl fmt::Display for Channels {
     }
 }
 
-/// How a pixel is laid out: its colours, whether alpha follows them, and the
-/// bytes of a sample (two: the greater byte first, as PNG has it).
+/// The layout of a pixel: its colours, an optional alpha sample, and the sample size. Samples of two bytes are
+/// big-endian, as in PNG.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct Layout {
     /// 1 (gray) or 3 (red, green, blue).
     pub colours: usize,
     /// Whether an alpha sample follows the colours.
     pub alpha: bool,
-    /// 1 or 2.
+    /// Bytes per sample: 1 or 2.
     pub sample_bytes: usize,
 }
 
@@ -71,7 +70,7 @@ impl Layout {
         (self.colours + usize::from(self.alpha)) * self.sample_bytes
     }
 
-    /// Whether `pixels` are their own carriers: nothing lies between them.
+    /// Returns whether every byte of a pixel is a carrier.
     pub fn is_flat(self) -> bool {
         !self.alpha && self.sample_bytes == 1
     }
@@ -81,8 +80,8 @@ impl Layout {
         !self.alpha || pixel[self.colours * self.sample_bytes..].iter().all(|byte| *byte == 0xff)
     }
 
-    /// Appends the carriers of whole `pixels`, those of pixels that are not opaque
-    /// only if `transparent_too`.
+    /// Appends the carriers of whole `pixels`. Partly or fully transparent pixels are skipped unless `transparent_too`
+    /// is set.
     pub fn gather(self, pixels: &[u8], transparent_too: bool, carriers: &mut Vec<u8>) {
         if self.is_flat() {
             return carriers.extend_from_slice(pixels);
@@ -95,7 +94,7 @@ impl Layout {
         }
     }
 
-    /// Writes back what [`Layout::gather`] gave, to the same pixels.
+    /// Writes the carriers from [`Layout::gather`] back to the same pixels.
     pub fn scatter(self, carriers: &[u8], transparent_too: bool, pixels: &mut [u8]) {
         if self.is_flat() {
             let length = carriers.len().min(pixels.len());

@@ -1,19 +1,16 @@
-//! The pixel codec: bits in the least significant bits of samples.
+//! The pixel codec: stores a payload in the least significant bits of samples.
 //!
-//! An image is its *carriers* here: the bytes whose low bits may hold a payload,
-//! one for each colour sample (of a 16-bit sample the lower byte), in image
-//! order. A [`Layout`] says where they lie in a pixel and copies them out and
-//! back where they do not lie side by side; the kernels know only a flat slice.
+//! The codec treats an image as a sequence of *carriers*: the bytes whose low bits can hold a payload. Each colour
+//! sample has one carrier (the low byte of a 16-bit sample), in image order. The kernels work on a contiguous slice.
+//! A [`Layout`] locates the carriers in the pixels, and copies them to and from such a slice.
 //!
 //! | order | is |
 //! |---|---|
 //! | of payload bits | byte by byte, most significant bit first |
 //! | within a carrier, with more than one bit | most significant bit first |
 //!
-//! Guarantee: what [`embed`] writes, [`extract`] reads, for every length up to
-//! [`capacity`]; no bit above the lowest `bits` of a carrier changes, and none of
-//! a carrier behind the last one used. The codec knows no format, and says
-//! nothing about whether anything is hidden.
+//! Guarantee: [`extract`] returns the payload written by [`embed`], for every length up to [`capacity`]. Only the
+//! lowest `bits` of the used carriers change. The codec has no payload format, so it cannot detect a hidden payload.
 //!
 //! Source: the least significant bit method as in Fridrich, *Steganography in
 //! Digital Media*, sections 5.1 (replacement) and 7.3.1 (matching, as plus or
@@ -35,17 +32,17 @@ pub use matching::match_bits;
 pub struct Bits(u8);
 
 impl Bits {
-    /// One bit a carrier: the least visible.
+    /// One bit per carrier: the least visible setting.
     pub const ONE: Bits = Bits(1);
-    /// Four bits a carrier: the most that this codec writes.
+    /// Four bits per carrier: the maximum.
     pub const MAX: Bits = Bits(4);
 
-    /// `count` bits a carrier, if it is 1 to 4.
+    /// Returns `count` bits per carrier, or `None` unless `count` is 1 to 4.
     pub fn new(count: u8) -> Option<Self> {
         (1..=4).contains(&count).then_some(Bits(count))
     }
 
-    /// The count.
+    /// Returns the number of bits per carrier.
     pub fn get(self) -> u8 {
         self.0
     }
@@ -73,18 +70,16 @@ pub fn capacity(carriers: usize, bits: Bits) -> usize {
     carriers / 8 * usize::from(bits.0) + carriers % 8 * usize::from(bits.0) / 8
 }
 
-/// Carriers that `bytes` bytes take, the last one perhaps in part.
+/// Returns the number of carriers needed for `bytes` bytes. The last carrier may be only partly used.
 pub fn carriers_for(bytes: usize, bits: Bits) -> usize {
     let per = usize::from(bits.0);
     (bytes / per).saturating_mul(8).saturating_add((bytes % per * 8).div_ceil(per))
 }
 
-/// Writes `payload` into the low bits of the first carriers. Bits of the last
-/// carrier that are left over keep what they were.
+/// Writes `payload` into the low bits of the first carriers. Unused bits of the last carrier stay unchanged.
 ///
 /// # Panics
-/// If the payload is greater than [`capacity`]: a caller that has not asked
-/// would lose its end.
+/// If the payload exceeds [`capacity`], because its end would otherwise be lost silently.
 ///
 /// ```
 /// use nodewright::lsb::{Bits, embed, extract};
@@ -95,32 +90,31 @@ pub fn carriers_for(bytes: usize, bits: Bits) -> usize {
 /// assert_eq!(&read, b"hey");
 /// ```
 pub fn embed(carriers: &mut [u8], payload: &[u8], bits: Bits) {
-    assert!(payload.len() <= capacity(carriers.len(), bits), "the payload fits");
+    assert!(payload.len() <= capacity(carriers.len(), bits), "the payload exceeds the capacity");
     match bits {
         Bits::ONE => kernel::embed(carriers, payload),
         _ => bits::embed(carriers, payload, bits),
     }
 }
 
-/// Reads as many bytes as `out` has room for.
+/// Fills `out` with the payload from the first carriers.
 ///
 /// # Panics
 /// If `out` is greater than [`capacity`].
 pub fn extract(carriers: &[u8], out: &mut [u8], bits: Bits) {
-    assert!(out.len() <= capacity(carriers.len(), bits), "so much is there");
+    assert!(out.len() <= capacity(carriers.len(), bits), "the output exceeds the capacity");
     match bits {
         Bits::ONE => kernel::extract(carriers, out),
         _ => bits::extract(carriers, out, bits),
     }
 }
 
-/// Embeds one bit a colour sample into pixels with alpha (R G B A, 8 bits each)
-/// without touching the alpha: what copying the carriers out and back does, in
-/// one pass.
+/// Embeds one bit per colour sample into RGBA pixels (8 bits per sample), and leaves alpha unchanged. Equivalent to
+/// gathering, embedding and scattering the carriers, but in one pass.
 ///
 /// # Panics
 /// If the payload takes more colour samples than there are.
 pub fn embed_rgba(pixels: &mut [u8], payload: &[u8]) {
-    assert!(payload.len() <= capacity(pixels.len() / 4 * 3, Bits::ONE), "the payload fits");
+    assert!(payload.len() <= capacity(pixels.len() / 4 * 3, Bits::ONE), "the payload exceeds the capacity");
     kernel::embed_rgba(pixels, payload);
 }

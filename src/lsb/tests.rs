@@ -1,9 +1,9 @@
-//! What is embedded is extracted, at every length; and nothing else changes.
+//! Tests that payloads of every length survive a round trip, and that all other bits stay unchanged.
 
 use super::*;
 use proptest::prelude::*;
 
-/// Bit by bit, as slow and plain as it can be.
+/// Reference implementation that embeds bit by bit.
 fn naive(carriers: &mut [u8], payload: &[u8], bits: Bits) {
     let per = usize::from(bits.get());
     for at in 0..payload.len() * 8 {
@@ -24,8 +24,7 @@ fn random(seed: u64, length: usize) -> Vec<u8> {
     (0..length).map(|_| rng.u8(..)).collect()
 }
 
-/// Whether every length over every small cover comes back and is what the
-/// naive loop writes.
+/// Returns whether `embed` matches the reference and survives a round trip, for all lengths and all small covers.
 fn holds(embed: fn(&mut [u8], &[u8], Bits)) -> bool {
     (1..=4).filter_map(Bits::new).all(|bits| {
         (0..120).all(|carriers| {

@@ -1,10 +1,9 @@
-//! The user's callbacks: kept over the lives of a node, lent to its `app`
-//! component for each.
+//! The user's callbacks. They survive restarts of the node: the `app` component of each incarnation borrows them.
 
-use super::app;
-use super::message::{Message, MessageBatch, MessageBody, MessageType, Typed};
+use super::callback_host;
+use super::message::{Message, MessageBatch, MessageBody, MessageType, TypedMessage};
 use super::online::Online;
-use crate::component::{Manifest, Role, Run};
+use crate::component::{Manifest, RestartPolicy, RunMode};
 use crate::envelope::Envelope;
 use crate::event::{AnyEvent, Event, EventType};
 use crate::id::Kind;
@@ -17,7 +16,7 @@ type OnMessage = Box<dyn FnMut(Message) + Send>;
 type OnTyped = Box<dyn FnMut(Message) -> bool + Send>;
 type OnEvent = Box<dyn FnMut(&AnyEvent) + Send>;
 
-/// All callbacks of a node, by what they are for, in the order of the calls.
+/// All callbacks of a node, grouped by kind, in the order of registration.
 #[derive(Default)]
 pub(super) struct Callbacks {
     messages: Vec<(MessageType, OnMessage)>,
@@ -25,14 +24,14 @@ pub(super) struct Callbacks {
     events: Vec<(EventType, OnEvent)>,
 }
 
-/// What became of a typed message.
+/// The result of passing a typed message to the callbacks.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum Heard {
+pub(super) enum CallbackOutcome {
     /// Its callbacks ran.
     Called,
-    /// No callback is for this kind and version.
+    /// No callback is registered for this kind and version.
     Unknown,
-    /// The body is no value of that type.
+    /// The body cannot be decoded as the callback's type.
     Undecodable,
 }
 
@@ -44,12 +43,12 @@ impl Callbacks {
     pub(super) fn on_typed<T: MessageBody + 'static>(
         &mut self,
         delivery: Delivery,
-        mut call: impl FnMut(Typed<T>) + Send + 'static,
+        mut call: impl FnMut(TypedMessage<T>) + Send + 'static,
     ) {
         let envelope = Envelope { kind: Kind::of(T::KIND), version: T::VERSION };
         let decode_and_call = move |message: Message| match postcard::from_bytes::<T>(message.body()) {
             Ok(value) => {
-                call(Typed { value, message });
+                call(TypedMessage { value, message });
                 true
             }
             Err(_) => false,
@@ -66,9 +65,10 @@ impl Callbacks {
         self.events.push((EventType::of::<E>(), Box::new(typed_call)));
     }
 
-    /// What the component `app` needs for the callbacks: deliveries, those of typed ones by name, those of
-    /// a message type where no other of that guarantee is asked for; and the
-    /// detector, where its opinions are.
+    /// Returns the manifest of the `app` component, which requires everything that the callbacks use.
+    ///
+    /// A typed callback requires its delivery. A callback for a message type requires the default delivery, unless
+    /// another one with that guarantee was requested. Callbacks for suspicions or online nodes require the detector.
     pub(super) fn manifest(&self, asked: &[Delivery]) -> Manifest {
         let mut needed: Vec<_> = self.typed.iter().map(|(delivery, ..)| *delivery).collect();
         let types: Vec<_> = self.messages.iter().map(|(what, _)| *what).collect();
@@ -82,18 +82,18 @@ impl Callbacks {
         requires.extend(of_detector.then_some("failure_detector"));
         requires.sort_unstable();
         requires.dedup();
-        let mut hears: Vec<_> =
+        let mut subscriptions: Vec<_> =
             self.events.iter().map(|(event_type, _)| *event_type).chain([EventType::of::<Suspicion>()]).collect();
-        hears.sort_unstable();
-        hears.dedup();
+        subscriptions.sort_unstable();
+        subscriptions.dedup();
         Manifest {
             requires,
             wants: Delivery::ALL.into_iter().chain([Delivery::Total]).map(Delivery::capability).collect(),
-            hears,
-            run: Run::Thread,
-            role: Role::Leaf,
+            subscribes: subscriptions,
+            run_mode: RunMode::Thread,
+            restart_policy: RestartPolicy::RestartComponent,
             guarantee: "callbacks run one at a time, in order per origin and channel; a panic in one is caught and counted",
-            ..Manifest::new(app::NAME)
+            ..Manifest::new(callback_host::NAME)
         }
     }
 
@@ -104,12 +104,18 @@ impl Callbacks {
         }
     }
 
-    pub(super) fn typed(&mut self, batch: &Arc<MessageBatch>, index: u32, envelope: Envelope, body: &[u8]) -> Heard {
-        let mut heard = Heard::Unknown;
+    pub(super) fn typed(
+        &mut self,
+        batch: &Arc<MessageBatch>,
+        index: u32,
+        envelope: Envelope,
+        body: &[u8],
+    ) -> CallbackOutcome {
+        let mut heard = CallbackOutcome::Unknown;
         for (delivery, known, call) in &mut self.typed {
             if batch.delivery == Some(*delivery) && *known == envelope {
                 let decoded = call(Message::of_batch(batch, index, body));
-                heard = if decoded { Heard::Called } else { Heard::Undecodable };
+                heard = if decoded { CallbackOutcome::Called } else { CallbackOutcome::Undecodable };
             }
         }
         heard

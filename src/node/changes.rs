@@ -3,14 +3,16 @@
 use super::documents::DocumentsHandle;
 use crate::error::Effect;
 use crate::runtime::Pending;
-use crate::service::documents::{Answer, Change, DocumentError, Got, Refusal, RunQuery, Watched};
+use crate::service::documents::{
+    DocumentChange, DocumentChanges, DocumentError, QueryAnswer, RunQuery, StoreError, StoreReadResult,
+};
 use futures_core::Stream;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-type Answered = Result<Got<Answer>, DocumentError>;
+type Answered = Result<StoreReadResult<QueryAnswer>, DocumentError>;
 
 /// Every change of a collection, in order and without a gap: see [`DocumentsHandle::changes`].
 ///
@@ -18,10 +20,10 @@ type Answered = Result<Got<Answer>, DocumentError>;
 pub struct Changes {
     documents: DocumentsHandle,
     collection: String,
-    received: VecDeque<Result<Change, DocumentError>>,
+    received: VecDeque<Result<DocumentChange, DocumentError>>,
     /// All changes up to this index were received.
     through: u64,
-    /// The answer to the open question, if there is one.
+    /// The pending query, if there is one.
     open: Option<Pending<RunQuery>>,
     has_ended: bool,
 }
@@ -31,15 +33,15 @@ impl DocumentsHandle {
     /// iterator until the next change. For asynchronous programs, see [`Changes::into_stream`].
     ///
     /// ```no_run
-    /// use nodewright::service::documents::Changed;
+    /// use nodewright::documents::ChangeKind;
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let node = nodewright::node::Node::new("alpha", 0, 5).has_documents(nodewright::documents::Documents::from("data/alpha").collections(["people"])).start()?;
+    /// # let node = nodewright::Node::new("alpha", 0, 5).has_documents(nodewright::documents::Documents::from("data/alpha").collections(["people"])).start()?;
     /// for change in node.documents().changes("people")? {
     ///     match change?.what {
-    ///         Changed::Put(id, document) => println!("{id} is now {document}"),
-    ///         Changed::Deleted(id) => println!("{id} was deleted"),
-    ///         Changed::Dropped => println!("the collection was deleted"),
+    ///         ChangeKind::Put(id, document) => println!("{id} is now {document}"),
+    ///         ChangeKind::Deleted(id) => println!("{id} was deleted"),
+    ///         ChangeKind::Dropped => println!("the collection was deleted"),
     ///     }
     /// }
     /// # Ok(())
@@ -62,8 +64,8 @@ impl DocumentsHandle {
 }
 
 impl Changes {
-    /// The index up to which all changes were returned. Another reader can continue from here, on any node. A batch
-    /// has one index: if the reader got a part of it, the other one gets the whole batch.
+    /// Returns the index up to which all changes were returned. Another reader can continue from here, on any node.
+    /// All changes of a batch share one index, so the next reader receives a partly read batch again in full.
     pub fn index(&self) -> u64 {
         match self.received.front() {
             Some(Ok(next)) => next.index - 1,
@@ -72,7 +74,7 @@ impl Changes {
     }
 
     /// Returns the next change, or `None` if there is none within `timeout` or the node has stopped. Blocks until then.
-    pub fn next_within(&mut self, timeout: Duration) -> Option<Result<Change, DocumentError>> {
+    pub fn next_timeout(&mut self, timeout: Duration) -> Option<Result<DocumentChange, DocumentError>> {
         let end = Instant::now() + timeout;
         loop {
             if let Poll::Ready(next) = self.next_received() {
@@ -89,10 +91,10 @@ impl Changes {
         }
     }
 
-    /// The same changes as a [`Stream`] for asynchronous programs, with any runtime or none.
+    /// The same changes as a `futures_core::Stream` for asynchronous programs, with any runtime or none.
     ///
     /// ```no_run
-    /// # async fn program(node: nodewright::node::Running, index: u64) -> Result<(), Box<dyn std::error::Error>> {
+    /// # async fn program(node: nodewright::Running, index: u64) -> Result<(), Box<dyn std::error::Error>> {
     /// let mut changes = node.documents().changes_after("people", index).into_stream();
     /// while let Some(change) = changes.next().await {
     ///     println!("{:?}", change?.what);
@@ -105,7 +107,7 @@ impl Changes {
     }
 
     /// Returns the next item for the reader, or `Pending` if the reader has to wait for an answer.
-    fn next_received(&mut self) -> Poll<Option<Result<Change, DocumentError>>> {
+    fn next_received(&mut self) -> Poll<Option<Result<DocumentChange, DocumentError>>> {
         match self.received.pop_front() {
             Some(next) => Poll::Ready(Some(next)),
             None if self.has_ended => Poll::Ready(None),
@@ -117,10 +119,12 @@ impl Changes {
         self.open.take().unwrap_or_else(|| self.documents.watch_later(&self.collection, self.through))
     }
 
-    /// Handles the answer to a question.
+    /// Handles the answer to a query.
     fn answered(&mut self, answer: Answered) {
         let error = match answer {
-            Ok(Got { value: Answer::Watched(Watched::Changes { changes, through }), .. }) => {
+            Ok(StoreReadResult {
+                value: QueryAnswer::Watched(DocumentChanges::Changes { changes, through }), ..
+            }) => {
                 self.received.extend(changes.into_iter().map(Ok));
                 self.through = through;
                 return;
@@ -131,12 +135,12 @@ impl Changes {
             }
             Err(error) if error.effect() == Effect::Unknown => return, // there was no change in time
             Err(error) => error,
-            Ok(Got { value: Answer::Watched(Watched::Gone { .. }), .. }) => {
+            Ok(StoreReadResult { value: QueryAnswer::Watched(DocumentChanges::Gone { .. }), .. }) => {
                 let through = self.through;
                 let why = format!("changes after index {through} are no longer stored: read the collection again");
                 DocumentError::NotDone(why)
             }
-            Ok(_) => Refusal::Unreadable.into(),
+            Ok(_) => StoreError::Unreadable.into(),
         };
         self.received.push_back(Err(error));
         self.has_ended = true;
@@ -145,7 +149,7 @@ impl Changes {
 
 /// Blocks until the next change.
 impl Iterator for Changes {
-    type Item = Result<Change, DocumentError>;
+    type Item = Result<DocumentChange, DocumentError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
@@ -161,14 +165,14 @@ impl Iterator for Changes {
 /// The changes of a collection as a stream: see [`Changes::into_stream`].
 pub struct AsyncChanges {
     changes: Changes,
-    /// The answer to the open question.
+    /// The future of the pending query.
     open: Option<Pin<Box<dyn Future<Output = Answered> + Send>>>,
 }
 
 impl AsyncChanges {
     /// The next change; `None` when the node has stopped, and after an error. No change is lost if the future is
     /// dropped.
-    pub async fn next(&mut self) -> Option<Result<Change, DocumentError>> {
+    pub async fn next(&mut self) -> Option<Result<DocumentChange, DocumentError>> {
         std::future::poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
@@ -179,7 +183,7 @@ impl AsyncChanges {
 }
 
 impl Stream for AsyncChanges {
-    type Item = Result<Change, DocumentError>;
+    type Item = Result<DocumentChange, DocumentError>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let AsyncChanges { changes, open } = self.get_mut();

@@ -1,10 +1,10 @@
 //! Checks that need this machine: addresses, the secret, keys, and files of an earlier run.
 //!
-//! [`Node::start`] and [`Node::check`] run the same checks, so a configuration that passes the second one is
-//! refused by the first one only if this machine says no: a port in use, a folder that cannot be written.
+//! [`Node::start`] and [`Node::check`] run the same checks. After a successful check, the start can fail only
+//! because of this machine, for example if the port is in use or a folder is read-only.
 
 use super::builder::{Node, Secret};
-use super::compose::Composed;
+use super::compose::ComposedNode;
 use super::error::StartError;
 use super::start::refused;
 use crate::component::{Plan, WiringFault, WiringReport};
@@ -14,14 +14,14 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::sync::Arc;
 
-type Faults = Vec<WiringFault>;
+type WiringFaults = Vec<WiringFault>;
 
 /// The file in a joining node's directory that lists the members' addresses.
 pub(super) const MEMBERS: &str = "members";
 
 /// Whether the checks may write into the node's directory.
 #[derive(Copy, Clone, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum DirectoryAccess {
     /// Nothing is written.
     ReadOnly,
     /// A missing key is created and stored.
@@ -29,8 +29,8 @@ pub(super) enum Access {
 }
 
 /// A node that passed all checks.
-pub(super) struct Checked {
-    pub(super) composed: Composed,
+pub(super) struct CheckedSettings {
+    pub(super) composed: ComposedNode,
     pub(super) listen: SocketAddr,
     pub(super) advertise: Option<SocketAddr>,
     pub(super) security: Security,
@@ -43,7 +43,7 @@ impl Node {
     /// refuses a node that others can reach without a secret.
     ///
     /// # Errors
-    /// Everything that is wrong, each with the line that fixes it.
+    /// Reports all problems, each with the line of code that fixes it.
     ///
     /// ```
     /// use nodewright::Node;
@@ -52,20 +52,20 @@ impl Node {
     /// assert!(Node::new("alpha", 0, 5).listen("0.0.0.0").check().is_err(), "others can reach it: a secret is needed");
     /// ```
     pub fn check(&mut self) -> Result<Plan, StartError> {
-        self.checked(Access::ReadOnly).map(|checked| checked.composed.plan)
+        self.checked(DirectoryAccess::ReadOnly).map(|checked| checked.composed.plan)
     }
 
-    pub(super) fn checked(&mut self, access: Access) -> Result<Checked, StartError> {
+    pub(super) fn checked(&mut self, access: DirectoryAccess) -> Result<CheckedSettings, StartError> {
         self.joined_before()?;
         let closures = match access {
-            Access::ReadOnly => self.no_closures(),
-            Access::Write => self.take_closures(),
+            DirectoryAccess::ReadOnly => self.no_closures(),
+            DirectoryAccess::Write => self.take_closures(),
         };
         let composed = self.compose(closures, true);
         let machine = self.machine(access);
         match (composed, machine, self.check_http()) {
             (Ok(composed), Ok((listen, advertise, security)), Ok(())) => {
-                Ok(Checked { composed, listen, advertise, security })
+                Ok(CheckedSettings { composed, listen, advertise, security })
             }
             (composed, machine, http) => {
                 let composed = composed.err().map(|report| report.faults);
@@ -76,7 +76,7 @@ impl Node {
     }
 
     #[cfg(not(feature = "http"))]
-    fn check_http(&self) -> Result<(), Faults> {
+    fn check_http(&self) -> Result<(), WiringFaults> {
         Ok(())
     }
 
@@ -87,9 +87,9 @@ impl Node {
             return Ok(());
         };
         let file = dir.join(MEMBERS);
-        let kept = transport::acquainted(&file).map_err(|why| {
-            let mend = "name a member by .joins([..]) and remove the file";
-            refused(&self.name, format!("{}: {why}: {mend}", file.display()))
+        let kept = transport::known_members(&file).map_err(|why| {
+            let fix = "name a member with .join([..]) and remove the file";
+            refused(&self.name, format!("{}: {why}: {fix}", file.display()))
         })?;
         #[cfg(feature = "documents")]
         if self.documents.is_some() && !self.joins.is_empty() && kept.is_empty() && super::identity::has_group(dir) {
@@ -106,7 +106,7 @@ impl Node {
     }
 
     /// Resolves the addresses and reads the key files.
-    fn machine(&self, access: Access) -> Result<(SocketAddr, Option<SocketAddr>, Security), Faults> {
+    fn machine(&self, access: DirectoryAccess) -> Result<(SocketAddr, Option<SocketAddr>, Security), WiringFaults> {
         let listen = address("listen", &self.listen_text());
         let advertise = self.advertise.as_ref().map(|text| address("advertise", text)).transpose();
         match (listen, advertise, self.security(access)) {
@@ -122,7 +122,7 @@ impl Node {
         }
     }
 
-    fn security(&self, access: Access) -> Result<Security, Faults> {
+    fn security(&self, access: DirectoryAccess) -> Result<Security, WiringFaults> {
         let secret = match &self.secret {
             None if self.insecure => return Ok(Security::Insecure),
             None => return Ok(Security::LoopbackOnly),
@@ -138,7 +138,7 @@ impl Node {
                     return Err(bad(
                         format!(".pin_key({name:?}, \"{pinned}\")"),
                         format!("this node's own key is {}", keys.public()),
-                        ".key_file(\"node.key\") with the private key of what is pinned, or pin this one",
+                        ".key_file(\"node.key\") with the matching private key, or pin this node's current key",
                     ));
                 }
                 let mut credentials = Credentials::new(secret, keys);
@@ -151,7 +151,7 @@ impl Node {
     }
 
     /// Returns the key of the key file, else the one in the directory, else a new one.
-    fn keys(&self, access: Access) -> Result<KeyPair, Faults> {
+    fn keys(&self, access: DirectoryAccess) -> Result<KeyPair, WiringFaults> {
         if let Some(path) = &self.key_file {
             let no_key = |error| bad(format!(".key_file({path:?})"), error, "`nodewright keygen` makes a key");
             return KeyPair::load(path).map_err(no_key);
@@ -164,25 +164,25 @@ impl Node {
     }
 }
 
-fn address(call: &str, text: &str) -> Result<SocketAddr, Faults> {
-    let mend = format!(".{call}(\"127.0.0.1:8888\")");
-    let mut addresses = text.to_socket_addrs().map_err(|why| bad(format!(".{call}(\"{text}\")"), why, &mend))?;
-    addresses.next().ok_or_else(|| bad(format!(".{call}(\"{text}\")"), "the host has no address", mend))
+fn address(call: &str, text: &str) -> Result<SocketAddr, WiringFaults> {
+    let fix = format!(".{call}(\"127.0.0.1:8888\")");
+    let mut addresses = text.to_socket_addrs().map_err(|why| bad(format!(".{call}(\"{text}\")"), why, &fix))?;
+    addresses.next().ok_or_else(|| bad(format!(".{call}(\"{text}\")"), "the host has no address", fix))
 }
 
-fn kept_key(dir: &Path, access: Access) -> Result<KeyPair, String> {
+fn kept_key(dir: &Path, access: DirectoryAccess) -> Result<KeyPair, String> {
     let path = dir.join("node.key");
     if path.exists() {
         return KeyPair::load(&path).map_err(|error| error.to_string());
     }
     let keys = KeyPair::generate().map_err(|error| error.to_string())?;
-    if access == Access::Write {
+    if access == DirectoryAccess::Write {
         private::create_dir_all(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         keys.create(&path).map_err(|error| error.to_string())?;
     }
     Ok(keys)
 }
 
-fn bad(call: String, problem: impl ToString, mend: impl Into<String>) -> Faults {
-    vec![WiringFault::BadValue { call, problem: problem.to_string(), mend: mend.into() }]
+fn bad(call: String, problem: impl ToString, fix: impl Into<String>) -> WiringFaults {
+    vec![WiringFault::BadValue { call, problem: problem.to_string(), fix: fix.into() }]
 }

@@ -1,96 +1,95 @@
-//! A client of named services: linked with one node at a time, no member.
+//! A client for named services. The client connects to one node at a time and is not a cluster member.
 //!
-//! It goes on to its next address only when it is known that nothing was done:
-//! the node could not be reached, has no such service, or was busy. An outcome
-//! that is unknown is the caller's to judge.
+//! The client tries the next address only if the request certainly had no effect: the node was unreachable, was
+//! busy, or lacks the service. If the outcome is unknown, the caller decides whether to retry.
 
 use super::services::STATS;
 use crate::error::CallError;
 use crate::id::Kind;
-use crate::protocol::request::{Message, Outcome, Params, service_name};
+use crate::protocol::request::{Message, Params, ReplyStatus, service_name};
 use crate::transport::Security;
 use crate::transport::client::{ClientError, ClientLink};
 use bytes::Bytes;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// How long a call takes at the most, unless [`Client::within`] says otherwise.
-const WITHIN: Duration = Duration::from_secs(10);
-/// How long one address may take to link.
-const CONNECT_WITHIN: Duration = Duration::from_secs(3);
+/// Default timeout of a call: see [`NodeClient::timeout`].
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for connecting to one address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// A client. One call at a time; make several for several threads.
+/// A blocking client for named services. A client makes one call at a time, so create one for each thread.
 ///
 /// ```no_run
-/// use nodewright::{Client, Security};
+/// use nodewright::{NodeClient, Security};
 ///
 /// # fn main() -> Result<(), nodewright::error::CallError> {
-/// let mut client = Client::connect(["127.0.0.1:8888", "127.0.0.1:8889"], Security::LoopbackOnly)?;
+/// let mut client = NodeClient::connect(["127.0.0.1:8888", "127.0.0.1:8889"], Security::LoopbackOnly)?;
 /// let answer = client.send_data(b"hello", "echo")?;
 /// println!("{} bytes; {}", answer.len(), client.collect_stats()?);
 /// # Ok(())
 /// # }
 /// ```
 #[derive(Debug)]
-pub struct Client {
+pub struct NodeClient {
     addresses: Vec<String>,
     /// The address in use, or to be tried next.
     at: usize,
     security: Security,
     link: Option<ClientLink>,
-    within: Duration,
+    timeout: Duration,
     next_id: u64,
 }
 
-/// What one attempt at one node brought.
-enum Attempt {
+/// The result of one attempt at one node.
+enum CallAttempt {
     Answered(Result<Bytes, CallError>),
-    /// Nothing was done: another node may do it.
+    /// The request had no effect, so it can be sent to another node.
     NotDone(String),
 }
 
-impl Client {
-    /// Links with the first of `addresses` (`host:port`) that answers.
+impl NodeClient {
+    /// Connects to the first of `addresses` (`host:port`) that answers.
     ///
     /// # Errors
-    /// None did; says what each said.
+    /// All connection attempts failed. The error gives the reason for each address.
     pub fn connect<A: Into<String>>(
         addresses: impl IntoIterator<Item = A>,
         security: Security,
     ) -> Result<Self, CallError> {
         let addresses = addresses.into_iter().map(Into::into).collect();
-        let mut client = Client { addresses, at: 0, security, link: None, within: WITHIN, next_id: 1 };
-        client.over_all(Instant::now() + WITHIN, |client, deadline| match client.linked(deadline) {
-            Ok(_) => Attempt::Answered(Ok(Bytes::new())),
-            Err(why) => Attempt::NotDone(why),
+        let mut client = NodeClient { addresses, at: 0, security, link: None, timeout: TIMEOUT, next_id: 1 };
+        client.over_all(Instant::now() + TIMEOUT, |client, deadline| match client.linked(deadline) {
+            Ok(_) => CallAttempt::Answered(Ok(Bytes::new())),
+            Err(why) => CallAttempt::NotDone(why),
         })?;
         Ok(client)
     }
 
-    /// How long a call may take from now on. 10 s.
+    /// Sets the timeout of all later calls. Default: 10 s.
     #[must_use]
-    pub fn within(mut self, within: Duration) -> Self {
-        self.within = within;
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
     }
 
-    /// The name of the node it is linked with.
+    /// Returns the name of the connected node.
     pub fn node_name(&self) -> Option<&str> {
         self.link.as_ref().map(ClientLink::node_name)
     }
 
-    /// Has `service` handle `data`.
+    /// Sends `data` to `service` and blocks until the answer arrives.
     ///
     /// # Errors
-    /// Says whether it was done: refused (not done), or unknown.
+    /// [`CallError::Refused`]: the request had no effect. After any other error, the outcome is unknown.
     pub fn send_data(&mut self, data: &[u8], service: &str) -> Result<Bytes, CallError> {
         self.send_data_with_params(data, service, &[])
     }
 
-    /// Has `service` handle `data`, with named values beside it.
+    /// Sends `data` and named parameters to `service`, and blocks until the answer arrives.
     ///
     /// # Errors
-    /// As [`Client::send_data`].
+    /// As [`NodeClient::send_data`].
     pub fn send_data_with_params(
         &mut self,
         data: &[u8],
@@ -101,32 +100,32 @@ impl Client {
         self.ask(&service_name(service), params, data)
     }
 
-    /// The statistics of every node that the linked one reaches, by name.
+    /// Returns the statistics of all nodes that the connected node can reach, by node name.
     ///
     /// # Errors
-    /// As [`Client::send_data`].
+    /// As [`NodeClient::send_data`].
     pub fn collect_stats(&mut self) -> Result<Value, CallError> {
         let text = self.ask(STATS, vec![("all".into(), "true".into())], &[])?;
-        serde_json::from_slice(&text).map_err(|error| CallError::Failed(format!("the answer is no JSON: {error}")))
+        serde_json::from_slice(&text).map_err(|error| CallError::Failed(format!("invalid JSON answer: {error}")))
     }
 
     fn ask(&mut self, name: &str, params: Params, body: &[u8]) -> Result<Bytes, CallError> {
-        self.over_all(Instant::now() + self.within, |client, deadline| {
+        self.over_all(Instant::now() + self.timeout, |client, deadline| {
             client.attempt(name, params.clone(), body, deadline)
         })
     }
 
-    /// Tries the addresses in turn, from the one in use, each once.
+    /// Tries each address once, starting with the current address.
     fn over_all(
         &mut self,
         deadline: Instant,
-        mut attempt: impl FnMut(&mut Self, Instant) -> Attempt,
+        mut attempt: impl FnMut(&mut Self, Instant) -> CallAttempt,
     ) -> Result<Bytes, CallError> {
         let mut said = Vec::new();
         for _ in 0..self.addresses.len() {
             match attempt(self, deadline) {
-                Attempt::Answered(answer) => return answer,
-                Attempt::NotDone(why) => said.push(why),
+                CallAttempt::Answered(answer) => return answer,
+                CallAttempt::NotDone(why) => said.push(why),
             }
             self.link = None;
             self.at = (self.at + 1) % self.addresses.len();
@@ -135,10 +134,10 @@ impl Client {
         Err(CallError::Refused(said))
     }
 
-    /// The link to the address in use.
+    /// Returns the connection to the current address, and connects first if necessary.
     fn linked(&mut self, deadline: Instant) -> Result<&mut ClientLink, String> {
         if self.link.is_none() {
-            let left = deadline.saturating_duration_since(Instant::now()).min(CONNECT_WITHIN);
+            let left = deadline.saturating_duration_since(Instant::now()).min(CONNECT_TIMEOUT);
             let address = self.addresses[self.at].as_str();
             let link = ClientLink::connect(address, &self.security, left);
             self.link = Some(link.map_err(|error| format!("{address}: {error}"))?);
@@ -146,8 +145,8 @@ impl Client {
         self.link.as_mut().ok_or_else(|| "no link".to_string())
     }
 
-    /// Asks the linked node.
-    fn attempt(&mut self, name: &str, params: Params, body: &[u8], deadline: Instant) -> Attempt {
+    /// Sends the request to the current node and waits for the reply.
+    fn attempt(&mut self, name: &str, params: Params, body: &[u8], deadline: Instant) -> CallAttempt {
         let id = self.next_id;
         self.next_id += 1;
         let left = deadline.saturating_duration_since(Instant::now());
@@ -157,24 +156,24 @@ impl Client {
         head.put(body, &mut block);
         let link = match self.linked(deadline) {
             Ok(link) => link,
-            Err(why) => return Attempt::NotDone(why),
+            Err(why) => return CallAttempt::NotDone(why),
         };
         let outcome = exchange(link, id, block.into(), deadline);
         let node = link.node_name().to_string();
         match outcome {
-            Ok((Outcome::Done, answer)) => Attempt::Answered(Ok(answer)),
-            Ok((Outcome::NoHandler, _)) => Attempt::NotDone(format!("{node} has no {name}")),
-            Ok((Outcome::Busy, _)) => Attempt::NotDone(format!("{node} is busy")),
-            Ok((Outcome::Refused(why), _)) => {
-                Attempt::Answered(Err(CallError::Refused(format!("{node} refused {name}: {why}"))))
+            Ok((ReplyStatus::Done, answer)) => CallAttempt::Answered(Ok(answer)),
+            Ok((ReplyStatus::NoHandler, _)) => CallAttempt::NotDone(format!("{node} has no {name}")),
+            Ok((ReplyStatus::Busy, _)) => CallAttempt::NotDone(format!("{node} is busy")),
+            Ok((ReplyStatus::Refused(why), _)) => {
+                CallAttempt::Answered(Err(CallError::Refused(format!("{node} refused {name}: {why}"))))
             }
-            Ok((Outcome::Failed(why), _)) => {
-                Attempt::Answered(Err(CallError::Failed(format!("{name} at {node}: {why}"))))
+            Ok((ReplyStatus::Failed(why), _)) => {
+                CallAttempt::Answered(Err(CallError::Failed(format!("{name} at {node}: {why}"))))
             }
-            Err(ClientError::NotDone(why)) => Attempt::NotDone(why),
+            Err(ClientError::NotDone(why)) => CallAttempt::NotDone(why),
             Err(ClientError::Unknown(why)) => {
-                self.link = None; // an answer that is late must not be taken for a later one's
-                Attempt::Answered(Err(CallError::Failed(format!("{name} at {node}: {why}"))))
+                self.link = None; // a late reply must not be mistaken for the reply to a later request
+                CallAttempt::Answered(Err(CallError::Failed(format!("{name} at {node}: {why}"))))
             }
         }
     }
@@ -182,7 +181,12 @@ impl Client {
 
 /// Sends a request and waits for its reply; replies to earlier ones are
 /// dropped.
-fn exchange(link: &mut ClientLink, id: u64, block: Bytes, deadline: Instant) -> Result<(Outcome, Bytes), ClientError> {
+fn exchange(
+    link: &mut ClientLink,
+    id: u64,
+    block: Bytes,
+    deadline: Instant,
+) -> Result<(ReplyStatus, Bytes), ClientError> {
     let component = Kind::of("request");
     link.send(component, block)?;
     loop {

@@ -1,20 +1,21 @@
-//! From builder calls to a stack: the only place that knows every component.
+//! Builds the component stack from the builder calls. Only this module knows all components.
 
-use super::app::{App, Recipe, Shared};
 use super::builder::{Node, Secret};
+use super::callback_host::{CallbackHost, CallbackHostFactory, NodeState};
+use super::callback_watchdog::CallbackTimer;
 use super::callbacks::Callbacks;
-use super::roster::Roster;
+use super::closure_slot::ClosureSlot;
+use super::peer_directory::PeerDirectory;
+use super::send_window::SendWindows;
 use super::services::{Handlers, Services};
-use super::shelf::Shelf;
-use super::stats::Stats;
-use super::watch::Busy;
-use super::window::Windows;
+use super::stats::StatsCollector;
 use crate::component::{
-    Catalogue, Factory, Manifest, Part, Plan, Stack, WhenMissing, WiringFault, WiringReport, resolve,
+    Catalogue, ComponentStack, Factory, Manifest, Plan, RequestedComponent, WhenMissing, WiringFault, WiringReport,
+    resolve,
 };
 use crate::protocol::clock::{Clocks, LamportClock, VectorTime};
 use crate::protocol::delivery::{self, Broadcast, Delivery, Guarantee};
-use crate::protocol::election::{self, Election, LeaderView, Mode};
+use crate::protocol::election::{self, Election, ElectionMode, LeaderView};
 use crate::protocol::failure_detector::{self, Detector};
 use crate::protocol::link;
 use crate::protocol::membership::{self, Membership};
@@ -22,17 +23,16 @@ use crate::protocol::request::{self, Requests};
 use crate::settings::Wrong;
 use std::sync::Arc;
 
-/// A resolved node: what drivers run, what the plan says, and what the handle
-/// shares with the components.
-pub(super) struct Composed {
-    pub(super) stack: Stack,
+/// A resolved node: the stack that a driver runs, the plan, and the state shared by the handle and the components.
+pub(super) struct ComposedNode {
+    pub(super) stack: ComponentStack,
     pub(super) plan: Plan,
-    pub(super) shared: Arc<Shared>,
-    pub(super) stats: Stats,
+    pub(super) shared: Arc<NodeState>,
+    pub(super) stats: StatsCollector,
     pub(super) clocks: Clocks,
 }
 
-/// The user's closures, and what is known of them without running one.
+/// The user's closures, with the manifest and the request routes derived from them.
 pub(super) struct Closures {
     manifest: Manifest,
     routes: request::Config,
@@ -41,10 +41,10 @@ pub(super) struct Closures {
 }
 
 impl Node {
-    /// What the node consists of, and why; nothing is started.
+    /// Returns the node's components and the reason why each is included. Does not start the node.
     ///
     /// # Errors
-    /// Everything that is wrong, each with the line that mends it.
+    /// Reports all problems, each with the line of code that fixes it.
     pub fn plan(&self) -> Result<Plan, WiringReport> {
         self.compose(self.no_closures(), false).map(|composed| composed.plan)
     }
@@ -64,8 +64,8 @@ impl Node {
     /// and directory have no meaning.
     ///
     /// # Errors
-    /// Everything that is wrong, as in [`Node::plan`].
-    pub fn stack(&mut self) -> Result<Stack, WiringReport> {
+    /// Reports all problems, like [`Node::plan`].
+    pub fn stack(&mut self) -> Result<ComponentStack, WiringReport> {
         let mut node = self.take();
         let closures = node.take_closures();
         node.compose(closures, false).map(|composed| composed.stack)
@@ -80,27 +80,33 @@ impl Node {
         }
     }
 
-    /// Resolves the composition; callbacks are timed where a clock is.
-    pub(super) fn compose(&self, closures: Closures, timed: bool) -> Result<Composed, WiringReport> {
+    /// Resolves the composition. `timed` enables the timing of callbacks, which needs a real clock.
+    pub(super) fn compose(&self, closures: Closures, timed: bool) -> Result<ComposedNode, WiringReport> {
         let Closures { manifest, routes, callbacks, handlers } = closures;
-        let shared = Arc::new(Shared {
-            windows: Windows::new(self.limits.window_bytes),
-            roster: Roster::default(),
-            busy: Busy::default(),
+        let shared = Arc::new(NodeState {
+            windows: SendWindows::new(self.limits.window_bytes),
+            peer_directory: PeerDirectory::default(),
+            busy: CallbackTimer::default(),
             leader: LeaderView::default(),
             sender: self.sender.clone(),
             slow_after: self.limits.slow_callback_after,
         });
-        shared.roster.expect(self.peers.iter().filter_map(|peer| peer.name.as_deref()));
-        let stats = Stats::new(&self.name, shared.clone());
+        shared.peer_directory.expect(self.peers.iter().filter_map(|peer| peer.name.as_deref()));
+        let stats = StatsCollector::new(&self.name, shared.clone());
         let clocks = self.clocks();
         let asked = self.asked_deliveries().into_iter();
         let private = asked.filter(|it| it.guarantee() == Guarantee::BestEffort).max().unwrap_or(Delivery::BestEffort);
-        let recipe = Recipe { manifest, shelf: Shelf::new(callbacks), shared: shared.clone(), timed, private };
+        let recipe = CallbackHostFactory {
+            manifest,
+            shelf: ClosureSlot::new(callbacks),
+            shared: shared.clone(),
+            timed,
+            private,
+        };
         let (handlers, threads, for_services) = (Arc::new(handlers), self.limits.service_threads, stats.clone());
         let mut parts = vec![
-            Part::new(Factory::new(move || App::new(recipe.clone())), "Node::new(..)"),
-            Part::new(
+            RequestedComponent::new(Factory::new(move || CallbackHost::new(recipe.clone())), "Node::new(..)"),
+            RequestedComponent::new(
                 Factory::new(move || Services::new(handlers.clone(), threads, for_services.clone())),
                 "Node::new(..)",
             ),
@@ -112,14 +118,14 @@ impl Node {
         parts.extend(self.lamport_clock.then(|| lamport_part(&clocks)));
         parts.extend(self.vector_clock.then(|| vector_part(&clocks)));
         parts.extend(self.own.iter().cloned());
-        let others = self.peers.len().min(self.most_peers).max(1);
+        let others = self.peers.len().max(self.started_together).min(self.most_peers).max(1);
         let resolved = resolve(&self.name, parts, &self.catalogue(routes, &clocks), others);
         let faults = self.value_faults();
         match resolved {
             Ok((stack, mut plan)) if faults.is_empty() => {
                 plan.about = self.about(others);
                 self.state_memory(&mut plan, &clocks);
-                Ok(Composed { stack, plan, shared, stats, clocks })
+                Ok(ComposedNode { stack, plan, shared, stats, clocks })
             }
             Ok(_) => Err(WiringReport { node: self.name.clone(), faults }),
             Err(mut report) => {
@@ -129,38 +135,41 @@ impl Node {
         }
     }
 
-    /// The clocks that were asked for, or that a component requires.
+    /// Returns the clocks that the user requested or that a component requires.
     fn clocks(&self) -> Clocks {
         let required = |name| self.own.iter().any(|part| part.factory.manifest().requires.contains(&name));
         Clocks::new(self.lamport_clock || required("clock.lamport"), self.vector_clock || required("clock.vector"))
     }
 
-    fn detector_part(&self, config: failure_detector::Config, call: &str) -> Part {
+    fn detector_part(&self, config: failure_detector::Config, call: &str) -> RequestedComponent {
         let config = if self.assume_synchrony { config.assuming_synchrony() } else { config };
-        Part::new(Factory::new(move || Detector::new(config)), call)
+        RequestedComponent::new(Factory::new(move || Detector::new(config)), call)
     }
 
-    fn delivery_part(&self, delivery: Delivery, call: &str, clocks: &Clocks) -> Part {
+    fn delivery_part(&self, delivery: Delivery, call: &str, clocks: &Clocks) -> RequestedComponent {
         let config = self.delivery_config(delivery, clocks);
-        Part::new(Factory::new(move || Broadcast::new(config.clone())), call)
+        RequestedComponent::new(Factory::new(move || Broadcast::new(config.clone())), call)
     }
 
-    /// The replicated log, with the map that stands on it in all groups alike.
+    /// Returns the replicated log and the components built on it. Every log has the replicated map.
     #[cfg(feature = "replicated_log")]
-    fn log_parts(&self) -> Vec<Part> {
+    fn log_parts(&self) -> Vec<RequestedComponent> {
         use crate::protocol::replicated_log::{Config, ReplicatedLog};
-        use crate::protocol::replicated_map::{CHANNEL, ReplicatedMap, Table};
+        use crate::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
         let Some(call) = &self.log else { return Vec::new() };
         let documents = self.documents.as_ref().map(|(documents, _)| documents.clone());
         let config = move || {
-            let config = Config::default().machine(CHANNEL, || Box::new(Table::default()));
+            let config = Config::default().machine(CHANNEL, || Box::new(MapState::default()));
             documents_machine(documents.as_ref(), config)
         };
         let log = Factory::new(move || ReplicatedLog::new(config()));
-        let mut parts = vec![Part::new(log, call), Part::new(Factory::new(ReplicatedMap::default), call)];
+        let mut parts = vec![
+            RequestedComponent::new(log, call),
+            RequestedComponent::new(Factory::new(ReplicatedMap::default), call),
+        ];
         parts.extend(self.steered.as_ref().map(|call| {
-            use crate::protocol::steering::{Config, Steering};
-            Part::new(Factory::new(|| Steering::new(Config::default())), call)
+            use crate::protocol::leader_balancer::{Config, LeaderBalancer};
+            RequestedComponent::new(Factory::new(|| LeaderBalancer::new(Config::default())), call)
         }));
         parts.extend(self.documents_part());
         #[cfg(feature = "ring")]
@@ -171,37 +180,37 @@ impl Node {
     }
 
     #[cfg(feature = "documents")]
-    fn documents_part(&self) -> Option<Part> {
+    fn documents_part(&self) -> Option<RequestedComponent> {
         use crate::service::documents::DocumentStore;
         let (documents, call) = self.documents.as_ref()?;
         let collections = documents.collections.clone();
-        Some(Part::new(Factory::new(move || DocumentStore::new(collections.clone())), call))
+        Some(RequestedComponent::new(Factory::new(move || DocumentStore::new(collections.clone())), call))
     }
 
     #[cfg(not(feature = "documents"))]
     #[cfg(feature = "replicated_log")]
-    fn documents_part(&self) -> Option<Part> {
+    fn documents_part(&self) -> Option<RequestedComponent> {
         None
     }
 
     #[cfg(not(feature = "replicated_log"))]
-    fn log_parts(&self) -> Vec<Part> {
+    fn log_parts(&self) -> Vec<RequestedComponent> {
         Vec::new()
     }
 
-    fn election_part(&self, leader: &LeaderView) -> Option<Part> {
+    fn election_part(&self, leader: &LeaderView) -> Option<RequestedComponent> {
         let (_, call) = self.election.as_ref()?;
         let (config, leader) = (self.election_config(), leader.clone());
-        Some(Part::new(Factory::new(move || Election::new(config).shown_in(leader.clone())), call))
+        Some(RequestedComponent::new(Factory::new(move || Election::new(config).shown_in(leader.clone())), call))
     }
 
     /// Safe mode if there is a log, unless a minority may elect a leader.
     fn election_config(&self) -> election::Config {
         let settings = self.election.as_ref().map(|(settings, _)| settings.clone()).unwrap_or_default();
-        let safe = self.log.is_some() && !settings.allow_minority;
+        let safe = self.log.is_some() && !settings.elect_in_minority;
         election::Config {
             by: settings.by,
-            mode: if safe { Mode::Safe } else { Mode::Textbook },
+            mode: if safe { ElectionMode::Safe } else { ElectionMode::Textbook },
             timeout: settings.timeout,
             start_delay: settings.timeout / 8,
             lease: settings.timeout * 3 / 4,
@@ -210,7 +219,7 @@ impl Node {
         }
     }
 
-    /// Manifests state memory for the usual window; this node's may differ.
+    /// Corrects the memory limits in the plan: manifests assume the default window, but this node's may differ.
     fn state_memory(&self, plan: &mut Plan, clocks: &Clocks) {
         let peers = plan.peers;
         for component in &mut plan.components {
@@ -225,15 +234,15 @@ impl Node {
         config.window_bytes = self.limits.window_bytes;
         config.origin_bytes_max = config.origin_bytes_max.max(4 * self.limits.window_bytes);
         config.unstable_bytes_max = self.limits.unstable_bytes_max;
-        config.voters_by_log = self.log.is_some();
+        config.voters_from_log = self.log.is_some();
         config
     }
 
-    /// What is added where something is missing.
+    /// Returns the catalogue, which defines how each missing capability is handled.
     fn catalogue(&self, routes: request::Config, clocks: &Clocks) -> Catalogue {
         let exclude_after = self.limits.exclude_after;
         let members =
-            membership::Config { voters_by_log: self.log.is_some(), ..membership::Config::new(exclude_after) };
+            membership::Config { voters_from_log: self.log.is_some(), ..membership::Config::new(exclude_after) };
         let membership = Factory::new(move || Membership::new(members));
         let requests = Factory::new(move || Requests::new(routes.clone()));
         let phi = failure_detector::Config::default();
@@ -246,18 +255,21 @@ impl Node {
                 "failure_detector.accurate",
                 WhenMissing::Assume {
                     assumption: "no correct node or link is ever slower than a fixed timeout",
-                    mend: ".has_failure_detector(timeout, period).assume_synchrony()".into(),
+                    fix: ".has_failure_detector(timeout, period).assume_synchrony()".into(),
                 },
             ),
             (
                 "delivery.total",
                 WhenMissing::Assume {
                     assumption: "every voter keeps the log in a directory",
-                    mend: ".has_replicated_log(\"data\")".into(),
+                    fix: ".has_replicated_log(\"data\")".into(),
                 },
             ),
-            ("membership", WhenMissing::Add(Part::new(membership, format!(".exclude_after({exclude_after:?})")))),
-            ("request", WhenMissing::Add(Part::new(requests, ".on_request(..)"))),
+            (
+                "membership",
+                WhenMissing::Add(RequestedComponent::new(membership, format!(".exclude_after({exclude_after:?})"))),
+            ),
+            ("request", WhenMissing::Add(RequestedComponent::new(requests, ".on_request(..)"))),
             ("clock.lamport", WhenMissing::Add(lamport_part(clocks))),
             ("clock.vector", WhenMissing::Add(vector_part(clocks))),
         ]);
@@ -268,12 +280,11 @@ impl Node {
         catalogue
     }
 
-    /// What is wrong with the values, with those that only all calls together
-    /// make wrong.
+    /// Returns the faults for invalid values and for invalid combinations of builder calls.
     fn value_faults(&self) -> Vec<WiringFault> {
         let mut faults = self.faults.clone();
-        let mut bad = |call: String, problem: String, mend: &str| {
-            faults.push(WiringFault::BadValue { call, problem, mend: mend.into() });
+        let mut bad = |call: String, problem: String, fix: &str| {
+            faults.push(WiringFault::BadValue { call, problem, fix: fix.into() });
         };
         let wrong = self.limits.check().into_iter();
         let wrong = wrong.chain(self.documents.iter().flat_map(|(documents, _)| documents.check()));
@@ -294,22 +305,22 @@ impl Node {
         if listed > self.most_peers + 1 {
             bad(
                 format!("Node::new(.., {})", self.most_peers),
-                format!("has_peers names {listed} addresses, at most {} others are linked", self.most_peers),
+                format!("has_peers names {listed} addresses, but the limit is {} peers", self.most_peers),
                 "raise the third value of Node::new, in a configuration file most_peers",
             );
         }
         if let (Some(call), None) = (&self.total, &self.log) {
             bad(
                 call.clone(),
-                "total order rests on a log in a directory, and this node has none".into(),
+                "total order needs a replicated log, and this node has none".into(),
                 ".has_replicated_log(\"data\")",
             );
         }
         if let (Some((_, call)), true) = (&self.election, self.is_joiner()) {
             bad(
                 call.clone(),
-                "it joins a replicated log, and whom an election knows is the configured list".into(),
-                "leave it out of a node that .joins([..])",
+                "this node joins a replicated log, but only configured voters take part in an election".into(),
+                "remove the election from a node that uses .join([..])",
             );
         }
         if let (Some(call), false) = (&self.log, cfg!(feature = "replicated_log")) {
@@ -328,7 +339,7 @@ impl Node {
         if self.secret.is_some() && self.insecure {
             bad(
                 ".insecure()".into(),
-                "there is a secret, and links are to go unsealed".into(),
+                "a secret is set, but this call disables encryption".into(),
                 "remove one of the two",
             );
         }
@@ -341,45 +352,45 @@ impl Node {
                 if set {
                     bad(
                         format!(".{call}(..)"),
-                        "keys mean nothing without a secret".into(),
+                        "keys have no effect without a secret".into(),
                         ".secret_file(\"cluster.secret\")",
                     );
                 }
             }
         }
-        // A pin that misses its name protects nobody. Where an address stands
-        // without a name, any may be meant.
+        // A pin with a misspelled name gives no protection. The check is skipped if an address has no name,
+        // because that peer could have any name.
         let known: Option<Vec<_>> = self.peers.iter().chain(&self.joins).map(|peer| peer.name.as_deref()).collect();
         let known = known.filter(|known| !known.is_empty()).unwrap_or_default();
         for (name, _) in &self.pinned_keys {
             if !known.is_empty() && *name != self.name && !known.contains(&name.as_str()) {
                 bad(
                     format!(".pin_key({name:?}, ..)"),
-                    format!("nobody has this name: the peers are {}", known.join(", ")),
-                    "pin one of these; the key of a listener belongs into .allow_keys([..])",
+                    format!("no peer has this name: the peers are {}", known.join(", ")),
+                    "pin one of these; put the key of an observer into .allow_keys([..])",
                 );
             }
         }
         faults
     }
 
-    /// What the plan says of the node as a whole.
+    /// Returns the rows of the plan that describe the whole node.
     fn about(&self, others: usize) -> Vec<(String, String)> {
         let listen = self.listen_text();
         let links = match (&self.secret, self.insecure) {
-            (Some(Secret::File(path)), _) => format!("sealed by Noise, secret in {}", path.display()),
-            (Some(Secret::Given(_)), _) => "sealed by Noise".into(),
-            (None, true) => "not sealed: everyone who reaches the port may link".into(),
-            (None, false) => "not sealed, loopback only".into(),
+            (Some(Secret::File(path)), _) => format!("encrypted with Noise, secret in {}", path.display()),
+            (Some(Secret::Given(_)), _) => "encrypted with Noise".into(),
+            (None, true) => "not encrypted: everyone who reaches the port can connect".into(),
+            (None, false) => "not encrypted, loopback only".into(),
         };
         let role = match self.joins.len() {
-            0 => format!("voter, {} addresses listed", self.peers.len()),
+            0 => format!("voter, {} addresses listed", self.peers.len().max(self.started_together)),
             n if self.is_joiner() => format!("joins the log through {n} members"),
-            n => format!("listener through one of {n} sponsors"),
+            n => format!("observer, joins through one of {n} seed nodes"),
         };
         let in_flight = link::Config::default().window_bytes / (1 << 20);
         let memory =
-            format!("at most {in_flight} MiB in flight a lane and peer, {} MiB in all", 3 * in_flight * others);
+            format!("at most {in_flight} MiB in flight per lane and peer, {} MiB in all", 3 * in_flight * others);
         [
             ("node", self.name.clone()),
             ("listens on", listen),
@@ -402,17 +413,16 @@ impl Node {
     }
 }
 
-/// The log's configuration with the machine of the document store, where it was
-/// asked for.
+/// Adds the state machine of the document store to the log's configuration, if the node has a store.
 #[cfg(feature = "documents")]
 fn documents_machine(
     documents: Option<&super::Documents>,
     config: crate::protocol::replicated_log::Config,
 ) -> crate::protocol::replicated_log::Config {
-    use crate::service::documents::{CHANNEL, Limits, Store};
+    use crate::service::documents::{CHANNEL, DocumentState, StoreLimits};
     let Some(documents) = documents else { return config };
-    let limits = Limits { bytes_max: documents.bytes_max, ..Limits::default() };
-    config.machine(CHANNEL, move || Box::new(Store::new(limits)))
+    let limits = StoreLimits { bytes_max: documents.bytes_max, ..StoreLimits::default() };
+    config.machine(CHANNEL, move || Box::new(DocumentState::new(limits)))
 }
 
 #[cfg(not(feature = "documents"))]
@@ -424,12 +434,12 @@ fn documents_machine(
     config
 }
 
-fn lamport_part(clocks: &Clocks) -> Part {
+fn lamport_part(clocks: &Clocks) -> RequestedComponent {
     let clocks = clocks.clone();
-    Part::new(Factory::new(move || LamportClock::new(clocks.clone())), ".has_lamport_clock()")
+    RequestedComponent::new(Factory::new(move || LamportClock::new(clocks.clone())), ".has_lamport_clock()")
 }
 
-fn vector_part(clocks: &Clocks) -> Part {
+fn vector_part(clocks: &Clocks) -> RequestedComponent {
     let clocks = clocks.clone();
-    Part::new(Factory::new(move || VectorTime::new(clocks.clone())), ".has_vector_clock()")
+    RequestedComponent::new(Factory::new(move || VectorTime::new(clocks.clone())), ".has_vector_clock()")
 }

@@ -9,8 +9,11 @@
 use super::Http;
 #[cfg(feature = "ring")]
 use super::Ring;
+#[cfg(feature = "stego_service")]
+use super::Steganography;
 use super::builder::keys;
 use super::{Documents, LeaderElection, Node};
+use crate::error::Effect;
 use crate::settings::{Key, Section};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,17 +24,21 @@ use toml::Value;
 pub const PREFIX: &str = "NODEWRIGHT_";
 
 /// Names of earlier versions that do not consist of table and key.
-const ALIASES: [(&str, &str, &str); 6] = [
+const ALIASES: [(&str, &str, &str); 10] = [
     ("has_documents", "documents", "dir"),
     ("collections", "documents", "collections"),
     ("has_http", "http", "listen"),
     ("has_ring_store", "ring", "dir"),
     ("has_election", "election", "by"),
-    ("allow_minority", "election", "allow_minority"),
+    ("allow_minority", "election", "elect_in_minority"),
+    ("election.allow_minority", "election", "elect_in_minority"),
+    ("election_allow_minority", "election", "elect_in_minority"),
+    ("joins", "", "join"),
+    ("log_leader_by_load", "", "balance_log_leader"),
 ];
 
 /// All tables. A build without the feature of the same name may lack one.
-const TABLES: [&str; 4] = ["documents", "http", "ring", "election"];
+const TABLES: [&str; 5] = ["documents", "http", "ring", "election", "stego_service"];
 
 /// A configuration that cannot be read: file or variable, key, and what is accepted, line by line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +46,13 @@ const TABLES: [&str; 4] = ["documents", "http", "ring", "election"];
 pub struct ConfigError {
     /// All problems.
     pub problems: Vec<String>,
+}
+
+impl ConfigError {
+    /// Returns [`Effect::NotDone`]: this error never changes data.
+    pub fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
 }
 
 impl fmt::Display for ConfigError {
@@ -50,16 +64,16 @@ impl fmt::Display for ConfigError {
 impl std::error::Error for ConfigError {}
 
 /// A key without the type of its section.
-struct Known {
+struct KnownKey {
     /// The key's table; empty for keys outside of tables.
     table: &'static str,
     name: &'static str,
     variable: fn(&str) -> Value,
 }
 
-impl Known {
+impl KnownKey {
     fn of<S>(table: &'static str, key: &Key<S>) -> Self {
-        Known { table, name: key.name, variable: key.variable }
+        KnownKey { table, name: key.name, variable: key.variable }
     }
 
     /// The key as an error message shows it.
@@ -83,19 +97,21 @@ macro_rules! for_each_table {
         #[cfg(feature = "ring")]
         $each::<Ring>($($argument),*);
         $each::<LeaderElection>($($argument),*);
+        #[cfg(feature = "stego_service")]
+        $each::<Steganography>($($argument),*);
     };
 }
 
-fn known() -> Vec<Known> {
-    fn add<S: Section>(known: &mut Vec<Known>) {
-        known.extend(S::KEYS.iter().map(|key| Known::of(S::NAME, key)));
+fn known() -> Vec<KnownKey> {
+    fn add<S: Section>(known: &mut Vec<KnownKey>) {
+        known.extend(S::KEYS.iter().map(|key| KnownKey::of(S::NAME, key)));
     }
-    let mut known: Vec<_> = keys::keys().map(|key| Known::of("", key)).collect();
+    let mut known: Vec<_> = keys::keys().map(|key| KnownKey::of("", key)).collect();
     for_each_table!(add(&mut known));
     known
 }
 
-/// Values by key, with their places.
+/// Configuration values by key, each with the file or environment variable that set it.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
     /// The key is the table's name and the key's name.
@@ -169,7 +185,7 @@ impl Config {
         self
     }
 
-    fn put(&mut self, known: &[Known], name: &str, value: impl FnOnce(&Known) -> Value, place: &str) {
+    fn put(&mut self, known: &[KnownKey], name: &str, value: impl FnOnce(&KnownKey) -> Value, place: &str) {
         match known.iter().find(|key| key.is(name)) {
             Some(key) => {
                 self.values.insert((key.table, key.name), (value(key), place.to_string()));
@@ -209,6 +225,10 @@ impl Config {
         if let Some(election) = self.section::<LeaderElection>(&mut problems) {
             node.has_election(election);
         }
+        #[cfg(feature = "stego_service")]
+        if let Some(service) = self.section::<Steganography>(&mut problems) {
+            node.has_steganography(service);
+        }
         if !self.values.contains_key(&("", "name")) {
             problems.push(format!("the key 'name' is missing: write name = \"alpha\", or set {PREFIX}NAME"));
         }
@@ -226,7 +246,7 @@ impl Config {
         for key in keys {
             let Some((value, place)) = self.values.get(&(table, key.name)) else { continue };
             if !(key.set)(section, value) {
-                let path = Known::of(table, key).path();
+                let path = KnownKey::of(table, key).path();
                 problems.push(format!("{place}: {path} = {value} is not accepted: {}", (key.accepts)()));
             }
         }
@@ -293,7 +313,7 @@ fn describe<S>(text: &mut String, key: &Key<S>, section: &S, comment: &str) {
     text.push_str(&format!("\n{about}{comment}{} = {value}\n", key.name));
 }
 
-/// Letters to change, add or drop between two names (Levenshtein).
+/// Returns the Levenshtein distance between two names.
 fn distance(a: &str, b: &str) -> usize {
     let b: Vec<char> = b.chars().collect();
     let mut row: Vec<usize> = (0..=b.len()).collect();

@@ -1,8 +1,8 @@
 //! All documents that a query finds, page by page.
 
 use super::documents::DocumentsHandle;
-use crate::protocol::replicated_log::Level;
-use crate::service::documents::{DocumentError, Find, Found};
+use crate::protocol::replicated_log::Consistency;
+use crate::service::documents::{DocumentError, Find, FoundDocument};
 use serde::de::DeserializeOwned;
 use std::marker::PhantomData;
 
@@ -13,7 +13,7 @@ pub struct DocumentIter<T> {
     collection: String,
     /// The query of the next page, unless the last page was read.
     next: Option<Find>,
-    page: std::vec::IntoIter<Found>,
+    page: std::vec::IntoIter<FoundDocument>,
     value: PhantomData<fn() -> T>,
 }
 
@@ -23,11 +23,11 @@ impl DocumentsHandle {
     /// each page, and ends after an error.
     ///
     /// ```no_run
-    /// use nodewright::service::documents::Find;
+    /// use nodewright::documents::Find;
     /// use serde_json::Value;
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let node = nodewright::node::Node::new("alpha", 0, 5).has_documents(nodewright::documents::Documents::from("data/alpha").collections(["people"])).start()?;
+    /// # let node = nodewright::Node::new("alpha", 0, 5).has_documents(nodewright::documents::Documents::from("data/alpha").collections(["people"])).start()?;
     /// for person in node.documents().iter::<Value>("people", Find::all()) {
     ///     println!("{}", person?);
     /// }
@@ -54,8 +54,8 @@ impl<T: DeserializeOwned> Iterator for DocumentIter<T> {
                 Err(error) => return Some(Err(error)),
             };
             // The cursor names the state of the first page. Every replica that has the state can continue.
-            self.documents = self.documents.level(Level::Stale);
-            self.next = page.cursor.map(|cursor| find.after(cursor));
+            self.documents = self.documents.consistency(Consistency::Stale);
+            self.next = page.cursor.map(|cursor| find.resume_at(cursor));
             self.page = page.documents.into_iter();
         }
     }

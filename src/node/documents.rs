@@ -1,25 +1,27 @@
 //! The document store, for the user's threads.
 
 use super::running::Running;
-use crate::protocol::replicated_log::{Key, Level};
+use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
 use crate::runtime::Pending;
 use crate::service::documents::query::{Filter, Patch, Projection};
 use crate::service::documents::{
-    Answer, CollectionOptions, Command, Document, DocumentError, Done, Find, Found, Got, IndexSpec, Page, Plan,
-    Question, ReadCommandOutcome, Receipt, Refusal, RunCommand, RunQuery, Stats, Step, Watch, Watched, Write, Written,
+    BatchWrite, CollectionOptions, CommandResult, Document, DocumentChanges, DocumentError, DocumentPage, Find,
+    FoundDocument, IndexSpec, QueryAnswer, QueryPlan, ReadCommandOutcome, RunCommand, RunQuery, StoreCommand,
+    StoreError, StoreQuery, StoreReadResult, StoreStats, WatchQuery, Write, WriteReceipt, Written,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// Most changes in one answer.
+/// Maximum number of changes in one answer.
 const CHANGES_MAX: u32 = 1000;
-/// How long calls are tried unless it is said.
-const WITHIN: Duration = Duration::from_secs(10);
+/// Default timeout of a call.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The document store of a running node: see [`Running::documents`]. How long a
-/// call is tried, how new a read is and which key a write has is set before it:
-/// `documents.within(time).key(42).insert(..)`.
+/// The document store of a running node: see [`Running::documents`].
+///
+/// Set the timeout, the read consistency and the idempotency key before a call:
+/// `documents.timeout(time).key(42).insert(..)`.
 ///
 /// ```no_run
 /// use nodewright::Node;
@@ -52,86 +54,90 @@ const WITHIN: Duration = Duration::from_secs(10);
 /// # }
 /// ```
 ///
-/// All functions block until the store answers, at most for the time of [`DocumentsHandle::within`]. They are refused in
+/// All functions block until the store answers, at most for the time of [`DocumentsHandle::timeout`]. They are refused in
 /// callbacks, which would wait for themselves. Changes come as an iterator or as a stream for asynchronous programs:
 /// [`DocumentsHandle::changes`].
 #[derive(Clone, Debug)]
 pub struct DocumentsHandle {
     node: Running,
-    within: Duration,
-    level: Level,
-    key: Option<Key>,
+    timeout: Duration,
+    level: Consistency,
+    key: Option<IdempotencyKey>,
 }
 
-/// Writes of one entry of the log: all are done at one index, or none.
+/// Writes that are applied atomically, as one log entry.
 #[derive(Clone, Debug, Default)]
-pub struct Batch(Vec<Step>);
+pub struct WriteBatch(Vec<BatchWrite>);
 
-impl Batch {
-    /// An empty one.
+impl WriteBatch {
+    /// Creates an empty batch.
     pub fn new() -> Self {
-        Batch::default()
+        WriteBatch::default()
     }
 
-    /// With one more write.
+    /// Adds a write and returns the batch.
     #[must_use]
     pub fn with(mut self, collection: impl Into<String>, write: Write) -> Self {
-        self.0.push(Step { collection: collection.into(), write });
+        self.0.push(BatchWrite { collection: collection.into(), write });
         self
     }
 
     /// Adds a write.
     pub fn push(&mut self, collection: impl Into<String>, write: Write) {
-        self.0.push(Step { collection: collection.into(), write });
+        self.0.push(BatchWrite { collection: collection.into(), write });
     }
 
-    /// How many writes.
+    /// Returns the number of writes.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether it has none.
+    /// Returns whether the batch is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
 impl Running {
-    /// The document store, where the node has one ([`Node::has_documents`]); else
-    /// its calls are refused.
+    /// Returns a handle to the document store. If the node has no store ([`Node::has_documents`]), all calls on the
+    /// handle are refused.
     ///
     /// [`Node::has_documents`]: super::Node::has_documents
     pub fn documents(&self) -> DocumentsHandle {
-        DocumentsHandle { node: self.clone(), within: WITHIN, level: Level::Linearizable, key: None }
+        DocumentsHandle { node: self.clone(), timeout: TIMEOUT, level: Consistency::Linearizable, key: None }
     }
 }
 
-/// The answer that was asked for, else another one.
-fn expected<T>(got: Got<Answer>, pick: impl FnOnce(Answer) -> Option<T>) -> Result<Got<T>, DocumentError> {
-    let Got { applied, level, value } = got;
-    let value = pick(value).ok_or_else(|| DocumentError::refused(Refusal::Unreadable))?;
-    Ok(Got { applied, level, value })
+/// Extracts the expected kind of answer with `pick`. Any other kind is an error.
+fn expected<T>(
+    got: StoreReadResult<QueryAnswer>,
+    pick: impl FnOnce(QueryAnswer) -> Option<T>,
+) -> Result<StoreReadResult<T>, DocumentError> {
+    let StoreReadResult { applied, level, value } = got;
+    let value = pick(value).ok_or_else(|| DocumentError::refused(StoreError::Unreadable))?;
+    Ok(StoreReadResult { applied, level, value })
 }
 
 impl DocumentsHandle {
-    /// With calls that are tried so long; 10 s unless it is said.
+    /// Returns a handle whose calls use this timeout. Default: 10 s.
     #[must_use]
-    pub fn within(&self, within: Duration) -> Self {
-        DocumentsHandle { within, ..self.clone() }
+    pub fn timeout(&self, timeout: Duration) -> Self {
+        DocumentsHandle { timeout, ..self.clone() }
     }
 
-    /// With reads of this level; linearizable unless it is said.
+    /// Returns a handle whose reads use this consistency. Default: linearizable.
     #[must_use]
-    pub fn level(&self, level: Level) -> Self {
+    pub fn consistency(&self, level: Consistency) -> Self {
         DocumentsHandle { level, ..self.clone() }
     }
 
-    /// Gives the next write this idempotency key. Repeating the same write with the same
-    /// key, through any node, does it once and returns the first outcome. The key is
-    /// valid for at least 10 minutes. Use a new random key for each write: another write
-    /// with the same key is refused.
+    /// Returns a handle that uses this idempotency key for writing.
+    ///
+    /// A write that is repeated with the same key, on any node, is applied once and returns the first outcome. The key
+    /// is valid for at least 10 minutes. Use a new random key for each write: a different write with the same key is
+    /// refused.
     #[must_use]
-    pub fn key(&self, key: Key) -> Self {
+    pub fn key(&self, key: IdempotencyKey) -> Self {
         DocumentsHandle { key: Some(key), ..self.clone() }
     }
 
@@ -139,52 +145,52 @@ impl DocumentsHandle {
         &self.node
     }
 
-    /// Starts to wait for changes behind an index.
+    /// Starts a query for changes after an index, without blocking.
     pub(super) fn watch_later(&self, collection: &str, after: u64) -> Pending<RunQuery> {
-        let watch = Watch { collection: Some(collection.into()), after, limit: CHANGES_MAX };
-        self.node.call_later(RunQuery { query: Question::Watch(watch), level: self.level }, self.within)
+        let watch = WatchQuery { collection: Some(collection.into()), after, limit: CHANGES_MAX };
+        self.node.call_later(RunQuery { query: StoreQuery::Watch(watch), level: self.level }, self.timeout)
     }
 
-    /// Does a command.
+    /// Commits a command and returns its result.
     ///
     /// # Errors
-    /// [`DocumentError::effect`] says what became of it.
-    pub fn commit(&self, command: Command) -> Result<Receipt<Done>, DocumentError> {
-        self.node.call(RunCommand { command, key: self.key }, self.within)
+    /// [`DocumentError::effect`] returns whether the command took effect.
+    pub(crate) fn commit(&self, command: StoreCommand) -> Result<WriteReceipt<CommandResult>, DocumentError> {
+        self.node.call(RunCommand { command, key: self.key }, self.timeout)
     }
 
-    /// Asks the store.
+    /// Runs a query.
     ///
     /// # Errors
     /// Nothing was read.
-    pub fn ask(&self, question: Question) -> Result<Got<Answer>, DocumentError> {
-        self.node.call(RunQuery { query: question, level: self.level }, self.within)
+    pub(crate) fn query(&self, question: StoreQuery) -> Result<StoreReadResult<QueryAnswer>, DocumentError> {
+        self.node.call(RunQuery { query: question, level: self.level }, self.timeout)
     }
 
-    /// What became of the write with this key; `None` if none is remembered by now.
+    /// Returns the outcome of the write with this idempotency key, or `None` if the store has no record of the key.
     ///
     /// # Errors
-    /// [`DocumentError::Refused`] if it was refused; else nothing was learnt.
-    pub fn outcome(&self, key: Key) -> Result<Option<Receipt<Done>>, DocumentError> {
-        self.node.call(ReadCommandOutcome { key }, self.within)
+    /// [`DocumentError::Refused`]: the write was refused. After any other error, its outcome is still unknown.
+    pub fn outcome(&self, key: IdempotencyKey) -> Result<Option<WriteReceipt<CommandResult>>, DocumentError> {
+        self.node.call(ReadCommandOutcome { key }, self.timeout)
     }
 
     // --- collections and indexes ---
 
-    fn change(&self, command: Command) -> Result<Receipt<bool>, DocumentError> {
+    fn change(&self, command: StoreCommand) -> Result<WriteReceipt<bool>, DocumentError> {
         let receipt = self.commit(command)?;
-        Ok(receipt.map(|done| done == Done::Changed(true)))
+        Ok(receipt.map(|done| done == CommandResult::Changed(true)))
     }
 
-    /// Makes a collection; whether it is new.
+    /// Creates a collection, and returns whether it is new.
     ///
     /// # Errors
-    /// The name is none, or the collection is there with other options.
-    pub fn create_collection(&self, name: impl Into<String>) -> Result<Receipt<bool>, DocumentError> {
+    /// The name is invalid, or the collection exists with different options.
+    pub fn create_collection(&self, name: impl Into<String>) -> Result<WriteReceipt<bool>, DocumentError> {
         self.create_collection_with(name, CollectionOptions::default())
     }
 
-    /// Makes a collection with options; whether it is new.
+    /// Creates a collection with options, and returns whether it is new.
     ///
     /// # Errors
     /// As [`DocumentsHandle::create_collection`].
@@ -192,47 +198,45 @@ impl DocumentsHandle {
         &self,
         name: impl Into<String>,
         options: CollectionOptions,
-    ) -> Result<Receipt<bool>, DocumentError> {
-        self.change(Command::CreateCollection(name.into(), options))
+    ) -> Result<WriteReceipt<bool>, DocumentError> {
+        self.change(StoreCommand::CreateCollection(name.into(), options))
     }
 
-    /// Drops a collection with all it holds; whether it was there.
+    /// Deletes a collection with all its documents, and returns whether it existed.
     ///
     /// # Errors
-    /// [`DocumentError::effect`] says what became of it.
-    pub fn drop_collection(&self, name: impl Into<String>) -> Result<Receipt<bool>, DocumentError> {
-        self.change(Command::DropCollection(name.into()))
+    /// [`DocumentError::effect`] returns whether the command took effect.
+    pub fn drop_collection(&self, name: impl Into<String>) -> Result<WriteReceipt<bool>, DocumentError> {
+        self.change(StoreCommand::DropCollection(name.into()))
     }
 
-    /// All collections and their indexes, in numbers.
+    /// Returns statistics for all collections and their indexes.
     ///
     /// # Errors
     /// Nothing was read.
-    pub fn collections(&self) -> Result<Got<Stats>, DocumentError> {
-        expected(self.ask(Question::Collections)?, |answer| match answer {
-            Answer::Collections(stats) => Some(stats),
+    pub fn collections(&self) -> Result<StoreReadResult<StoreStats>, DocumentError> {
+        expected(self.query(StoreQuery::Collections)?, |answer| match answer {
+            QueryAnswer::Collections(stats) => Some(stats),
             _ => None,
         })
     }
 
-    /// Creates an index, and returns whether it is new. Queries use it once it is built;
-    /// [`DocumentsHandle::collections`] shows this. For a unique index the call waits until the
-    /// index is built.
+    /// Creates an index, and returns whether it is new. Queries use the index once it is built;
+    /// [`DocumentsHandle::collections`] shows its state. For a unique index, the call waits until the index is built.
     ///
     /// # Errors
-    /// There is another index of that name, or there are too many. [`Refusal::Duplicates`]:
-    /// two documents have the same values, and the unique index has no effect.
-    /// [`DocumentError::Unknown`]: a unique index is still being built; call this again to
-    /// wait for it.
+    /// - A different index has the same name, or the collection has too many indexes.
+    /// - [`StoreError::Duplicates`]: two documents have the same values, and the unique index has no effect.
+    /// - [`DocumentError::Unknown`]: a unique index is still being built. Repeat the call to keep waiting.
     pub fn create_index(
         &self,
         collection: impl Into<String>,
         index: IndexSpec,
-    ) -> Result<Receipt<bool>, DocumentError> {
-        self.change(Command::CreateIndex(collection.into(), index))
+    ) -> Result<WriteReceipt<bool>, DocumentError> {
+        self.change(StoreCommand::CreateIndex(collection.into(), index))
     }
 
-    /// Drops an index; whether it was there.
+    /// Deletes an index, and returns whether it existed.
     ///
     /// # Errors
     /// There is no such collection.
@@ -240,30 +244,30 @@ impl DocumentsHandle {
         &self,
         collection: impl Into<String>,
         index: impl Into<String>,
-    ) -> Result<Receipt<bool>, DocumentError> {
-        self.change(Command::DropIndex(collection.into(), index.into()))
+    ) -> Result<WriteReceipt<bool>, DocumentError> {
+        self.change(StoreCommand::DropIndex(collection.into(), index.into()))
     }
 
     // --- writes ---
 
-    /// Does a batch: all of it at one index, or nothing.
+    /// Applies a batch atomically: either all writes take effect at one log index, or the store is unchanged.
     ///
     /// # Errors
-    /// [`DocumentError::Refused`] says which write was refused.
-    pub fn batch(&self, batch: Batch) -> Result<Receipt<Vec<Written>>, DocumentError> {
-        let receipt = self.commit(Command::Write(batch.0))?;
+    /// [`DocumentError::Refused`] identifies the write that was refused.
+    pub fn batch(&self, batch: WriteBatch) -> Result<WriteReceipt<Vec<Written>>, DocumentError> {
+        let receipt = self.commit(StoreCommand::Write(batch.0))?;
         Ok(receipt.map(|done| match done {
-            Done::Written(written) => written,
-            Done::Changed(_) => Vec::new(),
+            CommandResult::Written(written) => written,
+            CommandResult::Changed(_) => Vec::new(),
         }))
     }
 
-    /// Does one write.
+    /// Applies one write.
     ///
     /// # Errors
-    /// [`DocumentError::effect`] says what became of it.
-    pub fn write(&self, collection: impl Into<String>, write: Write) -> Result<Receipt<Written>, DocumentError> {
-        let receipt = self.batch(Batch::new().with(collection, write))?;
+    /// [`DocumentError::effect`] returns whether the write took effect.
+    pub fn write(&self, collection: impl Into<String>, write: Write) -> Result<WriteReceipt<Written>, DocumentError> {
+        let receipt = self.batch(WriteBatch::new().with(collection, write))?;
         Ok(receipt.map(|mut written| written.pop().unwrap_or_default()))
     }
 
@@ -276,11 +280,11 @@ impl DocumentsHandle {
         &self,
         collection: impl Into<String>,
         document: impl Serialize,
-    ) -> Result<Receipt<Written>, DocumentError> {
+    ) -> Result<WriteReceipt<Written>, DocumentError> {
         self.write(collection, Write::Insert(Document::from_fields(&document)?))
     }
 
-    /// Replaces the document with the same `_id`, if it has this `revision` or none is given.
+    /// Replaces the document with the same `_id`. If `revision` is given, the document must have that revision.
     ///
     /// # Errors
     /// The document does not exist, or has another revision: nothing was changed.
@@ -289,7 +293,7 @@ impl DocumentsHandle {
         collection: impl Into<String>,
         document: impl Serialize,
         revision: Option<u64>,
-    ) -> Result<Receipt<Written>, DocumentError> {
+    ) -> Result<WriteReceipt<Written>, DocumentError> {
         self.write(collection, Write::Replace(Document::from_fields(&document)?, revision))
     }
 
@@ -301,50 +305,53 @@ impl DocumentsHandle {
         &self,
         collection: impl Into<String>,
         document: impl Serialize,
-    ) -> Result<Receipt<Written>, DocumentError> {
+    ) -> Result<WriteReceipt<Written>, DocumentError> {
         self.write(collection, Write::Upsert(Document::from_fields(&document)?))
     }
 
-    /// Changes a document, at `revision` if one is given.
+    /// Applies a patch to a document. If `revision` is given, the document must have that revision.
+    ///
+    /// The patch is atomic in the cluster: concurrent `$inc` operators lose no increment. To create a missing document,
+    /// pass [`Write::Patch`] with `upsert: true` to [`DocumentsHandle::write`].
     ///
     /// # Errors
-    /// It is not there, or at another revision; the patch does not fit it.
+    /// The document is missing or has another revision, or the patch cannot be applied to it.
     pub fn patch(
         &self,
         collection: impl Into<String>,
         id: impl Into<String>,
         patch: Patch,
         revision: Option<u64>,
-    ) -> Result<Receipt<Written>, DocumentError> {
+    ) -> Result<WriteReceipt<Written>, DocumentError> {
         self.write(collection, Write::Patch { id: id.into(), patch, revision, upsert: false })
     }
 
-    /// Changes all documents that match the filter when the write is done, each of them
-    /// once. [`Written::changed`] is their number.
+    /// Patches each document that matches the filter at the time of the write, exactly once.
+    /// [`Written::changed`] is the number of changed documents.
     ///
     /// # Errors
-    /// The patch does not fit one of them, or this is too much work for one write: then none
-    /// is changed.
+    /// The patch cannot be applied to one of the documents, or the write exceeds the work limit. All documents
+    /// remain unchanged.
     pub fn patch_where(
         &self,
         collection: impl Into<String>,
         filter: Filter,
         patch: Patch,
-    ) -> Result<Receipt<Written>, DocumentError> {
+    ) -> Result<WriteReceipt<Written>, DocumentError> {
         self.write(collection, Write::PatchWhere(filter, patch))
     }
 
-    /// Deletes a document, at `revision` if one is given; [`Written::deleted`] says
-    /// whether it was there.
+    /// Deletes a document. If `revision` is given, the document must have that revision. [`Written::deleted`] shows
+    /// whether the document existed.
     ///
     /// # Errors
-    /// It is at another revision.
+    /// The document has another revision.
     pub fn delete(
         &self,
         collection: impl Into<String>,
         id: impl Into<String>,
         revision: Option<u64>,
-    ) -> Result<Receipt<Written>, DocumentError> {
+    ) -> Result<WriteReceipt<Written>, DocumentError> {
         self.write(collection, Write::Delete(id.into(), revision))
     }
 
@@ -352,12 +359,12 @@ impl DocumentsHandle {
     /// [`Written::deleted`] is their number.
     ///
     /// # Errors
-    /// This is too much work for one write: then none is deleted.
+    /// The write exceeds the work limit. No document is deleted.
     pub fn delete_where(
         &self,
         collection: impl Into<String>,
         filter: Filter,
-    ) -> Result<Receipt<Written>, DocumentError> {
+    ) -> Result<WriteReceipt<Written>, DocumentError> {
         self.write(collection, Write::DeleteWhere(filter))
     }
 
@@ -384,12 +391,12 @@ impl DocumentsHandle {
         &self,
         collection: impl Into<String>,
         id: impl Into<String>,
-    ) -> Result<Got<Option<Found>>, DocumentError> {
+    ) -> Result<StoreReadResult<Option<FoundDocument>>, DocumentError> {
         let got = self.get_all(collection, vec![id.into()])?;
         Ok(got.map(|mut found| found.pop().flatten()))
     }
 
-    /// The documents with these ids, in that order, at one index.
+    /// Returns the documents with these ids, in the order of `ids`. All documents are read at the same log index.
     ///
     /// # Errors
     /// Nothing was read.
@@ -397,58 +404,70 @@ impl DocumentsHandle {
         &self,
         collection: impl Into<String>,
         ids: Vec<String>,
-    ) -> Result<Got<Vec<Option<Found>>>, DocumentError> {
-        let question = Question::Get { collection: collection.into(), ids, projection: Projection::default() };
-        expected(self.ask(question)?, |answer| match answer {
-            Answer::Documents(found) => Some(found),
+    ) -> Result<StoreReadResult<Vec<Option<FoundDocument>>>, DocumentError> {
+        let question = StoreQuery::Get { collection: collection.into(), ids, projection: Projection::default() };
+        expected(self.query(question)?, |answer| match answer {
+            QueryAnswer::Documents(found) => Some(found),
             _ => None,
         })
     }
 
-    /// A page of the documents that pass. The next page is
-    /// [`Find::after`](Find::after) its cursor: all pages show one state.
+    /// Returns one page of the matching documents. To read the next page, pass this page's cursor to
+    /// [`Find::resume_at`]. All pages show the same state of the collection.
     ///
     /// # Errors
-    /// Nothing was read: the cursor has expired or is of another query, or too many
+    /// Nothing was read: the cursor has expired or belongs to another query, or too many
     /// documents would be examined.
-    pub fn find(&self, collection: impl Into<String>, find: Find) -> Result<Got<Page>, DocumentError> {
-        expected(self.ask(Question::Find(collection.into(), find))?, |answer| match answer {
-            Answer::Page(page) => Some(page),
+    pub fn find(
+        &self,
+        collection: impl Into<String>,
+        find: Find,
+    ) -> Result<StoreReadResult<DocumentPage>, DocumentError> {
+        expected(self.query(StoreQuery::Find(collection.into(), find))?, |answer| match answer {
+            QueryAnswer::Page(page) => Some(page),
             _ => None,
         })
     }
 
-    /// How many documents pass.
+    /// Returns the number of documents that match the filter.
     ///
     /// # Errors
     /// Nothing was read: too many documents would be examined.
-    pub fn count(&self, collection: impl Into<String>, filter: Filter) -> Result<Got<u64>, DocumentError> {
-        expected(self.ask(Question::Count(collection.into(), Find::matching(filter)))?, |answer| match answer {
-            Answer::Count(count) => Some(count),
+    pub fn count(&self, collection: impl Into<String>, filter: Filter) -> Result<StoreReadResult<u64>, DocumentError> {
+        expected(self.query(StoreQuery::Count(collection.into(), Find::matching(filter)))?, |answer| match answer {
+            QueryAnswer::Count(count) => Some(count),
             _ => None,
         })
     }
 
-    /// How a query is gone about.
+    /// Returns the query plan: the access path, and how many documents the query examines.
     ///
     /// # Errors
     /// Nothing was read: too many documents would be examined.
-    pub fn explain(&self, collection: impl Into<String>, find: Find) -> Result<Got<Plan>, DocumentError> {
-        expected(self.ask(Question::Explain(collection.into(), find))?, |answer| match answer {
-            Answer::Plan(plan) => Some(plan),
+    pub fn explain(
+        &self,
+        collection: impl Into<String>,
+        find: Find,
+    ) -> Result<StoreReadResult<QueryPlan>, DocumentError> {
+        expected(self.query(StoreQuery::Explain(collection.into(), find))?, |answer| match answer {
+            QueryAnswer::Plan(plan) => Some(plan),
             _ => None,
         })
     }
 
-    /// Waits for changes behind an index, of one collection or all. Go on from
-    /// where the answer says, through whatever node.
+    /// Waits for changes after the index `after`, in one collection or, with `None`, in all collections. The answer
+    /// contains the index from which the next call can resume, on any node.
     ///
     /// # Errors
-    /// [`DocumentError::Unknown`]: there was none in time.
-    pub fn watch(&self, collection: Option<&str>, after: u64) -> Result<Got<Watched>, DocumentError> {
-        let watch = Watch { collection: collection.map(str::to_string), after, limit: CHANGES_MAX };
-        expected(self.ask(Question::Watch(watch))?, |answer| match answer {
-            Answer::Watched(watched) => Some(watched),
+    /// [`DocumentError::Unknown`]: no change arrived before the timeout.
+    pub fn watch(
+        &self,
+        collection: Option<&str>,
+        after: u64,
+    ) -> Result<StoreReadResult<DocumentChanges>, DocumentError> {
+        let watch = WatchQuery { collection: collection.map(str::to_string), after, limit: CHANGES_MAX };
+        expected(self.query(StoreQuery::Watch(watch))?, |answer| match answer {
+            QueryAnswer::Watched(watched) => Some(watched),
             _ => None,
         })
     }

@@ -22,40 +22,40 @@ pub enum SendError {
         }
     )]
     WindowFull {
-        /// The delivery.
+        /// The delivery whose window is full.
         via: Delivery,
-        /// Bytes under way.
+        /// Bytes sent and not yet released.
         outstanding: u64,
-        /// The bound.
+        /// Size of the window in bytes.
         window: u64,
         /// Whether a callback tried to send.
         in_callback: bool,
     },
-    /// A message is longer than what a link carries.
-    #[error("not sent: {bytes} bytes are more than the {most} of one message; cut it, or use a stream")]
+    /// The message exceeds the maximum message size.
+    #[error("not sent: the message has {bytes} bytes, but the limit is {most}; split it, or use a stream")]
     TooLarge {
-        /// Its bytes.
+        /// Size of the message in bytes.
         bytes: usize,
-        /// The bound.
+        /// Maximum size in bytes.
         most: usize,
     },
-    /// A value refused to be encoded.
-    #[error("not sent: a value of type {0} refuses to be encoded")]
+    /// A value of this type could not be encoded.
+    #[error("not sent: a value of type {0} cannot be encoded")]
     Unencodable(&'static str),
-    /// No node of this name is known.
-    #[error("not sent: no node named '{0}' was ever linked; known are: {1}")]
+    /// No node of this name is known. Contains the name, and a list of the known names.
+    #[error("not sent: no node named '{0}' has connected; known nodes: {1}")]
     UnknownNode(String, String),
     /// The other node does not have this delivery.
     #[error("not sent: {node} has no delivery {via}; compose it there with .has_delivery(Delivery::{via:?})")]
     NotProvided {
         /// The target's name.
         node: String,
-        /// The delivery.
+        /// The delivery that the target lacks.
         via: Delivery,
     },
-    /// The node is between two lives and waiting was not wanted.
-    #[error("not sent: the node is about to go on as a new life; try again")]
-    BetweenLives,
+    /// The node is restarting, and the call was not allowed to wait.
+    #[error("not sent: the node is restarting; try again")]
+    BetweenIncarnations,
     /// The node stopped.
     #[error("not sent: the node is stopping")]
     Stopping,
@@ -72,15 +72,15 @@ impl SendError {
 #[derive(Debug, Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// Its composition is faulty.
+    /// The node's settings or its combination of components are invalid.
     #[error(transparent)]
     Wiring(#[from] WiringReport),
-    /// The composition is right, but the machine refused something.
+    /// The composition is valid, but the start failed on this machine, for example because the port is in use.
     #[error("node \"{node}\" does not start: {why}")]
     Refused {
-        /// The node.
+        /// The node's name.
         node: String,
-        /// What was refused, and what to do.
+        /// The cause of the failure and how to fix it.
         why: String,
     },
 }

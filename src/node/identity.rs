@@ -1,4 +1,4 @@
-//! The identity of a node with a replicated log is in its directory.
+//! Reads a node's identity from the replicated log in its directory.
 
 use super::builder::Node;
 use crate::id::NodeId;
@@ -10,7 +10,7 @@ impl Node {
     /// Takes the id that the replicated log in `dir` belongs to. The node may then have a new name or address. Without
     /// this call, the id follows from the name, and a log with another id is refused.
     ///
-    /// Has no effect on a directory without a log.
+    /// The id stays unchanged if the directory contains no log.
     pub fn id_from(&mut self, dir: impl AsRef<Path>) -> &mut Self {
         match owner(dir.as_ref()) {
             Some(id) => self.id(id),

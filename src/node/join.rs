@@ -3,7 +3,7 @@
 use super::error::StartError;
 use super::running::Running;
 use crate::error::Effect;
-use crate::runtime::Ended;
+use crate::runtime::ExitReason;
 use thiserror::Error;
 
 /// Lets `node.start().join()` wait for the end of the node in one line.
@@ -46,5 +46,5 @@ pub enum NodeError {
     Start(#[from] StartError),
     /// The node started and failed later.
     #[error(transparent)]
-    Ended(#[from] Ended),
+    Ended(#[from] ExitReason),
 }

@@ -3,13 +3,15 @@
 use super::running::Running;
 use crate::error::CallError;
 use crate::id::NodeId;
-use crate::protocol::replicated_log::{self as log, Key, Level, Status};
-use crate::protocol::replicated_map::{Commit, Committed, Entry, Get, Got, List, Page, Transaction, Watch, Watched};
+use crate::protocol::replicated_log::{self as log, Consistency, IdempotencyKey, ReplicaStatus};
+use crate::protocol::replicated_map::{
+    Commit, Get, KeyPage, KeyValue, List, MapChanges, ReadResult, Transaction, TxnOutcome, Watch,
+};
 use bytes::Bytes;
 use std::time::Duration;
 
 /// How long a caller waits for the status of the log. The replica reads it from memory.
-const STATUS_WITHIN: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The replicated map of a running node: see [`Running::map`].
 ///
@@ -29,88 +31,91 @@ const STATUS_WITHIN: Duration = Duration::from_secs(5);
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-pub struct Map {
+pub struct MapHandle {
     node: Running,
 }
 
 impl Running {
-    /// The replicated map, where the node has a replicated log; else its calls
-    /// are refused.
-    pub fn map(&self) -> Map {
-        Map { node: self.clone() }
+    /// Returns a handle to the replicated map. If the node has no replicated log, all calls on the handle are refused.
+    pub fn map(&self) -> MapHandle {
+        MapHandle { node: self.clone() }
     }
 
-    /// This node's view of the replicated log: who leads, what is applied, who
-    /// takes part.
+    /// Returns this node's view of the replicated log: the leader, the applied index and the members.
     ///
     /// # Errors
-    /// The node has no log, or stops.
-    pub fn log_status(&self) -> Result<Status, CallError> {
-        self.call(log::ReadStatus, STATUS_WITHIN)
+    /// The node has no log, or is stopping.
+    pub fn log_status(&self) -> Result<ReplicaStatus, CallError> {
+        self.call(log::ReadStatus, STATUS_TIMEOUT)
     }
 
-    /// Removes a node from the group of the replicated log, asked of any member:
-    /// it stops taking part. One that leads hands over first.
+    /// Removes a node from the group of the replicated log. You can call this on any member. If the removed node is
+    /// the leader, it transfers the leadership first.
     ///
     /// # Errors
-    /// `TimedOut`: it may still happen.
-    pub fn log_remove(&self, node: NodeId, within: Duration) -> Result<(), CallError> {
-        self.call(log::Remove { node }, within)
+    /// `TimedOut`: the node may still be removed later.
+    pub fn log_remove(&self, node: NodeId, timeout: Duration) -> Result<(), CallError> {
+        self.call(log::RemoveMember { node }, timeout)
     }
 
-    /// Lets another node lead the replicated log.
+    /// Transfers the leadership of the replicated log to the node `to`.
     ///
     /// # Errors
-    /// `TimedOut`: it may still happen.
-    pub fn log_transfer(&self, to: NodeId, within: Duration) -> Result<(), CallError> {
-        self.call(log::Transfer { to }, within)
+    /// `TimedOut`: the transfer may still happen later.
+    pub fn log_transfer(&self, to: NodeId, timeout: Duration) -> Result<(), CallError> {
+        self.call(log::TransferLeadership { to }, timeout)
     }
 }
 
-impl Map {
-    /// Does a transaction, or says why it was not done.
+impl MapHandle {
+    /// Commits a transaction. The outcome shows whether the transaction was applied, or why it was rejected.
     ///
     /// # Errors
-    /// `Refused`: not done. Else the outcome is unknown: with a key
-    /// ([`Map::commit_once`]) it can be asked for again.
-    pub fn commit(&self, transaction: Transaction, within: Duration) -> Result<Committed, CallError> {
-        self.node.call(Commit { transaction, key: None }, within)
+    /// `Refused`: the transaction had no effect. After any other error, the outcome is unknown. Use
+    /// [`MapHandle::commit_with_key`] to make retries safe.
+    pub fn commit(&self, transaction: Transaction, timeout: Duration) -> Result<TxnOutcome, CallError> {
+        self.node.call(Commit { transaction, key: None }, timeout)
     }
 
-    /// Does a transaction once, even if the call is repeated with the same key, through any
+    /// Commits a transaction once, even if the call is repeated with the same key, on any
     /// node. The key is valid for at least 10 minutes; another transaction with the same
     /// key is refused.
     ///
     /// # Errors
-    /// As [`Map::commit`].
-    pub fn commit_once(&self, key: Key, transaction: Transaction, within: Duration) -> Result<Committed, CallError> {
-        self.node.call(Commit { transaction, key: Some(key) }, within)
+    /// As [`MapHandle::commit`].
+    pub fn commit_with_key(
+        &self,
+        key: IdempotencyKey,
+        transaction: Transaction,
+        timeout: Duration,
+    ) -> Result<TxnOutcome, CallError> {
+        self.node.call(Commit { transaction, key: Some(key) }, timeout)
     }
 
-    /// What a key holds, as new as anything acknowledged before.
+    /// Returns the value of a key. The read is linearizable: it sees every write acknowledged before the call.
     ///
     /// # Errors
     /// Nothing was read.
-    pub fn get(&self, key: impl Into<Bytes>, within: Duration) -> Result<Option<Entry>, CallError> {
-        let mut got = self.get_all(vec![key.into()], Level::Linearizable, within)?;
+    pub fn get(&self, key: impl Into<Bytes>, timeout: Duration) -> Result<Option<KeyValue>, CallError> {
+        let mut got = self.get_all(vec![key.into()], Consistency::Linearizable, timeout)?;
         Ok(got.value.pop().flatten())
     }
 
-    /// What keys hold at one index.
+    /// Returns the values of several keys, all read at the same log index.
     ///
     /// # Errors
     /// Nothing was read.
     pub fn get_all(
         &self,
         keys: Vec<Bytes>,
-        level: Level,
-        within: Duration,
-    ) -> Result<Got<Vec<Option<Entry>>>, CallError> {
-        self.node.call(Get { keys, level }, within)
+        level: Consistency,
+        timeout: Duration,
+    ) -> Result<ReadResult<Vec<Option<KeyValue>>>, CallError> {
+        self.node.call(Get { keys, level }, timeout)
     }
 
-    /// A page of the keys that begin with `prefix`, behind the key `after`; at
-    /// most 1000.
+    /// Returns a page of the keys that begin with `prefix`, starting after the key `after`. A page has at most
+    /// 1000 keys.
     ///
     /// # Errors
     /// Nothing was read.
@@ -119,19 +124,19 @@ impl Map {
         prefix: impl Into<Bytes>,
         after: Option<Bytes>,
         limit: u32,
-        level: Level,
-        within: Duration,
-    ) -> Result<Got<Page>, CallError> {
-        self.node.call(List { prefix: prefix.into(), after, limit, level }, within)
+        level: Consistency,
+        timeout: Duration,
+    ) -> Result<ReadResult<KeyPage>, CallError> {
+        self.node.call(List { prefix: prefix.into(), after, limit, level }, timeout)
     }
 
-    /// Waits for changes behind the index `after` of keys that begin with
-    /// `prefix`. Go on from where the answer says.
+    /// Waits for changes after the index `after` to keys that begin with `prefix`. The answer contains the index from
+    /// which the next call can resume.
     ///
     /// # Errors
-    /// `TimedOut`: there was none.
-    pub fn watch(&self, prefix: impl Into<Bytes>, after: u64, within: Duration) -> Result<Watched, CallError> {
+    /// `TimedOut`: no change arrived before the timeout.
+    pub fn watch(&self, prefix: impl Into<Bytes>, after: u64, timeout: Duration) -> Result<MapChanges, CallError> {
         let watch = Watch { prefix: prefix.into(), after, limit: 1000 };
-        self.node.call(watch, within).map(|got| got.value)
+        self.node.call(watch, timeout).map(|got| got.value)
     }
 }

@@ -2,8 +2,8 @@
 
 use super::error::SendError;
 use super::sender::NodeSender;
-use crate::component::Stamp;
-use crate::id::{Life, MessageId};
+use crate::component::Timestamps;
+use crate::id::{Incarnation, MessageId};
 use crate::protocol::delivery::{Delivery, Guarantee};
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
@@ -16,6 +16,7 @@ use std::sync::Arc;
 ///
 /// A callback for a delivery receives the messages of all its orders: unordered, FIFO and causal.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
+#[non_exhaustive]
 pub enum MessageType {
     /// Delivered by best effort: lost if the sender fails.
     BestEffortDelivery,
@@ -24,23 +25,20 @@ pub enum MessageType {
     PrivateMessage,
     /// Delivered reliably: all correct nodes deliver it, or none.
     ReliableDelivery,
-    /// Delivered uniformly: what anyone delivered, every correct node delivers
-    /// (a majority of the voters up).
+    /// Delivered uniformly: if any node delivers the message, every correct node delivers it.
+    /// A majority of the voters must be running.
     UniformReliableDelivery,
-    /// Delivered once every node that is not suspected held it.
+    /// Delivered once all unsuspected nodes store the message.
     UniformReliableDeliveryAllAck,
-    /// Delivered in one order on all nodes, once a majority of the voters has it on
-    /// its disks.
+    /// Delivered in the same order on all nodes, once a majority of the voters has stored the message on disk.
     TotalOrderDelivery,
-    /// The failure detector suspects a node (an opinion, taken back by
-    /// [`MessageType::RestoredNode`]).
+    /// The failure detector suspects a node. If the suspicion is false, [`MessageType::RestoredNode`] follows.
     FailedNode,
-    /// A suspected node was heard of again.
+    /// A suspected node responds again.
     RestoredNode,
-    /// A life of a node is linked.
+    /// An incarnation of a node has connected.
     JoinedNode,
-    /// A life of a node is over: it left, was ended by the voters, or a newer
-    /// life took its place.
+    /// An incarnation of a node has ended: it left, was excluded by the voters, or was superseded after a restart.
     EndedNode,
 }
 
@@ -74,30 +72,30 @@ impl MessageType {
     }
 }
 
-/// A delivered message, or news of a node, as callbacks receive it.
+/// A delivered message or a notification about a node, as callbacks receive it.
 ///
-/// Displays as `origin: text`, or with a summary in hex if the body is no text. A clone is cheap.
+/// Displays as `origin: text`, or with a summary in hex if the body is binary. A clone is cheap.
 /// A message shares memory with the other messages of its batch: to keep it for long, copy
 /// [`Message::body`].
 #[derive(Clone)]
 pub struct Message {
     batch: Arc<MessageBatch>,
     index: u32,
-    /// Where the body is in the batch's bytes.
+    /// Position of the body in the batch's bytes.
     body: Range<usize>,
 }
 
 /// Properties that all messages of a batch share.
 pub(super) struct MessageBatch {
     pub(super) message_type: MessageType,
-    pub(super) receiver: Life,
+    pub(super) receiver: Incarnation,
     pub(super) origin_name: Arc<str>,
     pub(super) delivery: Option<Delivery>,
-    /// The id of the batch's first message. For news of a node, its origin alone has a meaning.
+    /// The id of the batch's first message. For a notification, only the origin is meaningful.
     pub(super) first: MessageId,
-    pub(super) stamp: Stamp,
+    pub(super) stamp: Timestamps,
     pub(super) bytes: Bytes,
-    /// The way back to the origin.
+    /// Sends replies to the origin.
     pub(super) sender: NodeSender,
 }
 
@@ -108,23 +106,23 @@ impl Message {
     /// The message number `index` of a batch. `body` is a part of the batch's bytes.
     #[inline]
     pub(super) fn of_batch(batch: &Arc<MessageBatch>, index: u32, body: &[u8]) -> Self {
-        // The distance of two addresses: cheaper than a reference to the bytes for each message.
+        // Storing an offset is cheaper than a counted reference to the bytes for each message.
         let start = (body.as_ptr() as usize).wrapping_sub(batch.bytes.as_ptr() as usize);
         Message { batch: batch.clone(), index, body: start..start.wrapping_add(body.len()) }
     }
 
-    /// The kind of message or news, as in [`Node::on_receive_message`](super::Node::on_receive_message).
+    /// The kind of message or notification, as in [`Node::on_receive_message`](super::Node::on_receive_message).
     pub fn message_type(&self) -> MessageType {
         self.batch.message_type
     }
 
     /// The incarnation of this node that received the message.
-    pub fn receiver(&self) -> Life {
+    pub fn receiver(&self) -> Incarnation {
         self.batch.receiver
     }
 
-    /// The incarnation that broadcast the message, or that the news is about.
-    pub fn origin(&self) -> Life {
+    /// The incarnation that broadcast the message, or that the notification is about.
+    pub fn origin(&self) -> Incarnation {
         self.batch.first.origin
     }
 
@@ -133,17 +131,17 @@ impl Message {
         &self.batch.origin_name
     }
 
-    /// The delivery that carried the message; `None` for news of a node.
+    /// The delivery that carried the message; `None` for a notification about a node.
     pub fn delivery(&self) -> Option<Delivery> {
         self.batch.delivery
     }
 
-    /// The message's id, for [`Running::explain`](super::Running::explain); `None` for news of a node.
+    /// The message's id, for [`Running::explain`](super::Running::explain); `None` for a notification about a node.
     pub fn id(&self) -> Option<MessageId> {
         self.batch.delivery.map(|_| MessageId { index: self.index, ..self.batch.first })
     }
 
-    /// The bytes as they were broadcast; for news of a node, a text that says what happened.
+    /// The bytes that were broadcast. For a notification about a node, a text that describes the event.
     pub fn body(&self) -> &[u8] {
         self.batch.bytes.get(self.body.clone()).unwrap_or_default()
     }
@@ -151,12 +149,12 @@ impl Message {
     /// Answers the origin with a private message, which its callbacks for [`MessageType::PrivateMessage`] receive. Both
     /// nodes need a best-effort delivery.
     ///
-    /// In a callback the call does not block: the reply is refused if there is no room for it. A node receives its own
-    /// broadcasts, too. So leave out messages whose [`origin`](Message::origin) is the
+    /// In a callback the call does not block: the reply is refused if the send window is full. A node also receives
+    /// its own broadcasts. So skip messages whose [`origin`](Message::origin) is the
     /// [`receiver`](Message::receiver), or the node answers itself.
     ///
     /// ```no_run
-    /// use nodewright::node::{MessageType, Node};
+    /// use nodewright::{MessageType, Node};
     ///
     /// let mut node = Node::new("alpha", 0, 5);
     /// node.has_best_effort_delivery()
@@ -171,7 +169,8 @@ impl Message {
     /// ```
     ///
     /// # Errors
-    /// Nothing was sent: no room, no best-effort delivery, or this node stops or restarts.
+    /// The reply was not sent: the send window is full, the best-effort delivery is missing, or this node is
+    /// stopping or restarting.
     pub fn reply<'b>(&self, body: impl Into<Body<'b>>) -> Result<(), SendError> {
         self.batch.sender.send(self.origin(), body)
     }
@@ -196,7 +195,7 @@ impl Message {
     }
 
     /// The vector time at which the message's batch was broadcast, if the node has that clock.
-    pub fn vector(&self) -> Option<&[(Life, u64)]> {
+    pub fn vector(&self) -> Option<&[(Incarnation, u64)]> {
         self.batch.stamp.vector.as_deref()
     }
 }
@@ -247,14 +246,14 @@ pub trait MessageBody: Serialize + DeserializeOwned {
 
 /// A typed message as its callback receives it. Dereferences to the value.
 #[derive(Clone, Debug)]
-pub struct Typed<T> {
-    /// The value.
+pub struct TypedMessage<T> {
+    /// The decoded body.
     pub value: T,
     /// The message that carried the value: origin, id and times.
     pub message: Message,
 }
 
-impl<T> Deref for Typed<T> {
+impl<T> Deref for TypedMessage<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -262,7 +261,7 @@ impl<T> Deref for Typed<T> {
     }
 }
 
-/// Bytes to send: text, slices and vectors turn into it.
+/// Bytes to send. Strings, slices and vectors convert into this type.
 #[derive(Clone, Debug)]
 pub struct Body<'a>(pub(super) Cow<'a, [u8]>);
 

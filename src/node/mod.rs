@@ -8,7 +8,7 @@
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let mut node = Node::new("alpha", 8888, 5);                  // name, port, maximum number of peers
 //! node.listen("172.28.0.2:8888").secret_file("cluster.secret") // without these: loopback only
-//!     .has_peers(["172.28.0.2:8888", "172.28.0.3:8888"])       // the own address is recognised and dropped
+//!     .has_peers(["172.28.0.2:8888", "172.28.0.3:8888"])       // the node skips its own address
 //!     .has_failure_detector(Duration::from_millis(5000), Duration::from_millis(500))   // timeout, period: the fixed-timeout detector
 //!     .on_receive_message(MessageType::UniformReliableDelivery, |message| println!("{message}"))
 //!     .has_uniform_reliable_delivery();
@@ -19,23 +19,25 @@
 //! # }
 //! ```
 //!
-//! The order of the calls does not matter: the resolver
-//! ([`crate::component::resolve()`]) puts the components in order, adds what is
-//! missing and has a default, and [`Node::plan`] says why each is there.
-//! The same calls drive the simulator: [`Node::stack`].
+//! The order of the calls does not matter. The resolver ([`crate::component::resolve()`]) orders the components
+//! and adds missing components that have a default. [`Node::plan`] explains why each component is included.
+//! The same calls also build a node for the simulator: see [`Node::stack`].
 //!
-//! Callbacks live in the component [`app`], handlers of requests in
-//! [`services`]; both are ordinary components on threads of their own. What a
-//! user has under way is bounded by a window per delivery, and how far it has
-//! come is told by a [`Receipt`].
+//! Callbacks run in the component [`app`](callback_host), and request handlers in [`services`]. Both are ordinary
+//! components with their own threads. A send window per delivery limits the bytes in flight. A [`Receipt`] reports
+//! the progress of a sent message.
 
-pub mod app;
 mod builder;
+pub mod callback_host;
+mod callback_watchdog;
 mod callbacks;
 #[cfg(feature = "documents")]
 mod changes;
 mod check;
 mod client;
+mod closure_slot;
+#[cfg(feature = "documents")]
+mod collection_stream;
 mod compose;
 mod config;
 #[cfg(feature = "documents")]
@@ -43,8 +45,6 @@ mod document_iter;
 #[cfg(feature = "documents")]
 mod documents;
 mod error;
-#[cfg(feature = "documents")]
-mod follow;
 #[cfg(feature = "http")]
 mod http;
 #[cfg(feature = "replicated_log")]
@@ -54,51 +54,51 @@ mod join;
 mod map;
 mod message;
 mod online;
+mod peer_directory;
 mod publisher;
 mod receipt;
 #[cfg(feature = "ring")]
 mod ring;
-mod roster;
 mod running;
+mod send_window;
 mod sender;
 pub mod services;
-mod shelf;
 mod start;
 mod stats;
 #[cfg(feature = "stego_service")]
 mod stego;
-mod watch;
-mod window;
+#[cfg(any(feature = "ring", feature = "stego_service"))]
+mod token_file;
 
+pub use crate::component::Peer;
 pub use crate::transport::Security;
-pub use app::SlowCallback;
 #[cfg(feature = "http")]
 pub use builder::Http;
 pub use builder::{Documents, LeaderElection, Node};
+pub use callback_host::SlowCallback;
 #[cfg(feature = "documents")]
 pub use changes::{AsyncChanges, Changes};
-pub use client::Client;
+pub use client::NodeClient;
+#[cfg(feature = "documents")]
+pub use collection_stream::{CollectionEvent, CollectionStream};
 pub use config::{Config, ConfigError, config_example};
 #[cfg(feature = "documents")]
 pub use document_iter::DocumentIter;
 #[cfg(feature = "documents")]
-pub use documents::{Batch, DocumentsHandle};
+pub use documents::{DocumentsHandle, WriteBatch};
 pub use error::{SendError, StartError};
-#[cfg(feature = "documents")]
-pub use follow::{Follow, Followed};
 pub use join::{Join, NodeError};
 #[cfg(feature = "replicated_log")]
-pub use map::Map;
-pub use message::{Body, Message, MessageBody, MessageType, Typed};
+pub use map::MapHandle;
+pub use message::{Body, Message, MessageBody, MessageType, TypedMessage};
 pub use online::Online;
 pub use publisher::Publisher;
-pub use receipt::{Outcome, Receipt, ReceiptFuture};
+pub use receipt::{DeliveryStage, Receipt, ReceiptFuture};
 #[cfg(feature = "ring")]
 pub use ring::{Durability, Ring, RingError, RingHandle};
-pub use roster::Peer;
-pub use running::{AsyncEvents, Events, MESSAGE_BYTES_MAX, Running, Whom};
+pub use running::{AsyncEvents, EventStream, MESSAGE_BYTES_MAX, NodeRef, Running};
 pub use sender::NodeSender;
-pub use services::Asked;
-pub use start::{Bound, start_together};
+pub use services::TypedRequest;
+pub use start::{BoundNode, start_together};
 #[cfg(feature = "stego_service")]
-pub use stego::{StegoClient, TaskError, TaskImage, hides_exactly};
+pub use stego::{Steganography, StegoClient, TaskError, TaskImage, verify_payload};

@@ -1,22 +1,21 @@
 //! The nodes that are online now.
 
-use super::roster::Peer;
-use crate::component::PeerRole;
+use crate::component::{Peer, PeerRole};
 use crate::event::Event;
 use crate::protocol::membership::Member;
 use std::fmt;
 
-/// The nodes that are online now, as this node sees them. Published at the start and after each change; late
+/// This node's current list of online nodes. Published at the start and after each change; late
 /// subscribers receive the last list.
 ///
 /// A node is online if it is connected and the failure detector does not suspect it. The list contains this node, but no
 /// clients. Two nodes can see different lists for a while.
 ///
 /// ```no_run
-/// use nodewright::node::{Node, Online};
+/// use nodewright::{Node, Online};
 ///
 /// Node::new("alpha", 0, 5).on_event(|online: &Online| println!("online: {online}")).start()?; // online: alpha, beta
-/// # Ok::<(), nodewright::node::StartError>(())
+/// # Ok::<(), nodewright::StartError>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Online {
@@ -28,8 +27,9 @@ impl Online {
     /// The list of the node `me` with these peers.
     pub(super) fn new(me: Member, peers: Vec<Peer>) -> Self {
         let online = peers.into_iter().filter(|it| it.alive && !it.suspected && it.role != PeerRole::Client);
-        let mut nodes: Vec<Member> = online.map(|Peer { life, name, .. }| Member { life, name }).chain([me]).collect();
-        nodes.sort_by(|one, other| (&one.name, one.life).cmp(&(&other.name, other.life)));
+        let mut nodes: Vec<Member> =
+            online.map(|Peer { incarnation, name, .. }| Member { incarnation, name }).chain([me]).collect();
+        nodes.sort_by(|one, other| (&one.name, one.incarnation).cmp(&(&other.name, other.incarnation)));
         Online { nodes }
     }
 

@@ -1,34 +1,33 @@
-//! Many messages from one thread: joined to batches before anything is shared.
+//! Fast sending from one thread: messages are batched before any shared state is accessed.
 
 use super::error::SendError;
 use super::message::{Body, MessageBody};
 use super::receipt::Receipt;
-use super::running::{Route, Started, append, encode};
-use super::window::Patience;
+use super::running::{SendRoute, StartedNode, append, encode};
+use super::send_window::WaitPolicy;
 use crate::codec::BatchBuilder;
 use crate::envelope::Content;
 use std::sync::Arc;
 
-/// Bytes at which a batch is handed over.
+/// Size in bytes at which a batch is sent.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// Broadcasts by one delivery, or sends to one node, a batch at a time.
+/// Collects messages into batches, and broadcasts them with one delivery or sends them to one node.
 ///
-/// What is pushed waits here until 64 KiB have come together or
-/// [`Publisher::flush`] is called: nothing is handed over by the passing of
-/// time. One publisher is for one thread; dropping it flushes.
+/// Messages are buffered until they reach 64 KiB, [`Publisher::flush`] is called, or the publisher is dropped.
+/// There is no flush timer. Use one publisher per thread.
 pub struct Publisher {
-    node: Arc<Started>,
-    route: Route,
+    node: Arc<StartedNode>,
+    route: SendRoute,
     builder: BatchBuilder,
 }
 
 impl Publisher {
-    pub(super) fn new(node: Arc<Started>, route: Route) -> Self {
+    pub(super) fn new(node: Arc<StartedNode>, route: SendRoute) -> Self {
         Publisher { node, route, builder: BatchBuilder::default() }
     }
 
-    /// Appends a message; waits for the window where a batch is full.
+    /// Appends a message. If the batch is then full, sends the batch, and blocks while the send window is full.
     ///
     /// # Errors
     /// This message, and the batch that it would have filled, were not sent.
@@ -41,7 +40,7 @@ impl Publisher {
         Ok(())
     }
 
-    /// Appends anything that turns into a body.
+    /// Appends any value that converts into a [`Body`].
     ///
     /// # Errors
     /// As [`Publisher::push`].
@@ -62,14 +61,14 @@ impl Publisher {
         Ok(())
     }
 
-    /// Hands over what was appended; the receipt is that of the last message.
-    /// `None` if there was nothing.
+    /// Sends the buffered messages and returns the receipt of the last message, or `None` if the buffer was empty.
+    /// Blocks while the send window is full.
     ///
     /// # Errors
-    /// The batch was not sent and is gone.
+    /// The batch was not sent and is discarded.
     pub fn flush(&mut self) -> Result<Option<Receipt>, SendError> {
         let Some(batch) = self.builder.take() else { return Ok(None) };
-        let ticket = self.node.submit(self.route.via, self.route.target, batch, Patience::Forever)?;
+        let ticket = self.node.submit(self.route.via, self.route.target, batch, WaitPolicy::Forever)?;
         Ok(Some(Receipt::new(self.node.clone(), ticket)))
     }
 }

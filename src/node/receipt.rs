@@ -1,8 +1,8 @@
 //! Receipts: the progress of sent messages.
 
-use super::app;
-use super::running::Started;
-use super::window::Ticket;
+use super::callback_host;
+use super::running::StartedNode;
+use super::send_window::WindowTicket;
 use crate::component::{RequestNumber, RequestState};
 use crate::error::CallError;
 use crate::id::{Kind, MessageId};
@@ -11,32 +11,32 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// Time that a delivery component has to say what a broadcast waits for.
-const EXPLAIN_WITHIN: Duration = Duration::from_millis(500);
+/// Timeout for the delivery component to explain a delayed broadcast.
+const EXPLAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The progress of a message, as its receipt reports it.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Outcome {
-    /// The delivery's guarantee is met for it.
+pub enum DeliveryStage {
+    /// The delivery's guarantee is met for the message.
     Delivered,
-    /// No live node lacks it.
+    /// All live nodes have the message.
     Stable,
 }
 
-/// Stands for a sent message: tells when the message is delivered, and when it is stable.
+/// A handle to a sent message. Reports when the message is delivered, and when it is stable.
 ///
 /// Threads wait with [`Receipt::wait`]. In asynchronous programs a receipt is a future, which ends when the message is
 /// delivered. It needs no particular runtime:
 ///
 /// ```no_run
-/// use nodewright::node::{Node, Outcome};
-/// use nodewright::protocol::delivery::Delivery;
+/// use nodewright::{DeliveryStage, Node};
+/// use nodewright::Delivery;
 ///
 /// # async fn program() -> Result<(), Box<dyn std::error::Error>> {
 /// let node = Node::new("alpha", 0, 5).has_uniform_reliable_delivery().start()?;
 /// let receipt = node.broadcast(Delivery::Uniform, "hello")?;
 /// receipt.clone().await?;                                // delivered
-/// assert_eq!(receipt.stable().await?, Outcome::Stable);  // all live nodes have the message
+/// assert_eq!(receipt.stable().await?, DeliveryStage::Stable);  // all live nodes have the message
 /// # Ok(())
 /// # }
 /// ```
@@ -48,30 +48,32 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    pub(super) fn new(node: Arc<Started>, ticket: Ticket) -> Self {
-        Receipt { delivered: ReceiptFuture { node, ticket, wanted: Outcome::Delivered, wait: None } }
+    pub(super) fn new(node: Arc<StartedNode>, ticket: WindowTicket) -> Self {
+        Receipt { delivered: ReceiptFuture { node, ticket, wanted: DeliveryStage::Delivered, wait: None } }
     }
 
     /// Blocks until the delivery's guarantee is met, at most for `timeout`. In a callback the call does not block: it
-    /// is refused, because the callback would wait for itself.
+    /// returns `Waiting`, because the callback would wait for itself.
     ///
     /// # Errors
-    /// `Refused`: the message was not sent. `Ended` and `Waiting`: the outcome is unknown; `Waiting` says what is
-    /// missing, for example a majority, or which node lacks the message. `TimedOut` instead of `Waiting` if `timeout`
-    /// is zero.
-    pub fn wait(&self, timeout: Duration) -> Result<Outcome, CallError> {
-        self.wait_for(Outcome::Delivered, timeout)
+    /// - `Refused`: the message was not sent.
+    /// - `PeerGone`: the outcome is unknown.
+    /// - `Waiting`: the timeout expired and the outcome is unknown. The error gives the reason, for example a missing
+    ///   majority or a node that lacks the message.
+    /// - `TimedOut`: returned instead of `Waiting` if `timeout` is zero.
+    pub fn wait(&self, timeout: Duration) -> Result<DeliveryStage, CallError> {
+        self.wait_for(DeliveryStage::Delivered, timeout)
     }
 
     /// Blocks until all live nodes have the message, at most for `timeout`.
     ///
     /// # Errors
     /// As [`Receipt::wait`].
-    pub fn wait_stable(&self, timeout: Duration) -> Result<Outcome, CallError> {
-        self.wait_for(Outcome::Stable, timeout)
+    pub fn wait_stable(&self, timeout: Duration) -> Result<DeliveryStage, CallError> {
+        self.wait_for(DeliveryStage::Stable, timeout)
     }
 
-    fn wait_for(&self, wanted: Outcome, timeout: Duration) -> Result<Outcome, CallError> {
+    fn wait_for(&self, wanted: DeliveryStage, timeout: Duration) -> Result<DeliveryStage, CallError> {
         let ReceiptFuture { node, ticket, .. } = &self.delivered;
         match node.shared.windows.wait(*ticket, wanted, timeout) {
             Err(CallError::TimedOut(after)) if !timeout.is_zero() => {
@@ -84,7 +86,7 @@ impl Receipt {
     /// A future that ends when all live nodes have the message.
     pub fn stable(&self) -> ReceiptFuture {
         let mut stable = self.delivered.clone();
-        stable.wanted = Outcome::Stable;
+        stable.wanted = DeliveryStage::Stable;
         stable
     }
 
@@ -97,12 +99,12 @@ impl Receipt {
         self.state()?.id
     }
 
-    /// Says what the message waits for: a majority, or nodes without the message. Blocks for 500 ms at most.
+    /// Explains why the message is delayed: a majority is missing, or nodes lack the message. Blocks up to 500 ms.
     ///
     /// ```no_run
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let node = nodewright::node::Node::new("alpha", 0, 5).has_uniform_reliable_delivery().start()?;
-    /// let receipt = node.broadcast(nodewright::protocol::delivery::Delivery::Uniform, "hello")?;
+    /// # let node = nodewright::Node::new("alpha", 0, 5).has_uniform_reliable_delivery().start()?;
+    /// let receipt = node.broadcast(nodewright::Delivery::Uniform, "hello")?;
     /// println!("{}", receipt.explain());
     /// # Ok(())
     /// # }
@@ -111,8 +113,8 @@ impl Receipt {
         let ReceiptFuture { node, ticket, .. } = &self.delivered;
         let mut reasons = node.lacks_delivery(ticket.via);
         reasons.extend(self.state().map(|state| state.waits_for));
-        match node.shared.windows.wait(*ticket, Outcome::Delivered, Duration::ZERO) {
-            Ok(Outcome::Stable) => "all live nodes have the message".into(),
+        match node.shared.windows.wait(*ticket, DeliveryStage::Delivered, Duration::ZERO) {
+            Ok(DeliveryStage::Stable) => "all live nodes have the message".into(),
             Err(error) if !matches!(error, CallError::TimedOut(_)) => error.to_string(),
             _ if reasons.is_empty() => "the delivery component does not answer: it is busy".into(),
             _ => reasons.join("; "),
@@ -121,13 +123,14 @@ impl Receipt {
 
     fn state(&self) -> Option<RequestState> {
         let ReceiptFuture { node, ticket, .. } = &self.delivered;
-        let request = RequestNumber { channel: Kind::of(app::NAME), target: ticket.target, number: ticket.number };
-        node.handle.explain_request(ticket.via, request, EXPLAIN_WITHIN)
+        let request =
+            RequestNumber { channel: Kind::of(callback_host::NAME), target: ticket.target, number: ticket.number };
+        node.handle.explain_request(ticket.via, request, EXPLAIN_TIMEOUT)
     }
 }
 
 impl Future for Receipt {
-    type Output = Result<Outcome, CallError>;
+    type Output = Result<DeliveryStage, CallError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         Pin::new(&mut self.delivered).poll(cx)
@@ -142,10 +145,10 @@ impl std::fmt::Debug for Receipt {
 
 /// Ends when a message is delivered or stable: see [`Receipt`].
 pub struct ReceiptFuture {
-    node: Arc<Started>,
-    ticket: Ticket,
-    wanted: Outcome,
-    /// The place of this task among the waiting tasks.
+    node: Arc<StartedNode>,
+    ticket: WindowTicket,
+    wanted: DeliveryStage,
+    /// The key of this task among the window's waiters.
     wait: Option<u64>,
 }
 
@@ -164,7 +167,7 @@ impl Drop for ReceiptFuture {
 }
 
 impl Future for ReceiptFuture {
-    type Output = Result<Outcome, CallError>;
+    type Output = Result<DeliveryStage, CallError>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let ReceiptFuture { node, ticket, wanted, wait } = self.get_mut();

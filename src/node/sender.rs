@@ -10,31 +10,31 @@
 
 use super::error::SendError;
 use super::message::{Body, MessageBody};
-use super::running::{MESSAGE_BYTES_MAX, Running, Whom, encode};
+use super::running::{MESSAGE_BYTES_MAX, NodeRef, Running, encode};
 use crate::envelope::Content;
 use crate::id::NodeId;
 use crate::protocol::delivery::Delivery;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Most messages that wait for the node's start.
+/// Maximum number of messages queued before the node starts.
 const WAITING_MAX: usize = 1024;
 
 /// Sends messages of a node from its callbacks. Clones belong to the same node.
 ///
 /// Get one from [`Node::sender`](super::Node::sender) before the node starts, and move it into a callback. To answer a
-/// message, [`Message::reply`](super::Message::reply) is shorter. In a callback nothing blocks: a message for which there
-/// is no room is refused.
+/// message, [`Message::reply`](super::Message::reply) is shorter. Sending never blocks in a callback: a message is
+/// refused if the send window is full.
 ///
 /// ```no_run
-/// use nodewright::node::Node;
-/// use nodewright::protocol::delivery::Delivery;
-/// use nodewright::protocol::election::{By, LeaderElected};
+/// use nodewright::Node;
+/// use nodewright::Delivery;
+/// use nodewright::{LeaderElected, RankBy};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let mut node = Node::new("alpha", 0, 5);
 /// let sender = node.sender();
-/// node.has_uniform_reliable_delivery().has_election(By::Id).on_event(move |elected: &LeaderElected| {
+/// node.has_uniform_reliable_delivery().has_election(RankBy::Id).on_event(move |elected: &LeaderElected| {
 ///     if let Err(error) = sender.broadcast(Delivery::Uniform, format!("I follow {}", elected.name)) {
 ///         eprintln!("{error}");
 ///     }
@@ -66,7 +66,7 @@ impl Default for State {
 /// A message that waits for the node's start.
 pub(super) struct Outgoing {
     pub(super) to: Recipient,
-    /// In its wire form.
+    /// The message in wire format.
     pub(super) message: Vec<u8>,
 }
 
@@ -78,11 +78,11 @@ pub(super) enum Recipient {
     Name(String),
 }
 
-impl From<Whom<'_>> for Recipient {
-    fn from(whom: Whom<'_>) -> Self {
+impl From<NodeRef<'_>> for Recipient {
+    fn from(whom: NodeRef<'_>) -> Self {
         match whom {
-            Whom::Id(id) => Recipient::Id(id),
-            Whom::Name(name) => Recipient::Name(name.into()),
+            NodeRef::Id(id) => Recipient::Id(id),
+            NodeRef::Name(name) => Recipient::Name(name.into()),
         }
     }
 }
@@ -109,7 +109,7 @@ impl NodeSender {
     ///
     /// # Errors
     /// Nothing was sent.
-    pub fn send<'w, 'b>(&self, to: impl Into<Whom<'w>>, body: impl Into<Body<'b>>) -> Result<(), SendError> {
+    pub fn send<'w, 'b>(&self, to: impl Into<NodeRef<'w>>, body: impl Into<Body<'b>>) -> Result<(), SendError> {
         self.send_content(to.into().into(), Content::Bytes(&body.into().0))
     }
 
@@ -117,7 +117,7 @@ impl NodeSender {
     ///
     /// # Errors
     /// Nothing was sent.
-    pub fn send_typed<'w, T: MessageBody>(&self, to: impl Into<Whom<'w>>, value: &T) -> Result<(), SendError> {
+    pub fn send_typed<'w, T: MessageBody>(&self, to: impl Into<NodeRef<'w>>, value: &T) -> Result<(), SendError> {
         let (envelope, body) = encode(value)?;
         self.send_content(to.into().into(), Content::Typed(envelope, &body))
     }
@@ -141,7 +141,7 @@ impl NodeSender {
                 waiting.push(Outgoing { to, message });
                 return Ok(());
             }
-            State::Waiting(_) => return Err(SendError::BetweenLives),
+            State::Waiting(_) => return Err(SendError::BetweenIncarnations),
             State::Started(node) => node.clone(),
             State::Stopped => return Err(SendError::Stopping),
         };
@@ -168,7 +168,7 @@ impl NodeSender {
         }
     }
 
-    /// Refuses all later messages. The node's handle holds this sender, so the sender has to let go of the handle.
+    /// Refuses all later messages. Drops the node's handle, which holds this sender, to break the reference cycle.
     pub(super) fn stopped(&self) {
         let before = std::mem::replace(&mut *self.state(), State::Stopped);
         drop(before); // after the lock: the handle may be the last one

@@ -6,19 +6,19 @@
 //!                    <---Reply---                        <-reply--            <-done--
 //! ```
 //!
-//! Requests of one caller to one service run in the order in which they arrive. All others run side by side, as
-//! far as there are threads. The statistics have threads of their own, so a slow handler never delays them.
+//! Requests from one caller to one service run in arrival order. Other requests run concurrently, up to the number
+//! of threads. Statistics use separate threads, so a slow handler never delays them.
 
 mod queue;
 
 use super::message::MessageBody;
-use super::stats::Stats;
+use super::stats::StatsCollector;
 use crate::component::{
-    self, Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, Role, Run, Token,
+    self, Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, RestartPolicy, RunMode, Token,
 };
 use crate::error::{CallError, Fault};
-use crate::id::{Kind, Life};
-use crate::protocol::request::{self, Params, Reply, Request, Respond, Route, service_name};
+use crate::id::{Incarnation, Kind};
+use crate::protocol::request::{self, ComponentRoute, HandlerReply, InlineHandler, Params, Request, service_name};
 use bytes::Bytes;
 use queue::{Pair, Queue};
 use std::collections::BTreeMap;
@@ -29,22 +29,22 @@ use std::time::Duration;
 /// The component's name.
 pub const NAME: &str = "services";
 
-/// The request that every node answers with its statistics in JSON; with the
-/// parameter `all`, with those of all nodes that it reaches.
+/// Name of the built-in request for a node's statistics in JSON. With the parameter `all`, the answer includes all
+/// reachable nodes.
 pub const STATS: &str = "nodewright.stats";
 
 /// A typed request as its handler gets it; dereferences to the value.
 #[derive(Debug)]
-pub struct Asked<T> {
-    /// The value.
+pub struct TypedRequest<T> {
+    /// The decoded request.
     pub value: T,
-    /// The asking life: a member's, a client's, or this node's own.
-    pub from: Life,
-    /// How long the asker waits, counted from when it asked.
-    pub within: Duration,
+    /// The incarnation that sent the request: a member, a client, or this node.
+    pub from: Incarnation,
+    /// The caller's timeout, counted from when the request was sent.
+    pub timeout: Duration,
 }
 
-impl<T> Deref for Asked<T> {
+impl<T> Deref for TypedRequest<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
@@ -56,9 +56,9 @@ impl<T> Deref for Asked<T> {
 #[derive(Default)]
 pub(super) struct Handlers {
     /// Handlers that run on the pool.
-    by_kind: BTreeMap<Kind, (Arc<str>, Respond)>,
-    /// Short handlers, which the component `request` runs in place.
-    short: BTreeMap<Arc<str>, Respond>,
+    by_kind: BTreeMap<Kind, (Arc<str>, InlineHandler)>,
+    /// Short handlers, which the component `request` runs inline.
+    short: BTreeMap<Arc<str>, InlineHandler>,
 }
 
 /// The request name of typed requests of kind `kind`.
@@ -66,29 +66,29 @@ pub(super) fn request_name(kind: &str) -> Arc<str> {
     format!("request:{kind}").into()
 }
 
-/// The typed request, or why it is refused.
-fn asked<Q: MessageBody>(request: &Request) -> Result<Asked<Q>, Reply> {
+/// Decodes a typed request, or returns the reply that refuses it.
+fn asked<Q: MessageBody>(request: &Request) -> Result<TypedRequest<Q>, HandlerReply> {
     if request.version != Q::VERSION {
-        return Err(Reply::Refused(format!("version {} of '{}' is answered here", Q::VERSION, Q::KIND)));
+        return Err(HandlerReply::Refused(format!("only version {} of '{}' is supported", Q::VERSION, Q::KIND)));
     }
     match postcard::from_bytes::<Q>(&request.body) {
-        Ok(value) => Ok(Asked { value, from: request.from, within: request.within }),
-        Err(_) => Err(Reply::Refused(format!("the body is no '{}'", Q::KIND))),
+        Ok(value) => Ok(TypedRequest { value, from: request.from, timeout: request.timeout }),
+        Err(_) => Err(HandlerReply::Refused(format!("the body is not a valid '{}'", Q::KIND))),
     }
 }
 
-fn done<R: MessageBody>(reply: Result<R, String>) -> Reply {
+fn done<R: MessageBody>(reply: Result<R, String>) -> HandlerReply {
     match reply.map(|reply| postcard::to_stdvec(&reply)) {
-        Ok(Ok(bytes)) => Reply::Done(bytes.into()),
-        Ok(Err(error)) => Reply::Failed(format!("its answer of kind '{}' refuses to be encoded: {error}", R::KIND)),
-        Err(why) => Reply::Refused(why),
+        Ok(Ok(bytes)) => HandlerReply::Done(bytes.into()),
+        Ok(Err(error)) => HandlerReply::Failed(format!("its answer of kind '{}' cannot be encoded: {error}", R::KIND)),
+        Err(why) => HandlerReply::Refused(why),
     }
 }
 
 /// Decodes typed requests for `handle` and encodes its answers.
 fn typed<Q: MessageBody, R: MessageBody>(
-    handle: impl Fn(Asked<Q>) -> Result<R, String> + Send + Sync + 'static,
-) -> Respond {
+    handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
+) -> InlineHandler {
     Arc::new(move |request| match asked(request) {
         Ok(asked) => done(handle(asked)),
         Err(refusal) => refusal,
@@ -99,14 +99,14 @@ impl Handlers {
     /// Returns the name if it has a handler already.
     pub(super) fn on_request<Q: MessageBody, R: MessageBody>(
         &mut self,
-        handle: impl Fn(Asked<Q>) -> Result<R, String> + Send + Sync + 'static,
+        handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
     ) -> Result<(), Arc<str>> {
         self.add(request_name(Q::KIND), typed(handle))
     }
 
     pub(super) fn on_short_request<Q: MessageBody, R: MessageBody>(
         &mut self,
-        handle: impl Fn(Asked<Q>) -> Result<R, String> + Send + Sync + 'static,
+        handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
     ) -> Result<(), Arc<str>> {
         let name = request_name(Q::KIND);
         self.free(&name)?;
@@ -120,8 +120,8 @@ impl Handlers {
         handle: impl Fn(&Params, &[u8]) -> Result<Vec<u8>, String> + Send + Sync + 'static,
     ) -> Result<(), Arc<str>> {
         let on_bytes = move |request: &Request| match handle(&request.params, &request.body) {
-            Ok(bytes) => Reply::Done(Bytes::from(bytes)),
-            Err(why) => Reply::Refused(why),
+            Ok(bytes) => HandlerReply::Done(Bytes::from(bytes)),
+            Err(why) => HandlerReply::Refused(why),
         };
         self.add(service_name(name).into(), Arc::new(on_bytes))
     }
@@ -131,7 +131,7 @@ impl Handlers {
         if taken { Err(name.clone()) } else { Ok(()) }
     }
 
-    fn add(&mut self, name: Arc<str>, handler: Respond) -> Result<(), Arc<str>> {
+    fn add(&mut self, name: Arc<str>, handler: InlineHandler) -> Result<(), Arc<str>> {
         self.free(&name)?;
         self.by_kind.insert(Kind::of(&name), (name, handler));
         Ok(())
@@ -139,53 +139,45 @@ impl Handlers {
 
     /// The configuration of the component `request`, which sends requests with these names to this component.
     pub(super) fn routes(&self) -> request::Config {
-        let route = Route { component: Kind::of(NAME), wrap: |request| AnyCall::new(Serve(request)) };
+        let route = ComponentRoute { component: Kind::of(NAME), wrap: |request| AnyCall::new(Serve(request)) };
         let names = self.by_kind.values().map(|(name, _)| name.as_ref()).chain([STATS]);
-        let config = names.fold(request::Config::default(), |config, name| config.route(name, route));
+        let config = names.fold(request::Config::default(), |config, name| config.handle_by_component(name, route));
         self.short.iter().fold(config, |config, (name, respond)| {
             let respond = respond.clone();
-            config.respond(name, move |request| respond(request))
+            config.handle_inline(name, move |request| respond(request))
         })
     }
 }
 
-/// A piece of work for one of this component's threads.
-pub(super) enum Job {
-    /// Answer a request.
-    Handle(Respond, Request),
-    /// Collect statistics.
-    Collect(Stats),
-}
-
 /// A job that has not ended.
-enum Running {
-    Handler(Pair, Caller),
+enum RunningHandler {
+    Handler(Pair, ServiceCaller),
     /// The statistics of all nodes if true, else of this one.
     Statistics(bool),
 }
 
-/// The component.
+/// The component that runs request handlers and collects statistics.
 pub(super) struct Services {
     handlers: Arc<Handlers>,
-    /// The most handlers that run at once.
+    /// Maximum number of handlers that run at the same time.
     threads: usize,
     queue: Queue,
-    stats: Stats,
+    stats: StatsCollector,
     /// Callers that wait for the statistics of this node (`false`) or of all nodes (`true`). All callers that
     /// wait for the same statistics get the result of one job.
-    collecting: BTreeMap<bool, Vec<Caller>>,
-    running: BTreeMap<Token, Running>,
+    collecting: BTreeMap<bool, Vec<ServiceCaller>>,
+    running: BTreeMap<Token, RunningHandler>,
     handled: u64,
     panicked: u64,
 }
 
-/// Threads for statistics: one for those of this node, one for those of all nodes. Two nodes that ask each other
-/// for all statistics both need the first one.
+/// One thread collects local statistics, and one collects cluster-wide statistics. With a single thread, two nodes
+/// that collect cluster-wide statistics at the same time would block each other.
 const STATISTICS_THREADS: usize = 2;
 
 impl Services {
     /// Runs at most `threads` of the handlers at once.
-    pub(super) fn new(handlers: Arc<Handlers>, threads: usize, stats: Stats) -> Self {
+    pub(super) fn new(handlers: Arc<Handlers>, threads: usize, stats: StatsCollector) -> Self {
         Services {
             handlers,
             threads,
@@ -198,12 +190,13 @@ impl Services {
         }
     }
 
-    fn collect(&mut self, of_all: bool, caller: Caller, cx: &mut Context<'_, Self>) {
+    fn collect(&mut self, of_all: bool, caller: ServiceCaller, cx: &mut Context<'_, Self>) {
         let callers = self.collecting.entry(of_all).or_default();
         callers.push(caller);
         if callers.len() == 1 {
-            let token = cx.job(Job::Collect(self.stats.clone().of_all(of_all)));
-            self.running.insert(token, Running::Statistics(of_all));
+            let stats = self.stats.clone().of_all(of_all);
+            let token = cx.job(move || stats.collect(), |token, reply| (token, reply));
+            self.running.insert(token, RunningHandler::Statistics(of_all));
         }
     }
 
@@ -213,26 +206,27 @@ impl Services {
             let pair = next.pair();
             let Some((_, handler)) = self.handlers.by_kind.get(&pair.service) else {
                 self.queue.ended(pair);
-                next.caller.send(Ok(Reply::Refused("there is no such handler".into())), cx);
+                next.caller.send(Ok(HandlerReply::Refused("there is no such handler".into())), cx);
                 continue;
             };
             self.handled += 1;
-            let token = cx.job(Job::Handle(handler.clone(), next.request));
-            self.running.insert(token, Running::Handler(pair, next.caller));
+            let handler = handler.clone();
+            let token = cx.job(move || handler(&next.request), |token, reply| (token, reply));
+            self.running.insert(token, RunningHandler::Handler(pair, next.caller));
         }
     }
 
     /// Sends the result of a job to its callers. `None` means that the job panicked.
-    fn ended(&mut self, token: Token, reply: Option<Reply>, cx: &mut Context<'_, Self>) {
+    fn ended(&mut self, token: Token, reply: Option<HandlerReply>, cx: &mut Context<'_, Self>) {
         match self.running.remove(&token) {
-            Some(Running::Handler(pair, caller)) => {
+            Some(RunningHandler::Handler(pair, caller)) => {
                 self.queue.ended(pair);
                 let reply = reply.unwrap_or_else(|| self.handler_panicked(pair.service));
                 caller.send(Ok(reply), cx);
                 self.start_handlers(cx);
             }
-            Some(Running::Statistics(of_all)) => {
-                let reply = reply.unwrap_or_else(|| Reply::Failed("the statistics panicked".into()));
+            Some(RunningHandler::Statistics(of_all)) => {
+                let reply = reply.unwrap_or_else(|| HandlerReply::Failed("the statistics panicked".into()));
                 for caller in self.collecting.remove(&of_all).unwrap_or_default() {
                     caller.send(Ok(reply.clone()), cx);
                 }
@@ -241,28 +235,28 @@ impl Services {
         }
     }
 
-    fn handler_panicked(&mut self, service: Kind) -> Reply {
+    fn handler_panicked(&mut self, service: Kind) -> HandlerReply {
         self.panicked += 1;
         let name = self.handlers.by_kind.get(&service).map_or("", |(name, _)| name);
         log::error!(target: "nodewright::services", "the handler of {name} panicked ({} so far)", self.panicked);
-        Reply::Failed("the handler panicked".into())
+        HandlerReply::Failed("the handler panicked".into())
     }
 }
 
 /// Runs the handler of a request.
 pub(super) struct Serve(Request);
 
-/// The way back to the component `request`.
-type Caller = component::Reply<Serve>;
+/// The handle for replying to the component `request`.
+type ServiceCaller = component::Reply<Serve>;
 
 impl Call for Serve {
     type To = Services;
-    type Reply = Reply;
+    type Reply = HandlerReply;
     type Error = CallError;
 }
 
 impl Answers<Serve> for Services {
-    fn answer(&mut self, Serve(request): Serve, caller: Caller, cx: &mut Context<'_, Self>) {
+    fn answer(&mut self, Serve(request): Serve, caller: ServiceCaller, cx: &mut Context<'_, Self>) {
         if request.kind == Kind::of(STATS) {
             return self.collect(request.param("all").is_some(), caller, cx);
         }
@@ -274,17 +268,14 @@ impl Answers<Serve> for Services {
 impl NetComponent for Services {
     const NAME: &'static str = NAME;
     type Message = ();
-    type Signal = std::convert::Infallible;
-    type Timer = ();
-    type Job = Job;
-    type Done = Reply;
+    type Signal = (Token, Option<HandlerReply>);
 
     fn manifest(&self) -> Manifest {
         let for_handlers = if self.handlers.by_kind.is_empty() { 0 } else { self.threads };
         Manifest {
             requires: vec!["request"],
-            run: Run::Thread,
-            role: Role::Leaf,
+            run_mode: RunMode::Thread,
+            restart_policy: RestartPolicy::RestartComponent,
             job_threads: for_handlers + STATISTICS_THREADS,
             guarantee: "a handler runs at most once for a request, and one caller's requests to a service run in \
                         order; a handler that panics fails that request and no other",
@@ -293,17 +284,10 @@ impl NetComponent for Services {
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        if let Input::Done { token, done } = input {
+        if let Input::Signal((token, done)) = input {
             self.ended(token, done, cx);
         }
         Ok(())
-    }
-
-    fn run(job: Job) -> Reply {
-        match job {
-            Job::Handle(handler, request) => handler(&request),
-            Job::Collect(stats) => stats.collect(),
-        }
     }
 
     fn inspect(&self, into: &mut Inspection) {

@@ -1,15 +1,14 @@
 //! Starts a checked node.
 
-use super::app;
 use super::builder::Node;
-use super::check::{Access, Checked, MEMBERS};
-use super::compose::Composed;
+use super::check::{CheckedSettings, DirectoryAccess, MEMBERS};
+use super::compose::ComposedNode;
 use super::error::StartError;
-use super::running::{Running, Started};
-use super::watch;
+use super::running::{Running, StartedNode};
+use super::{callback_host, callback_watchdog};
 #[cfg(feature = "http")]
 use crate::component::WiringReport;
-use crate::id::{Kind, Life, NodeId};
+use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol;
 use crate::runtime::{self, Recording};
 use crate::transport::{self, PeerAddr};
@@ -19,16 +18,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// A node that listens but does not run: for those who learn the peers'
-/// addresses only when all have theirs.
-pub struct Bound {
-    prepared: runtime::Prepared,
-    composed: Composed,
+/// A node that has bound its port but is not running yet. Useful if the peers' addresses are known only after all
+/// nodes have bound their ports.
+pub struct BoundNode {
+    prepared: runtime::BoundRuntime,
+    composed: ComposedNode,
     name: String,
     /// Where clients reach the node's services, to be filled in.
     reached_at: std::sync::Arc<std::sync::OnceLock<String>>,
     #[cfg(feature = "http")]
-    front: Option<super::http::Front>,
+    front: Option<super::http::BoundHttpServer>,
 }
 
 impl Node {
@@ -36,33 +35,32 @@ impl Node {
     /// node, so a second start needs a new [`Node::new`].
     ///
     /// # Errors
-    /// Everything that is wrong with values and composition, in one report; or what the machine
-    /// refused: a port in use, a directory that cannot be written. No node runs then.
+    /// Reports all invalid settings and composition errors together. The start can also fail on this machine, for
+    /// example if the port is in use or the directory is read-only. After an error, the node is not running.
     pub fn start(&mut self) -> Result<Running, StartError> {
         self.bind()?.start()
     }
 
-    /// Listens without starting: the port is the node's, and nobody is
-    /// answered yet.
+    /// Binds the node's port without starting the node. Connections are answered only after [`BoundNode::start`].
     ///
     /// # Errors
     /// As [`Node::start`].
-    pub fn bind(&mut self) -> Result<Bound, StartError> {
+    pub fn bind(&mut self) -> Result<BoundNode, StartError> {
         self.take().bound()
     }
 
-    fn bound(mut self) -> Result<Bound, StartError> {
-        let Checked { composed, listen, advertise, security } = self.checked(Access::Write)?;
+    fn bound(mut self) -> Result<BoundNode, StartError> {
+        let CheckedSettings { composed, listen, advertise, security } = self.checked(DirectoryAccess::Write)?;
         #[cfg(feature = "http")]
         let front = self.bind_http().map_err(|faults| WiringReport { node: self.name.clone(), faults })?;
         let reached_at = self.reached_at.clone();
         if let Some(advertised) = &self.advertise {
-            // else where it listens, once the port is known
+            // Without an advertised address, `start` sets the listening address once the port is known.
             let _ = reached_at.set(advertised.clone());
         }
         let id = self.id.unwrap_or_else(|| NodeId::from_name(&self.name));
         let joiner = self.is_joiner();
-        let mut links = transport::Config::new(Life::new(id, 0), &self.name, listen);
+        let mut links = transport::Config::new(Incarnation::new(id, 0), &self.name, listen);
         links.advertise = advertise;
         links.peers = self.peers;
         links.members_file = self.dir.as_ref().map(|dir| dir.join(MEMBERS));
@@ -70,7 +68,7 @@ impl Node {
         links.join = self.joins;
         links.max_peers = self.most_peers;
         links.security = security;
-        let mut options = runtime::Options::new(&self.name);
+        let mut options = runtime::RuntimeOptions::new(&self.name);
         options.id = id;
         options.dir = self.dir;
         options.dir_unchanged = self.dir_unchanged;
@@ -79,12 +77,12 @@ impl Node {
         options.recording = self.trace.map(|path| Recording {
             path: trace_file(path, &self.name),
             bytes_max: self.limits.trace_bytes_max,
-            user: Kind::of(app::NAME),
-            event: protocol::recorded::record,
+            user: Kind::of(callback_host::NAME),
+            event: protocol::traced_events::record,
         });
-        let prepared = runtime::Prepared::new(composed.stack.clone(), options);
+        let prepared = runtime::BoundRuntime::new(composed.stack.clone(), options);
         let prepared = prepared.map_err(|why| refused(&self.name, why))?;
-        Ok(Bound {
+        Ok(BoundNode {
             prepared,
             composed,
             name: self.name,
@@ -95,7 +93,7 @@ impl Node {
     }
 }
 
-/// In a directory, a file that tells the node and when it started.
+/// Returns the path of the trace file. If `path` is a directory, appends the node's name and start time.
 fn trace_file(path: PathBuf, name: &str) -> PathBuf {
     if !path.is_dir() {
         return path;
@@ -108,17 +106,17 @@ pub(super) fn refused(node: &str, why: impl ToString) -> StartError {
     StartError::Refused { node: node.into(), why: why.to_string() }
 }
 
-impl Bound {
-    /// Where the node listens.
+impl BoundNode {
+    /// Returns the address that the node listens on.
     pub fn local_addr(&self) -> SocketAddr {
         let unset = SocketAddr::from(([0, 0, 0, 0], 0));
-        self.prepared.local_addr().unwrap_or(unset) // bound always, with links
+        self.prepared.local_addr().unwrap_or(unset) // a node always has links, so the address is set
     }
 
-    /// Replaces the voters' addresses; the own one may be among them.
+    /// Replaces the voters' addresses. The list may contain this node's address.
     ///
     /// # Errors
-    /// More than may be linked.
+    /// The list exceeds the maximum number of peers.
     pub fn has_peers(mut self, addresses: impl IntoIterator<Item = SocketAddr>) -> Result<Self, StartError> {
         let peers = addresses.into_iter().map(PeerAddr::from).collect();
         self.prepared.set_peers(peers).map_err(|why| refused(&self.name, why))?;
@@ -128,14 +126,14 @@ impl Bound {
     /// Starts the node.
     ///
     /// # Errors
-    /// What the machine refused.
+    /// The start failed on this machine, for example because a thread could not be created.
     pub fn start(self) -> Result<Running, StartError> {
         let _ = self.reached_at.set(self.local_addr().to_string()); // unless it was advertised
-        let Composed { plan, shared, stats, clocks, .. } = self.composed;
+        let ComposedNode { plan, shared, stats, clocks, .. } = self.composed;
         let handle = self.prepared.start().map_err(|why| refused(&self.name, why))?;
         stats.started(handle.clone());
-        shared.windows.open_first(handle.life());
-        let node = Arc::new(Started {
+        shared.windows.open_first(handle.incarnation());
+        let node = Arc::new(StartedNode {
             handle,
             shared,
             plan,
@@ -143,10 +141,10 @@ impl Bound {
             clocks,
             name: self.name,
             #[cfg(feature = "http")]
-            serving: super::http::Serving::default(),
+            serving: super::http::HttpServerSlot::default(),
         });
         node.shared.sender.started(Running { node: node.clone() });
-        watch::over(&node).map_err(|why| refused(&node.name, why))?;
+        callback_watchdog::over(&node).map_err(|why| refused(&node.name, why))?;
         #[cfg(feature = "http")]
         if let Some(front) = self.front
             && let Err(why) = front.serve(&node)
@@ -158,22 +156,28 @@ impl Bound {
     }
 }
 
-impl std::fmt::Debug for Bound {
+impl std::fmt::Debug for BoundNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Bound({} at {})", self.name, self.local_addr())
     }
 }
 
-/// Starts all `nodes` in this process. Each of them is a voter, and the system chooses their ports.
+/// Starts all `nodes` in this process. Each node is a voter. For port 0, the system chooses a free port.
+///
+/// The function can return before the nodes are connected. Broadcasts wait for the connections; before a private
+/// message, wait for the event [`Online`](crate::Online).
 ///
 /// # Errors
-/// One of the nodes does not start, for the same reasons as in [`Node::start`]. The others are stopped.
+/// A node failed to start: see [`Node::start`]. The nodes that had already started are stopped.
 pub fn start_together<N: BorrowMut<Node>>(nodes: impl IntoIterator<Item = N>) -> Result<Vec<Running>, StartError> {
+    let mut nodes: Vec<N> = nodes.into_iter().collect();
+    let count = nodes.len();
+    nodes.iter_mut().for_each(|node| node.borrow_mut().started_together = count);
     let bound = nodes.into_iter().map(|mut node| node.borrow_mut().bind()).collect::<Result<Vec<_>, _>>()?;
-    let addresses: Vec<_> = bound.iter().map(Bound::local_addr).collect();
+    let addresses: Vec<_> = bound.iter().map(BoundNode::local_addr).collect();
     let mut running = Vec::<Running>::new();
     for node in bound {
-        match node.has_peers(addresses.iter().copied()).and_then(Bound::start) {
+        match node.has_peers(addresses.iter().copied()).and_then(BoundNode::start) {
             Ok(started) => running.push(started),
             Err(why) => {
                 running.iter().for_each(Running::stop);

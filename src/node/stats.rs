@@ -1,57 +1,59 @@
-//! A node's statistics as JSON, its own and those of all that it reaches: what
-//! [`Client::collect_stats`](super::Client::collect_stats) brings.
+//! Collects the statistics of this node and of all reachable nodes as JSON, for
+//! [`NodeClient::collect_stats`](super::NodeClient::collect_stats).
 
-use super::app::Shared;
+use super::callback_host::NodeState;
 use super::services::STATS;
 use crate::component::PeerRole;
-use crate::protocol::request::{Ask, Peer, Reply};
+use crate::protocol::request::{HandlerReply, OutgoingRequest, RequestTarget};
 use crate::runtime::{Handle, Pending};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// How long another node's statistics are waited for.
-const PEER_WITHIN: Duration = Duration::from_secs(6);
+/// Timeout for another node's statistics.
+const PEER_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Collects statistics from outside the components. Without a handle (in the
-/// simulator, before the start) there are none.
+/// Collects statistics from outside the components. Needs the runtime's handle, which is missing in the simulator
+/// and before the start.
 #[derive(Clone)]
-pub(super) struct Stats {
+pub(super) struct StatsCollector {
     name: Arc<str>,
-    shared: Arc<Shared>,
+    shared: Arc<NodeState>,
     handle: Arc<OnceLock<Handle>>,
     of_all: bool,
 }
 
-impl Stats {
-    pub(super) fn new(name: &str, shared: Arc<Shared>) -> Self {
-        Stats { name: name.into(), shared, handle: Arc::default(), of_all: false }
+impl StatsCollector {
+    pub(super) fn new(name: &str, shared: Arc<NodeState>) -> Self {
+        StatsCollector { name: name.into(), shared, handle: Arc::default(), of_all: false }
     }
 
-    /// The node runs.
+    /// Stores the handle once the node has started.
     pub(super) fn started(&self, handle: Handle) {
-        // Set once: a node is started by value.
+        // Set only once, because starting consumes the node.
         let _ = self.handle.set(handle);
     }
 
     pub(super) fn of_all(self, of_all: bool) -> Self {
-        Stats { of_all, ..self }
+        StatsCollector { of_all, ..self }
     }
 
     /// Blocks until the components have answered.
-    pub(super) fn collect(&self) -> Reply {
+    pub(super) fn collect(&self) -> HandlerReply {
         let Some(handle) = self.handle.get() else {
-            return Reply::Refused("this node has no statistics yet".into());
+            return HandlerReply::Refused("this node has no statistics yet".into());
         };
         let stats = if self.of_all { self.all(handle) } else { self.own(handle) };
-        Reply::Done(Bytes::from(stats.to_string()))
+        HandlerReply::Done(Bytes::from(stats.to_string()))
     }
 
     /// `{"alpha": {...}, "beta": {...}, "gamma": {"unreachable": "why"}}`
     fn all(&self, handle: &Handle) -> Value {
-        let peers = self.shared.roster.list().into_iter().filter(|peer| peer.alive && peer.role != PeerRole::Client);
-        let asked: Vec<_> = peers.map(|peer| (peer.name, ask(handle, Peer::Life(peer.life)))).collect();
+        let peers =
+            self.shared.peer_directory.list().into_iter().filter(|peer| peer.alive && peer.role != PeerRole::Client);
+        let asked: Vec<_> =
+            peers.map(|peer| (peer.name, ask(handle, RequestTarget::Incarnation(peer.incarnation)))).collect();
         let mut all = Map::from_iter([(self.name.to_string(), self.own(handle))]);
         for (name, answered) in asked {
             let stats = answered
@@ -69,13 +71,17 @@ impl Stats {
             let rows = inspection.rows.into_iter().map(|(row, value)| (row, Value::from(value)));
             (name.to_string(), Value::Object(rows.collect()))
         });
-        let peers = self.shared.roster.list().into_iter().map(|peer| {
-            let (life, role) = (peer.life.to_string(), format!("{:?}", peer.role).to_lowercase());
-            json!({ "name": &*peer.name, "life": life, "role": role, "alive": peer.alive, "suspected": peer.suspected })
+        let peers = self.shared.peer_directory.list().into_iter().map(|peer| {
+            let (incarnation, role) = (peer.incarnation.to_string(), format!("{:?}", peer.role).to_lowercase());
+            json!({
+                "name": &*peer.name, "incarnation": incarnation, "life": incarnation, "role": role,
+                "alive": peer.alive, "connected": peer.connected, "suspected": peer.suspected,
+            })
         });
         json!({
             "name": &*self.name,
-            "life": handle.life().to_string(),
+            "incarnation": handle.incarnation().to_string(),
+            "life": handle.incarnation().to_string(), // the old key, for existing readers
             "address": handle.local_addr().map(|address| address.to_string()),
             "peers": peers.collect::<Vec<_>>(),
             "runtime": handle.counters().rows().into_iter().collect::<std::collections::BTreeMap<_, _>>(),
@@ -97,7 +103,7 @@ impl Stats {
     }
 }
 
-fn ask(handle: &Handle, to: Peer) -> Pending<Ask> {
-    let ask = Ask { to, name: STATS.into(), version: 1, params: Vec::new(), body: Bytes::new() };
-    handle.call_later(ask, PEER_WITHIN)
+fn ask(handle: &Handle, to: RequestTarget) -> Pending<OutgoingRequest> {
+    let ask = OutgoingRequest { to, name: STATS.into(), version: 1, params: Vec::new(), body: Bytes::new() };
+    handle.call_later(ask, PEER_TIMEOUT)
 }

@@ -1,22 +1,22 @@
 //! Protocols: pure components that the drivers run.
 
-mod backlog;
+mod chunked_queue;
 pub mod client_access;
 pub mod clock;
 pub mod delivery;
 pub mod election;
 pub mod failure_detector;
+#[cfg(feature = "replicated_log")]
+pub mod leader_balancer;
 pub mod link;
 pub mod membership;
 pub mod ordering;
-pub mod recorded;
 #[cfg(feature = "replicated_log")]
 pub mod replicated_log;
 #[cfg(feature = "replicated_log")]
 pub mod replicated_map;
 pub mod request;
-#[cfg(feature = "replicated_log")]
-pub mod steering;
+pub mod traced_events;
 
 #[cfg(test)]
-pub(crate) mod driven;
+pub(crate) mod test_driver;

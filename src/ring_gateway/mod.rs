@@ -1,53 +1,51 @@
-//! One port in front of a ring: the text protocol and HTTP, whoever of the nodes is up.
+//! A gateway to a ring. Accepts the text protocol and HTTP on one port, and forwards requests to a live node.
 //!
-//! | file | what |
+//! | file | content |
 //! |---|---|
-//! | `server` | one thread for all connections; which of the two a client speaks |
-//! | `nodes` | the nodes and their states, polled; in which order they are tried |
-//! | `link` | a connection to a node: opened, proved alive, spoken on |
-//! | `ask` | a question to whoever answers, again elsewhere if that is harmless |
-//! | `reading` | a file's bytes, from another node where one breaks off |
-//! | `proxy` | a client of the text protocol |
-//! | `web` | a client of HTTP |
+//! | `server` | one thread for all connections; detects each client's protocol |
+//! | `nodes` | polls the states of the nodes, and decides in which order they are tried |
+//! | `node_connection` | a connection to a node, with a liveness check |
+//! | `node_request` | sends a request, and retries on another node if that is safe |
+//! | `failover_read` | reads a file, and continues on another node after a failure |
+//! | `proxy` | serves clients of the text protocol |
+//! | `web` | serves HTTP clients |
 //! | `origins` | web pages that may send requests |
 //!
-//! **Guarantee.** What a client reads is what one version of the file holds, or the
-//! connection is reset: a node that dies in the middle of a file is continued at
-//! another one, at the same byte of the same version, and a short file never ends
-//! cleanly. What is acknowledged to a client was acknowledged by a node; a push is
-//! sent to one node only, and never again once a byte of it was sent.
+//! **Guarantee.** A client reads exactly one version of a file, or its connection is reset. If a node dies during a
+//! download, another node continues at the same byte of the same version. An incomplete download never ends cleanly.
+//! The gateway acknowledges a request only after a node has acknowledged it. A push goes to one node only, and is
+//! never retried after its first byte was sent.
 //!
-//! **One request.** The first line of a connection is read within 30 s and has at
-//! most 8 KiB. A line that ends in ` HTTP/1.1` or ` HTTP/1.0` is HTTP, whatever its
-//! method, and goes to `web`. A line that is not a request of the text protocol gets an
-//! error, and the connection is closed. Otherwise the request's name (or, where it has none, a number that counts up) puts the
-//! nodes in an order ([`rendezvous`](crate::service::ring::rendezvous)), those that the
-//! netmap says are alive before the others. The first that takes a connection *and*
-//! answers `NODE PING` is the entry: a process that is stopped takes connections too,
-//! so that a connection alone says nothing. From there bytes pass both ways. The end of
-//! what the client says is passed on, and the connection stays until the node has
-//! answered; when the node ends, what it said is written, and then the client's
-//! connection ends. A node that resets is a reset to the client.
+//! **Handling a request.** The first line of a connection must arrive within 30 s and have at most 8 KiB. A line that
+//! ends in ` HTTP/1.1` or ` HTTP/1.0` is HTTP, whatever its method, and goes to `web`. Any other line must be a request
+//! of the text protocol; otherwise the client gets an error, and the connection is closed.
 //!
-//! `FILE PULL` is the exception: it is asked as `FILE GET`, which says how many bytes
-//! there are, so that an end before the end is seen.
+//! The nodes are ranked by the file name ([`rendezvous`](crate::service::ring::rendezvous)), or by a counter if the
+//! request has no file name. Nodes that are alive according to the netmap come first. The gateway uses the first node
+//! that accepts a connection *and* answers `NODE PING`, because a paused process also accepts connections.
 //!
-//! **Bounds.** Connections, heads, times and bodies: [`Limits`]. Buffers are 256 KiB a
-//! connection and direction; nothing is spooled to memory or disk.
+//! The gateway then forwards bytes in both directions. It forwards the end of the client's input, and keeps the
+//! connection open until the node has replied. When the node closes, the gateway writes the remaining data and closes
+//! the client's connection. A reset by the node becomes a reset for the client.
 //!
-//! **Who may ask.** As at the REST front: without a token only programs of this machine;
-//! with one, clients of the text protocol say `AUTH <token>` first and each HTTP request
-//! carries it. The same token is said to the nodes. Web pages are refused, except from the
-//! [origins](Options::origins) that are named.
+//! `FILE PULL` is the exception: the gateway sends `FILE GET` instead. That reply contains the length, so the gateway
+//! can detect a truncated file.
+//!
+//! **Limits.** [`GatewayLimits`] limits connections, headers, times and bodies. Buffers have 256 KiB per connection and
+//! direction; nothing is spooled to memory or disk.
+//!
+//! **Access control.** As in the REST API, only programs on this machine are served unless a token is set. With a
+//! token, clients of the text protocol send `AUTH <token>` first, and each HTTP request carries the token. The gateway
+//! sends the same token to the nodes. Web pages are rejected, except from allowed [origins](GatewayOptions::origins).
 
-mod ask;
-mod link;
+mod failover_read;
+mod node_connection;
+mod node_request;
 mod nodes;
 mod origins;
 mod proxy;
-mod reading;
 mod server;
 mod web;
 
-pub use origins::Origin;
-pub use server::{Gateway, Limits, Options};
+pub use origins::WebOrigin;
+pub use server::{Gateway, GatewayLimits, GatewayOptions};

@@ -1,9 +1,9 @@
-//! The nodes, and what they say of one another.
+//! Tracks the nodes of the ring and their states.
 
-use super::link::Link;
-use super::server::Limits;
-use crate::http::Token;
-use crate::service::ring::netmap::{Netmap, Status};
+use super::node_connection::NodeConnection;
+use super::server::GatewayLimits;
+use crate::http::BearerToken;
+use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::rendezvous::ranked;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,62 +11,62 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Most nodes of a ring that are remembered.
+/// Maximum number of nodes that are tracked.
 const NODES_MAX: usize = 1024;
 
 pub(super) struct Nodes {
-    /// As they were named: they are never forgotten.
+    /// Configured addresses, which are never removed.
     named: Vec<String>,
-    token: Option<Token>,
-    pub(super) limits: Limits,
+    token: Option<BearerToken>,
+    pub(super) limits: GatewayLimits,
     poll: Duration,
-    /// By address; held for one look or one change.
-    seen: Mutex<Seen>,
-    /// Somebody saw a node fail: the netmap is asked again at once.
+    /// Node states by address. The lock is held only for a single read or update.
+    seen: Mutex<NodeStates>,
+    /// Notified when a node fails, so that the netmap is polled early.
     doubt: Notify,
     turn: AtomicUsize,
 }
 
 #[derive(Default)]
-struct Seen {
-    states: BTreeMap<String, Status>,
-    /// As the last answer had it.
+struct NodeStates {
+    states: BTreeMap<String, NodeStatus>,
+    /// The netmap from the last successful poll.
     netmap: Netmap,
 }
 
 impl Nodes {
-    pub(super) fn new(named: Vec<String>, token: Option<Token>, limits: Limits, poll: Duration) -> Self {
+    pub(super) fn new(named: Vec<String>, token: Option<BearerToken>, limits: GatewayLimits, poll: Duration) -> Self {
         let (seen, doubt, turn) = (Mutex::default(), Notify::new(), AtomicUsize::new(0));
         Nodes { named, token, limits, poll, seen, doubt, turn }
     }
 
-    /// In which order they are tried: first those that are alive, by the name, or in
-    /// turn where there is none.
+    /// Returns the nodes in the order in which to try them, live nodes first. Nodes in the same state are ranked by the
+    /// file name, or by a counter if `name` is `None`.
     pub(super) fn order(&self, name: Option<&[u8]>) -> Vec<String> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed).to_le_bytes();
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all: Vec<String> = seen.states.keys().cloned().collect();
         all.extend(self.named.iter().filter(|node| !seen.states.contains_key(*node)).cloned());
         let mut order = ranked(name.unwrap_or(&turn), all);
-        // what nobody has seen yet is tried before what is known to be down
+        // Try nodes with an unknown state before nodes that are known to be down.
         order.sort_by_key(|node| match seen.states.get(node) {
-            Some(Status::Alive) => 0,
-            Some(Status::Full) => 1,
+            Some(NodeStatus::Alive) => 0,
+            Some(NodeStatus::Full) => 1,
             None => 2,
-            Some(Status::Suspect) => 3,
-            Some(Status::Joining | Status::Dead) => 4,
+            Some(NodeStatus::Suspect) => 3,
+            Some(NodeStatus::Joining | NodeStatus::Dead) => 4,
         });
         order
     }
 
-    /// A connection to the first of them that answers.
-    pub(super) async fn open(&self, order: impl IntoIterator<Item = String>) -> Result<Link, String> {
+    /// Connects to the first node in `order` that answers.
+    pub(super) async fn open(&self, order: impl IntoIterator<Item = String>) -> Result<NodeConnection, String> {
         let mut whys = Vec::new();
         for node in order {
-            match Link::open(&node, self.token.as_ref(), &self.limits).await {
+            match NodeConnection::open(&node, self.token.as_ref(), &self.limits).await {
                 Ok(link) => return Ok(link),
                 Err(why) => {
-                    log::info!(target: "nodewright::ring_gateway", "{node} is passed over: {why}");
+                    log::info!(target: "nodewright::ring_gateway", "skipping {node}: {why}");
                     whys.push(format!("{node}: {why}"));
                     self.failed(&node);
                 }
@@ -75,49 +75,52 @@ impl Nodes {
         Err(format!("no node answers ({})", if whys.is_empty() { "none is known".into() } else { whys.join("; ") }))
     }
 
-    /// A node did not do what it should: until the next poll it comes last.
+    /// Marks `node` as suspect until the next poll, and triggers that poll.
     pub(super) fn failed(&self, node: &str) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.states.insert(node.into(), Status::Suspect);
+        seen.states.insert(node.into(), NodeStatus::Suspect);
         drop(seen);
         self.doubt.notify_one();
     }
 
-    /// The netmap as it was last told.
+    /// Returns the netmap from the last successful poll.
     pub(super) fn netmap(&self) -> Netmap {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).netmap.clone()
     }
 
-    /// Asks for the netmap, again and again.
+    /// Polls the netmap forever.
     pub(super) async fn watch(&self) {
         loop {
             self.look().await;
-            let _ = tokio::time::timeout(self.poll, self.doubt.notified()).await; // either
-            // failures come in crowds: one look for all of them
-            tokio::time::sleep(self.limits.connect_within.min(Duration::from_millis(100))).await;
+            let _ = tokio::time::timeout(self.poll, self.doubt.notified()).await; // poll in both cases
+            // Failures come in bursts. Wait briefly, so that one poll covers the whole burst.
+            tokio::time::sleep(self.limits.connect_timeout.min(Duration::from_millis(100))).await;
         }
     }
 
     async fn look(&self) {
         for node in self.order(None) {
-            let Ok(mut link) = Link::open(&node, self.token.as_ref(), &self.limits).await else {
-                self.seen.lock().unwrap_or_else(PoisonError::into_inner).states.insert(node, Status::Suspect);
+            let Ok(mut link) = NodeConnection::open(&node, self.token.as_ref(), &self.limits).await else {
+                self.seen.lock().unwrap_or_else(PoisonError::into_inner).states.insert(node, NodeStatus::Suspect);
                 continue;
             };
             let lines = async {
                 link.say("NETMAP GET-ALL\n").await?;
                 link.lines(NODES_MAX, |line| line == "OK").await
             };
-            let Ok(Ok(lines)) = tokio::time::timeout(self.limits.answer_within, lines).await else { continue };
+            let Ok(Ok(lines)) = tokio::time::timeout(self.limits.answer_timeout, lines).await else { continue };
             match Netmap::from_lines(lines.iter().map(String::as_str)) {
                 Ok(netmap) => return self.learn(&node, netmap),
-                Err(why) => log::warn!(target: "nodewright::ring_gateway", "{node} tells no netmap: {why}"),
+                Err(why) => log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from {node}: {why}"),
             }
         }
-        log::warn!(target: "nodewright::ring_gateway", "no node tells the netmap");
+        log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from any node");
+        // Otherwise the last netmap would show a healthy ring for ever.
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        seen.netmap.0.values_mut().filter(|it| **it != NodeStatus::Dead).for_each(|it| *it = NodeStatus::Suspect);
     }
 
-    /// The netmap has ports; or, where two nodes of a ring have one port, hosts too.
+    /// Stores a netmap received from `from`. Its keys are ports, or `host:port` if two nodes use the same port.
     fn learn(&self, from: &str, netmap: Netmap) {
         let host = from.rsplit_once(':').map_or(from, |(host, _)| host);
         let address = |port: &String| {
@@ -128,7 +131,7 @@ impl Nodes {
             named.cloned().unwrap_or_else(|| format!("{host}:{port}"))
         };
         let states = netmap.0.iter().map(|(port, status)| (address(port), *status)).collect();
-        *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = Seen { states, netmap };
+        *self.seen.lock().unwrap_or_else(PoisonError::into_inner) = NodeStates { states, netmap };
     }
 }
 
@@ -138,7 +141,7 @@ mod tests {
 
     fn nodes(named: &[&str]) -> Nodes {
         let named = named.iter().map(ToString::to_string).collect();
-        Nodes::new(named, None, Limits::default(), Duration::from_secs(5))
+        Nodes::new(named, None, GatewayLimits::default(), Duration::from_secs(5))
     }
 
     #[test]

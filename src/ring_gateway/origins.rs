@@ -11,16 +11,16 @@ const MAX_AGE: &str = "600";
 ///
 /// `*` and `null` are refused: every page on the internet could send them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Origin(String);
+pub struct WebOrigin(String);
 
-impl FromStr for Origin {
+impl FromStr for WebOrigin {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         let host = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
         let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ".-:[]".contains(c);
         match host {
-            Some(host) if !host.is_empty() && host.chars().all(plain) => Ok(Origin(text.to_owned())),
+            Some(host) if !host.is_empty() && host.chars().all(plain) => Ok(WebOrigin(text.to_owned())),
             _ => Err(format!("'{text}' is not the origin of a web page: write http://localhost:5173, without a path")),
         }
     }
@@ -28,10 +28,10 @@ impl FromStr for Origin {
 
 /// The web pages that are allowed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Origins(Vec<Origin>);
+pub(super) struct Origins(Vec<WebOrigin>);
 
 impl Origins {
-    pub(super) fn new(allowed: Vec<Origin>) -> Self {
+    pub(super) fn new(allowed: Vec<WebOrigin>) -> Self {
         Origins(allowed)
     }
 
@@ -52,7 +52,7 @@ impl Origins {
     }
 }
 
-/// Whether a browser asks if a page may send a request.
+/// Returns whether `request` is a CORS preflight request.
 pub(super) fn is_preflight<B>(request: &Request<B>) -> bool {
     request.method() == Method::OPTIONS && request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
 }
@@ -75,7 +75,7 @@ pub(super) fn preflight<B: Default>(asked: &HeaderMap) -> Response<B> {
     response
 }
 
-/// Removes what the gateway would refuse in the request of a foreign page.
+/// Removes the headers for which the gateway would reject a cross-origin request.
 pub(super) fn admit(headers: &mut HeaderMap) {
     headers.remove(header::ORIGIN);
     headers.remove("sec-fetch-site");
@@ -111,7 +111,7 @@ mod tests {
             assert_eq!(origin(header::REFERER, other), None, "{other}");
         }
         for wrong in ["*", "null", "localhost:5173", "http://", "http://a/b", "http://a/", "http://A"] {
-            assert!(wrong.parse::<Origin>().is_err(), "{wrong}");
+            assert!(wrong.parse::<WebOrigin>().is_err(), "{wrong}");
         }
     }
 }

@@ -1,13 +1,13 @@
-//! A client of the text protocol.
+//! Serves clients of the text protocol.
 
-use super::ask::{Trouble, is_harmless, name_of};
-use super::link::{BLOCK_BYTES, Link};
-use super::reading::Reading;
-use super::server::{Limits, Shared, first_line, split_line};
-use crate::http::connections::Connection;
-use crate::service::ring::name::Name;
-use crate::service::ring::text::reply::{Code, coded, error};
-use crate::service::ring::text::{Refused, Request, SIZE_MAX, Then, parse};
+use super::failover_read::FailoverRead;
+use super::node_connection::{BLOCK_BYTES, NodeConnection};
+use super::node_request::{GatewayError, is_harmless, name_of};
+use super::server::{GatewayLimits, GatewayState, first_line, split_line};
+use crate::http::connections::AcceptedConnection;
+use crate::service::ring::name::FileName;
+use crate::service::ring::text::reply::{ErrorCode, error, error_with_code};
+use crate::service::ring::text::{AfterError, InvalidRequest, RingRequest, SIZE_MAX, parse};
 use bytes::{Bytes, BytesMut};
 use socket2::SockRef;
 use std::future::pending;
@@ -19,18 +19,16 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How long a client has to take what was written last, and to end.
+/// Time for a client to read the last data and close its connection.
 const LINGER: Duration = Duration::from_secs(2);
-/// Most bytes that are kept to be said again to another node.
-const REPLAY_BYTES_MAX: usize = 16 << 10;
 
 /// Serves a connection; `said` was read from it already. Only [`linger`] ends the connection cleanly. In every other case
 /// the client gets a reset, also if this process is killed, so that it never takes half of a file for the whole.
 pub(super) async fn serve(
     mut client: TcpStream,
     said: Bytes,
-    connection: &Connection,
-    shared: &Arc<Shared>,
+    connection: &AcceptedConnection,
+    shared: &Arc<GatewayState>,
 ) -> io::Result<()> {
     SockRef::from(&client).set_linger(Some(Duration::ZERO))?;
     let said = match admitted(&mut client, said, shared).await? {
@@ -40,9 +38,9 @@ pub(super) async fn serve(
     let (line, _) = split_line(&said);
     let line = line.strip_suffix(b"\n").unwrap_or(&line);
     match parse(line.strip_suffix(b"\r").unwrap_or(line)) {
-        Ok(Request::Pull(name)) => pull(client, name, connection, shared).await,
+        Ok(RingRequest::Pull(name)) => pull(client, name, connection, shared).await,
         // A node would not close this connection: it received requests of the gateway before this line.
-        Err(Refused { text, then: Then::CloseIfFirst | Then::Close }) => {
+        Err(InvalidRequest { text, then: AfterError::CloseIfFirst | AfterError::Close }) => {
             client.write_all(error(&text).line().as_bytes()).await?;
             linger(&mut client).await;
             Ok(())
@@ -51,31 +49,36 @@ pub(super) async fn serve(
     }
 }
 
-/// Where a token is needed it is said first; what follows it is given back.
-async fn admitted(client: &mut TcpStream, said: Bytes, shared: &Shared) -> io::Result<Option<Bytes>> {
+/// Checks the `AUTH` line if a token is required. Returns the remaining input, or `None` to end the connection.
+async fn admitted(client: &mut TcpStream, said: Bytes, shared: &GatewayState) -> io::Result<Option<Bytes>> {
     let Some(token) = &shared.token else { return Ok(Some(said)) };
     let (line, rest) = split_line(&said);
     let given = match parse(line.trim_ascii_end()) {
-        Ok(Request::Auth(given)) => Some(token.is(given.as_bytes())),
+        Ok(RingRequest::Auth(given)) => Some(token.is(given.as_bytes())),
         _ => None,
     };
     if given != Some(true) {
-        let why = if given.is_none() { "say AUTH <token> first" } else { "the token is not this gateway's" };
-        client.write_all(coded(Code::Auth, why).line().as_bytes()).await?;
+        let why = if given.is_none() { "send AUTH <token> first" } else { "the token is not this gateway's" };
+        client.write_all(error_with_code(ErrorCode::Auth, why).line().as_bytes()).await?;
         linger(client).await;
         return Ok(None);
     }
     client.write_all(b"OK\n").await?;
     let mut said = BytesMut::from(&rest[..]);
-    match timeout(shared.limits.idle_within, first_line(client, &mut said)).await {
+    match timeout(shared.limits.idle_timeout, first_line(client, &mut said)).await {
         Ok(read) => read.map(|()| Some(said.freeze())),
         Err(_) => Ok(None),
     }
 }
 
-/// A file, which ends whole or by a reset.
-async fn pull(mut client: TcpStream, name: Name, connection: &Connection, shared: &Arc<Shared>) -> io::Result<()> {
-    let mut reading = match Reading::begin(shared.nodes.clone(), name, 0, SIZE_MAX).await {
+/// Sends a whole file to the client. Resets the connection if the file cannot be completed.
+async fn pull(
+    mut client: TcpStream,
+    name: FileName,
+    connection: &AcceptedConnection,
+    shared: &Arc<GatewayState>,
+) -> io::Result<()> {
+    let mut reading = match FailoverRead::begin(shared.nodes.clone(), name, 0, SIZE_MAX).await {
         Ok(reading) => reading,
         Err(trouble) => return refuse(client, &trouble).await,
     };
@@ -83,7 +86,7 @@ async fn pull(mut client: TcpStream, name: Name, connection: &Connection, shared
         match reading.next().await {
             Ok(None) => break,
             Ok(Some(bytes)) => {
-                let written = timeout(shared.limits.stall_within, client.write_all(&bytes)).await;
+                let written = timeout(shared.limits.stall_timeout, client.write_all(&bytes)).await;
                 written.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
                 connection.progress();
             }
@@ -94,12 +97,12 @@ async fn pull(mut client: TcpStream, name: Name, connection: &Connection, shared
     Ok(())
 }
 
-/// Says why not, and closes.
-async fn refuse(mut client: TcpStream, trouble: &Trouble) -> io::Result<()> {
+/// Sends an error reply and closes the connection.
+async fn refuse(mut client: TcpStream, trouble: &GatewayError) -> io::Result<()> {
     let error = match trouble {
-        trouble if trouble.code() == Some(Code::NotFound) => error("file not found"),
-        Trouble::Refused(refused) => error(&refused.to_string()),
-        trouble => coded(Code::Unavailable, &trouble.to_string()),
+        trouble if trouble.code() == Some(ErrorCode::NotFound) => error("file not found"),
+        GatewayError::Refused(refused) => error(&refused.to_string()),
+        trouble => error_with_code(ErrorCode::Unavailable, &trouble.to_string()),
     };
     client.write_all(error.line().as_bytes()).await?;
     linger(&mut client).await;
@@ -113,8 +116,8 @@ fn reset(client: TcpStream, why: &dyn std::fmt::Display) -> io::Result<()> {
     Ok(())
 }
 
-/// Ends what is said to the client, and waits until it has ended too: closing while it
-/// still speaks would reset the connection, and take away what it has not read yet.
+/// Shuts down the write side, and waits for the client to close. Closing while the client still sends would reset the
+/// connection and discard data that the client has not read yet.
 pub(super) async fn linger(client: &mut TcpStream) {
     let ended = async {
         SockRef::from(&*client).set_linger(None)?;
@@ -125,76 +128,77 @@ pub(super) async fn linger(client: &mut TcpStream) {
         }
         Ok::<(), io::Error>(())
     };
-    let _ = timeout(LINGER, ended).await; // it is let go in any case
+    let _ = timeout(LINGER, ended).await; // close in any case
 }
 
-/// How a conversation through one node ended.
-enum End {
-    /// The node has said all and ended.
+/// How a proxied session with one node ended.
+enum ProxyEnd {
+    /// The node replied and closed the connection.
     Done,
-    /// The node went without having said anything.
+    /// The node failed before sending any reply.
     Silent(String),
-    /// The node broke off in the middle.
+    /// The node failed during its reply.
     Broken(String),
-    /// The client went, or does not take what it is told.
+    /// The client disconnected, stopped reading, or was idle for too long.
     ClientGone,
 }
 
-/// What the client said so far, to be said again where that does no harm.
-struct Replay {
+/// The client's input so far, buffered for a retry if the request is safe to repeat.
+struct RequestReplay {
     said: BytesMut,
     ended: bool,
     whole: bool,
 }
 
-/// Bytes in both directions.
+/// Forwards bytes in both directions between the client and a node.
 async fn pipe(
     mut client: TcpStream,
     said: Bytes,
-    request: Option<Request>,
-    connection: &Connection,
-    shared: &Arc<Shared>,
+    request: Option<RingRequest>,
+    connection: &AcceptedConnection,
+    shared: &Arc<GatewayState>,
 ) -> io::Result<()> {
     let nodes = &shared.nodes;
     let mut order = nodes.order(request.as_ref().and_then(name_of));
-    // a line that is no request does nothing anywhere
-    let whole = request.as_ref().is_none_or(is_harmless);
-    let mut replay = Replay { said: BytesMut::from(&said[..]), ended: false, whole };
+    // An invalid request has no effect, so it is safe to repeat.
+    // Only the first line was checked. Any further byte may belong to a push or a deletion.
+    let whole = request.as_ref().is_none_or(is_harmless) && split_line(&said).1.is_empty();
+    let mut replay = RequestReplay { said: BytesMut::from(&said[..]), ended: false, whole };
     loop {
         let link = match nodes.open(order.clone()).await {
             Ok(link) => link,
-            Err(why) => return refuse(client, &Trouble::Nobody(why)).await,
+            Err(why) => return refuse(client, &GatewayError::Nobody(why)).await,
         };
         let node = link.node.clone();
         order.drain(..=order.iter().position(|other| *other == node).unwrap_or(0));
         match converse(&mut client, link, &mut replay, connection, &shared.limits).await {
-            End::Done => {
+            ProxyEnd::Done => {
                 linger(&mut client).await;
                 return Ok(());
             }
-            End::Silent(why) => {
+            ProxyEnd::Silent(why) => {
                 nodes.failed(&node);
                 if !replay.whole {
-                    let why = format!("{node} went before it answered ({why}): it is not known whether it was done");
-                    return refuse(client, &Trouble::Nobody(why)).await;
+                    let why = format!("{node} failed before it answered ({why}): it is not known whether it was done");
+                    return refuse(client, &GatewayError::Nobody(why)).await;
                 }
             }
-            End::Broken(why) => {
+            ProxyEnd::Broken(why) => {
                 nodes.failed(&node);
-                return reset(client, &format!("{node} broke off: {why}"));
+                return reset(client, &format!("lost the connection to {node}: {why}"));
             }
-            End::ClientGone => return Ok(()),
+            ProxyEnd::ClientGone => return Ok(()),
         }
     }
 }
 
 async fn converse(
     client: &mut TcpStream,
-    link: Link,
-    replay: &mut Replay,
-    connection: &Connection,
-    limits: &Limits,
-) -> End {
+    link: NodeConnection,
+    replay: &mut RequestReplay,
+    connection: &AcceptedConnection,
+    limits: &GatewayLimits,
+) -> ProxyEnd {
     let (early, mut node) = link.into_parts();
     debug_assert!(early.is_empty(), "a node answers no more than it was asked");
     let (mut from_node, mut to_node) = node.split();
@@ -205,20 +209,20 @@ async fn converse(
         active.store(started.elapsed().as_millis() as u64, Ordering::Relaxed);
         connection.progress();
     };
-    // a node that takes nothing may wait for a holder for as long as one may stall
-    let patience = limits.stall_within * 2;
+    // The node itself may wait for a stalled replica node for one stall timeout.
+    let patience = limits.stall_timeout * 2;
 
     let up = async {
         let mut block = replay.said.clone();
         loop {
             match timeout(patience, to_node.write_all(&block)).await {
                 Ok(Ok(())) => touch(),
-                // what it has said by then is still told
+                // Keep forwarding the reply that the node has already sent.
                 Ok(Err(_)) => return pending().await,
-                Err(_) => return End::Silent(format!("it took nothing for {patience:?}")),
+                Err(_) => return ProxyEnd::Silent(format!("it read no data for {patience:?}")),
             }
             if replay.ended {
-                let _ = to_node.shutdown().await; // gone: the other direction tells
+                let _ = to_node.shutdown().await; // the read side reports a failure
                 return pending().await;
             }
             block.clear();
@@ -227,12 +231,9 @@ async fn converse(
                 Ok(0) => replay.ended = true,
                 Ok(_) => {
                     touch();
-                    replay.whole &= replay.said.len() + block.len() <= REPLAY_BYTES_MAX;
-                    if replay.whole {
-                        replay.said.extend_from_slice(&block);
-                    }
+                    replay.whole = false;
                 }
-                Err(_) => return End::ClientGone,
+                Err(_) => return ProxyEnd::ClientGone,
             }
         }
     };
@@ -242,15 +243,15 @@ async fn converse(
             block.clear();
             block.reserve(BLOCK_BYTES);
             match from_node.read_buf(&mut block).await {
-                Ok(0) if answered.load(Ordering::Relaxed) => return End::Done,
-                Ok(0) => return End::Silent("it ended the connection".into()),
-                Err(error) if answered.load(Ordering::Relaxed) => return End::Broken(error.to_string()),
-                Err(error) => return End::Silent(error.to_string()),
+                Ok(0) if answered.load(Ordering::Relaxed) => return ProxyEnd::Done,
+                Ok(0) => return ProxyEnd::Silent("it ended the connection".into()),
+                Err(error) if answered.load(Ordering::Relaxed) => return ProxyEnd::Broken(error.to_string()),
+                Err(error) => return ProxyEnd::Silent(error.to_string()),
                 Ok(_) => {
                     touch();
                     answered.store(true, Ordering::Relaxed);
-                    if !matches!(timeout(limits.stall_within, to_client.write_all(&block)).await, Ok(Ok(()))) {
-                        return End::ClientGone;
+                    if !matches!(timeout(limits.stall_timeout, to_client.write_all(&block)).await, Ok(Ok(()))) {
+                        return ProxyEnd::ClientGone;
                     }
                 }
             }
@@ -258,9 +259,9 @@ async fn converse(
     };
     let idle = async {
         loop {
-            let until = started + Duration::from_millis(active.load(Ordering::Relaxed)) + limits.idle_within;
+            let until = started + Duration::from_millis(active.load(Ordering::Relaxed)) + limits.idle_timeout;
             if Instant::now() >= until {
-                return End::ClientGone;
+                return ProxyEnd::ClientGone;
             }
             sleep_until(until).await;
         }
@@ -271,8 +272,8 @@ async fn converse(
         end = idle => end,
     };
     match end {
-        // it answered something before: what follows cannot be repeated
-        End::Silent(why) if answered.load(Ordering::Relaxed) => End::Broken(why),
+        // The client has received part of a reply, so a retry is impossible.
+        ProxyEnd::Silent(why) if answered.load(Ordering::Relaxed) => ProxyEnd::Broken(why),
         end => end,
     }
 }

@@ -1,12 +1,12 @@
-//! One thread that serves all connections.
+//! The gateway's server, which handles all connections on a single thread.
 
 use super::nodes::Nodes;
-use super::origins::{Origin, Origins};
+use super::origins::{Origins, WebOrigin};
 use super::{proxy, web};
-use crate::http::Token;
-use crate::http::connections::{Connection, Connections};
+use crate::http::BearerToken;
+use crate::http::connections::{AcceptedConnection, Connections};
 use crate::http::rate::Rates;
-use crate::http::serving::{Serving, accept, drain};
+use crate::http::server_thread::{ServerThread, accept, drain};
 use crate::service::ring::text::HEADER_BYTES_MAX;
 use bytes::{Bytes, BytesMut};
 use std::io;
@@ -18,109 +18,103 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// What a gateway takes.
+/// Limits and timeouts of a gateway.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Limits {
+pub struct GatewayLimits {
     /// Open connections. Default: 256. If more clients connect, idle connections are closed. At most three quarters may
     /// have a request in progress; a further request is answered with an error. See
     /// [`ConnectionLimit`](crate::connection_limit::ConnectionLimit).
     pub connections: usize,
-    /// New connections and HTTP requests of one address, a second, and as many at
-    /// once. 50,000.
+    /// New connections and HTTP requests per second from one address; also the burst size. Default: 50,000.
     pub requests_per_second: u32,
-    /// For a client's first line, or the head of an HTTP request. 30 s.
-    pub head_within: Duration,
-    /// A client or a node that takes or sends nothing for so long, while it should,
-    /// is let go. 30 s.
-    pub stall_within: Duration,
-    /// A connection on which nothing at all is said. 10 min, as at a node.
-    pub idle_within: Duration,
-    /// For a node to take a connection, and then to say that it lives. 1 s: at a
-    /// node that is stopped, this is what a client waits before another is asked.
-    pub connect_within: Duration,
-    /// For a node to answer, where no bytes are moved. 75 s, as a heal walk may take
-    /// 60 s.
-    pub answer_within: Duration,
-    /// Longest HTTP body whose length is told nowhere, in bytes: it is held in
-    /// memory, since a push begins with its size. 256 KiB.
+    /// Timeout for a client's first line, or for the head of an HTTP request. Default: 30 s.
+    pub head_timeout: Duration,
+    /// Time after which a client or node is disconnected if a transfer makes no progress. Default: 30 s.
+    pub stall_timeout: Duration,
+    /// Time after which an idle connection is closed. Default: 10 min, as on a node.
+    pub idle_timeout: Duration,
+    /// Timeout for connecting to a node, and again for its reply to the ping. If a node is paused, a client waits this
+    /// long before the next node is tried. Default: 1 s.
+    pub connect_timeout: Duration,
+    /// Timeout for a node's reply, excluding file transfers. Default: 75 s, because a heal may take 60 s.
+    pub answer_timeout: Duration,
+    /// Maximum size of an HTTP body without a declared length, in bytes. The body is buffered in memory, because a push
+    /// must begin with its size. Default: 256 KiB.
     pub unsized_body_bytes: usize,
 }
 
-impl Default for Limits {
+impl Default for GatewayLimits {
     fn default() -> Self {
-        Limits {
+        GatewayLimits {
             connections: 256,
             requests_per_second: 50_000,
-            head_within: Duration::from_secs(30),
-            stall_within: Duration::from_secs(30),
-            idle_within: Duration::from_secs(600),
-            connect_within: Duration::from_secs(1),
-            answer_within: Duration::from_secs(75),
+            head_timeout: Duration::from_secs(30),
+            stall_timeout: Duration::from_secs(30),
+            idle_timeout: Duration::from_secs(600),
+            connect_timeout: Duration::from_secs(1),
+            answer_timeout: Duration::from_secs(75),
             unsized_body_bytes: 256 << 10,
         }
     }
 }
 
-/// How a gateway is.
+/// Configuration of a gateway.
 #[derive(Clone, Debug)]
-pub struct Options {
-    /// The nodes, as `host:port`: those of the ring that it finds it by. Those that
-    /// join later it learns from them.
+pub struct GatewayOptions {
+    /// Some nodes of the ring, as `host:port`. The gateway discovers the other nodes through them.
     pub nodes: Vec<String>,
-    /// How often the netmap is asked for. 5 s. A node that fails is passed over at
-    /// once all the same.
+    /// Interval for polling the netmap. Default: 5 s. A node that fails is skipped immediately.
     pub poll: Duration,
-    /// What clients have to say, and what is said to the nodes. Without one only
-    /// loopback is served.
-    pub token: Option<Token>,
+    /// Token that clients must send, and that the gateway sends to the nodes. Without a token, only loopback is served.
+    pub token: Option<BearerToken>,
     /// Web pages that may send requests. Default: none.
-    pub origins: Vec<Origin>,
-    /// Bounds.
-    pub limits: Limits,
+    pub origins: Vec<WebOrigin>,
+    /// Limits and timeouts.
+    pub limits: GatewayLimits,
 }
 
-impl Default for Options {
+impl Default for GatewayOptions {
     fn default() -> Self {
         let (nodes, origins) = (Vec::new(), Vec::new());
-        Options { nodes, poll: Duration::from_secs(5), token: None, origins, limits: Limits::default() }
+        GatewayOptions { nodes, poll: Duration::from_secs(5), token: None, origins, limits: GatewayLimits::default() }
     }
 }
 
-/// What all connections share.
-pub(super) struct Shared {
+/// State shared by all connections.
+pub(super) struct GatewayState {
     pub(super) nodes: Arc<Nodes>,
-    pub(super) token: Option<Token>,
+    pub(super) token: Option<BearerToken>,
     pub(super) origins: Origins,
-    pub(super) limits: Limits,
-    /// Held for one look at a table by the one thread that serves.
+    pub(super) limits: GatewayLimits,
+    /// Rate limits per address. Only the server thread takes the lock, for one lookup at a time.
     rates: Mutex<Rates>,
     pub(super) stopping: watch::Receiver<bool>,
 }
 
-impl Shared {
-    /// Whether an address may ask once more.
+impl GatewayState {
+    /// Counts a request from `from`, and returns whether the rate limit allows it.
     pub(super) fn may(&self, from: SocketAddr) -> bool {
         self.rates.lock().unwrap_or_else(PoisonError::into_inner).take(from.ip(), Instant::now())
     }
 }
 
-/// A gateway that serves. Dropping it stops it.
-pub struct Gateway(Serving);
+/// A running gateway. Stops when dropped.
+pub struct Gateway(ServerThread);
 
 impl Gateway {
     /// Serves on a bound listener, on a thread of its own.
     ///
     /// # Errors
-    /// The machine refuses a thread; no node is named; or others can reach the
-    /// address, and there is no token.
-    pub fn start(listener: TcpListener, options: Options) -> io::Result<Self> {
+    /// Fails if the thread cannot be started or `options.nodes` is empty. Also fails if other machines can reach the
+    /// address and no token is set.
+    pub fn start(listener: TcpListener, options: GatewayOptions) -> io::Result<Self> {
         if options.nodes.is_empty() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "no node of the ring is named"));
         }
-        let Options { nodes, poll, token, origins, limits } = options;
+        let GatewayOptions { nodes, poll, token, origins, limits } = options;
         let clients = token.clone();
-        let serving = Serving::start("ring gateway", listener, clients.as_ref(), move |listener, stopping| {
-            let shared = Arc::new(Shared {
+        let serving = ServerThread::start("ring gateway", listener, clients.as_ref(), move |listener, stopping| {
+            let shared = Arc::new(GatewayState {
                 nodes: Arc::new(Nodes::new(nodes, token.clone(), limits.clone(), poll)),
                 token,
                 origins: Origins::new(origins),
@@ -133,13 +127,12 @@ impl Gateway {
         serving.map(Gateway)
     }
 
-    /// Where it listens.
+    /// Returns the address that the gateway listens on.
     pub fn local_addr(&self) -> SocketAddr {
         self.0.address()
     }
 
-    /// Takes no more connections, lets HTTP requests under way end for two seconds,
-    /// and stops.
+    /// Stops accepting connections, gives running HTTP requests two seconds to finish, and stops.
     pub fn stop(&mut self) {
         self.0.stop();
     }
@@ -151,21 +144,21 @@ impl std::fmt::Debug for Gateway {
     }
 }
 
-async fn serve(listener: tokio::net::TcpListener, shared: Arc<Shared>) {
+async fn serve(listener: tokio::net::TcpListener, shared: Arc<GatewayState>) {
     let (connections, mut tasks) = (Connections::new(shared.limits.connections), JoinSet::new());
     let mut stopping = shared.stopping.clone();
     let nodes = shared.nodes.clone();
     tokio::spawn(async move { nodes.watch().await });
     while let Some((stream, from)) = accept(&listener, &mut stopping).await {
-        while tasks.try_join_next().is_some() {} // those that have ended
+        while tasks.try_join_next().is_some() {} // collect finished tasks
         if !shared.may(from) {
-            // A new socket's buffer is empty, so this is all or nothing. What the
-            // client speaks is not known yet.
+            // A new socket's buffer is empty, so the write is never partial.
+            // The client's protocol is not known yet.
             let _ = stream.try_write(b"ERR BUSY too many connections within a second: try again\n");
             continue;
         }
         let connection = connections.connected(from.ip());
-        let _ = stream.set_nodelay(true); // answers leave late without it, and still leave
+        let _ = stream.set_nodelay(true); // a failure only adds latency
         let shared = shared.clone();
         tasks.spawn(async move {
             match connection.serve(connected(stream, from, &connection, &shared)).await {
@@ -183,17 +176,17 @@ async fn serve(listener: tokio::net::TcpListener, shared: Arc<Shared>) {
     drain(tasks).await;
 }
 
-/// Finds out what the client speaks.
+/// Detects the client's protocol and serves the connection.
 async fn connected(
     mut stream: TcpStream,
     from: SocketAddr,
-    connection: &Connection,
-    shared: &Arc<Shared>,
+    connection: &AcceptedConnection,
+    shared: &Arc<GatewayState>,
 ) -> io::Result<()> {
     let mut said = BytesMut::new();
-    let first = tokio::time::timeout(shared.limits.head_within, first_line(&mut stream, &mut said)).await;
+    let first = tokio::time::timeout(shared.limits.head_timeout, first_line(&mut stream, &mut said)).await;
     match first {
-        Err(_) => Ok(()), // it said nothing: nobody is there who could be answered
+        Err(_) => Ok(()), // no request arrived in time, so no reply is needed
         Ok(Ok(())) if web::speaks_http(&said) => web::serve(stream, said.freeze(), from, connection, shared).await,
         Ok(Ok(())) => match connection.request() {
             // A session counts as one request. It loses its place only if it stalls and another request needs the place.
@@ -214,7 +207,7 @@ async fn connected(
     }
 }
 
-/// Reads until a line stands in `said`; at the end of the input what is there is one.
+/// Reads until `said` contains a complete line or the input ends.
 pub(super) async fn first_line(stream: &mut TcpStream, said: &mut BytesMut) -> io::Result<()> {
     let mut looked = 0;
     loop {
@@ -233,7 +226,7 @@ pub(super) async fn first_line(stream: &mut TcpStream, said: &mut BytesMut) -> i
     }
 }
 
-/// Up to the line's end, and what stands behind it.
+/// Splits `said` after its first line break.
 pub(super) fn split_line(said: &Bytes) -> (Bytes, Bytes) {
     let end = said.iter().position(|byte| *byte == b'\n').map_or(said.len(), |end| end + 1);
     (said.slice(..end), said.slice(end..))

@@ -9,15 +9,15 @@ use std::marker::PhantomData;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The answer to a [typed call](crate::component::call) that is on its way.
+/// The future answer to a [typed call](crate::component::Call).
 #[must_use = "the answer is dropped"]
 pub struct Pending<Q> {
-    answered: flume::Receiver<Answer>,
+    answered: flume::Receiver<CallResult>,
     call: PhantomData<fn(Q)>,
 }
 
 impl<Q: Call> Pending<Q> {
-    pub(super) fn new(answered: flume::Receiver<Answer>) -> Self {
+    pub(super) fn new(answered: flume::Receiver<CallResult>) -> Self {
         Pending { answered, call: PhantomData }
     }
 
@@ -25,7 +25,7 @@ impl<Q: Call> Pending<Q> {
     /// [`SLACK`](crate::component::SLACK) after the deadline.
     ///
     /// # Errors
-    /// As the component answers, and each [`CallError`].
+    /// The component's error, or any [`CallError`].
     pub fn wait(self) -> Result<Q::Reply, Q::Error> {
         outcome(self.answered.recv().unwrap_or(Err(CallError::Stopping)))
     }
@@ -47,57 +47,56 @@ impl<Q: Call> Pending<Q> {
         }
     }
 
-    /// Returns the answer if it is there. Returns it once.
+    /// Returns the answer if it has arrived. The answer is returned once.
     pub fn try_take(&self) -> Option<Result<Q::Reply, Q::Error>> {
         self.answered.try_recv().ok().map(outcome)
     }
 }
 
-/// What a call brought.
-pub type Answer = Result<Erased, CallError>;
+/// The type-erased result of a call.
+pub type CallResult = Result<Erased, CallError>;
 
-struct Open {
+struct OpenCall {
     at: Time,
     deadline: Duration,
-    answer: flume::Sender<Answer>,
+    answer: flume::Sender<CallResult>,
 }
 
 #[derive(Default)]
-struct Table {
+struct CallTable {
     next: u64,
-    open: BTreeMap<Token, Open>,
+    open: BTreeMap<Token, OpenCall>,
     deadlines: BTreeSet<(Time, Token)>,
-    /// When the supervisor looks at the deadlines next.
+    /// Time of the supervisor's next deadline check.
     armed: Option<Time>,
 }
 
-/// One table for all threads that call and all that answer: both hold the lock
-/// for a few instructions only. Bounded by the calls that users have open,
-/// each of which ends at its deadline at the latest.
+/// The table of open calls, shared by calling and answering threads. The lock is held for a few instructions only.
+/// The size is bounded by the users' open calls, and each call ends at its deadline at the latest.
 #[derive(Default)]
 pub(super) struct Calls {
-    table: Mutex<Table>,
+    table: Mutex<CallTable>,
 }
 
 impl Calls {
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, CallTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Opens a call. The last value says whether the supervisor has to be told
-    /// of an earlier deadline than it knows. The caller waits for `deadline` and then for `slack`.
+    /// Opens a call that times out after `deadline` plus `slack`. The returned flag is true if the supervisor
+    /// must be notified, because the call expires before its next check.
     pub(super) fn open(
         &self,
         now: Time,
         deadline: Duration,
         slack: Duration,
-    ) -> (Token, flume::Receiver<Answer>, bool) {
+    ) -> (Token, flume::Receiver<CallResult>, bool) {
         let (answer, answered) = flume::bounded(1);
         let at = now + deadline + slack;
         let mut table = self.table();
         let token = Token(table.next);
         table.next += 1;
-        table.open.insert(token, Open { at, deadline, answer });
+        table.open.insert(token, OpenCall { at, deadline, answer });
         table.deadlines.insert((at, token));
         let sooner = table.armed.is_none_or(|armed| at < armed);
         if sooner {
@@ -107,7 +106,7 @@ impl Calls {
     }
 
     /// Answers a call; false if it is no longer open.
-    pub(super) fn answer(&self, token: Token, answer: Answer) -> bool {
+    pub(super) fn answer(&self, token: Token, answer: CallResult) -> bool {
         let mut table = self.table();
         let Some(open) = table.open.remove(&token) else { return false };
         table.deadlines.remove(&(open.at, token));
@@ -116,7 +115,7 @@ impl Calls {
         open.answer.try_send(answer).is_ok()
     }
 
-    /// Ends the calls whose deadline has passed; returns when to look again.
+    /// Ends the calls whose deadline has passed. Returns the time of the next check.
     pub(super) fn expire(&self, now: Time) -> Option<Time> {
         let mut table = self.table();
         while let Some((at, token)) = table.deadlines.first().copied().filter(|(at, _)| *at <= now) {

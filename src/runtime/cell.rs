@@ -1,84 +1,83 @@
-//! A component and what belongs to it, as whoever holds the cell's lock sees
-//! it: hand over items one by one, flush once, perform.
+//! A component with its runtime state. The thread that locks the cell passes items to the component one by one,
+//! flushes once, and then performs the effects.
 
+use super::active_incarnation::ActiveIncarnation;
 use super::counters::count;
-use super::letters::{self, Kept};
-use super::live::Live;
-use super::mailbox::{Mailbox, Running, weight};
-use super::out::{Out, OutState};
+use super::dead_letters::{self, RetainedInput};
+use super::mailbox::{ComponentGuard, Mailbox, weight};
+use super::outbox::{ComponentOutbox, OutboxState};
 use super::panics::caught;
-use super::timers::Due;
-use crate::component::{AnyComponent, ComponentName, Item, Role, StreamId, Token};
+use super::timers::Deadline;
+use crate::component::{AnyComponent, ComponentName, ErasedInput, RestartPolicy, StreamId, Token};
 use crate::error::{CallError, Fault};
 use crate::id::Kind;
 use crate::time::Time;
 use std::collections::VecDeque;
 
-/// Items handled between two flushes at most.
+/// Maximum number of items handled between two flushes.
 const DRAIN_ITEMS_MAX: usize = 256;
-/// Bytes of blocks and batches handled between two flushes at most: what is to
-/// be acknowledged must not wait for a whole window.
+/// Maximum bytes of blocks and batches handled between two flushes. Without this limit, acknowledgements would
+/// wait for a whole window.
 const DRAIN_BYTES_MAX: usize = 256 << 10;
 
-/// Why a component fell.
+/// The reason why a component failed.
 #[derive(Clone, Debug)]
-pub(super) struct Fall {
+pub(super) struct ComponentFailure {
     pub(super) fault: Fault,
 }
 
-enum State {
+enum CellState {
     Up(Box<dyn AnyComponent>),
-    /// Its own thread has to see to it.
-    Down(Fall),
+    /// The component failed. Its own thread must handle the failure.
+    Down(ComponentFailure),
     Stopped,
 }
 
-pub(super) struct Cell {
+pub(super) struct ComponentCell {
     name: ComponentName,
-    role: Role,
-    state: State,
-    out: OutState,
-    /// Until when the component's thread sleeps.
+    role: RestartPolicy,
+    state: CellState,
+    out: OutboxState,
+    /// Time until which the component's thread sleeps.
     armed: Option<Time>,
-    /// What of the input under which it fell is to be handed over again: at most
-    /// one item, and one more if it falls over what it is told at its new start.
-    backlog: VecDeque<Item>,
-    /// Whether the first of them is the one under which it fell.
+    /// Input to retry after a failure. Holds at most one item, plus one if the component fails again on the
+    /// inputs that are replayed at its restart.
+    backlog: VecDeque<ErasedInput>,
+    /// Whether the component failed on the first item of `backlog`.
     suspect: bool,
-    /// Bytes delivered to it since the last flush, by delivery: their
-    /// consumption is reported even if it falls, or their sender would wait
-    /// for ever.
+    /// Bytes delivered to the component since its last flush, per delivery component. They are reported as
+    /// consumed even if the component fails; otherwise the sender would wait forever.
     unconsumed: Vec<(Kind, u64)>,
 }
 
-/// How often an item may kill a leaf.
+/// Decides whether an item is retried if a restartable component fails on it.
 #[derive(Copy, Clone, PartialEq, Eq)]
-enum Chance {
-    /// It is handed over again.
+enum RetryState {
+    /// First attempt: the item is retried after a failure.
     First,
-    /// It was, and is a dead letter now.
+    /// Second attempt: the item becomes a dead letter after a failure.
     Second,
-    /// It is not handed over again: it belongs to the fallen state.
+    /// The item is not retried, because it belongs to the state of the failed component.
     Lost,
 }
 
-/// What the component's thread does next.
-pub(super) enum Next {
-    /// Sleeps until mail comes, or until then.
+/// The next action of the component's thread.
+pub(super) enum NextAction {
+    /// Sleep until an item arrives, or until the given time.
     Sleep(Option<Time>),
-    /// Sees to the fallen component.
-    Mend(Fall),
-    /// Ends.
+    /// Handle the failure of the component.
+    RestartComponent(ComponentFailure),
+    /// End the thread.
     End,
 }
 
-impl Cell {
-    pub(super) fn new(name: ComponentName, role: Role, component: Box<dyn AnyComponent>, me: usize) -> Self {
-        Cell {
+impl ComponentCell {
+    pub(super) fn new(name: ComponentName, role: RestartPolicy, component: Box<dyn AnyComponent>, me: usize) -> Self {
+        ComponentCell {
             name,
             role,
-            state: State::Up(component),
-            out: OutState::new(me, Kind::of(name)),
+            state: CellState::Up(component),
+            out: OutboxState::new(me, Kind::of(name)),
             armed: None,
             backlog: VecDeque::new(),
             suspect: false,
@@ -87,20 +86,17 @@ impl Cell {
     }
 
     pub(super) fn is_up(&self) -> bool {
-        matches!(self.state, State::Up(_)) && self.backlog.is_empty()
+        matches!(self.state, CellState::Up(_)) && self.backlog.is_empty()
     }
 
     /// One turn of the component's thread.
     ///
-    /// 1. What was left over from a fall comes first, then the timers that are
-    ///    due.
-    /// 2. The mailbox is drained up to a budget; the component gets its items
-    ///    one by one.
-    /// 3. It flushes.
-    /// 4. Open blocks are sealed, and what it asked for is performed in order.
-    /// 5. The items count as handled, and the next timer says how long the
-    ///    thread may sleep.
-    pub(super) fn turn(&mut self, live: &Live, mailbox: &Mailbox) -> Next {
+    /// 1. Handle the input left over from a failure, then the timers that are due.
+    /// 2. Pass items from the mailbox to the component one by one, up to a budget.
+    /// 3. Flush the component.
+    /// 4. Seal open blocks and perform the requested effects in order.
+    /// 5. Count the items as handled. The next timer determines how long the thread may sleep.
+    pub(super) fn turn(&mut self, live: &ActiveIncarnation, mailbox: &Mailbox) -> NextAction {
         let now = self.clock(live);
         let overdue = self.overdue(live, now); // 1
         if self.drain(live, mailbox, now, overdue) {
@@ -108,17 +104,17 @@ impl Cell {
         }
         self.armed = self.out.timers.next(); // 5
         match &self.state {
-            State::Up(_) => Next::Sleep(self.armed),
-            State::Down(fall) => Next::Mend(fall.clone()),
-            State::Stopped => Next::End,
+            CellState::Up(_) => NextAction::Sleep(self.armed),
+            CellState::Down(fall) => NextAction::RestartComponent(fall.clone()),
+            CellState::Stopped => NextAction::End,
         }
     }
 
-    /// A run in place: as a turn, but what is due or fell is left to the
-    /// component's thread, which is woken for it. False if it has to go on.
-    pub(super) fn in_place(&mut self, live: &Live, mailbox: &Mailbox) -> bool {
+    /// Runs the component inline, on the sender's thread. Unlike `turn`, wakes the component's thread for timers
+    /// and failures. Returns false if that thread must take over.
+    pub(super) fn in_place(&mut self, live: &ActiveIncarnation, mailbox: &Mailbox) -> bool {
         if self.is_up() {
-            let _running = Running::enter();
+            let _running = ComponentGuard::enter();
             let now = self.clock(live);
             if self.drain(live, mailbox, now, false) {
                 count(&live.counts().in_place);
@@ -136,23 +132,23 @@ impl Cell {
         self.is_up()
     }
 
-    fn clock(&mut self, live: &Live) -> Time {
+    fn clock(&mut self, live: &ActiveIncarnation) -> Time {
         self.out.now = live.now();
         self.out.now
     }
 
-    /// Steps 2 to 4, and the first half of 5. True if there was anything to do;
-    /// `begun` says that there was.
-    fn drain(&mut self, live: &Live, mailbox: &Mailbox, now: Time, begun: bool) -> bool {
+    /// Performs steps 2 to 4 and the first half of step 5 of `turn`. Returns whether there was any work.
+    /// `begun` is true if step 1 had work.
+    fn drain(&mut self, live: &ActiveIncarnation, mailbox: &Mailbox, now: Time, begun: bool) -> bool {
         let (mut items, mut bytes) = (0, 0);
         while self.is_up() && items < DRAIN_ITEMS_MAX && bytes < DRAIN_BYTES_MAX {
             let Ok(item) = mailbox.receiver.try_recv() else { break };
             items += 1;
             bytes += weight(&item);
-            if let (Item::Delivered(delivered), Some(recorder)) = (&item, &live.node.recorder) {
+            if let (ErasedInput::Delivered(delivered), Some(recorder)) = (&item, &live.node.recorder) {
                 recorder.delivered(now, live.me, Kind::of(self.name), delivered);
             }
-            self.step(live, item, now, Chance::First);
+            self.step(live, item, now, RetryState::First);
         }
         let worked = begun || items > 0;
         if worked {
@@ -162,59 +158,62 @@ impl Cell {
         worked
     }
 
-    /// Puts a component made anew in the place of the fallen one; `told` is
-    /// what it has to know first.
-    pub(super) fn begin_anew(&mut self, live: &Live, component: Box<dyn AnyComponent>, told: Vec<Item>) {
-        self.state = State::Up(component);
+    /// Replaces the failed component with a new instance, which receives the inputs in `told` first.
+    pub(super) fn reset_after_failure(
+        &mut self,
+        live: &ActiveIncarnation,
+        component: Box<dyn AnyComponent>,
+        told: Vec<ErasedInput>,
+    ) {
+        self.state = CellState::Up(component);
         let now = live.now();
         self.out.now = now;
         for item in told {
-            self.step(live, item, now, Chance::Lost);
+            self.step(live, item, now, RetryState::Lost);
         }
     }
 
-    /// What a fall left behind, and the timers that are due; true if there was
-    /// anything.
-    fn overdue(&mut self, live: &Live, now: Time) -> bool {
+    /// Handles the input left over from a failure and the timers that are due. Returns whether there was any work.
+    fn overdue(&mut self, live: &ActiveIncarnation, now: Time) -> bool {
         let mut any = false;
-        while let State::Up(_) = self.state
+        while let CellState::Up(_) = self.state
             && let Some(item) = self.backlog.pop_front()
         {
             any = true;
-            let chance = if std::mem::take(&mut self.suspect) { Chance::Second } else { Chance::First };
+            let chance = if std::mem::take(&mut self.suspect) { RetryState::Second } else { RetryState::First };
             self.step(live, item, now, chance);
         }
-        while let (State::Up(_), Some(due)) = (&self.state, self.out.timers.due(now)) {
+        while let (CellState::Up(_), Some(due)) = (&self.state, self.out.timers.due(now)) {
             any = true;
             let item = match due {
-                Due::Timer(timer) => Item::Timer(timer),
-                Due::Call(token) => {
+                Deadline::Timer(timer) => ErasedInput::Timer(timer),
+                Deadline::Call(token) => {
                     let deadline = self.out.calls.get(&token).copied().unwrap_or_default();
-                    Item::Reply { token, value: Err(CallError::TimedOut(deadline)) }
+                    ErasedInput::Reply { token, value: Err(CallError::TimedOut(deadline)) }
                 }
             };
-            self.step(live, item, now, Chance::Lost);
+            self.step(live, item, now, RetryState::Lost);
         }
         any
     }
 
-    fn step(&mut self, live: &Live, item: Item, now: Time, chance: Chance) {
-        let State::Up(component) = &mut self.state else { return };
+    fn step(&mut self, live: &ActiveIncarnation, item: ErasedInput, now: Time, chance: RetryState) {
+        let CellState::Up(component) = &mut self.state else { return };
         let Some(item) = Self::admit(&mut self.out, item) else {
             return count(&live.counts().late_answers);
         };
-        let keep = self.role == Role::Leaf && chance != Chance::Lost;
-        let kept = if keep { Kept::of(&item) } else { Kept::Nothing };
-        if let Item::Delivered(delivered) = &item {
+        let keep = self.role == RestartPolicy::RestartComponent && chance != RetryState::Lost;
+        let kept = if keep { RetainedInput::of(&item) } else { RetainedInput::Nothing };
+        if let ErasedInput::Delivered(delivered) = &item {
             self.unconsumed.push((delivered.via, delivered.batch.run().len() as u64));
         }
-        let stop = matches!(item, Item::Stop);
-        let mut out = Out { state: &mut self.out, live };
+        let stop = matches!(item, ErasedInput::Stop);
+        let mut out = ComponentOutbox { state: &mut self.out, live };
         let done = caught(live, || component.step(item, now, &mut out));
         match done {
             Ok(()) if stop => {
                 self.flush(live, now);
-                self.state = State::Stopped;
+                self.state = CellState::Stopped;
             }
             Ok(()) => {}
             Err(fault) => {
@@ -225,26 +224,26 @@ impl Cell {
         }
     }
 
-    /// Keeps what of the item under which a leaf falls is to be handed over
-    /// again. `handled` messages of it are done; the next killed it.
-    fn save(&mut self, live: &Live, kept: Kept, handled: u32, chance: Chance, fault: &Fault) {
+    /// Saves the unhandled part of an item for a retry. The component completed `handled` messages of the item
+    /// and failed on the next one.
+    fn save(&mut self, live: &ActiveIncarnation, kept: RetainedInput, handled: u32, chance: RetryState, fault: &Fault) {
         let item = match kept {
-            Kept::Copy(item) => item,
-            Kept::Call(reply_to) => {
-                let ended = CallError::Ended(format!("{} fell while it handled the call", self.name));
+            RetainedInput::Copy(item) => item,
+            RetainedInput::Call(reply_to) => {
+                let ended = CallError::PeerGone(format!("{} failed while handling the call", self.name));
                 return live.answer(reply_to, Err(ended));
             }
-            Kept::Nothing => return,
+            RetainedInput::Nothing => return,
         };
-        if let Item::Delivered(_) = item {
-            self.unconsumed.pop(); // the whole of it; its parts are counted by themselves
+        if let ErasedInput::Delivered(_) = item {
+            self.unconsumed.pop(); // Remove the whole batch: its parts are counted separately.
         }
-        let (done, rest) = letters::split(item, handled);
+        let (done, rest) = dead_letters::split(item, handled);
         self.unconsumed.extend(done.as_ref().and_then(delivered_bytes));
-        self.suspect = !(chance == Chance::Second && handled == 0);
+        self.suspect = !(chance == RetryState::Second && handled == 0);
         let rest = match rest {
             Some(rest) if !self.suspect => {
-                let (killer, rest) = letters::split(rest, 1);
+                let (killer, rest) = dead_letters::split(rest, 1);
                 if let Some(killer) = killer {
                     live.dead_letter(self.name, &killer, &fault.to_string());
                     self.unconsumed.extend(delivered_bytes(&killer));
@@ -259,26 +258,25 @@ impl Cell {
         }
     }
 
-    /// Answers reach only who asked: not a successor, and not after the
-    /// deadline.
-    fn admit(out: &mut OutState, item: Item) -> Option<Item> {
+    /// Drops answers that arrive after their deadline, or that were requested before the component restarted.
+    fn admit(out: &mut OutboxState, item: ErasedInput) -> Option<ErasedInput> {
         Some(match item {
-            Item::Reply { token, value } => {
+            ErasedInput::Reply { token, value } => {
                 out.calls.remove(&token)?;
-                out.timers.cancel(Due::Call(token));
-                Item::Reply { token: Token(out.own(token.0)?), value }
+                out.timers.cancel(Deadline::Call(token));
+                ErasedInput::Reply { token: Token(out.own(token.0)?), value }
             }
-            Item::Done { token, done } => Item::Done { token: Token(out.own(token.0)?), done },
-            Item::Disk { token, result } => Item::Disk { token: Token(out.own(token.0)?), result },
-            Item::Stream { id, input } => Item::Stream { id: StreamId(out.own(id.0)?), input },
-            Item::Progress(progress) => Item::Progress(out.own_progress(progress)),
+            ErasedInput::Done { token, done } => ErasedInput::Done { token: Token(out.own(token.0)?), done },
+            ErasedInput::Disk { token, result } => ErasedInput::Disk { token: Token(out.own(token.0)?), result },
+            ErasedInput::Stream { id, input } => ErasedInput::Stream { id: StreamId(out.own(id.0)?), input },
+            ErasedInput::Progress(progress) => ErasedInput::Progress(out.own_progress(progress)),
             other => other,
         })
     }
 
-    fn flush(&mut self, live: &Live, now: Time) {
-        if let State::Up(component) = &mut self.state {
-            let mut out = Out { state: &mut self.out, live };
+    fn flush(&mut self, live: &ActiveIncarnation, now: Time) {
+        if let CellState::Up(component) = &mut self.state {
+            let mut out = ComponentOutbox { state: &mut self.out, live };
             match caught(live, || component.flush(now, &mut out)) {
                 Ok(()) => self.unconsumed.clear(),
                 Err(fault) => self.fall(live, fault),
@@ -287,14 +285,14 @@ impl Cell {
         self.out.perform(live);
     }
 
-    fn fall(&mut self, live: &Live, fault: Fault) {
-        if let State::Up(component) = &mut self.state {
-            component.abandon(&mut Out { state: &mut self.out, live });
+    fn fall(&mut self, live: &ActiveIncarnation, fault: Fault) {
+        if let CellState::Up(component) = &mut self.state {
+            component.abandon(&mut ComponentOutbox { state: &mut self.out, live });
         }
-        self.state = State::Down(Fall { fault });
-        // The effects that it made are whole, as if it had crashed after the
-        // last of them; what it waited for is void.
-        self.out.begin_anew();
+        self.state = CellState::Down(ComponentFailure { fault });
+        // The component's effects stay valid, as if it had crashed after the last one.
+        // Its timers and pending answers are discarded.
+        self.out.reset_after_failure();
         live.abandon_streams(self.out.me(), self.out.restarts());
         for (via, bytes) in self.unconsumed.drain(..) {
             live.consumed(via, Kind::of(self.name), bytes);
@@ -302,8 +300,8 @@ impl Cell {
     }
 }
 
-/// Which delivery an item came through, and its bytes.
-fn delivered_bytes(item: &Item) -> Option<(Kind, u64)> {
-    let Item::Delivered(delivered) = item else { return None };
+/// Returns the delivery component and the size in bytes of a delivered batch.
+fn delivered_bytes(item: &ErasedInput) -> Option<(Kind, u64)> {
+    let ErasedInput::Delivered(delivered) = item else { return None };
     Some((delivered.via, delivered.batch.run().len() as u64))
 }

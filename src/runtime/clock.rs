@@ -3,23 +3,23 @@
 use crate::time::Time;
 use std::time::{Duration, Instant};
 
-/// Measures [`Time`] from the start of the driver; it goes on over lives.
+/// Measures [`Time`] from the start of the driver. Keeps running across incarnations.
 #[derive(Copy, Clone, Debug)]
-pub(super) struct Clock {
+pub(super) struct NodeClock {
     origin: Instant,
 }
 
-impl Clock {
+impl NodeClock {
     pub(super) fn start() -> Self {
-        Clock { origin: Instant::now() }
+        NodeClock { origin: Instant::now() }
     }
 
     pub(super) fn now(&self) -> Time {
         Time(u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// The instant of `time`; far away ones stand for "never" and are cut to a
-    /// century, which every platform's clock can hold.
+    /// Converts `time` to an instant. Very distant times mean "never" and are limited to a century, which every
+    /// platform's clock can represent.
     pub(super) fn instant(&self, time: Time) -> Instant {
         const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
         self.origin + Duration::from_nanos(time.0).min(CENTURY)

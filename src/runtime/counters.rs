@@ -1,28 +1,28 @@
-//! What a running node counts.
+//! Counters of a running node.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($(#[$doc:meta])* $name:ident,)*) => {
-        /// Counts since the start of the node, over all its lives.
+        /// Counts since the start of the node, across all its incarnations.
         #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
-        pub struct Counters {
+        pub struct NodeCounters {
             $($(#[$doc])* pub $name: u64,)*
         }
 
         #[derive(Debug, Default)]
-        pub(super) struct Counts {
+        pub(super) struct AtomicCounters {
             $(pub(super) $name: AtomicU64,)*
         }
 
-        impl Counts {
-            pub(super) fn read(&self) -> Counters {
-                Counters { $($name: self.$name.load(Ordering::Relaxed),)* }
+        impl AtomicCounters {
+            pub(super) fn read(&self) -> NodeCounters {
+                NodeCounters { $($name: self.$name.load(Ordering::Relaxed),)* }
             }
         }
 
-        impl Counters {
-            /// Names and values, for people and for metrics.
+        impl NodeCounters {
+            /// Returns names and values, for display and metrics.
             pub fn rows(&self) -> Vec<(&'static str, u64)> {
                 vec![$((stringify!($name), self.$name),)*]
             }
@@ -31,31 +31,31 @@ macro_rules! counters {
 }
 
 counters! {
-    /// Lives begun, the first one included.
-    lives,
-    /// Components begun anew alone.
+    /// Incarnations started, including the first.
+    incarnations,
+    /// Restarts of single components.
     restarts,
     /// Panics in components' steps.
     panics,
     /// Panics in jobs.
     job_panics,
-    /// Inputs that killed their component twice and were skipped.
+    /// Inputs that were skipped because their component failed on them twice.
     dead_letters,
     /// Blocks from peers for a component that this node does not have.
     unknown_kind,
-    /// Streams' messages that were none, or brought more than was granted.
+    /// Stream messages that were malformed or exceeded the granted credit.
     malformed_streams,
-    /// Clients that were let go at once: too many, or no threads for them.
+    /// Client connections closed immediately, because of the client limit or a lack of threads.
     clients_refused,
     /// Items for a component that this node does not have.
     unaddressed,
     /// Answers to calls that were no longer open.
     late_answers,
-    /// Events that a slow subscriber of the user's missed.
+    /// Events that a user's subscription missed because it was read too slowly.
     events_missed,
-    /// Items that stood in the mailbox of a component when it stopped.
+    /// Items that remained in the mailbox of a component when it stopped.
     left_over,
-    /// Runs of a component on the thread that handed over the item.
+    /// Inline runs of a component, on the thread that sent the item.
     in_place,
     /// Runs of a component on its own thread.
     wakes,

@@ -1,6 +1,6 @@
-//! A component's directory: its files are changed, or they stay as they are.
+//! A component's directory, either writable or read-only with an in-memory overlay.
 
-use super::disk::{self, Files};
+use super::disk::{self, OpenFiles};
 use crate::component::{DiskDone, DiskOp};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -10,20 +10,20 @@ use std::path::PathBuf;
 /// A component's directory as its node uses it.
 pub(super) enum Directory {
     /// Operations change the files.
-    Changed(Files),
-    /// The files stay as they are.
+    Changed(OpenFiles),
+    /// Changes are kept in memory only.
     Unchanged(Overlay),
 }
 
 impl Directory {
     pub(super) fn new(dir: PathBuf, unchanged: bool) -> Self {
-        if unchanged { Directory::Unchanged(Overlay::new(dir)) } else { Directory::Changed(Files::new(dir)) }
+        if unchanged { Directory::Unchanged(Overlay::new(dir)) } else { Directory::Changed(OpenFiles::new(dir)) }
     }
 
     /// Performs one operation.
     ///
     /// # Errors
-    /// See [`Files::perform`].
+    /// See [`OpenFiles::perform`].
     pub(super) fn perform(&mut self, op: DiskOp) -> io::Result<DiskDone> {
         match self {
             Directory::Changed(files) => files.perform(op),
@@ -32,8 +32,7 @@ impl Directory {
     }
 }
 
-/// A directory that stays as it is. What the component writes is kept in memory, and is
-/// lost when the node stops.
+/// An in-memory overlay on a read-only directory. The component's writes are lost when the node stops.
 pub(super) struct Overlay {
     dir: PathBuf,
     /// Files that were written, renamed or (`None`) removed.
@@ -48,7 +47,7 @@ impl Overlay {
     /// Performs one operation.
     ///
     /// # Errors
-    /// As the operation has on a real directory.
+    /// The same errors as on a real directory.
     pub(super) fn perform(&mut self, op: DiskOp) -> io::Result<DiskDone> {
         op.check()?;
         match op {
@@ -97,7 +96,7 @@ impl Overlay {
         }
     }
 
-    /// The copy of a file in memory; an empty one where there is no file.
+    /// Returns the in-memory copy of a file. Creates an empty one if the file does not exist.
     fn for_writing(&mut self, name: String) -> io::Result<&mut Vec<u8>> {
         if !matches!(self.changed.get(&name), Some(Some(_))) {
             let content = match self.content(&name) {

@@ -7,9 +7,9 @@
 //! `Replace` writes a temporary file, syncs it, renames it and syncs the
 //! directory, so a crash leaves the old content or the new one.
 //!
-//! Files that are written stay open from one operation to the next ([`Files`]):
-//! opening one costs more than writing it. Nobody can tell, except that a sync
-//! also reports what the kernel failed to write since the file was opened.
+//! Files that are written stay open from one operation to the next ([`OpenFiles`]):
+//! opening a file costs more than a write. The only visible effect is that a sync
+//! also reports the kernel's write errors since the file was opened.
 
 use crate::component::{DiskDone, DiskOp, RESERVED, check_name};
 use crate::transport::private;
@@ -22,14 +22,14 @@ use std::path::{Path, PathBuf};
 /// Opens the file `name` in `dir` for reading.
 ///
 /// # Errors
-/// As the system says; `IsADirectory` for a directory, which it would open.
+/// Any I/O error. `IsADirectory` for a directory, although the operating system would open it.
 pub(super) fn open(dir: &Path, name: &str) -> io::Result<File> {
     check_name(name)?;
     let file = File::open(dir.join(name))?;
     if file.metadata()?.is_dir() { Err(ErrorKind::IsADirectory.into()) } else { Ok(file) }
 }
 
-/// The path of a file, whose directories are made where they are missing.
+/// Returns the path of a file and creates its missing parent directories.
 fn writable(dir: &Path, name: &str) -> io::Result<PathBuf> {
     let path = dir.join(name);
     if let Some(parent) = path.parent()
@@ -40,7 +40,7 @@ fn writable(dir: &Path, name: &str) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Creates a directory durably, with those above it. Only this user can read it.
+/// Creates a directory and its parents durably, readable only by the current user.
 pub(super) fn make_dir(dir: &Path) -> io::Result<()> {
     if dir.is_dir() {
         return Ok(());
@@ -60,13 +60,12 @@ pub(super) fn make_dir(dir: &Path) -> io::Result<()> {
 fn sync_dir(dir: &Path) -> io::Result<()> {
     let here = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
     let dir = File::open(here)?;
-    // a file would be synced as readily
+    // `sync_all` would also succeed on a regular file.
     if dir.metadata()?.is_dir() { dir.sync_all() } else { Err(ErrorKind::NotADirectory.into()) }
 }
 
-/// Replaces a file's content, durably, all or nothing. What a fall in the
-/// middle of it leaves behind has a name that no component can say; the next
-/// replacement begins it anew.
+/// Replaces a file's content atomically and durably. A crash may leave a temporary file, whose name is invalid
+/// for components. The next replacement overwrites that file.
 pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(RESERVED.encode_utf8(&mut [0; 4]));
@@ -79,36 +78,36 @@ pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_dir(path.parent().unwrap_or(path))
 }
 
-/// Renames a file; directories stay where they are.
+/// Renames a file. Fails for directories.
 fn rename(dir: &Path, from: &str, to: &str) -> io::Result<()> {
     let from = dir.join(from);
     if fs::symlink_metadata(&from)?.is_dir() {
-        return Err(ErrorKind::IsADirectory.into()); // before anything is made for it
+        return Err(ErrorKind::IsADirectory.into()); // before the target's directories are created
     }
     let to = writable(dir, to)?;
     if to.is_dir() { Err(ErrorKind::IsADirectory.into()) } else { fs::rename(from, to) }
 }
 
-/// Files of one component that stay open.
+/// Maximum number of files kept open per component.
 const OPEN_MAX: usize = 8;
 
-/// A component's directory, and those of its files that are open for writing.
-pub(super) struct Files {
+/// A component's directory and the files in it that are open for writing.
+pub(super) struct OpenFiles {
     dir: PathBuf,
-    /// The one used last stands last.
+    /// The most recently used file is last.
     open: Vec<(String, File)>,
 }
 
-impl Files {
+impl OpenFiles {
     pub(super) fn new(dir: PathBuf) -> Self {
-        Files { dir, open: Vec::new() }
+        OpenFiles { dir, open: Vec::new() }
     }
 
     /// Performs one operation.
     ///
     /// # Errors
-    /// What the system says; the file is then in an unknown state between the old
-    /// and the new one, except for `Replace`, after which it is one of them.
+    /// Any I/O error. The file is then in an unknown state between the old and the new content.
+    /// After a failed `Replace`, the file has either the old or the new content.
     pub(super) fn perform(&mut self, op: DiskOp) -> io::Result<DiskDone> {
         op.check()?;
         match op {
@@ -148,8 +147,8 @@ impl Files {
         Ok(DiskDone::Ok)
     }
 
-    /// Does something with a file that is open for writing, or is opened: made
-    /// where it is missing, if it is to be. After a failure it is opened anew.
+    /// Calls `act` on a file, opening it for writing if necessary. Creates a missing file if `create` is set.
+    /// After an error the file is closed, so the next operation reopens it.
     fn write(&mut self, name: String, create: bool, act: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
         let file = match self.take(&name)? {
             Some(file) => file,
@@ -166,8 +165,8 @@ impl Files {
         Ok(())
     }
 
-    /// The open file of this name. One that somebody else removed meanwhile is an
-    /// error, not made anew: what was durable in it is gone.
+    /// Takes the file `name` from the list of open files. If the file was deleted externally, its durable data
+    /// is lost, so this returns an error instead of creating the file again.
     fn take(&mut self, name: &str) -> io::Result<Option<File>> {
         let Some(at) = self.open.iter().rposition(|(open, _)| open == name) else { return Ok(None) };
         let (_, file) = self.open.remove(at);
@@ -178,7 +177,7 @@ impl Files {
         Ok(Some(file))
     }
 
-    /// The name is to mean another file, or none.
+    /// Closes the file `name` before it is replaced, renamed or removed.
     fn close(&mut self, name: &str) {
         self.open.retain(|(open, _)| open != name);
     }
@@ -194,7 +193,7 @@ fn allocate(file: &File, bytes: u64) -> io::Result<()> {
             return Err(ErrorKind::StorageFull.into());
         }
         match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), now, bytes - now) {
-            // A file system without preallocation: the length alone.
+            // The file system cannot preallocate: only set the length.
             Err(rustix::io::Errno::OPNOTSUPP) => {}
             other => return other.map_err(io::Error::from),
         }
@@ -220,7 +219,7 @@ pub(super) fn read(file: &File, offset: u64, bytes: u64) -> io::Result<Bytes> {
     Ok(buffer.freeze())
 }
 
-/// Lists a directory's files by name; nothing for a directory that does not exist.
+/// Lists a directory's files, sorted by name. A missing directory gives an empty list.
 pub(super) fn list(dir: &Path) -> io::Result<Vec<(String, u64)>> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),

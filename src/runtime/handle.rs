@@ -1,19 +1,20 @@
-//! The edge: what the user's threads do with a running node.
+//! The interface between the user's threads and a running node.
 
-use super::calls::{Answer, Pending};
-use super::counters::Counters;
-use super::letters::DeadLetter;
-use super::live::Live;
-use super::mailbox::Running;
-use super::node::{Ended, Node, Notice};
+use super::active_incarnation::ActiveIncarnation;
+use super::calls::{CallResult, Pending};
+use super::counters::NodeCounters;
+use super::dead_letters::DeadLetter;
+use super::mailbox::ComponentGuard;
+use super::node::{ExitReason, NodeShared, SupervisorEvent};
 use super::pool::on_worker;
 use crate::codec::Batch;
 use crate::component::{
-    AnyCall, Call, ComponentName, Erased, Inspection, Item, ReplyTo, RequestNumber, RequestState, SLACK, Target,
+    AnyCall, Call, ComponentName, Erased, ErasedInput, Inspection, ReplyTo, RequestNumber, RequestState, SLACK, Target,
+    description,
 };
 use crate::error::CallError;
 use crate::event::{AnyEvent, EventType};
-use crate::id::{Kind, Life, MessageId};
+use crate::id::{Incarnation, Kind, MessageId};
 use crate::time::Time;
 use crate::transport::Links;
 use std::net::SocketAddr;
@@ -26,46 +27,49 @@ use std::time::{Duration, Instant};
 #[error("the node is stopped (not done)")]
 pub struct Stopped;
 
-/// How long people wait for a component's description of itself.
-const DESCRIBE_WITHIN: Duration = Duration::from_secs(5);
-/// How long a component's thread does, which cannot describe itself meanwhile.
-const DESCRIBE_HERE_WITHIN: Duration = Duration::from_millis(100);
+/// Timeout for a component to describe its state.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same timeout on a thread that runs a component. That component cannot answer while its thread waits.
+const DESCRIBE_HERE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// A running node, for the user's threads. Clones are the same node. Dropping
-/// all of them does not stop it: [`Handle::stop`] does.
+/// A handle to a running node, for the user's threads. Clones refer to the same node. The node keeps running
+/// when all handles are dropped; use [`Handle::stop`] to stop it.
 ///
-/// While the node changes to a new life, calls wait for it; what was asked of
-/// the old life is answered with [`CallError::Ended`].
+/// During a restart, calls wait for the new incarnation. Open calls to the old incarnation fail with
+/// [`CallError::PeerGone`].
 #[derive(Clone)]
 pub struct Handle {
-    shared: Arc<Shared>,
+    shared: Arc<HandleState>,
 }
 
-struct Shared {
-    node: Arc<Node>,
-    /// Closed at the end.
+struct HandleState {
+    node: Arc<NodeShared>,
+    /// Closed when the node has stopped.
     ended: flume::Receiver<()>,
-    supervisor: Mutex<Option<JoinHandle<Result<(), Ended>>>>,
-    result: Mutex<Option<Result<(), Ended>>>,
+    supervisor: Mutex<Option<JoinHandle<Result<(), ExitReason>>>>,
+    result: Mutex<Option<Result<(), ExitReason>>>,
 }
 
 impl Handle {
-    pub(super) fn new(node: Arc<Node>, ended: flume::Receiver<()>, supervisor: JoinHandle<Result<(), Ended>>) -> Self {
+    pub(super) fn new(
+        node: Arc<NodeShared>,
+        ended: flume::Receiver<()>,
+        supervisor: JoinHandle<Result<(), ExitReason>>,
+    ) -> Self {
         let (supervisor, result) = (Mutex::new(Some(supervisor)), Mutex::new(None));
-        Handle { shared: Arc::new(Shared { node, ended, supervisor, result }) }
+        Handle { shared: Arc::new(HandleState { node, ended, supervisor, result }) }
     }
 
-    fn node(&self) -> &Node {
+    fn node(&self) -> &NodeShared {
         &self.shared.node
     }
 
-    /// Hands an item to the component of kind `to`, in place if that is idle
-    /// and allows it. Waits while 1,024 items wait there, except on a thread
-    /// that is running a component.
+    /// Sends an item to the component of kind `to`, and runs the component inline if it is idle and allows that.
+    /// Blocks while the mailbox holds 1,024 items, except on a thread that is running a component.
     ///
     /// # Errors
     /// [`Stopped`].
-    pub fn post(&self, to: Kind, item: Item) -> Result<(), Stopped> {
+    pub fn send_input(&self, to: Kind, item: ErasedInput) -> Result<(), Stopped> {
         let live = self.node().current()?;
         match live.index(to) {
             Some(to) => {
@@ -78,14 +82,12 @@ impl Handle {
     }
 
     /// Asks the delivery component `via` to broadcast `batch` on the channel
-    /// `from`; waits as [`Handle::post`] does.
+    /// `from`. Blocks like [`Handle::send_input`].
     ///
-    /// Requests are counted per life, channel and target in the order in which
-    /// the delivery gets them. `number` is called with the life that is asked
-    /// exactly when the batch's place in that order is fixed, one call at a
-    /// time, so it is where the caller counts; it may take locks, but not call
-    /// the node. Afterwards components may run on this thread, so no lock that
-    /// one of them takes may be held over this call.
+    /// Requests are counted per incarnation, channel and target, in the order in which the delivery component
+    /// receives them. `number` is called with the current incarnation exactly when the batch's position is fixed.
+    /// These calls never overlap, so the caller can count in `number`. The closure may take locks, but must not
+    /// call the node. Components may run on this thread afterwards, so do not hold a lock that a component needs.
     ///
     /// # Errors
     /// [`Stopped`]; `number` was not called.
@@ -95,7 +97,7 @@ impl Handle {
         from: Kind,
         target: Target,
         batch: Batch,
-        number: impl FnOnce(Life) -> T,
+        number: impl FnOnce(Incarnation) -> T,
     ) -> Result<T, Stopped> {
         let live = self.node().current()?;
         let Some(index) = live.index(via) else {
@@ -105,9 +107,9 @@ impl Handle {
         let mailbox = &live.mailboxes[index];
         mailbox.room();
         let recorded = live.node.recorder.as_ref().map(|recorder| (recorder, batch.clone()));
-        let item = Item::Request { from, target, batch };
-        Ok(mailbox.numbered(&live, item, || {
-            // in the order of the requests, and before anyone can deliver it
+        let item = ErasedInput::Request { from, target, batch };
+        Ok(mailbox.send_numbered(&live, item, || {
+            // Recording here keeps the order of the requests and precedes any delivery of the batch.
             if let Some((recorder, batch)) = recorded {
                 recorder.broadcast(live.now(), live.me, from, via, target, &batch);
             }
@@ -115,50 +117,56 @@ impl Handle {
         }))
     }
 
-    /// Calls a component of this node and waits for the answer, for at most `within` and
+    /// Calls a component of this node and waits for the answer, for at most `timeout` and
     /// [`SLACK`].
     ///
     /// # Errors
-    /// As the component answers, and each [`CallError`]. [`CallError::Refused`] on a thread
-    /// that runs a component: that component may be the one that has to answer.
-    pub fn call<Q: Call>(&self, call: Q, within: Duration) -> Result<Q::Reply, Q::Error> {
+    /// The component's error, or any [`CallError`]. [`CallError::Refused`] on a thread that runs a component,
+    /// because blocking that component could prevent the answer.
+    pub fn call<Q: Call>(&self, call: Q, timeout: Duration) -> Result<Q::Reply, Q::Error> {
         may_wait()?;
-        self.call_later(call, within).wait()
+        self.call_later(call, timeout).wait()
     }
 
     /// Calls a component of this node without waiting. Dropping the result drops the answer.
-    pub fn call_later<Q: Call>(&self, call: Q, within: Duration) -> Pending<Q> {
-        Pending::new(self.send(AnyCall::new(call), within))
+    pub fn call_later<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
+        Pending::new(self.send(AnyCall::new(call), timeout))
     }
 
-    pub(super) fn send(&self, call: AnyCall, within: Duration) -> flume::Receiver<Answer> {
-        let (to, deadline) = (call.to(), self.node().clock.now() + within);
-        self.place(to, (within, SLACK), |reply_to| Item::Call { call, reply_to, deadline })
+    pub(super) fn send(&self, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
+        let (to, deadline) = (call.to(), self.node().clock.now() + timeout);
+        self.place(to, (timeout, SLACK), |reply_to| ErasedInput::Call { call, reply_to, deadline })
     }
 
-    fn ask(&self, to: Kind, deadline: Duration, item: impl FnOnce(ReplyTo) -> Item) -> flume::Receiver<Answer> {
+    fn ask(
+        &self,
+        to: Kind,
+        deadline: Duration,
+        item: impl FnOnce(ReplyTo) -> ErasedInput,
+    ) -> flume::Receiver<CallResult> {
         self.place(to, (deadline, Duration::ZERO), item)
     }
 
     fn place(
         &self,
         to: Kind,
-        (within, slack): (Duration, Duration),
-        item: impl FnOnce(ReplyTo) -> Item,
-    ) -> flume::Receiver<Answer> {
+        (timeout, slack): (Duration, Duration),
+        item: impl FnOnce(ReplyTo) -> ErasedInput,
+    ) -> flume::Receiver<CallResult> {
         let node = self.node();
-        let (token, answered, sooner) = node.calls.open(node.clock.now(), within, slack);
+        let (token, answered, sooner) = node.calls.open(node.clock.now(), timeout, slack);
         if sooner {
-            node.notify(Notice::Deadline);
+            node.notify(SupervisorEvent::Deadline);
         }
         let refusal = match node.current() {
             Err(Stopped) => Some(CallError::Stopping),
             Ok(live) if live.index(to).is_none() => {
                 Some(CallError::Refused("this node has no such component".to_owned()))
             }
-            Ok(_) => {
-                self.post(to, item(ReplyTo { component: ReplyTo::USER, token })).err().map(|_| CallError::Stopping)
-            }
+            Ok(_) => self
+                .send_input(to, item(ReplyTo { component: ReplyTo::USER, token }))
+                .err()
+                .map(|_| CallError::Stopping),
         };
         if let Some(refusal) = refusal {
             node.calls.answer(token, Err(refusal));
@@ -166,24 +174,22 @@ impl Handle {
         answered
     }
 
-    /// Subscribes to an event type; retained events come first. Up to 1,024
-    /// wait for a slow subscriber, then the oldest goes, since retained events
-    /// describe a state and the newest is true (counted: `events_missed`). The
-    /// subscription outlasts lives and ends when the receiver is dropped or the
-    /// node stops.
+    /// Subscribes to an event type. Retained events arrive first. Up to 1,024 events are queued; then the oldest
+    /// is dropped and counted in `events_missed`, because the newest retained event describes the current state.
+    /// The subscription survives restarts and ends when the receiver is dropped or the node stops.
     pub fn subscribe(&self, wanted: EventType) -> flume::Receiver<AnyEvent> {
-        self.node().board.subscribe(wanted, &self.node().counts)
+        self.node().event_bus.subscribe(wanted, &self.node().counts)
     }
 
-    /// Every component's state, for people; one that does not answer within
-    /// five seconds says so.
+    /// Returns a readable description of every component's state. Components that do not answer within
+    /// five seconds are marked in the result.
     pub fn inspect(&self) -> Vec<(ComponentName, Inspection)> {
-        let described = self.describe(Item::Inspect);
+        let described = self.describe(ErasedInput::Inspect);
         let Ok(live) = self.node().current() else { return Vec::new() };
         let mut all = Vec::new();
         for (name, answer) in described {
-            let mut inspection = match answer.and_then(|answer| answer.downcast::<Inspection>().ok()) {
-                Some(inspection) => *inspection,
+            let mut inspection = match answer.and_then(description::<Inspection>) {
+                Some(inspection) => inspection,
                 None => {
                     let mut silent = Inspection::default();
                     silent.row("state", "does not answer");
@@ -198,44 +204,44 @@ impl Handle {
         all
     }
 
-    /// What components know of a message, from those that know something.
+    /// Returns a description of `message` from each component that has information about it.
     pub fn explain(&self, message: MessageId) -> Vec<(ComponentName, String)> {
-        let described = self.describe(|reply_to| Item::Explain(message, reply_to));
+        let described = self.describe(|reply_to| ErasedInput::Explain(message, reply_to));
         let known = described.into_iter().filter_map(|(name, answer)| {
-            let text = answer?.downcast::<Option<String>>().ok()?;
-            Some((name, (*text)?))
+            let text = description::<Option<String>>(answer?)?;
+            Some((name, text?))
         });
         known.collect()
     }
 
     /// The state of a broadcast that was requested from the delivery component `via` and is still in progress.
-    /// Waits for the component, at most for `within`.
-    pub fn explain_request(&self, via: Kind, request: RequestNumber, within: Duration) -> Option<RequestState> {
-        let answered = self.ask(via, within, |reply_to| Item::ExplainRequest(request, reply_to));
-        let answer = answered.recv_timeout(within).ok()?.ok()?;
-        *answer.downcast::<Option<RequestState>>().ok()?
+    /// Waits for the component, at most for `timeout`.
+    pub fn explain_request(&self, via: Kind, request: RequestNumber, timeout: Duration) -> Option<RequestState> {
+        let answered = self.ask(via, timeout, |reply_to| ErasedInput::ExplainRequest(request, reply_to));
+        let answer = answered.recv_timeout(timeout).ok()?.ok()?;
+        description::<Option<RequestState>>(answer)?
     }
 
-    fn describe(&self, item: impl Fn(ReplyTo) -> Item) -> Vec<(ComponentName, Option<Erased>)> {
-        let within = if Running::here() { DESCRIBE_HERE_WITHIN } else { DESCRIBE_WITHIN };
-        let until = Instant::now() + within;
+    fn describe(&self, item: impl Fn(ReplyTo) -> ErasedInput) -> Vec<(ComponentName, Option<Erased>)> {
+        let timeout = if ComponentGuard::here() { DESCRIBE_HERE_TIMEOUT } else { DESCRIBE_TIMEOUT };
+        let until = Instant::now() + timeout;
         let names = self.node().stack.factories.iter().map(|factory| factory.manifest().name);
-        let asked: Vec<_> = names.map(|name| (name, self.ask(Kind::of(name), within, &item))).collect();
+        let asked: Vec<_> = names.map(|name| (name, self.ask(Kind::of(name), timeout, &item))).collect();
         let answers =
             asked.into_iter().map(|(name, answered)| (name, answered.recv_deadline(until).ok().and_then(Result::ok)));
         answers.collect()
     }
 
-    /// The present life; the last one when the node is stopped.
-    pub fn life(&self) -> Life {
-        self.node().life()
+    /// Returns the current incarnation, or the last one if the node is stopped.
+    pub fn incarnation(&self) -> Incarnation {
+        self.node().incarnation()
     }
 
-    /// Tells of every new life from now on; closes when the node stops.
-    pub fn lives(&self) -> flume::Receiver<Life> {
-        let (watcher, lives) = flume::unbounded(); // a life is seldom, and their number has a budget
+    /// Returns a channel that receives every future incarnation. The channel closes when the node stops.
+    pub fn incarnations(&self) -> flume::Receiver<Incarnation> {
+        let (watcher, incarnations) = flume::unbounded(); // Restarts are rare and limited by a budget.
         self.node().watchers.lock().unwrap_or_else(PoisonError::into_inner).push(watcher);
-        lives
+        incarnations
     }
 
     /// The time of the node's clock, by which its components set timers and leases.
@@ -243,23 +249,23 @@ impl Handle {
         self.node().clock.now()
     }
 
-    /// Where the node listens; `None` without links.
+    /// Returns the listen address; `None` without links.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         self.links().map(|links| links.local_addr())
     }
 
-    /// The present life's links, to look at peers or to cut connections;
-    /// `None` without links. Do not keep them over a change of life.
+    /// Returns the links of the current incarnation, to inspect peers or close connections; `None` without links.
+    /// Do not keep the result across a restart.
     pub fn links(&self) -> Option<Arc<Links>> {
-        self.node().current().ok().and_then(|live: Arc<Live>| live.network().links())
+        self.node().current().ok().and_then(|live: Arc<ActiveIncarnation>| live.network().links())
     }
 
     /// Counts since the start.
-    pub fn counters(&self) -> Counters {
+    pub fn counters(&self) -> NodeCounters {
         self.node().counts.read()
     }
 
-    /// The newest inputs that killed their component twice.
+    /// Returns the most recent inputs on which a component failed twice.
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
         self.node().letters.list()
     }
@@ -272,17 +278,17 @@ impl Handle {
     /// Stops the node gracefully and waits for its end. On one of the node's own
     /// threads (in a callback, or in a handler of requests) the call does not wait.
     pub fn stop(&self) {
-        self.node().notify(Notice::Stop);
-        if !Running::here() && !on_worker() {
+        self.node().notify(SupervisorEvent::Stop);
+        if !ComponentGuard::here() && !on_worker() {
             let _ = self.join();
         }
     }
 
-    /// Waits for the end of the node, whoever brings it about.
+    /// Blocks until the node has stopped, for any reason.
     ///
     /// # Errors
-    /// Why it ended, unless the user stopped it.
-    pub fn join(&self) -> Result<(), Ended> {
+    /// The reason why the node ended, unless the user stopped it.
+    pub fn join(&self) -> Result<(), ExitReason> {
         let _ = self.shared.ended.recv();
         let mut result = self.shared.result.lock().unwrap_or_else(PoisonError::into_inner);
         let supervisor = self.shared.supervisor.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -296,7 +302,7 @@ impl Handle {
 
 /// Refuses to wait on a thread that runs a component.
 fn may_wait() -> Result<(), CallError> {
-    if Running::here() {
+    if ComponentGuard::here() {
         let why = "a component or callback cannot wait for an answer: take it later, or on another thread";
         return Err(CallError::Refused(why.to_owned()));
     }
@@ -305,6 +311,6 @@ fn may_wait() -> Result<(), CallError> {
 
 impl std::fmt::Debug for Handle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Handle({} as {})", self.node().options.name, self.life())
+        write!(f, "Handle({} as {})", self.node().options.name, self.incarnation())
     }
 }

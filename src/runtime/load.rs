@@ -1,21 +1,19 @@
-//! The machine's load, measured for the components that ask for it in their
-//! manifest, and for nobody else: no thread and no measuring without one.
+//! Measures the machine's load. The measuring thread runs only if a component's manifest requests samples.
 
-use super::live::Live;
+use super::active_incarnation::ActiveIncarnation;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-/// Which components want samples.
-fn wanting(live: &Live) -> Vec<usize> {
+/// Returns the indexes of the components that want samples.
+fn wanting(live: &ActiveIncarnation) -> Vec<usize> {
     let factories = live.node.stack.factories.iter().enumerate();
     factories.filter(|(_, factory)| factory.manifest().wants_load).map(|(index, _)| index).collect()
 }
 
-/// Measures until the life is over, on a thread of its own: reading a machine's
-/// state may take milliseconds.
+/// Measures until the incarnation ends. Uses a separate thread, because a measurement may take milliseconds.
 #[cfg(feature = "load")]
-pub(super) fn start(live: &Arc<Live>) -> io::Result<Option<JoinHandle<()>>> {
+pub(super) fn start(live: &Arc<ActiveIncarnation>) -> io::Result<Option<JoinHandle<()>>> {
     let wanting = wanting(live);
     if wanting.is_empty() {
         return Ok(None);
@@ -25,9 +23,9 @@ pub(super) fn start(live: &Arc<Live>) -> io::Result<Option<JoinHandle<()>>> {
     std::thread::Builder::new().name(name).spawn(move || measure(&live, &wanting)).map(Some)
 }
 
-/// Without the feature `load` nothing is measured: who wants samples gets none.
+/// Without the feature `load`, components receive no samples.
 #[cfg(not(feature = "load"))]
-pub(super) fn start(live: &Arc<Live>) -> io::Result<Option<JoinHandle<()>>> {
+pub(super) fn start(live: &Arc<ActiveIncarnation>) -> io::Result<Option<JoinHandle<()>>> {
     if !wanting(live).is_empty() {
         log::warn!(target: "nodewright::runtime", "load is not measured: this program was built without the feature `load`");
     }
@@ -35,8 +33,8 @@ pub(super) fn start(live: &Arc<Live>) -> io::Result<Option<JoinHandle<()>>> {
 }
 
 #[cfg(feature = "load")]
-fn measure(live: &Live, wanting: &[usize]) {
-    use crate::component::{Item, LoadSample};
+fn measure(live: &ActiveIncarnation, wanting: &[usize]) {
+    use crate::component::{ErasedInput, LoadSample};
     use std::time::Duration;
     use sysinfo::{CpuRefreshKind, MemoryRefreshKind, RefreshKind, System};
 
@@ -48,7 +46,7 @@ fn measure(live: &Live, wanting: &[usize]) {
             return log::warn!(target: "nodewright::runtime", "load cannot be measured here: {error}");
         }
     };
-    // use of the processor is that between two readings
+    // CPU usage is computed from the difference between two readings.
     live.rest(sysinfo::MINIMUM_CPU_UPDATE_INTERVAL);
     while !live.is_over() {
         system.refresh_specifics(what);
@@ -56,7 +54,7 @@ fn measure(live: &Live, wanting: &[usize]) {
         let used = if total == 0 { f64::NAN } else { system.used_memory() as f64 / total as f64 };
         let sample = LoadSample { cpu_percent: f64::from(system.global_cpu_usage()), memory_percent: used * 100.0 };
         for at in wanting {
-            live.mailboxes[*at].queue(Item::Load(sample));
+            live.mailboxes[*at].queue(ErasedInput::Load(sample));
         }
         live.rest(Duration::from_secs(1));
     }

@@ -1,77 +1,70 @@
-//! A component's mailbox, and who runs the component: its own thread, or in
-//! place the thread that hands an item over.
+//! A component's mailbox. The component runs on its own thread, or inline on the thread that sends an item.
 //!
-//! **Bound.** The channel itself refuses nothing, because what arrives in it
-//! is bounded where it is made: messages of peers by the window of their
-//! links, deliveries by the credit that `consumed` gives back, answers by the
-//! calls, jobs and disk operations outstanding, timers by their number, events
-//! by what happens. Only the edges add at will, users' calls and sockets'
-//! readers: in [`Mailbox::room`] they wait while [`EDGE_ITEMS_MAX`] items or
-//! [`EDGE_BYTES_MAX`] bytes are waiting. That ends, because no component ever
-//! waits for an edge.
+//! **Bound.** The channel is unbounded, because each kind of input is limited at its source:
 //!
-//! **In place.** Waking a sleeping thread costs about 20 us, more than most
-//! steps. So whoever sent an item to a `Run::InPlace` component attends to the
-//! mailbox itself:
+//! - messages from peers by the window of their link;
+//! - deliveries by the credit that `consumed` returns;
+//! - answers by the outstanding calls, jobs and disk operations;
+//! - timers by their number, and events by their causes.
 //!
-//! 1. the item is sent through the channel first, always: one queue, so each
-//!    producer's items keep their order whoever runs the component;
-//! 2. `try_lock` the cell. If that fails, somebody runs the component now, and
-//!    it is up to them;
-//! 3. drain the mailbox and let go of the cell;
-//! 4. look again: if there is mail, go back to 2.
+//! Only external senders (users' calls and socket readers) can add items freely. They block in [`Mailbox::room`]
+//! while [`EDGE_ITEMS_MAX`] items or [`EDGE_BYTES_MAX`] bytes are queued. This cannot deadlock, because
+//! components do their work without waiting for external senders.
 //!
-//! No item is forgotten: who fails in 2 sent before somebody's 3 ended, and
-//! that somebody looks again in 4. After [`ROUNDS_MAX`] rounds, or where it is
-//! not allowed to run in place, the sender wakes the component's thread, which
-//! does the same steps until nothing is left and then parks. Nobody waits for a
-//! cell while holding another one, except a component's thread, which holds
-//! nothing, so there is no deadlock: a component that is running further up the
-//! same stack fails 2. At most [`DEPTH_MAX`] components run on one stack.
+//! **Inline runs.** Waking a sleeping thread costs about 20 us, more than most steps. A thread that sends an item
+//! to a `RunMode::Inline` component therefore processes the mailbox itself:
+//!
+//! 1. Always send the item through the channel first. The single queue keeps each producer's items in order.
+//! 2. `try_lock` the cell. If that fails, the thread that runs the component will handle the item.
+//! 3. Drain the mailbox and unlock the cell.
+//! 4. Check the mailbox again. If it contains items, return to step 2.
+//!
+//! No item is forgotten: if step 2 fails, the item was sent before the lock holder finished step 3, so the holder
+//! finds it in step 4. After [`ROUNDS_MAX`] rounds, or if inline runs are not allowed, the sender wakes the
+//! component's thread. That thread repeats the same steps until the mailbox is empty, and then parks.
+//!
+//! Cells cannot deadlock. Only a component's own thread blocks on its cell, and it holds no other cell then.
+//! Step 2 fails for a component that is already running further up the same stack.
+//! At most [`DEPTH_MAX`] components run on one stack.
 
-use super::cell::Cell;
-use super::live::Live;
-use crate::component::{Item, Manifest, Run, StreamInput};
+use super::active_incarnation::ActiveIncarnation;
+use super::cell::ComponentCell;
+use crate::component::{ErasedInput, Manifest, RunMode, StreamInput};
 use std::cell::Cell as Local;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError, TryLockError};
 use std::thread::Thread;
 
-/// Items that may wait in a mailbox before the edge waits.
+/// Number of queued items at which external senders block.
 const EDGE_ITEMS_MAX: usize = 1024;
-/// Bytes of blocks and batches that may wait in a mailbox before the edge
-/// waits.
+/// Queued bytes of blocks and batches at which external senders block.
 const EDGE_BYTES_MAX: usize = 8 << 20;
 /// How many components may run on one stack, the one at its bottom included.
 const DEPTH_MAX: u32 = 3;
 
-/// How often a sender attends to one mailbox before its thread takes over.
+/// Maximum number of inline rounds before the component's thread takes over.
 const ROUNDS_MAX: usize = 4;
-/// Items handed over together that are run in place; more are worth a thread.
+/// Maximum number of items sent together that are handled inline. More items justify waking the thread.
 const IN_PLACE_ITEMS_MAX: usize = 8;
 
 pub(super) struct Mailbox {
-    sender: flume::Sender<Item>,
-    /// Only who holds the cell takes items out.
-    pub(super) receiver: flume::Receiver<Item>,
-    /// The component's thread, parked while there is no mail: set before
-    /// anything can arrive.
+    sender: flume::Sender<ErasedInput>,
+    /// Read only while the cell is locked.
+    pub(super) receiver: flume::Receiver<ErasedInput>,
+    /// The component's thread, which parks while the mailbox is empty. Set before the first item can arrive.
     thread: OnceLock<Thread>,
     /// Items sent and not yet handled.
     pending: AtomicUsize,
-    /// Their bytes.
+    /// Size of the pending items, in bytes.
     bytes: AtomicUsize,
     in_place: bool,
-    /// The component. Locked by its thread while it works and, where it may be
-    /// run in place, by the thread that does: one of the two at a time, which
-    /// is what the lock is for.
-    cell: Mutex<Cell>,
+    /// The component. The lock ensures that only one thread runs it at a time: its own thread or an inline sender.
+    cell: Mutex<ComponentCell>,
     waiting: AtomicUsize,
     closed: AtomicBool,
-    /// Where the edge waits for room.
+    /// Lock for `room`, on which external senders wait.
     edge: Mutex<()>,
-    /// Held by the edge while it numbers an item and sends it, so that numbers
-    /// and places in the mailbox agree.
+    /// Held while an external sender numbers and sends an item, so that the numbers match the mailbox order.
     numbering: Mutex<()>,
     room: Condvar,
 }
@@ -81,12 +74,12 @@ thread_local! {
 }
 
 /// Marks the current thread as running a component until it is dropped.
-pub(super) struct Running;
+pub(super) struct ComponentGuard;
 
-impl Running {
+impl ComponentGuard {
     pub(super) fn enter() -> Self {
         DEPTH.set(DEPTH.get() + 1);
-        Running
+        ComponentGuard
     }
 
     /// Whether the current thread is running a component.
@@ -95,14 +88,14 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for ComponentGuard {
     fn drop(&mut self) {
         DEPTH.set(DEPTH.get() - 1);
     }
 }
 
 impl Mailbox {
-    pub(super) fn new(manifest: &Manifest, cell: Cell) -> Self {
+    pub(super) fn new(manifest: &Manifest, cell: ComponentCell) -> Self {
         let (sender, receiver) = flume::unbounded();
         Mailbox {
             sender,
@@ -110,7 +103,7 @@ impl Mailbox {
             thread: OnceLock::new(),
             pending: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
-            in_place: manifest.run == Run::InPlace,
+            in_place: manifest.run_mode == RunMode::Inline,
             cell: Mutex::new(cell),
             waiting: AtomicUsize::new(0),
             closed: AtomicBool::new(false),
@@ -121,43 +114,42 @@ impl Mailbox {
     }
 
     pub(super) fn runs_on(&self, thread: Thread) {
-        // Set once, by who started the thread.
+        // Set once, after the thread was spawned.
         let _ = self.thread.set(thread);
     }
 
-    /// Sends an item, and leaves it to others to attend to it.
-    fn send(&self, item: Item) {
+    /// Queues an item without running or waking the component.
+    fn send(&self, item: ErasedInput) {
         self.bytes.fetch_add(weight(&item), Ordering::SeqCst);
         self.pending.fetch_add(1, Ordering::SeqCst);
-        // The receiver lives beside the sender, so this cannot fail.
+        // The mailbox also owns the receiver, so sending cannot fail.
         let _ = self.sender.send(item);
     }
 
     /// Sends an item to the component's thread.
-    pub(super) fn queue(&self, item: Item) {
+    pub(super) fn queue(&self, item: ErasedInput) {
         self.send(item);
         self.wake();
     }
 
-    /// Lets the component's thread look again: at its mail, a timer that was
-    /// set in place, its fall, the end of its life.
+    /// Wakes the component's thread to check for new items, timers set inline, a failure or the incarnation's end.
     pub(super) fn wake(&self) {
         if let Some(thread) = self.thread.get() {
             thread.unpark();
         }
     }
 
-    /// Sends items and attends to them: in place if that is possible.
-    pub(super) fn hand_over(&self, live: &Live, items: &mut dyn Iterator<Item = Item>) {
+    /// Sends items and runs the component inline if possible. Otherwise wakes its thread.
+    pub(super) fn send_and_run(&self, live: &ActiveIncarnation, items: &mut dyn Iterator<Item = ErasedInput>) {
         let mut sent = 0;
         for item in items {
             self.send(item);
             sent += 1;
         }
-        self.attend(live, sent);
+        self.run_or_wake(live, sent);
     }
 
-    fn attend(&self, live: &Live, sent: usize) {
+    fn run_or_wake(&self, live: &ActiveIncarnation, sent: usize) {
         if self.in_place && DEPTH.get() < DEPTH_MAX && sent <= IN_PLACE_ITEMS_MAX {
             for _ in 0..ROUNDS_MAX {
                 let mut cell = match self.cell.try_lock() {
@@ -184,11 +176,11 @@ impl Mailbox {
     }
 
     /// The cell; only for the component's own thread.
-    pub(super) fn own(&self) -> MutexGuard<'_, Cell> {
+    pub(super) fn own(&self) -> MutexGuard<'_, ComponentCell> {
         self.cell.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// `items` taken from the channel, of `bytes` in all, are handled.
+    /// Records that `items` items with a total size of `bytes` were handled.
     pub(super) fn handled(&self, items: usize, bytes: usize) {
         if items == 0 {
             return;
@@ -204,10 +196,10 @@ impl Mailbox {
         self.pending() >= EDGE_ITEMS_MAX || self.bytes.load(Ordering::SeqCst) >= EDGE_BYTES_MAX
     }
 
-    /// Waits for room, as the edge does; a thread that runs a component never
-    /// waits, since it may be the one that has to make room.
+    /// Blocks while the mailbox is full. Returns immediately on a thread that runs a component, because that
+    /// thread may be needed to drain the mailbox.
     pub(super) fn room(&self) {
-        if !self.is_full() || Running::here() {
+        if !self.is_full() || ComponentGuard::here() {
             return;
         }
         let mut edge = self.edge.lock().unwrap_or_else(PoisonError::into_inner);
@@ -218,19 +210,23 @@ impl Mailbox {
         self.waiting.fetch_sub(1, Ordering::SeqCst);
     }
 
-    /// Sends what `number` numbers and attends to it. No component runs on
-    /// this thread before `number` has returned, so it may take the user's
-    /// locks.
-    pub(super) fn numbered<T>(&self, live: &Live, item: Item, number: impl FnOnce() -> T) -> T {
+    /// Calls `number` and sends the item in one atomic step, then runs or wakes the component. No component runs
+    /// on this thread before `number` has returned, so the closure may take the user's locks.
+    pub(super) fn send_numbered<T>(
+        &self,
+        live: &ActiveIncarnation,
+        item: ErasedInput,
+        number: impl FnOnce() -> T,
+    ) -> T {
         let numbering = self.numbering.lock().unwrap_or_else(PoisonError::into_inner);
         let number = number();
         self.send(item);
         drop(numbering);
-        self.attend(live, 1);
+        self.run_or_wake(live, 1);
         number
     }
 
-    /// The component takes no more: whoever waits for room goes on.
+    /// Marks the mailbox as closed and releases all blocked senders.
     pub(super) fn close(&self) {
         self.closed.store(true, Ordering::SeqCst);
         self.release();
@@ -244,12 +240,12 @@ impl Mailbox {
 }
 
 /// How many bytes of blocks and batches an item holds.
-pub(super) fn weight(item: &Item) -> usize {
+pub(super) fn weight(item: &ErasedInput) -> usize {
     match item {
-        Item::Messages { block, .. } => block.len(),
-        Item::Delivered(delivered) => delivered.batch.run().len(),
-        Item::Request { batch, .. } => batch.run().len(),
-        Item::Stream { input: StreamInput::Chunk(chunk), .. } => chunk.len(),
+        ErasedInput::Messages { block, .. } => block.len(),
+        ErasedInput::Delivered(delivered) => delivered.batch.run().len(),
+        ErasedInput::Request { batch, .. } => batch.run().len(),
+        ErasedInput::Stream { input: StreamInput::Chunk(chunk), .. } => chunk.len(),
         _ => 0,
     }
 }

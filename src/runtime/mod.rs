@@ -1,69 +1,68 @@
-//! The threaded driver: runs a [`Stack`] of components on threads, sockets,
+//! The threaded driver: runs a [`ComponentStack`] of components on threads, sockets,
 //! files and the real clock.
 //!
 //! ```text
-//!   user's threads --- Handle (edge: waits, or is refused) ----+
+//!   user's threads --- Handle (blocks or returns an error) ----+
 //!   readers of links --- blocks, credits, peers' changes ------+--> mailboxes
-//!   workers, disk, streams --- what was asked for -------------+       |
+//!   workers, disk, streams --- results of operations ----------+       |
 //!                                                                      v
-//!   supervisor: lives, restarts, deadlines      one thread a component: drain,
-//!   board: retained events, subscribers         step one by one, flush, perform
+//!   supervisor: restarts, deadlines             one thread per component: drain,
+//!   event bus: retained events, subscribers     step one by one, flush, perform
 //! ```
 //!
-//! **Guarantees.** A component is run by one thread at a time; what one
-//! producer hands to it keeps its order; effects are performed in the order in
-//! which they were made. What a protocol component promised is never carried on
-//! with lost state: if it falls, the node goes on as a new life.
+//! **Guarantees.** Only one thread runs a component at a time. The inputs from one producer keep their order.
+//! Effects are performed in the order in which they were requested. If a protocol component fails, the node
+//! restarts as a new incarnation, because the component cannot keep its promises after losing its state.
 //!
-//! The driver's loop is `thread`, one turn of it `cell`; the way into a
-//! component `mailbox`; its way out `out`; lives `supervisor`.
+//! The module `component_thread` contains the driver's loop, and `cell` one turn of that loop. `mailbox` handles a
+//! component's inputs, `outbox` its effects, and `supervisor` the node's incarnations.
 
-mod board;
+mod active_incarnation;
 mod calls;
 mod cell;
 mod clock;
+mod component_thread;
 mod counters;
+mod dead_letters;
 mod directory;
 mod disk;
+mod event_bus;
+mod events;
 mod handle;
-mod incarnation;
-mod letters;
-mod live;
+mod incarnation_number;
 mod load;
 mod mailbox;
 mod network;
 mod node;
-mod notice;
-mod out;
+mod outbox;
 mod panics;
 mod pool;
 mod recorder;
-mod requested;
+mod request_totals;
 mod streams;
 mod supervisor;
 #[cfg(test)]
 mod tests;
-mod thread;
 mod timers;
 
-pub use calls::{Answer, Pending};
-pub use counters::Counters;
+pub use calls::{CallResult, Pending};
+pub use counters::NodeCounters;
+pub use dead_letters::DeadLetter;
+pub use events::{ComponentRestarted, NodeRestarted};
 pub use handle::{Handle, Stopped};
-pub use incarnation::DirError;
-pub use letters::DeadLetter;
-pub use node::Ended;
-pub use notice::{NewLife, Restarted};
+pub use incarnation_number::DirError;
+pub use node::ExitReason;
 pub use recorder::Recording;
 
-use crate::component::{ComponentName, Stack};
+use crate::component::{ComponentName, ComponentStack};
 use crate::envelope::PRIVATE_MESSAGES;
-use crate::id::{Kind, Life, NodeId};
+use crate::id::{Incarnation, Kind, NodeId};
 use crate::time::Time;
 use crate::transport::{self, Links, PeerAddr};
-use clock::Clock;
-use incarnation::Incarnations;
-use node::Node;
-use recorder::Recorder;
+use clock::NodeClock;
+use incarnation_number::IncarnationCounter;
+use node::NodeShared;
+use recorder::TraceRecorder;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
@@ -72,38 +71,36 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use supervisor::Supervisor;
 
-/// What a node needs besides its components.
+/// Settings of a node that are independent of its components.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct RuntimeOptions {
     /// The node's name: in the handshake, in logs and in threads' names.
     pub name: Arc<str>,
     /// The node's id.
     pub id: NodeId,
-    /// The node's directory: each component has the directory of its name in
-    /// it. Without one, disk operations fail and lives are counted by the wall
-    /// clock.
+    /// The node's directory. Each component uses the subdirectory with its name. Without a directory, disk
+    /// operations fail and incarnation numbers come from the wall clock.
     pub dir: Option<PathBuf>,
     /// Keeps all changes of the directory in memory. They are lost when the node stops.
     pub dir_unchanged: bool,
-    /// How it links; `None` is a lone voter without a network. `me`, `name`,
+    /// The link configuration; `None` gives a single voter without a network. `me`, `name`,
     /// `provides`, `dialects` and `origin` are filled in.
     pub links: Option<transport::Config>,
-    /// Threads for components' jobs.
+    /// Number of threads for the components' jobs.
     pub workers: usize,
-    /// Where components' randomness begins.
+    /// Seed for the components' random number generators.
     pub seed: u64,
-    /// What is recorded, if anything.
+    /// Trace settings; `None` disables recording.
     pub recording: Option<Recording>,
-    /// Makes the time longer between the two steps in which links start: no message may be lost in it.
+    /// Pause between the two steps that start the links. Tests check that no message is lost during this pause.
     #[cfg(test)]
     pub(crate) pause_before_connections: std::time::Duration,
 }
 
-impl Options {
-    /// A lone voter named `name`, without directory or links: two workers, a
-    /// random seed.
+impl RuntimeOptions {
+    /// Returns options for a single voter without directory or links, with two workers and a random seed.
     pub fn new(name: &str) -> Self {
-        Options {
+        RuntimeOptions {
             name: name.into(),
             id: NodeId::from_name(name),
             dir: None,
@@ -118,27 +115,27 @@ impl Options {
     }
 }
 
-/// Why a node did not start. Nothing of it runs.
+/// The reason why a node did not start. No part of the node is left running.
 #[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// Two components with one wire number.
+pub enum RuntimeStartError {
+    /// Two components have the same kind (their number on the wire).
     #[error("the components {0} and {1} have the same kind: rename one")]
     KindClash(ComponentName, ComponentName),
-    /// The node's directory.
+    /// The node's directory cannot be used.
     #[error(transparent)]
     Dir(#[from] DirError),
-    /// The node's links.
+    /// The node's links could not be started.
     #[error(transparent)]
-    Links(#[from] transport::StartError),
-    /// The file that is to hold the trace.
-    #[error("the trace {path} cannot be made: {error}; a trace is never written over: name a new file")]
+    Links(#[from] transport::LinkStartError),
+    /// The trace file could not be created.
+    #[error("the trace {path} cannot be created: {error}; a trace is never overwritten: choose a new file")]
     Trace {
-        /// The file.
+        /// Path of the trace file.
         path: PathBuf,
-        /// What the system says.
+        /// The error from the operating system.
         error: io::Error,
     },
-    /// The system has no more threads.
+    /// A thread could not be started.
     #[error("no thread could be started: {0}")]
     Thread(io::Error),
 }
@@ -146,34 +143,35 @@ pub enum StartError {
 /// Starts a node: its components in the stack's order.
 ///
 /// # Errors
-/// See [`StartError`].
-pub fn start(stack: Stack, options: Options) -> Result<Handle, StartError> {
-    Prepared::new(stack, options)?.start()
+/// See [`RuntimeStartError`].
+#[cfg(feature = "lab")]
+pub fn start(stack: ComponentStack, options: RuntimeOptions) -> Result<Handle, RuntimeStartError> {
+    BoundRuntime::new(stack, options)?.start()
 }
 
-/// A node that listens but does not run yet: for those who learn the peers'
-/// addresses only when all have bound theirs.
+/// A node that has bound its port but is not running yet. Useful when the peers' addresses are known only after
+/// all nodes have bound their ports.
 #[derive(Debug)]
-pub struct Prepared {
-    stack: Stack,
-    options: Options,
-    incarnations: Incarnations,
-    first: FirstLife,
+pub struct BoundRuntime {
+    stack: ComponentStack,
+    options: RuntimeOptions,
+    incarnation_counter: IncarnationCounter,
+    first: FirstStart,
 }
 
-impl Prepared {
-    /// Takes the directory, the first life's incarnation and the port.
+impl BoundRuntime {
+    /// Locks the directory, assigns the first incarnation number and binds the port.
     ///
     /// # Errors
-    /// See [`StartError`].
-    pub fn new(stack: Stack, mut options: Options) -> Result<Self, StartError> {
+    /// See [`RuntimeStartError`].
+    pub fn new(stack: ComponentStack, mut options: RuntimeOptions) -> Result<Self, RuntimeStartError> {
         let mut kinds: BTreeMap<Kind, ComponentName> = BTreeMap::new();
         for manifest in stack.factories.iter().map(|factory| factory.manifest()) {
             if let Some(other) = kinds.insert(manifest.kind(), manifest.name) {
-                return Err(StartError::KindClash(other, manifest.name));
+                return Err(RuntimeStartError::KindClash(other, manifest.name));
             }
         }
-        let clock = Clock::start();
+        let clock = NodeClock::start();
         if let Some(links) = &mut options.links {
             links.name = options.name.clone();
             links.origin = clock.instant(Time::ZERO);
@@ -181,41 +179,42 @@ impl Prepared {
             links.provides.push((streams::STREAM, "stream".to_owned()));
             links.provides.push((Kind::of(PRIVATE_MESSAGES), PRIVATE_MESSAGES.to_owned()));
             let dialects = stack.factories.iter().map(|factory| factory.manifest());
-            links.dialects =
-                dialects.flat_map(|manifest| manifest.dialects.iter().map(|first| (*first, manifest.kind()))).collect();
+            links.dialects = dialects
+                .flat_map(|manifest| manifest.client_protocols.iter().map(|first| (*first, manifest.kind())))
+                .collect();
         }
-        let mut incarnations = match (&options.dir, options.dir_unchanged) {
-            (None, _) => Incarnations::by_clock(),
-            (Some(dir), false) => Incarnations::open(dir)?,
-            (Some(dir), true) => Incarnations::read(dir)?,
+        let mut incarnation_counter = match (&options.dir, options.dir_unchanged) {
+            (None, _) => IncarnationCounter::by_clock(),
+            (Some(dir), false) => IncarnationCounter::open(dir)?,
+            (Some(dir), true) => IncarnationCounter::read(dir)?,
         };
-        let me = Life { node: options.id, incarnation: incarnations.next(0)? };
+        let me = Incarnation { node: options.id, number: incarnation_counter.next(0)? };
         let recorder = options.recording.as_ref().map(|recording| {
             let names: Vec<_> = kinds.values().copied().collect();
-            let made = Recorder::start(recording, &options.name, &names, clock);
-            made.map(Arc::new).map_err(|error| StartError::Trace { path: recording.path.clone(), error })
+            let made = TraceRecorder::start(recording, &options.name, &names, clock);
+            made.map(Arc::new).map_err(|error| RuntimeStartError::Trace { path: recording.path.clone(), error })
         });
         let recorder = recorder.transpose()?;
         let bound = options.bind(me, recorder.as_ref()).inspect_err(|_| {
-            // nothing was recorded: the next attempt may have the name
+            // Nothing was recorded. Remove the file so that the next attempt can use the same name.
             _ = options.recording.as_ref().map(|recording| std::fs::remove_file(&recording.path));
         })?;
         if let (Some(links), Some(bound)) = (&mut options.links, &bound) {
-            links.listen = bound.local_addr(); // later lives take the same port
+            links.listen = bound.local_addr(); // Later incarnations use the same port.
         }
-        Ok(Prepared { stack, options, incarnations, first: FirstLife { clock, me, bound, recorder } })
+        Ok(BoundRuntime { stack, options, incarnation_counter, first: FirstStart { clock, me, bound, recorder } })
     }
 
-    /// Where the node listens.
+    /// Returns the listen address.
     pub fn local_addr(&self) -> Option<SocketAddr> {
-        self.first.bound.as_ref().map(transport::Bound::local_addr)
+        self.first.bound.as_ref().map(transport::BoundLinks::local_addr)
     }
 
-    /// Replaces the voters' addresses; the own one may be among them.
+    /// Replaces the voters' addresses. The list may include this node's address.
     ///
     /// # Errors
-    /// [`transport::StartError::TooManyPeers`].
-    pub fn set_peers(&mut self, peers: Vec<PeerAddr>) -> Result<(), StartError> {
+    /// [`transport::LinkStartError::TooManyPeers`].
+    pub fn set_peers(&mut self, peers: Vec<PeerAddr>) -> Result<(), RuntimeStartError> {
         if let (Some(links), Some(bound)) = (&mut self.options.links, &mut self.first.bound) {
             links.peers.clone_from(&peers);
             bound.set_peers(peers)?;
@@ -223,22 +222,22 @@ impl Prepared {
         Ok(())
     }
 
-    /// Starts the node's first life.
+    /// Starts the node's first incarnation.
     ///
     /// # Errors
-    /// See [`StartError`].
-    pub fn start(self) -> Result<Handle, StartError> {
+    /// See [`RuntimeStartError`].
+    pub fn start(self) -> Result<Handle, RuntimeStartError> {
         if cfg!(panic = "abort") {
             log::warn!(
                 target: "nodewright::runtime",
                 "built with panic = \"abort\": there is no supervision, a panic ends the process"
             );
         }
-        let Prepared { stack, options, incarnations, first } = self;
+        let BoundRuntime { stack, options, incarnation_counter, first } = self;
         let name = options.name.clone();
-        let (node, notices) = Node::new(stack, options, &first).map_err(StartError::Thread)?;
+        let (node, notices) = NodeShared::new(stack, options, &first).map_err(RuntimeStartError::Thread)?;
         let node = Arc::new(node);
-        let supervisor = Supervisor::new(node.clone(), notices, incarnations);
+        let supervisor = Supervisor::new(node.clone(), notices, incarnation_counter);
         let (started, outcome) = flume::bounded(1);
         let (end, ended) = flume::bounded(0);
         let thread = std::thread::Builder::new().name(format!("nw-{name}")).spawn(move || {
@@ -246,7 +245,7 @@ impl Prepared {
             drop(end);
             result
         });
-        let thread = thread.map_err(StartError::Thread)?;
+        let thread = thread.map_err(RuntimeStartError::Thread)?;
         let handle = Handle::new(node, ended, thread);
         match outcome.recv() {
             Ok(Ok(())) => Ok(handle),
@@ -254,27 +253,27 @@ impl Prepared {
                 let _ = handle.join();
                 Err(error)
             }
-            Err(_) => Err(StartError::Thread(io::Error::other("the supervisor fell at the start"))),
+            Err(_) => Err(RuntimeStartError::Thread(io::Error::other("the supervisor failed during startup"))),
         }
     }
 }
 
-/// What the first life has before it runs.
+/// Resources prepared for the first incarnation.
 #[derive(Debug)]
-struct FirstLife {
-    clock: Clock,
-    me: Life,
-    bound: Option<transport::Bound>,
-    recorder: Option<Arc<Recorder>>,
+struct FirstStart {
+    clock: NodeClock,
+    me: Incarnation,
+    bound: Option<transport::BoundLinks>,
+    recorder: Option<Arc<TraceRecorder>>,
 }
 
-impl Options {
-    /// Binds the links of the life `me`.
+impl RuntimeOptions {
+    /// Binds the links of the incarnation `me`.
     fn bind(
         &self,
-        me: Life,
-        recorder: Option<&Arc<Recorder>>,
-    ) -> Result<Option<transport::Bound>, transport::StartError> {
+        me: Incarnation,
+        recorder: Option<&Arc<TraceRecorder>>,
+    ) -> Result<Option<transport::BoundLinks>, transport::LinkStartError> {
         let Some(links) = &self.links else { return Ok(None) };
         let watch = recorder.map(|recorder| recorder.frames(me));
         Links::bind(transport::Config { me, watch, ..links.clone() }).map(Some)

@@ -1,39 +1,38 @@
-//! A life's links: what comes from them, and the null object of a node that
-//! has none.
+//! Connects an incarnation to its links. Includes a null object for nodes without a network.
 
+use super::active_incarnation::ActiveIncarnation;
 use super::counters::count;
-use super::live::Live;
-use super::node::Notice;
+use super::node::SupervisorEvent;
 use super::streams::STREAM;
-use crate::component::{Item, Lane, PeerChange, To};
-use crate::id::{Kind, Life};
+use crate::component::{ErasedInput, Lane, PeerChange, To};
+use crate::id::{Incarnation, Kind};
 use crate::time::Time;
-use crate::transport::{Inbound, Links, Sink};
+use crate::transport::{LinkEvents, Links, ReceivedBlock};
 use bytes::Bytes;
 use std::net::TcpStream;
 use std::sync::{Arc, Weak};
 
-/// The way out of a node. Nothing here blocks, except `stop`.
-pub(super) trait Network: Send + Sync {
+/// The runtime's interface to the links. Only `stop` blocks.
+pub(super) trait LinkAccess: Send + Sync {
     /// Hands a sealed block to the links; order is kept per lane and peer.
     fn push(&self, to: To, lane: Lane, component: Kind, block: Bytes);
-    /// Ends a peer's life on this node.
-    fn end_life(&self, life: Life);
-    /// When the life was last heard.
-    fn last_heard(&self, life: Life) -> Option<Time>;
+    /// Excludes a peer's incarnation on this node.
+    fn exclude(&self, incarnation: Incarnation);
+    /// Returns when data was last received from the incarnation.
+    fn last_heard(&self, incarnation: Incarnation) -> Option<Time>;
     /// The links themselves.
     fn links(&self) -> Option<Arc<Links>>;
-    /// Closes all links; says goodbye to the peers first where `leaving`.
+    /// Closes all links. If `leaving` is set, notifies the peers first.
     fn stop(&self, leaving: bool);
 }
 
-/// A node without links: there is nobody to send to.
-pub(super) struct Alone;
+/// The network of a node without links. Drops all messages.
+pub(super) struct NoNetwork;
 
-impl Network for Alone {
+impl LinkAccess for NoNetwork {
     fn push(&self, _: To, _: Lane, _: Kind, _: Bytes) {}
-    fn end_life(&self, _: Life) {}
-    fn last_heard(&self, _: Life) -> Option<Time> {
+    fn exclude(&self, _: Incarnation) {}
+    fn last_heard(&self, _: Incarnation) -> Option<Time> {
         None
     }
     fn links(&self) -> Option<Arc<Links>> {
@@ -42,15 +41,15 @@ impl Network for Alone {
     fn stop(&self, _: bool) {}
 }
 
-impl Network for Arc<Links> {
+impl LinkAccess for Arc<Links> {
     fn push(&self, to: To, lane: Lane, component: Kind, block: Bytes) {
         Links::push(self, to, lane, component, block);
     }
-    fn end_life(&self, life: Life) {
-        Links::end_life(self, life);
+    fn exclude(&self, incarnation: Incarnation) {
+        Links::exclude(self, incarnation);
     }
-    fn last_heard(&self, life: Life) -> Option<Time> {
-        Links::last_heard(self, life)
+    fn last_heard(&self, incarnation: Incarnation) -> Option<Time> {
+        Links::last_heard(self, incarnation)
     }
     fn links(&self) -> Option<Arc<Links>> {
         Some(self.clone())
@@ -64,19 +63,18 @@ impl Network for Arc<Links> {
     }
 }
 
-/// Where links hand what they receive: routes it to the mailboxes. A reader
-/// whose component has a full mailbox waits here, so that TCP slows the sender
-/// down; no component ever waits for a reader, so that ends.
-pub(super) struct Entry {
-    pub(super) live: Weak<Live>,
+/// Routes data from the links to the mailboxes. A reader blocks here while its component's mailbox is full, so
+/// TCP slows the sender down. This cannot deadlock, because components run independently of readers.
+pub(super) struct LinkSink {
+    pub(super) live: Weak<ActiveIncarnation>,
 }
 
-impl Sink for Entry {
-    fn received(&self, from: Life, blocks: &mut Vec<Inbound>, credits: &[(Kind, u64)]) {
+impl LinkEvents for LinkSink {
+    fn received(&self, from: Incarnation, blocks: &mut Vec<ReceivedBlock>, credits: &[(Kind, u64)]) {
         let Some(live) = self.live.upgrade() else { return blocks.clear() };
         for (component, bytes) in credits {
             if let Some(to) = live.index(*component).filter(|to| live.manifest(*to).wants_credit) {
-                live.hand(to, Item::Credit { life: from, bytes: *bytes });
+                live.hand(to, ErasedInput::Credit { incarnation: from, bytes: *bytes });
             }
         }
         let mut blocks = blocks.drain(..).peekable();
@@ -88,8 +86,8 @@ impl Sink for Entry {
             };
             let rest = std::iter::from_fn(|| blocks.next_if(|next| next.component == component));
             let mut items =
-                std::iter::once(first).chain(rest).map(|inbound| Item::Messages { from, block: inbound.block });
-            live.hand_over(to, &mut items);
+                std::iter::once(first).chain(rest).map(|inbound| ErasedInput::Messages { from, block: inbound.block });
+            live.send_and_run(to, &mut items);
             live.mailboxes[to].room();
         }
     }
@@ -106,17 +104,16 @@ impl Sink for Entry {
         }
     }
 
-    fn outlived(&self, at_least: u64, why: String) {
+    fn superseded(&self, at_least: u64, why: String) {
         if let Some(live) = self.live.upgrade() {
-            live.node.notify(Notice::Outlived { life: live.me, at_least, why });
+            live.node.notify(SupervisorEvent::Superseded { incarnation: live.me, at_least, why });
         }
     }
 }
 
-impl Live {
-    /// A block that is for no component: the streams', or of a kind that this
-    /// node does not have.
-    fn foreign(&self, from: Life, component: Kind, block: &Bytes) {
+impl ActiveIncarnation {
+    /// Handles a block that matches no component: a stream block, or a block of an unknown kind.
+    fn foreign(&self, from: Incarnation, component: Kind, block: &Bytes) {
         if component == STREAM {
             return self.stream_block(from, block);
         }

@@ -1,107 +1,107 @@
-//! What all lives of a node share.
+//! State shared by all incarnations of a node.
 
-use super::board::Board;
+use super::active_incarnation::ActiveIncarnation;
 use super::calls::Calls;
-use super::clock::Clock;
-use super::counters::Counts;
+use super::clock::NodeClock;
+use super::counters::AtomicCounters;
+use super::dead_letters::DeadLetters;
 use super::directory::Directory;
-use super::letters::DeadLetters;
-use super::live::Live;
-use super::mailbox::Running;
+use super::event_bus::EventBus;
+use super::mailbox::ComponentGuard;
 use super::pool::Pool;
-use super::recorder::Recorder;
-use super::{FirstLife, Options, Stopped};
-use crate::component::{ComponentName, DiskDone, DiskOp, Manifest, Stack, Token};
+use super::recorder::TraceRecorder;
+use super::{FirstStart, RuntimeOptions, Stopped};
+use crate::component::{ComponentName, ComponentStack, DiskDone, DiskOp, Manifest, Token};
 use crate::error::Fault;
-use crate::id::Life;
+use crate::id::Incarnation;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, PoisonError, RwLock};
 
-/// What the supervisor is told.
-pub(super) enum Notice {
-    /// A component fell and cannot begin anew alone.
-    Fell { life: Life, component: ComponentName, fault: Fault },
-    /// The peers refuse this life.
-    Outlived { life: Life, at_least: u64, why: String },
-    /// The user asks for the end.
+/// A notification for the supervisor.
+pub(super) enum SupervisorEvent {
+    /// A component failed and cannot be restarted on its own.
+    Failed { incarnation: Incarnation, component: ComponentName, fault: Fault },
+    /// The peers reject this incarnation.
+    Superseded { incarnation: Incarnation, at_least: u64, why: String },
+    /// The user requests a stop.
     Stop,
-    /// The user has a call with an earlier deadline than known.
+    /// A user's call expires before the supervisor's next deadline check.
     Deadline,
 }
 
 /// Why a node is no longer running.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum Ended {
-    /// It fell too often; the last reason is named.
-    #[error("the node began {lives} lives within {within:?} and gives up: {why}")]
-    FellTooOften {
-        /// Lives begun.
-        lives: usize,
-        /// Within this time.
+#[non_exhaustive]
+pub enum ExitReason {
+    /// The node restarted too often.
+    #[error("the node restarted {incarnations} times within {within:?} and gives up: {why}")]
+    FailedTooOften {
+        /// Number of restarts.
+        incarnations: usize,
+        /// Time span in which the restarts happened.
         within: std::time::Duration,
-        /// The last reason.
+        /// The reason for the last failure.
         why: String,
     },
-    /// A component asked for the end.
+    /// A component stopped the node.
     #[error("{component} stopped the node: {why}")]
     Asked {
-        /// The component.
+        /// The component that requested the stop.
         component: ComponentName,
         /// Its reason.
         why: String,
     },
-    /// A new life could not begin.
-    #[error("a new life could not begin: {0}")]
-    NoNewLife(String),
+    /// A new incarnation could not be started.
+    #[error("the node could not restart: {0}")]
+    RestartFailed(String),
 }
 
-pub(super) struct Node {
-    pub(super) options: Options,
-    pub(super) stack: Stack,
-    pub(super) clock: Clock,
-    pub(super) counts: Counts,
+pub(super) struct NodeShared {
+    pub(super) options: RuntimeOptions,
+    pub(super) stack: ComponentStack,
+    pub(super) clock: NodeClock,
+    pub(super) counts: AtomicCounters,
     pub(super) letters: DeadLetters,
-    pub(super) board: Board,
-    pub(super) recorder: Option<Arc<Recorder>>,
+    pub(super) event_bus: EventBus,
+    pub(super) recorder: Option<Arc<TraceRecorder>>,
     pub(super) calls: Calls,
     /// For jobs of components without threads of their own.
     pool: Pool,
-    /// For jobs of components with threads of their own, by place in the stack.
+    /// For jobs of components with threads of their own, by index in the stack.
     own_pools: BTreeMap<usize, Pool>,
     pub(super) disk: Pool,
     pub(super) files: Pool,
-    /// The components' files, by place in the stack. Locked by the one thread
-    /// for disk operations alone: the lock only tells the compiler so.
+    /// The components' files, by index in the stack. Only the disk thread uses them; the lock exists to satisfy
+    /// the compiler.
     open: Mutex<BTreeMap<usize, Directory>>,
-    pub(super) supervisor: flume::Sender<Notice>,
-    /// Read by every call at the edge, written when a life begins or ends: a
-    /// lock for many readers costs each of them some 20 ns.
-    now: RwLock<Now>,
-    /// Where the edge waits for the next life.
+    pub(super) supervisor: flume::Sender<SupervisorEvent>,
+    /// Read by every user call; written when an incarnation starts or ends. The read lock costs about 20 ns.
+    now: RwLock<NodePhase>,
+    /// User calls wait on this condition variable for the next incarnation.
     between: (Mutex<()>, Condvar),
-    /// The newest life's name, for people.
-    last: Mutex<Life>,
-    /// Who is told of new lives; written seldom.
-    pub(super) watchers: Mutex<Vec<flume::Sender<Life>>>,
+    /// The newest incarnation, for display.
+    last: Mutex<Incarnation>,
+    /// Channels that receive each new incarnation. Rarely changed.
+    pub(super) watchers: Mutex<Vec<flume::Sender<Incarnation>>>,
 }
 
-/// Whether there is a life.
+/// Whether the node is running, restarting or stopped.
 #[derive(Clone)]
-pub(super) enum Now {
-    Lives(Arc<Live>),
+pub(super) enum NodePhase {
+    Running(Arc<ActiveIncarnation>),
     Between,
     Stopped,
 }
 
-impl Node {
+impl NodeShared {
     pub(super) fn new(
-        stack: Stack,
-        options: Options,
-        first: &FirstLife,
-    ) -> io::Result<(Self, flume::Receiver<Notice>)> {
-        // Told of falls, of calls with an earlier deadline, and to stop: seldom.
+        stack: ComponentStack,
+        options: RuntimeOptions,
+        first: &FirstStart,
+    ) -> io::Result<(Self, flume::Receiver<SupervisorEvent>)> {
+        // Unbounded, because failures, earlier deadlines and stop requests are rare.
         let (supervisor, notices) = flume::unbounded();
         let pool = Pool::start(&format!("nw-{}-job", options.name), options.workers.max(1))?;
         let mut own_pools = BTreeMap::new();
@@ -113,14 +113,14 @@ impl Node {
         }
         let disk = Pool::start(&format!("nw-{}-disk", options.name), 1)?;
         let files = Pool::start(&format!("nw-{}-file", options.name), 1)?;
-        let node = Node {
+        let node = NodeShared {
             last: Mutex::new(first.me),
             options,
             stack,
             clock: first.clock,
-            counts: Counts::default(),
+            counts: AtomicCounters::default(),
             letters: DeadLetters::default(),
-            board: Board::default(),
+            event_bus: EventBus::default(),
             recorder: first.recorder.clone(),
             calls: Calls::default(),
             pool,
@@ -129,38 +129,38 @@ impl Node {
             files,
             open: Mutex::default(),
             supervisor,
-            now: RwLock::new(Now::Between),
+            now: RwLock::new(NodePhase::Between),
             between: (Mutex::new(()), Condvar::new()),
             watchers: Mutex::new(Vec::new()),
         };
         Ok((node, notices))
     }
 
-    fn now(&self) -> Now {
+    fn now(&self) -> NodePhase {
         self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The present life; waits for it between two lives, except on a thread
-    /// that is running a component, for which the end of the old life waits.
-    pub(super) fn current(&self) -> Result<Arc<Live>, Stopped> {
+    /// Returns the current incarnation. Blocks during a restart. On a thread that runs a component it fails
+    /// instead, because the restart waits for that thread.
+    pub(super) fn current(&self) -> Result<Arc<ActiveIncarnation>, Stopped> {
         match self.now() {
-            Now::Lives(live) => return Ok(live),
-            Now::Between if !Running::here() => {}
-            Now::Between | Now::Stopped => return Err(Stopped),
+            NodePhase::Running(live) => return Ok(live),
+            NodePhase::Between if !ComponentGuard::here() => {}
+            NodePhase::Between | NodePhase::Stopped => return Err(Stopped),
         }
         let (between, changed) = &self.between;
         let mut waiting = between.lock().unwrap_or_else(PoisonError::into_inner);
         loop {
             match self.now() {
-                Now::Lives(live) => return Ok(live),
-                Now::Stopped => return Err(Stopped),
-                Now::Between => waiting = changed.wait(waiting).unwrap_or_else(PoisonError::into_inner),
+                NodePhase::Running(live) => return Ok(live),
+                NodePhase::Stopped => return Err(Stopped),
+                NodePhase::Between => waiting = changed.wait(waiting).unwrap_or_else(PoisonError::into_inner),
             }
         }
     }
 
-    pub(super) fn set_now(&self, now: Now) {
-        if let Now::Lives(live) = &now {
+    pub(super) fn set_now(&self, now: NodePhase) {
+        if let NodePhase::Running(live) = &now {
             *self.last.lock().unwrap_or_else(PoisonError::into_inner) = live.me;
         }
         let _between = self.between.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -168,32 +168,32 @@ impl Node {
         self.between.1.notify_all();
     }
 
-    /// The present life, or the last one.
-    pub(super) fn life(&self) -> Life {
+    /// Returns the current incarnation, or the last one.
+    pub(super) fn incarnation(&self) -> Incarnation {
         *self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn notify(&self, notice: Notice) {
-        // After the end nobody listens, and nothing is left to be done.
+    pub(super) fn notify(&self, notice: SupervisorEvent) {
+        // Sending fails only after the node has stopped, when the event no longer matters.
         let _ = self.supervisor.send(notice);
     }
 
     pub(super) fn component_dir(&self, manifest: &Manifest) -> Option<PathBuf> {
-        let below = |dir: &PathBuf| if manifest.at_home { dir.clone() } else { dir.join(manifest.name) };
+        let below = |dir: &PathBuf| if manifest.uses_node_directory { dir.clone() } else { dir.join(manifest.name) };
         self.options.dir.as_ref().map(below)
     }
 
-    /// The threads for the jobs of the component at this place of the stack.
+    /// Returns the job pool of the component with index `me`.
     pub(super) fn job_pool(&self, me: usize) -> &Pool {
         self.own_pools.get(&me).unwrap_or(&self.pool)
     }
 
-    /// Ends all worker threads after the work that they already have.
+    /// Stops all worker threads after they have finished the queued tasks.
     pub(super) fn stop_pools(&self) {
         self.own_pools.values().chain([&self.pool, &self.disk, &self.files]).for_each(Pool::stop);
     }
 
-    /// Performs disk operations of a component, in order: each with its result.
+    /// Performs a component's disk operations in order and returns their results.
     pub(super) fn perform(&self, me: usize, ops: Vec<(Token, DiskOp)>) -> Vec<(Token, io::Result<DiskDone>)> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let manifest = self.stack.factories[me].manifest();
@@ -205,10 +205,9 @@ impl Node {
         ops.into_iter().map(|(token, op)| (token, perform(op))).collect()
     }
 
-    /// The seed of a component's randomness: another one for each life, place
-    /// and restart.
-    pub(super) fn seed(&self, me: Life, index: usize, restarts: u64) -> u64 {
-        let mut rng = fastrand::Rng::with_seed(self.options.seed ^ me.incarnation.0.rotate_left(32));
+    /// Returns a component's random seed, which differs for each incarnation, index and restart.
+    pub(super) fn seed(&self, me: Incarnation, index: usize, restarts: u64) -> u64 {
+        let mut rng = fastrand::Rng::with_seed(self.options.seed ^ me.number.0.rotate_left(32));
         rng.fork().u64(..) ^ (index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ restarts.rotate_left(48)
     }
 }

@@ -1,7 +1,7 @@
 //! Worker threads for long work, and the one thread for disk operations.
 //!
-//! **Bound.** The number of threads is fixed; the queue holds what components
-//! have outstanding, which their tokens bound.
+//! **Bound.** The number of threads is fixed. The queue holds the components' outstanding operations, which are
+//! bounded by their tokens.
 
 use std::cell::Cell;
 use std::io;
@@ -13,18 +13,18 @@ thread_local! {
     static IS_WORKER: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether the current thread belongs to a pool. Such a thread must not wait for the end of its node.
+/// Returns whether the current thread belongs to a pool. Pool threads must not wait for their node to stop.
 pub(super) fn on_worker() -> bool {
     IS_WORKER.get()
 }
 
 /// A piece of work.
-pub(super) type Work = Box<dyn FnOnce() + Send>;
+pub(super) type PoolTask = Box<dyn FnOnce() + Send>;
 
-/// With one thread, work is done in the order in which it was handed in.
+/// A thread pool. With a single thread, tasks run in the order of submission.
 pub(super) struct Pool {
     /// `None` tells one thread to end.
-    queue: flume::Sender<Option<Work>>,
+    queue: flume::Sender<Option<PoolTask>>,
     /// Locked to start and to stop only.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
@@ -34,9 +34,9 @@ impl Pool {
     /// is stopped or dropped.
     ///
     /// # Errors
-    /// Where the system has no more threads.
+    /// Fails if a thread cannot be started.
     pub(super) fn start(name: &str, size: usize) -> io::Result<Self> {
-        let (queue, queued) = flume::unbounded::<Option<Work>>();
+        let (queue, queued) = flume::unbounded::<Option<PoolTask>>();
         let pool = Pool { queue, threads: Mutex::new(Vec::new()) };
         for n in 0..size {
             let queued = queued.clone();
@@ -44,7 +44,7 @@ impl Pool {
                 IS_WORKER.set(true);
                 while let Ok(Some(work)) = queued.recv() {
                     if catch_unwind(AssertUnwindSafe(work)).is_err() {
-                        log::error!(target: "nodewright::runtime", "a piece of work panicked unseen");
+                        log::error!(target: "nodewright::runtime", "a task on a worker thread panicked");
                     }
                 }
             });
@@ -59,19 +59,19 @@ impl Pool {
         Ok(pool)
     }
 
-    pub(super) fn run(&self, work: Work) {
-        // Work that comes after the end is dropped with the queue.
+    pub(super) fn run(&self, work: PoolTask) {
+        // Tasks submitted after `stop` are dropped with the queue.
         let _ = self.queue.send(Some(work));
     }
 
-    /// Ends the threads after what was handed in before.
+    /// Stops the threads after they have finished the queued tasks.
     pub(super) fn stop(&self) {
         let threads = std::mem::take(&mut *self.threads.lock().unwrap_or_else(PoisonError::into_inner));
         for _ in &threads {
             let _ = self.queue.send(None);
         }
         for thread in threads {
-            // Its panics are caught inside.
+            // The thread catches the panics of its tasks.
             let _ = thread.join();
         }
     }

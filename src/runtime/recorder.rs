@@ -1,27 +1,26 @@
-//! Records what a node does into a [trace](crate::trace), beside it.
+//! Records a node's activity into a [trace](crate::trace) in the background.
 //!
-//! Whoever records hands over what happened and goes on: nothing is encoded,
-//! hashed or written on its thread, and nothing waits. A thread of its own
-//! writes. **Bound.** Between the two wait at most [`ENTRIES_MAX`] entries and
-//! [`QUEUE_BYTES_MAX`] bytes of messages; what finds no room is counted and a
-//! mark with the number stands in the trace. The file has at most the bytes
-//! that it was given: when they are used up a mark says so and recording ends.
-//! The oldest is kept, since a run that is known from its beginning can be
-//! judged up to there, and one that is known from somewhere on cannot.
+//! Recording an event only queues it and never blocks. A separate thread encodes, hashes and writes the entries.
 //!
-//! What a process recorded reaches the system within [`FLUSH_EVERY`], so that
-//! when it is killed only the last moment is not in the file.
+//! **Bound.** The queue holds at most [`ENTRIES_MAX`] entries and [`QUEUE_BYTES_MAX`] bytes of messages. Further
+//! entries are dropped, and a marker in the trace gives their number. When the file reaches its size limit, a
+//! marker is written and recording ends. The oldest records are kept, because a run can be checked only if its
+//! beginning is known.
+//!
+//! Records reach the operating system within [`FLUSH_EVERY`], so a killed process loses only its latest records.
 
-use super::clock::Clock;
+use super::clock::NodeClock;
 use crate::codec::Batch;
-use crate::component::{DeliveredBatch, EndedWhy, Lane, PeerChange, Target};
+use crate::component::{DeliveredBatch, EndReason, Lane, PeerChange, Target};
 use crate::envelope::Content;
 use crate::event::AnyEvent;
-use crate::id::{Kind, Life, MessageId};
+use crate::id::{Incarnation, Kind, MessageId};
 use crate::protocol::link::{self, FrameHeader};
 use crate::time::Time;
-use crate::trace::{self, EndWhy, Frame, Header, Record, Stamp, What, Writer, text};
-use crate::transport::{FrameWatch, Passing, private};
+use crate::trace::{
+    self, FrameId, TraceEndReason, TraceEvent, TraceHeader, TraceRecord, TraceTimestamps, Writer, text,
+};
+use crate::transport::{FrameDirection, FrameObserver, private};
 use std::fs::File;
 use std::io::{self, BufWriter};
 use std::path::PathBuf;
@@ -30,100 +29,98 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Entries that wait to be written.
+/// Maximum number of queued entries.
 const ENTRIES_MAX: usize = 1 << 16;
-/// Bytes of messages among them.
+/// Maximum size of the queued messages, in bytes.
 const QUEUE_BYTES_MAX: usize = 16 << 20;
-/// How long what was recorded may stay in this process.
+/// Maximum time for which records stay buffered in this process.
 const FLUSH_EVERY: Duration = Duration::from_millis(20);
-/// Left free for the marks at the end, and for the record before them: no line
-/// is longer.
+/// Space reserved for the last record and the final markers, based on the maximum line length.
 const RESERVE_BYTES: u64 = 2 * trace::LINE_BYTES_MAX as u64;
-/// Entries of a vector time that are kept: a longer one is left out.
+/// Maximum number of entries in a recorded vector time. Longer vectors are omitted.
 const VECTOR_MAX: usize = 256;
 
-/// What is recorded, and where.
+/// Settings for recording a trace.
 #[derive(Clone, Debug)]
 pub struct Recording {
-    /// The file; made anew, never written over.
+    /// The trace file to create. An existing file is never overwritten.
     pub path: PathBuf,
-    /// Most bytes of it; at least 1 MiB.
+    /// Maximum file size in bytes; at least 1 MiB.
     pub bytes_max: u64,
-    /// The user's component: what is broadcast for it and delivered to it are
-    /// the trace's messages.
+    /// The user's component. Only its broadcasts and deliveries are recorded as messages.
     pub user: Kind,
-    /// An event as a record.
-    pub event: fn(&AnyEvent) -> What,
+    /// Converts a published event to a trace event.
+    pub event: fn(&AnyEvent) -> TraceEvent,
 }
 
-/// The handle of those who record.
-pub(super) struct Recorder {
+/// Queues records for the writer thread.
+pub(super) struct TraceRecorder {
     user: Kind,
-    event: fn(&AnyEvent) -> What,
-    queue: flume::Sender<(Time, Life, Entry)>,
-    shared: Arc<Shared>,
-    /// Taken once, by who waits for the end.
+    event: fn(&AnyEvent) -> TraceEvent,
+    queue: flume::Sender<(Time, Incarnation, QueuedRecord)>,
+    shared: Arc<RecorderState>,
+    /// The writer thread. Taken and joined by `end`.
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct RecorderState {
     bytes: AtomicUsize,
     dropped: AtomicU64,
 }
 
-enum Entry {
-    Record(What),
+enum QueuedRecord {
+    Record(TraceEvent),
     Broadcast(Kind, Target, Batch),
     Delivered(DeliveredBatch),
     End,
 }
 
-impl Entry {
+impl QueuedRecord {
     fn bytes(&self) -> usize {
         match self {
-            Entry::Broadcast(_, _, batch) => batch.run().len(),
-            Entry::Delivered(delivered) => delivered.batch.run().len(),
-            Entry::Record(_) | Entry::End => 0,
+            QueuedRecord::Broadcast(_, _, batch) => batch.run().len(),
+            QueuedRecord::Delivered(delivered) => delivered.batch.run().len(),
+            QueuedRecord::Record(_) | QueuedRecord::End => 0,
         }
     }
 
     fn records(&self) -> u64 {
         match self {
-            Entry::Broadcast(_, _, batch) => batch.count().into(),
-            Entry::Delivered(delivered) => delivered.batch.count().into(),
-            Entry::Record(_) => 1,
-            Entry::End => 0,
+            QueuedRecord::Broadcast(_, _, batch) => batch.count().into(),
+            QueuedRecord::Delivered(delivered) => delivered.batch.count().into(),
+            QueuedRecord::Record(_) => 1,
+            QueuedRecord::End => 0,
         }
     }
 }
 
-impl Recorder {
-    /// Makes the file and starts the thread that writes it.
-    pub(super) fn start(recording: &Recording, node: &str, kinds: &[&str], clock: Clock) -> io::Result<Self> {
+impl TraceRecorder {
+    /// Creates the file and starts the writer thread.
+    pub(super) fn start(recording: &Recording, node: &str, kinds: &[&str], clock: NodeClock) -> io::Result<Self> {
         let file = private::file_options().write(true).create_new(true).open(&recording.path)?;
         let unix = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let epoch = u64::try_from(unix.as_nanos()).unwrap_or(u64::MAX).saturating_sub(clock.now().0);
-        let mut header = Header::new(trace::Clock::Wall, epoch, node);
+        let mut header = TraceHeader::new(trace::TimeBase::Wall, epoch, node);
         header.kinds = kinds.iter().map(|kind| (*kind).to_owned()).collect();
         let file = Writer::begin(BufWriter::with_capacity(256 << 10, file), &header)?;
         let (queue, entries) = flume::bounded(ENTRIES_MAX);
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(RecorderState::default());
         let (kinds, bytes_max, last) = (header.kinds, recording.bytes_max, (Time::ZERO, NOBODY));
-        let writing = Writing { file, kinds, bytes_max, shared: shared.clone(), last };
+        let writing = TraceOutput { file, kinds, bytes_max, shared: shared.clone(), last };
         let thread = Builder::new().name(format!("nw-{node}-trace")).spawn(move || {
             if let Err(error) = writing.run(&entries) {
-                log::error!(target: "nodewright::trace", "recording ends, the trace is not whole: {error}");
+                log::error!(target: "nodewright::trace", "recording ends, the trace is incomplete: {error}");
             }
         })?;
         let (user, event) = (recording.user, recording.event);
-        Ok(Recorder { user, event, queue, shared, thread: Mutex::new(Some(thread)) })
+        Ok(TraceRecorder { user, event, queue, shared, thread: Mutex::new(Some(thread)) })
     }
 
-    fn push(&self, at: Time, life: Life, entry: Entry) {
+    fn push(&self, at: Time, incarnation: Incarnation, entry: QueuedRecord) {
         let (bytes, records) = (entry.bytes(), entry.records());
         if self.shared.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes <= QUEUE_BYTES_MAX {
-            match self.queue.try_send((at, life, entry)) {
+            match self.queue.try_send((at, incarnation, entry)) {
                 Ok(()) => return,
                 Err(flume::TrySendError::Disconnected(_)) => return, // recording has ended
                 Err(flume::TrySendError::Full(_)) => {}
@@ -133,106 +130,115 @@ impl Recorder {
         self.shared.dropped.fetch_add(records, Ordering::Relaxed);
     }
 
-    /// Something happened to a life.
-    pub(super) fn record(&self, at: Time, life: Life, what: What) {
-        self.push(at, life, Entry::Record(what));
+    /// Records an event of `incarnation`.
+    pub(super) fn record(&self, at: Time, incarnation: Incarnation, what: TraceEvent) {
+        self.push(at, incarnation, QueuedRecord::Record(what));
     }
 
-    /// A component asks `via` to broadcast, or is about to.
-    pub(super) fn broadcast(&self, at: Time, life: Life, from: Kind, via: Kind, target: Target, batch: &Batch) {
+    /// Records a broadcast request to `via`, if it is from the user's component.
+    pub(super) fn broadcast(
+        &self,
+        at: Time,
+        incarnation: Incarnation,
+        from: Kind,
+        via: Kind,
+        target: Target,
+        batch: &Batch,
+    ) {
         if from == self.user {
-            self.push(at, life, Entry::Broadcast(via, target, batch.clone()));
+            self.push(at, incarnation, QueuedRecord::Broadcast(via, target, batch.clone()));
         }
     }
 
-    /// A component is about to be handed a batch.
-    pub(super) fn delivered(&self, at: Time, life: Life, to: Kind, delivered: &DeliveredBatch) {
+    /// Records a batch just before its delivery, if it is for the user's component.
+    pub(super) fn delivered(&self, at: Time, incarnation: Incarnation, to: Kind, delivered: &DeliveredBatch) {
         if to == self.user {
-            self.push(at, life, Entry::Delivered(delivered.clone()));
+            self.push(at, incarnation, QueuedRecord::Delivered(delivered.clone()));
         }
     }
 
-    /// A component publishes.
-    pub(super) fn published(&self, at: Time, life: Life, event: &AnyEvent) {
-        self.record(at, life, (self.event)(event));
+    /// Records a published event.
+    pub(super) fn published(&self, at: Time, incarnation: Incarnation, event: &AnyEvent) {
+        self.record(at, incarnation, (self.event)(event));
     }
 
-    /// A life learns of a peer; clients are not recorded, they come and go.
-    pub(super) fn peer(&self, at: Time, life: Life, change: &PeerChange) {
-        let what = match change {
-            PeerChange::Joined { life: peer, .. } => What::Joined { peer: *peer },
-            PeerChange::Ended { life: peer, why } => {
+    /// Records a peer change. Clients are skipped, because they connect and disconnect often.
+    pub(super) fn peer(&self, at: Time, incarnation: Incarnation, change: &PeerChange) {
+        let (peer, what) = match change {
+            PeerChange::Connected(_) | PeerChange::Disconnected(_) => return,
+            PeerChange::Known { incarnation: peer, .. } => (peer, TraceEvent::Joined { peer: *peer }),
+            PeerChange::Ended { incarnation: peer, why } => {
                 let why = match why {
-                    EndedWhy::Succeeded => EndWhy::Succeeded,
-                    EndedWhy::Decided => EndWhy::Decided,
-                    EndedWhy::Left => EndWhy::Left,
+                    EndReason::Restarted => TraceEndReason::Succeeded,
+                    EndReason::Excluded => TraceEndReason::Decided,
+                    EndReason::Left => TraceEndReason::Left,
                 };
-                What::Ended { peer: *peer, why }
+                (peer, TraceEvent::Ended { peer: *peer, why })
             }
         };
-        let (PeerChange::Joined { life: peer, .. } | PeerChange::Ended { life: peer, .. }) = change;
         if !peer.node.is_client() {
-            self.record(at, life, what);
+            self.record(at, incarnation, what);
         }
     }
 
-    /// What the links of the life `me` tell of their frames.
-    pub(super) fn frames(self: &Arc<Self>, me: Life) -> FrameWatch {
+    /// Returns an observer that records the link frames of the incarnation `me`.
+    pub(super) fn frames(self: &Arc<Self>, me: Incarnation) -> FrameObserver {
         let recorder = self.clone();
-        FrameWatch::new(move |at, passing, peer, header| {
+        FrameObserver::new(move |at, passing, peer, header| {
             if let Some(frame) = frame(header, peer) {
-                let what = if passing == Passing::Sent { What::Sent(frame) } else { What::Arrived(frame) };
+                let what =
+                    if passing == FrameDirection::Sent { TraceEvent::Sent(frame) } else { TraceEvent::Arrived(frame) };
                 recorder.record(at, me, what);
             }
         })
     }
 
-    /// Nothing more happens: waits until all is written.
+    /// Ends the recording and blocks until all records are written.
     pub(super) fn end(&self) {
-        // a full queue is being emptied, so this ends
-        let _ = self.queue.send((Time::ZERO, NOBODY, Entry::End));
+        // The writer keeps draining a full queue, so this cannot block forever.
+        let _ = self.queue.send((Time::ZERO, NOBODY, QueuedRecord::End));
         if let Some(thread) = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take() {
-            let _ = thread.join(); // it runs nobody's code but its own
+            let _ = thread.join(); // The thread runs no component or user code.
         }
     }
 }
 
-impl std::fmt::Debug for Recorder {
+impl std::fmt::Debug for TraceRecorder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Recorder")
     }
 }
 
-const NOBODY: Life = Life { node: crate::id::NodeId(0), incarnation: crate::id::Incarnation(0) };
+const NOBODY: Incarnation = Incarnation { node: crate::id::NodeId(0), number: crate::id::IncarnationNumber(0) };
 
-/// A frame as traces have it: none of what carries nothing, or is a client's.
-fn frame(header: &FrameHeader, peer: Life) -> Option<Frame> {
+/// Returns the trace id of a frame; `None` for probes, frames without a block, and frames of clients.
+fn frame(header: &FrameHeader, peer: Incarnation) -> Option<FrameId> {
     let lane = match header.lane {
         Lane::Probe => return None,
-        Lane::Control => trace::Lane::Control,
-        Lane::Data => trace::Lane::Data,
-        Lane::Bulk => trace::Lane::Bulk,
+        Lane::Control => trace::TraceLane::Control,
+        Lane::Data => trace::TraceLane::Data,
+        Lane::Bulk => trace::TraceLane::Bulk,
     };
     let FrameHeader { seq: number, component, block_bytes: bytes, .. } = *header;
-    let told = header.what == link::What::Block && !peer.node.is_client();
-    told.then_some(Frame { peer, lane, number, component: component.0, bytes })
+    let told = header.what == link::FrameKind::Block && !peer.node.is_client();
+    told.then_some(FrameId { peer, lane, number, component: component.0, bytes })
 }
 
-/// The thread that writes.
-struct Writing {
+/// State of the writer thread.
+struct TraceOutput {
     file: Writer<BufWriter<File>>,
     kinds: Vec<String>,
     bytes_max: u64,
-    shared: Arc<Shared>,
-    /// When and to whom the last entry happened.
-    last: (Time, Life),
+    shared: Arc<RecorderState>,
+    /// Time and incarnation of the last entry.
+    last: (Time, Incarnation),
 }
 
-/// Recording goes on, or the file has no room.
-type Room = io::Result<bool>;
+/// `Ok(true)` if recording continues, `Ok(false)` if the file is full.
+type TraceBudget = io::Result<bool>;
 
-impl Writing {
-    fn run(mut self, entries: &flume::Receiver<(Time, Life, Entry)>) -> io::Result<()> {
+impl TraceOutput {
+    fn run(mut self, entries: &flume::Receiver<(Time, Incarnation, QueuedRecord)>) -> io::Result<()> {
         let mut unflushed: Option<Instant> = None;
         loop {
             let entry = match unflushed {
@@ -247,14 +253,14 @@ impl Writing {
                     }
                 },
             };
-            let (at, life, entry) = entry.unwrap_or((self.last.0, self.last.1, Entry::End));
-            let over = matches!(entry, Entry::End);
+            let (at, incarnation, entry) = entry.unwrap_or((self.last.0, self.last.1, QueuedRecord::End));
+            let over = matches!(entry, QueuedRecord::End);
             if !over {
-                self.last = (at, life);
+                self.last = (at, incarnation);
             }
             self.shared.bytes.fetch_sub(entry.bytes(), Ordering::Relaxed);
             let records = self.shared.dropped.swap(0, Ordering::Relaxed);
-            let room = (records == 0 || self.push(What::Dropped { records })?) && self.write(entry)?;
+            let room = (records == 0 || self.push(TraceEvent::Dropped { records })?) && self.write(entry)?;
             if over || !room {
                 return self.file.finish().map(drop);
             }
@@ -266,45 +272,46 @@ impl Writing {
         }
     }
 
-    fn write(&mut self, entry: Entry) -> Room {
+    fn write(&mut self, entry: QueuedRecord) -> TraceBudget {
         match entry {
-            Entry::Record(what) => return self.push(what),
-            Entry::Broadcast(via, target, batch) => {
+            QueuedRecord::Record(what) => return self.push(what),
+            QueuedRecord::Broadcast(via, target, batch) => {
                 let via = self.kind(via);
                 let to = if let Target::Node(to) = target { Some(to) } else { None };
                 for message in batch.iter() {
-                    if !self.push(What::Broadcast { via: via.clone(), to, body: body(message) })? {
+                    if !self.push(TraceEvent::Broadcast { via: via.clone(), to, body: body(message) })? {
                         return Ok(false);
                     }
                 }
             }
-            Entry::Delivered(delivered) => {
+            QueuedRecord::Delivered(delivered) => {
                 let vector = delivered.stamp.vector.iter().flat_map(|vector| vector.iter());
-                let vector: Vec<_> = vector.take(VECTOR_MAX + 1).map(|(life, n)| (life.to_string(), *n)).collect();
+                let vector: Vec<_> =
+                    vector.take(VECTOR_MAX + 1).map(|(incarnation, n)| (incarnation.to_string(), *n)).collect();
                 let vector = if vector.len() > VECTOR_MAX { Vec::new() } else { vector };
                 for (index, message) in delivered.batch.iter().enumerate() {
                     let index = index as u32;
                     let id = MessageId { index: delivered.id.index + index, ..delivered.id };
                     let lamport = delivered.stamp.lamport.map(|first| first + u64::from(index));
-                    let stamp = Stamp { lamport, vector: vector.clone() };
-                    if !self.push(What::Delivered { id, body: body(message), stamp })? {
+                    let stamp = TraceTimestamps { lamport, vector: vector.clone() };
+                    if !self.push(TraceEvent::Delivered { id, body: body(message), stamp })? {
                         return Ok(false);
                     }
                 }
             }
-            Entry::End => {}
+            QueuedRecord::End => {}
         }
         Ok(true)
     }
 
-    /// Writes a record, or the mark that there is no room for it.
-    fn push(&mut self, what: What) -> Room {
-        let (Time(at), life) = self.last;
+    /// Writes a record, or the `Full` marker if the file has reached its limit.
+    fn push(&mut self, what: TraceEvent) -> TraceBudget {
+        let (Time(at), incarnation) = self.last;
         let room = self.file.bytes() + RESERVE_BYTES <= self.bytes_max;
-        let what = if room { what } else { What::Full { bytes_max: self.bytes_max } };
-        self.file.push(&Record { at, life, what })?;
+        let what = if room { what } else { TraceEvent::Full { bytes_max: self.bytes_max } };
+        self.file.push(&TraceRecord { at, incarnation, what })?;
         if !room {
-            log::warn!(target: "nodewright::trace", "the trace has its {} bytes: recording ends", self.bytes_max);
+            log::warn!(target: "nodewright::trace", "the trace is full at {} bytes: recording ends", self.bytes_max);
         }
         Ok(room)
     }
@@ -315,7 +322,7 @@ impl Writing {
     }
 }
 
-/// A user's message as a trace has it, without its head.
+/// Returns the trace text of a user's message, without its header.
 fn body(message: &[u8]) -> String {
     let (Content::Bytes(body) | Content::Typed(_, body)) = Content::take(message).unwrap_or(Content::Bytes(message));
     text(body)
@@ -326,16 +333,16 @@ mod tests {
     use super::*;
     use crate::codec::BatchBuilder;
     use crate::id::NodeId;
-    use crate::trace::{Tail, Trace};
+    use crate::trace::{Trace, TraceEnd};
     use std::io::BufReader;
 
-    const ME: Life = Life { node: NodeId(7), incarnation: crate::id::Incarnation(1) };
+    const ME: Incarnation = Incarnation { node: NodeId(7), number: crate::id::IncarnationNumber(1) };
     const APP: Kind = Kind::of("app");
 
     fn recording(name: &str, bytes_max: u64) -> Recording {
         let path = std::env::temp_dir().join(format!("nodewright-recorder-{name}-{}.trace", std::process::id()));
         _ = std::fs::remove_file(&path);
-        Recording { path, bytes_max, user: APP, event: |_| What::Healed }
+        Recording { path, bytes_max, user: APP, event: |_| TraceEvent::Healed }
     }
 
     fn batch(bytes: usize) -> Batch {
@@ -344,9 +351,10 @@ mod tests {
         builder.take().expect("a message")
     }
 
-    /// What `act` records, as it is in the file.
-    fn recorded(recording: &Recording, act: impl FnOnce(&Recorder)) -> (Trace, u64) {
-        let recorder = Recorder::start(recording, "alpha", &["uniform", "app"], Clock::start()).expect("a file");
+    /// Runs `act` and returns the recorded trace and its file size.
+    fn recorded(recording: &Recording, act: impl FnOnce(&TraceRecorder)) -> (Trace, u64) {
+        let recorder =
+            TraceRecorder::start(recording, "alpha", &["uniform", "app"], NodeClock::start()).expect("a file");
         act(&recorder);
         recorder.end();
         let file = File::open(&recording.path).expect("it is there");
@@ -356,7 +364,7 @@ mod tests {
         (trace, bytes)
     }
 
-    fn broadcast(recorder: &Recorder, at: u64, bytes: usize) {
+    fn broadcast(recorder: &TraceRecorder, at: u64, bytes: usize) {
         recorder.broadcast(Time(at), ME, APP, Kind::of("uniform"), Target::All, &batch(bytes));
     }
 
@@ -368,11 +376,12 @@ mod tests {
             broadcast(recorder, 3, QUEUE_BYTES_MAX);
             broadcast(recorder, 4, 3);
         });
-        let dropped = |record: &Record| if let What::Dropped { records } = record.what { Some(records) } else { None };
+        let dropped =
+            |record: &TraceRecord| if let TraceEvent::Dropped { records } = record.what { Some(records) } else { None };
         assert_eq!(trace.records.iter().filter_map(dropped).sum::<u64>(), 2);
-        let kept = trace.records.iter().filter(|record| matches!(record.what, What::Broadcast { .. })).count();
-        assert_eq!((kept, trace.tail), (2, Tail::Finished));
-        assert!(matches!(&trace.records[0].what, What::Broadcast { via, .. } if via == "uniform"));
+        let kept = trace.records.iter().filter(|record| matches!(record.what, TraceEvent::Broadcast { .. })).count();
+        assert_eq!((kept, trace.tail), (2, TraceEnd::Finished));
+        assert!(matches!(&trace.records[0].what, TraceEvent::Broadcast { via, .. } if via == "uniform"));
     }
 
     #[test]
@@ -383,7 +392,7 @@ mod tests {
                 broadcast(recorder, at, 100);
             }
         });
-        assert_eq!(trace.records.last().map(|record| &record.what), Some(&What::Full { bytes_max: 1 << 20 }));
+        assert_eq!(trace.records.last().map(|record| &record.what), Some(&TraceEvent::Full { bytes_max: 1 << 20 }));
         assert!((1 << 19..=1 << 20).contains(&bytes), "{bytes}");
     }
 
@@ -391,7 +400,7 @@ mod tests {
     fn a_trace_is_never_written_over() {
         let recording = recording("over", 1 << 20);
         std::fs::write(&recording.path, "precious").expect("a file");
-        assert!(Recorder::start(&recording, "alpha", &[], Clock::start()).is_err());
+        assert!(TraceRecorder::start(&recording, "alpha", &[], NodeClock::start()).is_err());
         assert_eq!(std::fs::read(&recording.path).expect("it is there"), b"precious");
         std::fs::remove_file(&recording.path).expect("it is there");
     }

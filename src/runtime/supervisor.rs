@@ -1,44 +1,44 @@
-//! The node's own thread: begins lives and ends them.
+//! The supervisor thread, which starts and ends the node's incarnations.
 
-use super::incarnation::Incarnations;
-use super::live::Live;
-use super::network::Entry;
-use super::node::{Ended, Node, Notice, Now};
-use super::notice::NewLife;
-use super::{FirstLife, StartError, thread};
-use crate::component::{Boot, Item};
+use super::active_incarnation::ActiveIncarnation;
+use super::events::NodeRestarted;
+use super::incarnation_number::IncarnationCounter;
+use super::network::LinkSink;
+use super::node::{ExitReason, NodePhase, NodeShared, SupervisorEvent};
+use super::{FirstStart, RuntimeStartError, component_thread};
+use crate::component::{ErasedInput, StartInfo};
 use crate::error::{CallError, Fault};
 use crate::event::AnyEvent;
-use crate::id::Life;
+use crate::id::Incarnation;
 use crate::time::Time;
-use crate::trace::What;
-use crate::transport::{Bound, Links};
+use crate::trace::TraceEvent;
+use crate::transport::{BoundLinks, Links};
 use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-/// How often a node may begin a new life before it gives up.
-const LIVES_MAX: usize = 5;
-/// In which time.
-const LIVES_WITHIN: Duration = Duration::from_secs(60);
-/// Rest before the second new life within that time; it doubles.
+/// Maximum number of restarts before the node gives up.
+const RESTARTS_MAX: usize = 5;
+/// Time span in which the restarts are counted.
+const RESTART_PERIOD: Duration = Duration::from_secs(60);
+/// Pause before the second restart within that span. Doubles with each further restart.
 const REST: Duration = Duration::from_millis(50);
 
-/// How often something may begin anew within a time.
-pub(super) struct Budget {
+/// Limits the number of restarts within a time span. The pause before each restart gets longer.
+pub(super) struct RestartBudget {
     max: usize,
     within: Duration,
     rest: Duration,
     taken: VecDeque<Time>,
 }
 
-impl Budget {
+impl RestartBudget {
     pub(super) fn new(max: usize, within: Duration, rest: Duration) -> Self {
-        Budget { max, within, rest, taken: VecDeque::new() }
+        RestartBudget { max, within, rest, taken: VecDeque::new() }
     }
 
-    /// How long to rest before beginning anew; `None` if it happened too often.
+    /// Counts a restart and returns the pause before it. Returns `None` if the budget is used up.
     pub(super) fn take(&mut self, now: Time) -> Option<Duration> {
         while self.taken.front().is_some_and(|taken| now.since(*taken) > self.within) {
             self.taken.pop_front();
@@ -52,38 +52,47 @@ impl Budget {
     }
 }
 
-/// Longest reason that a trace is told.
+/// Maximum length of a failure reason in the trace, in characters.
 const TOLD_CHARS_MAX: usize = 200;
 
-/// How long a new life tries to listen on the old one's port.
-const BIND_WITHIN: Duration = Duration::from_secs(10);
+/// How long a new incarnation tries to bind the previous incarnation's port.
+const BIND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A life with its threads.
-struct Begun {
-    live: Arc<Live>,
+/// An incarnation with its threads.
+struct RunningThreads {
+    live: Arc<ActiveIncarnation>,
     threads: Vec<JoinHandle<()>>,
-    /// What measures the machine's load, where a component wants it.
+    /// The thread that measures the machine's load, if a component wants samples.
     load: Option<JoinHandle<()>>,
 }
 
 pub(super) struct Supervisor {
-    node: Arc<Node>,
-    notices: flume::Receiver<Notice>,
-    incarnations: Incarnations,
-    budget: Budget,
+    node: Arc<NodeShared>,
+    notices: flume::Receiver<SupervisorEvent>,
+    incarnation_counter: IncarnationCounter,
+    budget: RestartBudget,
 }
 
 impl Supervisor {
-    pub(super) fn new(node: Arc<Node>, notices: flume::Receiver<Notice>, incarnations: Incarnations) -> Self {
-        Supervisor { node, notices, incarnations, budget: Budget::new(LIVES_MAX, LIVES_WITHIN, REST) }
+    pub(super) fn new(
+        node: Arc<NodeShared>,
+        notices: flume::Receiver<SupervisorEvent>,
+        incarnation_counter: IncarnationCounter,
+    ) -> Self {
+        Supervisor {
+            node,
+            notices,
+            incarnation_counter,
+            budget: RestartBudget::new(RESTARTS_MAX, RESTART_PERIOD, REST),
+        }
     }
 
-    /// Runs the node to its end; `started` is told how the first life began.
+    /// Runs the node until it stops. `started` receives the result of the first start.
     pub(super) fn run(
         mut self,
-        first: FirstLife,
-        started: &flume::Sender<Result<(), StartError>>,
-    ) -> Result<(), Ended> {
+        first: FirstStart,
+        started: &flume::Sender<Result<(), RuntimeStartError>>,
+    ) -> Result<(), ExitReason> {
         let begun = self.begin(first.me, first.bound, None, "start");
         let (mut begun, result) = match begun {
             Ok(begun) => (Some(begun), Ok(())),
@@ -101,10 +110,10 @@ impl Supervisor {
         if !refused {
             log::info!(target: "nodewright::runtime", "{} is stopped", self.node.options.name);
         }
-        self.node.set_now(Now::Stopped);
+        self.node.set_now(NodePhase::Stopped);
         // Calls that are open may have taken effect, so `Stopping` would be wrong.
-        self.node.calls.end(&CallError::Ended("the node stopped".into()));
-        self.node.board.close();
+        self.node.calls.end(&CallError::PeerGone("the node stopped".into()));
+        self.node.event_bus.close();
         self.node.watchers.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.node.stop_pools();
         if let Some(recorder) = &self.node.recorder {
@@ -113,8 +122,8 @@ impl Supervisor {
         ended
     }
 
-    /// Sees a life to its end; the next one, or `None` when the user stopped.
-    fn watch(&mut self, begun: Begun) -> Result<Option<Begun>, Ended> {
+    /// Supervises an incarnation until it ends. Returns the next incarnation, or `None` if the user stopped the node.
+    fn watch(&mut self, begun: RunningThreads) -> Result<Option<RunningThreads>, ExitReason> {
         let here = begun.live.me;
         let mut deadline = self.node.calls.expire(self.node.clock.now());
         loop {
@@ -123,24 +132,24 @@ impl Supervisor {
                 None => self.notices.recv().ok(),
             };
             match notice {
-                None | Some(Notice::Deadline) => deadline = self.node.calls.expire(self.node.clock.now()),
-                Some(Notice::Stop) => {
+                None | Some(SupervisorEvent::Deadline) => deadline = self.node.calls.expire(self.node.clock.now()),
+                Some(SupervisorEvent::Stop) => {
                     self.stop(begun);
                     return Ok(None);
                 }
-                Some(Notice::Fell { life, component, fault }) if life == here => {
+                Some(SupervisorEvent::Failed { incarnation, component, fault }) if incarnation == here => {
                     if let Fault::Stop(why) = fault {
                         self.stop(begun);
-                        return Err(Ended::Asked { component, why });
+                        return Err(ExitReason::Asked { component, why });
                     }
                     let why = format!("{component}: {fault}");
                     let told = why.chars().take(TOLD_CHARS_MAX).collect();
-                    return self.anew(begun, 0, why, What::Failed { why: told });
+                    return self.restart_node(begun, 0, why, TraceEvent::Failed { why: told });
                 }
-                Some(Notice::Outlived { life, at_least, why }) if life == here => {
-                    return self.anew(begun, at_least, why, What::Outlived);
+                Some(SupervisorEvent::Superseded { incarnation, at_least, why }) if incarnation == here => {
+                    return self.restart_node(begun, at_least, why, TraceEvent::Superseded);
                 }
-                Some(Notice::Fell { .. } | Notice::Outlived { .. }) => {} // of an earlier life
+                Some(SupervisorEvent::Failed { .. } | SupervisorEvent::Superseded { .. }) => {} // earlier incarnation
             }
         }
     }
@@ -149,26 +158,32 @@ impl Supervisor {
     ///
     /// 1. every mailbox gets `Started` before anything else can reach it;
     /// 2. components can send, although no connection exists yet: what they send is queued;
-    /// 3. connections begin. A component that runs in place may answer the first message at once;
+    /// 3. connections start. A component that runs inline may answer the first message at once;
     /// 4. the components' threads run.
-    fn begin(&self, me: Life, bound: Option<Bound>, old: Option<Life>, why: &str) -> Result<Begun, StartError> {
+    fn begin(
+        &self,
+        me: Incarnation,
+        bound: Option<BoundLinks>,
+        old: Option<Incarnation>,
+        why: &str,
+    ) -> Result<RunningThreads, RuntimeStartError> {
         let (voters, voter) = bound.as_ref().map_or((1, true), |bound| (bound.voters, bound.voter));
-        let boot = Boot { me, name: self.node.options.name.clone(), voters, voter };
-        self.node.board.begin(me);
-        let live = Live::new(self.node.clone(), boot);
+        let start_info = StartInfo { me, name: self.node.options.name.clone(), voters, voter };
+        self.node.event_bus.begin(me);
+        let live = ActiveIncarnation::new(self.node.clone(), start_info);
         for mailbox in &live.mailboxes {
-            mailbox.queue(Item::Started(live.boot.clone()));
+            mailbox.queue(ErasedInput::Started(live.start_info.clone()));
         }
-        live.record(What::Started { name: self.node.options.name.to_string(), voter });
-        let mut begun = Begun { live: live.clone(), threads: Vec::new(), load: None };
+        live.record(TraceEvent::Started { name: self.node.options.name.to_string(), voter });
+        let mut begun = RunningThreads { live: live.clone(), threads: Vec::new(), load: None };
         // Closed when the components may run.
         let (gate, closed) = flume::bounded::<()>(0);
         for (index, factory) in self.node.stack.factories.iter().enumerate() {
-            let (life, closed) = (live.clone(), closed.clone());
+            let (incarnation, closed) = (live.clone(), closed.clone());
             let name = format!("nw-{}-{}", self.node.options.name, factory.manifest().name);
             let thread = Builder::new().name(name).spawn(move || {
                 let _ = closed.recv();
-                thread::run(&life, index);
+                component_thread::run(&incarnation, index);
             });
             match thread {
                 Ok(thread) => {
@@ -179,17 +194,18 @@ impl Supervisor {
                     live.end();
                     drop(gate);
                     end(begun, false);
-                    return Err(StartError::Thread(error));
+                    return Err(RuntimeStartError::Thread(error));
                 }
             }
         }
         if let Some(bound) = bound {
-            let started = Links::prepare(bound, Arc::new(Entry { live: Arc::downgrade(&live) })).and_then(|prepared| {
-                live.linked(Box::new(prepared.links()));
-                #[cfg(test)]
-                std::thread::sleep(self.node.options.pause_before_connections);
-                prepared.start()
-            });
+            let started =
+                Links::prepare(bound, Arc::new(LinkSink { live: Arc::downgrade(&live) })).and_then(|prepared| {
+                    live.linked(Box::new(prepared.links()));
+                    #[cfg(test)]
+                    std::thread::sleep(self.node.options.pause_before_connections);
+                    prepared.start()
+                });
             if let Err(error) = started {
                 live.end();
                 drop(gate);
@@ -202,14 +218,14 @@ impl Supervisor {
             Err(error) => {
                 drop(gate);
                 end(begun, false);
-                return Err(StartError::Thread(error));
+                return Err(RuntimeStartError::Thread(error));
             }
         }
         drop(gate);
         log::info!(target: "nodewright::runtime", "{} started as {me}: {why}", self.node.options.name);
-        super::counters::count(&self.node.counts.lives);
-        live.publish(AnyEvent::new(NewLife { old, new: me, why: why.to_owned() }));
-        self.node.set_now(Now::Lives(live));
+        super::counters::count(&self.node.counts.incarnations);
+        live.publish(AnyEvent::new(NodeRestarted { old, new: me, why: why.to_owned() }));
+        self.node.set_now(NodePhase::Running(live));
         let mut watchers = self.node.watchers.lock().unwrap_or_else(PoisonError::into_inner);
         watchers.retain(|watcher| watcher.send(me).is_ok());
         drop(watchers);
@@ -217,29 +233,35 @@ impl Supervisor {
     }
 
     /// Ends the present incarnation as a crash does, and starts the next one.
-    fn anew(&mut self, begun: Begun, at_least: u64, why: String, what: What) -> Result<Option<Begun>, Ended> {
+    fn restart_node(
+        &mut self,
+        begun: RunningThreads,
+        at_least: u64,
+        why: String,
+        what: TraceEvent,
+    ) -> Result<Option<RunningThreads>, ExitReason> {
         let (old, live) = (begun.live.me, begun.live.clone());
         log::warn!(target: "nodewright::runtime", "{} ({old}) ended: {why}; restarting", self.node.options.name);
-        self.node.set_now(Now::Between);
+        self.node.set_now(NodePhase::Between);
         end(begun, false);
         live.record(what);
         drop(live);
-        self.node.calls.end(&CallError::Ended(format!("{old} is over: {why}")));
+        self.node.calls.end(&CallError::PeerGone(format!("{old} ended: {why}")));
         let Some(rest) = self.budget.take(self.node.clock.now()) else {
-            return Err(Ended::FellTooOften { lives: LIVES_MAX, within: LIVES_WITHIN, why });
+            return Err(ExitReason::FailedTooOften { incarnations: RESTARTS_MAX, within: RESTART_PERIOD, why });
         };
         if self.rest(rest) {
             return Ok(None);
         }
-        let failed = |error: StartError| Ended::NoNewLife(error.to_string());
-        let incarnation = self.incarnations.next(at_least).map_err(|error| failed(error.into()))?;
-        let me = Life { node: old.node, incarnation };
+        let failed = |error: RuntimeStartError| ExitReason::RestartFailed(error.to_string());
+        let incarnation_number = self.incarnation_counter.next(at_least).map_err(|error| failed(error.into()))?;
+        let me = Incarnation { node: old.node, number: incarnation_number };
         let begun_binding = self.node.clock.now();
         loop {
             match self.node.options.bind(me, self.node.recorder.as_ref()) {
                 Ok(bound) => return self.begin(me, bound, Some(old), &why).map(Some).map_err(failed),
-                // Whoever holds the old life's port for a moment lets go of it.
-                Err(_) if self.node.clock.now().since(begun_binding) < BIND_WITHIN => {
+                // The port may still be in use for a short time.
+                Err(_) if self.node.clock.now().since(begun_binding) < BIND_TIMEOUT => {
                     if self.rest(REST) {
                         return Ok(None);
                     }
@@ -249,39 +271,38 @@ impl Supervisor {
         }
     }
 
-    /// Rests; true if the user meanwhile asked to stop. What else comes is of
-    /// the old life.
+    /// Sleeps, and returns true if the user requests a stop meanwhile. Other events belong to the old incarnation
+    /// and are dropped.
     fn rest(&self, rest: Duration) -> bool {
         let until = self.node.clock.instant(self.node.clock.now() + rest);
         while let Ok(notice) = self.notices.recv_deadline(until) {
-            if let Notice::Stop = notice {
+            if let SupervisorEvent::Stop = notice {
                 return true;
             }
         }
         false
     }
 
-    /// Stops gracefully: what stands above stops first, each component after
-    /// it has handled what came before.
-    fn stop(&self, begun: Begun) {
-        self.node.set_now(Now::Stopped);
-        let Begun { live, mut threads, load } = begun;
+    /// Stops the components gracefully, in reverse start order. Each component handles its queued items first.
+    fn stop(&self, begun: RunningThreads) {
+        self.node.set_now(NodePhase::Stopped);
+        let RunningThreads { live, mut threads, load } = begun;
         while let Some(thread) = threads.pop() {
-            live.mailboxes[threads.len()].queue(Item::Stop);
-            // Its panics are caught inside.
+            live.mailboxes[threads.len()].queue(ErasedInput::Stop);
+            // The thread catches the component's panics.
             let _ = thread.join();
         }
-        end(Begun { live: live.clone(), threads, load }, true);
-        live.record(What::Stopped);
+        end(RunningThreads { live: live.clone(), threads, load }, true);
+        live.record(TraceEvent::Stopped);
     }
 }
 
-fn end(begun: Begun, leaving: bool) {
+fn end(begun: RunningThreads, leaving: bool) {
     begun.live.end();
     begun.live.network().stop(leaving);
     begun.live.close_streams();
     for thread in begun.threads.into_iter().chain(begun.load) {
-        // Its panics are caught inside.
+        // The thread catches the component's panics.
         let _ = thread.join();
     }
 }
@@ -293,7 +314,7 @@ mod tests {
     #[test]
     fn a_budget_rests_longer_each_time_and_ends() {
         let second = Duration::from_secs(1);
-        let mut budget = Budget::new(3, 30 * second, second);
+        let mut budget = RestartBudget::new(3, 30 * second, second);
         let at = |s| Time::ZERO + s * second;
         assert_eq!(budget.take(at(0)), Some(Duration::ZERO));
         assert_eq!(budget.take(at(1)), Some(second));

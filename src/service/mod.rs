@@ -1,5 +1,5 @@
-//! Services: what is built on the protocols. None imports another; what two of
-//! them share belongs in [`protocol`](crate::protocol).
+//! Services built on the protocols. Services never import each other; shared code belongs in
+//! [`protocol`](crate::protocol).
 
 #[cfg(feature = "documents")]
 pub mod documents;

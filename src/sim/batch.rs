@@ -1,61 +1,61 @@
-//! Many seeds on all cores. What comes out does not depend on how many there
-//! are: worlds share nothing, and results are taken in the order of the seeds.
+//! Runs many seeds on all cores. The result does not depend on the number of cores: worlds share no state, and results
+//! are combined in the order of the seeds.
 
 use super::check::Violation;
-use super::outcome::Outcome;
-use super::world::Counts;
+use super::outcome::RunResult;
+use super::world::EventCounts;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What the worlds of a batch came to.
+/// The combined results of all worlds of a [`ParallelRun`].
 #[derive(Clone, Debug, Default)]
-pub struct Tally {
+pub struct SeedSummary {
     /// Worlds that were run.
     pub seeds: u64,
     /// Worlds in which a property did not hold.
     pub violations: u64,
-    /// The first of them.
+    /// The lowest failing seed and its violation.
     pub first_bad: Option<(u64, Violation)>,
-    /// What happened in all worlds together.
-    pub counts: Counts,
+    /// Event counts, summed over all worlds.
+    pub counts: EventCounts,
     /// The worlds' trace hashes, combined in the order of the seeds.
     pub trace_hash: u64,
 }
 
-/// How a batch is run: see [`Batch::run`].
-pub struct Batch<'a> {
+/// Options for running many seeds in parallel: see [`ParallelRun::run`].
+pub struct ParallelRun<'a> {
     /// The seeds.
     pub range: Range<u64>,
-    /// Threads; 0 for one a core.
+    /// Number of threads; 0 means one per core.
     pub threads: usize,
-    /// Whether seeds after the first bad one are left out.
+    /// Whether to skip the seeds after the first failing seed.
     pub until_first_bad: bool,
-    /// Told how many worlds are done, now and then, from any thread.
+    /// Called from any worker thread with the number of finished worlds.
     pub progress: Option<&'a (dyn Fn(u64) + Sync)>,
 }
 
-struct Done {
+struct SeedResult {
     seed: u64,
     hash: u64,
     violation: Option<Violation>,
 }
 
-impl Batch<'_> {
-    /// The seeds of `range` on all cores.
+impl ParallelRun<'_> {
+    /// Returns options that run all seeds of `range` on all cores.
     pub fn of(range: Range<u64>) -> Self {
-        Batch { range, threads: 0, until_first_bad: false, progress: None }
+        ParallelRun { range, threads: 0, until_first_bad: false, progress: None }
     }
 
     /// Runs a world for each seed. A world that panics has violated the
     /// property "no panic".
-    pub fn run<R: Into<Outcome>>(&self, world: impl Fn(u64) -> R + Sync) -> Tally {
+    pub fn run<R: Into<RunResult>>(&self, world: impl Fn(u64) -> R + Sync) -> SeedSummary {
         let cores = || std::thread::available_parallelism().map_or(1, usize::from);
         let threads = if self.threads == 0 { cores() } else { self.threads };
         let (next, first_bad, finished) =
             (AtomicU64::new(self.range.start), AtomicU64::new(u64::MAX), AtomicU64::new(0));
         let work = || {
-            let (mut done, mut counts) = (Vec::new(), Counts::new());
+            let (mut done, mut counts) = (Vec::new(), EventCounts::new());
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
                 let enough = self.until_first_bad && seed > first_bad.load(Ordering::Relaxed);
@@ -73,13 +73,13 @@ impl Batch<'_> {
                 if violation.is_some() {
                     first_bad.fetch_min(seed, Ordering::Relaxed);
                 }
-                done.push(Done { seed, hash, violation });
+                done.push(SeedResult { seed, hash, violation });
                 if let Some(progress) = self.progress {
                     progress(finished.fetch_add(1, Ordering::Relaxed) + 1);
                 }
             }
         };
-        let (mut all, mut counts) = (Vec::new(), Counts::new());
+        let (mut all, mut counts) = (Vec::new(), EventCounts::new());
         std::thread::scope(|scope| {
             let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
             for worker in workers {
@@ -93,9 +93,9 @@ impl Batch<'_> {
     }
 }
 
-fn tally(all: Vec<Done>, counts: Counts) -> Tally {
-    let mut tally = Tally { counts, ..Tally::default() };
-    for Done { seed, hash, violation } in all {
+fn tally(all: Vec<SeedResult>, counts: EventCounts) -> SeedSummary {
+    let mut tally = SeedSummary { counts, ..SeedSummary::default() };
+    for SeedResult { seed, hash, violation } in all {
         tally.seeds += 1;
         tally.trace_hash = (tally.trace_hash.rotate_left(7) ^ hash).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         if let Some(violation) = violation {
@@ -106,7 +106,7 @@ fn tally(all: Vec<Done>, counts: Counts) -> Tally {
     tally
 }
 
-fn add(counts: &mut Counts, more: Counts) {
+fn add(counts: &mut EventCounts, more: EventCounts) {
     for (what, count) in more {
         *counts.entry(what).or_insert(0) += count;
     }
@@ -115,35 +115,35 @@ fn add(counts: &mut Counts, more: Counts) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::Trace;
+    use crate::sim::SimTrace;
 
-    fn outcome(seed: u64) -> Outcome {
+    fn outcome(seed: u64) -> RunResult {
         let result = if seed % 10 == 7 { Err(Violation::new("sevens", seed.to_string())) } else { Ok(()) };
-        let mut trace = Trace::default();
+        let mut trace = SimTrace::default();
         trace.mix(seed);
-        Outcome { result, counts: Counts::from([("worlds", 1)]), trace }
+        RunResult { result, counts: EventCounts::from([("worlds", 1)]), trace }
     }
 
     #[test]
     fn the_order_of_results_is_that_of_the_seeds() {
-        let tally = |threads| Batch { threads, ..Batch::of(3..100) }.run(outcome);
+        let tally = |threads| ParallelRun { threads, ..ParallelRun::of(3..100) }.run(outcome);
         let (one, many) = (tally(1), tally(5));
         assert_eq!((one.seeds, one.violations, one.counts["worlds"]), (97, 10, 97));
         assert_eq!(one.first_bad, Some((7, Violation::new("sevens", "7"))));
         assert_eq!((one.trace_hash, &one.first_bad), (many.trace_hash, &many.first_bad));
-        assert_ne!(one.trace_hash, Batch::of(3..99).run(outcome).trace_hash);
+        assert_ne!(one.trace_hash, ParallelRun::of(3..99).run(outcome).trace_hash);
     }
 
     #[test]
     fn a_batch_may_end_with_its_first_bad_seed() {
-        let tally = Batch { threads: 4, until_first_bad: true, ..Batch::of(8..10_000) }.run(outcome);
+        let tally = ParallelRun { threads: 4, until_first_bad: true, ..ParallelRun::of(8..10_000) }.run(outcome);
         assert_eq!(tally.first_bad.map(|(seed, _)| seed), Some(17));
         assert!(tally.seeds < 1000);
     }
 
     #[test]
     fn a_panic_is_a_violation_of_its_seed() {
-        let tally = Batch::of(0..9).run(|seed| {
+        let tally = ParallelRun::of(0..9).run(|seed| {
             assert_ne!(seed, 5, "planted");
             outcome(seed)
         });

@@ -1,21 +1,21 @@
-//! What may go wrong in a world, each fault on or off by itself.
+//! The faults of a world. Each fault can be enabled separately.
 
 use super::disk::DiskFaults;
 use std::time::Duration;
 
-/// A fault that strikes again and again and lasts for a while.
+/// A fault that is injected repeatedly and lasts for a while.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct Spell {
-    /// Mean time between two strikes.
+pub struct RecurringFault {
+    /// Mean time between two injections.
     pub every: Duration,
-    /// Longest time that one lasts (a clock's jump: longest way).
+    /// Maximum duration of the fault; for a clock jump, the maximum distance.
     pub lasting: Duration,
 }
 
 /// The faults of a world's chaos phase. Probabilities are between 0 and 1.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Faults {
-    /// Shortest and longest time that a frame is under way.
+pub struct FaultPlan {
+    /// Minimum and maximum network delay of a frame.
     pub delay: (Duration, Duration),
     /// Probability that a frame is lost.
     pub loss: f64,
@@ -23,44 +23,39 @@ pub struct Faults {
     pub duplication: f64,
     /// Probability that a frame is overtaken by later ones.
     pub reordering: f64,
-    /// Mean time between two cuts of a session, anywhere.
+    /// Mean time between two broken sessions in the whole world.
     pub cuts: Option<Duration>,
     /// Some nodes cannot reach others.
-    pub partitions: Option<Spell>,
+    pub partitions: Option<RecurringFault>,
     /// Whether partitions may stop only one direction.
     pub one_way: bool,
-    /// A node handles nothing, while its clock goes on.
-    pub pauses: Option<Spell>,
-    /// A node loses its memory; `lasting` is the longest time until its next
-    /// life.
-    pub crashes: Option<Spell>,
-    /// Whether crashes fall between the effects of one step (else between
-    /// steps).
+    /// A node is paused, while its clock keeps running.
+    pub pauses: Option<RecurringFault>,
+    /// A node crashes and loses its memory; `lasting` is the longest time until its restart.
+    pub crashes: Option<RecurringFault>,
+    /// Whether crashes may also happen between the effects of one step, instead of only between steps.
     pub crashes_between_effects: bool,
-    /// Probability that a crashed node's next life has its disk; else it has an
-    /// empty one.
+    /// Probability that a crashed node restarts with its disk instead of an empty disk.
     pub disk_kept: f64,
-    /// What else may go wrong with disks.
+    /// Further disk faults.
     pub disk: DiskFaults,
-    /// Most nodes that are at one time down, or up again but not yet ready
-    /// (see [`super::World::ready_when`]). A crash or a decision of the peers
-    /// counts; this is the `f` that protocols are judged under, so the chaos
-    /// keeps it.
+    /// Maximum number of nodes that are down, or restarted but not yet ready (see [`super::World::set_ready_check`]).
+    /// Both crashed and excluded nodes count. This is the `f` that protocols assume, so the chaos phase respects it.
     pub down_max: usize,
     /// A node's clock jumps forward.
-    pub jumps: Option<Spell>,
+    pub jumps: Option<RecurringFault>,
 }
 
-impl Default for Faults {
+impl Default for FaultPlan {
     fn default() -> Self {
-        Faults::none()
+        FaultPlan::none()
     }
 }
 
-impl Faults {
+impl FaultPlan {
     /// No fault: frames take 50 us to 1 ms and keep their order.
     pub fn none() -> Self {
-        Faults {
+        FaultPlan {
             delay: (Duration::from_micros(50), Duration::from_millis(1)),
             loss: 0.0,
             duplication: 0.0,
@@ -78,12 +73,12 @@ impl Faults {
         }
     }
 
-    /// All faults, each with a settled strength, none too rare to matter
+    /// Enables all faults, with fixed rates that are high enough to matter
     /// within ten seconds. `down_max` is 1. Disks are honest when they are kept:
     /// flipped bits and older disks are in [`DiskFaults::all`].
     pub fn all() -> Self {
-        let spell = |every, lasting| Spell { every: millis(every), lasting: millis(lasting) };
-        Faults {
+        let spell = |every, lasting| RecurringFault { every: millis(every), lasting: millis(lasting) };
+        FaultPlan {
             delay: (Duration::from_micros(50), millis(30)),
             loss: 0.05,
             duplication: 0.05,
@@ -101,16 +96,15 @@ impl Faults {
         }
     }
 
-    /// Faults as the seed will have them: each is off in one of three worlds,
-    /// else of random strength. `down_max` is drawn between 0 and
-    /// `down_max`. Disks are kept and honest; a protocol that bears more says so
-    /// by `disk_kept`, [`DiskFaults::flipped`] and [`DiskFaults::older`].
+    /// Returns a random plan. Each fault is disabled in one of three worlds, and otherwise has a random strength.
+    /// The plan's `down_max` is between 0 and the argument. Disks are kept and honest. If a protocol tolerates more,
+    /// set `disk_kept`, [`DiskFaults::flipped`] and [`DiskFaults::older`].
     pub fn draw(rng: &mut fastrand::Rng, down_max: usize) -> Self {
-        let mut faults = Faults::all();
+        let mut faults = FaultPlan::all();
         let strength = [0.2, 0.5, 1.0, 2.0][rng.usize(0..4)];
-        let mut some = |spell: Option<Spell>| {
+        let mut some = |spell: Option<RecurringFault>| {
             let spell = spell.filter(|_| rng.u32(0..3) > 0)?;
-            Some(Spell {
+            Some(RecurringFault {
                 every: spell.every.mul_f64(0.3 + rng.f64()),
                 lasting: spell.lasting.mul_f64(0.1 + 2.0 * rng.f64()),
             })
@@ -127,10 +121,10 @@ impl Faults {
         faults.delay.1 = Duration::from_micros([200, 2000, 20_000, 100_000][rng.usize(0..4)]);
         faults.one_way = rng.bool();
         faults.crashes_between_effects = rng.u32(0..4) > 0;
-        let _ = rng.usize(0..3); // keeps what earlier seeds mean below
+        let _ = rng.usize(0..3); // unused, but removing it would change the runs of known seeds
         faults.disk_kept = 1.0;
         faults.down_max = rng.usize(0..=down_max);
-        // From a copy: what the caller draws next does not depend on it.
+        // Use a copy of the generator, so that the caller's next random numbers are unaffected.
         faults.disk = DiskFaults::draw(&mut rng.clone().fork());
         faults
     }
@@ -140,10 +134,10 @@ fn millis(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-/// The classes of faults that strike by themselves.
+/// The kinds of faults that the chaos phase injects.
 #[derive(Copy, Clone, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Class {
+pub(super) enum InjectedFault {
     Cut,
     Partition,
     Pause,
@@ -155,38 +149,41 @@ pub(super) enum Class {
     DiskFull,
 }
 
-impl Class {
-    pub(super) const ALL: [Class; 9] = [
-        Class::Cut,
-        Class::Partition,
-        Class::Pause,
-        Class::Crash,
-        Class::Jump,
-        Class::DiskWrite,
-        Class::DiskSync,
-        Class::DiskRead,
-        Class::DiskFull,
+impl InjectedFault {
+    pub(super) const ALL: [InjectedFault; 9] = [
+        InjectedFault::Cut,
+        InjectedFault::Partition,
+        InjectedFault::Pause,
+        InjectedFault::Crash,
+        InjectedFault::Jump,
+        InjectedFault::DiskWrite,
+        InjectedFault::DiskSync,
+        InjectedFault::DiskRead,
+        InjectedFault::DiskFull,
     ];
 
-    /// Whether it strikes disks, of which all is drawn apart.
+    /// Returns whether this is a disk fault. Disk faults use a separate random generator.
     pub(super) fn is_of_disks(self) -> bool {
-        matches!(self, Class::DiskWrite | Class::DiskSync | Class::DiskRead | Class::DiskFull)
+        matches!(
+            self,
+            InjectedFault::DiskWrite | InjectedFault::DiskSync | InjectedFault::DiskRead | InjectedFault::DiskFull
+        )
     }
 }
 
-impl Faults {
-    /// The mean time between two strikes of a class.
-    pub(super) fn every(&self, class: Class) -> Option<Duration> {
+impl FaultPlan {
+    /// Returns the mean time between two faults of this kind.
+    pub(super) fn every(&self, class: InjectedFault) -> Option<Duration> {
         match class {
-            Class::Cut => self.cuts,
-            Class::Partition => self.partitions.map(|spell| spell.every),
-            Class::Pause => self.pauses.map(|spell| spell.every),
-            Class::Crash => self.crashes.map(|spell| spell.every),
-            Class::Jump => self.jumps.map(|spell| spell.every),
-            Class::DiskWrite => self.disk.write_errors,
-            Class::DiskSync => self.disk.sync_errors,
-            Class::DiskRead => self.disk.read_errors,
-            Class::DiskFull => self.disk.full.map(|spell| spell.every),
+            InjectedFault::Cut => self.cuts,
+            InjectedFault::Partition => self.partitions.map(|spell| spell.every),
+            InjectedFault::Pause => self.pauses.map(|spell| spell.every),
+            InjectedFault::Crash => self.crashes.map(|spell| spell.every),
+            InjectedFault::Jump => self.jumps.map(|spell| spell.every),
+            InjectedFault::DiskWrite => self.disk.write_errors,
+            InjectedFault::DiskSync => self.disk.sync_errors,
+            InjectedFault::DiskRead => self.disk.read_errors,
+            InjectedFault::DiskFull => self.disk.full.map(|spell| spell.every),
         }
     }
 }

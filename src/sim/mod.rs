@@ -1,28 +1,25 @@
-//! The simulator: the second driver of the same stacks, in a virtual world.
+//! The deterministic simulator: runs the same component stacks as the runtime, in a virtual world.
 //!
-//! A [`World`] holds nodes built from the same [`Stack`](crate::component::Stack)s
-//! as the threaded runtime's, one virtual clock, and a network between them
-//! that delays, loses, repeats and reorders frames, cuts sessions and parts
-//! nodes, as the test says or as the seed has it ([`Faults`]). Nodes pause,
-//! crash between any two effects, and come back as new lives. All of it runs on
-//! one thread and follows from the seed: two runs have the same trace, byte for
-//! byte ([`Trace::hash`]).
+//! A [`World`] has nodes, one virtual clock and a network. The nodes use the same
+//! [`ComponentStack`](crate::component::ComponentStack)s as in the threaded runtime.
+//! The network delays, loses, duplicates and reorders frames, breaks sessions and partitions nodes.
+//! Nodes pause, crash between any two effects, and restart. The test injects these faults directly or at random
+//! ([`FaultPlan`]). A world runs on one thread, and two runs with the same seed have identical traces
+//! ([`SimTrace::hash`]).
 //!
 //! # Testing your component
 //!
-//! 1. Build a world from a [`Setup`]: so many nodes of your stack.
-//! 2. [`World::set_faults`] with what [`Setup::draw`] draws: the chaos phase.
+//! 1. Build a world with as many nodes of your stack as the [`Setup`] specifies.
+//! 2. Start the chaos phase: pass the result of [`Setup::draw`] to [`World::set_faults`].
 //!    Make your calls ([`World::call`], [`World::call_later`], [`World::broadcast`]) and
-//!    let virtual time pass ([`World::run_for`]). Only safety holds here.
-//! 3. [`World::heal`]: all faults stop. Give it time; now everything must come
-//!    right.
-//! 4. Judge: your own property as a [`check::Violation`] if it does not hold,
-//!    those of [`check`] on the trace.
+//!    let virtual time pass ([`World::run_for`]). Only safety properties hold in this phase.
+//! 3. Stop all faults with [`World::heal`], and give the cluster time to recover. Now liveness must hold too.
+//! 4. Run the checkers of [`check`] on the trace. Return a [`check::Violation`] if your own property is violated.
 //! 5. [`seeds`]`(..).explore(..)` runs thousands of such worlds on all cores. A
 //!    failure is printed as the command that replays it, and *shrunk*: to fewer
 //!    faults, nodes and calls that still violate the same property.
 //!
-//! `examples/test_your_component.rs` is a whole one, in a page.
+//! See `examples/test_your_component.rs` for a short, complete example.
 //!
 //! # A run that fails
 //!
@@ -30,7 +27,7 @@
 //! component, and the command that replays the run:
 //!
 //! ```text
-//! replay: NODEWRIGHT_SETUP='--seed 17 --nodes 2 --calls 1 ..' cargo test --test it counter -- --exact
+//! replay: NODEWRIGHT_SETUP='--seed 17 --nodes 2 --operations 1 ..' cargo test counter -- --exact
 //!     0.187137 n1.1      cannot reach n0
 //!     0.200000 n1.1      is called by the user: counter Increment
 //!     0.200049 n1.1      answers the user
@@ -38,16 +35,16 @@
 //! ```
 //!
 //! To draw this run, put `NODEWRIGHT_DIAGRAM=run.html` before the command, and open the file in a browser. Any world is
-//! drawn by [`Trace::diagram`], and shows messages after [`World::show_messages`].
+//! drawn by [`SimTrace::diagram`], and shows messages after [`World::show_messages`]. Messages on
+//! [`Lane::Probe`](crate::component::Lane::Probe) appear as events of the sender and the receiver, without an arrow.
 //!
 //! ```
 //! use nodewright::component::{
-//!     Answers, Call, Context, Input, Lane, Manifest, NetComponent, PeerChange, Reply, Stack, To,
+//!     Answers, Call, ComponentStack, Context, Input, Lane, NetComponent, PeerChange, Reply, To,
 //! };
 //! use nodewright::error::{CallError, Fault};
 //! use nodewright::sim::check::Violation;
 //! use nodewright::sim::{Setup, World, seeds};
-//! use std::convert::Infallible;
 //! use std::time::Duration;
 //!
 //! /// Greets every peer, and counts who greets it.
@@ -72,18 +69,13 @@
 //! impl NetComponent for Greeter {
 //!     const NAME: &'static str = "greeter";
 //!     type Message = ();
-//!     type Signal = Infallible;
-//!     type Timer = ();
-//!     type Job = Infallible;
-//!     type Done = Infallible;
-//!
-//!     fn manifest(&self) -> Manifest {
-//!         Manifest::new(Self::NAME)
-//!     }
+//!     type Signal = ();
 //!
 //!     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
 //!         match input {
-//!             Input::Peer(PeerChange::Joined { life, .. }) => _ = cx.send(To::Life(*life), Lane::Control, &()),
+//!             Input::Peer(PeerChange::Known { incarnation: peer, .. }) => {
+//!                 cx.send(To::Incarnation(*peer), Lane::Control, &());
+//!             }
 //!             Input::Message { .. } => self.0 += 1,
 //!             _ => {}
 //!         }
@@ -95,7 +87,7 @@
 //! fn run(setup: &Setup) -> (World, Result<(), Violation>) {
 //!     let mut world = World::new(setup.seed);
 //!     let names = (0..setup.nodes).map(|n| format!("n{n}"));
-//!     let nodes: Vec<_> = names.map(|name| world.add_node(&name, Stack::of(Greeter::default))).collect();
+//!     let nodes: Vec<_> = names.map(|name| world.add_node(&name, ComponentStack::new(Greeter::default))).collect();
 //!     let faults = setup.draw(&mut world.rng().fork(), 0); // nobody crashes
 //!     world.set_faults(faults);
 //!     world.run_for(setup.chaos(Duration::from_secs(2)));
@@ -111,37 +103,36 @@
 //! }
 //!
 //! # fn main() -> Result<(), String> {
-//! seeds("greeting", 0..50).sometimes(&["frames lost", "partitions"]).explore(run)?;
+//! seeds("greeting", 0..50).must_happen(&["frames lost", "partitions"]).explore(run)?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! # What it is
+//! # Overview
 //!
-//! Where a stack has no component `app`, the world stands in for the user:
-//! [`World::broadcast`] asks in its name, and what it is handed is recorded.
-//! [`check`] judges properties on the trace alone; [`Batch`] runs many worlds on
-//! many threads, [`shrink()`] makes a failing run smaller, [`transcript()`] keeps
-//! a run as a text file.
+//! If a stack has no component `app`, the world simulates the user: [`World::broadcast`] sends messages, and the
+//! trace records deliveries. [`check`] checks properties on the trace. [`ParallelRun`] runs many worlds in parallel,
+//! [`shrink()`] makes a failing run smaller, and [`transcript()`] compares a run with a text file.
 //!
-//! Between nodes runs the real link core ([`crate::protocol::link`]); no other
-//! protocol is known here. The one exception is [`recorded`], which judges recorded runs.
+//! Nodes communicate through the real link protocol.
 //!
 //! After Will Wilson, *Testing Distributed Systems w/ Deterministic Simulation*
 //! (Strange Loop 2014).
 
-mod app;
 mod batch;
 pub mod check;
 mod disk;
 mod driver;
+mod fault_injection;
 mod faults;
-mod faulty;
 mod network;
 mod node;
 mod outcome;
 mod perform;
 mod queue;
+#[cfg(not(feature = "lab"))]
+pub(crate) mod recorded;
+#[cfg(feature = "lab")]
 pub mod recorded;
 #[cfg(not(feature = "lab"))]
 mod recorder;
@@ -150,18 +141,23 @@ pub mod recorder;
 mod seeds;
 mod setup;
 mod shrink;
+mod simulated_user;
 mod stream;
 mod trace;
 mod transcript;
 mod world;
 
-pub use batch::{Batch, Tally};
-pub use disk::{DiskFault, DiskFaults, DiskKept};
-pub use faults::{Faults, Spell};
-pub use outcome::Outcome;
+pub use batch::{ParallelRun, SeedSummary};
+pub use disk::{DiskFault, DiskFaults, SurvivingDisk};
+pub use faults::{FaultPlan, RecurringFault};
+pub use outcome::RunResult;
 pub use seeds::{Seeds, seeds};
 pub use setup::{FaultClass, FaultClasses, Setup};
 pub use shrink::{Shrunk, Smallest, shrink};
-pub use trace::{How, Passage, Record, Trace, What};
+pub use trace::{SimRecord, SimTrace, SimTraceEvent};
 pub use transcript::{kept, transcript};
-pub use world::{Counts, NodeIndex, Pending, World};
+pub use world::{CallTicket, EventCounts, NodeIndex, World};
+
+internal! {
+    use trace::{FrameEvent, FrameFate};
+}

@@ -1,60 +1,61 @@
-//! The network: sessions that come and go between nodes, frames that take
-//! their time, and the pure link core at both ends.
+//! The simulated network: sessions between nodes, delayed frames, and the real link protocol at both ends.
 
-use super::node::Side;
-use super::queue::Event;
-use super::trace::How;
+use super::node::LinkHalf;
+use super::queue::SimEvent;
+use super::trace::FrameFate;
 use super::world::{NodeIndex, World};
-use crate::component::{EndedWhy, Item, Lane, PeerChange};
-use crate::id::{Kind, Life};
-use crate::protocol::link::{self, Accept, FrameHeader, Link, Opened, What as Frame};
+use crate::component::{EndReason, ErasedInput, Lane, PeerChange};
+use crate::id::{Incarnation, Kind};
+use crate::protocol::link::{self, FrameHeader, FrameKind as Frame, FrameVerdict, Link, SessionKind};
 use crate::time::Time;
 use crate::trace;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What a writer takes from a link at once, in bytes.
+/// Maximum number of bytes that a writer takes from a link at once.
 const WRITE_BYTES: usize = 1 << 18;
 
 /// One ordered pair of nodes.
 #[derive(Clone, Default)]
-struct Way {
-    /// How many partitions stop frames on it.
+struct NetworkPath {
+    /// Number of partitions that block this path.
     blocked: u32,
-    /// When the last frame that keeps its order arrives.
+    /// Arrival time of the last frame that was not reordered.
     arrives_at: Time,
-    /// The session, kept on the way from the lower to the higher place.
+    /// The session's epoch. Stored only in the path from the lower to the higher node index.
     session: Option<u64>,
     connecting: bool,
 }
 
-/// Sessions and blocked ways.
-pub(super) struct Network {
-    ways: Vec<Way>,
+/// The sessions and blocked paths between all nodes.
+pub(super) struct SimNetwork {
+    ways: Vec<NetworkPath>,
     nodes: usize,
     epoch: u64,
     rng: fastrand::Rng,
-    /// Ways that are blocked by a partition that will end by itself.
+    /// The blocked paths of each partition that will end automatically.
     pub(super) partitions: BTreeMap<u32, Vec<(NodeIndex, NodeIndex)>>,
     next_partition: u32,
     pub(super) link_config: link::Config,
-    pub(super) planted: Planted,
+    #[cfg(feature = "lab")]
+    pub(super) planted: DriverMutants,
 }
 
 /// Bugs of the driver, for the tests that must catch them.
+#[cfg(feature = "lab")]
 #[derive(Default)]
-pub(super) struct Planted {
+pub(super) struct DriverMutants {
     /// In every link.
     pub(super) link: Option<link::Mutant>,
     /// A link's acknowledgements count as signs of life.
     pub(super) acks_heard: bool,
 }
 
-impl Network {
+impl SimNetwork {
     pub(super) fn new(rng: fastrand::Rng) -> Self {
         let link_config = link::Config { resend_after: Duration::from_millis(200), ..link::Config::default() };
-        Network {
+        SimNetwork {
             ways: Vec::new(),
             nodes: 0,
             epoch: 0,
@@ -62,7 +63,8 @@ impl Network {
             partitions: BTreeMap::new(),
             next_partition: 0,
             link_config,
-            planted: Planted::default(),
+            #[cfg(feature = "lab")]
+            planted: DriverMutants::default(),
         }
     }
 
@@ -71,7 +73,7 @@ impl Network {
     }
 
     pub(super) fn grow(&mut self, nodes: usize) {
-        let mut ways = vec![Way::default(); nodes * nodes];
+        let mut ways = vec![NetworkPath::default(); nodes * nodes];
         for (at, way) in self.ways.drain(..).enumerate() {
             ways[at / self.nodes * nodes + at % self.nodes] = way;
         }
@@ -79,11 +81,11 @@ impl Network {
         self.nodes = nodes;
     }
 
-    fn way(&mut self, from: usize, to: usize) -> &mut Way {
+    fn way(&mut self, from: usize, to: usize) -> &mut NetworkPath {
         &mut self.ways[from * self.nodes + to]
     }
 
-    fn pair(&mut self, a: usize, b: usize) -> &mut Way {
+    fn pair(&mut self, a: usize, b: usize) -> &mut NetworkPath {
         self.way(a.min(b), a.max(b))
     }
 
@@ -100,7 +102,7 @@ impl Network {
         self.ways.iter_mut().for_each(|way| way.blocked = 0);
     }
 
-    /// Notes ways that were blocked together.
+    /// Registers the paths of a partition and returns its number.
     pub(super) fn partitioned(&mut self, ways: Vec<(NodeIndex, NodeIndex)>) -> u32 {
         self.next_partition += 1;
         self.partitions.insert(self.next_partition, ways);
@@ -134,48 +136,50 @@ impl Network {
     }
 }
 
-/// A frame as traces have it: none of what carries nothing.
-fn frame(header: &FrameHeader, peer: Life) -> Option<trace::Frame> {
+/// Returns the frame's id for the trace, or `None` for probes and frames without a block.
+fn frame(header: &FrameHeader, peer: Incarnation) -> Option<trace::FrameId> {
     let lane = match header.lane {
         Lane::Probe => return None,
-        Lane::Control => trace::Lane::Control,
-        Lane::Data => trace::Lane::Data,
-        Lane::Bulk => trace::Lane::Bulk,
+        Lane::Control => trace::TraceLane::Control,
+        Lane::Data => trace::TraceLane::Data,
+        Lane::Bulk => trace::TraceLane::Bulk,
     };
     let FrameHeader { seq: number, component, block_bytes: bytes, .. } = *header;
-    (header.what == Frame::Block).then_some(trace::Frame { peer, lane, number, component: component.0, bytes })
+    (header.what == Frame::Block).then_some(trace::FrameId { peer, lane, number, component: component.0, bytes })
 }
 
 impl World {
-    /// Whether two nodes ever link: voters and joiners with one another, a
-    /// listener with its sponsor.
+    /// Returns whether two nodes may connect. Voters and joining nodes connect to each other; an observer connects only
+    /// to its sync source.
     pub(super) fn linkable(&self, a: usize, b: usize) -> bool {
         let (one, other) = (&self.nodes[a], &self.nodes[b]);
         a != b
             && ((one.voter || one.joiner) && (other.voter || other.joiner)
-                || one.sponsor == Some(b)
-                || other.sponsor == Some(a))
+                || one.sync_source == Some(b)
+                || other.sync_source == Some(a))
     }
 
-    pub(super) fn new_sides(&self, node: usize) -> Vec<Option<Side>> {
+    pub(super) fn new_sides(&self, node: usize) -> Vec<Option<LinkHalf>> {
         (0..self.nodes.len()).map(|peer| self.linkable(node, peer).then(|| self.side())).collect()
     }
 
-    /// A node that is up gets a side to a peer that it may link from now on.
+    /// Creates a running node's half of the link to a new peer.
     pub(super) fn new_side(&mut self, node: usize, peer: usize) {
         if self.nodes[node].up && self.nodes[node].sides[peer].is_none() {
             self.nodes[node].sides[peer] = Some(self.side());
         }
     }
 
-    fn side(&self) -> Side {
+    fn side(&self) -> LinkHalf {
         let config = self.network.link_config;
-        let link = self.network.planted.link.map_or_else(|| Link::new(config), |bug| Link::mutant(config, bug));
-        Side { link, transmitting: false, tick_at: None }
+        let link = Link::new(config);
+        #[cfg(feature = "lab")]
+        let link = self.network.planted.link.map_or(link, |bug| Link::mutant(config, bug));
+        LinkHalf { link, transmitting: false, tick_at: None }
     }
 
-    /// Lets two nodes try to connect, if nothing stands against it. Whatever
-    /// stood against it calls this again when it goes away.
+    /// Schedules a connection attempt if the nodes can reach each other. Code that removes an obstacle, such as a
+    /// partition, must call this again.
     pub(super) fn connect(&mut self, a: usize, b: usize) {
         if !self.connectable(a, b) {
             return;
@@ -184,7 +188,7 @@ impl World {
         if pair.session.is_none() && !pair.connecting {
             pair.connecting = true;
             let delay = self.network.micros(300, 3000);
-            self.queue.plan(self.now + delay, Event::Connect { a: a as u16, b: b as u16 });
+            self.queue.plan(self.now + delay, SimEvent::Connect { a: a as u16, b: b as u16 });
         }
     }
 
@@ -199,7 +203,7 @@ impl World {
         alive(a) && alive(b) && self.linkable(a, b) && self.network.passes(a, b) && self.network.passes(b, a)
     }
 
-    /// The handshake is over: one side opens now, the other a little later.
+    /// Completes the handshake: one side opens now, the other a little later.
     pub(super) fn connected(&mut self, a: usize, b: usize) {
         self.network.pair(a, b).connecting = false;
         if !self.connectable(a, b) || self.network.pair(a, b).session.is_some() {
@@ -213,16 +217,15 @@ impl World {
         if self.network.pair(a, b).session == Some(epoch) {
             let delay = self.network.micros(20, 2000);
             let (run, peer_run) = (self.nodes[second].run, self.nodes[first].run);
-            let open = Event::Open { at: second as u16, run, peer: first as u16, peer_run, epoch };
+            let open = SimEvent::Open { at: second as u16, run, peer: first as u16, peer_run, epoch };
             self.queue.plan(self.now + delay, open);
         }
     }
 
-    /// A side of a session opens, unless the peer's life is over for it: then
-    /// the peer is told so.
+    /// Opens one side of a session. If this side knows the peer's incarnation as ended, the peer restarts instead.
     pub(super) fn open(&mut self, at: usize, run: u32, peer: usize, peer_run: u32, epoch: u64) {
-        let peer_life = match &self.nodes[peer] {
-            node if node.run == peer_run && node.up => node.life(),
+        let peer_incarnation = match &self.nodes[peer] {
+            node if node.run == peer_run && node.up => node.incarnation(),
             _ => return,
         };
         let now = self.nodes[at].clock(self.now);
@@ -230,52 +233,62 @@ impl World {
         if !node.up || node.run != run || self.network.pair(at, peer).session != Some(epoch) {
             return;
         }
-        let refused = node.refused.get(&peer_life.node).is_some_and(|last| *last >= peer_life.incarnation.0);
+        let refused = node.refused.get(&peer_incarnation.node).is_some_and(|last| *last >= peer_incarnation.number.0);
         let Some(side) = node.sides[peer].as_mut() else { return };
-        let opened =
-            if refused { Opened::Outlived { by: peer_life } } else { side.link.session(now, peer_life, epoch) };
+        let opened = if refused {
+            SessionKind::Superseded { by: peer_incarnation }
+        } else {
+            side.link.session(now, peer_incarnation, epoch)
+        };
         match opened {
-            Opened::Outlived { by } => {
+            SessionKind::Superseded { by } => {
                 self.count("refused as outlived");
                 self.drop_session(at, peer);
-                self.outlive(peer, by.incarnation.0 + 1);
+                self.outlive(peer, by.number.0 + 1);
                 return;
             }
-            Opened::Resumed => self.count("reconnects"),
-            Opened::First => self.peer_joined(at, peer, peer_life),
-            Opened::NewLife { old } => {
-                self.peer_changed(at, PeerChange::Ended { life: old, why: EndedWhy::Succeeded });
-                self.peer_joined(at, peer, peer_life);
+            SessionKind::Resumed => self.count("reconnects"),
+            SessionKind::First => self.peer_joined(at, peer, peer_incarnation),
+            SessionKind::NodeRestarted { old } => {
+                self.peer_changed(at, PeerChange::Ended { incarnation: old, why: EndReason::Restarted });
+                self.peer_joined(at, peer, peer_incarnation);
             }
         }
-        self.nodes[at].heard.insert(peer_life, now);
+        self.peer_changed(at, PeerChange::Connected(peer_incarnation));
+        self.nodes[at].heard.insert(peer_incarnation, now);
         self.pump(at, peer);
     }
 
-    fn peer_joined(&mut self, at: usize, peer: usize, life: Life) {
+    fn peer_joined(&mut self, at: usize, peer: usize, incarnation: Incarnation) {
         let role = self.nodes[peer].role();
         let name = self.nodes[peer].name.clone();
-        self.peer_changed(at, PeerChange::Joined { life, role, name });
+        self.peer_changed(at, PeerChange::Known { incarnation, role, name });
     }
 
-    /// Tells every component of `at`.
+    /// Reports a peer change to every component of node `at`.
     pub(super) fn peer_changed(&mut self, at: usize, change: PeerChange) {
-        let what = match &change {
-            PeerChange::Joined { life, .. } => super::trace::What::Joined(*life),
-            PeerChange::Ended { life, why } => {
-                self.nodes[at].heard.remove(life);
-                self.reset_streams(at, life.node, "the peer's life is over");
-                super::trace::What::Ended(*life, *why)
+        if self.nodes[at].members.is_redundant(&change) {
+            return;
+        }
+        self.nodes[at].members.apply(&change);
+        let me = self.nodes[at].incarnation();
+        match change {
+            PeerChange::Known { incarnation, .. } => {
+                self.trace.push(self.now, me, super::trace::SimTraceEvent::Joined(incarnation))
             }
-        };
-        let me = self.nodes[at].life();
-        self.trace.push(self.now, me, what);
+            PeerChange::Connected(_) | PeerChange::Disconnected(_) => {}
+            PeerChange::Ended { incarnation, why } => {
+                self.nodes[at].heard.remove(&incarnation);
+                self.reset_streams(at, incarnation.node, "the peer's incarnation has ended");
+                self.trace.push(self.now, me, super::trace::SimTraceEvent::Ended(incarnation, why));
+            }
+        }
         for cell in 0..self.nodes[at].cells.len() {
-            self.hand(at, cell, Item::Peer(change.clone()));
+            self.hand(at, cell, ErasedInput::Peer(change.clone()));
         }
     }
 
-    /// Ends a session; both sides notice in their own time and then try again.
+    /// Ends a session. Each side notices this after its own random delay and then reconnects.
     pub(super) fn drop_session(&mut self, a: usize, b: usize) {
         let Some(epoch) = self.network.pair(a, b).session.take() else { return };
         for (at, peer) in [(a, b), (b, a)] {
@@ -283,25 +296,27 @@ impl World {
                 0 => self.network.micros(0, 300_000),
                 _ => self.network.micros(0, 2000),
             };
-            let close = Event::Close { at: at as u16, run: self.nodes[at].run, peer: peer as u16, epoch };
+            let close = SimEvent::Close { at: at as u16, run: self.nodes[at].run, peer: peer as u16, epoch };
             self.queue.plan(self.now + delay, close);
         }
     }
 
-    /// One side notices that its session is over.
+    /// Closes a session on node `at` and tries to reconnect.
     pub(super) fn closed(&mut self, at: usize, peer: usize, epoch: u64) {
         let id = self.nodes[peer].id;
         if let Some(side) = self.nodes[at].sides[peer].as_mut()
             && side.link.epoch() == Some(epoch)
         {
             side.link.closed(epoch);
+            if let Some(incarnation) = side.link.peer() {
+                self.peer_changed(at, PeerChange::Disconnected(incarnation));
+            }
             self.reset_streams(at, id, "the session was cut");
         }
         self.connect(at, peer);
     }
 
-    /// Sees to it that what a link has to write is written, and that its
-    /// deadline is kept.
+    /// Schedules the transmission of a link's pending frames, and a tick at the link's next deadline.
     pub(super) fn pump(&mut self, from: usize, to: usize) {
         let now = self.nodes[from].clock(self.now);
         let (run, skew) = (self.nodes[from].run, self.nodes[from].skew);
@@ -311,13 +326,13 @@ impl World {
         if !side.transmitting && ready {
             side.transmitting = true;
             let delay = self.network.rng.u64(1000..60_000);
-            self.queue.plan(Time(self.now.0 + delay), Event::Transmit { from, to, run });
+            self.queue.plan(Time(self.now.0 + delay), SimEvent::Transmit { from, to, run });
         }
         if let Some(deadline) = side.link.deadline().filter(|deadline| *deadline > now) {
             let at = Time(deadline.0.saturating_sub(skew));
             if side.tick_at.is_none_or(|planned| planned > at) {
                 side.tick_at = Some(at);
-                self.queue.plan(at, Event::Tick { from, to, run });
+                self.queue.plan(at, SimEvent::Tick { from, to, run });
             }
         }
     }
@@ -331,10 +346,10 @@ impl World {
         self.pump(from, to);
     }
 
-    /// A writer takes what its link has and sends it off.
+    /// Sends a link's pending frames and applies the network faults.
     pub(super) fn transmit(&mut self, from: usize, to: usize) {
         let now = self.nodes[from].clock(self.now);
-        let life = self.nodes[from].life();
+        let incarnation = self.nodes[from].incarnation();
         let Some(side) = self.nodes[from].sides[to].as_mut() else { return };
         side.transmitting = false;
         let (Some(epoch), peer) = (side.link.epoch(), side.link.peer()) else { return };
@@ -344,14 +359,14 @@ impl World {
         side.link.transmit(now, WRITE_BYTES, &mut |header: &FrameHeader, block: &Bytes| {
             count("frames");
             let frame = peer.and_then(|peer| frame(header, peer));
-            let mut pass = |how| frame.into_iter().for_each(|frame| trace.pass(*sent_at, life, how, frame));
-            pass(How::Sent);
+            let mut pass = |how| frame.into_iter().for_each(|frame| trace.pass(*sent_at, incarnation, how, frame));
+            pass(FrameFate::Sent);
             if !passes {
-                pass(How::Lost);
+                pass(FrameFate::Lost);
                 return count("frames lost in partitions");
             }
             if faults.loss > 0.0 && network.rng.f64() < faults.loss {
-                pass(How::Lost);
+                pass(FrameFate::Lost);
                 return count("frames lost");
             }
             let twice = faults.duplication > 0.0 && network.rng.f64() < faults.duplication;
@@ -370,7 +385,7 @@ impl World {
                     way.arrives_at = at;
                 }
                 let frame =
-                    Event::Frame { from: from as u16, to: to as u16, epoch, header: *header, block: block.clone() };
+                    SimEvent::Frame { from: from as u16, to: to as u16, epoch, header: *header, block: block.clone() };
                 queue.plan(at, frame);
             }
         });
@@ -385,29 +400,29 @@ impl World {
         let Some(peer) = side.link.peer() else { return };
         if header.what == Frame::Leave {
             if side.link.epoch() == Some(epoch) {
-                self.forget_peer(at, peer, EndedWhy::Left);
+                self.forget_peer(at, peer, EndReason::Left);
             }
             return;
         }
         let mut credits: Vec<(Kind, u64)> = Vec::new();
         let accept = side.link.receive(epoch, header, now, &mut credits);
-        if accept == Accept::Deliver {
+        if accept == FrameVerdict::Deliver {
             node.heard.insert(peer, now);
-            let me = node.life();
-            frame(header, peer).into_iter().for_each(|frame| self.trace.pass(self.now, me, How::Arrived, frame));
+            let me = node.incarnation();
+            frame(header, peer).into_iter().for_each(|frame| self.trace.pass(self.now, me, FrameFate::Arrived, frame));
             let node = &self.nodes[at];
             match node.cell(header.component) {
-                Some(cell) => self.hand(at, cell, Item::Messages { from: peer, block }),
+                Some(cell) => self.hand(at, cell, ErasedInput::Messages { from: peer, block }),
                 None => self.count("blocks for no component"),
             }
-        } else if self.network.planted.acks_heard {
+        } else if planted!(self.network.planted.acks_heard) {
             node.heard.insert(peer, now);
         }
         for (component, bytes) in credits {
             if let Some(cell) = self.nodes[at].cell(component)
                 && self.nodes[at].cells[cell].wants_credit
             {
-                self.hand(at, cell, Item::Credit { life: peer, bytes });
+                self.hand(at, cell, ErasedInput::Credit { incarnation: peer, bytes });
             }
         }
         if header.lane != Lane::Probe || !self.nodes[at].up {
@@ -415,26 +430,26 @@ impl World {
         }
     }
 
-    /// A peer's life is over for this node by decision or by its own word.
-    pub(super) fn forget_peer(&mut self, at: usize, life: Life, why: EndedWhy) {
+    /// Ends a peer's incarnation on node `at`, because the peer was excluded or has left.
+    pub(super) fn forget_peer(&mut self, at: usize, incarnation: Incarnation, why: EndReason) {
         let node = &mut self.nodes[at];
-        let last = node.refused.entry(life.node).or_insert(0);
-        if *last >= life.incarnation.0 || life == Life::new(node.id, node.incarnation) {
+        let last = node.refused.entry(incarnation.node).or_insert(0);
+        if *last >= incarnation.number.0 || incarnation == Incarnation::new(node.id, node.incarnation_number) {
             return;
         }
-        *last = life.incarnation.0;
-        let peer = self.nodes.iter().position(|other| other.id == life.node);
+        *last = incarnation.number.0;
+        let peer = self.nodes.iter().position(|other| other.id == incarnation.node);
         let side = peer.and_then(|peer| self.nodes[at].sides[peer].as_mut());
         if let Some(side) = side {
             match side.link.peer() {
-                Some(known) if known > life => return,
-                Some(known) if known == life => side.link.end(),
+                Some(known) if known > incarnation => return,
+                Some(known) if known == incarnation => side.link.end(),
                 _ => {}
             }
         }
-        self.peer_changed(at, PeerChange::Ended { life, why });
+        self.peer_changed(at, PeerChange::Ended { incarnation, why });
         if let Some(peer) = peer
-            && self.nodes[peer].life() == life
+            && self.nodes[peer].incarnation() == incarnation
             && self.network.session(at, peer).is_some()
         {
             self.drop_session(at, peer);

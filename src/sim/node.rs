@@ -1,14 +1,15 @@
-//! A node of the world: its present life, what it knows of its peers, and what
-//! outlives it.
+//! A simulated node: its current incarnation, its knowledge of peers, and the state that survives a restart.
 
-use super::app::App;
-use super::disk::{DiskKept, Storage};
-use super::queue::Event;
-use super::stream::Streams;
-use crate::component::{AnyComponent, Erased, Item, LoadSample, PeerRole, ReplyTo, Stack, TimerId};
+use super::disk::{Storage, SurvivingDisk};
+use super::queue::SimEvent;
+use super::simulated_user::SimulatedUser;
+use super::stream::SimStreams;
+use crate::component::{
+    AnyComponent, ComponentStack, Erased, ErasedInput, LoadSample, Members, PeerRole, ReplyTo, TimerId,
+};
 use crate::error::{CallError, Fault};
 use crate::event::{AnyEvent, EventType};
-use crate::id::{Kind, Life, NodeId};
+use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol::link::Link;
 use crate::time::Time;
 use std::collections::{BTreeMap, VecDeque};
@@ -18,32 +19,32 @@ use std::time::Duration;
 /// Frames that wait for a paused node; more are lost.
 const HELD_FRAMES_MAX: usize = 4096;
 
-/// What a cell runs.
-pub(super) enum Body {
+/// The code that runs in a cell.
+pub(super) enum CellBody {
     /// A component of the stack.
     Component(Box<dyn AnyComponent>),
-    /// The world, in the place of the user.
-    App(Box<App>),
+    /// The simulated user.
+    App(Box<SimulatedUser>),
 }
 
 /// A component with its mailbox. The mailbox is bounded by what the
 /// component has outstanding and by the credit of deliveries and links.
-pub(super) struct Cell {
+pub(super) struct SimCell {
     pub(super) kind: Kind,
-    pub(super) body: Body,
-    pub(super) mailbox: VecDeque<Item>,
+    pub(super) body: CellBody,
+    pub(super) mailbox: VecDeque<ErasedInput>,
     pub(super) scheduled: bool,
-    pub(super) hears: Vec<EventType>,
+    pub(super) subscriptions: Vec<EventType>,
     pub(super) wants_credit: bool,
     pub(super) wants_load: bool,
     /// Timers that are set, by the node's clock.
     pub(super) timers: Vec<(TimerId, Time)>,
-    /// When the disk has finished what was asked so far.
+    /// Time at which the disk finishes all operations requested so far.
     pub(super) disk_free_at: Time,
 }
 
 /// This node's half of the link to a peer.
-pub(super) struct Side {
+pub(super) struct LinkHalf {
     pub(super) link: Link,
     pub(super) transmitting: bool,
     pub(super) tick_at: Option<Time>,
@@ -62,63 +63,64 @@ pub(super) struct Restart {
     /// Earliest time of the restart.
     pub(super) at: Time,
     /// The part of the disk's content that the node still has.
-    pub(super) kept: DiskKept,
+    pub(super) kept: SurvivingDisk,
 }
 
-/// A configured place in the cluster and its present life.
-pub(super) struct Node {
+/// A node of the cluster and its current incarnation.
+pub(super) struct SimNode {
     pub(super) name: Arc<str>,
     pub(super) id: NodeId,
-    pub(super) stack: Stack,
+    pub(super) stack: ComponentStack,
     pub(super) voter: bool,
-    pub(super) sponsor: Option<usize>,
-    /// Came at run time, and links with all.
+    pub(super) sync_source: Option<usize>,
+    /// Whether this is a joining node: added at run time, and connected to all members.
     pub(super) joiner: bool,
-    /// The present life's number; the last one's while the node is down.
-    pub(super) incarnation: u64,
-    /// Counts lives and ends of lives within the world.
+    /// The current incarnation number, or the last number while the node is down.
+    pub(super) incarnation_number: u64,
+    /// Incremented whenever an incarnation ends, to invalidate its scheduled events.
     pub(super) run: u32,
     pub(super) up: bool,
     pub(super) started_at: Time,
     pub(super) paused: bool,
     pub(super) pauses: u32,
-    /// What happens to it while it is paused.
-    pub(super) held: Vec<Event>,
+    /// Events that wait until the node resumes.
+    pub(super) held: Vec<SimEvent>,
     held_frames: usize,
-    /// Its links go on, its components do not run.
+    /// Whether the components are frozen. The links keep running.
     pub(super) hung: bool,
     /// The crash that is due between two effects of the next step.
     pub(super) doom: Option<Doom>,
-    /// The load of its machine, as the test has it; outlives lives.
+    /// The machine load that the test has set. Survives restarts.
     pub(super) load: Option<LoadSample>,
     /// How far its clock has jumped, in nanoseconds.
     pub(super) skew: u64,
-    pub(super) cells: Vec<Cell>,
-    pub(super) sides: Vec<Option<Side>>,
-    /// Lives up to these are refused.
+    pub(super) cells: Vec<SimCell>,
+    pub(super) sides: Vec<Option<LinkHalf>>,
+    /// For each peer, the highest incarnation number that this node refuses.
     pub(super) refused: BTreeMap<NodeId, u64>,
     pub(super) retained: BTreeMap<(EventType, u64), AnyEvent>,
     pub(super) pending: Vec<(ReplyTo, Duration)>,
     pub(super) answers: BTreeMap<u64, Result<Erased, CallError>>,
-    pub(super) heard: BTreeMap<Life, Time>,
-    pub(super) streams: Streams,
-    /// Outlives lives; only a crash of the machine takes from it.
+    pub(super) members: Members,
+    pub(super) heard: BTreeMap<Incarnation, Time>,
+    pub(super) streams: SimStreams,
+    /// The disk. Survives restarts; only a machine crash loses unsynced data.
     pub(super) storage: Storage,
-    /// When components' faults ended lives, of late.
+    /// Times of the recent restarts that component faults caused.
     pub(super) fallen: VecDeque<Time>,
-    pub(super) faults: Vec<(Life, Fault)>,
+    pub(super) faults: Vec<(Incarnation, Fault)>,
 }
 
-impl Node {
-    pub(super) fn new(name: &str, stack: Stack, sponsor: Option<usize>) -> Self {
-        Node {
+impl SimNode {
+    pub(super) fn new(name: &str, stack: ComponentStack, sync_source: Option<usize>) -> Self {
+        SimNode {
             name: name.into(),
             id: NodeId::from_name(name),
             stack,
-            voter: sponsor.is_none(),
-            sponsor,
+            voter: sync_source.is_none(),
+            sync_source,
             joiner: false,
-            incarnation: 0,
+            incarnation_number: 0,
             run: 0,
             up: false,
             started_at: Time::ZERO,
@@ -136,28 +138,29 @@ impl Node {
             retained: BTreeMap::new(),
             pending: Vec::new(),
             answers: BTreeMap::new(),
+            members: Members::default(),
             heard: BTreeMap::new(),
-            streams: Streams::default(),
+            streams: SimStreams::default(),
             storage: Storage::default(),
             fallen: VecDeque::new(),
             faults: Vec::new(),
         }
     }
 
-    /// What it is to its peers.
+    /// Returns the node's role as its peers see it.
     pub(super) fn role(&self) -> PeerRole {
         match (self.voter, self.joiner) {
             (true, _) => PeerRole::Voter,
             (_, true) => PeerRole::Joiner,
-            (_, false) => PeerRole::Listener,
+            (_, false) => PeerRole::Observer,
         }
     }
 
-    pub(super) fn life(&self) -> Life {
-        Life::new(self.id, self.incarnation)
+    pub(super) fn incarnation(&self) -> Incarnation {
+        Incarnation::new(self.id, self.incarnation_number)
     }
 
-    /// What this node's clock shows.
+    /// Converts world time to this node's local time.
     pub(super) fn clock(&self, now: Time) -> Time {
         Time(now.0 + self.skew)
     }
@@ -172,8 +175,8 @@ impl Node {
     }
 
     /// Keeps an event for the end of the pause.
-    pub(super) fn hold(&mut self, event: Event) {
-        if matches!(event, Event::Frame { .. }) {
+    pub(super) fn hold(&mut self, event: SimEvent) {
+        if matches!(event, SimEvent::Frame { .. }) {
             if self.held_frames == HELD_FRAMES_MAX {
                 return;
             }
@@ -182,13 +185,13 @@ impl Node {
         self.held.push(event);
     }
 
-    /// What was kept during the pause, in order.
-    pub(super) fn release(&mut self) -> Vec<Event> {
+    /// Takes the events that waited during the pause, in order.
+    pub(super) fn release(&mut self) -> Vec<SimEvent> {
         self.held_frames = 0;
         std::mem::take(&mut self.held)
     }
 
-    /// Forgets all that a life keeps in memory.
+    /// Drops all in-memory state of the current incarnation.
     pub(super) fn lose_memory(&mut self) {
         self.up = false;
         self.run += 1;
@@ -200,7 +203,8 @@ impl Node {
         self.refused.clear();
         self.retained.clear();
         self.heard.clear();
-        self.streams = Streams::default();
+        self.members = Members::default();
+        self.streams = SimStreams::default();
         self.release();
         for (reply_to, _) in self.pending.drain(..) {
             if reply_to.component == ReplyTo::USER {

@@ -1,29 +1,28 @@
-//! What is left of a world when it has been judged.
+//! The result of running and checking a world.
 
 use super::check::Violation;
-use super::trace::Trace;
-use super::world::{Counts, World};
+use super::trace::SimTrace;
+use super::world::{EventCounts, World};
 
-/// One run: what happened, how often, and whether it was right.
-pub struct Outcome {
+/// The verdict, event counts and trace of one run.
+pub struct RunResult {
     /// The first property that does not hold.
     pub result: Result<(), Violation>,
-    /// How often things happened: [`World::counts`] and what the scenario
-    /// adds.
-    pub counts: Counts,
-    /// All that happened.
-    pub trace: Trace,
+    /// Event counts: [`World::counts`] plus the scenario's own counts.
+    pub counts: EventCounts,
+    /// The trace of the run.
+    pub trace: SimTrace,
 }
 
-impl Outcome {
-    /// Whether `property` is what does not hold.
+impl RunResult {
+    /// Returns whether the run failed by violating `property`.
     pub fn violates(&self, property: &str) -> bool {
         self.result.as_ref().is_err_and(|violation| violation.property == property)
     }
 }
 
-impl From<(World, Result<(), Violation>)> for Outcome {
+impl From<(World, Result<(), Violation>)> for RunResult {
     fn from((world, result): (World, Result<(), Violation>)) -> Self {
-        Outcome { result, counts: world.counts(), trace: world.trace }
+        RunResult { result, counts: world.counts(), trace: world.trace }
     }
 }

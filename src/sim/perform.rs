@@ -1,22 +1,21 @@
-//! The effects of one step, performed in order. A crash may fall after any of
-//! them.
+//! Performs the effects of one step in order. The node may crash after any effect.
 
-use super::queue::Event;
-use super::recorder::{Act, Recorder};
-use super::trace::What;
+use super::queue::SimEvent;
+use super::recorder::{EffectRecorder, RecordedEffect};
+use super::trace::SimTraceEvent;
 use super::world::World;
 use crate::codec::{BatchBuilder, put_item};
-use crate::component::{AnyCall, EndedWhy, Erased, Item, Lane, ReplyTo, SLACK, Target, To};
+use crate::component::{AnyCall, EndReason, Erased, ErasedInput, Lane, ReplyTo, SLACK, Target, To};
 use crate::error::CallError;
 use crate::id::Kind;
 use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// A block is let go at about this length, in bytes.
+/// A block is sent when it reaches about this length, in bytes.
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// Messages on their way into blocks, one open block a lane.
+/// Collects messages into blocks, with one open block per lane.
 #[derive(Default)]
 struct Blocks {
     open: [Option<(To, Vec<u8>)>; 4],
@@ -24,7 +23,7 @@ struct Blocks {
 
 impl World {
     /// Performs the effects in `recorder`. A node with a planned crash crashes after some of them.
-    pub(super) fn perform(&mut self, node: usize, cell: usize, recorder: &mut Recorder) {
+    pub(super) fn perform(&mut self, node: usize, cell: usize, recorder: &mut EffectRecorder) {
         let kind = self.nodes[node].cells[cell].kind;
         let run = self.nodes[node].run;
         let cut = if self.nodes[node].doom.is_some() && !recorder.acts.is_empty() {
@@ -43,9 +42,9 @@ impl World {
                 return;
             }
             match act {
-                Act::Send { to, lane, message, shown } => {
+                RecordedEffect::Send { to, lane, message, shown } => {
                     if let Some(text) = shown {
-                        self.trace.note_sent(self.now, self.nodes[node].life(), kind, to, &text);
+                        self.trace.note_sent(self.now, self.nodes[node].incarnation(), kind, to, &text);
                     }
                     let open = &mut blocks.open[lane as usize];
                     if open.as_ref().is_some_and(|(whom, block)| *whom != to || block.len() > BLOCK_BYTES)
@@ -56,7 +55,7 @@ impl World {
                     let (_, block) = blocks.open[lane as usize].get_or_insert_with(|| (to, Vec::new()));
                     put_item(block, |out| out.extend_from_slice(recorder.message(&message)));
                 }
-                Act::Request { via, target, message } => {
+                RecordedEffect::Request { via, target, message } => {
                     if request.as_ref().is_some_and(|(to, whom, _)| (*to, *whom) != (via, target)) {
                         self.hand_request(node, kind, request.take());
                     }
@@ -83,61 +82,63 @@ impl World {
         }
     }
 
-    fn act(&mut self, node: usize, cell: usize, kind: Kind, act: Act) {
+    fn act(&mut self, node: usize, cell: usize, kind: Kind, act: RecordedEffect) {
         let run = self.nodes[node].run;
         match act {
-            Act::Send { .. } | Act::Request { .. } => unreachable!("joined above"),
-            Act::Deliver(channel, batch) => self.hand_to(node, channel, Item::Delivered(batch)),
-            Act::Consumed { via, channel, bytes } => self.hand_to(node, via, Item::Consumed { channel, bytes }),
-            Act::Progress(to, progress) => self.hand_to(node, to, Item::Progress(progress)),
-            Act::Call { token, call, deadline } => {
+            RecordedEffect::Send { .. } | RecordedEffect::Request { .. } => unreachable!("joined above"),
+            RecordedEffect::Deliver(channel, batch) => self.hand_to(node, channel, ErasedInput::Delivered(batch)),
+            RecordedEffect::Consumed { via, channel, bytes } => {
+                self.hand_to(node, via, ErasedInput::Consumed { channel, bytes })
+            }
+            RecordedEffect::Progress(to, progress) => self.hand_to(node, to, ErasedInput::Progress(progress)),
+            RecordedEffect::Call { token, call, deadline } => {
                 self.place_typed(node, ReplyTo { component: kind, token }, call, deadline);
             }
-            Act::Reply(reply_to, value) => {
+            RecordedEffect::Reply(reply_to, value) => {
                 let pending = &mut self.nodes[node].pending;
                 if let Some(at) = pending.iter().position(|(waiting, _)| *waiting == reply_to) {
                     pending.swap_remove(at);
                     self.answered(node, reply_to, Ok(value));
                 }
             }
-            Act::Publish(event) => self.publish(node, event),
-            Act::Timer(id, at) => {
+            RecordedEffect::Publish(event) => self.publish(node, event),
+            RecordedEffect::Timer(id, at) => {
                 let it = &mut self.nodes[node];
                 it.cells[cell].timers.retain(|(set, _)| *set != id);
                 if let Some(at) = at {
                     it.cells[cell].timers.push((id, at));
                     let due = it.world_time(at).max(self.now);
-                    self.queue.plan(due, Event::Timer { node: node as u16, run, cell: cell as u16, id });
+                    self.queue.plan(due, SimEvent::Timer { node: node as u16, run, cell: cell as u16, id });
                 }
             }
-            Act::Job(token, job) => {
+            RecordedEffect::Job(token, job) => {
                 let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(job)).ok();
                 let delay = Duration::from_micros(self.rng.u64(20..5000));
-                let item = Box::new(Item::Done { token, done });
-                self.queue.plan(self.now + delay, Event::Hand { node: node as u16, run, cell: cell as u16, item });
+                let item = Box::new(ErasedInput::Done { token, done });
+                self.queue.plan(self.now + delay, SimEvent::Hand { node: node as u16, run, cell: cell as u16, item });
             }
-            Act::Disk(token, op) => {
+            RecordedEffect::Disk(token, op) => {
                 let delay = Duration::from_micros(self.rng.u64(20..2000));
                 let free_at = &mut self.nodes[node].cells[cell].disk_free_at;
                 *free_at = self.now.max(*free_at) + delay;
-                let event = Event::Disk { node: node as u16, run, cell: cell as u16, op: Box::new((token, op)) };
+                let event = SimEvent::Disk { node: node as u16, run, cell: cell as u16, op: Box::new((token, op)) };
                 self.queue.plan(*free_at, event);
             }
-            Act::Stream(id, op) => self.stream_act(node, kind, id, op),
-            Act::EndLife(life) => {
+            RecordedEffect::Stream(id, op) => self.stream_act(node, kind, id, op),
+            RecordedEffect::Exclude(incarnation) => {
                 self.count("lives ended by decision");
-                self.forget_peer(node, life, EndedWhy::Decided);
+                self.forget_peer(node, incarnation, EndReason::Excluded);
             }
         }
     }
 
-    pub(super) fn hand_to(&mut self, node: usize, kind: Kind, item: Item) {
+    pub(super) fn hand_to(&mut self, node: usize, kind: Kind, item: ErasedInput) {
         match (self.nodes[node].cell(kind), item) {
             (Some(cell), item) => self.hand(node, cell, item),
-            (None, Item::Delivered(dropped)) => {
+            (None, ErasedInput::Delivered(dropped)) => {
                 self.count("items for no component");
-                let bytes = dropped.batch.run().len() as u64; // nobody else will say that they are handled
-                self.hand_to(node, dropped.via, Item::Consumed { channel: kind, bytes });
+                let bytes = dropped.batch.run().len() as u64; // no component will report them as consumed
+                self.hand_to(node, dropped.via, ErasedInput::Consumed { channel: kind, bytes });
             }
             (None, _) => self.count("items for no component"),
         }
@@ -147,7 +148,7 @@ impl World {
         if let Some((via, target, mut batch)) = request
             && let Some(batch) = batch.take()
         {
-            self.hand_to(node, via, Item::Request { from, target, batch });
+            self.hand_to(node, via, ErasedInput::Request { from, target, batch });
         }
     }
 
@@ -158,7 +159,7 @@ impl World {
             let Some(side) = self.nodes[node].sides[peer].as_mut() else { continue };
             let meant = match to {
                 To::All => voter,
-                To::Life(life) => side.link.peer() == Some(life),
+                To::Incarnation(incarnation) => side.link.peer() == Some(incarnation),
             };
             if meant {
                 side.link.push(lane, component, block.clone());
@@ -169,26 +170,26 @@ impl World {
 
     /// Places a typed call; `deadline` is in the time of `node`.
     pub(super) fn place_typed(&mut self, node: usize, reply_to: ReplyTo, call: AnyCall, deadline: Time) {
-        let within = deadline.since(self.nodes[node].clock(self.now));
+        let timeout = deadline.since(self.nodes[node].clock(self.now));
         let to = call.to();
-        self.place_call(node, reply_to, to, Item::Call { call, reply_to, deadline }, (within, SLACK));
+        self.place_call(node, reply_to, to, ErasedInput::Call { call, reply_to, deadline }, (timeout, SLACK));
     }
 
-    /// Hands `call` to the component `to`. The caller waits for `within` and then for `slack`.
+    /// Hands `call` to the component `to`. The caller waits for `timeout` and then for `slack`.
     pub(super) fn place_call(
         &mut self,
         node: usize,
         reply_to: ReplyTo,
         to: Kind,
-        call: Item,
-        (within, slack): (Duration, Duration),
+        call: ErasedInput,
+        (timeout, slack): (Duration, Duration),
     ) {
         let run = self.nodes[node].run;
-        self.nodes[node].pending.push((reply_to, within));
+        self.nodes[node].pending.push((reply_to, timeout));
         match self.nodes[node].cell(to) {
             Some(cell) => {
                 self.hand(node, cell, call);
-                self.queue.plan(self.now + within + slack, Event::Deadline { node: node as u16, run, reply_to });
+                self.queue.plan(self.now + timeout + slack, SimEvent::Deadline { node: node as u16, run, reply_to });
             }
             None => {
                 self.nodes[node].pending.pop();
@@ -199,24 +200,24 @@ impl World {
 
     pub(super) fn answered(&mut self, node: usize, reply_to: ReplyTo, value: Result<Erased, CallError>) {
         if reply_to.component == ReplyTo::USER {
-            self.trace.note_answer(self.now, self.nodes[node].life(), value.as_ref().err());
+            self.trace.note_answer(self.now, self.nodes[node].incarnation(), value.as_ref().err());
             self.nodes[node].answers.insert(reply_to.token.0, value);
         } else {
-            self.hand_to(node, reply_to.component, Item::Reply { token: reply_to.token, value });
+            self.hand_to(node, reply_to.component, ErasedInput::Reply { token: reply_to.token, value });
         }
     }
 
     fn publish(&mut self, node: usize, event: crate::event::AnyEvent) {
         let it = &mut self.nodes[node];
-        let life = it.life();
+        let incarnation = it.incarnation();
         if let Some(key) = event.retained() {
             it.retained.insert((event.event_type(), key), event.clone());
         }
-        self.trace.push(self.now, life, What::Published(event.clone()));
+        self.trace.push(self.now, incarnation, SimTraceEvent::Published(event.clone()));
         *self.counts.entry(event.event_type().name).or_insert(0) += 1;
         for cell in 0..self.nodes[node].cells.len() {
-            if self.nodes[node].cells[cell].hears.contains(&event.event_type()) {
-                self.hand(node, cell, Item::Event(event.clone()));
+            if self.nodes[node].cells[cell].subscriptions.contains(&event.event_type()) {
+                self.hand(node, cell, ErasedInput::Event(event.clone()));
             }
         }
     }

@@ -1,27 +1,26 @@
-//! What is going to happen, in the order of virtual time.
+//! The queue of scheduled events, ordered by virtual time.
 
-use crate::component::{Item, ReplyTo, TimerId};
+use crate::component::{ErasedInput, ReplyTo, TimerId};
 use crate::protocol::link::FrameHeader;
 use crate::time::Time;
 use bytes::Bytes;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Something that is to happen. `run` numbers a node's lives within one world:
-/// what was planned for an earlier life is void.
-pub(super) enum Event {
+/// A scheduled event. `run` identifies the node's incarnation; events for an earlier incarnation are dropped.
+pub(super) enum SimEvent {
     /// A component drains its mailbox.
     Run { node: u16, run: u32, cell: u16 },
     /// A timer comes due, unless it was cancelled or the clock jumped.
     Timer { node: u16, run: u32, cell: u16, id: TimerId },
-    /// A job or a disk operation is done, an answer comes.
-    Hand { node: u16, run: u32, cell: u16, item: Box<Item> },
+    /// An input, such as the result of a job, arrives in a component's mailbox.
+    Hand { node: u16, run: u32, cell: u16, item: Box<ErasedInput> },
     /// A disk operation is performed.
     Disk { node: u16, run: u32, cell: u16, op: Box<(crate::component::Token, crate::component::DiskOp)> },
     /// A call was not answered in time.
     Deadline { node: u16, run: u32, reply_to: ReplyTo },
-    /// What a stream carries arrives.
-    Stream { node: u16, run: u32, arrival: Box<super::stream::Arrival> },
+    /// An input arrives on a stream.
+    Stream { node: u16, run: u32, arrival: Box<super::stream::StreamArrival> },
     /// A link's writer wakes up.
     Transmit { from: u16, to: u16, run: u32 },
     /// A link's acknowledgement or resend comes due.
@@ -34,40 +33,40 @@ pub(super) enum Event {
     Open { at: u16, run: u32, peer: u16, peer_run: u32, epoch: u64 },
     /// A side of a session notices its end.
     Close { at: u16, run: u32, peer: u16, epoch: u64 },
-    /// A node starts a new life.
-    Start { node: u16, run: u32, at_least: u64, kept: super::disk::DiskKept },
-    /// A paused node goes on.
+    /// A node starts a new incarnation.
+    Start { node: u16, run: u32, at_least: u64, kept: super::disk::SurvivingDisk },
+    /// A paused node resumes.
     Resume { node: u16, pause: u32 },
     /// A full disk has room again.
     DiskRoom { node: u16, full: u32 },
     /// A partition ends.
     Unpartition { partition: u32 },
-    /// A fault of this class strikes, if the chaos phase still lasts.
+    /// A fault of this class is injected, unless the chaos phase has ended.
     Chaos { class: u8, phase: u32 },
-    /// A node that was to crash between two effects made none.
+    /// Crashes a node that should crash between two effects but has produced none.
     Doom { node: u16, run: u32 },
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Due {
+struct ScheduledEvent {
     at: u64,
     number: u64,
     slot: u32,
 }
 
-/// Planned events; those of one instant keep the order in which they were
-/// planned. Bounded by what components, links and faults have outstanding.
+/// Scheduled events. Events with the same time keep their insertion order. The size is bounded by the outstanding work
+/// of components, links and faults.
 #[derive(Default)]
-pub(super) struct Queue {
-    heap: BinaryHeap<Reverse<Due>>,
-    slots: Vec<Option<Event>>,
+pub(super) struct EventQueue {
+    heap: BinaryHeap<Reverse<ScheduledEvent>>,
+    slots: Vec<Option<SimEvent>>,
     free: Vec<u32>,
     planned: u64,
 }
 
-impl Queue {
+impl EventQueue {
     /// Plans `event` for the time `at`.
-    pub(super) fn plan(&mut self, at: Time, event: Event) {
+    pub(super) fn plan(&mut self, at: Time, event: SimEvent) {
         let slot = match self.free.pop() {
             Some(slot) => {
                 self.slots[slot as usize] = Some(event);
@@ -79,7 +78,7 @@ impl Queue {
             }
         };
         self.planned += 1;
-        self.heap.push(Reverse(Due { at: at.0, number: self.planned, slot }));
+        self.heap.push(Reverse(ScheduledEvent { at: at.0, number: self.planned, slot }));
     }
 
     /// How many events were planned so far.
@@ -93,7 +92,7 @@ impl Queue {
     }
 
     /// The next event, its time and its number.
-    pub(super) fn pop(&mut self) -> Option<(Time, u64, Event)> {
+    pub(super) fn pop(&mut self) -> Option<(Time, u64, SimEvent)> {
         let Reverse(due) = self.heap.pop()?;
         let event = self.slots[due.slot as usize].take()?;
         self.free.push(due.slot);

@@ -1,24 +1,24 @@
-//! Many worlds, one property: a failure is a seed, printed as the command that
-//! replays it, and shown as the smallest run that fails in the same way.
+//! Checks a property in many worlds. For a failing seed, prints the replay command and the smallest run that fails in
+//! the same way.
 
-use super::batch::{Batch, Tally};
+use super::batch::{ParallelRun, SeedSummary};
 use super::check::Violation;
-use super::outcome::Outcome;
+use super::outcome::RunResult;
 use super::setup::Setup;
 use super::shrink::{Smallest, shrink};
-use super::world::{Counts, with_messages};
+use super::world::{EventCounts, with_messages};
 use std::fmt::Write;
 use std::ops::Range;
 
-/// Environment variable that replays one seed.
+/// Environment variable with a single seed to replay.
 const SEED: &str = "NODEWRIGHT_SEED";
 /// Environment variable that says how many seeds a batch has.
 const SEEDS: &str = "NODEWRIGHT_SEEDS";
-/// Environment variable that replays one setup, as it was printed.
+/// Environment variable with a single setup to replay, in its printed form.
 const SETUP: &str = "NODEWRIGHT_SETUP";
 /// Environment variable that names the file for a diagram of the replayed run.
 const DIAGRAM: &str = "NODEWRIGHT_DIAGRAM";
-/// Runs that shrinking a failure may take.
+/// Maximum number of runs for shrinking a failure.
 const SHRINK_RUNS_MAX: usize = 1500;
 
 /// A batch of seeds to be run: see [`seeds`].
@@ -31,15 +31,15 @@ pub struct Seeds {
     smallest: Smallest,
 }
 
-/// A batch of worlds for the test named `test` (its path in the test binary
-/// `it`, for the command that replays it; see [`Seeds::replayed_by`]).
+/// A batch of worlds for the test named `test` (its full path, such as `tests::counter`).
+/// The name appears in the command that replays a failure; see [`Seeds::replayed_by`].
 ///
 /// `NODEWRIGHT_SEED=17` runs that seed alone and shows its transcript when it
 /// fails; `NODEWRIGHT_SEEDS=50000` changes the number of seeds. With `NODEWRIGHT_DIAGRAM=run.html`, the failing
 /// run is also drawn.
 pub fn seeds(test: &str, range: Range<u64>) -> Seeds {
     Seeds {
-        replay: format!("cargo test --test it {test} -- --exact"),
+        replay: format!("cargo test {test} -- --exact"),
         range,
         sometimes: Vec::new(),
         setup: Setup::default(),
@@ -48,54 +48,59 @@ pub fn seeds(test: &str, range: Range<u64>) -> Seeds {
 }
 
 impl Seeds {
-    /// Things that must happen at least once in the batch (names of
-    /// [`super::World::counts`], which has published events by their names): a
-    /// batch in which they do not tests less than it says.
-    pub fn sometimes(mut self, goals: &[&'static str]) -> Self {
+    /// Requires each of `goals` to happen at least once in the batch, to prove that the test reaches these cases.
+    /// Goals are keys of [`super::World::counts`], which also counts published events by name.
+    pub fn must_happen(mut self, goals: &[&'static str]) -> Self {
         self.sometimes.extend_from_slice(goals);
         self
     }
 
-    /// The command that runs this batch again, if it is not a test of the test
-    /// binary `it`: printed behind the variable that names the failing run.
+    /// The command that runs this batch again, if the command is not `cargo test`.
+    /// The command is printed behind the variable that names the failing run.
     pub fn replayed_by(mut self, command: &str) -> Self {
         command.clone_into(&mut self.replay);
         self
     }
 
-    /// The measures with which [`Seeds::explore`] begins (their seed apart),
-    /// and how small they may become.
-    pub fn measures(mut self, setup: Setup, smallest: Smallest) -> Self {
+    /// Sets the initial setup for [`Seeds::explore`] (its seed is ignored) and the lower limits for shrinking.
+    pub fn start_with(mut self, setup: Setup, smallest: Smallest) -> Self {
         (self.setup, self.smallest) = (setup, smallest);
         self
     }
 
-    /// Runs the batch on all cores; what happened in all its worlds together.
+    /// Runs the batch on all cores and returns the total event counts.
     ///
     /// # Errors
     /// The first seed that fails, why, and how to replay it; or the goals that
     /// were never met.
-    pub fn run<R: Into<Outcome>>(self, world: impl Fn(u64) -> R + Sync) -> Result<Counts, String> {
+    pub fn run<R: Into<RunResult>>(self, world: impl Fn(u64) -> R + Sync) -> Result<EventCounts, String> {
         if let Some(seed) = variable(SEED)?.map(|text| number(SEED, &text)).transpose()? {
             return self.alone(&format!("{SEED}={seed}"), with_messages(|| world(seed)).into());
         }
         let tally = self.tally(&world)?;
         match &tally.first_bad {
-            Some((seed, violation)) => Err(format!("seed {seed}: {violation}\nreplay: {SEED}={seed} {}", self.replay)),
+            Some((seed, violation)) => {
+                draw(&with_messages(|| world(*seed)).into(), &format!("seed {seed}: {violation}"))?;
+                Err(format!("seed {seed}: {violation}\nreplay: {SEED}={seed} {}", self.replay))
+            }
             None => self.goals_met(tally),
         }
     }
 
-    /// Like [`Seeds::run`] for runs that take their measures as an argument: a
+    /// Like [`Seeds::run`], for runs that take a [`Setup`] as an argument. A
     /// failure is also shrunk, and the smallest run is shown with the command
     /// that replays it and its transcript.
     ///
     /// # Errors
     /// As [`Seeds::run`].
-    pub fn explore<R: Into<Outcome>>(self, run: impl Fn(&Setup) -> R + Sync) -> Result<Counts, String> {
+    pub fn explore<R: Into<RunResult>>(self, run: impl Fn(&Setup) -> R + Sync) -> Result<EventCounts, String> {
         if let Some(text) = variable(SETUP)? {
             let setup: Setup = text.parse().map_err(|why| format!("{SETUP}: {why}"))?;
             return self.alone(&format!("{SETUP}='{setup}'"), with_messages(|| run(&setup)).into());
+        }
+        if variable(SEED)?.is_some() {
+            let setup = self.setup;
+            return self.run(|seed| run(&setup.seeded(seed)));
         }
         let tally = self.tally(&|seed| run(&self.setup.seeded(seed)))?;
         let Some((seed, violation)) = &tally.first_bad else { return self.goals_met(tally) };
@@ -104,7 +109,8 @@ impl Seeds {
         if let Some(shrunk) = shrink(failing, violation.property, self.smallest, SHRINK_RUNS_MAX, &run)
             && let Err(violation) = &shrunk.outcome.result
         {
-            let shown: Outcome = with_messages(|| run(&shrunk.setup)).into();
+            let shown: RunResult = with_messages(|| run(&shrunk.setup)).into();
+            draw(&shown, &format!("{}: {violation}", shrunk.setup))?;
             // writing to a String cannot fail
             let _ = write!(
                 text,
@@ -123,18 +129,21 @@ impl Seeds {
     ///
     /// # Errors
     /// The bug was not caught within the batch.
-    pub fn catch<R: Into<Outcome>>(self, world: impl Fn(u64) -> R + Sync) -> Result<(u64, Violation), String> {
-        let tally = Batch { until_first_bad: true, ..Batch::of(self.range.clone()) }.run(world);
+    pub fn expect_violation<R: Into<RunResult>>(
+        self,
+        world: impl Fn(u64) -> R + Sync,
+    ) -> Result<(u64, Violation), String> {
+        let tally = ParallelRun { until_first_bad: true, ..ParallelRun::of(self.range.clone()) }.run(world);
         tally.first_bad.ok_or_else(|| format!("the planted bug was not caught with the seeds {:?}", self.range))
     }
 
-    fn tally<R: Into<Outcome>>(&self, world: &(impl Fn(u64) -> R + Sync)) -> Result<Tally, String> {
+    fn tally<R: Into<RunResult>>(&self, world: &(impl Fn(u64) -> R + Sync)) -> Result<SeedSummary, String> {
         let count = variable(SEEDS)?.map(|text| number(SEEDS, &text)).transpose()?;
         let end = count.map_or(self.range.end, |count| self.range.start + count);
-        Ok(Batch { until_first_bad: true, ..Batch::of(self.range.start..end) }.run(world))
+        Ok(ParallelRun { until_first_bad: true, ..ParallelRun::of(self.range.start..end) }.run(world))
     }
 
-    fn goals_met(&self, tally: Tally) -> Result<Counts, String> {
+    fn goals_met(&self, tally: SeedSummary) -> Result<EventCounts, String> {
         let met = |goal: &&&'static str| tally.counts.get(**goal).is_some_and(|count| *count > 0);
         let missed: Vec<_> = self.sometimes.iter().filter(|goal| !met(goal)).collect();
         if missed.is_empty() {
@@ -143,19 +152,22 @@ impl Seeds {
         Err(format!("never happened in {} worlds: {missed:?}; happened: {:?}", tally.seeds, tally.counts))
     }
 
-    /// One run, shown whole and drawn if it fails.
-    fn alone(&self, which: &str, outcome: Outcome) -> Result<Counts, String> {
-        match outcome.result {
+    /// Reports a single run. A failure includes the full transcript, and writes a diagram if requested.
+    fn alone(&self, which: &str, outcome: RunResult) -> Result<EventCounts, String> {
+        match &outcome.result {
             Ok(()) => Ok(outcome.counts),
             Err(violation) => {
-                if let Some(file) = variable(DIAGRAM)? {
-                    let page = outcome.trace.diagram(&format!("{which}: {violation}"));
-                    std::fs::write(&file, page).map_err(|error| format!("{DIAGRAM}={file}: {error}"))?;
-                }
+                draw(&outcome, &format!("{which}: {violation}"))?;
                 Err(format!("{violation}\nreplay: {which} {}\n{}", self.replay, outcome.trace.transcript()))
             }
         }
     }
+}
+
+/// Writes the diagram of a failing run, if the environment names a file.
+fn draw(run: &RunResult, title: &str) -> Result<(), String> {
+    let Some(file) = variable(DIAGRAM)? else { return Ok(()) };
+    std::fs::write(&file, run.trace.diagram(title)).map_err(|error| format!("{DIAGRAM}={file}: {error}"))
 }
 
 fn variable(name: &str) -> Result<Option<String>, String> {
@@ -167,5 +179,5 @@ fn variable(name: &str) -> Result<Option<String>, String> {
 }
 
 fn number(name: &str, text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| format!("{name}={text}: no whole number"))
+    text.parse().map_err(|_| format!("{name}={text}: expected an integer"))
 }

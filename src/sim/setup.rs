@@ -1,9 +1,9 @@
-//! The measures of one run: how many nodes, how many calls, which faults.
+//! The parameters of one run: the number of nodes and calls, and the allowed faults.
 //!
 //! A failing run is easier to understand the smaller these are, so a scenario
 //! takes them as arguments and [`super::shrink`] makes them smaller.
 
-use super::faults::Faults;
+use super::faults::FaultPlan;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub enum FaultClass {
     Partition,
     /// Nodes handle nothing for a while.
     Pause,
-    /// Nodes lose their memory and come back, also between two effects.
+    /// Nodes crash, possibly between two effects, and restart.
     Crash,
     /// Clocks jump forward.
     Jump,
@@ -101,11 +101,11 @@ impl FaultClasses {
         FaultClass::ALL.into_iter().filter(move |class| self.has(*class))
     }
 
-    /// `faults` without the classes that are not in the set.
-    pub fn allow(self, faults: Faults) -> Faults {
-        let none = Faults::none();
+    /// Returns `faults` with all classes outside this set disabled.
+    pub fn allow(self, faults: FaultPlan) -> FaultPlan {
+        let none = FaultPlan::none();
         let on = |class| self.has(class);
-        Faults {
+        FaultPlan {
             delay: if on(FaultClass::Delay) { faults.delay } else { none.delay },
             loss: if on(FaultClass::Loss) { faults.loss } else { 0.0 },
             duplication: if on(FaultClass::Duplication) { faults.duplication } else { 0.0 },
@@ -149,19 +149,23 @@ impl FromStr for FaultClasses {
     }
 }
 
-/// The measures of one run. Written as arguments:
-/// `--seed 17 --nodes 5 --calls 20 --faults all --chaos 100`.
+/// The parameters of one run. Written as arguments:
+/// `--seed 17 --nodes 5 --operations 20 --faults all --chaos 100`.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct Setup {
-    /// From which all else follows.
+    /// The seed for all random choices.
     pub seed: u64,
     /// How many nodes vote.
+    ///
+    /// Default: 5.
     pub nodes: usize,
     /// How many calls (broadcasts, requests) the chaos phase makes.
+    ///
+    /// Default: 20; written as `--operations`. Make this many calls in your test, so that shrinking can remove calls.
     pub calls: usize,
-    /// The faults that may strike; which of them do, and how hard, is drawn.
+    /// The allowed fault classes. The seed decides which are enabled, and their strength.
     pub faults: FaultClasses,
-    /// The length of the chaos phase in percent of the scenario's own.
+    /// The length of the chaos phase, in percent of the scenario's default.
     pub chaos: u32,
 }
 
@@ -173,18 +177,18 @@ impl Default for Setup {
 }
 
 impl Setup {
-    /// The same with another seed.
+    /// Returns this setup with another seed.
     pub fn seeded(self, seed: u64) -> Self {
         Setup { seed, ..self }
     }
 
-    /// Faults as the seed has them ([`Faults::draw`]), of the allowed classes.
-    /// What one class is like does not depend on whether another is allowed.
-    pub fn draw(&self, rng: &mut fastrand::Rng, down_max: usize) -> Faults {
-        self.faults.allow(Faults::draw(rng, down_max))
+    /// Returns a random fault plan ([`FaultPlan::draw`]) with only the allowed classes.
+    /// Disabling one class does not change the parameters of the other classes.
+    pub fn draw(&self, rng: &mut fastrand::Rng, down_max: usize) -> FaultPlan {
+        self.faults.allow(FaultPlan::draw(rng, down_max))
     }
 
-    /// So much of the chaos phase's usual time.
+    /// Scales the `usual` length of the chaos phase by this setup's percentage.
     pub fn chaos(&self, usual: Duration) -> Duration {
         usual * self.chaos / 100
     }
@@ -193,7 +197,7 @@ impl Setup {
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Setup { seed, nodes, calls, faults, chaos } = self;
-        write!(f, "--seed {seed} --nodes {nodes} --calls {calls} --faults {faults} --chaos {chaos}")
+        write!(f, "--seed {seed} --nodes {nodes} --operations {calls} --faults {faults} --chaos {chaos}")
     }
 }
 
@@ -205,11 +209,11 @@ impl FromStr for Setup {
         let mut words = text.split_whitespace();
         while let Some(name) = words.next() {
             let value = words.next().ok_or_else(|| format!("{name} has no value"))?;
-            let wrong = |_| format!("{name} {value}: no whole number");
+            let wrong = |_| format!("{name} {value}: expected an integer");
             match name {
                 "--seed" => setup.seed = value.parse().map_err(wrong)?,
                 "--nodes" => setup.nodes = value.parse().map_err(wrong)?,
-                "--calls" => setup.calls = value.parse().map_err(wrong)?,
+                "--operations" => setup.calls = value.parse().map_err(wrong)?,
                 "--faults" => setup.faults = value.parse()?,
                 "--chaos" => setup.chaos = value.parse().map_err(wrong)?,
                 _ => return Err(format!("unknown argument {name}")),
@@ -227,7 +231,7 @@ mod tests {
     fn a_setup_reads_as_it_is_written() {
         let faults = FaultClasses::none().with(FaultClass::Loss).with(FaultClass::Crash);
         let setup = Setup { seed: 17, nodes: 3, calls: 2, faults, chaos: 25 };
-        assert_eq!(setup.to_string(), "--seed 17 --nodes 3 --calls 2 --faults loss,crash --chaos 25");
+        assert_eq!(setup.to_string(), "--seed 17 --nodes 3 --operations 2 --faults loss,crash --chaos 25");
         assert_eq!(setup.to_string().parse(), Ok(setup));
         assert_eq!("".parse(), Ok(Setup::default()));
         assert!("--faults rain".parse::<Setup>().is_err_and(|why| why.contains("unknown fault 'rain'")));
@@ -243,11 +247,11 @@ mod tests {
         let mut lossy = 0;
         for (all, some) in drawn {
             lossy += usize::from(all.loss > 0.0);
-            assert_eq!(Faults { loss: 0.0, ..all }, some);
+            assert_eq!(FaultPlan { loss: 0.0, ..all }, some);
         }
         assert!(lossy > 10);
-        let none = FaultClasses::none().allow(Faults::all());
-        let quiet = Faults { delay: Faults::none().delay, ..Faults::none() };
+        let none = FaultClasses::none().allow(FaultPlan::all());
+        let quiet = FaultPlan { delay: FaultPlan::none().delay, ..FaultPlan::none() };
         assert_eq!((none.loss, none.delay, none.crashes, none.jumps), (0.0, quiet.delay, None, None));
     }
 }

@@ -1,28 +1,26 @@
 //! Makes a failing run smaller while it still violates the same property.
 //!
-//! Greedy: tries, smallest first, to leave out classes of faults, nodes, calls
-//! and a part of the chaos phase; what still fails is taken, and all is tried
-//! again, until nothing smaller fails. A smaller run makes other draws from the
-//! same seed, so each size is tried with a few seeds. Deterministic, and
-//! bounded by a number of runs, not by a clock.
+//! The search is greedy. It tries fewer fault classes, nodes and calls, and a shorter chaos phase, smallest first.
+//! The first candidate that still fails replaces the run, and the search repeats until no smaller run fails.
+//! A smaller run makes different random choices from the same seed, so each candidate is tried with several seeds.
+//! The search is deterministic, and limited by a number of runs instead of time.
 //!
 //! After Zeller and Hildebrandt, *Simplifying and Isolating Failure-Inducing
-//! Input* (TSE 2002), whose unit is a part of the input; here it is a measure of
-//! the run.
+//! Input* (TSE 2002). The paper removes parts of the input; this module reduces parameters of the run.
 
-use super::outcome::Outcome;
+use super::outcome::RunResult;
 use super::setup::{FaultClass, FaultClasses, Setup};
 use std::ops::Range;
 
-/// Seeds that are tried for each size, beside the one that failed.
+/// Number of seeds to try for each candidate, in addition to the failing seed.
 const SEEDS_TRIED: u64 = 24;
 
 /// A small failing run.
 pub struct Shrunk {
-    /// Its measures; it replays from these.
+    /// The parameters that replay the run.
     pub setup: Setup,
-    /// What it comes to: the same property is violated.
-    pub outcome: Outcome,
+    /// The result of the run, which violates the same property.
+    pub outcome: RunResult,
     /// Each smaller run that was taken, in order; the last is `setup`.
     pub steps: Vec<Setup>,
     /// How many runs it took.
@@ -30,9 +28,9 @@ pub struct Shrunk {
 }
 
 /// Shrinks the run `failing`, in which `property` is violated, with at most
-/// `runs_max` runs. `nodes` and `calls` bound how small a run may be.
-/// `None` if `failing` does not violate it, or not again.
-pub fn shrink<R: Into<Outcome>>(
+/// `runs_max` runs. `smallest` sets the lower limits.
+/// Returns `None` if running `failing` again does not violate `property`.
+pub fn shrink<R: Into<RunResult>>(
     failing: Setup,
     property: &str,
     smallest: Smallest,
@@ -78,7 +76,7 @@ fn seeds(failed: u64) -> impl Iterator<Item = u64> {
     std::iter::once(failed).chain(others.filter(move |seed| *seed != failed))
 }
 
-/// Smaller setups, the smallest of each measure first.
+/// Returns smaller setups, with the smallest value of each parameter first.
 fn smaller(setup: &Setup, smallest: Smallest) -> Vec<Setup> {
     let mut all = Vec::new();
     if setup.faults != FaultClasses::none() {
@@ -100,18 +98,18 @@ fn smaller(setup: &Setup, smallest: Smallest) -> Vec<Setup> {
 mod tests {
     use super::*;
     use crate::sim::check::Violation;
-    use crate::sim::{Counts, Trace};
+    use crate::sim::{EventCounts, SimTrace};
 
     const SMALLEST: Smallest = Smallest { nodes: 2, calls: 1 };
 
-    fn outcome(property: Option<&'static str>) -> Outcome {
+    fn outcome(property: Option<&'static str>) -> RunResult {
         let result = property.map_or(Ok(()), |property| Err(Violation::new(property, "planted")));
-        Outcome { result, counts: Counts::new(), trace: Trace::default() }
+        RunResult { result, counts: EventCounts::new(), trace: SimTrace::default() }
     }
 
     /// Fails with loss and crashes, three nodes and four calls or more, for one
     /// seed in five; smaller runs fail in another way.
-    fn planted(setup: &Setup) -> Outcome {
+    fn planted(setup: &Setup) -> RunResult {
         let faults = setup.faults.has(FaultClass::Loss) && setup.faults.has(FaultClass::Crash);
         let fails = faults && setup.nodes >= 3 && setup.calls >= 4 && setup.seed % 5 == 2;
         outcome(Some(if fails { "mine" } else { "another" }))

@@ -1,43 +1,43 @@
-//! What happened in a world: the only thing that checkers see.
+//! The in-memory trace of a world, which is the only input of the checkers.
 
-use crate::component::{AnyCall, EndedWhy, Progress, Target, To};
+use crate::component::{AnyCall, EndReason, Progress, Target, To};
 use crate::error::CallError;
 use crate::event::AnyEvent;
-use crate::id::{Kind, Life, MessageId, NodeId};
+use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::time::Time;
-use crate::trace::Frame;
+use crate::trace::FrameId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 use std::sync::Arc;
 
-/// One thing that happened on one node.
+/// An event on one node, with its time.
 #[derive(Clone, Debug)]
-pub struct Record {
+pub struct SimRecord {
     /// When, in the world's time.
     pub at: Time,
-    /// To which life (for what happens to the network: of which node it is told).
-    pub life: Life,
-    /// What.
-    pub what: What,
+    /// The affected incarnation. Network events are recorded for the sending node.
+    pub incarnation: Incarnation,
+    /// The recorded event.
+    pub what: SimTraceEvent,
 }
 
-/// What can happen.
+/// The kinds of events in a simulator trace.
 #[derive(Clone, Debug)]
-pub enum What {
-    /// The life begins.
+pub enum SimTraceEvent {
+    /// The incarnation started.
     Started,
-    /// The life is over: all its memory is lost.
+    /// The incarnation crashed and lost its memory.
     Crashed,
-    /// The life is over by a component's fault, which says why.
+    /// A component's fault ended the incarnation, for the given reason.
     Failed(Arc<str>),
-    /// The life was ended by its peers; the node goes on as a new one.
-    Outlived,
+    /// The peers ended the incarnation; the node restarts.
+    Superseded,
     /// Graceful stop.
     Stopped,
-    /// Nothing is handled any more.
+    /// The node was paused.
     Paused,
-    /// Things are handled again.
+    /// The node resumed.
     Resumed,
     /// The node's clock jumped forward by this many nanoseconds.
     Jumped(u64),
@@ -45,31 +45,31 @@ pub enum What {
     Broadcast {
         /// The delivery component.
         via: Kind,
-        /// To whom.
+        /// The recipients.
         target: Target,
         /// The message.
         body: Bytes,
     },
-    /// The user was handed a message.
+    /// A message was delivered to the user.
     Delivered {
         /// The message's id.
         id: MessageId,
         /// The message.
         body: Bytes,
     },
-    /// The user learned how far its broadcasts have come.
+    /// The user received a progress report for its broadcasts.
     Progressed(Progress),
-    /// The node's components learn of a peer's life.
-    Joined(Life),
-    /// The node's components learn that a peer's life is over.
-    Ended(Life, EndedWhy),
+    /// The node's components learn of a peer's incarnation.
+    Joined(Incarnation),
+    /// The node's components learn that a peer's incarnation has ended.
+    Ended(Incarnation, EndReason),
     /// A component published an event.
     Published(AnyEvent),
-    /// Frames from this node to that one are lost from now on.
+    /// The path from this node to the given node was blocked: frames are lost.
     Parted(NodeId),
-    /// They no longer are, as far as that partition goes.
+    /// The path was unblocked. Another partition may still block it.
     Mended(NodeId),
-    /// Faults stop; partitions are mended.
+    /// All faults stopped and all partitions ended.
     Healed,
     /// Something happened to the node's disk.
     Disk(Arc<str>),
@@ -77,61 +77,61 @@ pub enum What {
     Marked(&'static str),
 }
 
-/// A frame on its way. Heartbeats and bare acknowledgements are left out.
+/// A frame was sent, lost or received. Heartbeats and bare acknowledgements are not recorded.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct Passage {
-    /// How many records of the trace were there before.
+pub struct FrameEvent {
+    /// Number of trace records before this event.
     pub after: usize,
     /// When, in the world's time.
     pub at: Time,
-    /// To whom it happened.
-    pub life: Life,
-    /// What.
-    pub how: How,
+    /// The sender or receiver that recorded the event.
+    pub incarnation: Incarnation,
+    /// Whether the frame was sent, lost or received.
+    pub how: FrameFate,
     /// Which frame; its `peer` is the other end.
-    pub frame: Frame,
+    pub frame: FrameId,
 }
 
-/// A line of the transcript that is no record: checkers do not see it, and the hash does not depend on it.
+/// An extra line for transcripts and diagrams. Checkers and the hash ignore notes.
 #[derive(Clone, Debug)]
-struct Note {
+pub(super) struct Note {
     /// How many records were there before.
-    after: usize,
-    at: Time,
-    life: Life,
-    text: String,
+    pub(super) after: usize,
+    pub(super) at: Time,
+    pub(super) incarnation: Incarnation,
+    pub(super) text: String,
 }
 
-/// What can happen to a frame.
+/// The kinds of frame events.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum How {
-    /// It is sent.
+pub enum FrameFate {
+    /// The frame was sent.
     Sent,
-    /// It is lost; told of its sender.
+    /// The frame was lost. Recorded for the sender.
     Lost,
-    /// It arrives and is taken.
+    /// The frame arrived and was accepted.
     Arrived,
 }
 
 /// A world's records, and a hash over them and over every step of the world.
 #[derive(Default)]
-pub struct Trace {
-    records: Vec<Record>,
-    /// Beside the records, since checkers and transcripts do not look at them.
-    frames: Vec<Passage>,
+pub struct SimTrace {
+    records: Vec<SimRecord>,
+    /// Stored separately from the records, because checkers and transcripts do not use them.
+    frames: Vec<FrameEvent>,
     /// Messages of components, if the world shows them.
     notes: Vec<Note>,
     pub(super) shows_messages: bool,
-    listeners: BTreeSet<NodeId>,
+    observers: BTreeSet<NodeId>,
     hash: u64,
     node_names: BTreeMap<NodeId, Arc<str>>,
     kind_names: BTreeMap<Kind, &'static str>,
 }
 
-impl Trace {
+impl SimTrace {
     /// A trace with nodes of these names, for hand-made records.
     pub fn with_nodes(names: &[&str]) -> Self {
-        let mut trace = Trace::default();
+        let mut trace = SimTrace::default();
         for name in names {
             trace.name_node(NodeId::from_name(name), (*name).into(), true);
         }
@@ -139,7 +139,7 @@ impl Trace {
     }
 
     /// The records in the order in which they happened.
-    pub fn records(&self) -> &[Record] {
+    pub fn records(&self) -> &[SimRecord] {
         &self.records
     }
 
@@ -149,21 +149,21 @@ impl Trace {
     }
 
     /// Appends a record.
-    pub fn push(&mut self, at: Time, life: Life, what: What) {
-        self.mix(at.0 ^ life.node.0.rotate_left(32) ^ life.incarnation.0);
+    pub fn push(&mut self, at: Time, incarnation: Incarnation, what: SimTraceEvent) {
+        self.mix(at.0 ^ incarnation.node.0.rotate_left(32) ^ incarnation.number.0);
         self.mix_what(&what);
-        self.records.push(Record { at, life, what });
+        self.records.push(SimRecord { at, incarnation, what });
     }
 
-    /// A life as people name it: `alpha.1`.
-    pub fn name(&self, life: Life) -> String {
-        match self.node_names.get(&life.node) {
-            Some(name) => format!("{name}.{}", life.incarnation.0),
-            None => life.to_string(),
+    /// Returns an incarnation's display name, such as `alpha.1`.
+    pub fn name(&self, incarnation: Incarnation) -> String {
+        match self.node_names.get(&incarnation.node) {
+            Some(name) => format!("{name}.{}", incarnation.number.0),
+            None => incarnation.to_string(),
         }
     }
 
-    /// The records as text, one a line. With the messages of components, if the world shows them
+    /// Returns the records as text, one per line. Includes the messages of components if the world shows them
     /// ([`World::show_messages`](super::World::show_messages)).
     pub fn transcript(&self) -> String {
         let mut text = String::new();
@@ -171,32 +171,36 @@ impl Trace {
         // writing to a String cannot fail
         for (place, record) in self.records.iter().enumerate() {
             while let Some(note) = notes.next_if(|note| note.after <= place) {
-                let _ = writeln!(text, "{}{}", self.place(note.at, note.life), note.text);
+                let _ = writeln!(text, "{}{}", self.place(note.at, note.incarnation), note.text);
             }
             let _ = writeln!(text, "{}", Line { trace: self, record });
         }
         for note in notes {
-            let _ = writeln!(text, "{}{}", self.place(note.at, note.life), note.text);
+            let _ = writeln!(text, "{}{}", self.place(note.at, note.incarnation), note.text);
         }
         text
     }
 
     /// The beginning of a line: time and incarnation.
-    fn place(&self, Time(at): Time, life: Life) -> String {
-        format!("{:>5}.{:06} {:<9} ", at / 1_000_000_000, at % 1_000_000_000 / 1000, self.name(life))
+    fn place(&self, Time(at): Time, incarnation: Incarnation) -> String {
+        format!("{:>5}.{:06} {:<9} ", at / 1_000_000_000, at % 1_000_000_000 / 1000, self.name(incarnation))
     }
 
-    fn note(&mut self, at: Time, life: Life, text: String) {
-        self.notes.push(Note { after: self.records.len(), at, life, text });
+    pub(super) fn notes(&self) -> &[Note] {
+        &self.notes
     }
 
-    pub(super) fn note_sent(&mut self, at: Time, life: Life, component: Kind, to: To, text: &str) {
+    fn note(&mut self, at: Time, incarnation: Incarnation, text: String) {
+        self.notes.push(Note { after: self.records.len(), at, incarnation, text });
+    }
+
+    pub(super) fn note_sent(&mut self, at: Time, incarnation: Incarnation, component: Kind, to: To, text: &str) {
         let to = match to {
             To::All => "all voters".to_string(),
-            To::Life(to) => self.name(to),
+            To::Incarnation(to) => self.name(to),
         };
         let text = format!("sends {} {} to {to}", self.kind_name(component), self.with_names(text));
-        self.note(at, life, text);
+        self.note(at, incarnation, text);
     }
 
     /// Replaces the numbers of nodes by their names.
@@ -204,26 +208,33 @@ impl Trace {
         self.node_names.iter().fold(text.to_string(), |text, (id, name)| text.replace(&id.0.to_string(), name))
     }
 
-    pub(super) fn note_call(&mut self, at: Time, life: Life, call: &AnyCall) {
+    pub(super) fn note_call(&mut self, at: Time, incarnation: Incarnation, call: &AnyCall) {
         if self.shows_messages {
             let question = format!("{call:?}"); // the path of a type
             let question = question.rsplit("::").next().unwrap_or_default();
             let text = format!("is called by the user: {} {question}", self.kind_name(call.to()));
-            self.note(at, life, text);
+            self.note(at, incarnation, text);
         }
     }
 
-    pub(super) fn note_answer(&mut self, at: Time, life: Life, failure: Option<&CallError>) {
+    pub(super) fn note_answer(&mut self, at: Time, incarnation: Incarnation, failure: Option<&CallError>) {
         if self.shows_messages {
             let text = failure.map_or("answers the user".into(), |why| format!("does not answer the user: {why}"));
-            self.note(at, life, text);
+            self.note(at, incarnation, text);
         }
     }
 
-    pub(super) fn note_received(&mut self, at: Time, life: Life, component: Kind, from: Life, text: &str) {
+    pub(super) fn note_received(
+        &mut self,
+        at: Time,
+        incarnation: Incarnation,
+        component: Kind,
+        from: Incarnation,
+        text: &str,
+    ) {
         let (text, from) = (self.with_names(text), self.name(from));
         let text = format!("receives {} {text} from {from}", self.kind_name(component));
-        self.note(at, life, text);
+        self.note(at, incarnation, text);
     }
 
     fn kind_name(&self, kind: Kind) -> String {
@@ -236,17 +247,17 @@ impl Trace {
     }
 
     /// The nodes that have no vote.
-    pub fn listeners(&self) -> &BTreeSet<NodeId> {
-        &self.listeners
+    pub fn observers(&self) -> &BTreeSet<NodeId> {
+        &self.observers
     }
 
     /// The components' names.
-    pub fn kinds(&self) -> &BTreeMap<Kind, &'static str> {
+    pub(crate) fn kinds(&self) -> &BTreeMap<Kind, &'static str> {
         &self.kind_names
     }
 
-    /// The frames that carried something, in the order in which it happened.
-    pub fn frames(&self) -> &[Passage] {
+    /// Returns the events of all frames with a payload, in chronological order.
+    pub(crate) fn frames(&self) -> &[FrameEvent] {
         &self.frames
     }
 
@@ -254,7 +265,7 @@ impl Trace {
     pub fn name_node(&mut self, id: NodeId, name: Arc<str>, voter: bool) {
         self.node_names.insert(id, name);
         if !voter {
-            self.listeners.insert(id);
+            self.observers.insert(id);
         }
     }
 
@@ -263,16 +274,16 @@ impl Trace {
         self.kind_names.insert(Kind::of(name), name);
     }
 
-    /// Appends what befell a frame.
-    pub(super) fn pass(&mut self, at: Time, life: Life, how: How, frame: Frame) {
-        self.frames.push(Passage { after: self.records.len(), at, life, how, frame });
-        if self.shows_messages && how == How::Lost {
+    /// Records a frame event.
+    pub(super) fn pass(&mut self, at: Time, incarnation: Incarnation, how: FrameFate, frame: FrameId) {
+        self.frames.push(FrameEvent { after: self.records.len(), at, incarnation, how, frame });
+        if self.shows_messages && how == FrameFate::Lost {
             let (component, to) = (self.kind_name(Kind(frame.component)), self.name(frame.peer));
-            self.note(at, life, format!("loses a frame of {component} to {to} ({} B)", frame.bytes));
+            self.note(at, incarnation, format!("loses a frame of {component} to {to} ({} B)", frame.bytes));
         }
     }
 
-    /// Lets `value` count in the hash.
+    /// Mixes `value` into the hash.
     #[inline]
     pub(super) fn mix(&mut self, value: u64) {
         let mixed = (self.hash ^ value).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -287,50 +298,50 @@ impl Trace {
         }
     }
 
-    fn mix_life(&mut self, life: Life) {
-        self.mix(life.node.0.rotate_left(17) ^ life.incarnation.0);
+    fn mix_incarnation(&mut self, incarnation: Incarnation) {
+        self.mix(incarnation.node.0.rotate_left(17) ^ incarnation.number.0);
     }
 
-    fn mix_what(&mut self, what: &What) {
+    fn mix_what(&mut self, what: &SimTraceEvent) {
         match what {
-            What::Started => self.mix(1),
-            What::Crashed => self.mix(2),
-            What::Failed(why) => self.mix_bytes(why.as_bytes()),
-            What::Outlived => self.mix(3),
-            What::Stopped => self.mix(4),
-            What::Paused => self.mix(5),
-            What::Resumed => self.mix(6),
-            What::Jumped(nanos) => self.mix(7 ^ nanos << 8),
-            What::Broadcast { via, body, .. } => {
+            SimTraceEvent::Started => self.mix(1),
+            SimTraceEvent::Crashed => self.mix(2),
+            SimTraceEvent::Failed(why) => self.mix_bytes(why.as_bytes()),
+            SimTraceEvent::Superseded => self.mix(3),
+            SimTraceEvent::Stopped => self.mix(4),
+            SimTraceEvent::Paused => self.mix(5),
+            SimTraceEvent::Resumed => self.mix(6),
+            SimTraceEvent::Jumped(nanos) => self.mix(7 ^ nanos << 8),
+            SimTraceEvent::Broadcast { via, body, .. } => {
                 self.mix(8 ^ u64::from(via.0) << 8);
                 self.mix_bytes(body);
             }
-            What::Delivered { id, body } => {
+            SimTraceEvent::Delivered { id, body } => {
                 self.mix(9 ^ id.batch << 8 ^ u64::from(id.index) << 48);
-                self.mix_life(id.origin);
+                self.mix_incarnation(id.origin);
                 self.mix_bytes(body);
             }
-            What::Progressed(progress) => self.mix(10 ^ progress.delivered << 8 ^ progress.stable << 36),
-            What::Joined(life) => self.mix_life(*life),
-            What::Ended(life, why) => {
+            SimTraceEvent::Progressed(progress) => self.mix(10 ^ progress.delivered << 8 ^ progress.stable << 36),
+            SimTraceEvent::Joined(incarnation) => self.mix_incarnation(*incarnation),
+            SimTraceEvent::Ended(incarnation, why) => {
                 self.mix(11 + *why as u64);
-                self.mix_life(*life);
+                self.mix_incarnation(*incarnation);
             }
-            What::Published(event) => {
+            SimTraceEvent::Published(event) => {
                 let mut mixer = Mixer(self);
                 let _ = write!(mixer, "{event:?}");
             }
-            What::Parted(from) => self.mix(14 ^ from.0),
-            What::Mended(from) => self.mix(16 ^ from.0),
-            What::Healed => self.mix(15),
-            What::Disk(what) => self.mix_bytes(what.as_bytes()),
-            What::Marked(name) => self.mix_bytes(name.as_bytes()),
+            SimTraceEvent::Parted(from) => self.mix(14 ^ from.0),
+            SimTraceEvent::Mended(from) => self.mix(16 ^ from.0),
+            SimTraceEvent::Healed => self.mix(15),
+            SimTraceEvent::Disk(what) => self.mix_bytes(what.as_bytes()),
+            SimTraceEvent::Marked(name) => self.mix_bytes(name.as_bytes()),
         }
     }
 }
 
 /// Hashes text as it is written.
-struct Mixer<'a>(&'a mut Trace);
+struct Mixer<'a>(&'a mut SimTrace);
 
 impl Write for Mixer<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
@@ -341,35 +352,35 @@ impl Write for Mixer<'_> {
 
 /// A record as a line of a transcript.
 struct Line<'a> {
-    trace: &'a Trace,
-    record: &'a Record,
+    trace: &'a SimTrace,
+    record: &'a SimRecord,
 }
 
 impl fmt::Display for Line<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Line { trace, record } = self;
-        let name = |life: Life| trace.name(life);
+        let name = |incarnation: Incarnation| trace.name(incarnation);
         let node = |id: &NodeId| trace.node_names.get(id).map_or_else(|| id.to_string(), |name| name.to_string());
         let kind = |kind: Kind| trace.kind_name(kind);
-        f.write_str(&trace.place(record.at, record.life))?;
+        f.write_str(&trace.place(record.at, record.incarnation))?;
         match &record.what {
-            What::Started => write!(f, "starts"),
-            What::Crashed => write!(f, "crashes"),
-            What::Failed(why) => write!(f, "fails: {why}"),
-            What::Outlived => write!(f, "was ended by its peers"),
-            What::Stopped => write!(f, "stops"),
-            What::Paused => write!(f, "pauses"),
-            What::Resumed => write!(f, "resumes"),
-            What::Jumped(nanos) => write!(f, "jumps {} ms", nanos / 1_000_000),
-            What::Broadcast { via, target, body } => match target {
-                Target::All => write!(f, "broadcasts {} {}", kind(*via), Text(body)),
-                Target::Node(to) => write!(f, "sends {} {} to {}", kind(*via), Text(body), node(to)),
+            SimTraceEvent::Started => write!(f, "starts"),
+            SimTraceEvent::Crashed => write!(f, "crashes"),
+            SimTraceEvent::Failed(why) => write!(f, "fails: {why}"),
+            SimTraceEvent::Superseded => write!(f, "was ended by its peers"),
+            SimTraceEvent::Stopped => write!(f, "stops"),
+            SimTraceEvent::Paused => write!(f, "pauses"),
+            SimTraceEvent::Resumed => write!(f, "resumes"),
+            SimTraceEvent::Jumped(nanos) => write!(f, "jumps {} ms", nanos / 1_000_000),
+            SimTraceEvent::Broadcast { via, target, body } => match target {
+                Target::All => write!(f, "broadcasts {} {}", kind(*via), ShortBytes(body)),
+                Target::Node(to) => write!(f, "sends {} {} to {}", kind(*via), ShortBytes(body), node(to)),
             },
-            What::Delivered { id, body } => {
+            SimTraceEvent::Delivered { id, body } => {
                 let (origin, via) = (name(id.origin), kind(id.delivery));
-                write!(f, "delivers {via} {} of {origin} ({}.{})", Text(body), id.batch, id.index)
+                write!(f, "delivers {via} {} of {origin} ({}.{})", ShortBytes(body), id.batch, id.index)
             }
-            What::Progressed(progress) => {
+            SimTraceEvent::Progressed(progress) => {
                 let Progress { via, delivered, stable, .. } = progress;
                 write!(f, "progress {} delivered {delivered} stable {stable}", kind(*via))?;
                 match progress.failed {
@@ -377,25 +388,27 @@ impl fmt::Display for Line<'_> {
                     None => Ok(()),
                 }
             }
-            What::Joined(life) => write!(f, "sees {} join", name(*life)),
-            What::Ended(life, why) => write!(f, "sees {} end: {why:?}", name(*life)),
-            What::Published(event) => write!(f, "publishes {} {}", event.event_type().name, Named { trace, event }),
-            What::Parted(to) => write!(f, "cannot reach {}", node(to)),
-            What::Mended(to) => write!(f, "can reach {} again", node(to)),
-            What::Healed => write!(f, "sees all faults healed"),
-            What::Disk(what) => write!(f, "has a disk: {what}"),
-            What::Marked(mark) => write!(f, "--- {mark}"),
+            SimTraceEvent::Joined(incarnation) => write!(f, "sees {} join", name(*incarnation)),
+            SimTraceEvent::Ended(incarnation, why) => write!(f, "sees {} end: {why:?}", name(*incarnation)),
+            SimTraceEvent::Published(event) => {
+                write!(f, "publishes {} {}", event.event_type().name, EventText { trace, event })
+            }
+            SimTraceEvent::Parted(to) => write!(f, "cannot reach {}", node(to)),
+            SimTraceEvent::Mended(to) => write!(f, "can reach {} again", node(to)),
+            SimTraceEvent::Healed => write!(f, "sees all faults healed"),
+            SimTraceEvent::Disk(what) => write!(f, "disk: {what}"),
+            SimTraceEvent::Marked(mark) => write!(f, "--- {mark}"),
         }
     }
 }
 
 /// An event's text with node numbers replaced by names.
-struct Named<'a> {
-    trace: &'a Trace,
+struct EventText<'a> {
+    trace: &'a SimTrace,
     event: &'a AnyEvent,
 }
 
-impl fmt::Display for Named<'_> {
+impl fmt::Display for EventText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = format!("{:?}", self.event);
         for (id, name) in &self.trace.node_names {
@@ -406,9 +419,9 @@ impl fmt::Display for Named<'_> {
 }
 
 /// Bytes as text where they are text, shortened.
-struct Text<'a>(&'a [u8]);
+struct ShortBytes<'a>(&'a [u8]);
 
-impl fmt::Display for Text<'_> {
+impl fmt::Display for ShortBytes<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match std::str::from_utf8(self.0) {
             Ok(text) if text.len() <= 40 => write!(f, "{text:?}"),

@@ -1,6 +1,6 @@
 //! A run as a text file that a reviewer can read.
 
-use super::trace::Trace;
+use super::trace::SimTrace;
 use std::path::Path;
 
 /// Environment variable that rewrites transcripts instead of comparing.
@@ -11,11 +11,11 @@ const REWRITE: &str = "NODEWRIGHT_REWRITE";
 ///
 /// # Errors
 /// The first line that differs, or why the file cannot be read or written.
-pub fn transcript(trace: &Trace, file: impl AsRef<Path>) -> Result<(), String> {
+pub fn transcript(trace: &SimTrace, file: impl AsRef<Path>) -> Result<(), String> {
     kept(&trace.transcript(), file)
 }
 
-/// The same for any text.
+/// Like [`transcript`], for any text.
 ///
 /// # Errors
 /// As [`transcript`].
@@ -25,15 +25,15 @@ pub fn kept(text: &str, file: impl AsRef<Path>) -> Result<(), String> {
         return std::fs::write(file, text).map_err(|error| format!("{}: {error}", file.display()));
     }
     let kept = std::fs::read_to_string(file)
-        .map_err(|error| format!("{}: {error}; {REWRITE}=1 writes it anew", file.display()))?;
+        .map_err(|error| format!("{}: {error}; {REWRITE}=1 rewrites it", file.display()))?;
     let mut lines = text.lines().zip(kept.lines()).enumerate();
     if let Some((at, (now, then))) = lines.find(|(_, (now, then))| now != then) {
         let file = file.display();
-        return Err(format!("{file}:{}: differs\n  kept: {then}\n  now:  {now}\n{REWRITE}=1 writes it anew", at + 1));
+        return Err(format!("{file}:{}: differs\n  kept: {then}\n  now:  {now}\n{REWRITE}=1 rewrites it", at + 1));
     }
     if text.lines().count() != kept.lines().count() {
         let (now, then) = (text.lines().count(), kept.lines().count());
-        return Err(format!("{}: {then} lines kept, now {now}; {REWRITE}=1 writes it anew", file.display()));
+        return Err(format!("{}: {then} lines kept, now {now}; {REWRITE}=1 rewrites it", file.display()));
     }
     Ok(())
 }

@@ -1,21 +1,22 @@
-//! The world as a test drives it.
+//! The API through which a test controls a simulated world.
 
-use super::app::APP;
-use super::faults::Faults;
-use super::network::Network;
-use super::node::{Body, Node};
-use super::queue::Queue;
-use super::recorder::Recorder;
-use super::trace::{Trace, What};
+use super::faults::FaultPlan;
+use super::network::SimNetwork;
+use super::node::{CellBody, SimNode};
+use super::queue::EventQueue;
+use super::recorder::EffectRecorder;
+use super::simulated_user::APP;
+use super::trace::{SimTrace, SimTraceEvent};
 use crate::codec::BatchBuilder;
 use crate::component::call::outcome;
 use crate::component::{
-    AnyCall, Call, Erased, Inspection, Item, LoadSample, Progress, ReplyTo, SLACK, Stack, Target, Token,
+    AnyCall, Call, ComponentStack, Erased, ErasedInput, Inspection, LoadSample, Progress, ReplyTo, SLACK, Target,
+    Token, description,
 };
 use crate::envelope::Content;
 use crate::error::{CallError, Fault};
 use crate::event::Event;
-use crate::id::{Kind, Life, MessageId};
+use crate::id::{Incarnation, Kind, MessageId};
 use crate::protocol::link;
 use crate::time::Time;
 use bytes::Bytes;
@@ -25,22 +26,22 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node's place in its world.
+/// A node's index in its world.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct NodeIndex(pub usize);
 
-/// Names a [call](crate::component::call) that the test made, until its outcome is taken.
-pub struct Pending<Q> {
+/// Names a [call](crate::component::Call) that the test made, until its outcome is taken.
+pub struct CallTicket<Q> {
     node: NodeIndex,
     token: Token,
     call: PhantomData<fn(Q)>,
 }
 
-/// Whether a node's life counts as ready.
-pub(super) type Ready = Arc<dyn Fn(&mut World, NodeIndex) -> bool + Send + Sync>;
+/// Decides whether a node's current incarnation counts as ready.
+pub(super) type ReadyCheck = Arc<dyn Fn(&mut World, NodeIndex) -> bool + Send + Sync>;
 
-/// How often things happened, for "sometimes" goals.
-pub type Counts = BTreeMap<&'static str, u64>;
+/// How often each event happened, by name. Used for `must_happen` goals.
+pub type EventCounts = BTreeMap<&'static str, u64>;
 
 thread_local! {
     /// Whether worlds of this thread show messages from their start.
@@ -55,49 +56,46 @@ pub(super) fn with_messages<R>(run: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Tells the seed of what happens to disks from the world's.
+/// Mixed into the world's seed to derive the seed for disks.
 const DISK: u64 = 0x6469_736b;
 
-/// Nodes, the network between them and the clock above them: see
+/// A simulated cluster with its network and virtual clock: see
 /// [the module](super).
 pub struct World {
     pub(super) now: Time,
     pub(super) rng: fastrand::Rng,
-    /// What happens to disks is drawn apart: components without one meet the
-    /// same world whatever disks do.
+    /// A separate random generator for disks, so that disk faults do not change the other random choices.
     pub(super) disk_rng: fastrand::Rng,
-    pub(super) queue: Queue,
-    pub(super) nodes: Vec<Node>,
-    pub(super) network: Network,
-    pub(super) faults: Faults,
-    /// Faults strike by themselves while this is odd; it rises with each
-    /// change.
+    pub(super) queue: EventQueue,
+    pub(super) nodes: Vec<SimNode>,
+    pub(super) network: SimNetwork,
+    pub(super) faults: FaultPlan,
+    /// Increases whenever a chaos phase starts or ends. Random faults are injected while this is odd.
     pub(super) phase: u32,
-    pub(super) trace: Trace,
-    pub(super) recorder: Recorder,
-    pub(super) counts: Counts,
+    pub(super) trace: SimTrace,
+    pub(super) recorder: EffectRecorder,
+    pub(super) counts: EventCounts,
     pub(super) started: bool,
-    pub(super) ready_when: Option<Ready>,
+    pub(super) ready_when: Option<ReadyCheck>,
     next_token: u64,
 }
 
 impl World {
-    /// An empty world. All that happens in it follows from `seed` and from
-    /// what the test does.
+    /// Creates an empty world. The run depends only on `seed` and on the test's actions.
     pub fn new(seed: u64) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = World {
             now: Time::ZERO,
-            network: Network::new(rng.fork()),
+            network: SimNetwork::new(rng.fork()),
             rng,
             disk_rng: fastrand::Rng::with_seed(seed ^ DISK),
-            queue: Queue::default(),
+            queue: EventQueue::default(),
             nodes: Vec::new(),
-            faults: Faults::none(),
+            faults: FaultPlan::none(),
             phase: 0,
-            trace: Trace::default(),
-            recorder: Recorder::default(),
-            counts: Counts::new(),
+            trace: SimTrace::default(),
+            recorder: EffectRecorder::default(),
+            counts: EventCounts::new(),
             started: false,
             ready_when: None,
             next_token: 0,
@@ -108,13 +106,16 @@ impl World {
         world
     }
 
-    /// Shows the messages of all components in the [transcript](Trace::transcript), as JSON, the calls of the user, and
-    /// frames that are lost.
+    /// Adds more detail to the [transcript](SimTrace::transcript): the messages of all components (as JSON), the user's
+    /// calls, and lost frames.
     /// Messages without content, such as heartbeats, are left out. Costs time and memory, so it is off by default;
     /// [`seeds`](super::seeds) turns it on to show a run that fails.
     ///
+    /// A message that has no JSON form, such as a map with structs as keys, appears as the name of its type. Calls appear
+    /// without their values. Losses on [`Lane::Probe`](crate::component::Lane::Probe) are not shown.
+    ///
     /// ```
-    /// use nodewright::node::Node;
+    /// use nodewright::Node;
     /// use nodewright::sim::World;
     /// use std::time::Duration;
     ///
@@ -126,6 +127,7 @@ impl World {
     /// }
     /// world.run_for(Duration::from_secs(1));
     /// println!("{}", world.trace().transcript());
+    /// # assert!(world.trace().diagram("").contains("receives uniform"));
     /// # assert!(world.trace().transcript().contains("beta.1    receives uniform {\"State\""));
     /// # Ok(())
     /// # }
@@ -140,89 +142,86 @@ impl World {
     ///
     /// # Panics
     /// When the world already ran.
-    pub fn add_node(&mut self, name: &str, stack: Stack) -> NodeIndex {
+    pub fn add_node(&mut self, name: &str, stack: ComponentStack) -> NodeIndex {
         assert!(!self.started, "the voters are the configured list: add them before the world runs");
         self.add(name, stack, None)
     }
 
-    /// Adds a listener, which is linked to `sponsor` alone and has no vote. It
-    /// may come at any time.
-    pub fn add_listener(&mut self, name: &str, stack: Stack, sponsor: NodeIndex) -> NodeIndex {
-        let at = self.add(name, stack, Some(sponsor.0));
+    /// Adds an observer, which connects only to `sync_source` and has no vote. May be called at any time.
+    pub fn add_observer(&mut self, name: &str, stack: ComponentStack, sync_source: NodeIndex) -> NodeIndex {
+        let at = self.add(name, stack, Some(sync_source.0));
         if self.started {
-            self.new_side(sponsor.0, at.0);
-            self.start_life(at.0, 0);
+            self.new_side(sync_source.0, at.0);
+            self.start_incarnation(at.0, 0);
         }
         at
     }
 
-    /// Adds a joiner: a node that is in nobody's list, links with all voters and
-    /// joiners, and has no vote but in what takes it in. It may come at any time.
-    pub fn add_joiner(&mut self, name: &str, stack: Stack) -> NodeIndex {
+    /// Adds a joining node, which no configuration lists. The node connects to all voters and joining nodes, and votes
+    /// only in protocols that add it as a member. May be called at any time.
+    pub fn add_joiner(&mut self, name: &str, stack: ComponentStack) -> NodeIndex {
         let at = self.add(name, stack, Some(usize::MAX));
-        (self.nodes[at.0].sponsor, self.nodes[at.0].joiner) = (None, true);
+        (self.nodes[at.0].sync_source, self.nodes[at.0].joiner) = (None, true);
         if self.started {
             for other in 0..at.0 {
                 if self.linkable(other, at.0) {
                     self.new_side(other, at.0);
                 }
             }
-            self.start_life(at.0, 0);
+            self.start_incarnation(at.0, 0);
         }
         at
     }
 
-    /// Links a listener to another sponsor, as a new life.
-    pub fn change_sponsor(&mut self, listener: NodeIndex, sponsor: NodeIndex) {
-        self.crash(listener);
-        self.nodes[listener.0].sponsor = Some(sponsor.0);
-        self.new_side(sponsor.0, listener.0);
-        self.restart(listener, true);
+    /// Crashes an observer and restarts it with another sync source.
+    pub fn change_sync_source(&mut self, observer: NodeIndex, sync_source: NodeIndex) {
+        self.crash(observer);
+        self.nodes[observer.0].sync_source = Some(sync_source.0);
+        self.new_side(sync_source.0, observer.0);
+        self.restart(observer, true);
     }
 
     /// Sets the links' timing and windows; before the world first runs.
+    #[cfg(feature = "lab")]
     pub fn set_link_config(&mut self, config: link::Config) {
         self.network.link_config = config;
     }
 
     /// Plants a bug into every link; before the world first runs.
-    #[doc(hidden)]
-    pub fn plant_in_links(&mut self, mutant: link::Mutant) {
+    #[cfg(feature = "lab")]
+    pub fn set_link_mutant(&mut self, mutant: link::Mutant) {
         self.network.planted.link = Some(mutant);
     }
 
     /// Plants a bug into the driver: that a link acknowledges is taken for a
     /// sign that its node's components live.
-    #[doc(hidden)]
-    pub fn plant_acks_are_heard(&mut self) {
+    #[cfg(feature = "lab")]
+    pub fn set_ack_mutant(&mut self) {
         self.network.planted.acks_heard = true;
     }
 
-    /// Sets the faults and begins a chaos phase: classes that are on strike by
-    /// themselves from now on.
-    pub fn set_faults(&mut self, faults: Faults) {
+    /// Starts a chaos phase: from now on, the enabled faults are injected at random.
+    pub fn set_faults(&mut self, faults: FaultPlan) {
         self.faults = faults;
         self.begin_chaos();
     }
 
-    /// A life counts as ready (see [`Faults::down_max`]) when this holds for its
-    /// node: when it has joined, say. Without it, a node's first life is ready
-    /// at once and a later one after five seconds.
-    pub fn ready_when(&mut self, ready: impl Fn(&mut World, NodeIndex) -> bool + Send + Sync + 'static) {
+    /// Sets the condition under which a node counts as ready (see [`FaultPlan::down_max`]), such as having joined.
+    /// By default, a node is ready at once after its first start, and five seconds after a restart.
+    pub fn set_ready_check(&mut self, ready: impl Fn(&mut World, NodeIndex) -> bool + Send + Sync + 'static) {
         self.ready_when = Some(Arc::new(ready));
     }
 
-    /// How long the stand-in of the user of `node` takes for what it is handed.
-    pub fn set_slowness(&mut self, node: NodeIndex, slowness: Duration) {
+    /// Sets how long the simulated user of `node` takes to handle its inputs.
+    pub fn set_consumer_delay(&mut self, node: NodeIndex, slowness: Duration) {
         self.ensure_started();
         if let Some(app) = self.app(node) {
             app.slowness = slowness;
         }
     }
 
-    /// The machine of `node` has this load from now on: components that want it
-    /// (manifest `wants_load`) are told now, and at the start of every later life.
-    /// A test scripts it, or draws it from [`World::rng`].
+    /// Sets the machine load of `node`. Components with `wants_load` in their manifest receive the load now and after
+    /// every restart. A test can use fixed values, or random values from [`World::rng`].
     pub fn set_load(&mut self, node: NodeIndex, load: LoadSample) {
         self.nodes[node.0].load = Some(load);
         if self.started {
@@ -236,6 +235,9 @@ impl World {
     }
 
     /// The world's randomness, for the test's own choices.
+    ///
+    /// The type is [`fastrand::Rng`](https://docs.rs/fastrand/2/fastrand/struct.Rng.html): for example `u64(0..10)`,
+    /// `bool()`, and `fork()` for an independent generator.
     pub fn rng(&mut self) -> &mut fastrand::Rng {
         &mut self.rng
     }
@@ -250,7 +252,7 @@ impl World {
         self.nodes.is_empty()
     }
 
-    /// The places of all nodes.
+    /// Returns the indexes of all nodes.
     pub fn all(&self) -> impl Iterator<Item = NodeIndex> + use<> {
         (0..self.nodes.len()).map(NodeIndex)
     }
@@ -260,12 +262,12 @@ impl World {
         self.nodes.iter().filter(|node| node.voter).map(|node| node.id).collect()
     }
 
-    /// The ids of the listeners.
-    pub fn listeners(&self) -> std::collections::BTreeSet<crate::id::NodeId> {
+    /// Returns the ids of all nodes without a vote: observers and joining nodes.
+    pub fn observers(&self) -> std::collections::BTreeSet<crate::id::NodeId> {
         self.nodes.iter().filter(|node| !node.voter).map(|node| node.id).collect()
     }
 
-    /// Whether a node has a life at present, paused or not.
+    /// Returns whether a node is running. A paused node counts as running.
     pub fn is_up(&self, node: NodeIndex) -> bool {
         self.nodes[node.0].up
     }
@@ -275,18 +277,27 @@ impl World {
         self.nodes[node.0].paused
     }
 
-    /// A node's present life, or its last one while it is down.
-    pub fn life(&self, node: NodeIndex) -> Life {
-        self.nodes[node.0].life()
+    /// Returns a node's current incarnation, or its last incarnation while it is down.
+    pub fn incarnation(&self, node: NodeIndex) -> Incarnation {
+        self.nodes[node.0].incarnation()
     }
 
-    /// What happened so far.
-    pub fn trace(&self) -> &Trace {
+    /// Returns the trace recorded so far.
+    pub fn trace(&self) -> &SimTrace {
         &self.trace
     }
 
     /// How often things happened so far: frames lost, crashes, restarts, ...
-    pub fn counts(&self) -> Counts {
+    ///
+    /// | faults | keys |
+    /// |---|---|
+    /// | network | `frames lost`, `frames duplicated`, `frames reordered`, `partitions`, `sessions cut`, `reconnects` |
+    /// | nodes | `crashes`, `crashes between effects`, `restarts`, `pauses`, `clock jumps`, `component faults` |
+    /// | disks | `disk errors`, `disk full`, `bits flipped` |
+    ///
+    /// Published events are counted under their names. A key is missing while its count is 0. Print the counts to see
+    /// further keys.
+    pub fn counts(&self) -> EventCounts {
         let mut counts = self.counts.clone();
         counts.insert("events", self.queue.planned());
         for side in self.nodes.iter().flat_map(|node| node.sides.iter().flatten()) {
@@ -295,8 +306,8 @@ impl World {
         counts
     }
 
-    /// The faults that components stopped with, and in which life.
-    pub fn component_faults(&self, node: NodeIndex) -> &[(Life, Fault)] {
+    /// Returns the faults of a node's components, each with its incarnation.
+    pub fn component_faults(&self, node: NodeIndex) -> &[(Incarnation, Fault)] {
         &self.nodes[node.0].faults
     }
 
@@ -318,8 +329,7 @@ impl World {
         self.now = end;
     }
 
-    /// Lets the world run until `done` holds, at most for `limit`. Says whether
-    /// it does.
+    /// Runs the world until `done` returns true, for at most `limit`. Returns the last result of `done`.
     pub fn run_until(&mut self, mut done: impl FnMut(&World) -> bool, limit: Duration) -> bool {
         self.ensure_started();
         let end = self.now + limit;
@@ -335,8 +345,8 @@ impl World {
         }
     }
 
-    /// Broadcasts in the place of the user. Checkers tell messages apart by
-    /// their bytes: give each its own. False if the node is down.
+    /// Broadcasts a message on behalf of the user. Returns false if the node is down.
+    /// Give each message a unique body, because checkers identify messages by their bytes.
     pub fn broadcast(&mut self, node: NodeIndex, via: Kind, body: impl AsRef<[u8]>) -> bool {
         self.send(node, via, Target::All, body)
     }
@@ -350,15 +360,15 @@ impl World {
             return false;
         }
         let body = Bytes::copy_from_slice(body.as_ref());
-        let life = self.nodes[node.0].life();
-        self.trace.push(self.now, life, What::Broadcast { via, target, body });
+        let incarnation = self.nodes[node.0].incarnation();
+        self.trace.push(self.now, incarnation, SimTraceEvent::Broadcast { via, target, body });
         if let Some(cell) = self.nodes[node.0].cell(Kind::of(APP)) {
             self.wake(node.0, cell);
         }
         true
     }
 
-    /// Asks a delivery in the name of the stack's own component `app`, whose
+    /// Sends a request to a delivery on behalf of the stack's own component `app`, whose
     /// messages are [`Content`].
     fn request_for_app(&mut self, node: NodeIndex, via: Kind, target: Target, body: &[u8]) -> bool {
         let from = Kind::of(APP);
@@ -369,46 +379,46 @@ impl World {
             Target::Node(_) => Content::Bytes(body).put_private(out),
         });
         if let Some(batch) = builder.take() {
-            self.hand(node.0, via, Item::Request { from, target, batch });
+            self.hand(node.0, via, ErasedInput::Request { from, target, batch });
         }
         true
     }
 
-    /// How far the broadcasts of the user of `node` have come.
+    /// Returns the latest progress report for the user's broadcasts on `node`.
     pub fn progress(&mut self, node: NodeIndex, via: Kind) -> Option<Progress> {
         self.app(node)?.progress.get(&(via, Target::All)).copied()
     }
 
     /// Calls a component of `node` and lets virtual time pass until it answers: at most
-    /// `within` and [`SLACK`].
+    /// `timeout` and [`SLACK`].
     ///
     /// # Errors
-    /// As the component answers, and each [`CallError`].
-    pub fn call<Q: Call>(&mut self, node: NodeIndex, call: Q, within: Duration) -> Result<Q::Reply, Q::Error> {
-        let pending = self.call_later(node, call, within);
+    /// The component's error, or any [`CallError`].
+    pub fn call<Q: Call>(&mut self, node: NodeIndex, call: Q, timeout: Duration) -> Result<Q::Reply, Q::Error> {
+        let pending = self.call_later(node, call, timeout);
         let there = |world: &World| world.nodes[node.0].answers.contains_key(&pending.token.0);
-        self.run_until(there, within + SLACK);
-        self.outcome(&pending).unwrap_or_else(|| Err(CallError::TimedOut(within).into()))
+        self.run_until(there, timeout + SLACK);
+        self.outcome(&pending).unwrap_or_else(|| Err(CallError::TimedOut(timeout).into()))
     }
 
     /// Calls a component of `node`. [`World::outcome`] returns the answer after the world has run.
-    pub fn call_later<Q: Call>(&mut self, node: NodeIndex, call: Q, within: Duration) -> Pending<Q> {
+    pub fn call_later<Q: Call>(&mut self, node: NodeIndex, call: Q, timeout: Duration) -> CallTicket<Q> {
         self.ensure_started();
         let call = AnyCall::new(call);
-        self.trace.note_call(self.now, self.nodes[node.0].life(), &call);
+        self.trace.note_call(self.now, self.nodes[node.0].incarnation(), &call);
         let token = self.token();
         if self.nodes[node.0].up {
-            let deadline = self.nodes[node.0].clock(self.now) + within;
+            let deadline = self.nodes[node.0].clock(self.now) + timeout;
             let reply_to = ReplyTo { component: ReplyTo::USER, token };
             self.place_typed(node.0, reply_to, call, deadline);
         } else {
             self.nodes[node.0].answers.insert(token.0, Err(CallError::Stopping));
         }
-        Pending { node, token, call: PhantomData }
+        CallTicket { node, token, call: PhantomData }
     }
 
     /// Returns the outcome of a call if it is known. Returns it once.
-    pub fn outcome<Q: Call>(&mut self, pending: &Pending<Q>) -> Option<Result<Q::Reply, Q::Error>> {
+    pub fn outcome<Q: Call>(&mut self, pending: &CallTicket<Q>) -> Option<Result<Q::Reply, Q::Error>> {
         self.nodes[pending.node.0].answers.remove(&pending.token.0).map(outcome)
     }
 
@@ -423,56 +433,56 @@ impl World {
     }
 
     fn inspect_some(&mut self, node: NodeIndex, which: impl Fn(&str) -> bool) -> Vec<(&'static str, Inspection)> {
-        let asked = self.ask_all(node, which, &Item::Inspect);
-        asked.into_iter().filter_map(|(name, answer)| Some((name, *answer.downcast().ok()?))).collect()
+        let asked = self.ask_all(node, which, &ErasedInput::Inspect);
+        asked.into_iter().filter_map(|(name, answer)| Some((name, description(answer)?))).collect()
     }
 
-    /// One row of one component's state: its text.
+    /// Returns the text of one row of a component's inspection.
     pub fn inspect_row(&mut self, node: NodeIndex, component: &str, row: &str) -> Option<String> {
         let (_, inspection) = self.inspect_some(node, |name| name == component).pop()?;
         inspection.rows.into_iter().find(|(name, _)| name == row).map(|(_, value)| value)
     }
 
-    /// What a node's components know of a message. Takes no virtual time.
+    /// Returns each component's explanation of a message's state. Takes no virtual time.
     pub fn explain(&mut self, node: NodeIndex, message: MessageId) -> Vec<(&'static str, String)> {
-        let asked = self.ask_all(node, |_| true, &|reply_to| Item::Explain(message, reply_to));
+        let asked = self.ask_all(node, |_| true, &|reply_to| ErasedInput::Explain(message, reply_to));
         let known = asked.into_iter().filter_map(|(name, answer)| {
-            let said: Box<Option<String>> = answer.downcast().ok()?;
-            Some((name, (*said)?))
+            let said: Option<String> = description(answer)?;
+            Some((name, said?))
         });
         known.collect()
     }
 
-    /// Events of type `E` that a node published, in all its lives, and when.
-    pub fn events<E: Event>(&self, node: NodeIndex) -> impl Iterator<Item = (Time, Life, &E)> {
+    /// Returns the events of type `E` that any incarnation of a node published, with their times.
+    pub fn events<E: Event>(&self, node: NodeIndex) -> impl Iterator<Item = (Time, Incarnation, &E)> {
         let id = self.nodes[node.0].id;
-        let records = self.trace.records().iter().filter(move |record| record.life.node == id);
+        let records = self.trace.records().iter().filter(move |record| record.incarnation.node == id);
         records.filter_map(|record| match &record.what {
-            What::Published(event) => Some((record.at, record.life, event.get::<E>()?)),
+            SimTraceEvent::Published(event) => Some((record.at, record.incarnation, event.get::<E>()?)),
             _ => None,
         })
     }
 
-    /// The messages that the user of a node was handed, in all its lives.
-    pub fn delivered(&self, node: NodeIndex) -> impl Iterator<Item = (Life, MessageId, &Bytes)> {
+    /// Returns the messages that any incarnation of a node delivered to the user.
+    pub fn delivered(&self, node: NodeIndex) -> impl Iterator<Item = (Incarnation, MessageId, &Bytes)> {
         let id = self.nodes[node.0].id;
-        let records = self.trace.records().iter().filter(move |record| record.life.node == id);
+        let records = self.trace.records().iter().filter(move |record| record.incarnation.node == id);
         records.filter_map(|record| match &record.what {
-            What::Delivered { id, body } => Some((record.life, *id, body)),
+            SimTraceEvent::Delivered { id, body } => Some((record.incarnation, *id, body)),
             _ => None,
         })
     }
 
     /// Puts a mark into the trace.
     pub fn mark(&mut self, name: &'static str) {
-        let first = self.nodes[0].life();
-        self.trace.push(self.now, first, What::Marked(name));
+        let first = self.nodes[0].incarnation();
+        self.trace.push(self.now, first, SimTraceEvent::Marked(name));
     }
 
-    fn add(&mut self, name: &str, stack: Stack, sponsor: Option<usize>) -> NodeIndex {
-        let node = Node::new(name, stack, sponsor);
+    fn add(&mut self, name: &str, stack: ComponentStack, sync_source: Option<usize>) -> NodeIndex {
+        let node = SimNode::new(name, stack, sync_source);
         assert!(self.nodes.iter().all(|other| other.id != node.id), "two nodes have the name '{name}'");
-        self.trace.name_node(node.id, node.name.clone(), sponsor.is_none());
+        self.trace.name_node(node.id, node.name.clone(), sync_source.is_none());
         for factory in &node.stack.factories {
             self.trace.name_kind(factory.manifest().name);
         }
@@ -490,14 +500,14 @@ impl World {
         }
         self.started = true;
         for node in 0..self.nodes.len() {
-            self.start_life(node, 0);
+            self.start_incarnation(node, 0);
         }
     }
 
-    pub(super) fn app(&mut self, node: NodeIndex) -> Option<&mut super::app::App> {
+    pub(super) fn app(&mut self, node: NodeIndex) -> Option<&mut super::simulated_user::SimulatedUser> {
         self.nodes[node.0].cells.iter_mut().find_map(|cell| match &mut cell.body {
-            Body::App(app) => Some(app.as_mut()),
-            Body::Component(_) => None,
+            CellBody::App(app) => Some(app.as_mut()),
+            CellBody::Component(_) => None,
         })
     }
 
@@ -510,27 +520,27 @@ impl World {
         *self.counts.entry(what).or_insert(0) += 1;
     }
 
-    /// Asks components directly; what else they do at that is dropped.
+    /// Queries components directly, bypassing their mailboxes. All effects except replies are dropped.
     fn ask_all(
         &mut self,
         node: NodeIndex,
         which: impl Fn(&str) -> bool,
-        item: &dyn Fn(ReplyTo) -> Item,
+        item: &dyn Fn(ReplyTo) -> ErasedInput,
     ) -> Vec<(&'static str, Erased)> {
         self.ensure_started();
         let now = self.nodes[node.0].clock(self.now);
         let mut answers = Vec::new();
         for cell in &mut self.nodes[node.0].cells {
-            let Body::Component(component) = &mut cell.body else { continue };
+            let CellBody::Component(component) = &mut cell.body else { continue };
             if !which(component.manifest().name) {
                 continue;
             }
-            let mut recorder = Recorder::default();
+            let mut recorder = EffectRecorder::default();
             let reply_to = ReplyTo { component: ReplyTo::USER, token: Token(0) };
             if component.step(item(reply_to), now, &mut recorder).is_ok() {
                 let name = component.manifest().name;
                 answers.extend(recorder.acts.into_iter().filter_map(|act| match act {
-                    super::recorder::Act::Reply(_, value) => Some((name, value)),
+                    super::recorder::RecordedEffect::Reply(_, value) => Some((name, value)),
                     _ => None,
                 }));
             }

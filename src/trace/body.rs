@@ -1,5 +1,4 @@
-//! A message's bytes as a short text: equal for equal bytes, and for unequal
-//! ones almost never.
+//! Represents a message as a short text. Equal messages get equal texts, and collisions are very rare.
 
 use std::fmt::Write;
 
@@ -23,8 +22,7 @@ pub fn text(body: &[u8]) -> String {
     }
 }
 
-/// Multiplies and folds, a word at a time. Not against people who want two
-/// messages to look alike.
+/// A fast 64-bit hash that multiplies and folds word by word. Not secure against deliberate collisions.
 fn digest(bytes: &[u8]) -> u64 {
     let mut hash = bytes.len() as u64;
     for chunk in bytes.chunks(8) {

@@ -1,16 +1,12 @@
 //! Traces: what happened in a run, as a file that people and programs read.
 //!
-//! One kind of record serves both drivers: what a simulated world did in
-//! virtual time and what nodes did on threads and sockets. From a trace a run
-//! is judged, or drawn as a space-time diagram, on another day and another
-//! machine.
+//! The simulator and the threaded runtime write the same record format. A trace can be checked, or drawn as a
+//! space-time diagram, later and on another machine.
 //!
-//! **Format.** UTF-8, one JSON object a line. The first line is the header
-//! ([`Header`]), each further one a record ([`Record`]), the last one, if the
-//! recording was ended as it should be, says how many there were. The last
-//! member of every line is `crc`: the CRC-32C of all bytes of the file's lines
-//! up to it, so that a line that was changed, taken out or moved is noticed by
-//! its number.
+//! **Format.** UTF-8, one JSON object per line. The first line is the header ([`TraceHeader`]), followed by the records
+//! ([`TraceRecord`]). If the recording ended normally, the last line contains the number of records.
+//! The last member of every line is `crc`: the CRC-32C of the file's lines up to that point.
+//! The reader can therefore report the number of a changed, removed or moved line.
 //!
 //! ```text
 //! {"nodewright_trace":1,"clock":"virtual","epoch_unix_ns":0,"about":"uniform 3","kinds":["uniform"],"crc":"..."}
@@ -25,11 +21,11 @@
 //! | `record` | what can be recorded |
 //! | `body` | messages' bytes as short texts |
 //! | `writer`, `reader` | the file |
-//! | `pairs` | which broadcast a delivery is of, which sending an arrival |
+//! | `pairs` | matches deliveries to broadcasts, and received frames to sent frames |
 //! | `merge` | several nodes' traces as one |
 //! | `diagram` | the space-time diagram: one HTML file |
 //!
-//! The simulator's own trace ([`crate::sim::Trace`]) holds typed events in
+//! The simulator's own trace ([`crate::sim::SimTrace`]) holds typed events in
 //! memory; [`crate::sim::recorded`] turns one into the other.
 
 mod body;
@@ -43,7 +39,7 @@ mod writer;
 pub use body::text;
 pub use diagram::diagram;
 pub use merge::merge;
-pub use pairs::{arrivals, deliveries};
-pub use reader::{LINE_BYTES_MAX, RECORDS_MAX, ReadError, Reader, Tail, Trace};
-pub use record::{Clock, EndWhy, Frame, Header, Lane, Record, Stamp, What};
+pub use pairs::{match_arrivals, match_deliveries};
+pub use reader::{LINE_BYTES_MAX, RECORDS_MAX, Trace, TraceEnd, TraceError, TraceReader};
+pub use record::{FrameId, TimeBase, TraceEndReason, TraceEvent, TraceHeader, TraceLane, TraceRecord, TraceTimestamps};
 pub use writer::Writer;

@@ -1,43 +1,42 @@
-//! Reads a trace back. What is read is judged before it is believed: a file
-//! from anywhere may hold anything.
+//! Reads a trace file. The file is untrusted input, so every line is validated.
 
-use super::record::{FORMAT, Header, Record};
+use super::record::{FORMAT, TraceHeader, TraceRecord};
 use serde::Deserialize;
 use std::io::{self, BufRead, Read};
 
-/// Longest line, in bytes: no more of a file is held at a time.
+/// Maximum line length, in bytes. The reader holds only one line in memory.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
-/// Most records that [`Trace::load`] takes into memory (some 400 MB).
+/// Maximum number of records that [`Trace::load`] reads into memory (about 400 MB).
 pub const RECORDS_MAX: usize = 2_000_000;
 /// Bytes of `,"crc":"01234567"}`.
 const SEAL_BYTES: usize = 18;
 
-/// Why a trace cannot be read. The records before the line were whole.
+/// Why a trace cannot be read. All records before the reported line are valid.
 #[derive(Debug, thiserror::Error)]
-pub enum ReadError {
+pub enum TraceError {
     /// The file cannot be read.
     #[error("line {line}: {error}")]
     Io {
         /// Counted from 1.
         line: u64,
-        /// What the system says.
+        /// The underlying I/O error.
         error: io::Error,
     },
-    /// The first line is not that of a trace.
-    #[error("line 1: this is no trace of nodewright ({0})")]
+    /// The first line is not a trace header.
+    #[error("line 1: not a nodewright trace ({0})")]
     Foreign(String),
-    /// A newer program wrote it.
+    /// The trace has a newer format version.
     #[error("line 1: the trace has format {0}, and this program reads up to {FORMAT}: use a newer nodewright")]
     Newer(u64),
-    /// A line is not what was written.
+    /// A line is corrupt.
     #[error("line {line}: damaged: {what}")]
     Damaged {
         /// Counted from 1.
         line: u64,
-        /// What is wrong with it.
+        /// Description of the damage.
         what: String,
     },
-    /// More records than are taken into memory.
+    /// The trace has more than [`RECORDS_MAX`] records.
     #[error("line {line}: more than {RECORDS_MAX} records: record a shorter run")]
     TooMany {
         /// Counted from 1.
@@ -47,46 +46,46 @@ pub enum ReadError {
 
 /// How a trace ends.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum Tail {
-    /// As its writer meant it to.
+pub enum TraceEnd {
+    /// With a footer: the recording ended normally.
     Finished,
-    /// After a whole record: whoever wrote it was killed, or writes on.
+    /// After a complete record: the writer was killed or is still writing.
     Open,
-    /// In the middle of a line: whoever wrote it was killed.
+    /// In the middle of a line: the writer was killed.
     Torn,
 }
 
-/// Reads records one by one, in the memory of one line.
+/// Reads records sequentially and holds only the current line in memory.
 #[derive(Debug)]
-pub struct Reader<R> {
+pub struct TraceReader<R> {
     input: R,
-    header: Header,
+    header: TraceHeader,
     crc: u32,
     lines: u64,
     records: u64,
     line: Vec<u8>,
-    tail: Option<Tail>,
+    tail: Option<TraceEnd>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct End {
+struct Footer {
     records: u64,
 }
 
-impl<R: BufRead> Reader<R> {
+impl<R: BufRead> TraceReader<R> {
     /// Reads the header.
     ///
     /// # Errors
-    /// See [`ReadError`].
-    pub fn open(input: R) -> Result<Self, ReadError> {
-        let header = Header::new(super::Clock::Virtual, 0, "");
-        let mut reader = Reader { input, header, crc: 0, lines: 0, records: 0, line: Vec::new(), tail: None };
+    /// See [`TraceError`].
+    pub fn open(input: R) -> Result<Self, TraceError> {
+        let header = TraceHeader::new(super::TimeBase::Virtual, 0, "");
+        let mut reader = TraceReader { input, header, crc: 0, lines: 0, records: 0, line: Vec::new(), tail: None };
         reader.fill()?;
-        let foreign = |why: &str| ReadError::Foreign(why.to_owned());
+        let foreign = |why: &str| TraceError::Foreign(why.to_owned());
         let first: serde_json::Value = serde_json::from_slice(&reader.line).map_err(|_| foreign("no JSON object"))?;
         match first.get("nodewright_trace").map(serde_json::Value::as_u64) {
-            Some(Some(format)) if format > u64::from(FORMAT) => return Err(ReadError::Newer(format)),
+            Some(Some(format)) if format > u64::from(FORMAT) => return Err(TraceError::Newer(format)),
             Some(Some(_)) => {}
             _ => return Err(foreign("it does not say which format it has")),
         }
@@ -99,20 +98,22 @@ impl<R: BufRead> Reader<R> {
     }
 
     /// The first line.
-    pub fn header(&self) -> &Header {
+    #[cfg(feature = "lab")]
+    pub fn header(&self) -> &TraceHeader {
         &self.header
     }
 
     /// How the trace ends, once all records were read.
-    pub fn tail(&self) -> Option<Tail> {
+    #[cfg(feature = "lab")]
+    pub fn tail(&self) -> Option<TraceEnd> {
         self.tail
     }
 
     /// The next record; `None` at the end.
     ///
     /// # Errors
-    /// See [`ReadError`].
-    pub fn read(&mut self) -> Result<Option<Record>, ReadError> {
+    /// See [`TraceError`].
+    pub fn read(&mut self) -> Result<Option<TraceRecord>, TraceError> {
         if self.tail.is_some() {
             return Ok(None);
         }
@@ -122,11 +123,11 @@ impl<R: BufRead> Reader<R> {
         }
         self.unseal()?;
         if self.line.starts_with(b"{\"records\":") {
-            let End { records } = self.parse()?;
+            let Footer { records } = self.parse()?;
             if records != self.records {
                 return Err(self.damaged(&format!("it says that there are {records} records, not {}", self.records)));
             }
-            self.tail = Some(Tail::Finished);
+            self.tail = Some(TraceEnd::Finished);
             self.fill()?;
             return if self.line.is_empty() { Ok(None) } else { Err(self.damaged("something follows the last line")) };
         }
@@ -134,26 +135,26 @@ impl<R: BufRead> Reader<R> {
         self.parse().map(Some)
     }
 
-    /// Takes the next line; at the end of the file says how it ends.
-    fn fill(&mut self) -> Result<(), ReadError> {
+    /// Reads the next line. At the end of the file, sets `tail`.
+    fn fill(&mut self) -> Result<(), TraceError> {
         self.line.clear();
         self.lines += 1;
         let line = self.lines;
         let mut input = (&mut self.input).take(LINE_BYTES_MAX as u64 + 1);
-        input.read_until(b'\n', &mut self.line).map_err(|error| ReadError::Io { line, error })?;
+        input.read_until(b'\n', &mut self.line).map_err(|error| TraceError::Io { line, error })?;
         if self.line.pop_if(|last| *last == b'\n').is_some() {
             return Ok(());
         }
         if self.line.len() > LINE_BYTES_MAX {
             return Err(self.damaged("it is longer than any line of a trace"));
         }
-        let end = if self.line.is_empty() { Tail::Open } else { Tail::Torn };
+        let end = if self.line.is_empty() { TraceEnd::Open } else { TraceEnd::Torn };
         self.tail.get_or_insert(end);
         Ok(())
     }
 
-    /// Proves the checksum and takes it off.
-    fn unseal(&mut self) -> Result<(), ReadError> {
+    /// Verifies the line's checksum and removes it.
+    fn unseal(&mut self) -> Result<(), TraceError> {
         let at = self.line.len().checked_sub(SEAL_BYTES).filter(|at| self.line[*at..].starts_with(b",\"crc\":\""));
         let Some(at) = at else { return Err(self.damaged("it has no checksum at its end")) };
         let (body, seal) = self.line.split_at(at);
@@ -166,12 +167,12 @@ impl<R: BufRead> Reader<R> {
         Ok(())
     }
 
-    fn parse<T: for<'de> Deserialize<'de>>(&self) -> Result<T, ReadError> {
+    fn parse<T: for<'de> Deserialize<'de>>(&self) -> Result<T, TraceError> {
         serde_json::from_slice(&self.line).map_err(|error| self.damaged(&error.to_string()))
     }
 
-    fn damaged(&self, what: &str) -> ReadError {
-        ReadError::Damaged { line: self.lines, what: what.to_owned() }
+    fn damaged(&self, what: &str) -> TraceError {
+        TraceError::Damaged { line: self.lines, what: what.to_owned() }
     }
 }
 
@@ -179,35 +180,35 @@ impl<R: BufRead> Reader<R> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Trace {
     /// Its first line.
-    pub header: Header,
+    pub header: TraceHeader,
     /// Its records, in the order of the file.
-    pub records: Vec<Record>,
-    /// Whether every recording in it came to its end as it should.
-    pub tail: Tail,
+    pub records: Vec<TraceRecord>,
+    /// Whether the recording ended normally.
+    pub tail: TraceEnd,
 }
 
 impl Trace {
     /// Reads a trace to its end.
     ///
     /// # Errors
-    /// See [`ReadError`].
-    pub fn load(input: impl BufRead) -> Result<Self, ReadError> {
-        let mut reader = Reader::open(input)?;
+    /// See [`TraceError`].
+    pub fn load(input: impl BufRead) -> Result<Self, TraceError> {
+        let mut reader = TraceReader::open(input)?;
         let mut records = Vec::new();
         while let Some(record) = reader.read()? {
             if records.len() == RECORDS_MAX {
-                return Err(ReadError::TooMany { line: reader.lines });
+                return Err(TraceError::TooMany { line: reader.lines });
             }
             records.push(record);
         }
-        let tail = reader.tail.unwrap_or(Tail::Open);
+        let tail = reader.tail.unwrap_or(TraceEnd::Open);
         Ok(Trace { header: reader.header, records, tail })
     }
 
-    /// Writes it, with a last line if it had one.
+    /// Writes the trace to `out`. Always writes a footer, even if the recording did not end normally.
     ///
     /// # Errors
-    /// Of `out`.
+    /// Writing to `out` fails.
     pub fn save<W: io::Write>(&self, out: W) -> io::Result<W> {
         let mut writer = super::Writer::begin(out, &self.header)?;
         for record in &self.records {

@@ -1,15 +1,15 @@
-//! What can be recorded: plain values, the same for both drivers.
+//! The record types of a trace: plain values, shared by the simulator and the runtime.
 
-use crate::id::{Life, MessageId, NodeId};
+use crate::id::{Incarnation, MessageId, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// Version of the format; a reader refuses newer ones.
 pub(super) const FORMAT: u32 = 1;
 
-/// What the times of a trace count.
+/// The clock from which a trace's timestamps are taken.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Clock {
+pub enum TimeBase {
     /// A simulated world's time.
     Virtual,
     /// The wall clock of the machine that recorded.
@@ -18,151 +18,153 @@ pub enum Clock {
 
 /// The first line of a trace.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Header {
+pub struct TraceHeader {
     /// Version of the format.
     #[serde(rename = "nodewright_trace")]
     pub format: u32,
-    /// What the times count.
-    pub clock: Clock,
+    /// The clock of the timestamps.
+    pub clock: TimeBase,
     /// The wall clock at time 0, in nanoseconds since 1970; 0 for virtual time.
     pub epoch_unix_ns: u64,
-    /// What was recorded, for people.
+    /// Human-readable description of the run.
     pub about: String,
     /// Names of the components: message ids carry their hashes.
     pub kinds: Vec<String>,
 }
 
-impl Header {
+impl TraceHeader {
     /// The header of a trace in this version of the format.
-    pub fn new(clock: Clock, epoch_unix_ns: u64, about: impl Into<String>) -> Self {
-        Header { format: FORMAT, clock, epoch_unix_ns, about: about.into(), kinds: Vec::new() }
+    pub fn new(clock: TimeBase, epoch_unix_ns: u64, about: impl Into<String>) -> Self {
+        TraceHeader { format: FORMAT, clock, epoch_unix_ns, about: about.into(), kinds: Vec::new() }
     }
 }
 
-/// One thing that happened.
+/// One event in a trace.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Record {
+pub struct TraceRecord {
     /// When: nanoseconds since the trace's time 0.
     pub at: u64,
-    /// To which life.
+    /// The incarnation on which the event happened.
     #[serde(with = "written")]
-    pub life: Life,
-    /// What.
+    #[serde(rename = "life")]
+    pub incarnation: Incarnation,
+    /// The recorded event.
     #[serde(flatten)]
-    pub what: What,
+    pub what: TraceEvent,
 }
 
-/// What can happen to a life.
+/// An event on one incarnation.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
-pub enum What {
-    /// It begins.
+pub enum TraceEvent {
+    /// The incarnation started.
     Started {
         /// Its node's name.
         name: String,
-        /// Whether it votes; else it is a listener.
+        /// True for a voter, false for an observer.
         voter: bool,
     },
-    /// It is over: all its memory is lost.
+    /// The incarnation crashed and lost its memory.
     Crashed,
-    /// It is over by a component's fault.
+    /// A component's fault ended the incarnation.
     Failed {
-        /// What the component says.
+        /// The component's error message.
         why: String,
     },
-    /// It was ended by its peers; the node goes on as a new one.
-    Outlived,
-    /// It stopped as it was asked to.
+    /// The peers ended the incarnation; the node restarts.
+    #[serde(rename = "outlived")]
+    Superseded,
+    /// The node stopped on request.
     Stopped,
-    /// It handles nothing any more.
+    /// The node was paused.
     Paused,
-    /// It handles things again.
+    /// The node resumed.
     Resumed,
     /// Its clock jumped forward.
     Jumped {
-        /// By how much.
+        /// Size of the jump, in nanoseconds.
         ns: u64,
     },
     /// Its user broadcasts a message, or sends it to one node.
     Broadcast {
-        /// Through which delivery component.
+        /// Name of the delivery component.
         via: String,
-        /// To one node only.
+        /// The only recipient; `None` for a broadcast to all.
         #[serde(default, skip_serializing_if = "Option::is_none", with = "written_option")]
         to: Option<NodeId>,
         /// The message; see [`super::text`].
         body: String,
     },
-    /// Its user is handed a message.
+    /// A message was delivered to the user.
     Delivered {
         /// The message's id.
         #[serde(with = "written")]
         id: MessageId,
         /// The message; see [`super::text`].
         body: String,
-        /// The clock readings that came with it, where the node has clocks.
-        #[serde(default, skip_serializing_if = "Stamp::is_empty", flatten)]
-        stamp: Stamp,
+        /// The message's logical timestamps, if the node has logical clocks.
+        #[serde(default, skip_serializing_if = "TraceTimestamps::is_empty", flatten)]
+        stamp: TraceTimestamps,
     },
-    /// It learns of a peer's life.
+    /// The node learned of a peer's incarnation.
     Joined {
         /// The peer.
         #[serde(with = "written")]
-        peer: Life,
+        peer: Incarnation,
     },
-    /// It learns that a peer's life is over.
+    /// The node learned that a peer's incarnation has ended.
     Ended {
         /// The peer.
         #[serde(with = "written")]
-        peer: Life,
-        /// Why.
-        why: EndWhy,
+        peer: Incarnation,
+        /// The reason for the end.
+        why: TraceEndReason,
     },
-    /// Its failure detector takes a peer for crashed.
+    /// The failure detector suspects that a peer has crashed.
     Suspected {
         /// The peer.
         #[serde(with = "written")]
-        peer: Life,
+        peer: Incarnation,
     },
-    /// Its failure detector takes that back.
+    /// The failure detector no longer suspects a peer.
     Restored {
         /// The peer.
         #[serde(with = "written")]
-        peer: Life,
+        peer: Incarnation,
     },
-    /// A peer holds its delivery back, or (`false`) no longer does.
+    /// A peer's acknowledgements stalled or resumed.
     HoldingBack {
         /// The peer.
         #[serde(with = "written")]
-        peer: Life,
-        /// Whether it does.
+        peer: Incarnation,
+        /// Whether the acknowledgements are stalled now.
         holding: bool,
     },
-    /// It will never deliver these batches, and says so.
+    /// The node reported a gap: batches that it will never deliver.
     Missing {
         /// The delivery component.
         via: String,
-        /// Whose batches.
+        /// The origin of the batches.
         #[serde(with = "written")]
-        origin: Life,
-        /// The first.
+        origin: Incarnation,
+        /// Number of the first missing batch.
         first: u64,
-        /// The last.
+        /// Number of the last missing batch.
         last: u64,
     },
-    /// It sends a frame.
-    Sent(Frame),
-    /// That frame is lost on its way: recorded at the sender.
-    Lost(Frame),
+    /// The node sent a frame.
+    Sent(FrameId),
+    /// A frame was lost in the network. Recorded at the sender.
+    Lost(FrameId),
     /// A frame arrives, for the first time and in its order.
-    Arrived(Frame),
-    /// Its frames to that node are lost from now on.
+    Arrived(FrameId),
+    /// The path to another node was blocked: frames are lost.
     Parted {
         /// The node.
         #[serde(with = "written")]
         to: NodeId,
     },
-    /// They are no longer.
+    /// The path to another node was unblocked.
     Mended {
         /// The node.
         #[serde(with = "written")]
@@ -170,16 +172,16 @@ pub enum What {
     },
     /// All faults stop.
     Healed,
-    /// Something befell its disk.
+    /// A disk fault occurred.
     Disk {
-        /// What, for people.
+        /// Human-readable description of the fault.
         text: String,
     },
     /// A component published an event of another kind.
     Published {
         /// The event's stable name.
         event: String,
-        /// The event, for people.
+        /// The event as human-readable text.
         text: String,
     },
     /// A point that a person or a test marked.
@@ -187,36 +189,35 @@ pub enum What {
         /// Its name.
         name: String,
     },
-    /// Here its recording breaks off, its process was killed: what it did after
-    /// is not known.
+    /// The recording ends abruptly here, because the process was killed. Later events are unknown.
     Cut,
-    /// Here so many records are missing: the recorder did not keep up.
+    /// Records are missing here, because the recorder did not keep up.
     Dropped {
-        /// How many.
+        /// Number of missing records.
         records: u64,
     },
-    /// Here recording ended, since the file has the most bytes that it may.
+    /// The recording ended here, because the file reached its size limit.
     Full {
-        /// The bound.
+        /// The size limit, in bytes.
         bytes_max: u64,
     },
 }
 
-/// Why a peer's life is over.
+/// Why a peer's incarnation has ended.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum EndWhy {
-    /// A later life of its node appeared.
+pub enum TraceEndReason {
+    /// A newer incarnation of the node appeared.
     Succeeded,
-    /// A majority of the voters ended it.
+    /// A majority of the voters excluded the peer.
     Decided,
-    /// It said that it leaves.
+    /// The peer announced that it was leaving.
     Left,
 }
 
 /// Clock readings.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Stamp {
+pub struct TraceTimestamps {
     /// Lamport time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lamport: Option<u64>,
@@ -225,23 +226,21 @@ pub struct Stamp {
     pub vector: Vec<(String, u64)>,
 }
 
-impl Stamp {
+impl TraceTimestamps {
     fn is_empty(&self) -> bool {
         self.lamport.is_none() && self.vector.is_empty()
     }
 }
 
-/// A frame between two lives: sender, receiver, lane and number tell it apart,
-/// so that what was sent can be joined with what arrived.
+/// Identifies a frame between two incarnations. Sender, receiver, lane and number match an arrival to its send record.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Frame {
-    /// The other end: whom it is for, or (where it arrives) whose it is.
+pub struct FrameId {
+    /// The receiver of a sent frame, or the sender of a received frame.
     #[serde(with = "written")]
-    pub peer: Life,
+    pub peer: Incarnation,
     /// The lane.
-    pub lane: Lane,
-    /// Its number on this lane between these lives, from 1. A frame that is
-    /// sent again keeps it.
+    pub lane: TraceLane,
+    /// Sequence number on this lane between the two incarnations, starting at 1. A retransmission has the same number.
     pub number: u64,
     /// The component that it is for, as the hash of its name.
     pub component: u32,
@@ -252,7 +251,7 @@ pub struct Frame {
 /// A link's lane.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Lane {
+pub enum TraceLane {
     /// Heartbeats; not recorded.
     Probe,
     /// Acknowledgements, votes, small requests.
@@ -263,7 +262,7 @@ pub enum Lane {
     Bulk,
 }
 
-/// Ids as people write them.
+/// Serializes ids in their human-readable form.
 mod written {
     use serde::{Deserialize, Deserializer, Serializer, de::Error};
     use std::borrow::Cow;
@@ -279,7 +278,7 @@ mod written {
     }
 }
 
-/// The same where there may be none.
+/// Serializes optional ids in their human-readable form.
 mod written_option {
     use super::written;
     use serde::{Deserializer, Serializer};

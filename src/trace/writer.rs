@@ -1,6 +1,6 @@
 //! Writes a trace, line by line.
 
-use super::record::{Header, Record};
+use super::record::{TraceHeader, TraceRecord};
 use serde::Serialize;
 use std::io::{self, Write};
 
@@ -16,7 +16,7 @@ pub struct Writer<W> {
 
 /// The last line.
 #[derive(Serialize)]
-struct End {
+struct Footer {
     records: u64,
 }
 
@@ -24,8 +24,8 @@ impl<W: Write> Writer<W> {
     /// Writes the header.
     ///
     /// # Errors
-    /// Of `out`.
-    pub fn begin(out: W, header: &Header) -> io::Result<Self> {
+    /// Writing to `out` fails.
+    pub fn begin(out: W, header: &TraceHeader) -> io::Result<Self> {
         let mut writer = Writer { out, line: Vec::new(), crc: 0, records: 0, bytes: 0 };
         writer.line(header)?;
         Ok(writer)
@@ -34,8 +34,8 @@ impl<W: Write> Writer<W> {
     /// Writes a record.
     ///
     /// # Errors
-    /// Of `out`: the file then ends with a torn line.
-    pub fn push(&mut self, record: &Record) -> io::Result<()> {
+    /// Writing to `out` fails. The file may then end with a partial line.
+    pub fn push(&mut self, record: &TraceRecord) -> io::Result<()> {
         self.line(record)?;
         self.records += 1;
         Ok(())
@@ -46,21 +46,21 @@ impl<W: Write> Writer<W> {
         self.bytes
     }
 
-    /// Hands what is buffered on.
+    /// Flushes the output.
     ///
     /// # Errors
-    /// Of `out`.
+    /// Flushing `out` fails.
     pub fn flush(&mut self) -> io::Result<()> {
         self.out.flush()
     }
 
-    /// Writes the last line: the recording ends here because it was to.
+    /// Writes the footer, which marks a normal end of the recording.
     ///
     /// # Errors
-    /// Of `out`.
+    /// Writing to `out` fails.
     pub fn finish(mut self) -> io::Result<W> {
         let records = self.records;
-        self.line(&End { records })?;
+        self.line(&Footer { records })?;
         self.out.flush()?;
         Ok(self.out)
     }

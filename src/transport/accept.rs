@@ -1,17 +1,17 @@
-//! The node's one port: accepting, telling links from client dialects by their
-//! first bytes, and shaking hands.
+//! Accepts connections on the node's single port and performs handshakes. The first bytes distinguish links from
+//! client protocols.
 //!
 //! Every connection has its own thread during the handshake. [`ConnectionLimit`] bounds their number: if too many
 //! clients connect, those that send nothing are closed first. So a flood of silent connections does not disturb the
 //! handshakes of nodes, also if those are far away.
 
-use super::admission::Via;
+use super::admission::ConnectionOrigin;
 use super::dial::{configure, configure_link};
-use super::handshake::{self, Failure, MAGIC};
-use super::hello::Hello;
-use super::peer::{Clock, lock};
+use super::handshake::{self, HandshakeFailure, MAGIC};
+use super::hello::HandshakeHello;
+use super::peer::{TransportClock, lock};
 use super::planted::Mutant;
-use super::shared::Shared;
+use super::state::TransportState;
 use crate::connection_limit::{ConnectionId, ConnectionLimit};
 use crate::id::Kind;
 use std::io::{self, Read};
@@ -21,25 +21,25 @@ use std::time::{Duration, Instant};
 
 /// How long to wait when the system has no descriptor left.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
-/// A handshake without progress for this long may be ended if another one needs its place.
+/// A handshake without progress for this long may be closed to make room for a new connection.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// Of a planted bug.
 const FOREVER: Duration = Duration::from_secs(3600);
 
 /// Accepts until the links stop.
-pub(super) fn accept_loop(shared: &Arc<Shared>, listener: &TcpListener) {
+pub(super) fn accept_loop(shared: &Arc<TransportState>, listener: &TcpListener) {
     let unbounded = shared.planted.is(Mutant::HalfOpenUnbounded);
     let half_open = Arc::new(HalfOpen::new(if unbounded { usize::MAX } else { shared.limits.half_open_max }));
     loop {
         let accepted = listener.accept();
-        if shared.crew.stopped() {
+        if shared.thread_group.stopped() {
             return half_open.close();
         }
         let (stream, remote) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 log::warn!(target: "nodewright::link", "cannot accept: {error}");
-                shared.crew.pause(EXHAUSTED_PAUSE);
+                shared.thread_group.pause(EXHAUSTED_PAUSE);
                 continue;
             }
         };
@@ -49,44 +49,50 @@ pub(super) fn accept_loop(shared: &Arc<Shared>, listener: &TcpListener) {
             shared.counters.refused("pushed out half-open");
         }
         let others = half_open.clone();
-        let welcome = move |shared: &Arc<Shared>| welcome(shared, stream, remote, &others, id);
-        if let Err(error) = shared.crew.spawn(shared, "nw-accept", welcome) {
+        let welcome = move |shared: &Arc<TransportState>| welcome(shared, stream, remote, &others, id);
+        if let Err(error) = shared.thread_group.spawn(shared, "nw-accept", welcome) {
             half_open.leave(id);
             log::warn!(target: "nodewright::link", "{remote} not served: {error}");
         }
     }
 }
 
-/// What a connection turns out to be.
-enum Sniffed {
+/// The protocol that a connection uses.
+enum ConnectionKind {
     Link,
     Dialect(Kind),
     Unknown,
 }
 
-/// Finds out what the connection is, and serves it.
-fn welcome(shared: &Arc<Shared>, stream: Arc<TcpStream>, remote: SocketAddr, half_open: &HalfOpen, id: ConnectionId) {
+/// Detects the connection's protocol and serves the connection.
+fn welcome(
+    shared: &Arc<TransportState>,
+    stream: Arc<TcpStream>,
+    remote: SocketAddr,
+    half_open: &HalfOpen,
+    id: ConnectionId,
+) {
     let forever = shared.planted.is(Mutant::DeadlineNotKept);
-    let deadline = Instant::now() + if forever { FOREVER } else { shared.limits.handshake_within };
+    let deadline = Instant::now() + if forever { FOREVER } else { shared.limits.handshake_timeout };
     let mut first = Vec::new();
     let sniffed = configure(&stream, shared)
         .and_then(|()| sniff(&stream, deadline, &shared.dialects, &mut first))
-        .unwrap_or(Sniffed::Unknown);
+        .unwrap_or(ConnectionKind::Unknown);
     let mut judged = None;
     let agreed = match sniffed {
-        Sniffed::Link => {
-            let judge = |hello: Hello, key| {
-                judged = Some(hello.life);
-                shared.judge(&hello, key, Via::Accepted, remote)
+        ConnectionKind::Link => {
+            let judge = |hello: HandshakeHello, key| {
+                judged = Some(hello.incarnation);
+                shared.judge(&hello, key, ConnectionOrigin::Accepted, remote)
             };
-            let members = || lock(&shared.book).members();
+            let members = || lock(&shared.registry).members();
             configure_link(&stream, shared)
-                .map_err(Failure::Io)
+                .map_err(HandshakeFailure::Io)
                 .and_then(|()| handshake::accept(&stream, &first, &shared.security, deadline))
                 .and_then(|dialler| half_open.proven(id).map(|()| dialler))
                 .and_then(|dialler| dialler.answer(&shared.mine, judge, members))
         }
-        Sniffed::Dialect(component) => {
+        ConnectionKind::Dialect(component) => {
             half_open.leave(id);
             if let Some(stream) = Arc::into_inner(stream)
                 && stream.set_read_timeout(None).is_ok()
@@ -95,7 +101,7 @@ fn welcome(shared: &Arc<Shared>, stream: Arc<TcpStream>, remote: SocketAddr, hal
             }
             return;
         }
-        Sniffed::Unknown => {
+        ConnectionKind::Unknown => {
             half_open.leave(id);
             shared.counters.refused(if first.is_empty() { "silent connection" } else { "unknown first bytes" });
             return;
@@ -105,7 +111,7 @@ fn welcome(shared: &Arc<Shared>, stream: Arc<TcpStream>, remote: SocketAddr, hal
     let attached = match agreed {
         Ok(agreed) => Arc::into_inner(stream).and_then(|stream| shared.attach(stream, agreed)),
         Err(failure) => {
-            if let Failure::Io(_) = failure {
+            if let HandshakeFailure::Io(_) = failure {
                 shared.counters.refused("broken-off handshake");
             }
             shared.failed(&failure, &remote);
@@ -114,33 +120,32 @@ fn welcome(shared: &Arc<Shared>, stream: Arc<TcpStream>, remote: SocketAddr, hal
     };
     match attached {
         Some((peer, reading)) => {
-            let life = reading.life;
+            let incarnation = reading.incarnation;
             reading.run(shared, &peer);
-            shared.ended_reading(life);
+            shared.ended_reading(incarnation);
         }
-        None => drop(judged.inspect(|life| shared.abandoned(*life))),
+        None => drop(judged.inspect(|incarnation| shared.abandoned(*incarnation))),
     }
 }
 
-/// Reads byte by byte until it is clear what the connection is; no byte more,
-/// because the rest belongs to whoever goes on with it.
+/// Reads byte by byte until the protocol is known. The remaining bytes stay in the socket for the protocol's handler.
 fn sniff(
     mut stream: &TcpStream,
     deadline: Instant,
     dialects: &[(&'static [u8], Kind)],
     first: &mut Vec<u8>,
-) -> io::Result<Sniffed> {
+) -> io::Result<ConnectionKind> {
     loop {
         if first.as_slice() == MAGIC {
-            return Ok(Sniffed::Link);
+            return Ok(ConnectionKind::Link);
         }
         let said = dialects.iter().filter(|(prefix, _)| !prefix.is_empty());
         if let Some((_, component)) = said.clone().find(|(prefix, _)| *prefix == first.as_slice()) {
-            return Ok(Sniffed::Dialect(*component));
+            return Ok(ConnectionKind::Dialect(*component));
         }
         if !MAGIC.starts_with(first) && !said.clone().any(|(prefix, _)| prefix.starts_with(first)) {
             let other = dialects.iter().find(|(prefix, _)| prefix.is_empty());
-            return Ok(other.map_or(Sniffed::Unknown, |(_, component)| Sniffed::Dialect(*component)));
+            return Ok(other.map_or(ConnectionKind::Unknown, |(_, component)| ConnectionKind::Dialect(*component)));
         }
         let left = deadline.saturating_duration_since(Instant::now());
         if left.is_zero() {
@@ -160,27 +165,27 @@ fn sniff(
 /// Connections in a handshake. Locked because the accepting thread closes connections that other threads read.
 struct HalfOpen {
     limit: Mutex<ConnectionLimit<Weak<TcpStream>>>,
-    clock: Clock,
+    clock: TransportClock,
 }
 
 impl HalfOpen {
     fn new(connections_max: usize) -> Self {
         HalfOpen {
             limit: Mutex::new(ConnectionLimit::new(connections_max, STALLED_AFTER)),
-            clock: Clock(Instant::now()),
+            clock: TransportClock(Instant::now()),
         }
     }
 
-    /// Adds a connection. Returns whether another one was closed for it.
+    /// Adds a connection. Also returns whether an older connection was closed to make room.
     fn connected(&self, stream: &Arc<TcpStream>, remote: SocketAddr) -> (ConnectionId, bool) {
         let (id, closed) = lock(&self.limit).connected(remote.ip(), Arc::downgrade(stream), self.clock.now());
         (id, closed.inspect(end).is_some())
     }
 
-    /// The other side knows the cluster secret: no silent connection takes its place from now on.
-    fn proven(&self, id: ConnectionId) -> Result<(), Failure> {
+    /// Records that the other side knows the cluster secret. Silent connections can no longer displace it.
+    fn proven(&self, id: ConnectionId) -> Result<(), HandshakeFailure> {
         let closed = lock(&self.limit).request_begins(id, self.clock.now());
-        closed.map_err(|full| Failure::Io(io::Error::other(full)))?.inspect(end);
+        closed.map_err(|full| HandshakeFailure::Io(io::Error::other(full)))?.inspect(end);
         Ok(())
     }
 
@@ -193,7 +198,7 @@ impl HalfOpen {
     }
 }
 
-/// Shuts a connection; its thread finds it closed and ends.
+/// Shuts a connection down, which makes its thread end.
 fn end(stream: &Weak<TcpStream>) {
     if let Some(stream) = stream.upgrade() {
         // it may be closed already

@@ -1,8 +1,8 @@
-//! Before links start: listening, and who of the configured peers is this node
-//! itself. The number of voters is known before any component starts.
+//! Binds the port and removes this node from the configured peers, before the links start.
+//! So the number of voters is known before any component starts.
 
-use super::config::{Config, PeerAddr, Security, StartError};
-use super::hello::{Hello, NAME_BYTES_MAX, PROVIDES_MAX, Role};
+use super::config::{Config, LinkStartError, PeerAddr, Security};
+use super::hello::{HandshakeHello, HelloRole, NAME_BYTES_MAX, PROVIDES_MAX};
 use super::keys;
 use super::links::Links;
 use super::planted::Mutant;
@@ -10,37 +10,36 @@ use crate::protocol::link::BLOCK_BYTES_MAX;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
-/// Links that listen already but neither accept nor dial yet.
+/// Links with a bound port that have not started to accept or dial.
 #[derive(Debug)]
-pub struct Bound {
+pub struct BoundLinks {
     pub(super) config: Config,
     pub(super) listener: TcpListener,
     pub(super) local: SocketAddr,
-    /// How many voters are configured, this node included where it is one;
-    /// for a listener the number of `peers`, or of sponsors if there are none.
+    /// Number of configured voters, including this node if it votes. For an observer: the number of `peers`, or
+    /// the number of seed nodes if `peers` is empty.
     pub voters: usize,
-    /// Whether this node is a voter: it is unless it joins through sponsors.
+    /// Whether this node is a voter. False if it joins through seed nodes.
     pub voter: bool,
 }
 
-impl Bound {
-    /// Where it listens.
+impl BoundLinks {
+    /// Returns the listen address.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// Replaces the configured peers, for those who learn the addresses only
-    /// after binding.
+    /// Replaces the configured peers. Useful when their addresses are known only after binding.
     ///
     /// # Errors
-    /// [`StartError::TooManyPeers`].
-    pub fn set_peers(&mut self, peers: Vec<PeerAddr>) -> Result<(), StartError> {
+    /// [`LinkStartError::TooManyPeers`].
+    pub fn set_peers(&mut self, peers: Vec<PeerAddr>) -> Result<(), LinkStartError> {
         self.config.peers = peers;
         self.without_myself()
     }
 
-    /// Drops doubles and this node's own address, and counts the voters.
-    fn without_myself(&mut self) -> Result<(), StartError> {
+    /// Removes duplicates and this node's own address, and counts the voters.
+    fn without_myself(&mut self) -> Result<(), LinkStartError> {
         let mut seen = BTreeSet::new();
         let mut mine = vec![self.local];
         mine.extend(self.config.advertise);
@@ -61,52 +60,52 @@ impl Bound {
             (false, others) => others,
         };
         if self.voter && others > self.config.max_peers {
-            return Err(StartError::TooManyPeers { configured: others, max: self.config.max_peers });
+            return Err(LinkStartError::TooManyPeers { configured: others, max: self.config.max_peers });
         }
         Ok(())
     }
 }
 
 impl Links {
-    /// Listens. Nothing is accepted or dialled before [`Prepared::start`](super::Prepared::start).
+    /// Binds the port. Accepting and dialling begin with [`Prepared::start`](super::Prepared::start).
     ///
     /// # Errors
-    /// Says what is wrong with the configuration or the port, and what mends it.
-    pub fn bind(config: Config) -> Result<Bound, StartError> {
+    /// Fails if the configuration is invalid or the port cannot be bound. The message suggests a fix.
+    pub fn bind(config: Config) -> Result<BoundLinks, LinkStartError> {
         if config.me.node.is_client() {
-            return Err(StartError::ClientId(config.me.node));
+            return Err(LinkStartError::ClientId(config.me.node));
         }
         if matches!(config.security, Security::LoopbackOnly)
             && !config.listen.ip().is_loopback()
             && !config.planted().is(Mutant::OpenToAll)
         {
-            return Err(StartError::Unsecured { address: config.listen.to_string() });
+            return Err(LinkStartError::Unsecured { address: config.listen.to_string() });
         }
-        let listen = |error| StartError::Listen { address: config.listen, error };
+        let listen = |error| LinkStartError::Listen { address: config.listen, error };
         let listener = TcpListener::bind(config.listen).map_err(listen)?;
         let local = listener.local_addr().map_err(listen)?;
-        let mut bound = Bound { config, listener, local, voters: 0, voter: true };
+        let mut bound = BoundLinks { config, listener, local, voters: 0, voter: true };
         bound.without_myself()?;
         Ok(bound)
     }
 }
 
-/// How this node introduces itself.
-pub(super) fn hello(config: &Config, local: SocketAddr, voters: usize) -> Result<Hello, StartError> {
+/// Builds this node's hello message.
+pub(super) fn hello(config: &Config, local: SocketAddr, voters: usize) -> Result<HandshakeHello, LinkStartError> {
     let [a, b, c, d, e, f, g, h, ..] = keys::random()?;
     let mut name = config.name.to_string();
     while name.len() > NAME_BYTES_MAX {
         name.pop();
     }
     let provides = config.provides.iter().take(PROVIDES_MAX).cloned().collect();
-    Ok(Hello {
-        life: config.me,
+    Ok(HandshakeHello {
+        incarnation: config.me,
         name,
         boot: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
         role: match (config.join.is_empty(), config.joiner) {
-            (true, _) => Role::Voter,
-            (_, true) => Role::Joiner,
-            (_, false) => Role::Listener,
+            (true, _) => HelloRole::Voter,
+            (_, true) => HelloRole::Joiner,
+            (_, false) => HelloRole::Observer,
         },
         listen: Some(config.advertise.unwrap_or(local)),
         block_bytes_max: BLOCK_BYTES_MAX as u32,
@@ -115,7 +114,7 @@ pub(super) fn hello(config: &Config, local: SocketAddr, voters: usize) -> Result
     })
 }
 
-/// Whether the address is one of this machine's: only those can be bound.
+/// Returns whether the address belongs to this machine, by trying to bind it.
 fn is_local(address: SocketAddr) -> bool {
     UdpSocket::bind((address.ip(), 0)).is_ok()
 }

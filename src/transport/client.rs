@@ -1,19 +1,18 @@
-//! A client's end of a link: no member, no threads, one call at a time.
+//! A client's end of a link. A client is not a cluster member. It makes one call at a time, on the caller's thread.
 //!
-//! A client is a new random life with each connection. It speaks the same
-//! handshake, records and frames as members do; its blocks are received by the
-//! component that they name, as from any peer.
+//! A client uses a new random incarnation for each connection. The handshake, records and frames are the same as
+//! between members. Components receive a client's blocks like those of any other peer.
 
-use super::config::{Credentials, Security, StartError};
-use super::handshake::{self, Failure};
-use super::hello::{Hello, Role};
+use super::config::{Credentials, LinkStartError, Security};
+use super::handshake::{self, HandshakeFailure};
+use super::hello::{HandshakeHello, HelloRole};
 use super::keys::{self, KeyPair};
-use super::peer::Clock;
-use super::reader::{Frames, Raw};
-use super::seal::Seal;
+use super::peer::TransportClock;
+use super::reader::{FrameParser, RecordBuffer};
+use super::record_cipher::RecordCipher;
 use crate::component::Lane;
-use crate::id::{Kind, Life, NodeId};
-use crate::protocol::link::{self, Accept, BLOCK_BYTES_MAX, FrameHeader, Link};
+use crate::id::{Incarnation, Kind, NodeId};
+use crate::protocol::link::{self, BLOCK_BYTES_MAX, FrameHeader, FrameVerdict, Link};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -21,17 +20,16 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// Answers that nobody asked for yet; more of them push the oldest out.
+/// Maximum number of buffered answers. On overflow the oldest answer is dropped.
 const KEPT_MAX: usize = 1024;
 
-/// Why a client's call brought nothing. Each variant says what happened at the
-/// node.
+/// The error of a client's call. The variant shows whether the request may have taken effect.
 #[derive(Debug, Error)]
 pub enum ClientError {
-    /// Nothing was sent: not done.
+    /// The request was not sent, so it had no effect.
     #[error("not done: {0}")]
     NotDone(String),
-    /// It was sent, but no answer came: it may or may not have been done.
+    /// The request was sent, but no answer arrived. The request may have taken effect.
     #[error("sent, but no answer came ({0}): it may or may not have been done")]
     Unknown(String),
 }
@@ -39,29 +37,31 @@ pub enum ClientError {
 /// A client's connection to one node.
 #[derive(Debug)]
 pub struct ClientLink {
-    me: Life,
-    node: Node,
+    #[cfg(feature = "lab")]
+    me: Incarnation,
+    node: RemoteNode,
     socket: TcpStream,
-    seal: Seal,
+    seal: RecordCipher,
     send_nonce: u64,
     receive_nonce: u64,
     link: Link,
-    clock: Clock,
-    raw: Raw,
-    frames: Frames,
+    clock: TransportClock,
+    raw: RecordBuffer,
+    frames: FrameParser,
     answers: VecDeque<(Kind, Bytes)>,
 }
 
 #[derive(Debug)]
-struct Node {
-    life: Life,
+struct RemoteNode {
+    #[cfg(feature = "lab")]
+    incarnation: Incarnation,
     name: String,
     provides: Vec<(Kind, String)>,
 }
 
-impl std::fmt::Debug for Seal {
+impl std::fmt::Debug for RecordCipher {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(if matches!(self, Seal::Plain) { "Plain" } else { "Noise" })
+        f.write_str(if matches!(self, RecordCipher::Plain) { "Plain" } else { "Noise" })
     }
 }
 
@@ -69,38 +69,39 @@ impl std::fmt::Debug for Seal {
 const EPOCH: u64 = 1;
 
 impl ClientLink {
-    /// Connects to the first of `address`'s addresses that answers. A client
-    /// that has no key of its own takes [`ClientLink::credentials`].
+    /// Connects to the first address that answers. A client without its own key can use [`ClientLink::credentials`].
     ///
     /// # Errors
     /// [`ClientError::NotDone`], with the reason the node gave.
-    pub fn connect(address: impl ToSocketAddrs, security: &Security, within: Duration) -> Result<Self, ClientError> {
+    pub fn connect(address: impl ToSocketAddrs, security: &Security, timeout: Duration) -> Result<Self, ClientError> {
         let not_done = |error: &dyn std::fmt::Display| ClientError::NotDone(error.to_string());
-        let deadline = Instant::now() + within;
+        let deadline = Instant::now() + timeout;
         let mut last = ClientError::NotDone("the host name has no address".to_string());
         for address in address.to_socket_addrs().map_err(|error| not_done(&error))? {
             match Self::connect_to(address, security, deadline) {
                 Ok(client) => return Ok(client),
-                Err(Failure::Io(error)) => last = not_done(&format!("{address}: {error}")),
-                Err(Failure::Refused(why) | Failure::Refusing(why)) => last = not_done(&format!("{address}: {why}")),
+                Err(HandshakeFailure::Io(error)) => last = not_done(&format!("{address}: {error}")),
+                Err(HandshakeFailure::Refused(why) | HandshakeFailure::Refusing(why)) => {
+                    last = not_done(&format!("{address}: {why}"))
+                }
             }
         }
         Err(last)
     }
 
-    /// The cluster secret with a new key: enough where keys are not listed.
+    /// Combines the cluster secret with a new key. This is sufficient for nodes without a list of allowed keys.
     ///
     /// # Errors
     /// The operating system gives no randomness.
-    pub fn credentials(secret: keys::ClusterSecret) -> Result<Security, StartError> {
+    pub fn credentials(secret: keys::ClusterSecret) -> Result<Security, LinkStartError> {
         let credentials = Credentials::new(secret, KeyPair::generate()?);
         Ok(Security::Secured(credentials.into()))
     }
 
-    fn connect_to(address: SocketAddr, security: &Security, deadline: Instant) -> Result<Self, Failure> {
+    fn connect_to(address: SocketAddr, security: &Security, deadline: Instant) -> Result<Self, HandshakeFailure> {
         if matches!(security, Security::LoopbackOnly) && !address.ip().is_loopback() {
-            let unsecured = StartError::Unsecured { address: address.to_string() };
-            return Err(Failure::Io(io::Error::other(unsecured.to_string())));
+            let unsecured = LinkStartError::Unsecured { address: address.to_string() };
+            return Err(HandshakeFailure::Io(io::Error::other(unsecured.to_string())));
         }
         let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
         let socket = TcpStream::connect_timeout(&address, left)?;
@@ -111,12 +112,12 @@ impl ClientLink {
             bytes.copy_from_slice(&random[at..at + 8]);
             u64::from_le_bytes(bytes)
         });
-        let me = Life::new(NodeId::client(id), 1);
-        let mine = Hello {
-            life: me,
+        let me = Incarnation::new(NodeId::client(id), 1);
+        let mine = HandshakeHello {
+            incarnation: me,
             name: "client".to_string(),
             boot,
-            role: Role::Client,
+            role: HelloRole::Client,
             listen: None,
             block_bytes_max: BLOCK_BYTES_MAX as u32,
             voters: 0,
@@ -124,37 +125,45 @@ impl ClientLink {
         };
         let agreed = handshake::dial(&socket, security, &mine, deadline, |hello, key| {
             if let (Security::Secured(credentials), Some(key)) = (security, &key) {
-                credentials.admits(&hello.name, hello.life.node, key)?;
+                credentials.admits(&hello.name, hello.incarnation.node, key)?;
             }
             Ok(hello)
         })?;
-        let clock = Clock(Instant::now());
+        let clock = TransportClock(Instant::now());
         let hello = agreed.judged;
         let mut link = Link::new(link::Config::default());
-        link.session(clock.now(), hello.life, EPOCH);
+        link.session(clock.now(), hello.incarnation, EPOCH);
         Ok(ClientLink {
+            #[cfg(feature = "lab")]
             me,
-            node: Node { life: hello.life, name: hello.name, provides: hello.provides },
+            node: RemoteNode {
+                #[cfg(feature = "lab")]
+                incarnation: hello.incarnation,
+                name: hello.name,
+                provides: hello.provides,
+            },
             socket,
             seal: agreed.seal,
             send_nonce: agreed.send_nonce,
             receive_nonce: agreed.receive_nonce,
             link,
             clock,
-            raw: Raw::new(),
-            frames: Frames::default(),
+            raw: RecordBuffer::new(),
+            frames: FrameParser::default(),
             answers: VecDeque::new(),
         })
     }
 
-    /// The life that this client is to the node.
-    pub fn me(&self) -> Life {
+    /// Returns this client's incarnation, as the node sees it.
+    #[cfg(feature = "lab")]
+    pub fn me(&self) -> Incarnation {
         self.me
     }
 
-    /// The node's life.
-    pub fn node(&self) -> Life {
-        self.node.life
+    /// Returns the node's incarnation.
+    #[cfg(feature = "lab")]
+    pub fn node(&self) -> Incarnation {
+        self.node.incarnation
     }
 
     /// The node's name.
@@ -170,9 +179,9 @@ impl ClientLink {
     /// Sends a block to a component and waits for the next block from it.
     ///
     /// # Errors
-    /// [`ClientError`] says whether it may have been done.
-    pub fn call(&mut self, component: Kind, block: Bytes, within: Duration) -> Result<Bytes, ClientError> {
-        let deadline = Instant::now() + within;
+    /// [`ClientError`], which shows whether the request may have taken effect.
+    pub fn call(&mut self, component: Kind, block: Bytes, timeout: Duration) -> Result<Bytes, ClientError> {
+        let deadline = Instant::now() + timeout;
         self.send(component, block)?;
         self.next(component, deadline)
     }
@@ -185,7 +194,7 @@ impl ClientLink {
     pub fn send(&mut self, component: Kind, block: Bytes) -> Result<(), ClientError> {
         if !self.provides(component) {
             let name = &self.node.name;
-            return Err(ClientError::NotDone(format!("{name} has no component {component:?} (it says so itself)")));
+            return Err(ClientError::NotDone(format!("{name} has no component {component:?}")));
         }
         if block.len() > BLOCK_BYTES_MAX {
             return Err(ClientError::NotDone(format!("{} bytes are over the limit of {BLOCK_BYTES_MAX}", block.len())));
@@ -213,7 +222,7 @@ impl ClientLink {
         }
     }
 
-    /// Reads once, or as long as the link has nothing due.
+    /// Reads once. Waits at most for `left`, or until the link's next deadline.
     fn read(&mut self, left: Duration) -> io::Result<()> {
         let due = self.link.deadline().map(|at| at.since(self.clock.now()));
         let wait = due.map_or(left, |due| due.min(left)).max(Duration::from_millis(1));
@@ -229,11 +238,11 @@ impl ClientLink {
             Err(error) => return Err(error),
         }
         if !self.raw.open(&self.seal, &mut self.receive_nonce, &mut self.frames.plain) || !self.frames.split() {
-            return Err(io::Error::other("the node wrote what is no frame"));
+            return Err(io::Error::other("the node sent a malformed frame"));
         }
         let now = self.clock.now();
         for (header, block) in self.frames.whole.drain(..) {
-            if self.link.receive(EPOCH, &header, now, &mut Vec::new()) == Accept::Deliver {
+            if self.link.receive(EPOCH, &header, now, &mut Vec::new()) == FrameVerdict::Deliver {
                 if self.answers.len() == KEPT_MAX {
                     self.answers.pop_front();
                 }
@@ -243,7 +252,7 @@ impl ClientLink {
         if self.link.ready(now) { self.write() } else { Ok(()) }
     }
 
-    /// Writes all that the link lets go now.
+    /// Writes all frames that the link is ready to send.
     fn write(&mut self) -> io::Result<()> {
         loop {
             let mut plain = Vec::new();
@@ -255,7 +264,7 @@ impl ClientLink {
                 return Ok(());
             }
             let mut sealed = Vec::new();
-            let broken = |_| io::Error::other("the record does not seal");
+            let broken = |_| io::Error::other("the record cannot be encrypted");
             self.seal.seal(&mut self.send_nonce, &plain, &mut sealed).map_err(broken)?;
             self.socket.write_all(&sealed)?;
         }

@@ -1,9 +1,9 @@
-//! What a node's links are told before they start.
+//! Configuration of a node's links.
 
-use super::Refusal;
+use super::HandshakeError;
 use super::keys::{ClusterSecret, KeyPair, PublicKey};
-use super::planted::{Mutant, Planted};
-use crate::id::{Kind, Life, NodeId};
+use super::planted::{Mutant, PlantedMutant};
+use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol::link::{self, FrameHeader};
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,83 +15,81 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// Everything that links need to know.
+/// Configuration of the links.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This node's life.
-    pub me: Life,
+    /// This node's incarnation.
+    pub me: Incarnation,
     /// This node's name.
     pub name: Arc<str>,
     /// Where to listen; port 0 lets the system choose.
     pub listen: SocketAddr,
-    /// The address told to peers, where it is not the one listened on.
+    /// The address announced to peers, if it differs from the listen address.
     pub advertise: Option<SocketAddr>,
-    /// The voters' addresses; this node's own may be among them.
+    /// The voters' addresses. May include this node's address.
     pub peers: Vec<PeerAddr>,
-    /// Sponsors: with any, this node is a listener and links to one of them.
+    /// Seed nodes. If any are given, this node is an observer and connects to one of them, unless `joiner` is set.
     pub join: Vec<PeerAddr>,
-    /// With sponsors: whether this node is a joiner, which links with all members
-    /// rather than with one sponsor.
+    /// Whether this node is a joining node, which connects to all members instead of one seed node. Requires `join`.
     pub joiner: bool,
-    /// Where a joiner keeps the addresses that it is told: [`super::acquainted`]
-    /// reads them.
+    /// File in which a joining node stores the members' addresses. Read by [`super::known_members`].
     pub members_file: Option<PathBuf>,
-    /// Most peers linked, clients not counted; a later one is refused by name.
+    /// Maximum number of connected peers, excluding clients. Further peers are rejected with an error.
     pub max_peers: usize,
-    /// Who may link.
+    /// Authentication and encryption of the links.
     pub security: Security,
-    /// Bounds.
-    pub limits: Limits,
+    /// Connection limits and timeouts.
+    pub limits: TransportLimits,
     /// Components that this node has: kind and name.
     pub provides: Vec<(Kind, String)>,
-    /// First bytes of client dialects, and the components that speak them.
+    /// The first bytes of each client protocol, and the component that handles it.
     pub dialects: Vec<(&'static [u8], Kind)>,
     /// Settings of the perfect links.
     pub link: link::Config,
     /// The zero of [`crate::time::Time`].
     pub origin: Instant,
-    /// Who is told of frames, if anyone.
-    pub watch: Option<FrameWatch>,
+    /// Optional callback for sent and received frames.
+    pub watch: Option<FrameObserver>,
     #[cfg(test)]
-    pub(crate) planted: Planted,
+    pub(crate) planted: PlantedMutant,
 }
 
-/// What a frame does.
+/// Whether a frame is sent or received.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum Passing {
-    /// It is about to be written.
+pub enum FrameDirection {
+    /// The frame is about to be written.
     Sent,
-    /// It arrived and is taken.
+    /// The frame was received and accepted.
     Arrived,
 }
 
-type Tell = dyn Fn(Time, Passing, Life, &FrameHeader) + Send + Sync;
+type FrameCallback = dyn Fn(Time, FrameDirection, Incarnation, &FrameHeader) + Send + Sync;
 
-/// Is told of each frame with its peer. Called under the link's lock: it
-/// must neither wait nor call back.
+/// A callback that receives each frame header and its peer. Runs under the link's lock, so it must not block or
+/// call the links.
 #[derive(Clone)]
-pub struct FrameWatch(Arc<Tell>);
+pub struct FrameObserver(Arc<FrameCallback>);
 
-impl FrameWatch {
-    /// Calls `tell`.
-    pub fn new(tell: impl Fn(Time, Passing, Life, &FrameHeader) + Send + Sync + 'static) -> Self {
-        FrameWatch(Arc::new(tell))
+impl FrameObserver {
+    /// Creates an observer that calls `tell` for each frame.
+    pub fn new(tell: impl Fn(Time, FrameDirection, Incarnation, &FrameHeader) + Send + Sync + 'static) -> Self {
+        FrameObserver(Arc::new(tell))
     }
 
-    pub(super) fn tell(&self, at: Time, passing: Passing, peer: Life, header: &FrameHeader) {
+    pub(super) fn tell(&self, at: Time, passing: FrameDirection, peer: Incarnation, header: &FrameHeader) {
         (self.0)(at, passing, peer, header);
     }
 }
 
-impl fmt::Debug for FrameWatch {
+impl fmt::Debug for FrameObserver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("FrameWatch")
     }
 }
 
 impl Config {
-    /// A node alone on loopback, with the usual bounds.
-    pub fn new(me: Life, name: &str, listen: SocketAddr) -> Self {
+    /// Returns a loopback-only configuration without peers, with default limits.
+    pub fn new(me: Incarnation, name: &str, listen: SocketAddr) -> Self {
         Config {
             me,
             name: name.into(),
@@ -103,56 +101,55 @@ impl Config {
             members_file: None,
             max_peers: 64,
             security: Security::LoopbackOnly,
-            limits: Limits::default(),
+            limits: TransportLimits::default(),
             provides: Vec::new(),
             dialects: Vec::new(),
             link: link::Config::default(),
             origin: Instant::now(),
             watch: None,
             #[cfg(test)]
-            planted: Planted::default(),
+            planted: PlantedMutant::default(),
         }
     }
 
-    pub(super) fn planted(&self) -> Planted {
+    pub(super) fn planted(&self) -> PlantedMutant {
         #[cfg(test)]
         let planted = self.planted;
         #[cfg(not(test))]
-        let planted = Planted::default();
+        let planted = PlantedMutant::default();
         planted
     }
 }
 
-/// Who may link to this node, and how links are sealed.
+/// Selects how links are authenticated and encrypted.
 #[derive(Clone, Debug)]
 pub enum Security {
     /// Noise with the cluster secret and static keys.
     Secured(Arc<Credentials>),
-    /// Not sealed, and therefore bound to loopback: nothing else is listened
-    /// on or dialled.
+    /// Unencrypted. The node therefore binds and dials loopback addresses only.
     LoopbackOnly,
-    /// Not sealed, on any address. Has to be asked for in so many words.
+    /// Unencrypted, on any address. Must be chosen explicitly.
     Insecure,
 }
 
-/// What proves that a node belongs.
+/// The secret and keys with which nodes authenticate each other.
 #[derive(Clone, Debug)]
 pub struct Credentials {
     /// The cluster secret.
     pub secret: ClusterSecret,
     /// This node's static keys.
     pub keys: KeyPair,
-    /// Keys that may link; `None` lets everyone in who has the secret.
+    /// Keys that may connect. `None` admits every node that has the secret.
     pub allowed: Option<BTreeSet<PublicKey>>,
     /// Names that are bound to a key, and with each name the id that follows
     /// from it. A pinned key is allowed too, for its name.
     pub pinned: BTreeMap<String, PublicKey>,
     #[cfg(test)]
-    pub(super) planted: Planted,
+    pub(super) planted: PlantedMutant,
 }
 
 impl Credentials {
-    /// The secret is enough.
+    /// Creates credentials that admit every node with the secret.
     pub fn new(secret: ClusterSecret, keys: KeyPair) -> Self {
         Credentials {
             secret,
@@ -160,61 +157,60 @@ impl Credentials {
             allowed: None,
             pinned: BTreeMap::new(),
             #[cfg(test)]
-            planted: Planted::default(),
+            planted: PlantedMutant::default(),
         }
     }
 
-    pub(super) fn planted(&self) -> Planted {
+    pub(super) fn planted(&self) -> PlantedMutant {
         #[cfg(test)]
         let planted = self.planted;
         #[cfg(not(test))]
-        let planted = Planted::default();
+        let planted = PlantedMutant::default();
         planted
     }
 
-    /// Whether the node named `name` with this id may link with this key.
-    pub(super) fn admits(&self, name: &str, id: NodeId, key: &PublicKey) -> Result<(), Refusal> {
-        // another name with a pinned one's id would be taken for it
+    /// Checks whether the node with this name and id may connect with `key`.
+    pub(super) fn admits(&self, name: &str, id: NodeId, key: &PublicKey) -> Result<(), HandshakeError> {
+        // Compare the id too, or a node with another name could impersonate the pinned node.
         let pin = self.pinned.iter().find(|(pinned, _)| *pinned == name || NodeId::from_name(pinned) == id);
         match (pin, &self.allowed) {
             (Some((_, pinned)), _) if pinned == key => Ok(()),
             (Some(_), _) if self.planted().is(Mutant::PinNotConsulted) => Ok(()),
-            (Some((name, _)), _) => Err(Refusal::PinnedKey { name: name.clone(), key: key.to_string() }),
+            (Some((name, _)), _) => Err(HandshakeError::PinnedKey { name: name.clone(), key: key.to_string() }),
             (None, Some(_)) if self.planted().is(Mutant::AllowListNotConsulted) => Ok(()),
-            (None, Some(allowed)) if !allowed.contains(key) => Err(Refusal::UnknownKey { key: key.to_string() }),
+            (None, Some(allowed)) if !allowed.contains(key) => Err(HandshakeError::UnknownKey { key: key.to_string() }),
             (None, _) => Ok(()),
         }
     }
 }
 
-/// Bounds against peers and strangers.
+/// Limits and timeouts for connections, including unauthenticated ones.
 #[derive(Copy, Clone, Debug)]
-pub struct Limits {
+pub struct TransportLimits {
     /// Connections in a handshake, at least 2. If more clients connect, those that have sent nothing are closed first.
     /// Default: 256.
     pub half_open_max: usize,
     /// How long a handshake may take.
-    pub handshake_within: Duration,
-    /// Clients linked at the same time.
+    pub handshake_timeout: Duration,
+    /// Maximum number of clients connected at the same time.
     pub clients_max: usize,
     /// How long a connection attempt may take.
-    pub connect_within: Duration,
-    /// Longest pause between two attempts to reach a peer; the first comes
-    /// after a fiftieth of it.
+    pub connect_timeout: Duration,
+    /// Longest pause between two attempts to reach a peer. The first pause is a fiftieth of this value.
     pub redial_after_max: Duration,
-    /// How long a leaving node waits for its peers to take what is queued.
+    /// How long a leaving node waits for its peers to acknowledge the queued data.
     pub leave_within: Duration,
     /// A link is cut if the other node accepts no data for this long. Default: 10 s.
     pub unanswered_max: Duration,
 }
 
-impl Default for Limits {
+impl Default for TransportLimits {
     fn default() -> Self {
-        Limits {
+        TransportLimits {
             half_open_max: 256,
-            handshake_within: Duration::from_secs(5),
+            handshake_timeout: Duration::from_secs(5),
             clients_max: 256,
-            connect_within: Duration::from_secs(2),
+            connect_timeout: Duration::from_secs(2),
             redial_after_max: Duration::from_secs(1),
             leave_within: Duration::from_secs(1),
             unanswered_max: Duration::from_secs(10),
@@ -225,7 +221,7 @@ impl Default for Limits {
 /// A peer's configured address: `host:port` or `name@host:port`.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, PartialOrd, Ord)]
 pub struct PeerAddr {
-    /// The node's name, where it is given.
+    /// The node's name, if given.
     pub name: Option<String>,
     /// Host name or address.
     pub host: String,
@@ -259,9 +255,9 @@ impl fmt::Display for PeerAddr {
     }
 }
 
-/// Text that is no peer address.
+/// The text is not a valid peer address.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[error("'{text}' is no peer address ({why}): write host:port or name@host:port")]
+#[error("'{text}' is not a peer address ({why}): write host:port or name@host:port")]
 pub struct PeerAddrError {
     text: String,
     why: &'static str,
@@ -281,15 +277,15 @@ impl FromStr for PeerAddr {
         let port = match port.parse::<u16>() {
             Ok(0) => return Err(wrong("port 0 cannot be dialled")),
             Ok(port) => port,
-            Err(_) => return Err(wrong("the port is no number up to 65535")),
+            Err(_) => return Err(wrong("the port is not a number up to 65535")),
         };
         let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = match inner {
             Some(inner) if inner.parse::<IpAddr>().is_ok() => inner,
-            Some(_) => return Err(wrong("what stands in brackets is no address")),
+            Some(_) => return Err(wrong("the text in brackets is not an IP address")),
             None if host.is_empty() => return Err(wrong("there is no host")),
-            None if host.contains(':') => return Err(wrong("an IPv6 address stands in brackets")),
-            None if host.contains(|c: char| c.is_whitespace() || c == '/') => return Err(wrong("the host is no name")),
+            None if host.contains(':') => return Err(wrong("an IPv6 address must be in brackets")),
+            None if host.contains(|c: char| c.is_whitespace() || c == '/') => return Err(wrong("invalid host name")),
             None => host,
         };
         Ok(PeerAddr { name, host: host.to_string(), port })
@@ -298,16 +294,16 @@ impl FromStr for PeerAddr {
 
 /// Why links cannot start.
 #[derive(Debug, Error)]
-pub enum StartError {
+pub enum LinkStartError {
     /// The port is taken, or the address is not this machine's.
     #[error("cannot listen on {address}: {error}; choose another with .listen(\"host:port\") or stop what uses it")]
     Listen {
-        /// Where.
+        /// The listen address.
         address: SocketAddr,
-        /// What the system says.
+        /// The error from the operating system.
         error: std::io::Error,
     },
-    /// Others could reach it, and nothing keeps strangers out.
+    /// The address is reachable from other machines, but there is no cluster secret.
     #[error(
         "{address} can be reached from other machines but there is no cluster secret: add .secret_file(\"cluster.secret\") \
          (`nodewright keygen` makes one), or write .insecure() if everyone may link"
@@ -316,8 +312,8 @@ pub enum StartError {
         /// The address listened on or dialled.
         address: String,
     },
-    /// More voters than may be linked.
-    #[error("{configured} other peers are configured but at most {max} may be linked: raise the node's most peers")]
+    /// The number of configured voters exceeds the peer limit.
+    #[error("{configured} other peers are configured but at most {max} may be connected: raise the peer limit")]
     TooManyPeers {
         /// Other voters in the list.
         configured: usize,
@@ -327,7 +323,7 @@ pub enum StartError {
     /// A member's id has the bit that marks clients.
     #[error("{0} is a client's id, not a member's")]
     ClientId(NodeId),
-    /// Keys.
+    /// A key could not be created or read.
     #[error(transparent)]
     Key(#[from] super::keys::KeyError),
     /// A thread could not be started.
@@ -346,11 +342,11 @@ mod tests {
         assert_eq!(read(" alpha@node-a:8888 "), Ok("alpha@node-a:8888".into()));
         assert_eq!(read("[::1]:80"), Ok("[::1]:80".into()));
         assert_eq!(read("node-a"), Err("there is no port"));
-        assert_eq!(read("node-a:99999"), Err("the port is no number up to 65535"));
+        assert_eq!(read("node-a:99999"), Err("the port is not a number up to 65535"));
         assert_eq!(read("node-a:0"), Err("port 0 cannot be dialled"));
-        assert_eq!(read("::1:80"), Err("an IPv6 address stands in brackets"));
+        assert_eq!(read("::1:80"), Err("an IPv6 address must be in brackets"));
         assert_eq!(read("@a:1"), Err("the name is empty"));
         assert_eq!(read(":80"), Err("there is no host"));
-        assert_eq!(read("http://a:80"), Err("an IPv6 address stands in brackets"));
+        assert_eq!(read("http://a:80"), Err("an IPv6 address must be in brackets"));
     }
 }

@@ -1,13 +1,13 @@
-//! The bodies of the fuzz targets in `tests/lab/fuzz` for what strangers write to a port.
+//! The bodies of the fuzz targets in `tests/lab/fuzz` for untrusted input on a node's port.
 
-use super::handshake::{Agreed, Failure, MAGIC, accept, dial};
-use super::hello::{Hello, Refusal, Role, Third, Verdict, WIRE_VERSION};
+use super::handshake::{HandshakeFailure, HandshakeResult, MAGIC, accept, dial};
+use super::hello::{DialerAnswer, HandshakeAnswer, HandshakeError, HandshakeHello, HelloRole, WIRE_VERSION};
 use super::keys::{ClusterSecret, KeyPair, PublicKey};
-use super::reader::{Frames, Raw};
-use super::seal::Seal;
+use super::reader::{FrameParser, RecordBuffer};
+use super::record_cipher::RecordCipher;
 use super::{Credentials, Security};
 use crate::codec::fuzzing::stays_itself;
-use crate::id::{Life, NodeId};
+use crate::id::{Incarnation, NodeId};
 use crate::protocol::link::{BLOCK_BYTES_MAX, FrameHeader};
 use bytes::Bytes;
 use std::io::{Read, Write};
@@ -17,13 +17,13 @@ use std::time::{Duration, Instant};
 
 type Cut = (Vec<(FrameHeader, Bytes)>, bool);
 
-/// The first byte says how the rest, a stream, is cut.
+/// Fuzzes the frame parser. The first byte determines how the remaining bytes are split into reads.
 pub fn frames(input: &[u8]) {
-    frames_by(input, Frames::split);
+    frames_by(input, FrameParser::split);
 }
 
-/// Judges how `split` cuts frames off.
-pub(super) fn frames_by(input: &[u8], split: impl Fn(&mut Frames) -> bool) {
+/// Checks that `split` finds the same frames regardless of the read sizes.
+pub(super) fn frames_by(input: &[u8], split: impl Fn(&mut FrameParser) -> bool) {
     let Some((&seed, stream)) = input.split_first() else { return };
     let whole = read(stream, &split, || usize::MAX);
     let mut rng = fastrand::Rng::with_seed(seed.into());
@@ -38,8 +38,8 @@ pub(super) fn frames_by(input: &[u8], split: impl Fn(&mut Frames) -> bool) {
     assert!(stream.starts_with(&again), "each is what was read");
 }
 
-fn read(stream: &[u8], split: &impl Fn(&mut Frames) -> bool, mut next: impl FnMut() -> usize) -> Cut {
-    let mut frames = Frames::default();
+fn read(stream: &[u8], split: &impl Fn(&mut FrameParser) -> bool, mut next: impl FnMut() -> usize) -> Cut {
+    let mut frames = FrameParser::default();
     let mut rest = stream;
     let mut sound = true;
     while sound && !rest.is_empty() {
@@ -53,26 +53,26 @@ fn read(stream: &[u8], split: &impl Fn(&mut Frames) -> bool, mut next: impl FnMu
     (frames.whole, sound)
 }
 
-/// Records over a socket: the frames are those of what the records hold.
+/// Sends records through a socket and checks that the parsed frames match the records' content.
 pub fn records(input: &[u8]) {
-    let mut plain = vec![0]; // cut anyhow
+    let mut plain = vec![0]; // placeholder for the seed byte
     let mut rest = input;
     while let Some((length, after)) = rest.split_first_chunk() {
         let Some((record, after)) = after.split_at_checked(u16::from_le_bytes(*length).into()) else { break };
         plain.extend_from_slice(record);
         rest = after;
     }
-    let expected = read(&plain[1..], &Frames::split, || usize::MAX);
+    let expected = read(&plain[1..], &FrameParser::split, || usize::MAX);
     let [writing, reading] = pair();
-    // what does not fit into the socket's buffers is written beside the reader
+    // The input may exceed the socket's buffers, so a second thread writes it.
     let (found, sound) = std::thread::scope(|scope| {
         scope.spawn(move || {
             let _ = (&writing).write_all(input); // the reader may have stopped at junk
             let _ = writing.shutdown(Shutdown::Both);
         });
-        let (mut raw, mut frames, mut nonce) = (Raw::new(), Frames::default(), 0);
+        let (mut raw, mut frames, mut nonce) = (RecordBuffer::new(), FrameParser::default(), 0);
         while raw.read(&reading).is_ok_and(|bytes| bytes > 0) {
-            if !raw.open(&Seal::Plain, &mut nonce, &mut frames.plain) || !frames.split() {
+            if !raw.open(&RecordCipher::Plain, &mut nonce, &mut frames.plain) || !frames.split() {
                 return (frames.whole, false);
             }
         }
@@ -81,12 +81,12 @@ pub fn records(input: &[u8]) {
     assert_eq!((found, sound), expected);
 }
 
-/// What the two sides tell each other.
+/// Fuzzes the decoding of handshake messages and frame headers.
 pub fn hellos(input: &[u8]) {
-    stays_itself::<Hello>(input);
-    stays_itself::<Third>(input);
-    stays_itself::<Verdict>(input);
-    stays_itself::<Refusal>(input);
+    stays_itself::<HandshakeHello>(input);
+    stays_itself::<DialerAnswer>(input);
+    stays_itself::<HandshakeAnswer>(input);
+    stays_itself::<HandshakeError>(input);
     if let Some(header) = input.first_chunk()
         && let Ok(header) = FrameHeader::decode(header, BLOCK_BYTES_MAX)
     {
@@ -94,15 +94,15 @@ pub fn hellos(input: &[u8]) {
     }
 }
 
-/// The first byte says who the fuzzer is: what dials or accepts, sealed or not;
-/// or who stands between two true sides and alters what passes.
+/// Fuzzes the handshake. The first byte selects encryption and the fuzzer's role: the dialling side, the accepting
+/// side, or a man in the middle that alters bytes.
 pub fn handshake(input: &[u8]) {
     let Some((&who, bytes)) = input.split_first() else { return };
     let security = if who & 1 == 0 { Security::Insecure } else { sealed() };
     match who / 2 % 3 {
         0 => drop(against(bytes, |stream| accept_from(stream, &[], &security))),
         1 => {
-            // past what decides on the mode
+            // A valid magic and version let the input reach the mode check.
             let first = [&MAGIC[..], &[WIRE_VERSION]].concat();
             let agreed = against(bytes, |stream| accept_from(stream, &first, &security));
             assert!(agreed.is_err() || who & 1 == 0, "a stranger without the secret was let in");
@@ -117,7 +117,7 @@ pub fn handshake(input: &[u8]) {
     }
 }
 
-/// One side alone; the other writes these bytes and ends.
+/// Runs one side of a handshake against a peer that writes `bytes` and closes the connection.
 fn against<T>(bytes: &[u8], side: impl FnOnce(&TcpStream) -> T) -> T {
     let [writing, reading] = pair();
     std::thread::scope(|scope| {
@@ -132,7 +132,7 @@ fn against<T>(bytes: &[u8], side: impl FnOnce(&TcpStream) -> T) -> T {
     })
 }
 
-/// Two true sides; the bytes say what is altered: `[at][with]` each way.
+/// Runs two real sides and corrupts their traffic. `bytes` holds an offset and an XOR mask for each direction.
 fn between(bytes: &[u8]) {
     let byte = |at: usize| bytes.get(at).copied().unwrap_or(0);
     let alter = [(byte(0), byte(1)), (byte(2), byte(3))];
@@ -170,12 +170,16 @@ fn between(bytes: &[u8]) {
     assert_eq!(dialled && accepted, !altered, "dialled {dialled}, accepted {accepted}, altered {altered}");
 }
 
-fn accept_from(stream: &TcpStream, first: &[u8], security: &Security) -> Result<Agreed<Hello>, Failure> {
+fn accept_from(
+    stream: &TcpStream,
+    first: &[u8],
+    security: &Security,
+) -> Result<HandshakeResult<HandshakeHello>, HandshakeFailure> {
     let dialler = accept(stream, first, security, within())?;
     dialler.answer(&hello(2), |hello, _: Option<PublicKey>| Ok(hello), Vec::new)
 }
 
-fn dial_to(stream: &TcpStream, security: &Security) -> Result<Agreed<Hello>, Failure> {
+fn dial_to(stream: &TcpStream, security: &Security) -> Result<HandshakeResult<HandshakeHello>, HandshakeFailure> {
     dial(stream, security, &hello(1), within(), |hello, _: Option<PublicKey>| Ok(hello))
 }
 
@@ -183,10 +187,19 @@ fn within() -> Instant {
     Instant::now() + Duration::from_secs(5)
 }
 
-fn hello(id: u64) -> Hello {
-    let (life, name) = (Life::new(NodeId(id), 1), id.to_string());
+fn hello(id: u64) -> HandshakeHello {
+    let (incarnation, name) = (Incarnation::new(NodeId(id), 1), id.to_string());
     let provides = Vec::new();
-    Hello { life, name, boot: id, role: Role::Voter, listen: None, block_bytes_max: 1 << 20, voters: 2, provides }
+    HandshakeHello {
+        incarnation,
+        name,
+        boot: id,
+        role: HelloRole::Voter,
+        listen: None,
+        block_bytes_max: 1 << 20,
+        voters: 2,
+        provides,
+    }
 }
 
 fn sealed() -> Security {
@@ -199,8 +212,8 @@ fn sealed() -> Security {
 }
 
 /// Two ends of a connection.
-/// Thousands of pairs a second: without a reset at the end each would keep its ports for
-/// a minute, and there are not so many.
+/// Closing resets the connection. Otherwise each pair would block its ports for a minute, and thousands of pairs
+/// per second would exhaust the ports.
 fn pair() -> [TcpStream; 2] {
     let ends = || -> std::io::Result<[TcpStream; 2]> {
         let listener = TcpListener::bind("127.0.0.1:0")?;

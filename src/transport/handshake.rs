@@ -1,4 +1,4 @@
-//! The handshake: who is there, may it link, under which keys.
+//! The handshake authenticates a peer, decides on its admission and creates the session keys.
 //!
 //! Noise `XXpsk0` (25519, AES-GCM or ChaCha20-Poly1305, SHA-256) with the
 //! cluster secret as pre-shared key: the very first message already proves the
@@ -6,15 +6,17 @@
 //! ephemeral keys are fresh, so a replayed recording fails at its second
 //! message. Source: the Noise Protocol Framework, revision 34, sections 7 and 9.
 //!
-//! The order of messages stands in [`super::hello`]. Every read has the
+//! See [`super::hello`] for the order of messages. Every read has the
 //! handshake's one deadline; nothing is allocated from a declared length.
 
 use super::Security;
-use super::hello::{Hello, Refusal, Role, Third, Told, Verdict, WIRE_VERSION};
+use super::hello::{
+    DialerAnswer, HandshakeAnswer, HandshakeError, HandshakeHello, HelloRole, MemberAddress, WIRE_VERSION,
+};
 use super::keys::{PublicKey, resolver};
 use super::planted::Mutant;
-use super::seal::{Broken, Seal};
-use super::wire::Wire;
+use super::record_cipher::{DecryptError, RecordCipher};
+use super::wire::DeadlineSocket;
 use serde::{Serialize, de::DeserializeOwned};
 use snow::params::NoiseParams;
 use snow::{Builder, HandshakeState};
@@ -29,61 +31,61 @@ const PREAMBLE: usize = MAGIC.len() + 2;
 const FIRST_BYTES_MAX: usize = 128;
 const MESSAGE_BYTES_MAX: usize = 60_000;
 
-/// Why there is no session.
+/// The reason why a handshake failed.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub(super) enum HandshakeFailure {
     Io(io::Error),
     /// The other side refused.
-    Refused(Refusal),
+    Refused(HandshakeError),
     /// This side refuses.
-    Refusing(Refusal),
+    Refusing(HandshakeError),
 }
 
-impl std::fmt::Display for Failure {
+impl std::fmt::Display for HandshakeFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Failure::Io(error) => error.fmt(f),
-            Failure::Refused(refusal) => write!(f, "refused there: {refusal}"),
-            Failure::Refusing(refusal) => write!(f, "refused here: {refusal}"),
+            HandshakeFailure::Io(error) => error.fmt(f),
+            HandshakeFailure::Refused(refusal) => write!(f, "refused there: {refusal}"),
+            HandshakeFailure::Refusing(refusal) => write!(f, "refused here: {refusal}"),
         }
     }
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for HandshakeFailure {
     fn from(error: io::Error) -> Self {
-        Failure::Io(error)
+        HandshakeFailure::Io(error)
     }
 }
 
-impl From<Broken> for Failure {
-    fn from(_: Broken) -> Self {
-        Failure::Refusing(Refusal::Garbled)
+impl From<DecryptError> for HandshakeFailure {
+    fn from(_: DecryptError) -> Self {
+        HandshakeFailure::Refusing(HandshakeError::Garbled)
     }
 }
 
-/// What a finished handshake brings.
-pub(super) struct Agreed<T> {
-    pub(super) seal: Seal,
+/// The result of a successful handshake.
+pub(super) struct HandshakeResult<T> {
+    pub(super) seal: RecordCipher,
     pub(super) send_nonce: u64,
     pub(super) receive_nonce: u64,
-    /// What the judge made of the other side's hello.
+    /// The value that `judge` returned for the other side's hello.
     pub(super) judged: T,
-    /// Members that a joiner was told of.
-    pub(super) told: Vec<Told>,
+    /// Member addresses received by a joining node.
+    pub(super) told: Vec<MemberAddress>,
 }
 
-/// How the dialling side seals, as it stands in the preamble.
+/// The cipher that the dialling side announces in the preamble.
 #[derive(Copy, Clone, PartialEq, Eq)]
 #[repr(u8)]
-enum Mode {
+enum SealMode {
     Plain = 0,
     AesGcm = 1,
     ChaChaPoly = 2,
 }
 
-impl Mode {
-    /// AES where the processor computes it in hardware: then it is several
-    /// times faster than ChaCha20, else several times slower.
+impl SealMode {
+    /// Chooses AES if the processor supports it in hardware. AES is then several times faster than ChaCha20, and
+    /// otherwise several times slower.
     fn fastest() -> Self {
         #[cfg(target_arch = "x86_64")]
         let hardware = std::arch::is_x86_feature_detected!("aes") && std::arch::is_x86_feature_detected!("pclmulqdq");
@@ -91,23 +93,23 @@ impl Mode {
         let hardware = std::arch::is_aarch64_feature_detected!("aes");
         #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
         let hardware = false;
-        if hardware { Mode::AesGcm } else { Mode::ChaChaPoly }
+        if hardware { SealMode::AesGcm } else { SealMode::ChaChaPoly }
     }
 
     fn noise(self) -> Option<&'static str> {
         match self {
-            Mode::Plain => None,
-            Mode::AesGcm => Some("Noise_XXpsk0_25519_AESGCM_SHA256"),
-            Mode::ChaChaPoly => Some("Noise_XXpsk0_25519_ChaChaPoly_SHA256"),
+            SealMode::Plain => None,
+            SealMode::AesGcm => Some("Noise_XXpsk0_25519_AESGCM_SHA256"),
+            SealMode::ChaChaPoly => Some("Noise_XXpsk0_25519_ChaChaPoly_SHA256"),
         }
     }
 
     fn from_u8(byte: u8) -> Option<Self> {
-        [Mode::Plain, Mode::AesGcm, Mode::ChaChaPoly].into_iter().find(|mode| *mode as u8 == byte)
+        [SealMode::Plain, SealMode::AesGcm, SealMode::ChaChaPoly].into_iter().find(|mode| *mode as u8 == byte)
     }
 }
 
-/// What the accepting side says in the clear before anything is sealed.
+/// Status codes that the accepting side sends unencrypted in its preamble.
 const GO_ON: u8 = 0;
 const OTHER_VERSION: u8 = 1;
 const OTHER_MODE: u8 = 2;
@@ -118,52 +120,54 @@ const OTHER_SECRET: u8 = 3;
 pub(super) fn dial<T>(
     stream: &TcpStream,
     security: &Security,
-    mine: &Hello,
+    mine: &HandshakeHello,
     deadline: Instant,
-    judge: impl FnOnce(Hello, Option<PublicKey>) -> Result<T, Refusal>,
-) -> Result<Agreed<T>, Failure> {
-    let mut wire = Wire { stream, deadline };
-    let mode = if matches!(security, Security::Secured(_)) { Mode::fastest() } else { Mode::Plain };
+    judge: impl FnOnce(HandshakeHello, Option<PublicKey>) -> Result<T, HandshakeError>,
+) -> Result<HandshakeResult<T>, HandshakeFailure> {
+    let mut wire = DeadlineSocket { stream, deadline };
+    let mode = if matches!(security, Security::Secured(_)) { SealMode::fastest() } else { SealMode::Plain };
     let preamble = preamble(mode as u8);
-    let mut noise = Machine::new(security, mode, &preamble, true)?;
+    let mut noise = HandshakeCipher::new(security, mode, &preamble, true)?;
     let mut first = preamble.to_vec();
     put_message(&mut first, &noise.write(&[])?);
     wire.write(&first)?;
 
     let answer = wire.read_array::<PREAMBLE>()?;
     if answer[..4] != MAGIC {
-        return Err(Failure::Refusing(Refusal::Garbled));
+        return Err(HandshakeFailure::Refusing(HandshakeError::Garbled));
     }
     match answer[5] {
         GO_ON if answer[4] == WIRE_VERSION => {}
-        OTHER_MODE => return Err(Failure::Refused(Refusal::Mode)),
-        OTHER_SECRET => return Err(Failure::Refused(Refusal::WrongSecret)),
-        _ => return Err(Failure::Refused(Refusal::Version { theirs: WIRE_VERSION, ours: answer[4] })),
+        OTHER_MODE => return Err(HandshakeFailure::Refused(HandshakeError::Mode)),
+        OTHER_SECRET => return Err(HandshakeFailure::Refused(HandshakeError::WrongSecret)),
+        _ => return Err(HandshakeFailure::Refused(HandshakeError::Version { theirs: WIRE_VERSION, ours: answer[4] })),
     }
-    let theirs: Hello = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
+    let theirs: HandshakeHello = noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)?;
     let judged = judge(theirs, noise.remote_key());
     let third = match &judged {
-        Ok(_) => Third::Hello(mine.clone()),
-        Err(refusal) => Third::Refused(mine.clone(), refusal.clone()),
+        Ok(_) => DialerAnswer::Hello(mine.clone()),
+        Err(refusal) => DialerAnswer::Refused(mine.clone(), refusal.clone()),
     };
     let mut message = Vec::new();
     put_message(&mut message, &noise.write(&encode(&third))?);
     wire.write(&message)?;
-    let judged = judged.map_err(Failure::Refusing)?;
+    let judged = judged.map_err(HandshakeFailure::Refusing)?;
 
     let seal = noise.finish()?;
     let mut receive_nonce = 0;
     match open_message(&seal, &mut receive_nonce, &next_message(&mut wire, MESSAGE_BYTES_MAX)?)? {
-        Verdict::Accepted => Ok(Agreed { seal, send_nonce: 0, receive_nonce, judged, told: Vec::new() }),
-        Verdict::Welcome(told) => Ok(Agreed { seal, send_nonce: 0, receive_nonce, judged, told }),
-        Verdict::Refused(refusal) => Err(Failure::Refused(refusal)),
+        HandshakeAnswer::Accepted => {
+            Ok(HandshakeResult { seal, send_nonce: 0, receive_nonce, judged, told: Vec::new() })
+        }
+        HandshakeAnswer::Welcome(told) => Ok(HandshakeResult { seal, send_nonce: 0, receive_nonce, judged, told }),
+        HandshakeAnswer::Refused(refusal) => Err(HandshakeFailure::Refused(refusal)),
     }
 }
 
 /// A dialling node whose first message is valid: it knows the cluster secret, if there is one.
 pub(super) struct Dialler<'a> {
-    wire: Wire<'a>,
-    noise: Machine,
+    wire: DeadlineSocket<'a>,
+    noise: HandshakeCipher,
 }
 
 /// The accepting side's first step: reads the dialling node's first message. `first` are bytes
@@ -173,28 +177,28 @@ pub(super) fn accept<'a>(
     first: &[u8],
     security: &Security,
     deadline: Instant,
-) -> Result<Dialler<'a>, Failure> {
-    let mut wire = Wire { stream, deadline };
+) -> Result<Dialler<'a>, HandshakeFailure> {
+    let mut wire = DeadlineSocket { stream, deadline };
     let mut preamble = [0; PREAMBLE];
     let have = first.len().min(PREAMBLE);
     preamble[..have].copy_from_slice(&first[..have]);
     wire.read(&mut preamble[have..])?;
     let refuse = |status, refusal| {
-        // told as far as the connection carries it; the refusal stands anyway
-        let _ = Wire { stream, deadline }.write(&self::preamble(status));
-        Err(Failure::Refusing(refusal))
+        // Best effort: the connection is rejected even if this write fails.
+        let _ = DeadlineSocket { stream, deadline }.write(&self::preamble(status));
+        Err(HandshakeFailure::Refusing(refusal))
     };
     if preamble[4] != WIRE_VERSION {
-        return refuse(OTHER_VERSION, Refusal::Version { theirs: preamble[4], ours: WIRE_VERSION });
+        return refuse(OTHER_VERSION, HandshakeError::Version { theirs: preamble[4], ours: WIRE_VERSION });
     }
     let secured = matches!(security, Security::Secured(_));
-    let admitted = |mode: &Mode| secured == (*mode != Mode::Plain) || is(security, Mutant::UnsealedAdmitted);
-    let Some(mode) = Mode::from_u8(preamble[5]).filter(admitted) else {
-        return refuse(OTHER_MODE, Refusal::Mode);
+    let admitted = |mode: &SealMode| secured == (*mode != SealMode::Plain) || is(security, Mutant::UnsealedAdmitted);
+    let Some(mode) = SealMode::from_u8(preamble[5]).filter(admitted) else {
+        return refuse(OTHER_MODE, HandshakeError::Mode);
     };
-    let mut noise = Machine::new(security, mode, &preamble, false)?;
+    let mut noise = HandshakeCipher::new(security, mode, &preamble, false)?;
     if noise.read_bytes(&next_message(&mut wire, FIRST_BYTES_MAX)?).is_err() {
-        return refuse(OTHER_SECRET, Refusal::WrongSecret);
+        return refuse(OTHER_SECRET, HandshakeError::WrongSecret);
     }
     Ok(Dialler { wire, noise })
 }
@@ -204,37 +208,37 @@ impl Dialler<'_> {
     /// node. `members` are the addresses for a joining node. The verdict is sent before this returns.
     pub(super) fn answer<T>(
         self,
-        mine: &Hello,
-        judge: impl FnOnce(Hello, Option<PublicKey>) -> Result<T, Refusal>,
-        members: impl FnOnce() -> Vec<Told>,
-    ) -> Result<Agreed<T>, Failure> {
+        mine: &HandshakeHello,
+        judge: impl FnOnce(HandshakeHello, Option<PublicKey>) -> Result<T, HandshakeError>,
+        members: impl FnOnce() -> Vec<MemberAddress>,
+    ) -> Result<HandshakeResult<T>, HandshakeFailure> {
         let Dialler { mut wire, mut noise } = self;
         let mut second = preamble(GO_ON).to_vec();
         put_message(&mut second, &noise.write(&encode(mine))?);
         wire.write(&second)?;
 
         let (theirs, refused) = match noise.read(&next_message(&mut wire, MESSAGE_BYTES_MAX)?)? {
-            Third::Hello(theirs) => (theirs, None),
-            Third::Refused(theirs, refusal) => (theirs, Some(refusal)),
+            DialerAnswer::Hello(theirs) => (theirs, None),
+            DialerAnswer::Refused(theirs, refusal) => (theirs, Some(refusal)),
         };
-        let joins = theirs.role == Role::Joiner;
+        let joins = theirs.role == HelloRole::Joiner;
         let judged = judge(theirs, noise.remote_key());
         if let Some(refusal) = refused {
             // A refusal can make this node restart, so it counts only if it comes from an admitted peer.
-            return Err(judged.map_or_else(Failure::Refusing, |_| Failure::Refused(refusal)));
+            return Err(judged.map_or_else(HandshakeFailure::Refusing, |_| HandshakeFailure::Refused(refusal)));
         }
         let verdict = match &judged {
-            Ok(_) if joins => Verdict::Welcome(members()),
-            Ok(_) => Verdict::Accepted,
-            Err(refusal) => Verdict::Refused(refusal.clone()),
+            Ok(_) if joins => HandshakeAnswer::Welcome(members()),
+            Ok(_) => HandshakeAnswer::Accepted,
+            Err(refusal) => HandshakeAnswer::Refused(refusal.clone()),
         };
         let seal = noise.finish()?;
         let mut send_nonce = 0;
         let mut message = Vec::new();
         seal.seal(&mut send_nonce, &encode(&verdict), &mut message)?;
         wire.write(&message)?;
-        let judged = judged.map_err(Failure::Refusing)?;
-        Ok(Agreed { seal, send_nonce, receive_nonce: 0, judged, told: Vec::new() })
+        let judged = judged.map_err(HandshakeFailure::Refusing)?;
+        Ok(HandshakeResult { seal, send_nonce, receive_nonce: 0, judged, told: Vec::new() })
     }
 }
 
@@ -248,16 +252,16 @@ fn preamble(last: u8) -> [u8; PREAMBLE] {
 }
 
 fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    // hellos and refusals are plain data, which postcard always takes
+    // Hellos and errors are plain data, so encoding cannot fail.
     postcard::to_stdvec(value).unwrap_or_default()
 }
 
-fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Broken> {
-    postcard::from_bytes(bytes).map_err(|_| Broken)
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecryptError> {
+    postcard::from_bytes(bytes).map_err(|_| DecryptError)
 }
 
-fn next_message(wire: &mut Wire<'_>, bytes_max: usize) -> Result<Vec<u8>, Failure> {
-    wire.read_message(bytes_max)?.ok_or(Failure::Refusing(Refusal::Garbled))
+fn next_message(wire: &mut DeadlineSocket<'_>, bytes_max: usize) -> Result<Vec<u8>, HandshakeFailure> {
+    wire.read_message(bytes_max)?.ok_or(HandshakeFailure::Refusing(HandshakeError::Garbled))
 }
 
 fn put_message(out: &mut Vec<u8>, message: &[u8]) {
@@ -266,24 +270,24 @@ fn put_message(out: &mut Vec<u8>, message: &[u8]) {
     out.extend_from_slice(message);
 }
 
-fn open_message<T: DeserializeOwned>(seal: &Seal, nonce: &mut u64, sealed: &[u8]) -> Result<T, Broken> {
+fn open_message<T: DeserializeOwned>(seal: &RecordCipher, nonce: &mut u64, sealed: &[u8]) -> Result<T, DecryptError> {
     let mut plain = vec![0; sealed.len()];
     let length = seal.open(nonce, sealed, &mut plain)?;
     decode(&plain[..length])
 }
 
 /// The handshake's cryptography, or none.
-enum Machine {
+enum HandshakeCipher {
     Noise(Box<HandshakeState>),
     Plain,
 }
 
-impl Machine {
-    fn new(security: &Security, mode: Mode, prologue: &[u8], dialling: bool) -> Result<Self, Broken> {
+impl HandshakeCipher {
+    fn new(security: &Security, mode: SealMode, prologue: &[u8], dialling: bool) -> Result<Self, DecryptError> {
         let (Security::Secured(credentials), Some(name)) = (security, mode.noise()) else {
-            return Ok(Machine::Plain);
+            return Ok(HandshakeCipher::Plain);
         };
-        let params: NoiseParams = name.parse().map_err(|_| Broken)?;
+        let params: NoiseParams = name.parse().map_err(|_| DecryptError)?;
         let secret = if is(security, Mutant::SecretNotMixed) { [0; 32] } else { credentials.secret.0 };
         let build = || {
             let builder = Builder::with_resolver(params, Box::new(resolver()))
@@ -292,39 +296,39 @@ impl Machine {
                 .local_private_key(&credentials.keys.private)?;
             if dialling { builder.build_initiator() } else { builder.build_responder() }
         };
-        let state = build().map_err(|_: snow::Error| Broken)?;
-        Ok(Machine::Noise(Box::new(state)))
+        let state = build().map_err(|_: snow::Error| DecryptError)?;
+        Ok(HandshakeCipher::Noise(Box::new(state)))
     }
 
-    fn write(&mut self, payload: &[u8]) -> Result<Vec<u8>, Broken> {
-        let Machine::Noise(state) = self else { return Ok(payload.to_vec()) };
+    fn write(&mut self, payload: &[u8]) -> Result<Vec<u8>, DecryptError> {
+        let HandshakeCipher::Noise(state) = self else { return Ok(payload.to_vec()) };
         let mut message = vec![0; payload.len() + 256];
-        let length = state.write_message(payload, &mut message).map_err(|_| Broken)?;
+        let length = state.write_message(payload, &mut message).map_err(|_| DecryptError)?;
         message.truncate(length);
         Ok(message)
     }
 
-    fn read_bytes(&mut self, message: &[u8]) -> Result<Vec<u8>, Broken> {
-        let Machine::Noise(state) = self else { return Ok(message.to_vec()) };
+    fn read_bytes(&mut self, message: &[u8]) -> Result<Vec<u8>, DecryptError> {
+        let HandshakeCipher::Noise(state) = self else { return Ok(message.to_vec()) };
         let mut payload = vec![0; message.len()];
-        let length = state.read_message(message, &mut payload).map_err(|_| Broken)?;
+        let length = state.read_message(message, &mut payload).map_err(|_| DecryptError)?;
         payload.truncate(length);
         Ok(payload)
     }
 
-    fn read<T: DeserializeOwned>(&mut self, message: &[u8]) -> Result<T, Broken> {
+    fn read<T: DeserializeOwned>(&mut self, message: &[u8]) -> Result<T, DecryptError> {
         decode(&self.read_bytes(message)?)
     }
 
     fn remote_key(&self) -> Option<PublicKey> {
-        let Machine::Noise(state) = self else { return None };
+        let HandshakeCipher::Noise(state) = self else { return None };
         state.get_remote_static()?.try_into().ok().map(PublicKey)
     }
 
-    fn finish(self) -> Result<Seal, Broken> {
+    fn finish(self) -> Result<RecordCipher, DecryptError> {
         match self {
-            Machine::Noise(state) => Seal::noise(*state),
-            Machine::Plain => Ok(Seal::Plain),
+            HandshakeCipher::Noise(state) => RecordCipher::noise(*state),
+            HandshakeCipher::Plain => Ok(RecordCipher::Plain),
         }
     }
 }

@@ -1,55 +1,54 @@
-//! What the two sides of a handshake tell each other, sealed, and the reasons
-//! for which they refuse.
+//! The messages inside the encrypted handshake, and the reasons for rejecting a connection.
 //!
 //! ```text
 //!   dialling side                          accepting side
 //!     preamble, message 1 (e)          ->
-//!                                      <-  preamble, message 2 (e, s): Hello
-//!     message 3 (s): Third             ->      judged by the dialling side
-//!                                      <-  Verdict: judged by the accepting side
+//!                                      <-  preamble, message 2 (e, s): HandshakeHello
+//!     message 3 (s): DialerAnswer      ->      decision of the dialling side
+//!                                      <-  HandshakeAnswer: decision of the accepting side
 //! ```
 
-use crate::id::{Kind, Life, NodeId};
+use crate::id::{Incarnation, Kind, NodeId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use thiserror::Error;
 
-/// The version of everything that links write.
+/// Version of the links' wire format.
 pub(super) const WIRE_VERSION: u8 = 1;
 /// Names and lists in a hello are cut at these lengths.
 pub(super) const NAME_BYTES_MAX: usize = 128;
 pub(super) const PROVIDES_MAX: usize = 256;
 
-/// What a side is.
+/// The role that a node announces in its hello.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) enum Role {
+pub(super) enum HelloRole {
     Voter,
-    Listener,
+    Observer,
     Client,
     Joiner,
 }
 
-/// A member that a joiner is told of, and dials.
+/// A member's address, sent to a joining node so that it can dial the member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Told {
-    /// Where it listens.
+pub(super) struct MemberAddress {
+    /// The member's listen address.
     pub(super) address: SocketAddr,
-    /// Who it is, where it was met.
+    /// The member's node id, if known.
     pub(super) node: Option<NodeId>,
 }
 
-/// How a side introduces itself.
+/// The message with which each side identifies itself.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Hello {
-    pub(super) life: Life,
+pub(super) struct HandshakeHello {
+    pub(super) incarnation: Incarnation,
     pub(super) name: String,
-    /// Random for each life: two nodes with one id differ in it.
+    /// A random number for each incarnation. Distinguishes two nodes that have the same id.
     pub(super) boot: u64,
-    pub(super) role: Role,
-    /// Where it listens; an unspecified address means the one it calls from.
+    pub(super) role: HelloRole,
+    /// The sender's listen address. An unspecified IP means the source IP of the connection.
     pub(super) listen: Option<SocketAddr>,
     pub(super) block_bytes_max: u32,
-    /// How many voters it counts.
+    /// Number of voters in the sender's configuration.
     pub(super) voters: u32,
     pub(super) provides: Vec<(Kind, String)>,
 }
@@ -57,46 +56,46 @@ pub(super) struct Hello {
 /// The dialling side's last message. A refusal names its sender too: the accepting side believes
 /// only a peer that it would admit.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) enum Third {
-    Hello(Hello),
-    Refused(Hello, Refusal),
+pub(super) enum DialerAnswer {
+    Hello(HandshakeHello),
+    Refused(HandshakeHello, HandshakeError),
 }
 
-/// The accepting side's last word.
+/// The accepting side's last message.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) enum Verdict {
+pub(super) enum HandshakeAnswer {
     Accepted,
-    Refused(Refusal),
-    /// A joiner is accepted, and told of the other members.
-    Welcome(Vec<Told>),
+    Refused(HandshakeError),
+    /// Accepts a joining node and lists the other members.
+    Welcome(Vec<MemberAddress>),
 }
 
 /// Why a connection is refused.
 #[derive(Clone, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum HandshakeError {
     /// Another version of the wire format.
-    #[error("wire version {theirs} is spoken there, {ours} here: run the same release on all nodes")]
+    #[error("the wire versions differ ({theirs} and {ours}): run the same release on all nodes")]
     Version {
         /// The refused side's version.
         theirs: u8,
         /// The refusing side's version.
         ours: u8,
     },
-    /// The sides take blocks of different length at the most.
-    #[error("blocks of {theirs} bytes are taken there, of {ours} here: run the same release on all nodes")]
+    /// The two sides have different maximum block sizes.
+    #[error("the block limits differ ({theirs} and {ours} bytes): run the same release on all nodes")]
     BlockBytes {
         /// The refused side's limit.
         theirs: u32,
         /// The refusing side's limit.
         ours: u32,
     },
-    /// One side seals its links and the other does not.
+    /// Only one side encrypts its links.
     #[error("one side has a cluster secret and the other has none: give all nodes the same secret file")]
     Mode,
     /// The cluster secrets differ (or the first message was damaged).
     #[error("the cluster secrets differ: give all nodes the same secret file")]
     WrongSecret,
-    /// A message of the handshake does not open: damaged, replayed or forged.
+    /// A handshake message is invalid: damaged, replayed or forged.
     #[error("a handshake message is damaged, replayed or forged")]
     Garbled,
     /// The static key is not allowed.
@@ -116,39 +115,39 @@ pub enum Refusal {
         key: String,
     },
     /// Two running nodes have one id.
-    #[error("{life} ({name}) runs twice, at {here} and at {there}: give each node a name of its own")]
+    #[error("{incarnation} ({name}) runs twice, at {here} and at {there}: give each node a name of its own")]
     NameClash {
         /// The id in question.
-        life: Life,
+        incarnation: Incarnation,
         /// The name.
         name: String,
-        /// Where the refusing side knows it.
+        /// The address under which the refusing side knows the node.
         here: String,
-        /// Where the refused one is.
+        /// The address of the refused node.
         there: String,
     },
-    /// The life was ended by the voters.
-    #[error("this life was ended by the voters")]
+    /// The voters excluded this incarnation.
+    #[error("this incarnation was excluded by the voters")]
     Ended {
-        /// The least incarnation that is admitted.
+        /// The lowest incarnation number that is admitted.
         at_least: u64,
     },
-    /// A later life of the same node is known.
-    #[error("a later life of this node is known")]
-    Outlived {
-        /// The least incarnation that is admitted.
+    /// A newer incarnation of the same node is known.
+    #[error("a newer incarnation of this node is known")]
+    Superseded {
+        /// The lowest incarnation number that is admitted.
         at_least: u64,
     },
-    /// No more peers may be linked.
-    #[error("{name} already has {max} peers, the most it links")]
+    /// The peer limit is reached.
+    #[error("{name} already has {max} peers, which is its limit")]
     TooManyPeers {
         /// The refusing node.
         name: String,
         /// Its limit.
         max: u32,
     },
-    /// No more clients may be linked.
-    #[error("{name} already has {max} clients, the most it links")]
+    /// The client limit is reached.
+    #[error("{name} already has {max} clients, which is its limit")]
     TooManyClients {
         /// The refusing node.
         name: String,
@@ -156,18 +155,19 @@ pub enum Refusal {
         max: u32,
     },
     /// The voter configured at this address is another node.
-    #[error("the voter at {address} is {bound}, not {life}: voters do not change while a cluster runs")]
+    #[error("the voter at {address} is {bound}, not {incarnation}: voters do not change while a cluster runs")]
     SlotTaken {
         /// The configured address.
         address: String,
-        /// The node that was met there first.
+        /// The node that was found at this address first.
         bound: String,
-        /// The refused life.
-        life: Life,
+        /// The refused incarnation.
+        incarnation: Incarnation,
     },
     /// A voter that is not in this node's list.
     #[error(
-        "{name} at {address} is not among the peers of the node asked: list it in has_peers everywhere, or join as a listener"
+        "{name} at {address} is not among the peers of the dialled node: list it in has_peers everywhere, \
+         or join as an observer"
     )]
     NotAPeer {
         /// The refused node.
@@ -178,45 +178,45 @@ pub enum Refusal {
     /// A node dialled itself.
     #[error("the node dialled itself")]
     Myself,
-    /// Both sides dialled at the same time and the other dial goes on.
-    #[error("both sides dialled, the other connection goes on")]
+    /// Both sides dialled at the same time, and the other connection is kept.
+    #[error("both sides dialled, the other connection is kept")]
     OtherDial,
     /// The node is stopping.
     #[error("the node is stopping")]
     Stopping,
     /// The incarnation number cannot be right. If it were accepted, no later run of the node could connect.
     #[error(
-        "the incarnation number {incarnation} is more than a day ahead of the clock of the refusing node: set both \
+        "the incarnation number {incarnation_number} is more than a day ahead of the clock of the refusing node: set both \
          clocks; if the number itself is wrong, delete the file 'incarnation' in the refused node's directory"
     )]
     IncarnationAhead {
         /// The refused number.
-        incarnation: u64,
+        incarnation_number: u64,
     },
 }
 
-impl Refusal {
+impl HandshakeError {
     /// A short name, for counters.
     pub fn name(&self) -> &'static str {
         match self {
-            Refusal::Version { .. } => "wrong version",
-            Refusal::BlockBytes { .. } => "other block limit",
-            Refusal::Mode => "sealed and unsealed",
-            Refusal::WrongSecret => "wrong secret",
-            Refusal::Garbled => "garbled handshake",
-            Refusal::UnknownKey { .. } => "unknown key",
-            Refusal::PinnedKey { .. } => "not the pinned key",
-            Refusal::NameClash { .. } => "name clash",
-            Refusal::Ended { .. } => "life ended",
-            Refusal::Outlived { .. } => "life outlived",
-            Refusal::TooManyPeers { .. } => "too many peers",
-            Refusal::TooManyClients { .. } => "too many clients",
-            Refusal::SlotTaken { .. } => "voter slot taken",
-            Refusal::NotAPeer { .. } => "not a peer",
-            Refusal::Myself => "myself",
-            Refusal::OtherDial => "other dial goes on",
-            Refusal::Stopping => "stopping",
-            Refusal::IncarnationAhead { .. } => "incarnation ahead of the clock",
+            HandshakeError::Version { .. } => "wrong version",
+            HandshakeError::BlockBytes { .. } => "other block limit",
+            HandshakeError::Mode => "sealed and unsealed",
+            HandshakeError::WrongSecret => "wrong secret",
+            HandshakeError::Garbled => "garbled handshake",
+            HandshakeError::UnknownKey { .. } => "unknown key",
+            HandshakeError::PinnedKey { .. } => "not the pinned key",
+            HandshakeError::NameClash { .. } => "name clash",
+            HandshakeError::Ended { .. } => "life ended",
+            HandshakeError::Superseded { .. } => "life outlived",
+            HandshakeError::TooManyPeers { .. } => "too many peers",
+            HandshakeError::TooManyClients { .. } => "too many clients",
+            HandshakeError::SlotTaken { .. } => "voter slot taken",
+            HandshakeError::NotAPeer { .. } => "not a peer",
+            HandshakeError::Myself => "myself",
+            HandshakeError::OtherDial => "other dial goes on",
+            HandshakeError::Stopping => "stopping",
+            HandshakeError::IncarnationAhead { .. } => "incarnation ahead of the clock",
         }
     }
 }

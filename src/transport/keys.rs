@@ -1,8 +1,8 @@
 //! The cluster secret and the nodes' static keys: made from the operating
 //! system's randomness, kept as one line of text.
 //!
-//! Who has the secret may take part at all; the static key (X25519) says which
-//! node it is. Both are proven in the handshake and never sent.
+//! The secret grants access to the cluster, and the static key (X25519) identifies a node.
+//! The handshake proves possession of the secret and the private key without sending them.
 //!
 //! ```text
 //! nws1-<64 hex digits>    the cluster secret     one file, the same on every node
@@ -11,6 +11,7 @@
 //! ```
 
 use super::private;
+use crate::error::Effect;
 use snow::params::DHChoice;
 use snow::resolvers::{CryptoResolver, DefaultResolver, FallbackResolver, RingResolver};
 use std::fmt;
@@ -22,25 +23,26 @@ const SECRET: &str = "nws1-";
 const PRIVATE: &str = "nwk1-";
 const PUBLIC: &str = "nwp1-";
 
-/// Why there is no key.
+/// The reason why a key could not be created, read or written.
 #[derive(Debug, Error)]
+#[non_exhaustive]
 pub enum KeyError {
     /// The file cannot be read or written.
     #[error("{path}: {error}")]
     File {
-        /// Which file.
+        /// Path of the key file.
         path: PathBuf,
-        /// What the system says.
+        /// The error from the operating system.
         error: std::io::Error,
     },
-    /// The text is no such key.
+    /// The text is not a key of the expected kind.
     #[error("{place}: this is {found}, but {wanted} was expected")]
     Text {
         /// File, or "the text".
         place: String,
-        /// What it looks like.
+        /// Description of the text that was found.
         found: &'static str,
-        /// What was asked for.
+        /// The expected kind of key.
         wanted: &'static str,
     },
     /// The operating system gave no randomness.
@@ -48,7 +50,14 @@ pub enum KeyError {
     Randomness,
 }
 
-/// What every node of a cluster knows and nobody else.
+impl KeyError {
+    /// Returns [`Effect::NotDone`]: this error never changes data.
+    pub fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
+}
+
+/// The secret key shared by all nodes of a cluster.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterSecret(pub(super) [u8; 32]);
 
@@ -59,12 +68,12 @@ pub struct KeyPair {
     public: PublicKey,
 }
 
-/// The public half, by which others name a node's key.
+/// A node's public key, used in allow lists and pins.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PublicKey(pub [u8; 32]);
 
 impl ClusterSecret {
-    /// A new one.
+    /// Generates a random secret.
     ///
     /// # Errors
     /// [`KeyError::Randomness`].
@@ -80,7 +89,7 @@ impl ClusterSecret {
         parse("the text", text, SECRET).map(ClusterSecret)
     }
 
-    /// Reads it from a file.
+    /// Reads the secret from a file.
     ///
     /// # Errors
     /// Names the file and what is wrong with it.
@@ -88,8 +97,7 @@ impl ClusterSecret {
         load(path, SECRET).map(ClusterSecret)
     }
 
-    /// Writes it to a new file that only its owner may read; a file that is
-    /// there is never overwritten.
+    /// Writes the secret to a new file that only its owner may read. An existing file is never overwritten.
     ///
     /// # Errors
     /// [`KeyError::File`].
@@ -99,7 +107,7 @@ impl ClusterSecret {
 }
 
 impl KeyPair {
-    /// A new one.
+    /// Generates a random key pair.
     ///
     /// # Errors
     /// [`KeyError::Randomness`].
@@ -117,12 +125,12 @@ impl KeyPair {
         KeyPair { private, public: PublicKey(public) }
     }
 
-    /// Its public half.
+    /// Returns the public key.
     pub fn public(&self) -> PublicKey {
         self.public
     }
 
-    /// Reads it from a file.
+    /// Reads the private key from a file.
     ///
     /// # Errors
     /// Names the file and what is wrong with it.
@@ -130,7 +138,7 @@ impl KeyPair {
         load(path, PRIVATE).map(Self::from_private)
     }
 
-    /// Writes it to a new file that only its owner may read.
+    /// Writes the private key to a new file that only its owner may read.
     ///
     /// # Errors
     /// [`KeyError::File`].
@@ -178,8 +186,8 @@ impl fmt::Display for ClusterSecret {
     }
 }
 
-/// Ciphers and hashes by ring, which is several times faster on long records;
-/// what it lacks (X25519 in this form) by the pure Rust ones.
+/// Uses the `ring` crate for ciphers and hashes, because it is several times faster on long records.
+/// Falls back to pure Rust for X25519, which `ring` does not offer in this form.
 pub(super) fn resolver() -> FallbackResolver {
     FallbackResolver::new(Box::new(RingResolver), Box::new(DefaultResolver))
 }

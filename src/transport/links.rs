@@ -1,15 +1,15 @@
-//! A node's links: what its runtime holds.
+//! The handle through which the runtime uses a node's links.
 
-use super::admission::Book;
-use super::bound::{Bound, hello};
-use super::config::{PeerAddr, StartError};
-use super::crew::Crew;
-use super::joiner::{self, Acquaintances};
-use super::peer::{Clock, Peer, lock};
-use super::shared::{Counts, Shared, Tell};
-use super::{Sink, accept, dial};
-use crate::component::{EndedWhy, Lane, To};
-use crate::id::{Kind, Life};
+use super::admission::PeerRegistry;
+use super::bound::{BoundLinks, hello};
+use super::config::{LinkStartError, PeerAddr};
+use super::member_addresses::{self, MemberAddresses};
+use super::peer::{PeerLink, TransportClock, lock};
+use super::state::{EndNotice, HandshakeCounts, TransportState};
+use super::thread_group::ThreadGroup;
+use super::{LinkEvents, accept, dial};
+use crate::component::{EndReason, Lane, To};
+use crate::id::{Incarnation, Kind};
 use crate::time::Time;
 use bytes::Bytes;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -17,28 +17,29 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, Instant};
 
-/// How long a stop waits for threads to let go.
-const STOP_WITHIN: Duration = Duration::from_secs(3);
+/// Maximum time that `stop` waits for the link threads to end.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Which connections to cut.
+/// Selects the connections to close.
+#[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum Cut {
-    /// All of them.
+pub enum Disconnect {
+    /// All connections.
     All,
-    /// One life's.
-    Life(Life),
+    /// The connection to one incarnation.
+    Incarnation(Incarnation),
 }
 
 /// A node's links to its peers. Stopped when dropped.
 pub struct Links {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<TransportState>,
     local: SocketAddr,
     stopped: AtomicBool,
 }
 
 impl std::fmt::Debug for Links {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Links({} at {})", self.shared.mine.life, self.local)
+        write!(f, "Links({} at {})", self.shared.mine.incarnation, self.local)
     }
 }
 
@@ -51,7 +52,7 @@ pub struct Prepared {
     listener: TcpListener,
     join: Vec<PeerAddr>,
     joiner: bool,
-    ends: flume::Receiver<Tell>,
+    ends: flume::Receiver<EndNotice>,
 }
 
 impl std::fmt::Debug for Prepared {
@@ -69,68 +70,68 @@ impl Prepared {
     /// Accepts and dials from now on.
     ///
     /// # Errors
-    /// The operating system refuses a thread. The links are then unusable: stop them.
-    pub fn start(self) -> Result<(), StartError> {
+    /// A thread could not be started. The caller must then stop the links.
+    pub fn start(self) -> Result<(), LinkStartError> {
         let Prepared { links, listener, join, joiner, ends } = self;
         let shared = &links.shared;
-        let crew = &shared.crew;
-        crew.spawn(shared, "nw-herald", move |shared| ends.iter().for_each(|tell| shared.tell(tell)))?;
+        let thread_group = &shared.thread_group;
+        thread_group.spawn(shared, "nw-herald", move |shared| ends.iter().for_each(|tell| shared.tell(tell)))?;
         for slot in 0..shared.voters.len() {
             shared.voters[slot].claim_writer();
-            crew.spawn(shared, "nw-writer", move |shared| shared.voters[slot].write_loop())?;
-            crew.spawn(shared, "nw-dial", move |shared| dial::slot_loop(shared, slot))?;
+            thread_group.spawn(shared, "nw-writer", move |shared| shared.voters[slot].write_loop())?;
+            thread_group.spawn(shared, "nw-dial", move |shared| dial::slot_loop(shared, slot))?;
         }
         if joiner {
-            join.into_iter().for_each(|sponsor| joiner::acquaint(shared, sponsor, None));
+            join.into_iter().for_each(|seed_node| member_addresses::acquaint(shared, seed_node, None));
         } else if !join.is_empty() {
-            crew.spawn(shared, "nw-join", move |shared| dial::sponsor_loop(shared, &join))?;
+            thread_group.spawn(shared, "nw-join", move |shared| dial::seed_node_loop(shared, &join))?;
         }
-        crew.spawn(shared, "nw-listen", move |shared| accept::accept_loop(shared, &listener))
+        thread_group.spawn(shared, "nw-listen", move |shared| accept::accept_loop(shared, &listener))
     }
 }
 
 impl Links {
-    /// Creates links that report to `sink` what happens. [`Prepared::start`] begins to accept and to dial.
+    /// Creates links that report their events to `sink`. [`Prepared::start`] begins to accept and to dial.
     ///
     /// # Errors
     /// The operating system gives no randomness.
-    pub fn prepare(bound: Bound, sink: Arc<dyn Sink>) -> Result<Prepared, StartError> {
-        let Bound { mut config, listener, local, voters, voter } = bound;
+    pub fn prepare(bound: BoundLinks, sink: Arc<dyn LinkEvents>) -> Result<Prepared, LinkStartError> {
+        let BoundLinks { mut config, listener, local, voters, voter } = bound;
         if !voter {
-            config.peers.clear(); // a listener links to a sponsor only
+            config.peers.clear(); // An observer connects to a seed node only.
         }
         let planted = config.planted();
         let mine = hello(&config, local, voters)?;
-        let book = Book::new(&config, mine.clone(), Clock(config.origin));
-        let (herald, ends) = flume::unbounded::<Tell>(); // one entry for each life that ends
-        let shared = Arc::new(Shared {
+        let registry = PeerRegistry::new(&config, mine.clone(), TransportClock(config.origin));
+        let (end_notifier, ends) = flume::unbounded::<EndNotice>(); // one entry for each incarnation that ends
+        let shared = Arc::new(TransportState {
             sink,
-            voters: book.slots.iter().map(|slot| slot.peer.clone()).collect(),
-            book: Mutex::new(book),
-            lives: RwLock::default(),
+            voters: registry.slots.iter().map(|slot| slot.peer.clone()).collect(),
+            registry: Mutex::new(registry),
+            incarnations: RwLock::default(),
             mine,
             security: config.security,
             limits: config.limits,
             planted,
             dialects: config.dialects,
-            counters: Counts::default(),
-            crew: Crew::default(),
-            herald: Mutex::new(Some(herald)),
-            outlived: AtomicBool::new(false),
-            acquaintances: Acquaintances::new(config.members_file, config.max_peers),
+            counters: HandshakeCounts::default(),
+            thread_group: ThreadGroup::default(),
+            end_notifier: Mutex::new(Some(end_notifier)),
+            superseded: AtomicBool::new(false),
+            member_addresses: MemberAddresses::new(config.members_file, config.max_peers),
         });
         let links = Arc::new(Links { shared, local, stopped: AtomicBool::new(false) });
         Ok(Prepared { links, listener, join: config.join, joiner: config.joiner, ends })
     }
 
-    /// Where it listens.
+    /// Returns the listen address.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
     /// Queues a block of at most
     /// [`BLOCK_BYTES_MAX`](crate::protocol::link::BLOCK_BYTES_MAX) bytes. Never
-    /// blocks. A block for a life that is over, or was never linked, is dropped.
+    /// blocks. A block for an ended or unknown incarnation is dropped.
     pub fn push(&self, to: To, lane: Lane, component: Kind, block: Bytes) {
         match to {
             To::All => {
@@ -138,76 +139,74 @@ impl Links {
                     voter.push(None, lane, component, block.clone());
                 }
             }
-            To::Life(life) => {
-                if let Some(peer) = self.shared.life(life) {
-                    peer.push(Some(life), lane, component, block);
+            To::Incarnation(incarnation) => {
+                if let Some(peer) = self.shared.incarnation(incarnation) {
+                    peer.push(Some(incarnation), lane, component, block);
                 }
             }
         }
     }
 
-    /// Ends a peer's life on this node: its connection is closed, it is
-    /// refused from now on, and the sink is told `Ended(Decided)`. Returns at
-    /// once; may be called from within the sink.
-    pub fn end_life(&self, life: Life) {
-        self.shared.end_life(life, EndedWhy::Decided);
+    /// Excludes a peer's incarnation on this node: closes its connection and rejects it from now on. The sink
+    /// receives `Ended` with the reason `Excluded`. Returns immediately, and may be called from within the sink.
+    pub fn exclude(&self, incarnation: Incarnation) {
+        self.shared.exclude(incarnation, EndReason::Excluded);
     }
 
-    /// When a new block (no acknowledgement, no repetition) last came from a
-    /// life.
-    pub fn last_heard(&self, life: Life) -> Option<Time> {
-        self.shared.life(life).and_then(|peer| peer.last_heard())
+    /// Returns when a new block was last received from `incarnation`. Acknowledgements and duplicates are ignored.
+    pub fn last_heard(&self, incarnation: Incarnation) -> Option<Time> {
+        self.shared.incarnation(incarnation).and_then(|peer| peer.last_heard())
     }
 
-    /// Whether a life said that it has a component; `None` if it is not known.
-    pub fn provides(&self, life: Life, component: Kind) -> Option<bool> {
-        let who = self.shared.life(life)?.who()?;
+    /// Returns whether `incarnation` announced the component; `None` if the incarnation is unknown.
+    pub fn provides(&self, incarnation: Incarnation, component: Kind) -> Option<bool> {
+        let who = self.shared.incarnation(incarnation)?.who()?;
         Some(who.provides.iter().any(|(kind, _)| *kind == component))
     }
 
-    /// Cuts connections; the links resume by themselves. How many were cut.
-    pub fn cut(&self, which: Cut) -> usize {
-        let cut: &[Arc<Peer>] = &match which {
-            Cut::All => self.all(),
-            Cut::Life(life) => self.shared.life(life).into_iter().collect(),
+    /// Closes connections and returns their number. The links reconnect automatically.
+    #[cfg(feature = "lab")]
+    pub fn disconnect(&self, which: Disconnect) -> usize {
+        let cut: &[Arc<PeerLink>] = &match which {
+            Disconnect::All => self.all(),
+            Disconnect::Incarnation(incarnation) => self.shared.incarnation(incarnation).into_iter().collect(),
         };
         cut.iter().filter(|peer| peer.cut()).count()
     }
 
-    /// Stops gracefully: waits a little until the peers have what is queued,
-    /// tells them that this life is over, then stops.
+    /// Stops gracefully: waits briefly for the peers to acknowledge queued data, announces the end of this
+    /// incarnation, then stops.
     pub fn leave(&self) {
         let deadline = Instant::now() + self.shared.limits.leave_within;
-        lock(&self.shared.book).stopping = true;
+        lock(&self.shared.registry).stopping = true;
         for peer in self.all() {
             peer.leave(deadline);
         }
         self.stop();
     }
 
-    /// Stops at once, as a crash would: peers keep this life and wait for it.
-    /// The sink is told nothing any more once this returns, unless it was
-    /// called from within the sink.
+    /// Stops immediately, like a crash: the peers keep waiting for this incarnation. The sink receives no events
+    /// after this call returns, except if the call was made from within the sink.
     pub fn stop(&self) {
         if self.stopped.swap(true, Ordering::SeqCst) {
             return;
         }
-        lock(&self.shared.book).stopping = true;
-        self.shared.crew.stop();
-        lock(&self.shared.herald).take();
+        lock(&self.shared.registry).stopping = true;
+        self.shared.thread_group.stop();
+        lock(&self.shared.end_notifier).take();
         for peer in self.all() {
             peer.stop();
         }
         // wakes the accepting thread
         let _ = TcpStream::connect_timeout(&reachable(self.local), Duration::from_secs(1));
-        let left = self.shared.crew.ended(STOP_WITHIN);
+        let left = self.shared.thread_group.ended(STOP_TIMEOUT);
         if left > 0 {
             log::warn!(target: "nodewright::link", "{left} link threads still wait for the system");
         }
     }
 
-    pub(super) fn all(&self) -> Vec<Arc<Peer>> {
-        lock(&self.shared.book).peers()
+    pub(super) fn all(&self) -> Vec<Arc<PeerLink>> {
+        lock(&self.shared.registry).peers()
     }
 }
 

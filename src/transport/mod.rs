@@ -1,78 +1,81 @@
 //! Links over TCP: the pure link core ([`crate::protocol::link`]) on sockets,
-//! sealed by Noise.
+//! encrypted with Noise.
 //!
 //! ```text
-//!             handshake: who, may it link, keys        one port: links, client dialects
+//!             handshake: identity, admission, keys     one port: links, client protocols
 //!   dial  ->  connect --\                        /-- accept <- first bytes
 //!                        session (socket, keys)
-//!   push -> link core -> writer: join, seal once, write once
-//!           link core <- reader: read much, open, whole frames -> sink, once a read
+//!   push -> link core -> writer: combine frames, encrypt once, write once
+//!           link core <- reader: large read, decrypt, complete frames -> sink, once per read
 //! ```
 //!
-//! A peer has a writer thread for its life and a reader thread a session; a
-//! voter's reader is also who dials. A short push writes by itself when the
-//! writer is idle. Sessions come and go, the link core resumes on the next one,
-//! and only a new life, a decision or a goodbye ends it.
+//! Each peer has one writer thread, and one reader thread per session. The thread that dials a voter becomes the
+//! reader. If the writer is idle, a small block is written directly by the thread that pushes it. When a session
+//! ends, the link resumes on the next session. A link ends only when the peer restarts, is excluded or leaves.
 
 mod accept;
 mod admission;
 mod bound;
 pub mod client;
 mod config;
-mod crew;
+mod counters;
 mod dial;
 #[cfg(feature = "lab")]
 pub mod fuzzing;
 mod handshake;
 mod hello;
-mod joiner;
 pub mod keys;
 mod links;
+mod member_addresses;
 mod peer;
 mod planted;
 pub mod private;
 mod reader;
-mod report;
-mod seal;
-mod shared;
+mod record_cipher;
+mod state;
+mod thread_group;
 mod wire;
 mod writer;
 
-pub use bound::Bound;
-pub use config::{Config, Credentials, FrameWatch, Limits, Passing, PeerAddr, PeerAddrError, Security, StartError};
-pub use hello::Refusal;
-pub use joiner::acquainted;
-pub use links::{Cut, Links, Prepared};
-pub use report::{Counters, PeerInfo};
+pub use bound::BoundLinks;
+pub use config::{
+    Config, Credentials, FrameDirection, FrameObserver, LinkStartError, PeerAddr, PeerAddrError, Security,
+    TransportLimits,
+};
+pub use counters::TransportCounters;
+pub use hello::HandshakeError;
+pub use links::{Links, Prepared};
+pub use member_addresses::known_members;
+#[cfg(feature = "lab")]
+pub use {counters::PeerInfo, links::Disconnect};
 
 use crate::component::{Lane, PeerChange};
-use crate::id::{Kind, Life};
+use crate::id::{Incarnation, Kind};
 use bytes::Bytes;
 use std::net::TcpStream;
 
-/// Where a node's links hand what they receive. Called on reader threads;
-/// must not block for long.
-pub trait Sink: Send + Sync + 'static {
-    /// Blocks of one socket read, in order, all from one life; `credits` says
-    /// how many bytes of each component's sends that life acknowledged.
-    fn received(&self, from: Life, blocks: &mut Vec<Inbound>, credits: &[(Kind, u64)]);
-    /// A peer's life joined or ended. Ordered with `received` per peer: nothing
-    /// from a life arrives before its `Joined` or after its `Ended`.
+/// Receives data and events from a node's links. Called on reader threads, so the methods must not block for long.
+pub trait LinkEvents: Send + Sync + 'static {
+    /// Receives the blocks of one socket read, in order. `credits` holds the number of bytes that `from`
+    /// acknowledged, per sending component.
+    fn received(&self, from: Incarnation, blocks: &mut Vec<ReceivedBlock>, credits: &[(Kind, u64)]);
+    /// A peer's incarnation joined or ended. All `received` calls for an incarnation happen between its `Joined`
+    /// and its `Ended`.
     fn peer(&self, change: PeerChange);
-    /// A connection whose first bytes belong to a client dialect.
+    /// Takes over a connection whose first bytes belong to a client protocol.
     fn dialect(&self, component: Kind, connection: TcpStream, first: Vec<u8>);
-    /// This life is over: the peers refuse it (ended by a majority, or they
-    /// remember a later incarnation). The node must go on as a new life with at
-    /// least this incarnation.
-    fn outlived(&self, at_least: u64, why: String);
+    /// The peers reject this incarnation, because a majority excluded it or they know a newer incarnation.
+    /// The node must restart with an incarnation number of at least `at_least`.
+    fn superseded(&self, at_least: u64, why: String);
 }
 
 /// A block from a peer.
 #[derive(Debug)]
-pub struct Inbound {
+pub struct ReceivedBlock {
     /// The component it is for.
     pub component: Kind,
     /// The lane it came on.
+    #[cfg_attr(not(feature = "lab"), expect(dead_code, reason = "tests check the order within a lane"))]
     pub lane: Lane,
     /// The block.
     pub block: Bytes,

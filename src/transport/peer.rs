@@ -1,22 +1,19 @@
 //! One peer: the link core between a reader and a writer.
 //!
 //! Three locks, taken in this order and never the other way round:
-//! 1. the *gate* is held while something is told to the sink, so that what one
-//!    session received is told before the next one's `Joined` or an `Ended`,
-//!    and an old reader can deliver nothing after them;
-//! 2. *transmit* is the write half of the socket: whoever holds it may write,
-//!    so records leave in the order of their nonces;
-//! 3. *state* is the link core, which the reader, the writer and whoever
-//!    pushes share: it is pure and every hold is short, and no channel could
-//!    give the writer bypass its one hand-over less.
+//! 1. `gate` is held during calls to the sink. So the data of a session is reported before the next `Joined` or
+//!    `Ended`, and an old reader cannot deliver data after these events.
+//! 2. `transmit` protects the write half of the socket, so records are sent in the order of their nonces.
+//! 3. `state` protects the link core, shared by the reader, the writer and pushing threads. The core does no I/O,
+//!    so the lock is held briefly. A channel would add the thread switch that the writer bypass avoids.
 
-use super::Inbound;
-use super::config::{FrameWatch, Passing};
-use super::seal::Seal;
-use super::writer::{BYPASS_BYTES, Transmit};
-use crate::component::{EndedWhy, Lane, PeerRole};
-use crate::id::{Kind, Life};
-use crate::protocol::link::{self, Accept, Counters, FrameHeader, Link, Opened, What};
+use super::ReceivedBlock;
+use super::config::{FrameDirection, FrameObserver};
+use super::record_cipher::RecordCipher;
+use super::writer::{BYPASS_BYTES, SendState};
+use crate::component::{EndReason, Lane, PeerRole};
+use crate::id::{Incarnation, Kind};
+use crate::protocol::link::{self, FrameHeader, FrameKind, FrameVerdict, Link, LinkCounters, SessionKind};
 use crate::time::Time;
 use bytes::Bytes;
 use std::net::{Shutdown, SocketAddr, TcpStream};
@@ -24,88 +21,88 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// Locks; a panic of another holder left plain data, which stays usable.
+/// Locks a mutex and ignores poisoning: the protected data is plain and stays usable after a panic.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Reads the time as components see it.
 #[derive(Copy, Clone, Debug)]
-pub(super) struct Clock(pub(super) Instant);
+pub(super) struct TransportClock(pub(super) Instant);
 
-impl Clock {
+impl TransportClock {
     pub(super) fn now(self) -> Time {
         Time::ZERO + self.0.elapsed()
     }
 }
 
-/// Who a peer is, as it proved in the handshake.
+/// A peer's identity, as authenticated in the handshake.
 #[derive(Clone, Debug)]
-pub(super) struct Who {
-    pub(super) life: Life,
+pub(super) struct PeerIdentity {
+    pub(super) incarnation: Incarnation,
     pub(super) name: Arc<str>,
     pub(super) role: PeerRole,
     pub(super) address: SocketAddr,
     pub(super) provides: Arc<[(Kind, String)]>,
 }
 
-/// A connection that a handshake made a session.
-pub(super) struct Connection {
+/// A connection after a successful handshake.
+pub(super) struct SecuredConnection {
     pub(super) socket: Arc<TcpStream>,
-    pub(super) seal: Arc<Seal>,
+    pub(super) seal: Arc<RecordCipher>,
     pub(super) send_nonce: u64,
 }
 
-/// What is to be told when a session begins, in this order.
+/// The events to report when a session starts: first `ended`, then `joined`.
 #[derive(Debug, Default)]
-pub(super) struct Begun {
+pub(super) struct SessionStart {
     pub(super) epoch: u64,
-    pub(super) ended: Vec<(Life, EndedWhy)>,
+    pub(super) ended: Vec<(Incarnation, EndReason)>,
     pub(super) joined: bool,
 }
 
 #[derive(Debug)]
-pub(super) struct Peer {
+pub(super) struct PeerLink {
     pub(super) gate: Mutex<()>,
-    pub(super) transmit: Mutex<Transmit>,
-    pub(super) state: Mutex<State>,
+    pub(super) transmit: Mutex<SendState>,
+    pub(super) state: Mutex<PeerLinkState>,
     /// The writer waits here for something to write.
     pub(super) work: Condvar,
     /// Dialling and leaving threads wait here for the session to change.
     pub(super) change: Condvar,
-    pub(super) clock: Clock,
-    pub(super) watch: Option<FrameWatch>,
+    pub(super) clock: TransportClock,
+    pub(super) watch: Option<FrameObserver>,
     heard: AtomicU64,
     pub(super) bytes_in: AtomicU64,
     pub(super) bytes_out: AtomicU64,
 }
 
 #[derive(Debug)]
-pub(super) struct State {
+pub(super) struct PeerLinkState {
     pub(super) link: Link,
     pub(super) epochs: u64,
     pub(super) socket: Option<Arc<TcpStream>>,
-    pub(super) who: Option<Who>,
-    /// The writer sleeps, until this time where there is one.
+    pub(super) who: Option<PeerIdentity>,
+    /// `Some` while the writer sleeps. The inner value is its wake-up time, if any.
     pub(super) parked: Option<Option<Time>>,
-    /// A record was cut short by a full socket: the writer goes on with it.
+    /// A record was written only partly because the socket was full. The writer must finish it.
     pub(super) leftover: bool,
-    /// An end that no one told yet.
-    pub(super) untold: Option<(Life, EndedWhy)>,
-    /// Somebody runs the writer.
+    /// An ended incarnation that still has to be reported to the sink.
+    pub(super) untold: Option<(Incarnation, EndReason)>,
+    /// Whether a thread has claimed the write loop.
     pub(super) writer: bool,
-    /// Somebody waits for acknowledgements. Without this the dialler, which
-    /// waits for other changes, would be woken by every one of them.
+    /// Whether `leave` waits for acknowledgements. Without this flag, every acknowledgement would also wake the
+    /// dialling thread, which waits on the same condition variable.
     pub(super) leaving: bool,
     pub(super) stopped: bool,
 }
 
-impl Peer {
-    pub(super) fn new(config: link::Config, clock: Clock, watch: Option<FrameWatch>) -> Self {
-        Peer {
+impl PeerLink {
+    pub(super) fn new(config: link::Config, clock: TransportClock, watch: Option<FrameObserver>) -> Self {
+        PeerLink {
             gate: Mutex::new(()),
             transmit: Mutex::default(),
-            state: Mutex::new(State {
+            state: Mutex::new(PeerLinkState {
                 link: Link::new(config),
                 epochs: 0,
                 socket: None,
@@ -127,7 +124,7 @@ impl Peer {
         }
     }
 
-    pub(super) fn who(&self) -> Option<Who> {
+    pub(super) fn who(&self) -> Option<PeerIdentity> {
         lock(&self.state).who.clone()
     }
 
@@ -139,26 +136,27 @@ impl Peer {
         lock(&self.state).epochs
     }
 
-    pub(super) fn counters(&self) -> Counters {
+    pub(super) fn counters(&self) -> LinkCounters {
         lock(&self.state).link.counters()
     }
 
+    #[cfg(feature = "lab")]
     pub(super) fn queued_bytes(&self) -> u64 {
         let state = lock(&self.state);
         Lane::ALL.iter().map(|lane| state.link.queued_bytes(*lane) as u64).sum()
     }
 
-    /// When a new block last came from the life that is known.
+    /// Returns when a new block was last received from the peer's current incarnation.
     pub(super) fn last_heard(&self) -> Option<Time> {
         Some(Time(self.heard.load(Ordering::Relaxed))).filter(|at| *at != Time::ZERO)
     }
 
-    /// Queues a block; with `to`, only if that is the life that is known.
-    pub(super) fn push(&self, to: Option<Life>, lane: Lane, component: Kind, block: Bytes) {
+    /// Queues a block. Drops the block if `to` is set and differs from the peer's current incarnation.
+    pub(super) fn push(&self, to: Option<Incarnation>, lane: Lane, component: Kind, block: Bytes) {
         let short = block.len() < BYPASS_BYTES;
         {
             let mut state = lock(&self.state);
-            if to.is_some_and(|life| state.link.peer() != Some(life)) {
+            if to.is_some_and(|incarnation| state.link.peer() != Some(incarnation)) {
                 return;
             }
             state.link.push(lane, component, block);
@@ -173,8 +171,8 @@ impl Peer {
         self.bypass();
     }
 
-    /// Wakes the writer if it sleeps longer than there is nothing to do.
-    pub(super) fn poke(&self, state: &mut State, now: Time) {
+    /// Wakes the writer if there is work before its planned wake-up time.
+    pub(super) fn poke(&self, state: &mut PeerLinkState, now: Time) {
         let Some(until) = state.parked else { return };
         let sooner = |at| until.is_none_or(|until| at < until);
         if state.leftover || state.link.ready(now) || state.link.deadline().is_some_and(sooner) {
@@ -183,11 +181,10 @@ impl Peer {
         }
     }
 
-    /// A session begins; the gate must be held. `None` if this peer is stopped
-    /// or knows a later life.
-    pub(super) fn attach(&self, connection: Connection, who: Who) -> Option<Begun> {
+    /// Starts a session; the gate must be held. Returns `None` if the link is stopped or knows a newer incarnation.
+    pub(super) fn attach(&self, connection: SecuredConnection, who: PeerIdentity) -> Option<SessionStart> {
         if let Some(old) = lock(&self.state).socket.take() {
-            cut(&old); // a writer that waits in it lets go
+            cut(&old); // Unblocks a writer that waits on the old socket.
         }
         let mut transmit = lock(&self.transmit);
         let mut state = lock(&self.state);
@@ -195,12 +192,12 @@ impl Peer {
             return None;
         }
         let epoch = state.epochs + 1;
-        let opened = state.link.session(self.clock.now(), who.life, epoch);
-        let mut begun = Begun { epoch, ended: Vec::new(), joined: !matches!(opened, Opened::Resumed) };
+        let opened = state.link.session(self.clock.now(), who.incarnation, epoch);
+        let mut begun = SessionStart { epoch, ended: Vec::new(), joined: !matches!(opened, SessionKind::Resumed) };
         match opened {
-            Opened::Outlived { .. } => return None,
-            Opened::NewLife { old } => begun.ended.push((old, EndedWhy::Succeeded)),
-            Opened::First | Opened::Resumed => {}
+            SessionKind::Superseded { .. } => return None,
+            SessionKind::NodeRestarted { old } => begun.ended.push((old, EndReason::Restarted)),
+            SessionKind::First | SessionKind::Resumed => {}
         }
         if let Some(untold) = state.untold.take() {
             begun.ended.insert(0, untold);
@@ -212,14 +209,14 @@ impl Peer {
         state.who = Some(who);
         state.leftover = false;
         state.socket = Some(connection.socket.clone());
-        *transmit = Transmit::begin(epoch, connection);
+        *transmit = SendState::begin(epoch, connection);
         drop(transmit);
         self.poke(&mut state, self.clock.now());
         self.change.notify_all();
         Some(begun)
     }
 
-    /// The session `epoch` is over.
+    /// Ends the session `epoch`.
     pub(super) fn detach(&self, epoch: u64) {
         let mut state = lock(&self.state);
         state.link.closed(epoch);
@@ -231,32 +228,31 @@ impl Peer {
         self.change.notify_all();
     }
 
-    /// Takes the frames of one socket read; the gate must be held. False if
-    /// the session is no longer the current one.
+    /// Processes the frames of one socket read; the gate must be held. Returns `Stale` if the session was replaced.
     pub(super) fn receive(
         &self,
         epoch: u64,
         frames: &mut Vec<(FrameHeader, Bytes)>,
-        blocks: &mut Vec<Inbound>,
+        blocks: &mut Vec<ReceivedBlock>,
         credits: &mut Vec<(Kind, u64)>,
-    ) -> Received {
+    ) -> ReceiveOutcome {
         let now = self.clock.now();
         let mut state = lock(&self.state);
         if state.link.epoch() != Some(epoch) {
-            return Received::Stale;
+            return ReceiveOutcome::Stale;
         }
         let mut left = false;
         for (header, block) in frames.drain(..) {
-            left |= header.what == What::Leave;
-            if state.link.receive(epoch, &header, now, credits) == Accept::Deliver {
+            left |= header.what == FrameKind::Leave;
+            if state.link.receive(epoch, &header, now, credits) == FrameVerdict::Deliver {
                 if let (Some(watch), Some(peer)) = (&self.watch, state.link.peer()) {
-                    watch.tell(now, Passing::Arrived, peer, &header);
+                    watch.tell(now, FrameDirection::Arrived, peer, &header);
                 }
-                blocks.push(Inbound { component: header.component, lane: header.lane, block });
+                blocks.push(ReceivedBlock { component: header.component, lane: header.lane, block });
             }
         }
         // An acknowledgement that is due is written right here: on a busy
-        // machine the writer would come to it much later, and the sender waits.
+        // machine the writer thread would run much later, and the sender is waiting.
         let due = state.link.ready(now) && state.link.unsent_bytes() < BYPASS_BYTES;
         if !due {
             self.poke(&mut state, now);
@@ -271,18 +267,18 @@ impl Peer {
         if !blocks.is_empty() {
             self.heard.store(now.0, Ordering::Relaxed);
         }
-        if left { Received::Left } else { Received::GoOn }
+        if left { ReceiveOutcome::Left } else { ReceiveOutcome::GoOn }
     }
 
-    /// The known life is over, if it is `life`: nothing of it is taken any
-    /// more. True if somebody has to tell it (see [`Peer::untold`]).
-    pub(super) fn end(&self, life: Life, why: EndedWhy) -> bool {
+    /// Ends the link if `incarnation` is the peer's current incarnation. Returns true if the end must be reported
+    /// to the sink (see [`PeerLink::untold`]).
+    pub(super) fn end(&self, incarnation: Incarnation, why: EndReason) -> bool {
         let mut state = lock(&self.state);
-        if state.link.peer() != Some(life) || state.link.ended() {
+        if state.link.peer() != Some(incarnation) || state.link.ended() {
             return false;
         }
         state.link.end();
-        state.untold = Some((life, why));
+        state.untold = Some((incarnation, why));
         if let Some(socket) = state.socket.take() {
             cut(&socket);
         }
@@ -290,12 +286,13 @@ impl Peer {
         true
     }
 
-    /// Takes the end that is to be told; the gate must be held.
-    pub(super) fn untold(&self) -> Option<(Life, EndedWhy)> {
+    /// Takes the ended incarnation that still has to be reported; the gate must be held.
+    pub(super) fn untold(&self) -> Option<(Incarnation, EndReason)> {
         lock(&self.state).untold.take()
     }
 
-    /// Cuts the connection; the link resumes on the next one.
+    /// Closes the connection. The link resumes on the next connection.
+    #[cfg(feature = "lab")]
     pub(super) fn cut(&self) -> bool {
         let state = lock(&self.state);
         if let Some(socket) = &state.socket {
@@ -324,24 +321,24 @@ impl Peer {
         !state.stopped
     }
 
-    /// True for the one caller that is to run [`Peer::write_loop`].
+    /// True for the one caller that is to run [`PeerLink::write_loop`].
     pub(super) fn claim_writer(&self) -> bool {
         !std::mem::replace(&mut lock(&self.state).writer, true)
     }
 }
 
-/// What reading goes on with.
+/// Determines whether the reader continues.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Received {
+pub(super) enum ReceiveOutcome {
     GoOn,
-    /// Another session took this one's place.
+    /// A newer session replaced this session.
     Stale,
-    /// The peer said goodbye.
+    /// The peer sent a `Leave` frame.
     Left,
 }
 
-/// Ends a connection; its reader and its writer find out.
+/// Shuts a connection down, which its reader and writer then notice.
 pub(super) fn cut(socket: &TcpStream) {
-    // it may be cut already
+    // The socket may be closed already.
     let _ = socket.shutdown(Shutdown::Both);
 }

@@ -12,7 +12,7 @@ pub fn file_options() -> OpenOptions {
     options
 }
 
-/// Creates a folder, and those above it that are missing. An existing folder keeps its mode.
+/// Creates a folder and its missing parents. An existing folder keeps its mode.
 ///
 /// # Errors
 /// As [`std::fs::create_dir_all`].

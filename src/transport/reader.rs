@@ -1,19 +1,18 @@
-//! The reading half of a session: large reads, whole records, whole frames,
-//! one hand-over to the sink for each read.
+//! The reading half of a session. Makes large reads, extracts the complete records and frames, and calls the sink
+//! once per read.
 //!
-//! Opened records stand one behind the other in one buffer, from which blocks
-//! are cut without copying; only a block whose end has not arrived yet is moved
-//! when the buffer grows. It grows with the bytes that arrive, never with a
-//! declared length. (Cutting frames after each record spares that move and was
-//! measured a tenth slower: many short-lived buffers cost more page faults.)
+//! Decrypted records are appended to one buffer, from which blocks are split without copying. Only an incomplete
+//! block is moved when the buffer grows. The buffer grows with the received bytes, never with a declared length.
+//! Splitting frames after each record would avoid the move, but measured 10 % slower: many short-lived buffers
+//! cause more page faults.
 
-use super::Inbound;
-use super::peer::{Peer, Received};
+use super::ReceivedBlock;
+use super::peer::{PeerLink, ReceiveOutcome};
 use super::planted::Mutant;
-use super::seal::{LENGTH, Seal, record_bytes};
-use super::shared::Shared;
-use crate::component::EndedWhy;
-use crate::id::Life;
+use super::record_cipher::{LENGTH, RecordCipher, record_bytes};
+use super::state::TransportState;
+use crate::component::{EndReason, PeerChange};
+use crate::id::Incarnation;
 use crate::protocol::link::{BLOCK_BYTES_MAX, FrameHeader};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, Read};
@@ -22,24 +21,24 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 const READ_BYTES_MIN: usize = 16 << 10;
-/// Holds several records; larger reads bring nothing more.
+/// Large enough for several records. Larger reads are not faster.
 const READ_BYTES_MAX: usize = 256 << 10;
 
 /// One session's reading half.
-pub(super) struct Reading {
+pub(super) struct SessionReader {
     pub(super) socket: Arc<TcpStream>,
-    pub(super) seal: Arc<Seal>,
+    pub(super) seal: Arc<RecordCipher>,
     pub(super) nonce: u64,
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     pub(super) epoch: u64,
 }
 
-impl Reading {
+impl SessionReader {
     /// Reads until the connection or the session ends.
-    pub(super) fn run(mut self, shared: &Shared, peer: &Arc<Peer>) {
-        let mut raw = Raw::new();
-        let mut frames = Frames::default();
-        let (mut blocks, mut credits) = (Vec::<Inbound>::new(), Vec::new());
+    pub(super) fn run(mut self, shared: &TransportState, peer: &Arc<PeerLink>) {
+        let mut raw = RecordBuffer::new();
+        let mut frames = FrameParser::default();
+        let (mut blocks, mut credits) = (Vec::<ReceivedBlock>::new(), Vec::new());
         loop {
             match raw.read(&self.socket) {
                 Ok(0) => break,
@@ -53,16 +52,16 @@ impl Reading {
                 let gate = super::peer::lock(&peer.gate);
                 let epoch = if shared.planted.is(Mutant::OldReaderDelivers) { peer.sessions() } else { self.epoch };
                 match peer.receive(epoch, &mut frames.whole, &mut blocks, &mut credits) {
-                    Received::Stale => break,
+                    ReceiveOutcome::Stale => break,
                     received => {
                         if !blocks.is_empty() || !credits.is_empty() {
-                            shared.sink.received(self.life, &mut blocks, &credits);
+                            shared.sink.received(self.incarnation, &mut blocks, &credits);
                             blocks.clear();
                             credits.clear();
                         }
                         drop(gate);
-                        if received == Received::Left {
-                            shared.end_life(self.life, EndedWhy::Left);
+                        if received == ReceiveOutcome::Left {
+                            shared.exclude(self.incarnation, EndReason::Left);
                             break;
                         }
                     }
@@ -70,25 +69,30 @@ impl Reading {
             }
             if !sound {
                 shared.counters.malformed.fetch_add(1, Ordering::Relaxed);
-                log::warn!(target: "nodewright::link", "{} wrote what is no frame: connection cut", self.life);
+                log::warn!(target: "nodewright::link", "{} sent a malformed frame; disconnecting", self.incarnation);
                 break;
             }
         }
         peer.detach(self.epoch);
+        // The gate orders this report with the start of a newer session and with the end of the incarnation.
+        let _gate = super::peer::lock(&peer.gate);
+        if peer.sessions() == self.epoch && shared.incarnation(self.incarnation).is_some() {
+            shared.sink.peer(PeerChange::Disconnected(self.incarnation));
+        }
     }
 }
 
 /// Bytes as they come from the socket.
 #[derive(Debug)]
-pub(super) struct Raw {
+pub(super) struct RecordBuffer {
     bytes: Vec<u8>,
     from: usize,
     to: usize,
 }
 
-impl Raw {
+impl RecordBuffer {
     pub(super) fn new() -> Self {
-        Raw { bytes: vec![0; READ_BYTES_MIN], from: 0, to: 0 }
+        RecordBuffer { bytes: vec![0; READ_BYTES_MIN], from: 0, to: 0 }
     }
 
     /// Reads once; the buffer doubles when it was filled.
@@ -107,8 +111,8 @@ impl Raw {
         Ok(read)
     }
 
-    /// Opens all whole records; false if one does not open.
-    pub(super) fn open(&mut self, seal: &Seal, nonce: &mut u64, plain: &mut BytesMut) -> bool {
+    /// Decrypts all complete records. Returns false if decryption fails.
+    pub(super) fn open(&mut self, seal: &RecordCipher, nonce: &mut u64, plain: &mut BytesMut) -> bool {
         while let Some(length) = record_bytes(&self.bytes[self.from..self.to])
             && self.from + length <= self.to
         {
@@ -126,15 +130,15 @@ impl Raw {
     }
 }
 
-/// Opened bytes on their way to whole frames.
+/// Assembles frames from decrypted bytes.
 #[derive(Debug, Default)]
-pub(super) struct Frames {
+pub(super) struct FrameParser {
     pub(super) plain: BytesMut,
     pub(super) whole: Vec<(FrameHeader, Bytes)>,
 }
 
-impl Frames {
-    /// Cuts whole frames off; false at what is no frame.
+impl FrameParser {
+    /// Moves all complete frames to `whole`. Returns false on a malformed frame.
     pub(super) fn split(&mut self) -> bool {
         while let Some(header) = self.plain.first_chunk() {
             let Ok(header) = FrameHeader::decode(header, BLOCK_BYTES_MAX) else { return false };

@@ -1,16 +1,16 @@
-//! A handshake's messages on a socket: a length of two bytes, then so many.
+//! Framing of handshake messages: a two-byte length, followed by the message.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 /// A socket with one deadline for all that is read and written.
-pub(super) struct Wire<'a> {
+pub(super) struct DeadlineSocket<'a> {
     pub(super) stream: &'a TcpStream,
     pub(super) deadline: Instant,
 }
 
-impl Wire<'_> {
+impl DeadlineSocket<'_> {
     pub(super) fn read(&mut self, mut into: &mut [u8]) -> io::Result<()> {
         while !into.is_empty() {
             let left = self.deadline.saturating_duration_since(Instant::now());
@@ -34,13 +34,13 @@ impl Wire<'_> {
         Ok(bytes)
     }
 
-    /// The next message; `None` if it is longer than it may be.
+    /// Reads the next message. Returns `None` if it is longer than `bytes_max`.
     pub(super) fn read_message(&mut self, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
         let length = usize::from(u16::from_le_bytes(self.read_array()?));
         if length > bytes_max {
             return Ok(None);
         }
-        // at most 64 KiB, and at most as many as there may be half-open connections
+        // At most 64 KiB per connection, and the number of half-open connections is limited.
         let mut message = vec![0; length];
         self.read(&mut message)?;
         Ok(Some(message))

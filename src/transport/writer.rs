@@ -1,14 +1,13 @@
-//! The writing half of a peer: drain, join, seal once, write once.
+//! The writing half of a peer. Combines the queued frames, encrypts them once and writes them once.
 //!
-//! There are two who write. The writer thread sleeps until the link has
-//! something and then writes as long as it has. Whoever pushes little while
-//! the writer is idle writes it without waking anyone; what does not fit into
-//! the socket at once is left to the writer. Whoever lets go of the write half
-//! looks at the link once more, so nothing is forgotten between the two.
+//! The writer thread sleeps until the link has data, and then writes until the link is empty. While the writer is
+//! idle, a thread that pushes a small block writes it directly (the *bypass*). Data that does not fit into the
+//! socket immediately is left to the writer. Each thread checks the link again after releasing the write half,
+//! so no data is forgotten.
 
-use super::config::Passing;
-use super::peer::{Connection, Peer, cut, lock};
-use super::seal::Seal;
+use super::config::FrameDirection;
+use super::peer::{PeerLink, SecuredConnection, cut, lock};
+use super::record_cipher::RecordCipher;
 use crate::component::Lane;
 use crate::protocol::link::FrameHeader;
 use crate::time::Time;
@@ -19,40 +18,39 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError, TryLockError};
 use std::time::{Duration, Instant};
 
-/// Below this much that waits, whoever pushes writes by itself and saves
-/// waking the writer (about 20 us).
+/// If fewer bytes than this are queued, the pushing thread writes them itself. This avoids waking the writer,
+/// which costs about 20 us.
 pub(super) const BYPASS_BYTES: usize = 4 << 10;
-/// What the writer seals and writes at once: a few records, still in the
-/// processor's cache.
+/// Bytes that the writer encrypts and writes at once: a few records, which fit into the processor's cache.
 const WRITE_BYTES: usize = 128 << 10;
 
 #[derive(Debug, Default)]
-pub(super) struct Transmit {
-    session: Option<Writing>,
+pub(super) struct SendState {
+    session: Option<SessionWriter>,
     frames: Vec<(FrameHeader, Bytes)>,
-    /// A goodbye follows what is written next.
+    /// Whether the next write ends with a `Leave` frame.
     leaving: bool,
     plain: Vec<u8>,
     sealed: Vec<u8>,
     written: usize,
 }
 
-struct Writing {
+struct SessionWriter {
     epoch: u64,
     socket: Arc<TcpStream>,
-    seal: Arc<Seal>,
+    seal: Arc<RecordCipher>,
     nonce: u64,
 }
 
-impl std::fmt::Debug for Writing {
+impl std::fmt::Debug for SessionWriter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Writing(session {}, record {})", self.epoch, self.nonce)
     }
 }
 
-/// What a turn of writing brought.
+/// The result of one write attempt.
 #[derive(PartialEq, Eq)]
-pub(super) enum Pumped {
+pub(super) enum WriteOutcome {
     /// There was nothing to write.
     Nothing,
     Wrote,
@@ -60,30 +58,30 @@ pub(super) enum Pumped {
     Full,
 }
 
-impl Transmit {
+impl SendState {
     /// The write half of a session that begins.
-    pub(super) fn begin(epoch: u64, connection: Connection) -> Self {
-        let Connection { socket, seal, send_nonce: nonce } = connection;
-        Transmit { session: Some(Writing { epoch, socket, seal, nonce }), ..Transmit::default() }
+    pub(super) fn begin(epoch: u64, connection: SecuredConnection) -> Self {
+        let SecuredConnection { socket, seal, send_nonce: nonce } = connection;
+        SendState { session: Some(SessionWriter { epoch, socket, seal, nonce }), ..SendState::default() }
     }
 }
 
-impl Peer {
-    /// Writes what the link has, if nobody else is writing and without waiting.
+impl PeerLink {
+    /// Writes the link's queued frames without blocking, unless another thread is writing.
     pub(super) fn bypass(&self) {
         let transmit = match self.transmit.try_lock() {
             Ok(transmit) => transmit,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             Err(TryLockError::WouldBlock) => return,
         };
-        let full = self.pump(transmit, Wait::Never) == Pumped::Full;
+        let full = self.pump(transmit, WriteMode::Never) == WriteOutcome::Full;
         let mut state = lock(&self.state);
         state.leftover |= full;
         self.poke(&mut state, self.clock.now());
     }
 
     /// Waits until the peer has acknowledged everything, there is no session,
-    /// or the deadline passed; then says goodbye.
+    /// or the deadline passed; then sends a `Leave` frame.
     pub(super) fn leave(&self, deadline: Instant) {
         let mut state = lock(&self.state);
         state.leaving = true;
@@ -97,12 +95,12 @@ impl Peer {
         }
         let Some(socket) = state.socket.clone() else { return };
         drop(state);
-        // a peer that takes nothing must not hold up the goodbye to others
+        // A peer that does not read must not delay the `Leave` frames for the other peers.
         let _ = socket.set_write_timeout(Some(Duration::from_millis(200)));
-        while self.pump(lock(&self.transmit), Wait::AsLongAsItTakes) == Pumped::Wrote {}
+        while self.pump(lock(&self.transmit), WriteMode::AsLongAsItTakes) == WriteOutcome::Wrote {}
         let mut transmit = lock(&self.transmit);
         transmit.leaving = true;
-        if self.pump(transmit, Wait::AsLongAsItTakes) == Pumped::Wrote {
+        if self.pump(transmit, WriteMode::AsLongAsItTakes) == WriteOutcome::Wrote {
             let _ = socket.shutdown(Shutdown::Write);
         }
     }
@@ -136,28 +134,27 @@ impl Peer {
             }
             state.leftover = false;
             drop(state);
-            self.pump(lock(&self.transmit), Wait::AsLongAsItTakes);
+            self.pump(lock(&self.transmit), WriteMode::AsLongAsItTakes);
         }
     }
 
-    /// One turn: what was cut short first, else what the link has to write,
-    /// sealed once and written once.
-    fn pump(&self, mut transmit: MutexGuard<'_, Transmit>, wait: Wait) -> Pumped {
-        let Transmit { session, frames, leaving, plain, sealed, written } = &mut *transmit;
-        let Some(writing) = session else { return Pumped::Nothing };
+    /// Writes once: the rest of a partial write if there is one, otherwise the link's next frames, encrypted together.
+    fn pump(&self, mut transmit: MutexGuard<'_, SendState>, wait: WriteMode) -> WriteOutcome {
+        let SendState { session, frames, leaving, plain, sealed, written } = &mut *transmit;
+        let Some(writing) = session else { return WriteOutcome::Nothing };
         if *written == sealed.len() {
             let mut state = lock(&self.state);
             if state.link.epoch() != Some(writing.epoch) {
-                return Pumped::Nothing;
+                return WriteOutcome::Nothing;
             }
             let now = self.clock.now();
             state.link.transmit(now, WRITE_BYTES, &mut |header, block| frames.push((*header, block.clone())));
             if let (Some(watch), Some(peer)) = (&self.watch, state.link.peer()) {
-                frames.iter().for_each(|(header, _)| watch.tell(now, Passing::Sent, peer, header));
+                frames.iter().for_each(|(header, _)| watch.tell(now, FrameDirection::Sent, peer, header));
             }
             drop(state);
             if frames.is_empty() && !*leaving {
-                return Pumped::Nothing;
+                return WriteOutcome::Nothing;
             }
             sealed.clear();
             plain.clear();
@@ -177,35 +174,35 @@ impl Peer {
             Ok(bytes) => {
                 *written += bytes;
                 self.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
-                if *written == sealed.len() { Pumped::Wrote } else { Pumped::Full }
+                if *written == sealed.len() { WriteOutcome::Wrote } else { WriteOutcome::Full }
             }
             Err(_) => self.broken(session),
         }
     }
 
-    /// Writing failed: the reader finds the connection cut and ends the session.
-    fn broken(&self, session: &mut Option<Writing>) -> Pumped {
+    /// Closes the connection after a write error. The reader notices this and ends the session.
+    fn broken(&self, session: &mut Option<SessionWriter>) -> WriteOutcome {
         if let Some(writing) = session.take() {
             cut(&writing.socket);
             lock(&self.state).link.closed(writing.epoch);
         }
-        Pumped::Nothing
+        WriteOutcome::Nothing
     }
 }
 
 #[derive(Copy, Clone)]
-enum Wait {
+enum WriteMode {
     AsLongAsItTakes,
     Never,
 }
 
-impl Wait {
-    /// The bytes written.
+impl WriteMode {
+    /// Returns the number of bytes written.
     fn write(self, mut socket: &TcpStream, bytes: &[u8]) -> io::Result<usize> {
         use rustix::net::{SendFlags, send};
         match self {
-            Wait::AsLongAsItTakes => socket.write_all(bytes).map(|()| bytes.len()),
-            Wait::Never => match send(socket, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
+            WriteMode::AsLongAsItTakes => socket.write_all(bytes).map(|()| bytes.len()),
+            WriteMode::Never => match send(socket, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
                 Ok(written) => Ok(written),
                 Err(rustix::io::Errno::AGAIN | rustix::io::Errno::INTR) => Ok(0),
                 Err(error) => Err(error.into()),

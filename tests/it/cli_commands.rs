@@ -1,4 +1,4 @@
-//! The command's other subcommands: exit statuses and refusals.
+//! Exit statuses and error messages of the remaining subcommands.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -85,7 +85,7 @@ fn a_plan_says_the_composition_or_all_its_faults() {
     let faults = nodewright(&dir.0, &["plan", "--config", &bad]);
     assert_eq!(faults.status.code(), Some(2), "{}", said(&faults));
     assert!(faults.stdout.is_empty());
-    for part in ["assume_synchrony", "key_file", "mend:"] {
+    for part in ["assume_synchrony", "key_file", "fix:"] {
         assert!(said(&faults).contains(part), "{part} is missing in: {}", said(&faults));
     }
 }

@@ -1,5 +1,4 @@
-//! The document store by the built command: stores in directories, clusters of real
-//! processes, and what happens when those are killed.
+//! Tests the document store through the command line: local directories, clusters of real processes, and kills.
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -13,7 +12,7 @@ use std::time::{Duration, Instant};
 
 pub const DEADLINE: Duration = Duration::from_secs(90);
 
-/// A directory of its own, removed afterwards.
+/// A temporary directory, removed on drop.
 pub struct Directory(PathBuf);
 
 impl Directory {
@@ -42,14 +41,14 @@ pub fn command(args: &[&str]) -> Command {
     command
 }
 
-/// Runs to the end: exit status, standard output and error.
+/// Runs the command and returns its exit status, standard output and standard error.
 fn run(args: &[&str]) -> (i32, String, String) {
     let output = command(args).output().expect("the command starts");
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     (output.status.code().unwrap_or(-1), text(output.stdout), text(output.stderr))
 }
 
-/// Runs well, with JSON lines.
+/// Runs the command with `--json`, asserts success and returns the parsed lines.
 #[track_caller]
 pub fn json(args: &[&str]) -> Vec<Value> {
     let (status, out, err) = run(&[args, &["--json"]].concat());
@@ -81,7 +80,7 @@ impl Up {
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                let _ = sender.send(serde_json::from_str(&line).expect("JSON")); // nobody may read on
+                let _ = sender.send(serde_json::from_str(&line).expect("JSON")); // the receiver may be gone
             }
         });
         let mut up = Up { process, lines, nodes: Vec::new() };
@@ -110,11 +109,11 @@ impl Up {
                 return at;
             }
             assert!(Instant::now() < end, "no leader: {members}");
-            std::thread::sleep(Duration::from_millis(50)); // between two looks
+            std::thread::sleep(Duration::from_millis(50)); // polling interval
         }
     }
 
-    /// kill -9, and waits until the supervisor says that it is gone.
+    /// Kills a node with SIGKILL and waits until the supervisor reports its exit.
     pub fn kill(&self, number: usize) {
         let (name, pid, _) = &self.nodes[number];
         let pid = Pid::from_raw(i32::try_from(*pid).expect("a pid")).expect("not 0");
@@ -145,13 +144,13 @@ impl Watch {
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                let _ = sender.send(serde_json::from_str(&line).expect("JSON")); // nobody may read on
+                let _ = sender.send(serde_json::from_str(&line).expect("JSON")); // the receiver may be gone
             }
         });
         Watch { process, lines }
     }
 
-    /// Events up to one that is wanted.
+    /// Collects events until `wanted` returns true.
     fn until(&self, wanted: impl Fn(&Value) -> bool) -> Vec<Value> {
         let mut events = Vec::new();
         loop {
@@ -198,11 +197,11 @@ fn what_was_acknowledged_outlives_the_leader_and_then_all_nodes_and_a_watch_miss
     let state = watch.until(|event| event["event"] == "state");
     assert_eq!(state.len(), 4, "{state:?}");
 
-    // Without its leader it goes on, at once and whoever is asked.
+    // After the leader is killed, requests succeed immediately through any node.
     let leader = up.leader(&cluster);
     up.kill(leader);
     for n in 0..5 {
-        add(format!("after-{n}"), &["--within", "30s", "--dir", &cluster]);
+        add(format!("after-{n}"), &["--timeout", "30s", "--dir", &cluster]);
     }
     assert_eq!(ids(&["--dir", &cluster]).len(), 8);
     let told = watch.until(|event| event["data"]["id"] == "after-4");
@@ -210,7 +209,7 @@ fn what_was_acknowledged_outlives_the_leader_and_then_all_nodes_and_a_watch_miss
     assert_eq!(changes, ["after-0", "after-1", "after-2", "after-3", "after-4"], "each once, in order");
     drop(watch);
 
-    // All at once, and again.
+    // Kill all nodes at once and restart the cluster.
     drop(up);
     let up = Up::start(&cluster);
     assert_eq!(ids(&["--dir", &cluster]), added);
@@ -228,22 +227,22 @@ fn a_minority_refuses_and_says_what_is_known() {
     up.kill(0);
     up.kill(1);
     let key = "6fa459eaee8a3ca4894edb77e160355e";
-    let add = ["add", "people", "{\"_id\":\"bo\"}", "--key", key, "--within", "3s", "--at", up.at(2), "--json"];
+    let add = ["add", "people", "{\"_id\":\"bo\"}", "--key", key, "--timeout", "3s", "--at", up.at(2), "--json"];
     let (status, out, err) = run(&add);
     let problem: Value = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{out}{err}"));
-    // Its log may have taken it to a leader that is gone, or have known of none.
+    // The outcome depends on whether the log forwarded the write to the dead leader or knew no leader.
     let state = problem["problem"]["state"].as_str().expect("a state").to_string();
     assert!([(3, "unknown"), (4, "not_done")].contains(&(status, state.as_str())), "{status} {out}");
-    refused(&["get", "people", "ada", "--within", "2s", "--at", up.at(2)], 4, "not done");
-    // What it has itself it shows when that is asked for.
+    refused(&["get", "people", "ada", "--timeout", "2s", "--at", up.at(2)], 4, "not done");
+    // A stale read returns the node's local state.
     let ada = json(&["get", "people", "ada", "--stale", "--at", up.at(2)]).remove(0);
     assert_eq!(ada["document"], json!({"_id": "ada"}));
     drop(up);
 
-    // With a majority again the same key does it once.
+    // With the majority restored, retries with the same key apply the write once.
     let up = Up::start(&cluster);
     for _ in 0..2 {
-        json(&["add", "people", "{\"_id\":\"bo\"}", "--key", key, "--within", "30s", "--at", up.at(1)]);
+        json(&["add", "people", "{\"_id\":\"bo\"}", "--key", key, "--timeout", "30s", "--at", up.at(1)]);
     }
     let outcome = json(&["outcome", key, "--dir", &cluster]).remove(0);
     assert_eq!((&outcome["state"], outcome["result"][0]["id"].as_str()), (&json!("done"), Some("bo")), "{outcome}");
@@ -266,7 +265,7 @@ fn a_directory_is_a_store_without_any_set_up() {
     assert_eq!(found[0]["document"], json!({"_id": "ada", "mail": "a@b"}));
     assert_eq!(json(&with(&["count", "people"]))[0]["count"], 2);
 
-    // What is wrong, by its exit status and its words.
+    // Each error has its exit status and message.
     refused(&with(&["get", "people", "nobody"]), 5, "there is no document 'nobody'");
     refused(&with(&["add", "people", "{\"_id\":\"ada\"}"]), 1, "already");
     refused(&with(&["add", "people", "{\"mail\":\"a@b\"}"]), 1, "unique");
@@ -274,10 +273,10 @@ fn a_directory_is_a_store_without_any_set_up() {
     refused(&with(&["add", "nowhere", "{}"]), 1, "there is no collection 'nowhere'");
     refused(&with(&["find", "people", "{\"born\":{\"$near\":1}}"]), 1, "unknown operator '$near'");
     refused(&with(&["find", "people", "--cursor", "xyz"]), 1, "cursor");
-    refused(&with(&["add", "people", "{\"a\":NaN}"]), 2, "no JSON");
-    refused(&with(&["add", "people", "{", "--key", "1"]), 2, "no key");
+    refused(&with(&["add", "people", "{\"a\":NaN}"]), 2, "not valid JSON");
+    refused(&with(&["add", "people", "{", "--key", "1"]), 2, "not a valid key");
     refused(&["list"], 2, "--at");
-    refused(&["list", "--at", "127.0.0.1:1", "--within", "500ms"], 4, "cannot be reached");
+    refused(&["list", "--at", "127.0.0.1:1", "--timeout", "500ms"], 4, "cannot be reached");
     json(&with(&["delete", "people", "--exact", "{\"born\":1912}"]));
     assert_eq!(json(&with(&["count", "people"]))[0]["count"], 1);
 }
@@ -344,7 +343,7 @@ fn documents_come_back_as_they_went_out() {
     assert_eq!(json(&["list", "--dir", &two])[0]["collections"][0]["indexes"][0]["spec"]["name"], "n");
     refused(&["restore", &backup, "--dir", &two], 1, "already");
 
-    // A damaged one does nothing.
+    // Restoring a damaged backup changes nothing.
     let whole = read(&backup);
     std::fs::write(&backup, whole.replacen("d0001", "d9999", 1)).expect("is written");
     refused(&["restore", &backup, "--dir", &three], 2, "checksum");
@@ -353,7 +352,7 @@ fn documents_come_back_as_they_went_out() {
     std::fs::write(&backup, whole.replacen("\"backup\":2", "\"backup\":3", 1)).expect("is written");
     refused(&["restore", &backup, "--dir", &three], 2, "this program reads 2");
 
-    // An import that stops says where, and goes on from there.
+    // A failed import reports its position and can resume from there.
     std::fs::write(&lines, "{\"_id\":\"a\"}\n{\"_id\":\"b\"}\n{\"_id\":\"a\"}\n{\"_id\":\"c\"}\n").expect("is written");
     refused(&["import", "few", &lines, "--create", "--batch", "2", "--dir", &three], 1, "line 3: ");
     refused(&["import", "few", &lines, "--batch", "2", "--from", "3", "--dir", &three], 1, "continue with --from 3");

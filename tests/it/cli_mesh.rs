@@ -29,7 +29,7 @@ fn count(verdict: &Value, key: &str) -> u64 {
     verdict[key].as_u64().unwrap_or_else(|| panic!("{key} in {verdict}"))
 }
 
-/// The verdict is the last line, is well, and has exactly the keys promised.
+/// Checks that the last line is a successful verdict with exactly the documented keys.
 fn well(status: Option<i32>, lines: &[Value]) -> &Value {
     let verdict = lines.last().expect("a verdict");
     let keys: Vec<_> = verdict.as_object().expect("an object").keys().map(String::as_str).collect();
@@ -56,17 +56,20 @@ fn well(status: Option<i32>, lines: &[Value]) -> &Value {
 }
 
 #[test]
-fn a_killed_node_comes_back_as_a_new_life_and_nothing_is_lost() {
+fn a_killed_node_comes_back_as_a_new_incarnation_and_nothing_is_lost() {
     let (status, lines) = mesh(&["--for", "9s", "--rate", "100", "--kill", "2@1s", "--restart", "2@5s"]);
     let verdict = well(status, &lines);
     assert_eq!(count(verdict, "nodes"), 4);
     assert!(count(verdict, "broadcasts") > 500 && count(verdict, "deliveries") > 2000, "{verdict}");
-    let lives: Vec<_> =
+    let incarnations: Vec<_> =
         lines.iter().filter(|line| line["node"] == "beta" && line.get("up_throughout").is_some()).collect();
-    assert_eq!(lives.len(), 2, "{lives:?}");
-    assert!(lives[0]["incarnation"].as_u64() < lives[1]["incarnation"].as_u64());
-    assert_eq!((&lives[0]["ended_well"], &lives[1]["ended_well"]), (&Value::Bool(false), &Value::Bool(true)));
-    assert!(count(lives[1], "deliveries") > 0, "the new life delivers: {:?}", lives[1]);
+    assert_eq!(incarnations.len(), 2, "{incarnations:?}");
+    assert!(incarnations[0]["incarnation"].as_u64() < incarnations[1]["incarnation"].as_u64());
+    assert_eq!(
+        (&incarnations[0]["ended_well"], &incarnations[1]["ended_well"]),
+        (&Value::Bool(false), &Value::Bool(true))
+    );
+    assert!(count(incarnations[1], "deliveries") > 0, "the new life delivers: {:?}", incarnations[1]);
 }
 
 #[test]
@@ -117,7 +120,7 @@ fn what_cannot_be_done_is_refused_before_anything_starts() {
     }
 }
 
-/// A mesh that runs for long, all its nodes linked; its children's ids.
+/// Starts a long-running mesh and waits until its nodes are connected. Also returns their process ids.
 fn long_mesh() -> (Child, impl Iterator<Item = String>, Vec<String>) {
     let mut parent =
         nodewright(&["mesh", "--json", "--for", "10m"]).stdout(Stdio::piped()).spawn().expect("the command starts");

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// A directory of its own, removed afterwards.
+/// A temporary directory, removed on drop.
 struct Directory(PathBuf);
 
 impl Directory {
@@ -58,7 +58,7 @@ fn bytes(length: usize, seed: u64) -> Vec<u8> {
 struct Up {
     process: Child,
     lines: Receiver<Value>,
-    /// Port and process of each node, as last told.
+    /// The last reported port and process id of each node.
     nodes: Vec<(String, u64)>,
     gateway: String,
 }
@@ -74,7 +74,7 @@ impl Up {
         let (sender, lines) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                let _ = sender.send(serde_json::from_str(&line).expect("JSON")); // nobody may read on
+                let _ = sender.send(serde_json::from_str(&line).expect("JSON")); // the receiver may be gone
             }
         });
         let mut up = Up { process, lines, nodes: Vec::new(), gateway: String::new() };
@@ -83,7 +83,7 @@ impl Up {
         up
     }
 
-    /// Reads events up to one of this kind, of this node if one is named.
+    /// Reads events until `event` occurs. If `node` is given, the event must be for that node.
     fn until(&mut self, event: &str, node: &str) -> Value {
         loop {
             let line = self.lines.recv_timeout(DEADLINE).unwrap_or_else(|_| panic!("{event} {node} is not told"));
@@ -124,7 +124,7 @@ fn connect(address: &str) -> TcpStream {
     stream
 }
 
-/// As netcat: says all, ends, and reads to the end, if it comes to one.
+/// Acts like netcat: sends all bytes, closes the sending side, and reads until the connection ends.
 fn heard(address: &str, said: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = connect(address);
     stream.write_all(said).expect("is said");
@@ -154,7 +154,7 @@ fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let end = Instant::now() + DEADLINE;
     while !holds() {
         assert!(Instant::now() < end, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(50)); // between two looks
+        std::thread::sleep(Duration::from_millis(50)); // polling interval
     }
 }
 
@@ -174,7 +174,7 @@ fn what_is_stored_outlives_killed_and_stopped_nodes_and_the_end_of_all() {
     let pulls = |gateway: &str| netcat(gateway, b"FILE PULL a file\n") == content;
     assert!(pulls(&up.gateway));
 
-    // Each node once, the entry and every owner among them.
+    // Kill each node once, including the entry node and every owner.
     for node in up.nodes.iter().map(|(node, _)| node.clone()).collect::<Vec<_>>() {
         up.signal(&node, Signal::KILL);
         up.until("ended", &node);
@@ -183,7 +183,7 @@ fn what_is_stored_outlives_killed_and_stopped_nodes_and_the_end_of_all() {
         wait_until("all nodes are alive again", || run(&["ring", "status", "--dir", &ring]).0 == 0);
     }
 
-    // One that is stopped is no dead one.
+    // A stopped process must not be treated as dead.
     let stopped = up.nodes[2].clone();
     up.signal(&stopped.0, Signal::STOP);
     wait_until("the file is read past a stopped node", || pulls(&up.gateway));
@@ -191,7 +191,7 @@ fn what_is_stored_outlives_killed_and_stopped_nodes_and_the_end_of_all() {
     assert!(up.lines.try_recv().is_err(), "nobody was started");
     up.signal(&stopped.0, Signal::CONT);
 
-    // Ctrl-C leaves nothing, also while one is stopped; and everything is there again.
+    // Ctrl-C ends all processes, including the stopped node. The files survive the restart.
     up.signal(&stopped.0, Signal::STOP);
     let pids = up.pids();
     kill_process(Pid::from_child(&up.process), Signal::INT).expect("it runs");
@@ -227,7 +227,7 @@ fn commands_and_http_do_what_they_say() {
     assert!(pushed["version"].is_u64() && pushed["copies"] == 2, "{pushed}");
     assert_eq!(exit(&["push", &file, "--name", "dir/ä b", "--if-version", "none"]), 1);
 
-    // A pull that was cut goes on; one with another beginning is not believed.
+    // An interrupted pull resumes. A partial file with the wrong content is detected.
     let partial = format!("{out}.{}.partial", &root[..16]);
     std::fs::write(&partial, &content[..1_234_567]).expect("is written");
     json(&["pull", "dir/ä b", "--output", &out]);
@@ -237,7 +237,7 @@ fn commands_and_http_do_what_they_say() {
     json(&["pull", "dir/ä b", "--output", &out]);
     assert_eq!(exit(&["pull", "nobody", "--output", &out]), 5);
     assert_eq!(exit(&["pull", "../x", "--output", &out]), 2);
-    assert_eq!(run(&["ring", "list", "--at", "127.0.0.1:1", "--within", "300ms"]).0, 4);
+    assert_eq!(run(&["ring", "list", "--at", "127.0.0.1:1", "--timeout", "300ms"]).0, 4);
     assert_eq!(json(&["list", "dir/"])[0]["name"], "dir/ä b");
     assert_eq!(json(&["stat", "dir/ä b"])[0]["root"], root.as_str());
     assert_eq!(json(&["topology"]).len(), 3);
@@ -306,8 +306,8 @@ fn fifty_writers_on_one_name_leave_one_of_them() {
         for _ in 0..4 {
             scope.spawn(|| {
                 for _ in 0..10 {
-                    // what was overwritten twice while it was read cannot be read to its end:
-                    // the connection is cut, so that nobody takes a part for the whole
+                    // A read fails if its file is overwritten twice meanwhile. The connection is then reset,
+                    // so that clients cannot mistake partial data for the whole file.
                     let read = match heard(gateway, b"FILE PULL one\n") {
                         Err(error) if error.kind() == io::ErrorKind::ConnectionReset => continue,
                         read => read.expect("ends well"),

@@ -1,8 +1,7 @@
-//! A sender that only one peer can reach is killed: all or none, by real
-//! processes and kill -9.
+//! Kills a sender process that only one peer can reach, and checks that all peers or none deliver each message.
 //!
-//! To the others the sender's address is a place where nobody listens, and so
-//! are theirs to it. What it broadcast can come to them by the one peer alone.
+//! The sender and the other nodes are configured with unreachable addresses for each other.
+//! Its broadcasts can therefore reach these nodes only through the connected peer.
 
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
@@ -43,7 +42,7 @@ impl Node {
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                 if let Ok(line) = serde_json::from_str(&line) {
-                    let _ = sender.send(line); // nobody reads on once the test is over
+                    let _ = sender.send(line); // the receiver is gone after the test
                 }
             }
         });
@@ -68,7 +67,7 @@ impl Node {
     }
 }
 
-/// An address of its own for each node: the whole loopback network is there.
+/// Returns a separate address in the loopback network for each node.
 fn address(host: u8) -> String {
     let pid = std::process::id();
     let ip = format!("127.{}.{}.{host}", 64 + pid / 256 % 64, pid % 256);

@@ -1,4 +1,4 @@
-//! `nodewright stego` as a person and a script see it; and other programs' images.
+//! Tests the text and JSON output of `nodewright stego`, and compatibility with other programs' images.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -40,7 +40,7 @@ fn stego(arguments: &[&str], input: &[u8]) -> Output {
     command.arg("stego").args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("starts");
     let mut pipe = child.stdin.take().expect("is piped");
-    let _ = pipe.write_all(input); // one that does not read closes it
+    let _ = pipe.write_all(input); // the command may close the pipe without reading
     drop(pipe);
     child.wait_with_output().expect("ends")
 }
@@ -93,7 +93,7 @@ fn a_password_seals_a_file() {
         "",
     );
     check(&["extract", &hidden, "--password-file", &password], 0, "the plans");
-    check(&["extract", &hidden, "--password-file", &other], 4, "nothing opens with this password");
+    check(&["extract", &hidden, "--password-file", &other], 4, "cannot decrypt with this password");
     check(&["extract", &hidden], 3, "no message found");
 }
 
@@ -118,7 +118,7 @@ fn statuses_tell_nothing_found_from_damaged_from_wrong_use() {
     check(&["embed", &folder.path("none.png"), "--text", "x", "--out", &hidden], 1, "no such file");
     check(&["extract", &folder.path("*.webp")], 2, "no file matches");
     std::fs::write(folder.path("text.png"), "no image").expect("is written");
-    check(&["extract", &folder.path("text.png")], 2, "no PNG");
+    check(&["extract", &folder.path("text.png")], 2, "not a PNG");
 }
 
 #[test]
@@ -144,8 +144,7 @@ fn a_batch_goes_on_after_a_failure_and_one_payload_lies_over_many() {
     assert_eq!(std::fs::read(folder.path("found/a.png")).ok(), std::fs::read(folder.path("in/a.png")).ok());
 }
 
-/// Pillow and numpy read what we write as raw, and write what we read; bit by
-/// bit as the rules say, by code that is not ours.
+/// Checks the raw format in both directions against an independent implementation with Pillow and numpy.
 #[test]
 fn other_programs_read_and_write_raw() {
     let folder = Folder::new("pillow");

@@ -1,6 +1,6 @@
 //! Recorded meshes of real processes: `--trace`, `check`, `trace`.
 
-use nodewright::trace::{Record, Trace, What};
+use nodewright::trace::{Trace, TraceEvent, TraceRecord};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -46,12 +46,12 @@ fn check(path: &str) -> (Option<i32>, Vec<String>, Value) {
     (output.status.code(), names, verdict)
 }
 
-fn places(trace: &Trace, of: impl Fn(&Record) -> bool) -> Vec<usize> {
+fn places(trace: &Trace, of: impl Fn(&TraceRecord) -> bool) -> Vec<usize> {
     trace.records.iter().enumerate().filter(|(_, record)| of(record)).map(|(place, _)| place).collect()
 }
 
-/// A mesh whose second node is killed and comes back, recorded, judged, drawn;
-/// then with one delivery taken out, doubled, moved.
+/// Records, checks and draws a mesh whose second node is killed and restarted.
+/// Then removes, duplicates and moves a delivery in the trace; the check must detect each change.
 #[test]
 fn a_recorded_mesh_is_judged_and_a_doctored_one_is_caught() {
     let scratch = Scratch::new("traced-mesh");
@@ -67,25 +67,32 @@ fn a_recorded_mesh_is_judged_and_a_doctored_one_is_caught() {
     assert!(verdict["judged"].as_u64() >= Some(6), "{verdict}");
 
     let trace = load(&path);
-    let count = |of: fn(&What) -> bool| places(&trace, |record| of(&record.what)).len();
-    assert_eq!(count(|what| matches!(what, What::Started { .. })), 4);
-    assert_eq!(count(|what| matches!(what, What::Crashed)), 1);
-    assert_eq!(count(|what| matches!(what, What::Cut)), 1);
-    assert_eq!(count(|what| matches!(what, What::Stopped)), 3);
-    assert!(count(|what| matches!(what, What::Arrived(_))) > 100);
+    let count = |of: fn(&TraceEvent) -> bool| places(&trace, |record| of(&record.what)).len();
+    assert_eq!(count(|what| matches!(what, TraceEvent::Started { .. })), 4);
+    assert_eq!(count(|what| matches!(what, TraceEvent::Crashed)), 1);
+    assert_eq!(count(|what| matches!(what, TraceEvent::Cut)), 1);
+    assert_eq!(count(|what| matches!(what, TraceEvent::Stopped)), 3);
+    assert!(count(|what| matches!(what, TraceEvent::Arrived(_))) > 100);
 
     let page = scratch.path("run.html");
     assert_eq!(nodewright(&["trace", &path, "--html", &page]).status.code(), Some(0));
     assert!(std::fs::read_to_string(&page).expect("it is written").contains("Space-time diagram"));
 
-    // Deliveries of a life that was up throughout.
-    let crashed = trace.records.iter().find(|record| record.what == What::Crashed).expect("it crashed").life.node;
-    let life = trace.records.iter().map(|record| record.life).find(|life| life.node != crashed).expect("another one");
-    let own = |record: &Record| {
-        record.life == life && matches!(&record.what, What::Delivered { id, .. } if id.origin == life)
+    // Use the deliveries of an incarnation that never crashed.
+    let crashed =
+        trace.records.iter().find(|record| record.what == TraceEvent::Crashed).expect("it crashed").incarnation.node;
+    let incarnation = trace
+        .records
+        .iter()
+        .map(|record| record.incarnation)
+        .find(|incarnation| incarnation.node != crashed)
+        .expect("another one");
+    let own = |record: &TraceRecord| {
+        record.incarnation == incarnation
+            && matches!(&record.what, TraceEvent::Delivered { id, .. } if id.origin == incarnation)
     };
     let delivered = places(&trace, own);
-    let doctored = |name: &str, change: &dyn Fn(&mut Vec<Record>)| {
+    let doctored = |name: &str, change: &dyn Fn(&mut Vec<TraceRecord>)| {
         let mut trace = trace.clone();
         change(&mut trace.records);
         let path = scratch.path(name);
@@ -120,7 +127,7 @@ fn a_directory_of_traces_is_one_run() {
     let (_, _, again) = check(&whole);
     assert_eq!(again["records"], verdict["records"]);
 
-    // one node alone: what it had from the other is not judged
+    // With the trace of only one node, messages from the other node are not checked.
     let names = std::fs::read_dir(&dir).expect("it is there").map(|entry| entry.expect("readable").path());
     let mut alone =
         names.filter(|path| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("alpha")));
@@ -136,10 +143,10 @@ fn what_is_no_trace_is_wrong_usage_and_named() {
     let junk = scratch.path("junk");
     std::fs::write(&junk, [0xff; 100]).expect("written");
     for (arguments, why) in [
-        (["check", &junk].as_slice(), "line 1: this is no trace of nodewright"),
+        (["check", &junk].as_slice(), "line 1: not a nodewright trace"),
         (&["check", "/nonexistent"], "/nonexistent: No such file"),
         (&["check", &scratch.path("")], "there is no *.trace in it"),
-        (&["trace", &junk, "--html", "out.html"], "line 1: this is no trace"),
+        (&["trace", &junk, "--html", "out.html"], "line 1: not a nodewright trace"),
     ] {
         let output = nodewright(arguments);
         let said = String::from_utf8_lossy(&output.stderr);

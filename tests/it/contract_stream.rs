@@ -14,12 +14,12 @@ mod simulated;
 use courier::WINDOW;
 use hand::Pair;
 
-/// The content of the test's files: every byte says where it stands.
+/// Returns a byte of the test file, derived from its offset.
 fn byte_at(offset: u64) -> u8 {
     (offset ^ (offset >> 8) ^ (offset >> 20)) as u8
 }
 
-/// The receipt that `bytes` of that content must bring.
+/// Returns the checksum of the first `bytes` bytes of the test file.
 fn expected(bytes: u64) -> u32 {
     let mut block = Vec::with_capacity(1 << 20);
     let mut crc = 0;

@@ -1,20 +1,17 @@
-//! One disk, two drivers: the same component asks the same things of the
-//! simulated disk and of real files, and gets the same answers.
+//! Checks that the simulated disk and real files give the same results for the same operations.
 //!
-//! A list of cases says what is right, and random sequences of operations say
-//! that there is no case beside it in which the two differ. What a crash leaves
-//! is a property of the simulated disk's model, tried where it stands
-//! (`src/sim/disk/tests`): **the real disk's crash cannot be done here**, since a
-//! process that is killed takes nothing from its files. Nor can its failures be
-//! asked for (EIO, ENOSPC): those are the simulated disk's alone.
+//! Fixed cases define the correct results, and random operation sequences look for further differences.
+//! **Crashes of a real disk cannot be tested here**, because killing a process loses no file data.
+//! The simulated disk's crash model is tested in `src/sim/disk/tests`.
+//! Likewise, I/O errors (EIO, ENOSPC) can be injected only into the simulated disk.
 
 mod cases;
 mod clerk;
 mod random;
 
 use clerk::{Answer, Clerk, Do, Step};
-use nodewright::component::{Factory, Stack};
-use nodewright::runtime::{self, Options};
+use nodewright::component::{ComponentStack, Factory};
+use nodewright::runtime::{self, RuntimeOptions};
 use nodewright::sim::World;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,11 +19,11 @@ use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-fn stack() -> Stack {
-    Stack { factories: vec![Factory::new(Clerk::default)] }
+fn stack() -> ComponentStack {
+    ComponentStack { factories: vec![Factory::new(Clerk::default)] }
 }
 
-/// What the simulated disk answers.
+/// Runs the steps on the simulated disk.
 fn simulated(steps: Vec<Step>) -> Vec<Answer> {
     let mut world = World::new(steps.len() as u64);
     let node = world.add_node("alpha", stack());
@@ -52,10 +49,11 @@ impl Drop for Directory {
     }
 }
 
-/// What real files answer.
+/// Runs the steps on real files.
 fn real(steps: Vec<Step>) -> Vec<Answer> {
     let dir = Directory::new();
-    let node = runtime::start(stack(), Options { dir: Some(dir.0.clone()), ..Options::new("alpha") }).expect("starts");
+    let node = runtime::start(stack(), RuntimeOptions { dir: Some(dir.0.clone()), ..RuntimeOptions::new("alpha") })
+        .expect("starts");
     let answers = node.call(Do(steps), DEADLINE).expect("answers");
     node.stop();
     answers

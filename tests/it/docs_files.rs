@@ -1,7 +1,7 @@
-//! Documents in files: what leaves a store comes back the same, whatever the documents are and whoever writes meanwhile.
+//! Exports and backups restore the same documents, for any content and despite concurrent writes.
 
 use crate::cli_docs::{DEADLINE, Directory, command, json, refused};
-use nodewright::http::Client;
+use nodewright::http::HttpClient;
 use nodewright::node::{Node, Running};
 use nodewright::service::documents::DOCUMENT_BYTES_MAX;
 use nodewright::service::documents::query::DEPTH_MAX;
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use serde_json::{Map, Value, json as value};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// A store in this process that answers HTTP.
+/// An in-process document store with an HTTP server.
 struct Served {
     node: Running,
     at: String,
@@ -23,8 +23,8 @@ impl Served {
         Served { node, at }
     }
 
-    fn client(&self) -> Client {
-        Client::new([self.at.clone()]).within(DEADLINE)
+    fn client(&self) -> HttpClient {
+        HttpClient::new([self.at.clone()]).timeout(DEADLINE)
     }
 }
 
@@ -50,12 +50,12 @@ fn any_value() -> impl Strategy<Value = Value> {
     })
 }
 
-/// How far a document goes to the documented limits.
+/// How close a document is to the documented size limits.
 #[derive(Clone, Copy, Debug)]
 enum Size {
     Any,
     Longest,
-    /// Two of these do not fit into one entry of the log with a third.
+    /// Three documents of this size do not fit into one log entry.
     Large,
 }
 
@@ -67,7 +67,7 @@ fn any_document() -> impl Strategy<Value = (Map<String, Value>, Size, bool)> {
 }
 
 fn document(number: usize, (mut fields, size, deep): (Map<String, Value>, Size, bool)) -> Value {
-    // An id of 256 bytes, with all that a path or a line could stumble over.
+    // An id of 256 bytes, with characters that are special in paths and lines.
     let id = format!("{number:03}/../?#%\n\"\\ä {}", "i".repeat(236));
     fields.insert("_id".into(), id.into());
     if deep {
@@ -136,7 +136,7 @@ fn a_backup_ends_under_load_and_shows_one_moment_also_of_new_and_dropped_collect
                 }
                 let put = |name: &str| value!({"op": "upsert", "collection": name, "document": {"_id": "n", "n": n}});
                 client.batch(&[put("left"), put("right")]).expect("it is written");
-                // A collection lives for some writes, and there are always a few.
+                // Each collection exists for a few writes, and several exist at any time.
                 client.create_collection(&format!("c{n}")).expect("new");
                 client.insert(&format!("c{n}"), &value!({"_id": "n", "n": n})).expect("new");
                 if n > 5 {
@@ -165,7 +165,7 @@ fn a_backup_ends_under_load_and_shows_one_moment_also_of_new_and_dropped_collect
     }
 }
 
-/// A backup of these lines, with the checksum that belongs to them.
+/// Builds a backup file from the lines, with a valid checksum.
 fn backup_of(lines: &[Value]) -> String {
     let lines: Vec<String> = lines.iter().map(Value::to_string).collect();
     let checksum = lines.iter().fold(0, |sum, line| crc32c::crc32c_append(sum, line.as_bytes()));

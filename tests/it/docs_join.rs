@@ -1,5 +1,4 @@
-//! Nodes that are in nobody's list join a running group of the document store: real
-//! processes, under load.
+//! New nodes join a running document store whose configuration does not list them. Uses real processes under load.
 
 use crate::cli_docs::{DEADLINE, Directory, Up, command, ids, json};
 use serde_json::Value;
@@ -44,19 +43,19 @@ impl Drop for Member {
     }
 }
 
-/// Where the first node of a cluster links.
-fn sponsor(cluster: &str) -> String {
+/// Returns the link address of the cluster's first node.
+fn sync_source(cluster: &str) -> String {
     let file = std::fs::read(format!("{cluster}/cluster.json")).expect("the cluster's file");
     let file: Value = serde_json::from_slice(&file).expect("JSON");
     file["nodes"][0]["listen"].as_str().expect("an address").to_string()
 }
 
-/// Waits until the member at an address shows this of the group.
+/// Waits until the member list of the node `at` satisfies `wanted`.
 #[track_caller]
 fn wait_for(at: &str, wanted: impl Fn(&[(String, bool)]) -> bool) -> Vec<(String, bool)> {
     let end = Instant::now() + DEADLINE;
     loop {
-        let members = json(&["members", "--within", "30s", "--at", at]).remove(0);
+        let members = json(&["members", "--timeout", "30s", "--at", at]).remove(0);
         let members = members["members"].as_array().expect("members").clone();
         let members: Vec<(String, bool)> = members
             .iter()
@@ -66,7 +65,7 @@ fn wait_for(at: &str, wanted: impl Fn(&[(String, bool)]) -> bool) -> Vec<(String
             return members;
         }
         assert!(Instant::now() < end, "in time: {members:?}");
-        std::thread::sleep(Duration::from_millis(100)); // between two looks
+        std::thread::sleep(Duration::from_millis(100)); // polling interval
     }
 }
 
@@ -74,7 +73,7 @@ fn votes(members: &[(String, bool)], name: &str) -> bool {
     members.iter().any(|(it, votes)| it == name && *votes)
 }
 
-/// Writes one document after the other, as long as it is held.
+/// A background thread that writes documents until it is stopped.
 struct Load {
     at: Arc<Mutex<String>>,
     stop: Arc<AtomicBool>,
@@ -94,7 +93,7 @@ impl Load {
                 }
                 let document = format!("{{\"_id\":\"d{n:06}\",\"fill\":\"{}\"}}", "x".repeat(200));
                 let at = asked.lock().expect("no panic").clone();
-                json(&["add", "people", &document, "--within", "60s", "--at", &at]);
+                json(&["add", "people", &document, "--timeout", "60s", "--at", &at]);
                 told.lock().expect("no panic").insert(format!("d{n:06}"));
             }
         });
@@ -105,17 +104,17 @@ impl Load {
         self.acknowledged.lock().expect("no panic").len()
     }
 
-    /// Waits until so many more are written.
+    /// Waits for `more` further writes.
     #[track_caller]
     fn goes_on(&self, more: usize) {
         let (from, end) = (self.count(), Instant::now() + DEADLINE);
         while self.count() < from + more {
             assert!(Instant::now() < end, "writes go on: {} of {more}", self.count() - from);
-            std::thread::sleep(Duration::from_millis(20)); // between two looks
+            std::thread::sleep(Duration::from_millis(20)); // polling interval
         }
     }
 
-    /// All that was acknowledged.
+    /// Stops writing and returns the acknowledged ids.
     fn stop(mut self) -> BTreeSet<String> {
         self.stop.store(true, Ordering::SeqCst);
         self.thread.take().expect("there").join().expect("every write is done");
@@ -129,23 +128,23 @@ fn nodes_join_under_load_vote_and_the_group_outlives_some_that_began_it() {
     let (cluster, secret) = (dir.path("cluster"), dir.path("cluster/cluster.secret"));
     let up = Up::start(&cluster);
     json(&["create", "people", "--at", up.at(0)]);
-    let sponsor = sponsor(&cluster);
-    let four = Member::start("n4", &dir.path("n4"), &secret, &["--join", &sponsor]);
+    let sync_source = sync_source(&cluster);
+    let four = Member::start("n4", &dir.path("n4"), &secret, &["--join", &sync_source]);
     wait_for(&four.http, |members| votes(members, "n4"));
 
-    // All further writes go through the joiner, which forwards them.
+    // All further writes go through the new node, which forwards them.
     let load = Load::start(four.http.clone());
     load.goes_on(20);
-    let five = Member::start("n5", &dir.path("n5"), &secret, &["--join", &sponsor]);
+    let five = Member::start("n5", &dir.path("n5"), &secret, &["--join", &sync_source]);
     let members = wait_for(&five.http, |members| votes(members, "n5"));
     assert_eq!(members.iter().filter(|(_, votes)| *votes).count(), 5, "{members:?}");
 
-    // One more learns, for there are five voters.
-    let six = Member::start("n6", &dir.path("n6"), &secret, &["--join", &sponsor]);
+    // The sixth node becomes a learner, because there are already five voters.
+    let six = Member::start("n6", &dir.path("n6"), &secret, &["--join", &sync_source]);
     let members = wait_for(&six.http, |members| members.iter().any(|(name, _)| name == "n6"));
     assert!(!votes(&members, "n6"), "{members:?}");
 
-    // The sponsor dies; the joiners hang on nobody.
+    // Kill the seed node; the new nodes do not depend on it.
     up.kill(0);
     load.goes_on(10);
 
@@ -153,32 +152,32 @@ fn nodes_join_under_load_vote_and_the_group_outlives_some_that_began_it() {
     six.http.clone_into(&mut load.at.lock().expect("no panic"));
     load.goes_on(2);
     let leader = leader(&six.http);
-    json(&["members", "--remove", &leader, "--within", "60s", "--at", &six.http]);
+    json(&["members", "--remove", &leader, "--timeout", "60s", "--at", &six.http]);
     load.goes_on(10);
     wait_for(&six.http, |members| votes(members, "n6") && members.iter().all(|(name, _)| *name != leader));
     let acknowledged = load.stop();
 
-    // The directory of a joiner knows the members.
+    // After a restart, a node that joined finds the members in its directory.
     drop(six);
     let six = Member::start("n6", &dir.path("n6"), &secret, &[]);
     let end = Instant::now() + DEADLINE;
     while json(&["status", "--at", &six.http])[0]["log"]["leader"].is_null() {
         assert!(Instant::now() < end, "it knows a leader again");
-        std::thread::sleep(Duration::from_millis(50)); // between two looks
+        std::thread::sleep(Duration::from_millis(50)); // polling interval
     }
-    assert_eq!(ids(&["--within", "60s", "--at", &six.http]), acknowledged, "everything acknowledged, each once");
+    assert_eq!(ids(&["--timeout", "60s", "--at", &six.http]), acknowledged, "everything acknowledged, each once");
 }
 
 fn leader(at: &str) -> String {
     let end = Instant::now() + DEADLINE;
     loop {
-        let members = json(&["members", "--within", "30s", "--at", at]).remove(0);
+        let members = json(&["members", "--timeout", "30s", "--at", at]).remove(0);
         let leader = members["members"].as_array().expect("members").iter().find(|it| it["leads"] == true);
         if let Some(name) = leader.and_then(|it| it["name"].as_str()) {
             return name.to_string();
         }
         assert!(Instant::now() < end, "no leader: {members}");
-        std::thread::sleep(Duration::from_millis(50)); // between two looks
+        std::thread::sleep(Duration::from_millis(50)); // polling interval
     }
 }
 
@@ -192,9 +191,9 @@ fn a_joiner_with_another_secret_is_refused_and_told_why() {
         .output()
         .expect("the command starts");
     assert!(made.status.success(), "{made:?}");
-    let (sponsor, stranger) = (sponsor(&cluster), dir.path("stranger"));
+    let (sync_source, stranger) = (sync_source(&cluster), dir.path("stranger"));
     let mut process = command(&["serve", "--json", "--name", "n4", "--dir", &stranger, "--secret-file", &other])
-        .args(["--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--join", &sponsor])
+        .args(["--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--join", &sync_source])
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()

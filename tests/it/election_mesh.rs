@@ -21,8 +21,8 @@ struct Member {
     follows: Option<Leader>,
 }
 
-/// Waits until all of these follow one leader that is one of them, above an epoch. Those
-/// that begin apart may have led themselves before.
+/// Waits until all running members follow the same running leader, in an epoch higher than `above`.
+/// Nodes that started separately may have elected themselves first.
 fn one_leader(running: &mut [Member], above: u64) -> Leader {
     let mut found = None;
     eventually("all follow one leader that is up", || {

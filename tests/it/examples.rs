@@ -1,26 +1,9 @@
 //! Every example runs by itself, shows its point and ends with status 0.
 
-use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 const DEADLINE: Duration = Duration::from_secs(60);
-
-/// Where the examples are, built anew if they are not up to date.
-fn built() -> &'static PathBuf {
-    static BUILT: OnceLock<PathBuf> = OnceLock::new();
-    BUILT.get_or_init(|| {
-        let build = Command::new(env!("CARGO")).args(["build", "--offline", "--quiet", "--examples"]).status();
-        assert!(build.expect("cargo runs").success(), "the examples do not build");
-        let test = std::env::current_exe().expect("this test has a path");
-        test.parent()
-            .and_then(|deps| deps.parent())
-            .expect("target/debug/deps")
-            .with_file_name("debug")
-            .join("examples")
-    })
-}
 
 #[track_caller]
 fn check(name: &str, shows: &str) {
@@ -31,7 +14,7 @@ fn check(name: &str, shows: &str) {
 /// Runs an example with these environment variables, and returns its output.
 #[track_caller]
 fn run(name: &str, variables: &[(&str, &str)]) -> String {
-    let mut example = Command::new(built().join(name))
+    let mut example = Command::new(nodewright_lab::example(name))
         .envs(variables.iter().copied())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

@@ -1,7 +1,7 @@
 //! The document store behind REST, on one node with its real store.
 
-use nodewright::http::client::Request;
-use nodewright::http::{Client, Problem};
+use nodewright::http::client::HttpClientRequest;
+use nodewright::http::{HttpClient, Problem};
 use nodewright::node::{Node, Running};
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A node, and its directory that goes with it.
+/// A node with a temporary directory.
 pub struct Served {
     node: Option<Running>,
     dir: PathBuf,
@@ -25,9 +25,9 @@ impl Served {
         Served { node: Some(node), dir }
     }
 
-    pub fn client(&self) -> Client {
+    pub fn client(&self) -> HttpClient {
         let node = self.node.as_ref().expect("it runs");
-        Client::new([node.http_addr().expect("it serves").to_string()]).within(DEADLINE)
+        HttpClient::new([node.http_addr().expect("it serves").to_string()]).timeout(DEADLINE)
     }
 }
 
@@ -40,7 +40,7 @@ impl Drop for Served {
     }
 }
 
-fn fill(client: &mut Client, collection: &str, from: u64, count: u64) {
+fn fill(client: &mut HttpClient, collection: &str, from: u64, count: u64) {
     for first in (from..from + count).step_by(1000) {
         let put =
             |n: u64| json!({"op": "insert", "collection": collection, "document": {"_id": format!("{n:06}"), "n": n}});
@@ -70,7 +70,7 @@ fn pages_stay_in_their_state_until_the_node_lets_it_go_and_then_say_so() {
     refused(client.find("numbers", &json!({"limit": 10, "cursor": "nwc1-00"})), 400, "cursor_foreign");
     let other = json!({"limit": 10, "filter": {"n": 3}, "cursor": first["cursor"]});
     refused(client.find("numbers", &other), 400, "cursor_foreign");
-    // so many states of other pages that this one goes
+    // Open enough other cursors to evict this cursor's state.
     for n in 0..70 {
         client.put("numbers", "000000", &json!({"n": -n}), None).expect("it is put");
         client.find("numbers", &json!({"limit": 10})).expect("a page");
@@ -84,11 +84,11 @@ fn a_watch_behind_what_is_held_is_told_so_and_goes_on_from_the_state() {
     let mut client = served.client();
     let made = client.create_collection("numbers").expect("new").index;
     fill(&mut client, "numbers", 0, 3);
-    let held = client.watch(Some("numbers"), Some(made), None).next_within(DEADLINE).expect("it answers");
+    let held = client.watch(Some("numbers"), Some(made), None).next_timeout(DEADLINE).expect("it answers");
     assert_eq!(held.expect("an event").name, "change");
     fill(&mut client, "numbers", 3, 66_000);
     let mut watch = client.watch(Some("numbers"), Some(made), None);
-    let mut next = || watch.next_within(DEADLINE).expect("it answers").expect("an event");
+    let mut next = || watch.next_timeout(DEADLINE).expect("it answers").expect("an event");
     let gone = next();
     assert_eq!((gone.name.as_str(), &gone.data["after"]), ("gone", &json!(made)), "{gone:?}");
     let mut documents = 0;
@@ -119,7 +119,7 @@ fn many_long_queries_at_once_are_all_answered_and_hold_up_no_write() {
                 })
             })
             .collect();
-        // each batch brings ten, or none
+        // Each batch adds ten documents atomically.
         for first in (5000..6000).step_by(10) {
             fill(&mut client, "numbers", first, 10);
         }
@@ -136,7 +136,7 @@ fn a_write_with_a_precondition_that_is_false_changes_nothing() {
     let mut client = served.client();
     client.create_collection("people").expect("new");
     let mut ask = |method, header: &'static str, value: &str| {
-        let request = Request::new(method, "/v1/collections/people/documents/ada").header(header, value);
+        let request = HttpClientRequest::new(method, "/v1/collections/people/documents/ada").header(header, value);
         let request = if ["PUT", "PATCH"].contains(&method) { request.json(&json!({"by": value})) } else { request };
         client.call(request).map_or_else(|problem| problem.status, |reply| reply.status)
     };
@@ -163,16 +163,16 @@ fn an_idempotency_key_does_a_write_once_and_is_refused_for_another_write() {
     let mut client = served.client();
     client.create_collection("people").expect("new");
     let ada = json!({"name": "Ada"});
-    client.next_key(42);
+    client.idempotency_key(42);
     let first = client.insert("people", &ada).expect("done");
     for n in 0..3 {
         client.put("people", "other", &json!({"n": n}), None).expect("done");
     }
-    client.next_key(42);
+    client.idempotency_key(42);
     let again = client.insert("people", &ada).expect("done before");
     assert_eq!((again.index, &again.value), (first.index, &first.value));
     assert_eq!(client.count("people", &json!({})).expect("counted"), 2);
-    client.next_key(42);
+    client.idempotency_key(42);
     refused(client.insert("people", &json!({"name": "Bo"})), 422, "key_reused");
     assert_eq!(client.count("people", &json!({})).expect("counted"), 2);
 }

@@ -1,7 +1,7 @@
-//! The OpenAPI description against a real store: what the node takes and answers is as its schemas say.
+//! Checks that the requests and responses of a real store match the OpenAPI schemas.
 
 use crate::http_documents::Served;
-use nodewright::http::client::Request;
+use nodewright::http::client::HttpClientRequest;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -93,7 +93,10 @@ fn operation<'a>(api: &'a Value, method: &str, path: &str) -> (&'a str, &'a Valu
 fn what_the_node_takes_and_answers_is_as_its_description_says() {
     let served = Served::start();
     let mut client = served.client();
-    let api = client.call(Request::new("GET", "/v1/openapi.json")).and_then(|it| it.value()).expect("the description");
+    let api = client
+        .call(HttpClientRequest::new("GET", "/v1/openapi.json"))
+        .and_then(|it| it.value())
+        .expect("the description");
     let key = "6fa459eaee8a3ca4894edb77e160355e";
     let (people, ada) = ("/v1/collections/people", "/v1/collections/people/documents/ada");
     let requests = [
@@ -153,7 +156,7 @@ fn what_the_node_takes_and_answers_is_as_its_description_says() {
     for (method, path, body, status) in requests {
         let (name, operation) = operation(&api, method, &path);
         seen.insert(name);
-        let mut request = Request::new(method, path.clone());
+        let mut request = HttpClientRequest::new(method, path.clone());
         if !body.is_null() {
             let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
             check(&api, schema, &body).unwrap_or_else(|why| panic!("the body of {name}: {why}"));

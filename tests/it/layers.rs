@@ -1,11 +1,11 @@
-//! The layers: imports point down only, and what is below the drivers names
-//! no thread, socket, file or clock. Reads the sources, inline paths too.
+//! Checks the layering of the sources, including inline paths. Imports must point to lower layers.
+//! Code below the drivers must not use threads, sockets, files or clocks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// Top-level modules and their layers; what is not listed has none yet.
+/// Top-level modules and their layers. Unlisted modules have no layer yet.
 const LAYERS: &[(&str, u8)] = &[
     ("id", 0),
     ("time", 0),
@@ -16,6 +16,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("trace", 0),
     ("lsb", 0),
     ("settings", 0),
+    ("lab", 0),
     ("connection_limit", 0),
     ("component", 1),
     ("protocol", 2),
@@ -31,13 +32,13 @@ const LAYERS: &[(&str, u8)] = &[
     ("main", 6),
 ];
 
-/// Who of layer 4 may use whom of it: the ring's gateway shares the HTTP front's token and rates.
+/// Allowed imports within layer 4. The ring's gateway shares the HTTP server's token and rate limits.
 const NEIGHBOURS: &[(&str, &str)] = &[("runtime", "transport"), ("ring_gateway", "http")];
 
 /// Modules of layer 4 that may use protocols: they answer for the document store, and judge recorded runs.
 const KNOWS_PROTOCOLS: &[&[&str]] = &[&["http"], &["sim", "recorded"]];
 
-/// Paths that only the drivers and what is above them may name.
+/// Paths that only drivers and higher layers may use.
 const DRIVERS_ONLY: &[(&str, &str)] = &[
     ("std::thread", "threads belong to the runtime: ask for a job or a timer"),
     ("std::fs", "files belong to the runtime: ask for a disk operation"),
@@ -58,7 +59,7 @@ const DRIVERS_ONLY: &[(&str, &str)] = &[
     ("fastrand::shuffle", "randomness is handed in: `cx.rng()`"),
 ];
 
-/// Plain values that are defined beside what only the drivers may name.
+/// Plain value types from restricted modules, allowed in all layers.
 const VALUES: &[&str] = &["std::net::IpAddr", "std::net::Ipv4Addr", "std::net::Ipv6Addr", "std::net::SocketAddr"];
 
 /// Names that only the drivers may use, however they are imported.
@@ -218,7 +219,7 @@ fn from_root(module: &[&str], path: &str) -> Option<Vec<String>> {
     }
 }
 
-/// What is wrong with the file whose module path is `module`.
+/// Returns the layering violations in the source of `module`.
 fn faults(module: &[&str], source: &str) -> Vec<String> {
     let mut faults = BTreeSet::new();
     let Some(own) = layer(module[0]) else {
@@ -368,8 +369,8 @@ const UNTYPED: &[&str] = &[
     "event",
     "runtime::calls",
     "runtime::handle",
-    "runtime::live",
-    "runtime::out",
+    "runtime::active_incarnation",
+    "runtime::outbox",
     "runtime::panics",
     "sim::node",
     "sim::perform",
@@ -394,19 +395,31 @@ fn values_of_unknown_type_stay_in_component() {
     assert!(old.is_empty(), "well done: remove these files from UNTYPED in this test: {old:#?}");
 }
 
-/// Import circles that still exist: a folder, and modules in it that need one another. Remove what you have untangled; add
-/// nothing.
+/// Remaining import cycles, each as a folder and its mutually dependent modules.
+/// Remove an entry when its cycle is fixed. Do not add entries.
 const CIRCLES: &[(&str, &[&str])] = &[
     ("component", &["call", "context", "effect", "input"]),
     (
         "http",
-        &["asked", "batch", "collections", "documents", "group", "openapi", "queries", "routes", "server", "watch"],
+        &[
+            "batch",
+            "cluster_routes",
+            "collections",
+            "documents",
+            "openapi",
+            "queries",
+            "request",
+            "routes",
+            "server",
+            "watch",
+        ],
     ),
     (
         "node",
         &[
-            "app",
             "builder",
+            "callback_host",
+            "callback_watchdog",
             "callbacks",
             "http",
             "message",
@@ -414,28 +427,33 @@ const CIRCLES: &[(&str, &[&str])] = &[
             "receipt",
             "ring",
             "running",
-            "running::asking",
+            "running::requests",
             "running::sending",
+            "send_window",
             "sender",
             "services",
             "stats",
-            "watch",
-            "window",
         ],
     ),
     ("node", &["check", "start"]),
-    ("protocol::delivery", &["broadcast", "ended", "feed", "join", "list", "pressure", "requests", "voters"]),
+    (
+        "protocol::delivery",
+        &["broadcast", "ended_origins", "flow_control", "join", "observers", "requests", "voter_changes", "voters"],
+    ),
     ("protocol::election", &["bully", "component", "safe", "textbook"]),
-    ("protocol::replicated_log", &["asked", "component", "elsewhere", "following", "full_disk", "replica", "rounds"]),
+    (
+        "protocol::replicated_log",
+        &["apply_state", "background", "component", "full_disk", "local_calls", "persist_queue", "replica"],
+    ),
     ("protocol::replicated_log", &["engine", "members"]),
     (
         "ring_gateway",
         &[
-            "ask",
-            "link",
+            "failover_read",
+            "node_connection",
+            "node_request",
             "nodes",
             "proxy",
-            "reading",
             "server",
             "web",
             "web::files",
@@ -447,13 +465,13 @@ const CIRCLES: &[(&str, &[&str])] = &[
     (
         "runtime",
         &[
+            "active_incarnation",
             "cell",
             "handle",
-            "live",
             "mailbox",
             "network",
             "node",
-            "out",
+            "outbox",
             "panics",
             "streams",
             "streams::clients",
@@ -461,45 +479,45 @@ const CIRCLES: &[(&str, &[&str])] = &[
             "streams::peers",
         ],
     ),
-    ("runtime", &["supervisor", "thread"]),
+    ("runtime", &["component_thread", "supervisor"]),
     (
         "service::documents",
-        &["by_filter", "collection", "component", "cursor", "lifetime", "plan", "snapshot", "store"],
+        &["by_filter", "collection", "component", "cursor", "lifetime", "query_plan", "snapshot", "store"],
     ),
-    ("service::ring::holder", &["ballast", "compact", "component", "group", "steps"]),
+    ("service::ring::part_store", &["ballast", "compact", "component", "group", "operations"]),
     (
         "service::ring::member",
         &[
-            "asking",
             "caller",
-            "chores",
-            "clients",
+            "cleanup",
+            "cluster_commands",
+            "commands",
             "component",
+            "connections",
             "drain",
-            "expiry",
-            "following",
-            "mapping",
+            "file_move",
             "meeting",
             "memory",
-            "moving",
+            "metadata_client",
+            "part_client",
+            "pull_session",
             "push",
-            "reading",
             "rebalance",
-            "refill",
+            "reconciler",
+            "repair",
             "topology",
             "unknown",
-            "verbs",
         ],
     ),
-    ("service::ring::text", &["answer", "reply"]),
+    ("service::ring::text", &["client_replies", "reply"]),
     (
         "service::stego::service",
-        &["admission", "assign", "clients", "component", "dispatch", "forward", "mirror", "tasks", "workers"],
+        &["admission", "assignment", "clients", "component", "dispatch", "forward", "history_sync", "tasks", "workers"],
     ),
     ("sim", &["disk::faults", "faults"]),
     ("sim", &["network", "node", "queue", "stream", "world"]),
     ("transport", &["bound", "links"]),
-    ("transport", &["crew", "dial", "joiner", "reader", "shared"]),
+    ("transport", &["dial", "member_addresses", "reader", "state", "thread_group"]),
     ("transport", &["peer", "writer"]),
 ];
 
@@ -543,7 +561,7 @@ impl Imports {
         imports
     }
 
-    /// Returns the module that defines what `path` names.
+    /// Returns the module that defines the item at `path`.
     fn defines<'a>(&'a self, path: &[String], depth: usize) -> Option<&'a Vec<String>> {
         let length = (1..=path.len()).rev().find(|length| self.named.contains_key(&path[..*length]))?;
         let name = path.get(length).cloned().unwrap_or_default();

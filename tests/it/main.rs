@@ -34,6 +34,7 @@ mod http_documents;
 #[cfg(feature = "http")]
 mod http_schemas;
 mod layers;
+mod member_table;
 mod members;
 #[cfg(feature = "cli")]
 mod no_process_left;

@@ -1,16 +1,17 @@
 //! The node as its users see it: real nodes in one process, on loopback.
 
-use nodewright::component::{Answers, Call, Context, Input, Manifest, NetComponent, Reply, Role};
+use nodewright::component::{Answers, Call, Context, Manifest, NetComponent, Reply, RestartPolicy};
 use nodewright::error::{CallError, Fault};
 use nodewright::id::MessageId;
-use nodewright::node::{Client, Message, MessageBody, MessageType, Node, Outcome, Running, Security, start_together};
+use nodewright::node::{
+    DeliveryStage, Message, MessageBody, MessageType, Node, NodeClient, Running, Security, start_together,
+};
 use nodewright::protocol::delivery::Delivery;
 use nodewright::protocol::membership::View;
-use nodewright::runtime::NewLife;
+use nodewright::runtime::NodeRestarted;
 use nodewright::sim::World;
 use nodewright::transport::keys::{ClusterSecret, KeyPair};
 use serde::{Deserialize, Serialize};
-use std::convert::Infallible;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
@@ -60,8 +61,8 @@ fn three_nodes_deliver_uniformly_and_receipts_say_so() {
         node.on_receive_message(MessageType::UniformReliableDelivery, texts(&sender))
     });
     let receipt = mesh.0[0].broadcast(Delivery::Uniform, "hello").expect("sent");
-    assert!(receipt.wait(DEADLINE).expect("delivered") >= Outcome::Delivered);
-    assert_eq!(receipt.wait_stable(DEADLINE), Ok(Outcome::Stable));
+    assert!(receipt.wait(DEADLINE).expect("delivered") >= DeliveryStage::Delivered);
+    assert_eq!(receipt.wait_stable(DEADLINE), Ok(DeliveryStage::Stable));
     assert_eq!(collect(&receiver, 3), ["alpha: hello"; 3]);
     let plan = mesh.0[0].plan().to_string();
     assert!(plan.contains("added because app requires \"delivery.uniform\""), "{plan}");
@@ -78,7 +79,7 @@ fn a_node_shows_its_own_messages_with_its_name_also_after_those_of_others() {
     }
 }
 
-/// What one component says of itself under `row`.
+/// Returns one row of a component's inspection.
 pub(crate) fn row(node: &Running, component: &str, row: &str) -> String {
     let inspected = node.inspect();
     let (_, inspection) = inspected.iter().find(|(name, _)| *name == component).expect("composed");
@@ -89,7 +90,7 @@ pub(crate) fn lone(node: &mut Node) -> Mesh {
     Mesh(vec![node.start().expect("starts")])
 }
 
-/// One of two voters, the other never there: nothing is ever delivered.
+/// Starts one of two voters. Without a majority, its broadcasts are never delivered.
 pub(crate) fn minority(node: &mut Node) -> Mesh {
     lone(node.has_peers(["127.0.0.1:1"]).has_uniform_reliable_delivery().window_bytes(64 << 10))
 }
@@ -155,7 +156,7 @@ fn requests_services_and_clients() {
     assert_eq!(reversed.as_deref(), Ok(&b"hello a=1"[..]));
 
     let address = |node: &Running| node.local_addr().expect("listens").to_string();
-    let mut client = Client::connect([address(alpha), address(beta)], Security::LoopbackOnly).expect("links");
+    let mut client = NodeClient::connect([address(alpha), address(beta)], Security::LoopbackOnly).expect("links");
     assert_eq!(client.send_data(b"abc", "reverse").as_deref(), Ok(&b"cba"[..]));
     assert!(matches!(client.send_data(b"abc", "nowhere"), Err(CallError::Refused(_))), "known to be not done");
     let stats = client.collect_stats().expect("both answer");
@@ -191,8 +192,7 @@ fn a_publisher_joins_messages_to_batches() {
     }
 }
 
-/// Falls when it is called: the node goes on as a new life.
-/// Fails after the first call.
+/// Fails after the first call, which restarts the node.
 #[derive(Default)]
 struct Fragile {
     broken: bool,
@@ -215,17 +215,10 @@ impl Answers<Break> for Fragile {
 impl NetComponent for Fragile {
     const NAME: &'static str = "fragile";
     type Message = ();
-    type Signal = Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
+    type Signal = ();
 
     fn manifest(&self) -> Manifest {
-        Manifest { role: Role::Protocol, ..Manifest::new(Self::NAME) }
-    }
-
-    fn handle(&mut self, _: Input<'_, Self>, _: &mut Context<'_, Self>) -> Result<(), Fault> {
-        Ok(())
+        Manifest { restart_policy: RestartPolicy::RestartNode, ..Manifest::new(Self::NAME) }
     }
 
     fn flush(&mut self, _: &mut Context<'_, Self>) -> Result<(), Fault> {
@@ -234,21 +227,23 @@ impl NetComponent for Fragile {
 }
 
 #[test]
-fn a_new_life_ends_what_was_outstanding_and_goes_on() {
+fn a_new_incarnation_ends_what_was_outstanding_and_goes_on() {
     let (sender, receiver) = channel();
-    let mesh = minority(Node::new("alpha", 0, 1).has_component(Fragile::default).on_event(move |life: &NewLife| {
-        let _ = sender.send(life.new);
-    }));
+    let mesh = minority(Node::new("alpha", 0, 1).has_component(Fragile::default).on_event(
+        move |incarnation: &NodeRestarted| {
+            let _ = sender.send(incarnation.new);
+        },
+    ));
     let node = &mesh.0[0];
     let old = receiver.recv_timeout(DEADLINE).expect("the first life is told");
     let outstanding = node.broadcast(Delivery::Uniform, vec![7; 40 << 10]).expect("sent");
     let answer = node.call(Break, DEADLINE);
-    assert!(matches!(answer, Err(CallError::Ended(_))), "{answer:?}");
-    assert!(matches!(outstanding.wait(DEADLINE), Err(CallError::Ended(_))));
+    assert!(matches!(answer, Err(CallError::PeerGone(_))), "{answer:?}");
+    assert!(matches!(outstanding.wait(DEADLINE), Err(CallError::PeerGone(_))));
     let new = receiver.recv_timeout(DEADLINE).expect("the second life is told by the same callback");
     assert!(new > old);
     eventually("the windows are empty again", || node.try_broadcast(Delivery::Uniform, vec![7; 60 << 10]).is_ok());
-    assert_eq!(node.life(), new);
+    assert_eq!(node.incarnation(), new);
 }
 
 #[test]
@@ -274,10 +269,10 @@ fn what_was_never_seen_is_said_so_and_events_are_retained() {
     let mesh = mesh(["alpha", "beta"], |node| node.has_uniform_reliable_delivery());
     let node = &mesh.0[0];
     let views = node.events::<View>();
-    let full = std::iter::from_fn(|| views.next_within(DEADLINE)).find(|view| view.voters.len() == 2);
+    let full = std::iter::from_fn(|| views.next_timeout(DEADLINE)).find(|view| view.voters.len() == 2);
     assert!(full.is_some(), "beta is linked");
-    assert_eq!(node.events::<View>().next_within(DEADLINE), full, "a late subscriber gets the last one");
-    let never = MessageId { origin: node.life(), delivery: Delivery::Uniform.kind(), batch: 999, index: 0 };
+    assert_eq!(node.events::<View>().next_timeout(DEADLINE), full, "a late subscriber gets the last one");
+    let never = MessageId { origin: node.incarnation(), delivery: Delivery::Uniform.kind(), batch: 999, index: 0 };
     let said = node.explain(never);
     assert!(said.contains("never seen"), "{said}");
 }
@@ -320,8 +315,8 @@ fn sealed_nodes_link_by_the_secret_and_by_listed_keys() {
     let mesh = Mesh(start_together(nodes).expect("the nodes start"));
     mesh.0[0].broadcast(Delivery::Reliable, "sealed").expect("sent");
     assert_eq!(collect(&receiver, 2), ["alpha: sealed"; 2]);
-    assert!(mesh.0[0].plan().to_string().contains("sealed by Noise"));
+    assert!(mesh.0[0].plan().to_string().contains("encrypted with Noise"));
     let address = mesh.0[0].local_addr().expect("listens").to_string();
-    assert!(Client::connect([address], Security::LoopbackOnly).is_err(), "a client without the secret is refused");
+    assert!(NodeClient::connect([address], Security::LoopbackOnly).is_err(), "a client without the secret is refused");
     std::fs::remove_dir_all(&dir).expect("ours");
 }

@@ -2,7 +2,7 @@
 
 use super::node_api::{DEADLINE, lone, mesh, minority};
 use nodewright::error::CallError;
-use nodewright::node::{Node, Outcome, Receipt};
+use nodewright::node::{DeliveryStage, Node, Receipt};
 use nodewright::protocol::delivery::Delivery;
 use nodewright::protocol::membership::View;
 use std::pin::{Pin, pin};
@@ -20,7 +20,7 @@ impl Wake for Unpark {
     }
 }
 
-/// Runs one task on this thread. A task that is never woken fails the test.
+/// Runs a future on the current thread. A future that is never woken fails the test.
 fn block_on<T>(task: impl Future<Output = T>) -> T {
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     let (mut task, end) = (pin!(task), Instant::now() + DEADLINE);
@@ -38,10 +38,10 @@ fn a_receipt_is_a_future() {
     let mesh = mesh(["alpha", "beta", "gamma"], |node| node.has_uniform_reliable_delivery());
     block_on(async {
         let receipt = mesh.0[0].broadcast(Delivery::Uniform, "hello").expect("sent");
-        assert!(receipt.clone().await.expect("delivered") >= Outcome::Delivered);
-        assert_eq!(receipt.stable().await, Ok(Outcome::Stable));
+        assert!(receipt.clone().await.expect("delivered") >= DeliveryStage::Delivered);
+        assert_eq!(receipt.stable().await, Ok(DeliveryStage::Stable));
         let again = receipt.await;
-        assert_eq!(again, Ok(Outcome::Stable), "the outcome does not change");
+        assert_eq!(again, Ok(DeliveryStage::Stable), "the outcome does not change");
     });
 }
 
@@ -55,9 +55,9 @@ fn a_future_ends_when_the_node_stops() {
     std::thread::scope(|scope| {
         scope.spawn(move || stopping.stop());
         let outcome = block_on(waiting);
-        assert!(matches!(outcome, Err(CallError::Ended(_))), "{outcome:?}");
+        assert!(matches!(outcome, Err(CallError::PeerGone(_))), "{outcome:?}");
     });
-    assert!(matches!(Pin::new(&mut receipt).poll(&mut cx), Poll::Ready(Err(CallError::Ended(_)))));
+    assert!(matches!(Pin::new(&mut receipt).poll(&mut cx), Poll::Ready(Err(CallError::PeerGone(_)))));
 }
 
 #[test]
@@ -74,10 +74,10 @@ fn events_are_a_stream_that_ends_with_the_node() {
 #[test]
 fn changes_are_a_stream() {
     use nodewright::node::Documents;
-    use nodewright::service::documents::Changed;
+    use nodewright::service::documents::ChangeKind;
     let dir = std::env::temp_dir().join(format!("nodewright-async-{}", std::process::id()));
     let node = lone(Node::new("alpha", 0, 1).has_documents(Documents::from(&dir).collections(["people"])));
-    let documents = node.0[0].documents().within(DEADLINE);
+    let documents = node.0[0].documents().timeout(DEADLINE);
     let first = documents.insert("people", serde_json::json!({"_id": "ada"})).expect("new");
     let mut changes = documents.changes_after("people", first.index).into_stream();
     let later = documents.clone();
@@ -85,7 +85,7 @@ fn changes_are_a_stream() {
         // The task waits before the change is made, or after: both ways have to wake it.
         scope.spawn(move || later.delete("people", "ada", None).expect("deleted"));
         let change = block_on(changes.next()).expect("the node runs").expect("no error");
-        assert_eq!(change.what, Changed::Deleted("ada".into()));
+        assert_eq!(change.what, ChangeKind::Deleted("ada".into()));
     });
     node.0[0].stop();
     assert!(block_on(changes.next()).is_none(), "the node has stopped");

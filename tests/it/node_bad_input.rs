@@ -1,4 +1,4 @@
-//! The node under bad input: everything is said by name, nothing hangs.
+//! Bad input to a node must cause a specific error, never a hang.
 
 use crate::node_api::{DEADLINE, collect, eventually, lone, mesh, minority, row, texts};
 use nodewright::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, Target};
@@ -8,7 +8,6 @@ use nodewright::node::{
     MESSAGE_BYTES_MAX, MessageType, Node, Running, SendError, SlowCallback, StartError, start_together,
 };
 use nodewright::protocol::delivery::Delivery;
-use std::convert::Infallible;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -27,12 +26,12 @@ fn faults_of_values_and_of_the_composition_come_together() {
     let text = report.to_string();
     for expected in [
         "the name is empty",
-        "'nonsense' is no peer address",
-        "has_peers names 3 addresses, at most 1 others are linked",
+        "'nonsense' is not a peer address",
+        "has_peers names 3 addresses, but the limit is 1 peers",
         "the timeout 100ms is shorter than the period 101ms",
         "all provide \"failure_detector\", of which",
-        "uniform.all_ack (.has_uniform_reliable_delivery_all_ack()) requires \"failure_detector.accurate\": nobody assumed",
-        "mend: .has_failure_detector(timeout, period).assume_synchrony()",
+        "uniform.all_ack (.has_uniform_reliable_delivery_all_ack()) requires \"failure_detector.accurate\": you must declare",
+        "fix: .has_failure_detector(timeout, period).assume_synchrony()",
         ".window_bytes(1): at least 65536 is needed",
         "exclude_after is 0ns",
         "others can reach this address, and there is no secret",
@@ -46,7 +45,7 @@ fn all_ack_is_composed_where_synchrony_is_assumed() {
     let node = || Node::new("alpha", 0, 3).has_uniform_reliable_delivery_all_ack().take();
     let timeout = Duration::from_secs(5);
     assert!(node().has_failure_detector(timeout, timeout / 10).assume_synchrony().plan().is_ok());
-    assert!(node().has_failure_detector(timeout, timeout / 10).plan().is_err(), "nobody assumed synchrony");
+    assert!(node().has_failure_detector(timeout, timeout / 10).plan().is_err(), "you must declare synchrony");
     let phi = node().has_phi_detector(8.0, timeout / 10).assume_synchrony().plan();
     assert!(phi.is_err(), "phi is accurate under no assumption");
 }
@@ -67,10 +66,10 @@ fn more_peers_than_allowed_are_refused_by_name() {
 
     let pair = mesh(["alpha", "beta"], |node| node); // room for two peers each
     let address = pair.0[0].local_addr().expect("listens").to_string();
-    let listener = |name| lone(Node::new(name, 0, 1).joins([&address]));
-    let first = listener("gamma");
+    let observer = |name| lone(Node::new(name, 0, 1).join([&address]));
+    let first = observer("gamma");
     eventually("gamma is linked", || pair.0[0].peers().len() == 2);
-    let second = listener("delta");
+    let second = observer("delta");
     eventually("delta is told that alpha has no more room", || {
         second.0[0].stats()["links"]["refused"]["too many peers"].as_u64() > Some(0)
     });
@@ -110,7 +109,7 @@ fn a_slow_callback_is_reported() {
     );
     let slow = mesh.0[0].events::<SlowCallback>();
     mesh.0[0].broadcast(Delivery::Reliable, "hold on").expect("sent");
-    let event = slow.next_within(DEADLINE).expect("published");
+    let event = slow.next_timeout(DEADLINE).expect("published");
     assert!(event.took >= Duration::from_millis(20), "{event:?}");
 }
 
@@ -121,7 +120,7 @@ fn a_full_window_refuses_or_waits_until_the_node_stops() {
     let first = node.try_broadcast(Delivery::Uniform, vec![7; 40 << 10]).expect("there is room");
     let full = node.try_broadcast(Delivery::Uniform, vec![7; 40 << 10]).expect_err("the window is full");
     assert!(matches!(full, SendError::WindowFull { via: Delivery::Uniform, window: 65_536, in_callback: false, .. }));
-    assert!(node.outstanding_bytes(Delivery::Uniform) > 40 << 10);
+    assert!(node.unreleased_bytes(Delivery::Uniform) > 40 << 10);
     assert!(matches!(first.wait(Duration::from_millis(20)), Err(CallError::Waiting { .. })));
     let waiting = std::thread::spawn({
         let node = node.clone();
@@ -129,7 +128,7 @@ fn a_full_window_refuses_or_waits_until_the_node_stops() {
     });
     node.stop();
     assert_eq!(waiting.join().expect("no panic").expect_err("never sent"), SendError::Stopping);
-    assert!(matches!(first.wait(DEADLINE), Err(CallError::Ended(_))));
+    assert!(matches!(first.wait(DEADLINE), Err(CallError::PeerGone(_))));
     assert_eq!(node.broadcast(Delivery::Uniform, "late").expect_err("stopped"), SendError::Stopping);
 }
 
@@ -161,7 +160,7 @@ fn a_callback_must_not_wait_for_what_only_it_can_bring() {
     place.set(mesh.0[0].clone()).expect("empty");
     mesh.0[0].call(Publish, DEADLINE).expect("nudged");
     let (waited, sent) = receiver.recv_timeout(DEADLINE).expect("the callback returns");
-    assert!(matches!(waited, Err(CallError::Refused(_))), "{waited:?}");
+    assert!(matches!(waited, Err(CallError::Waiting { .. })), "{waited:?}");
     assert!(matches!(sent, Err(SendError::WindowFull { in_callback: true, .. })), "{sent:?}");
 }
 
@@ -193,18 +192,7 @@ impl Answers<Publish> for Nudger {
 impl NetComponent for Nudger {
     const NAME: &'static str = "nudger";
     type Message = ();
-    type Signal = Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
-
-    fn manifest(&self) -> Manifest {
-        Manifest::new(Self::NAME)
-    }
-
-    fn handle(&mut self, _: Input<'_, Self>, _: &mut Context<'_, Self>) -> Result<(), Fault> {
-        Ok(())
-    }
+    type Signal = ();
 }
 
 #[test]
@@ -217,7 +205,7 @@ fn a_missing_secret_and_a_mute_key_are_named() {
     }
     let mute = Node::new("alpha", 0, 1).key_file("node.key").allow_keys(["nwp1-short"]).plan();
     let text = mute.expect_err("no secret").to_string();
-    for expected in ["keys mean nothing without a secret", "nwp1-short"] {
+    for expected in ["keys have no effect without a secret", "nwp1-short"] {
         assert!(text.contains(expected), "'{expected}' is not said:\n{text}");
     }
 }
@@ -233,7 +221,7 @@ const TALK_BYTES: u64 = 24 << 20;
 
 impl Talker {
     fn talk(&mut self, cx: &mut Context<'_, Self>) {
-        // what is released counts heads too
+        // The released bytes include headers.
         while self.asked < TALK_BYTES && self.asked.saturating_sub(self.released) < 1 << 20 {
             cx.request(Delivery::Reliable.kind(), Target::All, |out| out.resize(out.len() + (64 << 10), 7));
             self.asked += 64 << 10;
@@ -242,14 +230,12 @@ impl Talker {
 }
 
 impl NetComponent for Talker {
+    const NAME: &'static str = "talker";
     type Message = ();
-    type Signal = std::convert::Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
+    type Signal = ();
 
     fn manifest(&self) -> Manifest {
-        Manifest { requires: vec![Delivery::Reliable.capability()], ..Manifest::new("talker") }
+        Manifest { requires: vec![Delivery::Reliable.capability()], ..Manifest::new(Self::NAME) }
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
@@ -269,9 +255,8 @@ impl NetComponent for Talker {
     }
 }
 
-/// What is delivered on a channel that no component here has counts as
-/// handled: it once filled the backlog of unhandled bytes for good, and the
-/// node stopped acknowledging.
+/// Deliveries on a channel without a local component count as consumed.
+/// Regression test: they used to fill the backlog permanently, and the node stopped acknowledging.
 #[test]
 fn a_channel_that_a_node_lacks_does_not_stop_its_acknowledgements() {
     let nodes = start_together(vec![

@@ -2,10 +2,12 @@
 
 use super::node_log_disk::Small;
 use nodewright::error::Effect;
-use nodewright::node::{Batch, Documents, DocumentsHandle, Followed, Node, Running, start_together};
-use nodewright::protocol::replicated_log::Level;
+use nodewright::node::{CollectionEvent, Documents, DocumentsHandle, Node, Running, WriteBatch, start_together};
+use nodewright::protocol::replicated_log::Consistency;
 use nodewright::service::documents::query::{Filter, Patch, Sort};
-use nodewright::service::documents::{Change, Changed, Document, Find, IndexSpec, IndexState, Refusal, Write};
+use nodewright::service::documents::{
+    ChangeKind, Document, DocumentChange, Find, IndexSpec, IndexState, StoreError, Write,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -48,9 +50,9 @@ fn filter(value: serde_json::Value) -> Filter {
     Filter::parse(&value).expect("a filter")
 }
 
-/// Until the collection that was named is there.
+/// Waits until the configured collection exists.
 fn ready(node: &Running) -> DocumentsHandle {
-    let documents = node.documents().within(DEADLINE);
+    let documents = node.documents().timeout(DEADLINE);
     let end = Instant::now() + DEADLINE;
     while documents.collections().expect("it answers").value.collections.is_empty() {
         assert!(Instant::now() < end, "no collection: {:#?}", node.inspect());
@@ -60,7 +62,7 @@ fn ready(node: &Running) -> DocumentsHandle {
 }
 
 #[test]
-fn any_node_takes_what_all_show_and_the_next_life_of_all_has_it() {
+fn any_node_takes_what_all_show_and_the_next_incarnation_of_all_has_it() {
     let dirs = Directories::new();
     let nodes = group(&dirs);
     let all: Vec<DocumentsHandle> = nodes.iter().map(ready).collect();
@@ -71,25 +73,26 @@ fn any_node_takes_what_all_show_and_the_next_life_of_all_has_it() {
     assert_eq!((found.revision, found.document.value()["name"].as_str()), (ada.index, Some("Ada")));
     let patch = Patch::parse(&json!({"$inc": {"born": 1}})).expect("a patch");
     let stale = all[2].patch("people", &id, patch.clone(), Some(1)).expect_err("another revision");
-    assert_eq!((stale.effect(), stale.refusal().map(Refusal::code)), (Effect::NotDone, Some("revision")));
+    assert_eq!((stale.effect(), stale.refusal().map(StoreError::code)), (Effect::NotDone, Some("revision")));
     let patched = all[2].patch("people", &id, patch, Some(ada.index)).expect("as it was read");
-    let own = all[0].level(Level::AtLeast(patched.index)).get_with_revision("people", &id).expect("it answers");
+    let own =
+        all[0].consistency(Consistency::AtLeast(patched.index)).get_with_revision("people", &id).expect("it answers");
     assert_eq!(own.value.map(|found| found.revision), Some(patched.index), "it reads what it knows of");
 
     all[1].create_index("people", IndexSpec::over(["name"]).unique()).expect("new");
-    let mut batch = Batch::new();
+    let mut batch = WriteBatch::new();
     for n in 0..50 {
         let document = Document::new(&json!({"_id": format!("p{n:02}"), "name": format!("n{n}"), "born": 1900 + n}));
         batch.push("people", Write::Insert(document.expect("a document")));
     }
     assert_eq!(all[2].batch(batch).expect("all").value.len(), 50);
     let again = all[0].insert("people", json!({"name": "n7"})).expect_err("held");
-    assert_eq!(again.refusal().map(Refusal::code), Some("unique"));
+    assert_eq!(again.refusal().map(StoreError::code), Some("unique"));
     let born = filter(json!({"born": {"$gte": 1940}}));
     let find = Find::matching(born.clone()).sorted(Sort::parse(&json!(["-born"])).expect("a sort")).limit(4);
     let first = all[1].find("people", find.clone()).expect("it answers").value;
     assert_eq!(all[0].delete_where("people", born).expect("done").value.deleted, 10);
-    let second = all[1].find("people", find.after(first.cursor.expect("more"))).expect("pinned").value;
+    let second = all[1].find("people", find.resume_at(first.cursor.expect("more"))).expect("pinned").value;
     assert_eq!((first.documents[0].id.as_str(), second.documents[0].id.as_str()), ("p49", "p45"));
 
     let once = all[0].key(77).insert("people", json!({"name": "Eve"})).expect("new");
@@ -119,34 +122,34 @@ fn a_follower_hears_everything_once_and_goes_on_at_another_node() {
         all[0].insert("people", json!({"_id": format!("a{n}")})).expect("new");
     }
     let mut follow = all[1].follow("people", None);
-    let Some(Followed::State { documents, last: true, .. }) = follow.next().expect("it answers") else {
+    let Some(CollectionEvent::State { documents, last: true, .. }) = follow.next().expect("it answers") else {
         panic!("the state comes first");
     };
     assert_eq!(documents.len(), 5);
-    let mut heard: Vec<Change> = Vec::new();
+    let mut heard: Vec<DocumentChange> = Vec::new();
     for n in 0..20 {
         all[n % 3].insert("people", json!({"_id": format!("b{n:02}")})).expect("new");
         if n == 10 {
             follow = all[2].follow("people", follow.token());
         }
         if n % 4 == 0
-            && let Some(Followed::Changes { changes, .. }) = follow.next().expect("it answers")
+            && let Some(CollectionEvent::Changes { changes, .. }) = follow.next().expect("it answers")
         {
             heard.extend(changes);
         }
     }
     while heard.len() < 20 {
         match follow.next().expect("it answers") {
-            Some(Followed::Changes { changes, .. }) => heard.extend(changes),
+            Some(CollectionEvent::Changes { changes, .. }) => heard.extend(changes),
             other => panic!("{other:?}"),
         }
     }
     let ids = heard.iter().map(|change| match &change.what {
-        Changed::Put(id, _) => id.as_str(),
+        ChangeKind::Put(id, _) => id.as_str(),
         other => panic!("{other:?}"),
     });
     assert_eq!(ids.collect::<Vec<_>>(), (0..20).map(|n| format!("b{n:02}")).collect::<Vec<_>>());
-    let mut brief = all[2].within(Duration::from_millis(300)).follow("people", follow.token());
+    let mut brief = all[2].timeout(Duration::from_millis(300)).follow("people", follow.token());
     assert_eq!(brief.next().expect("it answers"), None);
     nodes.iter().for_each(Running::stop);
 }
@@ -157,14 +160,14 @@ fn a_minority_says_what_it_cannot_do_and_shows_what_it_has() {
     let nodes = group(&dirs);
     let all: Vec<DocumentsHandle> = nodes.iter().map(ready).collect();
     let written = all[0].insert("people", json!({"_id": "a"})).expect("new");
-    all[2].level(Level::AtLeast(written.index)).get_with_revision("people", "a").expect("it is there too");
+    all[2].consistency(Consistency::AtLeast(written.index)).get_with_revision("people", "a").expect("it is there too");
     nodes[0].stop();
     nodes[1].stop();
-    let minority = all[2].within(Duration::from_secs(2));
+    let minority = all[2].timeout(Duration::from_secs(2));
     let refused = minority.insert("people", json!({"_id": "b"})).expect_err("no majority");
     assert_ne!(refused.effect(), Effect::Done, "{refused}");
     minority.get_with_revision("people", "a").expect_err("no majority");
-    let stale = minority.level(Level::Stale).get_with_revision("people", "a").expect("what it has").value;
+    let stale = minority.consistency(Consistency::Stale).get_with_revision("people", "a").expect("what it has").value;
     assert_eq!(stale.map(|found| found.revision), Some(written.index));
     nodes[2].stop();
 }
@@ -173,14 +176,14 @@ fn a_minority_says_what_it_cannot_do_and_shows_what_it_has() {
 fn a_single_node_needs_no_set_up_and_what_is_wrong_is_said_with_the_line_that_mends_it() {
     let dirs = Directories::new();
     let node = Node::new("alpha", 0, 5).has_documents(dirs.0.join("one")).start().expect("it starts");
-    let documents = node.documents().within(DEADLINE);
+    let documents = node.documents().timeout(DEADLINE);
     documents.create_collection("people").expect("new");
     documents.insert("people", json!({"_id": "a"})).expect("new");
     assert_eq!(documents.count("people", Filter::default()).expect("it answers").value, 1);
     let missing = documents.insert("others", json!({})).expect_err("unknown");
-    assert_eq!(missing.refusal(), Some(&Refusal::NoCollection("others".into())));
+    assert_eq!(missing.refusal(), Some(&StoreError::NoCollection("others".into())));
     let long = documents.insert("people", json!({"text": "x".repeat(600 << 10)})).expect_err("too long");
-    assert_eq!(long.refusal().map(Refusal::code), Some("document"));
+    assert_eq!(long.refusal().map(StoreError::code), Some("document"));
     let plan = node.plan().to_string();
     assert!(plan.contains("documents"), "{plan}");
     node.stop();
@@ -189,13 +192,13 @@ fn a_single_node_needs_no_set_up_and_what_is_wrong_is_said_with_the_line_that_me
     let missing = without.documents().create_collection("people").expect_err("there is none").to_string();
     assert!(missing.contains("add it with .has_documents(\"data\")"), "{missing}");
     without.stop();
-    for (documents, mend) in [
+    for (documents, fix) in [
         (Documents::from("data").collections(["a b"]), "collections([\"people\"])"),
         (Documents::from("data").bytes_max(7), "bytes_max(1 << 30)"),
     ] {
         let plan = Node::new("alpha", 0, 5).has_documents(documents).plan();
         let report = plan.expect_err("a fault").to_string();
-        assert!(report.contains(mend), "{report}");
+        assert!(report.contains(fix), "{report}");
     }
 }
 
@@ -208,14 +211,14 @@ fn reads_continue_on_a_full_disk_and_writes_do_when_there_is_room() {
         return;
     };
     let node = Node::new("alpha", 0, 5).has_documents(people(&dir)).start().expect("it starts");
-    let (documents, life) = (ready(&node), node.life());
+    let (documents, incarnation) = (ready(&node), node.incarnation());
     let write = |n: usize, within: u64| {
         let document = json!({"_id": format!("{n:03}"), "text": "x".repeat(50_000)});
-        documents.within(Duration::from_secs(within)).insert("people", document)
+        documents.timeout(Duration::from_secs(within)).insert("people", document)
     };
     let written = (0..1000).take_while(|n| write(*n, 5).is_ok()).count();
     assert!((100..1000).contains(&written), "a disk of 17 MiB takes {written} documents of 50 kB");
-    // far longer than a node needs to give up that restarts at every failed write
+    // A node that restarted after every failed write would give up long before this loop ends.
     for n in 0..8 {
         write(written + 1 + n, 2).expect_err("the disk is full");
         let found =
@@ -223,18 +226,18 @@ fn reads_continue_on_a_full_disk_and_writes_do_when_there_is_room() {
         assert_eq!(found.id, "007");
         assert!(documents.count("people", filter(json!({"_id": {"$lt": "010"}}))).is_ok_and(|got| got.value == 10));
     }
-    assert_eq!(node.life(), life, "the node has not restarted");
+    assert_eq!(node.incarnation(), incarnation, "the node has not restarted");
     node.stop();
-    // a start needs a little room, and none for another segment of the log
+    // Leave enough space for a start, but too little for another log segment.
     small.grow("17600k");
     let node = Node::new("alpha", 0, 5).has_documents(&dir).start().expect("it starts");
-    let (documents, life) = (node.documents().within(DEADLINE), node.life());
+    let (documents, incarnation) = (node.documents().timeout(DEADLINE), node.incarnation());
     for _ in 0..4 {
         assert!(documents.get_with_revision("people", "007").expect("reads continue").value.is_some());
         let large = json!({"text": "x".repeat(300_000)});
-        documents.within(Duration::from_secs(2)).insert("people", large).expect_err("the disk is full");
+        documents.timeout(Duration::from_secs(2)).insert("people", large).expect_err("the disk is full");
     }
-    assert_eq!(node.life(), life, "the node has not restarted");
+    assert_eq!(node.incarnation(), incarnation, "the node has not restarted");
     small.grow("200m");
     documents.insert("people", json!({"_id": "more"})).expect("there is room again");
     node.stop();
@@ -251,12 +254,12 @@ fn person(id: usize) -> Person {
     Person { id: format!("p{id}"), born: 1900 + id as u32 }
 }
 
-/// No wait between the start and the first write: the first call is what this test checks.
+/// The first write follows the start immediately, because the test checks exactly that call.
 #[test]
 fn collections_of_the_builder_can_be_used_at_once_with_types_of_the_program() {
     let dirs = Directories::new();
     let nodes = group(&dirs);
-    let documents = nodes[1].documents().within(DEADLINE);
+    let documents = nodes[1].documents().timeout(DEADLINE);
     assert_eq!(documents.get::<Person>("people", "p1").expect("the collection exists"), None);
     let mut changes = documents.changes("people").expect("it answers");
     for n in 0..5 {
@@ -269,24 +272,24 @@ fn collections_of_the_builder_can_be_used_at_once_with_types_of_the_program() {
     let wrong = documents.get::<Vec<u32>>("people", "p1").expect_err("a person is no list").to_string();
     assert!(wrong.contains("document 'p1' is no"), "{wrong}");
 
-    let pages = nodes[2].documents().within(DEADLINE).iter::<Person>("people", Find::all().limit(2));
+    let pages = nodes[2].documents().timeout(DEADLINE).iter::<Person>("people", Find::all().limit(2));
     let all: Vec<Person> = pages.map(|person| person.expect("it answers")).collect();
     assert_eq!(all, [person(0), changed.clone(), person(2), person(3), person(4), person(5)]);
 
     let seen: Vec<String> = changes.by_ref().take(7).map(|change| id_of(change.expect("no error"))).collect();
     assert_eq!(seen, ["p0", "p1", "p2", "p3", "p4", "p1", "p5"]);
-    assert_eq!(changes.next_within(Duration::from_millis(50)), None, "there is no other change");
-    nodes[0].documents().within(DEADLINE).delete("people", "p0", None).expect("done");
-    let deleted = changes.next_within(DEADLINE).expect("in time").expect("no error");
-    assert_eq!(deleted.what, Changed::Deleted("p0".into()));
+    assert_eq!(changes.next_timeout(Duration::from_millis(50)), None, "there is no other change");
+    nodes[0].documents().timeout(DEADLINE).delete("people", "p0", None).expect("done");
+    let deleted = changes.next_timeout(DEADLINE).expect("in time").expect("no error");
+    assert_eq!(deleted.what, ChangeKind::Deleted("p0".into()));
     nodes.iter().for_each(Running::stop);
     assert_eq!(changes.next(), None, "the node has stopped");
 }
 
-fn id_of(change: Change) -> String {
+fn id_of(change: DocumentChange) -> String {
     match change.what {
-        Changed::Put(id, _) | Changed::Deleted(id) => id,
-        Changed::Dropped => panic!("the collection was dropped"),
+        ChangeKind::Put(id, _) | ChangeKind::Deleted(id) => id,
+        ChangeKind::Dropped => panic!("the collection was dropped"),
     }
 }
 
@@ -298,7 +301,7 @@ fn a_minority_says_which_collections_it_could_not_create() {
         .has_documents(Documents::from(dirs.0.join("alpha")).collections(["people"]))
         .start()
         .expect("it starts");
-    let error = node.documents().within(Duration::from_secs(1)).insert("people", person(1)).expect_err("no majority");
+    let error = node.documents().timeout(Duration::from_secs(1)).insert("people", person(1)).expect_err("no majority");
     assert_eq!(error.effect(), Effect::NotDone);
     assert!(error.to_string().contains("people"), "{error}");
     node.stop();

@@ -3,7 +3,7 @@
 use super::node_api::{DEADLINE, Mesh, eventually};
 use nodewright::id::NodeId;
 use nodewright::node::{LeaderElection, Node, Running, start_together};
-use nodewright::protocol::election::{By, LeaderElected};
+use nodewright::protocol::election::{LeaderElected, RankBy};
 use nodewright::sim::World;
 use std::sync::mpsc::channel;
 use std::time::Duration;
@@ -22,7 +22,7 @@ fn elected_in_calm(names: &[&str], node: impl Fn(&str) -> Node) -> String {
 
 #[test]
 fn the_highest_name_leads_and_not_the_highest_hash() {
-    let by_id = |name: &str| Node::new(name, 0, 5).has_election(By::Id).take();
+    let by_id = |name: &str| Node::new(name, 0, 5).has_election(RankBy::Id).take();
     let hash = |name| NodeId::from_name(name);
     assert!(hash("beta") > hash("gamma"), "otherwise this test shows nothing");
     assert_eq!(elected_in_calm(&["alpha", "beta", "gamma"], by_id), "gamma");
@@ -42,7 +42,7 @@ fn a_program_asks_who_leads_also_in_a_callback() {
         let sender = sender.clone();
         Node::new(name, 0, 3)
             .has_failure_detector(Duration::from_millis(1000), Duration::from_millis(100))
-            .has_election(LeaderElection::from(By::Id).timeout(timeout))
+            .has_election(LeaderElection::from(RankBy::Id).timeout(timeout))
             .on_event(move |elected: &LeaderElected| drop(sender.send((name, elected.name.to_string()))))
             .take()
     });

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 const DEADLINE: Duration = Duration::from_secs(60);
 const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
 
-/// What a node is handed.
+/// The messages that a node has delivered.
 pub type Heard = Arc<Mutex<Vec<String>>>;
 
 /// Directories for one group, removed afterwards.
@@ -25,7 +25,7 @@ impl Directories {
         Directories(dir)
     }
 
-    /// Where they are.
+    /// Returns the common parent directory.
     pub fn path(&self) -> &std::path::Path {
         &self.0
     }
@@ -37,7 +37,7 @@ impl Drop for Directories {
     }
 }
 
-/// A group in these directories, and what each node is handed.
+/// Starts a group in these directories. Also returns each node's delivered messages.
 pub fn group(dirs: &Directories) -> (Vec<Running>, Vec<Heard>) {
     let heard: Vec<Heard> = NAMES.map(|_| Heard::default()).to_vec();
     let nodes = NAMES.iter().zip(&heard).map(|(name, heard)| {
@@ -52,7 +52,7 @@ pub fn group(dirs: &Directories) -> (Vec<Running>, Vec<Heard>) {
     (start_together(nodes).expect("they start"), heard)
 }
 
-/// Waits until so much came.
+/// Waits until `count` messages were delivered.
 pub fn wait_for(heard: &Heard, count: usize, nodes: &[Running]) -> Vec<String> {
     let end = Instant::now() + DEADLINE;
     loop {
@@ -67,7 +67,7 @@ pub fn wait_for(heard: &Heard, count: usize, nodes: &[Running]) -> Vec<String> {
 }
 
 #[test]
-fn broadcasts_come_in_one_order_and_again_in_the_next_life_of_all() {
+fn broadcasts_come_in_one_order_and_again_in_the_next_incarnation_of_all() {
     let dirs = Directories::new();
     let (nodes, heard) = group(&dirs);
     let mut receipts = Vec::new();
@@ -108,7 +108,7 @@ fn a_leader_that_is_removed_hands_over_and_its_node_returns_as_another_replica()
     };
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     let other = &nodes[others[0]];
-    other.log_remove(nodes[leader].life().node, DEADLINE).expect("removed");
+    other.log_remove(nodes[leader].incarnation().node, DEADLINE).expect("removed");
     other.broadcast(Delivery::Total, "without it").expect("composed").wait(DEADLINE).expect("delivered");
     for at in others {
         assert_eq!(wait_for(&heard[at], 2, &nodes), ["with it", "without it"]);

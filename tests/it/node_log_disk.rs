@@ -1,18 +1,17 @@
-//! What a person, or a disk, does to the directory of a replicated log: each is
-//! recognised, told in a line that says what to do, and costs nothing that was
-//! acknowledged.
+//! Damage to a replicated log's directory, caused by an operator or a disk. Each case must be detected and reported
+//! with a remedy, without losing acknowledged data.
 
 use super::node_log::{Directories, Heard, group, wait_for};
 use nodewright::node::{MessageType, Node, Running};
 use nodewright::protocol::delivery::Delivery;
-use nodewright::protocol::replicated_log::Status;
+use nodewright::protocol::replicated_log::ReplicaStatus;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A group of one node, and what it is handed.
+/// Starts a single-node group. Also returns its delivered messages.
 fn alone(dir: &Path) -> (Running, Heard) {
     let heard = Heard::default();
     let told = heard.clone();
@@ -27,7 +26,7 @@ fn broadcast(node: &Running, body: &str) {
     node.broadcast(Delivery::Total, body).expect("composed").wait(DEADLINE).expect("delivered");
 }
 
-fn until(node: &Running, wanted: impl Fn(&Status) -> bool) -> Status {
+fn until(node: &Running, wanted: impl Fn(&ReplicaStatus) -> bool) -> ReplicaStatus {
     let end = Instant::now() + DEADLINE;
     loop {
         let status = node.log_status();
@@ -39,7 +38,7 @@ fn until(node: &Running, wanted: impl Fn(&Status) -> bool) -> Status {
     }
 }
 
-/// Why it does not serve.
+/// Waits until the replica is disabled, and returns the reason.
 fn refusal(node: &Running) -> String {
     until(node, |status| status.unusable.is_some()).unusable.expect("just seen")
 }
@@ -54,7 +53,7 @@ fn segment(dir: &Path) -> PathBuf {
     files.map(|entry| entry.expect("readable").path()).max().expect("with a segment")
 }
 
-/// A directory in which a node alone kept two messages.
+/// Returns a directory in which a single node has stored two messages.
 fn kept() -> (Directories, PathBuf) {
     let dirs = Directories::new();
     let dir = dirs.path().join("alpha");
@@ -98,7 +97,7 @@ fn a_wiped_directory_is_another_replica_and_gets_everything_again() {
     nodes.iter().for_each(Running::stop);
     std::fs::remove_dir_all(dirs.path().join("beta")).expect("removed");
     let (nodes, _) = group(&dirs);
-    let votes = |status: &Status| status.voters.iter().any(|voter| voter.replica == status.replica);
+    let votes = |status: &ReplicaStatus| status.voters.iter().any(|voter| voter.replica == status.replica);
     let after = until(&nodes[1], |status| status.replica != 0 && votes(status));
     assert_ne!(after.replica, before);
     assert!(after.voters.iter().all(|voter| voter.replica != before), "its old place is taken: {after:?}");
@@ -145,7 +144,7 @@ fn a_torn_tail_is_cut_off_and_what_was_acknowledged_is_there() {
     let segment = segment(&dir);
     let mut bytes = std::fs::read(&segment).expect("read");
     let end = bytes.iter().rposition(|byte| *byte != 0).expect("records") + 16;
-    bytes[end..end + 300].fill(0xa5); // the rests of a write that was cut off
+    bytes[end..end + 300].fill(0xa5); // remains of a torn write
     std::fs::write(&segment, bytes).expect("written");
     let (node, heard) = alone(&dir);
     assert_eq!(wait_for(&heard, 2, &[]), ["one", "two"]);

@@ -1,4 +1,4 @@
-//! What a receipt says of a broadcast that makes no progress.
+//! Tests the receipts of broadcasts that make no progress.
 
 use super::node_api::{DEADLINE, Mesh, eventually, mesh, minority};
 use nodewright::error::CallError;
@@ -18,7 +18,7 @@ fn a_broadcast_without_a_majority_says_so_and_has_an_id() {
     let Err(CallError::Waiting { reason, .. }) = outcome else { panic!("{outcome:?}") };
     assert!(reason.contains("no majority is connected: 1 of 2 voters store it (this node), 2 are needed"), "{reason}");
     let id = receipt.id().expect("it was broadcast");
-    assert_eq!(id.origin, node.life());
+    assert_eq!(id.origin, node.incarnation());
     let explained = node.explain(id);
     assert!(explained.contains("no majority is connected"), "{explained}");
     let next = node.broadcast(Delivery::Uniform, "next").expect("sent");

@@ -68,7 +68,7 @@ fn an_answer_after_the_node_has_stopped_is_refused() {
     eventually("the reply is refused", || message.reply("too late") == Err(SendError::Stopping));
 }
 
-/// What a callback learns that waits for messages which only itself could handle.
+/// A callback gets an error if it waits for messages that only its own thread could handle.
 #[test]
 fn a_callback_that_waits_for_its_own_answer_is_refused_and_does_not_hang() {
     let handle = Arc::new(OnceLock::<Running>::new());
@@ -85,7 +85,7 @@ fn a_callback_that_waits_for_its_own_answer_is_refused_and_does_not_hang() {
     handle.set(node.0[0].clone()).expect("set once");
     node.0[0].broadcast(Delivery::BestEffort, "hello").expect("sent");
     let (waited, called) = receiver.recv_timeout(DEADLINE).expect("the callback returns");
-    let refused_or_done = waited.is_ok() || matches!(waited, Err(CallError::Refused(_)));
+    let refused_or_done = waited.is_ok() || matches!(waited, Err(CallError::Waiting { .. }));
     assert!(refused_or_done && matches!(called, Err(CallError::Refused(_))), "{waited:?} {called:?}");
 }
 
@@ -108,12 +108,12 @@ fn one_event_lists_all_nodes_that_are_online() {
     });
     let lists = mesh.0[0].events::<Online>();
     let until = |wanted: &str| {
-        let found = std::iter::from_fn(|| lists.next_within(DEADLINE)).find(|online| online.to_string() == wanted);
+        let found = std::iter::from_fn(|| lists.next_timeout(DEADLINE)).find(|online| online.to_string() == wanted);
         assert!(found.is_some(), "no list is '{wanted}'");
     };
     until("alpha, beta, gamma");
     mesh.0[2].stop();
     until("alpha, beta");
-    let late = mesh.0[0].events::<Online>().next_within(DEADLINE).expect("the last list is retained");
+    let late = mesh.0[0].events::<Online>().next_timeout(DEADLINE).expect("the last list is retained");
     assert_eq!(late.names().collect::<Vec<_>>(), ["alpha", "beta"]);
 }

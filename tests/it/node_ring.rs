@@ -1,7 +1,7 @@
 //! The ring's file store in a program, without the text protocol.
 
 use nodewright::node::{Node, RingError, Running};
-use nodewright::service::ring::text::reply::Code;
+use nodewright::service::ring::text::reply::ErrorCode;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -58,7 +58,7 @@ fn a_program_stores_reads_lists_and_deletes_files() {
     let deletion = ring.delete("a b").expect("deleted");
     assert!(deletion > stored.version, "versions rise");
     let missing = ring.pull("a b").expect_err("deleted");
-    assert!(matches!(missing, RingError::Refused(error) if error.code == Some(Code::NotFound)));
+    assert!(matches!(missing, RingError::Refused(error) if error.code == Some(ErrorCode::NotFound)));
     assert!(ring.undo("a b").expect("brought back") > deletion);
     let large = vec![7; (64 << 20) + 1];
     ring.push("large", large).expect("stored");

@@ -1,5 +1,5 @@
-//! The voters of a delivery change as entries of the replicated log, on threads, TCP and
-//! files: a node that nobody's list has joins, broadcasts and delivers, and another goes.
+//! Voter set changes through the replicated log, with real threads, TCP and files.
+//! A new node joins, broadcasts and delivers, and another node leaves.
 
 use crate::node_log::Directories;
 use nodewright::node::{MessageType, Node, Running, start_together};
@@ -45,7 +45,7 @@ fn joined_by(nodes: &[&Running], voters: usize) {
     });
 }
 
-fn hears(heard: &Heard, body: &str) -> bool {
+fn subscriptions(heard: &Heard, body: &str) -> bool {
     heard.lock().expect("no callback panics").iter().any(|it| it == body)
 }
 
@@ -58,27 +58,27 @@ fn a_node_that_joins_the_log_votes_in_deliveries_and_one_that_is_removed_does_no
     let nodes = start_together(first).expect("they start");
     nodes[0].broadcast(VIA, "of three").expect("composed").wait(DEADLINE).expect("delivered");
 
-    let sponsor = nodes[0].local_addr().expect("it listens").to_string();
-    let delta = member("delta", &dirs, &heard[3]).joins([sponsor.as_str()]).start().expect("it starts");
+    let sync_source = nodes[0].local_addr().expect("it listens").to_string();
+    let delta = member("delta", &dirs, &heard[3]).join([sync_source.as_str()]).start().expect("it starts");
     let all: Vec<&Running> = nodes.iter().chain([&delta]).collect();
     joined_by(&all, 4);
-    let view = delta.events::<View>().next_within(DEADLINE).expect("retained");
+    let view = delta.events::<View>().next_timeout(DEADLINE).expect("retained");
     assert_eq!(view.configured, 4, "{view:?}");
     delta.broadcast(VIA, "of the fourth").expect("composed").wait(DEADLINE).expect("delivered");
     nodes[1].broadcast(VIA, "to the fourth").expect("composed").wait(DEADLINE).expect("delivered");
     for body in ["of the fourth", "to the fourth"] {
-        wait_for(&all, body, || heard.iter().all(|heard| hears(heard, body)));
+        wait_for(&all, body, || heard.iter().all(|heard| subscriptions(heard, body)));
     }
 
-    nodes[1].log_remove(nodes[2].life().node, DEADLINE).expect("removed");
+    nodes[1].log_remove(nodes[2].incarnation().node, DEADLINE).expect("removed");
     joined_by(&[&nodes[0], &nodes[1], &delta], 3);
     nodes[0].broadcast(VIA, "without gamma").expect("composed").wait(DEADLINE).expect("delivered");
     for at in [0, 1, 3] {
-        wait_for(&all, "without gamma", || hears(&heard[at], "without gamma"));
+        wait_for(&all, "without gamma", || subscriptions(&heard[at], "without gamma"));
     }
     wait_for(&all, "gamma knows", || row(&nodes[2], "joined").ends_with("does not vote"));
     let refused = nodes[2].broadcast(VIA, "of gamma").map(|receipt| receipt.wait(DEADLINE));
     assert!(matches!(refused, Ok(Err(_))), "{refused:?}");
-    assert!(!hears(&heard[2], "without gamma"));
+    assert!(!subscriptions(&heard[2], "without gamma"));
     all.iter().for_each(|node| node.stop());
 }

@@ -1,5 +1,5 @@
-//! Keys pinned to names, over real sockets: the right key is let in, another
-//! one under the name is refused, counted and named.
+//! Tests key pinning over real sockets. The pinned key is accepted.
+//! A different key for the same name is rejected, counted and reported.
 
 use crate::node_api::{Mesh, collect, eventually, texts};
 use nodewright::node::{MessageType, Node, StartError, start_together};
@@ -16,7 +16,7 @@ struct Keys {
 
 impl Drop for Keys {
     fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.dir); // only untidy if it stays
+        let _ = std::fs::remove_dir_all(&self.dir); // leftovers are harmless
     }
 }
 
@@ -34,7 +34,7 @@ impl Keys {
         self.dir.join(file).display().to_string()
     }
 
-    /// Makes a key file: its public half.
+    /// Creates a key file and returns the public key.
     fn make(&self, file: &str) -> String {
         let keys = KeyPair::generate().expect("random");
         keys.create(&self.dir.join(file)).expect("a new file");
@@ -70,7 +70,7 @@ fn another_key_under_a_pinned_name_or_its_id_is_refused_and_named() {
     keys.make("other");
     let impostors = [
         Node::new("beta", 0, 1),
-        // its id is what peers know a node by
+        // Peers identify a node by its id.
         Node::new("zeta", 0, 1).id(nodewright::id::NodeId::from_name("beta")).take(),
     ];
     for mut impostor in impostors {
@@ -106,7 +106,7 @@ fn all_that_is_wrong_with_pins_is_in_one_report() {
     for expected in [
         &format!(".pin_key(\"alpha\", \"{other}\"): this node's own key is {own}"),
         &format!(".pin_key(\"beta\", \"{own}\"): this name is pinned already"),
-        ".pin_key(\"bta\", ..): nobody has this name: the peers are alpha, beta",
+        ".pin_key(\"bta\", ..): no peer has this name: the peers are alpha, beta",
         ".pin_key(\"two words\", \"nwp1-short\"): the name has blanks",
         ".pin_key(\"two words\", \"nwp1-short\"): the text: this is a damaged key",
         ".window_bytes(1): at least 65536 is needed",
@@ -114,8 +114,8 @@ fn all_that_is_wrong_with_pins_is_in_one_report() {
         assert!(text.contains(expected), "'{expected}' is not said:\n{text}");
     }
     let mute = Node::new("alpha", 0, 1).pin_key("beta", &own).plan().expect_err("no secret").to_string();
-    assert!(mute.contains(".pin_key(..): keys mean nothing without a secret"), "{mute}");
-    // where an address stands without its name, nobody knows who is meant
+    assert!(mute.contains(".pin_key(..): keys have no effect without a secret"), "{mute}");
+    // An address without a name could belong to any node.
     let mut listed = Node::new("alpha", 0, 1);
     listed.secret(keys.secret.clone()).has_peers(["127.0.0.1:2"]);
     assert!(listed.pin_key("beta", &own).plan().is_ok());

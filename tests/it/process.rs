@@ -1,5 +1,4 @@
-//! A node as a process of its own, run by the built command: what it prints,
-//! and what it logs.
+//! Runs a node as a child process and captures its output and log.
 
 use serde_json::Value;
 use socket2::{Domain, Socket, Type};
@@ -12,8 +11,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A port of the system's choice, bound and not listened on: only who asks for
-/// exactly this one gets it.
+/// Reserves a system-assigned port by binding it without listening. Only an explicit bind can reuse the port.
 pub(crate) struct Port {
     pub(crate) address: SocketAddr,
     _socket: Socket,
@@ -49,8 +47,8 @@ impl Process {
         Self::spawn(Self::command(args).stdin(Stdio::null()))
     }
 
-    /// One that takes orders, with these variables. Dies with the thread that
-    /// started it.
+    /// Starts a node that accepts commands on standard input, with the given environment variables.
+    /// The process dies with the thread that started it.
     pub(crate) fn supervised(args: &[&str], variables: &[(&str, &str)]) -> Process {
         let mut command = Self::command(args);
         Self::spawn(command.arg("--supervised").stdin(Stdio::piped()).envs(variables.iter().copied()))
@@ -70,7 +68,7 @@ impl Process {
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                 if let Ok(line) = serde_json::from_str(&line) {
-                    let _ = sender.send(line); // nobody reads on once the test is over
+                    let _ = sender.send(line); // the receiver is gone after the test
                 }
             }
         });
@@ -84,7 +82,7 @@ impl Process {
         Process { child, orders, lines, log }
     }
 
-    /// Reads what it prints until a line is as wanted.
+    /// Reads output lines until a line satisfies `holds`.
     #[track_caller]
     pub(crate) fn wait_for(&self, what: &str, mut holds: impl FnMut(&Value) -> bool) {
         let deadline = Instant::now() + DEADLINE;
@@ -98,23 +96,23 @@ impl Process {
         }
     }
 
-    /// Waits until it joined, suspected or restored that peer.
+    /// Waits until the node reports the state `standing` for `peer`.
     #[track_caller]
     pub(crate) fn wait_for_peer(&self, peer: &str, standing: &str) {
         self.wait_for(&format!("{peer} {standing}"), |line| line["peer"] == peer && line["standing"] == standing);
     }
 
-    /// What it logged so far.
+    /// Returns the node's log so far.
     pub(crate) fn log(&self) -> String {
         self.log.lock().expect("no panic").clone()
     }
 
-    /// What it printed since this was last asked.
+    /// Returns the output lines that have not been read yet.
     pub(crate) fn printed(&self) -> impl Iterator<Item = Value> {
         self.lines.try_iter()
     }
 
-    /// Gives a supervised node an order.
+    /// Sends a command to a supervised node.
     pub(crate) fn order(&mut self, order: &str) {
         let orders = self.orders.as_mut().expect("it is supervised");
         writeln!(orders, "{order}").unwrap_or_else(|error| panic!("it is gone: {error}\n{}", self.log()));

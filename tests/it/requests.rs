@@ -1,29 +1,29 @@
-//! Requests in the simulator: whatever happens, an answer comes, it tells the
-//! truth, and nothing is done twice.
+//! Tests requests in the simulator. Despite faults, each request gets a correct outcome and runs at most once.
 
 use bytes::Bytes;
 use nodewright::component::{
-    self, Answers, AnyCall, Call, Context, Factory, Input, Manifest, NetComponent, Role, Stack,
+    self, Answers, AnyCall, Call, ComponentStack, Context, Factory, Input, Manifest, NetComponent, RestartPolicy,
 };
 use nodewright::error::{CallError, Fault};
 use nodewright::id::Kind;
 use nodewright::protocol::failure_detector::{self, Detector};
 use nodewright::protocol::membership::{self, Membership};
-use nodewright::protocol::request::{Ask, Config, Peer, Reply, Request, Requests, Route};
-use nodewright::sim::{Faults, NodeIndex, Pending, World};
+use nodewright::protocol::request::{
+    ComponentRoute, Config, HandlerReply, OutgoingRequest, Request, RequestTarget, Requests,
+};
+use nodewright::sim::{CallTicket, FaultPlan, NodeIndex, World};
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Bodies of the requests that were carried out, wherever. A lock, because a
-/// handler is shared by all lives of all nodes here; a world has one thread.
+/// Counts how often each request body was executed. A world has one thread,
+/// but the lock is needed because all incarnations of all nodes share the handler.
 type Done = Arc<Mutex<BTreeMap<Bytes, u32>>>;
 
-fn carry_out(done: &Done, request: &Request) -> Reply {
+fn carry_out(done: &Done, request: &Request) -> HandlerReply {
     let mut done = done.lock().expect("no handler panics");
     *done.entry(request.body.clone()).or_insert(0) += 1;
-    Reply::Done(request.body.clone())
+    HandlerReply::Done(request.body.clone())
 }
 
 /// A component that takes its time: it answers in the order of asking, 20 ms
@@ -37,7 +37,7 @@ struct Serve(Request);
 
 impl Call for Serve {
     type To = Slow;
-    type Reply = Reply;
+    type Reply = HandlerReply;
     type Error = CallError;
 }
 
@@ -53,17 +53,14 @@ impl Answers<Serve> for Slow {
 impl NetComponent for Slow {
     const NAME: &'static str = "slow";
     type Message = ();
-    type Signal = std::convert::Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
+    type Signal = ();
 
     fn manifest(&self) -> Manifest {
-        Manifest { role: Role::Leaf, ..Manifest::new("slow") }
+        Manifest { restart_policy: RestartPolicy::RestartComponent, ..Manifest::new("slow") }
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        if let Input::Timer(()) = input {
+        if let Input::Signal(()) = input {
             if let Some((request, reply)) = self.waiting.pop_front() {
                 let done = carry_out(&self.done, &request);
                 reply.send(Ok(done), cx);
@@ -76,14 +73,14 @@ impl NetComponent for Slow {
     }
 }
 
-fn stack(done: &Done) -> Stack {
+fn stack(done: &Done) -> ComponentStack {
     let (in_place, slow) = (done.clone(), done.clone());
-    let route = Route { component: Kind::of("slow"), wrap: |request| AnyCall::new(Serve(request)) };
+    let route = ComponentRoute { component: Kind::of("slow"), wrap: |request| AnyCall::new(Serve(request)) };
     let config = Config::default()
-        .respond("fast", move |request| carry_out(&in_place, request))
-        .respond("deny", |_| Reply::Refused("never".into()))
-        .route("slow", route);
-    Stack {
+        .handle_inline("fast", move |request| carry_out(&in_place, request))
+        .handle_inline("deny", |_| HandlerReply::Refused("never".into()))
+        .handle_by_component("slow", route);
+    ComponentStack {
         factories: vec![
             Factory::new(|| Detector::new(failure_detector::Config::default())),
             Factory::new(|| Membership::new(membership::Config::new(Duration::from_secs(2)))),
@@ -100,9 +97,16 @@ fn world(seed: u64) -> (World, Vec<NodeIndex>, Done) {
     (world, nodes.to_vec(), done)
 }
 
-fn ask(world: &mut World, from: NodeIndex, to: NodeIndex, name: &str, body: Bytes, within: Duration) -> Pending<Ask> {
-    let to = Peer::Node(world.life(to).node);
-    let ask = Ask { to, name: name.into(), version: 1, params: vec![], body };
+fn ask(
+    world: &mut World,
+    from: NodeIndex,
+    to: NodeIndex,
+    name: &str,
+    body: Bytes,
+    within: Duration,
+) -> CallTicket<OutgoingRequest> {
+    let to = RequestTarget::Node(world.incarnation(to).node);
+    let ask = OutgoingRequest { to, name: name.into(), version: 1, params: vec![], body };
     world.call_later(from, ask, within)
 }
 
@@ -123,7 +127,7 @@ fn a_request_is_answered_within_a_round_trip() {
 }
 
 #[test]
-fn a_request_to_the_dead_is_answered_at_its_deadline_or_at_the_end_of_the_life() {
+fn a_request_to_the_dead_is_answered_at_its_deadline_or_at_the_end_of_the_incarnation() {
     let (mut world, nodes, done) = world(2);
     world.run_for(Duration::from_secs(1));
     world.crash(nodes[1]);
@@ -132,18 +136,18 @@ fn a_request_to_the_dead_is_answered_at_its_deadline_or_at_the_end_of_the_life()
     world.run_for(Duration::from_millis(501));
     assert!(matches!(world.outcome(&short), Some(Err(CallError::TimedOut(_)))));
     world.run_for(Duration::from_secs(10));
-    assert!(matches!(world.outcome(&long), Some(Err(CallError::Ended(_)))));
+    assert!(matches!(world.outcome(&long), Some(Err(CallError::PeerGone(_)))));
     world.restart(nodes[1], false);
     world.run_for(Duration::from_secs(10));
     assert!(done.lock().expect("one thread").is_empty(), "what was asked of the old life is not done by the new one");
 }
 
-/// What came of the requests of one world, by name of the outcome.
+/// Runs requests in a world with faults, and counts their outcomes in `totals`.
 fn chaos(seed: u64, totals: &mut BTreeMap<&'static str, u32>) {
     let mut drawn = fastrand::Rng::with_seed(seed);
     let (mut world, nodes, done) = world(seed);
     world.run_for(Duration::from_secs(1));
-    world.set_faults(Faults::draw(&mut drawn, 1));
+    world.set_faults(FaultPlan::draw(&mut drawn, 1));
     let mut asked = Vec::new();
     for n in 0..300u32 {
         let (from, to) = (nodes[drawn.usize(0..3)], nodes[drawn.usize(0..3)]);
@@ -151,14 +155,20 @@ fn chaos(seed: u64, totals: &mut BTreeMap<&'static str, u32>) {
         let within = Duration::from_millis(drawn.u64(1..2000));
         let body = Bytes::from(n.to_le_bytes().to_vec());
         if world.is_up(from) {
-            asked.push((ask(&mut world, from, to, name, body.clone(), within), world.life(from), from, name, body));
+            asked.push((
+                ask(&mut world, from, to, name, body.clone(), within),
+                world.incarnation(from),
+                from,
+                name,
+                body,
+            ));
         }
         world.run_for(Duration::from_millis(drawn.u64(0..60)));
     }
     world.heal();
     world.run_for(Duration::from_secs(30));
     let done = done.lock().expect("one thread").clone();
-    for (ticket, life, from, name, body) in asked {
+    for (ticket, incarnation, from, name, body) in asked {
         let times = done.get(&body).copied().unwrap_or(0);
         assert!(times <= 1, "seed {seed}: {name} {body:?} was done {times} times");
         let outcome = match world.outcome(&ticket) {
@@ -171,10 +181,10 @@ fn chaos(seed: u64, totals: &mut BTreeMap<&'static str, u32>) {
                 "refused"
             }
             Some(Err(CallError::TimedOut(_))) => "timed out",
-            Some(Err(CallError::Ended(_))) => "ended",
+            Some(Err(CallError::PeerGone(_))) => "ended",
             Some(Err(CallError::Failed(_))) => "failed",
             other => {
-                let alive = world.is_up(from) && world.life(from) == life;
+                let alive = world.is_up(from) && world.incarnation(from) == incarnation;
                 assert!(!alive, "seed {seed}: {name} {body:?} was never answered: {other:?}");
                 "asker crashed"
             }

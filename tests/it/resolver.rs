@@ -1,52 +1,43 @@
-//! The resolver: every fault with the line that mends it, all at once, and
-//! never a dependence on the order of builder calls.
+//! The resolver reports all problems at once, each with a fix, regardless of the order of builder calls.
 
 use nodewright::component::{
-    Catalogue, Context, Exclusion, Factory, Input, Manifest, NetComponent, Part, Plan, Role, Run, Stack, WhenMissing,
-    WiringFault, WiringReport, resolve,
+    Catalogue, ComponentConflict, ComponentStack, Factory, Manifest, NetComponent, Plan, RequestedComponent,
+    RestartPolicy, RunMode, WhenMissing, WiringFault, WiringReport, resolve,
 };
-use nodewright::error::Fault;
 use nodewright::id::Kind;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 struct Dummy(Manifest);
 
 impl NetComponent for Dummy {
+    const NAME: &'static str = "dummy";
     type Message = ();
-    type Signal = std::convert::Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
+    type Signal = ();
 
     fn manifest(&self) -> Manifest {
         self.0.clone()
     }
-
-    fn handle(&mut self, _: Input<'_, Self>, _: &mut Context<'_, Self>) -> Result<(), Fault> {
-        Ok(())
-    }
 }
 
-fn part(call: &str, manifest: Manifest) -> Part {
-    Part::new(Factory::new(move || Dummy(manifest.clone())), call)
+fn part(call: &str, manifest: Manifest) -> RequestedComponent {
+    RequestedComponent::new(Factory::new(move || Dummy(manifest.clone())), call)
 }
 
 fn manifest(name: &'static str, provides: &[&'static str], requires: &[&'static str]) -> Manifest {
     Manifest { provides: provides.to_vec(), requires: requires.to_vec(), ..Manifest::new(name) }
 }
 
-fn membership() -> Part {
+fn membership() -> RequestedComponent {
     let about = Manifest {
         guarantee: "a life ends only when a majority decides it (f < n/2)",
         memory_ceiling: Some(|peers| 4096 * peers as u64),
-        role: Role::Protocol,
+        restart_policy: RestartPolicy::RestartNode,
         ..manifest("membership", &["membership"], &["failure_detector"])
     };
     part(".has_membership(exclude_after)", about)
 }
 
-fn detector(name: &'static str, call: &str) -> Part {
+fn detector(name: &'static str, call: &str) -> RequestedComponent {
     part(call, manifest(name, &["failure_detector"], &[]))
 }
 
@@ -58,33 +49,33 @@ fn catalogue() -> Catalogue {
             "synchrony",
             WhenMissing::Assume {
                 assumption: "every message arrives within the timeout",
-                mend: ".has_failure_detector(timeout, period).assume_synchrony()".into(),
+                fix: ".has_failure_detector(timeout, period).assume_synchrony()".into(),
             },
         ),
     ])
 }
 
-fn reliable() -> Part {
+fn reliable() -> RequestedComponent {
     let about = Manifest {
         guarantee: "all correct nodes deliver the same",
         wants: vec!["clock"],
         memory_ceiling: Some(|peers| (4 << 20) * (peers as u64 + 1)),
-        role: Role::Protocol,
-        run: Run::InPlace,
+        restart_policy: RestartPolicy::RestartNode,
+        run_mode: RunMode::Inline,
         ..manifest("reliable", &["delivery.reliable"], &["membership"])
     };
     part(".has_reliable_delivery()", about)
 }
 
-fn resolved(parts: Vec<Part>) -> Result<(Stack, Plan), WiringReport> {
+fn resolved(parts: Vec<RequestedComponent>) -> Result<(ComponentStack, Plan), WiringReport> {
     resolve("alpha", parts, &catalogue(), 3)
 }
 
-fn faults(parts: Vec<Part>) -> Vec<WiringFault> {
+fn faults(parts: Vec<RequestedComponent>) -> Vec<WiringFault> {
     resolved(parts).expect_err("the composition is faulty").faults
 }
 
-fn start_order(stack: &Stack) -> Vec<&'static str> {
+fn start_order(stack: &ComponentStack) -> Vec<&'static str> {
     stack.factories.iter().map(|factory| factory.manifest().name).collect()
 }
 
@@ -100,21 +91,21 @@ fn defaults_are_added_and_the_plan_says_why() {
     let golden = "\
 4 components in start order, memory for 3 peers:
   phi <kind>
-    added because membership requires \"failure_detector\"; .has_phi_detector(8.0) would say so
-    a thread of its own; a panic restarts it alone; no stated memory ceiling
+    added because membership requires \"failure_detector\"; to add it explicitly, use .has_phi_detector(8.0)
+    a thread of its own; a panic restarts only the component; no stated memory ceiling
   membership <kind>
-    added because reliable requires \"membership\"; .has_membership(exclude_after) would say so
+    added because reliable requires \"membership\"; to add it explicitly, use .has_membership(exclude_after)
     guarantee: a life ends only when a majority decides it (f < n/2)
     uses \"failure_detector\" of phi
-    a thread of its own; a panic begins a new life of the node; memory at most 12.0 KiB
+    a thread of its own; a panic restarts the node; memory at most 12.0 KiB
   zulu_clock <kind>
     asked for by .has_lamport_clock()
-    a thread of its own; a panic restarts it alone; no stated memory ceiling
+    a thread of its own; a panic restarts only the component; no stated memory ceiling
   reliable <kind>
     asked for by .has_reliable_delivery()
     guarantee: all correct nodes deliver the same
     uses \"membership\" of membership and \"clock\" of zulu_clock
-    a thread of its own, run in place while idle; a panic begins a new life of the node; memory at most 16.0 MiB
+    a thread of its own, run inline while idle; a panic restarts the node; memory at most 16.0 MiB
 4 component threads, memory at most 16.0 MiB as stated";
     assert_eq!(text, golden);
 }
@@ -136,7 +127,7 @@ fn a_missing_part_without_a_default_is_named() {
     let found = faults(vec![odd]);
     let [fault @ WiringFault::Missing { capability: "moon", .. }] = found.as_slice() else { panic!("{found:?}") };
     assert_eq!(fault.to_string(), "nothing provides \"moon\", which odd (.has_component(|| Odd)) requires");
-    assert_eq!(fault.mend(), ".has_component(|| ...) with a component whose manifest provides \"moon\"");
+    assert_eq!(fault.fix(), ".has_component(|| ...) with a component whose manifest provides \"moon\"");
 }
 
 #[test]
@@ -144,8 +135,8 @@ fn an_assumption_that_nobody_made_is_named() {
     let all_ack = part(".has_uniform_reliable_delivery_all_ack()", manifest("all_ack", &[], &["synchrony"]));
     let found = faults(vec![all_ack, detector("phi", ".has_phi_detector(8.0)")]);
     let [fault @ WiringFault::Assumption { .. }] = found.as_slice() else { panic!("{found:?}") };
-    assert!(fault.to_string().contains("nobody assumed that every message arrives within the timeout"));
-    assert_eq!(fault.mend(), ".has_failure_detector(timeout, period).assume_synchrony()");
+    assert!(fault.to_string().contains("you must declare that every message arrives within the timeout"));
+    assert_eq!(fault.fix(), ".has_failure_detector(timeout, period).assume_synchrony()");
 }
 
 #[test]
@@ -155,7 +146,7 @@ fn two_providers_of_what_one_is_to_provide_are_named() {
     let found = faults(vec![phi.clone(), membership(), fixed.clone()]);
     let [fault @ WiringFault::Ambiguous { .. }] = found.as_slice() else { panic!("{found:?}") };
     assert!(fault.to_string().contains("all provide \"failure_detector\", of which membership needs one"));
-    assert_eq!(fault.mend(), "keep one of .has_failure_detector(t, p) and .has_phi_detector(8.0)");
+    assert_eq!(fault.fix(), "keep one of .has_failure_detector(t, p) and .has_phi_detector(8.0)");
     assert!(resolved(vec![phi, fixed]).is_ok(), "two of what nobody needs stand side by side");
 }
 
@@ -188,8 +179,8 @@ fn wants_order_but_never_make_a_circle() {
 #[test]
 fn exclusions_say_why() {
     let why = "its acknowledgements rest on accuracy";
-    let exclusion = Exclusion { capability: "failure_detector", why, mend: "remove .has_phi_detector(8.0)" };
-    let hermit = part(".has_hermit()", Manifest { excludes: vec![exclusion], ..manifest("hermit", &[], &[]) });
+    let exclusion = ComponentConflict { capability: "failure_detector", why, fix: "remove .has_phi_detector(8.0)" };
+    let hermit = part(".has_hermit()", Manifest { conflicts: vec![exclusion], ..manifest("hermit", &[], &[]) });
     let found = faults(vec![hermit, detector("phi", ".has_phi_detector(8.0)")]);
     let [fault @ WiringFault::Excluded { .. }] = found.as_slice() else { panic!("{found:?}") };
     assert!(
@@ -197,7 +188,7 @@ fn exclusions_say_why() {
             .to_string()
             .ends_with("which phi (.has_phi_detector(8.0)) provides: its acknowledgements rest on accuracy")
     );
-    assert_eq!(fault.mend(), "remove .has_phi_detector(8.0)");
+    assert_eq!(fault.fix(), "remove .has_phi_detector(8.0)");
 }
 
 /// Two names with one kind: about one pair in 80,000 names.
@@ -219,13 +210,13 @@ fn clashing_kinds_and_double_names_are_named() {
     assert!(matches!(found.as_slice(), [WiringFault::KindClash { .. }]), "{found:?}");
     let found = faults(vec![reliable(), reliable()]);
     let [fault @ WiringFault::DuplicateName { .. }] = found.as_slice() else { panic!("{found:?}") };
-    assert_eq!(fault.mend(), "keep one of .has_reliable_delivery() and .has_reliable_delivery()");
+    assert_eq!(fault.fix(), "keep one of .has_reliable_delivery() and .has_reliable_delivery()");
 }
 
 #[test]
 fn all_faults_are_reported_together() {
     let why = "both would own the port";
-    let exclusion = Exclusion { capability: "delivery.reliable", why, mend: "remove .has_reliable_delivery()" };
+    let exclusion = ComponentConflict { capability: "delivery.reliable", why, fix: "remove .has_reliable_delivery()" };
     let (one, other) = clashing_names();
     let report = resolved(vec![
         reliable(),
@@ -235,7 +226,7 @@ fn all_faults_are_reported_together() {
         part(".has_odd()", manifest("odd", &[], &["moon", "synchrony"])),
         part(".has_a()", manifest("a", &["a"], &["b"])),
         part(".has_b()", manifest("b", &["b"], &["a"])),
-        part(".has_hermit()", Manifest { excludes: vec![exclusion], ..manifest("hermit", &[], &[]) }),
+        part(".has_hermit()", Manifest { conflicts: vec![exclusion], ..manifest("hermit", &[], &[]) }),
         part(".has_one()", manifest(one, &[], &[])),
         part(".has_other()", manifest(other, &[], &[])),
     ])
@@ -250,5 +241,5 @@ fn all_faults_are_reported_together() {
     has(|fault| matches!(fault, WiringFault::Excluded { .. }));
     let text = report.to_string();
     assert!(text.contains("faults in the composition of node \"alpha\":\n1. "), "{text}");
-    assert_eq!(text.matches("   mend: ").count(), report.faults.len());
+    assert_eq!(text.matches("   fix: ").count(), report.faults.len());
 }

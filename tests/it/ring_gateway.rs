@@ -1,9 +1,9 @@
-//! The gateway against nodes that misbehave: stand-ins with real sockets, which read by
-//! the project's own parser and break off, stall or refuse where they are told to.
+//! Tests the gateway against fake nodes with real sockets. They use the real request parser,
+//! and disconnect, stall or reject requests as configured.
 
 use bytes::Bytes;
-use nodewright::ring_gateway::{Gateway, Limits, Options};
-use nodewright::service::ring::text::{Heard, Reader, Request};
+use nodewright::ring_gateway::{Gateway, GatewayLimits, GatewayOptions};
+use nodewright::service::ring::text::{ParsedInput, RequestParser, RingRequest};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::time::Duration;
@@ -11,17 +11,17 @@ use std::time::Duration;
 const DEADLINE: Duration = Duration::from_secs(30);
 const SIZE: usize = 3_000_000;
 
-/// What a stand-in does with a file.
+/// The behaviour of a fake node.
 #[derive(Clone, Copy, PartialEq)]
 enum Way {
     Well,
-    /// Breaks off after so many bytes of an answer.
+    /// Disconnects after this many bytes of a reply.
     Breaks(usize),
-    /// Takes connections and says nothing, as a stopped process does.
+    /// Accepts connections but never replies, like a stopped process.
     Silent,
     /// Has another version of the file.
     Newer,
-    /// Goes when a push begins.
+    /// Disconnects when a push begins.
     GoesAtPush,
 }
 
@@ -34,7 +34,7 @@ fn version(version: usize) -> Vec<u8> {
     (0..SIZE).map(|at| ((at + version) * 31 % 251) as u8).collect()
 }
 
-/// A node; its address.
+/// Starts a fake node and returns its address.
 fn node(way: Way) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
@@ -47,7 +47,7 @@ fn node(way: Way) -> String {
 }
 
 fn serve(mut stream: TcpStream, way: Way) {
-    let (mut reader, mut block) = (Reader::default(), vec![0; 64 << 10]);
+    let (mut reader, mut block) = (RequestParser::default(), vec![0; 64 << 10]);
     while let Ok(read) = stream.read(&mut block) {
         if read == 0 || way == Way::Silent {
             if read == 0 {
@@ -59,8 +59,8 @@ fn serve(mut stream: TcpStream, way: Way) {
         while let Some(heard) = reader.read(&mut bytes) {
             let number = if way == Way::Newer { 2 } else { 1 };
             let done = match heard {
-                Heard::Request(Request::Ping) => stream.write_all(b"PONG\n"),
-                Heard::Request(Request::Get { offset, length, .. }) => {
+                ParsedInput::Request(RingRequest::Ping) => stream.write_all(b"PONG\n"),
+                ParsedInput::Request(RingRequest::Get { offset, length, .. }) => {
                     let whole = version(number);
                     let from = (offset as usize).min(SIZE);
                     let to = from + (length as usize).min(SIZE - from);
@@ -74,9 +74,10 @@ fn serve(mut stream: TcpStream, way: Way) {
                     }
                     written
                 }
-                Heard::Request(Request::Push { .. }) if way == Way::GoesAtPush => return,
-                Heard::Request(Request::Status) => stream.write_all(b"PORT x:1\nNEXT <unset>\nOK\n"),
-                Heard::Request(_) => stream.write_all(b"ERR node verb\n"),
+                ParsedInput::Request(RingRequest::Push { .. }) if way == Way::GoesAtPush => return,
+                ParsedInput::Request(RingRequest::Status) if way == Way::GoesAtPush => Ok(()), // the reply is lost
+                ParsedInput::Request(RingRequest::Status) => stream.write_all(b"PORT x:1\nNEXT <unset>\nOK\n"),
+                ParsedInput::Request(_) => stream.write_all(b"ERR node verb\n"),
                 _ => Ok(()),
             };
             if done.is_err() {
@@ -87,12 +88,13 @@ fn serve(mut stream: TcpStream, way: Way) {
 }
 
 fn gateway(ways: &[Way]) -> Gateway {
-    let limits = Limits { stall_within: Duration::from_secs(2), ..Limits::default() };
-    let options = Options { nodes: ways.iter().map(|way| node(*way)).collect(), limits, ..Options::default() };
+    let limits = GatewayLimits { stall_timeout: Duration::from_secs(2), ..GatewayLimits::default() };
+    let options =
+        GatewayOptions { nodes: ways.iter().map(|way| node(*way)).collect(), limits, ..GatewayOptions::default() };
     Gateway::start(TcpListener::bind("127.0.0.1:0").expect("a port"), options).expect("starts")
 }
 
-/// All that is answered until the connection ends, and how it ended.
+/// Sends `text`, and returns the whole reply and how the connection ended.
 fn say(gateway: &Gateway, text: &[u8]) -> (Vec<u8>, Result<(), ErrorKind>) {
     let mut stream = TcpStream::connect(gateway.local_addr()).expect("connects");
     stream.set_read_timeout(Some(DEADLINE)).expect("is set");
@@ -105,7 +107,7 @@ fn say(gateway: &Gateway, text: &[u8]) -> (Vec<u8>, Result<(), ErrorKind>) {
 
 #[test]
 fn a_file_goes_on_at_another_node_where_one_breaks_off() {
-    // Whichever of them the name ranks first.
+    // Try several names, because the name determines which node is tried first.
     for ways in [[Way::Breaks(1_000_000), Way::Well], [Way::Well, Way::Breaks(1)], [Way::Silent, Way::Well]] {
         let gateway = gateway(&ways);
         for name in ["a", "b", "c"] {
@@ -117,8 +119,7 @@ fn a_file_goes_on_at_another_node_where_one_breaks_off() {
 
 #[test]
 fn a_short_file_never_ends_cleanly_and_versions_are_never_mixed() {
-    // One that breaks off again and again brings it all in the end; one that breaks off
-    // at once never does.
+    // A node that disconnects repeatedly still delivers the whole file, unless it disconnects before the first byte.
     for ways in [&[Way::Breaks(500_000)][..], &[Way::Breaks(500_000), Way::Newer], &[Way::Breaks(0)]] {
         let gateway = gateway(ways);
         for n in 0..4 {
@@ -141,7 +142,7 @@ fn a_push_is_never_sent_twice_and_its_end_is_told_as_unknown() {
 }
 
 #[test]
-fn what_a_living_node_says_is_passed_on_and_that_nobody_lives_is_said() {
+fn what_a_living_node_says_is_passed_on_and_that_no_node_runs_is_reported() {
     let gateway = gateway(&[Way::Silent, Way::Well]);
     for _ in 0..4 {
         assert_eq!(say(&gateway, b"NODE STATUS\r\n").0, b"PORT x:1\nNEXT <unset>\nOK\n");
@@ -156,7 +157,7 @@ fn what_a_living_node_says_is_passed_on_and_that_nobody_lives_is_said() {
 
 #[test]
 fn connections_that_send_nothing_do_not_keep_a_client_out() {
-    let options = Options { nodes: vec![node(Way::Well)], ..Options::default() };
+    let options = GatewayOptions { nodes: vec![node(Way::Well)], ..GatewayOptions::default() };
     let connections = options.limits.connections;
     let gateway = Gateway::start(TcpListener::bind("127.0.0.1:0").expect("a port"), options).expect("starts");
     let silent = |_| TcpStream::connect(gateway.local_addr()).expect("connects");
@@ -192,7 +193,7 @@ fn a_page_with_a_foreign_host_reads_nothing_whatever_its_method() {
 fn a_dashboard_on_an_allowed_origin_may_use_the_gateway_and_no_other_page() {
     let (page, host) = ("Origin: http://localhost:5173", "Host: 127.0.0.1:8000");
     let origins = vec!["http://localhost:5173".parse().expect("an origin")];
-    let options = Options { nodes: vec![node(Way::Well)], origins, ..Options::default() };
+    let options = GatewayOptions { nodes: vec![node(Way::Well)], origins, ..GatewayOptions::default() };
     let gateway = Gateway::start(TcpListener::bind("127.0.0.1:0").expect("a port"), options).expect("starts");
     let read = http(&gateway, &["GET /netmap HTTP/1.1", host, page, "Sec-Fetch-Site: cross-site"]);
     assert!(read.starts_with("http/1.1 200") && read.contains("allow-origin: http://localhost:5173\r\n"), "{read}");
@@ -213,4 +214,12 @@ fn a_dashboard_on_an_allowed_origin_may_use_the_gateway_and_no_other_page() {
             "{other}: {refused}"
         );
     }
+}
+
+#[test]
+fn a_push_behind_a_harmless_request_is_not_sent_twice() {
+    let gateway = gateway(&[Way::GoesAtPush, Way::GoesAtPush]);
+    let (all, _) = say(&gateway, b"NODE STATUS\nFILE PUSH 3 a\nabc");
+    let text = String::from_utf8_lossy(&all);
+    assert!(text.contains("not known whether"), "{text}");
 }

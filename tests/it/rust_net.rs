@@ -2,7 +2,7 @@
 
 use crate::node_api::{DEADLINE, eventually};
 use crate::process::Port;
-use nodewright::node::{Client, Security};
+use nodewright::node::{NodeClient, Security};
 use std::process::{Child, Command, Stdio};
 
 /// Tells the child process of the test which port it uses.
@@ -49,7 +49,7 @@ fn the_example_of_rust_net_runs() {
     let mut stats = None;
     eventually("the node answers", || {
         assert_eq!(child.0.try_wait().expect("ours"), None, "the program ended");
-        let client = Client::connect([port.address.to_string()], Security::LoopbackOnly);
+        let client = NodeClient::connect([port.address.to_string()], Security::LoopbackOnly);
         stats = client.ok().and_then(|mut client| client.collect_stats().ok());
         stats.is_some()
     });

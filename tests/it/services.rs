@@ -2,9 +2,9 @@
 
 use crate::node_api::{DEADLINE, eventually, mesh};
 use bytes::Bytes;
-use nodewright::node::{Client, Node, Running, Security};
-use nodewright::protocol::request::{Ask, Peer, service_name};
-use nodewright::sim::{Pending, World};
+use nodewright::node::{Node, NodeClient, Running, Security};
+use nodewright::protocol::request::{OutgoingRequest, RequestTarget, service_name};
+use nodewright::sim::{CallTicket, World};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Barrier, Mutex};
 use std::time::Duration;
@@ -34,7 +34,7 @@ fn a_slow_service_delays_neither_other_services_nor_the_statistics() {
             assert_eq!(fast.as_deref(), Ok(&b"here"[..]));
         }
         let address = alpha.local_addr().expect("listens").to_string();
-        let mut client = Client::connect([address], Security::LoopbackOnly).expect("connects");
+        let mut client = NodeClient::connect([address], Security::LoopbackOnly).expect("connects");
         let stats = client.collect_stats().expect("both nodes answer");
         assert_eq!(stats["alpha"]["components"]["services"]["requests running"], "1", "{stats}");
         assert!(!answer.is_finished());
@@ -88,11 +88,11 @@ fn answers_in_order(seed: u64, count: usize) -> Vec<usize> {
         world.add_node(name, node.stack().expect("composes"))
     });
     world.run_for(Duration::from_secs(2));
-    let to = Peer::Life(world.life(alpha));
-    let mut asked: Vec<(usize, Pending<Ask>)> = (0..count)
+    let to = RequestTarget::Incarnation(world.incarnation(alpha));
+    let mut asked: Vec<(usize, CallTicket<OutgoingRequest>)> = (0..count)
         .map(|number| {
             let (name, body) = (service_name("echo").into(), Bytes::new());
-            let ask = Ask { to, name, version: 1, params: Vec::new(), body };
+            let ask = OutgoingRequest { to, name, version: 1, params: Vec::new(), body };
             (number, world.call_later(beta, ask, DEADLINE))
         })
         .collect();

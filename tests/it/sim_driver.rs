@@ -2,15 +2,14 @@
 //! jobs, disk, peers. One seed, one trace.
 
 use nodewright::component::{
-    Answers, Call, Context, DeliveredBatch, DiskDone, DiskOp, Factory, Input, Lane, Manifest, NetComponent, PeerChange,
-    Reply, Stack, Stamp, To,
+    Answers, Call, ComponentStack, Context, DeliveredBatch, DiskDone, DiskOp, Factory, Input, Lane, Manifest,
+    NetComponent, PeerChange, Reply, Timestamps, To,
 };
 use nodewright::error::{CallError, Fault};
 use nodewright::event::{Event, EventType};
-use nodewright::id::{Kind, Life, MessageId};
-use nodewright::sim::{Faults, NodeIndex, Spell, World};
+use nodewright::id::{Incarnation, Kind, MessageId};
+use nodewright::sim::{FaultPlan, NodeIndex, RecurringFault, World};
 use serde::{Deserialize, Serialize};
-use std::convert::Infallible;
 use std::time::Duration;
 
 /// Sends what it is asked to broadcast to each peer once and delivers what
@@ -28,20 +27,14 @@ pub struct Batch {
     count: u32,
 }
 
-pub fn naive() -> Stack {
-    Stack { factories: vec![Factory::new(|| Naive { batches: 0 })] }
+pub fn naive() -> ComponentStack {
+    ComponentStack { factories: vec![Factory::new(|| Naive { batches: 0 })] }
 }
 
 impl NetComponent for Naive {
+    const NAME: &'static str = NAIVE;
     type Message = Batch;
-    type Signal = Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
-
-    fn manifest(&self) -> Manifest {
-        Manifest::new(NAIVE)
-    }
+    type Signal = ();
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         let (origin, channel, number, batch) = match input {
@@ -59,7 +52,7 @@ impl NetComponent for Naive {
         };
         let via = Kind::of(NAIVE);
         let id = MessageId { origin, delivery: via, batch: number, index: 0 };
-        cx.deliver(channel, DeliveredBatch { id, via, stamp: Stamp::default(), batch });
+        cx.deliver(channel, DeliveredBatch { id, via, stamp: Timestamps::default(), batch });
         Ok(())
     }
 }
@@ -85,7 +78,7 @@ fn a_broadcast_reaches_everyone_in_a_calm_world() {
 
 fn chaotic(seed: u64) -> World {
     let (mut world, nodes) = five(seed);
-    world.set_faults(Faults::all());
+    world.set_faults(FaultPlan::all());
     for n in 0..100 {
         world.broadcast(nodes[n % 5], Kind::of(NAIVE), format!("m{n}"));
         world.run_for(Duration::from_millis(100));
@@ -98,12 +91,18 @@ fn chaotic(seed: u64) -> World {
 
 #[test]
 fn after_the_chaos_every_crashed_node_runs_again() {
-    let often = |lasting| Some(Spell { every: Duration::from_millis(200), lasting });
+    let often = |lasting| Some(RecurringFault { every: Duration::from_millis(200), lasting });
     for seed in 0..200 {
         let (mut world, nodes) = five(seed);
         let pauses = often(Duration::from_millis(500));
         let crashes = often(Duration::from_millis(100));
-        world.set_faults(Faults { pauses, crashes, crashes_between_effects: true, down_max: 3, ..Faults::none() });
+        world.set_faults(FaultPlan {
+            pauses,
+            crashes,
+            crashes_between_effects: true,
+            down_max: 3,
+            ..FaultPlan::none()
+        });
         world.run_for(Duration::from_secs(2));
         world.heal();
         world.run_for(Duration::from_secs(1));
@@ -144,14 +143,13 @@ fn every_fault_strikes() {
     assert!(world.all().all(|node| world.is_up(node)));
 }
 
-/// Answers calls with what it knows: how often its timer fired, what a job
-/// made, what its disk kept, which peers it has.
+/// A test component that reports its timer count, job result, stored value and peers.
 #[derive(Default)]
 struct Clerk {
     ticks: u64,
     kept: Option<u64>,
     job: Option<u64>,
-    peers: Vec<Life>,
+    peers: Vec<Incarnation>,
     heard: u64,
 }
 
@@ -202,7 +200,7 @@ struct Ignored(Reply<TimeOut>, Result<(), CallError>);
 
 impl Answers<TimeOut> for Clerk {
     fn answer(&mut self, TimeOut: TimeOut, reply: Reply<TimeOut>, cx: &mut Context<'_, Self>) {
-        cx.call(Ignore, cx.now() + Duration::from_millis(50), |answer| Ignored(reply, answer));
+        cx.call(Ignore, cx.now() + Duration::from_millis(50), |answer| Signal::Answer(Ignored(reply, answer)));
     }
 }
 
@@ -219,20 +217,27 @@ struct State {
     heard: u64,
 }
 
+/// The component's own inputs.
+enum Signal {
+    /// A timer has fired.
+    Timer(()),
+    Answer(Ignored),
+    Done(Option<u64>),
+}
+
+impl From<()> for Signal {
+    fn from(timer: ()) -> Self {
+        Signal::Timer(timer)
+    }
+}
+
 impl NetComponent for Clerk {
     const NAME: &'static str = "clerk";
     type Message = ();
-    type Signal = Ignored;
-    type Timer = ();
-    type Job = u64;
-    type Done = u64;
+    type Signal = Signal;
 
     fn manifest(&self) -> Manifest {
-        Manifest { hears: vec![EventType::of::<Ticked>()], ..Manifest::new(Self::NAME) }
-    }
-
-    fn run(job: u64) -> u64 {
-        job * job
+        Manifest { subscribes: vec![EventType::of::<Ticked>()], ..Manifest::new(Self::NAME) }
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
@@ -240,9 +245,9 @@ impl NetComponent for Clerk {
             Input::Started(_) => {
                 cx.set_timer((), Duration::from_millis(100));
                 cx.disk(DiskOp::Read { name: "kept".into(), offset: 0, bytes: 8 });
-                cx.job(7);
+                cx.job(|| 7 * 7, |_, done| Signal::Done(done));
             }
-            Input::Timer(()) => {
+            Input::Signal(Signal::Timer(())) => {
                 self.ticks += 1;
                 cx.set_timer((), Duration::from_millis(100));
                 let bytes = self.ticks.to_le_bytes().to_vec().into();
@@ -252,11 +257,11 @@ impl NetComponent for Clerk {
             Input::Disk { result: Ok(DiskDone::Read(bytes)), .. } => {
                 self.kept = bytes.first_chunk().map(|chunk| u64::from_le_bytes(*chunk));
             }
-            Input::Done { done, .. } => self.job = done,
+            Input::Signal(Signal::Done(done)) => self.job = done,
             Input::Event(_) => self.heard += 1,
-            Input::Peer(PeerChange::Joined { life, .. }) => self.peers.push(*life),
-            Input::Peer(PeerChange::Ended { life, .. }) => self.peers.retain(|known| known != life),
-            Input::Signal(Ignored(reply, answer)) => {
+            Input::Peer(PeerChange::Known { incarnation, .. }) => self.peers.push(*incarnation),
+            Input::Peer(PeerChange::Ended { incarnation, .. }) => self.peers.retain(|known| known != incarnation),
+            Input::Signal(Signal::Answer(Ignored(reply, answer))) => {
                 reply.send(Ok(matches!(answer, Err(CallError::TimedOut(_)))), cx);
             }
             _ => {}
@@ -267,7 +272,7 @@ impl NetComponent for Clerk {
 
 fn clerks(seed: u64) -> (World, [NodeIndex; 3]) {
     let mut world = World::new(seed);
-    let stack = || Stack { factories: vec![Factory::new(Clerk::default)] };
+    let stack = || ComponentStack { factories: vec![Factory::new(Clerk::default)] };
     let nodes = ["alpha", "beta", "gamma"].map(|name| world.add_node(name, stack()));
     (world, nodes)
 }
@@ -299,7 +304,7 @@ fn timers_jobs_disk_events_and_peers_reach_a_component() {
 fn a_call_without_an_answer_times_out() {
     let (mut world, [alpha, ..]) = clerks(5);
     assert_eq!(world.call(alpha, TimeOut, Duration::from_secs(5)), Ok(true));
-    let nobody = world.add_listener("delta", naive(), alpha);
+    let nobody = world.add_observer("delta", naive(), alpha);
     let refused = world.call(nobody, ReadState, Duration::from_secs(1));
     assert!(matches!(refused, Err(CallError::Refused(_))), "{refused:?}");
 }
@@ -308,7 +313,7 @@ fn a_call_without_an_answer_times_out() {
 fn a_jump_lets_timers_fire_and_a_pause_lets_them_wait() {
     let (mut world, [alpha, beta, _]) = clerks(6);
     world.run_for(Duration::from_millis(50));
-    world.jump(alpha, Duration::from_secs(10));
+    world.advance_clock(alpha, Duration::from_secs(10));
     world.pause(beta);
     world.run_for(Duration::from_millis(20));
     assert_eq!(world.events::<Ticked>(alpha).count(), 1);

@@ -1,18 +1,17 @@
-//! A write-ahead log on the simulated disk: nothing that it acknowledged is
-//! lost, whatever the disk does short of lying; where the disk lies (a flipped
-//! bit, an older or an empty directory), that is found out. And the usual
-//! mistakes with disks are caught.
+//! Tests a write-ahead log on the simulated disk. Acknowledged records must survive all faults of an honest disk.
+//! A lying disk (a flipped bit, an outdated or empty directory) must be detected.
+//! The tests also check that the simulator exposes common mistakes in disk handling.
 
 mod by_hand;
 mod log;
 mod record;
 
 use log::{Acknowledged, Append, Bug, Doubtful, Log, Recovered};
-use nodewright::component::{Factory, NetComponent, Stack};
+use nodewright::component::{ComponentStack, Factory, NetComponent};
 use nodewright::error::Fault;
 use nodewright::id::Kind;
 use nodewright::sim::check::Violation;
-use nodewright::sim::{Counts, DiskFaults, Faults, NodeIndex, Spell, What, World, seeds};
+use nodewright::sim::{DiskFaults, EventCounts, FaultPlan, NodeIndex, RecurringFault, SimTraceEvent, World, seeds};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -27,26 +26,24 @@ fn kind() -> Kind {
 fn world(seed: u64, nodes: &[&str], bug: Option<Bug>) -> World {
     let mut world = World::new(seed);
     for name in nodes {
-        world.add_node(name, Stack { factories: vec![Factory::new(move || Log::new(bug))] });
+        world.add_node(name, ComponentStack { factories: vec![Factory::new(move || Log::new(bug))] });
     }
     world
 }
 
-/// Asks a node to keep some numbers at once.
+/// Appends several numbers concurrently on one node.
 fn append(world: &mut World, node: NodeIndex, values: std::ops::Range<u64>) {
     for value in values {
         world.call_later(node, Append(value), millis(500));
     }
 }
 
-/// Two logs, each for itself, are written to while their machines crash, some
-/// in the middle of that, and their disks fail; then all faults stop, and all
-/// power is cut once more.
-fn run(seed: u64, bug: Option<Bug>, faults: impl Fn(Faults) -> Faults) -> World {
+/// Writes to two independent logs during crashes and disk faults. Then stops the faults and cuts the power once more.
+fn run(seed: u64, bug: Option<Bug>, faults: impl Fn(FaultPlan) -> FaultPlan) -> World {
     let mut world = world(seed, &["alpha", "beta"], bug);
-    let drawn = Faults::draw(&mut world.rng().fork(), 2);
-    let crashes = Some(Spell { every: millis(500), lasting: millis(300) });
-    world.set_faults(faults(Faults { crashes, down_max: 2, ..drawn }));
+    let drawn = FaultPlan::draw(&mut world.rng().fork(), 2);
+    let crashes = Some(RecurringFault { every: millis(500), lasting: millis(300) });
+    world.set_faults(faults(FaultPlan { crashes, down_max: 2, ..drawn }));
     let mut next = 1;
     while world.now().0 < 6_000_000_000 {
         let (node, count) = (NodeIndex(world.rng().usize(0..2)), world.rng().u64(1..9));
@@ -83,37 +80,39 @@ fn run(seed: u64, bug: Option<Bug>, faults: impl Fn(Faults) -> Faults) -> World 
 /// Whether a component stopped because it found damage.
 fn damaged(world: &World, node: NodeIndex) -> Option<String> {
     let faults = world.component_faults(node).iter();
-    faults.map(|(life, fault)| (life, fault)).find_map(|(life, fault)| match fault {
-        Fault::Stop(why) => Some(format!("{}: {why}", world.trace().name(*life))),
+    faults.map(|(incarnation, fault)| (incarnation, fault)).find_map(|(incarnation, fault)| match fault {
+        Fault::Stop(why) => Some(format!("{}: {why}", world.trace().name(*incarnation))),
         _ => None,
     })
 }
 
-/// Nothing acknowledged is missing when a later life begins to serve, unless
-/// it was said that it may be, by that life or by one that died between its mark
-/// and its service; nothing is there twice or was never asked for.
+/// Checks that each incarnation recovers all acknowledged values, without duplicate or invented values.
+/// A loss is allowed if it was reported, by this incarnation or by one that crashed between marking and serving.
 fn durability(world: &World, node: NodeIndex) -> Result<(), Violation> {
     let mut acknowledged = BTreeSet::new();
     let mut doubtful = false;
-    let name = world.life(node).node;
-    for record in world.trace().records().iter().filter(|record| record.life.node == name) {
-        let What::Published(event) = &record.what else { continue };
+    let name = world.incarnation(node).node;
+    for record in world.trace().records().iter().filter(|record| record.incarnation.node == name) {
+        let SimTraceEvent::Published(event) = &record.what else { continue };
         if let Some(Acknowledged(value)) = event.get() {
             acknowledged.insert(*value);
         } else if let Some(Doubtful) = event.get() {
             doubtful = true;
         } else if let Some(Recovered(values)) = event.get() {
             let said = std::mem::take(&mut doubtful);
-            let life = world.trace().name(record.life);
+            let incarnation = world.trace().name(record.incarnation);
             let there: BTreeSet<u64> = values.iter().copied().collect();
             if there.len() < values.len() || there.contains(&0) {
-                return Err(Violation::new("no creation", format!("{life} has {values:?}")));
+                return Err(Violation::new("no creation", format!("{incarnation} has {values:?}")));
             }
             let lost: Vec<u64> = acknowledged.difference(&there).copied().collect();
             if !lost.is_empty() && !said {
-                return Err(Violation::new("durability", format!("{life} lacks {lost:?}, which were acknowledged")));
+                return Err(Violation::new(
+                    "durability",
+                    format!("{incarnation} lacks {lost:?}, which were acknowledged"),
+                ));
             }
-            acknowledged.retain(|value| there.contains(value)); // said to be lost: once
+            acknowledged.retain(|value| there.contains(value)); // a loss is reported only once
         }
     }
     Ok(())
@@ -121,11 +120,11 @@ fn durability(world: &World, node: NodeIndex) -> Result<(), Violation> {
 
 /// After the faults, every log that is not damaged serves.
 fn termination(world: &World, node: NodeIndex) -> Result<(), Violation> {
-    let life = world.life(node);
-    if world.events::<Acknowledged>(node).any(|(_, by, _)| by == life) {
+    let incarnation = world.incarnation(node);
+    if world.events::<Acknowledged>(node).any(|(_, by, _)| by == incarnation) {
         return Ok(());
     }
-    Err(Violation::new("termination", format!("{} acknowledges nothing", world.trace().name(life))))
+    Err(Violation::new("termination", format!("{} acknowledges nothing", world.trace().name(incarnation))))
 }
 
 /// Under an honest disk no log is ever damaged.
@@ -140,7 +139,7 @@ fn judge_honest(world: &World) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Under a disk that lies, a log that stopped has found it out.
+/// With a lying disk, a log may stop because it has detected the damage.
 fn judge_lying(world: &World) -> Result<(), Violation> {
     for node in world.all() {
         durability(world, node)?;
@@ -151,7 +150,7 @@ fn judge_lying(world: &World) -> Result<(), Violation> {
     Ok(())
 }
 
-fn print(test: &str, counts: &Counts, goals: &[&str]) {
+fn print(test: &str, counts: &EventCounts, goals: &[&str]) {
     let counted: Vec<String> =
         goals.iter().map(|goal| format!("{goal} {}", counts.get(goal).copied().unwrap_or(0))).collect();
     println!("{test}: {}", counted.join(", "));
@@ -174,7 +173,7 @@ const GOALS: [&str; 9] = [
 
 #[test]
 fn an_honest_disk_loses_nothing_that_was_acknowledged() {
-    let batch = seeds("sim_wal::an_honest_disk_loses_nothing_that_was_acknowledged", 0..300).sometimes(&GOALS);
+    let batch = seeds("sim_wal::an_honest_disk_loses_nothing_that_was_acknowledged", 0..300).must_happen(&GOALS);
     let counts = batch.run(|seed| {
         let world = run(seed, None, |faults| faults);
         let result = judge_honest(&world);
@@ -189,9 +188,9 @@ fn an_honest_disk_loses_nothing_that_was_acknowledged() {
 #[test]
 fn what_a_lying_disk_loses_is_found_out() {
     let goals = ["acknowledged", "bits flipped", "disks older", "disks wiped", "doubtful"];
-    let batch = seeds("sim_wal::what_a_lying_disk_loses_is_found_out", 0..200).sometimes(&goals);
+    let batch = seeds("sim_wal::what_a_lying_disk_loses_is_found_out", 0..200).must_happen(&goals);
     let counts = batch.run(|seed| {
-        let world = run(seed, None, |faults| Faults {
+        let world = run(seed, None, |faults| FaultPlan {
             disk_kept: 0.9,
             disk: DiskFaults { flipped: 0.1, older: 0.1, ..faults.disk.clone() },
             ..faults
@@ -205,13 +204,12 @@ fn what_a_lying_disk_loses_is_found_out() {
     }
 }
 
-/// A mistake is caught with no fault of the disk but the one that it takes no
-/// care of.
+/// Checks that a mistake is detected when the only disk fault is the one that the mistake ignores.
 #[track_caller]
 fn check_caught(bug: Bug, disk: &DiskFaults) {
     let caught: Vec<(u64, Violation)> = (0..BUG_SEEDS)
         .filter_map(|seed| {
-            let world = run(seed, Some(bug), |faults| Faults { disk: disk.clone(), ..faults });
+            let world = run(seed, Some(bug), |faults| FaultPlan { disk: disk.clone(), ..faults });
             Some((seed, judge_honest(&world).err()?))
         })
         .collect();

@@ -1,10 +1,9 @@
 //! The contract of typed calls, on threads and in the simulator: the same components, the same answers.
 
-use nodewright::component::{Answers, Call, Context, Input, Manifest, NetComponent, Reply, Stack};
+use nodewright::component::{Answers, Call, ComponentStack, Context, Input, NetComponent, Reply};
 use nodewright::error::{CallError, Fault};
-use nodewright::runtime::{self, Handle, Options};
+use nodewright::runtime::{self, Handle, RuntimeOptions};
 use nodewright::sim::{NodeIndex, World};
-use std::convert::Infallible;
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -80,23 +79,16 @@ impl Answers<Ignore> for Shelf {
 impl NetComponent for Shelf {
     const NAME: &'static str = "shelf";
     type Message = ();
-    type Signal = Infallible;
-    type Timer = &'static str;
-    type Job = Infallible;
-    type Done = Infallible;
-
-    fn manifest(&self) -> Manifest {
-        Manifest::new(Self::NAME)
-    }
+    type Signal = &'static str;
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
-            Input::Timer("slow") => {
+            Input::Signal("slow") => {
                 for reply in self.slow.drain(..) {
                     reply.send(Err(CallError::Refused("the shelf is full".into())), cx);
                 }
             }
-            Input::Timer(_) => self.late.drain(..).for_each(|reply| reply.send(Ok(0), cx)),
+            Input::Signal(_) => self.late.drain(..).for_each(|reply| reply.send(Ok(0), cx)),
             _ => {}
         }
         Ok(())
@@ -146,9 +138,9 @@ impl Answers<Order> for Desk {
         let deadline = reply.deadline();
         match more {
             0 => reply.send(Err(DeskError::Zero), cx),
-            13 => cx.call(Stall, deadline, |outcome| Shelved(reply, outcome)),
-            14 => cx.call(Late, deadline, |outcome| Shelved(reply, outcome)),
-            _ => cx.call(Add(more), deadline, |outcome| Shelved(reply, outcome)),
+            13 => cx.call(Stall, deadline, |outcome| Signal::Answer(Shelved(reply, outcome))),
+            14 => cx.call(Late, deadline, |outcome| Signal::Answer(Shelved(reply, outcome))),
+            _ => cx.call(Add(more), deadline, |outcome| Signal::Answer(Shelved(reply, outcome))),
         }
     }
 }
@@ -159,17 +151,23 @@ impl Answers<Outcomes> for Desk {
     }
 }
 
+/// The component's own inputs.
+enum Signal {
+    /// A timer has fired.
+    Timer(()),
+    Answer(Shelved),
+}
+
+impl From<()> for Signal {
+    fn from(timer: ()) -> Self {
+        Signal::Timer(timer)
+    }
+}
+
 impl NetComponent for Desk {
     const NAME: &'static str = "desk";
     type Message = ();
-    type Signal = Shelved;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
-
-    fn manifest(&self) -> Manifest {
-        Manifest::new(Self::NAME)
-    }
+    type Signal = Signal;
 
     fn is_ready(&self) -> bool {
         self.open
@@ -178,8 +176,8 @@ impl NetComponent for Desk {
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
             Input::Started(_) => cx.set_timer((), Duration::from_millis(100)),
-            Input::Timer(()) => self.open = true,
-            Input::Signal(Shelved(reply, outcome)) => {
+            Input::Signal(Signal::Timer(())) => self.open = true,
+            Input::Signal(Signal::Answer(Shelved(reply, outcome))) => {
                 self.outcomes += 1;
                 reply.send(outcome.map_err(DeskError::Call), cx);
             }
@@ -208,21 +206,10 @@ impl Answers<Knock> for Closed {
 impl NetComponent for Closed {
     const NAME: &'static str = "closed";
     type Message = ();
-    type Signal = Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
-
-    fn manifest(&self) -> Manifest {
-        Manifest::new(Self::NAME)
-    }
+    type Signal = ();
 
     fn is_ready(&self) -> bool {
         false
-    }
-
-    fn handle(&mut self, _: Input<'_, Self>, _: &mut Context<'_, Self>) -> Result<(), Fault> {
-        Ok(())
     }
 }
 
@@ -265,8 +252,8 @@ fn check(node: &mut impl Node) {
 
 #[test]
 fn on_threads() {
-    let stack = Stack::of(Shelf::default).and(Desk::default).and(|| Closed);
-    let mut node = runtime::start(stack, Options::new("alpha")).expect("starts");
+    let stack = ComponentStack::new(Shelf::default).with(Desk::default).with(|| Closed);
+    let mut node = runtime::start(stack, RuntimeOptions::new("alpha")).expect("starts");
     check(&mut node);
     let later = node.call_later(Add(1), PATIENCE);
     assert_eq!(later.wait(), Ok(6));
@@ -276,7 +263,7 @@ fn on_threads() {
 
 fn simulated(seed: u64) -> Simulated {
     let mut world = World::new(seed);
-    let alpha = world.add_node("alpha", Stack::of(Shelf::default).and(Desk::default).and(|| Closed));
+    let alpha = world.add_node("alpha", ComponentStack::new(Shelf::default).with(Desk::default).with(|| Closed));
     Simulated(world, alpha)
 }
 
@@ -299,11 +286,11 @@ fn in_the_simulator() {
 #[test]
 fn a_component_that_the_node_does_not_have_is_refused() {
     let mut world = World::new(7);
-    let alpha = world.add_node("alpha", Stack::of(Desk::default));
+    let alpha = world.add_node("alpha", ComponentStack::new(Desk::default));
     assert!(matches!(world.call(alpha, Add(1), PATIENCE), Err(CallError::Refused(_))));
     let refused = world.call(alpha, Order(1), PATIENCE);
     assert!(matches!(refused, Err(DeskError::Call(CallError::Refused(_)))), "{refused:?}");
-    let node = runtime::start(Stack::of(Desk::default), Options::new("alpha")).expect("starts");
+    let node = runtime::start(ComponentStack::new(Desk::default), RuntimeOptions::new("alpha")).expect("starts");
     assert!(matches!(node.call(Add(1), PATIENCE), Err(CallError::Refused(_))));
     let refused = node.call(Order(1), PATIENCE);
     assert!(matches!(refused, Err(DeskError::Call(CallError::Refused(_)))), "{refused:?}");

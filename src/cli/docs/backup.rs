@@ -9,45 +9,45 @@
 //!   {"end":{"documents":3,"changes":0,"index":41,"crc32c":7}}
 //! ```
 //!
-//! The collections are read at different indexes. The changes after the first of these indexes make them one state:
-//! repeating a change that a document already contains has no effect. The last change is that of the index at which
-//! the collections were listed, so the file shows exactly the state at that index.
+//! The collections are read at different log indexes. Replaying all changes since the start of the backup makes the
+//! copy consistent: repeating a change that a document already contains has no effect. The changes end at the index
+//! at which the collections were listed, so the file shows exactly the state at that index.
 
-use super::target::{Target, Where};
-use super::transfer::{Whole, progress};
+use super::target::{StoreArgs, StoreTarget};
+use super::transfer::{AtomicFile, progress};
 use super::write::of;
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::http::client::{Reply, Request};
+use crate::http::client::{HttpClientRequest, HttpResponse};
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
 use std::path::{Path, PathBuf};
 
-/// Version of the file.
+/// Version of the file format.
 pub(super) const VERSION: u64 = 2;
-/// Documents of one request.
+/// Maximum number of documents per request.
 const PAGE: u32 = 1000;
 
-/// Write all of a store to a file, while it runs
+/// Back up a whole store to a file while the store runs
 #[derive(clap::Args)]
 #[command(after_help = "\
-The file shows the state at one index; writes go on meanwhile.
+The file contains the state at one log index. Writes continue during the backup.
 
 Example:
   nodewright docs backup monday.backup --at 127.0.0.1:8080")]
 pub(super) struct BackupArgs {
-    /// The file; it appears when it is complete
+    /// Output file; appears only when the backup is complete
     file: PathBuf,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn backup(args: &BackupArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn backup(args: &BackupArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open_to_read(terminal)?;
     let (start, names) = listed(&mut target)?;
-    let out = Whole::create(Some(&args.file))?;
-    let changes = Changes::create(&args.file, start)?;
+    let out = AtomicFile::create(Some(&args.file))?;
+    let changes = BackupChanges::create(&args.file, start)?;
     let mut backup = Backup { target: &mut target, out, checksum: 0, changes };
     let bar = progress(None, "backup", args.at.json);
     backup.line(&json!({ "backup": VERSION }).to_string())?;
@@ -65,8 +65,8 @@ pub(super) fn backup(args: &BackupArgs, terminal: &Terminal) -> Result<(), Failu
     Ok(())
 }
 
-/// The index of the newest state, and its collections with what is needed to make them again.
-fn listed(target: &mut Target<'_>) -> Result<(u64, Vec<Value>), Failure> {
+/// Returns the newest log index and the collections at that index, with their options and index definitions.
+fn listed(target: &mut StoreTarget<'_>) -> Result<(u64, Vec<Value>), CliError> {
     let stats = target.client.collections();
     let stats = target.well(stats)?;
     let described = |it: &Value| {
@@ -82,30 +82,30 @@ fn listed(target: &mut Target<'_>) -> Result<(u64, Vec<Value>), Failure> {
 
 /// A backup under construction.
 struct Backup<'a, 't> {
-    target: &'a mut Target<'t>,
-    out: Whole,
+    target: &'a mut StoreTarget<'t>,
+    out: AtomicFile,
     checksum: u32,
-    changes: Changes,
+    changes: BackupChanges,
 }
 
 impl Backup<'_, '_> {
-    fn line(&mut self, text: &str) -> Result<(), Failure> {
+    fn line(&mut self, text: &str) -> Result<(), CliError> {
         self.checksum = crc32c::crc32c_append(self.checksum, text.as_bytes());
         self.out.line(text)
     }
 
     /// Copies the documents of a collection. Reads the changes between two pages, because the nodes store only the
     /// newest ones.
-    fn collection(&mut self, name: &str, progress: impl Fn(u64)) -> Result<(), Failure> {
+    fn collection(&mut self, name: &str, progress: impl Fn(u64)) -> Result<(), CliError> {
         let first = json!({ "limit": PAGE });
         let (mut query, mut last) = (first.clone(), Value::Null);
         loop {
-            let request = Request::new("POST", of(name, "/find")).json(&query).reading();
+            let request = HttpClientRequest::new("POST", of(name, "/find")).json(&query).idempotent();
             let page = match self.target.client.call(request).and_then(|reply| reply.value()) {
                 Ok(page) => page,
-                // The changes say that it was dropped.
+                // The recorded changes will show that the collection was dropped.
                 Err(problem) if problem.code == "no_collection" => return Ok(()),
-                // The nodes keep the state of a cursor only for a while. The newest state serves as well.
+                // Cursors expire. Continuing on the newest state is safe, because the changes are replayed.
                 Err(problem) if problem.code == "cursor_expired" && !query["cursor"].is_null() => {
                     query = first.clone();
                     query["filter"] = json!({ "_id": { "$gt": last } });
@@ -128,7 +128,7 @@ impl Backup<'_, '_> {
     }
 
     /// Appends the changes up to `index`, at which the store had these `collections`.
-    fn finish(mut self, index: u64, collections: &[Value]) -> Result<Value, Failure> {
+    fn finish(mut self, index: u64, collections: &[Value]) -> Result<Value, CliError> {
         self.changes.read(self.target, Some(index))?;
         let (lines, changes) = (self.changes.lines()?, self.changes.count);
         for line in lines {
@@ -145,33 +145,33 @@ impl Backup<'_, '_> {
     }
 }
 
-/// How many documents these collections have.
+/// Returns the total number of documents in `collections`.
 pub(super) fn documents(collections: &[Value]) -> u64 {
     collections.iter().filter_map(|it| it["documents"].as_u64()).sum()
 }
 
-/// The changes since the backup began, in a file without a name: they belong behind all documents.
-struct Changes {
+/// Buffers the changes since the start of the backup in an unlinked file. They are written after all documents.
+struct BackupChanges {
     file: BufWriter<File>,
     /// All changes up to this index are in the file.
     through: u64,
     count: u64,
 }
 
-impl Changes {
-    fn create(beside: &Path, start: u64) -> Result<Self, Failure> {
+impl BackupChanges {
+    fn create(beside: &Path, start: u64) -> Result<Self, CliError> {
         let mut path = beside.as_os_str().to_owned();
         path.push(".changes");
         let file = File::options().read(true).write(true).create(true).truncate(true).open(&path);
         let file = file.and_then(|file| std::fs::remove_file(&path).map(|()| file)).map_err(output)?;
-        Ok(Changes { file: BufWriter::new(file), through: start, count: 0 })
+        Ok(BackupChanges { file: BufWriter::new(file), through: start, count: 0 })
     }
 
-    /// Reads the changes up to the index `end`; without it, up to the newest one.
-    fn read(&mut self, target: &mut Target<'_>, mut end: Option<u64>) -> Result<(), Failure> {
+    /// Reads the changes up to the index `end`, or up to the newest index if `end` is `None`.
+    fn read(&mut self, target: &mut StoreTarget<'_>, mut end: Option<u64>) -> Result<(), CliError> {
         while end.is_none_or(|end| self.through < end) {
-            let request = Request::new("GET", "/v1/changes").query("after", &self.through.to_string());
-            let reply = target.client.call(request).and_then(|reply: Reply| reply.value());
+            let request = HttpClientRequest::new("GET", "/v1/changes").query("after", &self.through.to_string());
+            let reply = target.client.call(request).and_then(|reply: HttpResponse| reply.value());
             let page = target.well(reply)?;
             let number = |value: &Value| value.as_u64().unwrap_or(0);
             let end = *end.get_or_insert(number(&page["index"]));
@@ -189,7 +189,7 @@ impl Changes {
         Ok(())
     }
 
-    fn lines(&mut self) -> Result<impl Iterator<Item = std::io::Result<String>> + use<>, Failure> {
+    fn lines(&mut self) -> Result<impl Iterator<Item = std::io::Result<String>> + use<>, CliError> {
         self.file.flush().map_err(output)?;
         let mut file = self.file.get_ref().try_clone().map_err(output)?;
         file.rewind().map_err(output)?;
@@ -197,6 +197,6 @@ impl Changes {
     }
 }
 
-fn output(error: std::io::Error) -> Failure {
-    Failure::failed(format!("the output: {error} (no file was written)"))
+fn output(error: std::io::Error) -> CliError {
+    CliError::failed(format!("cannot write the output: {error} (no file was written)"))
 }

@@ -1,7 +1,7 @@
 //! Writes that take effect together.
 
-use crate::http::client::{Client, Request};
-use crate::http::{Problem, client::Reply};
+use crate::http::client::{HttpClient, HttpClientRequest};
+use crate::http::{Problem, client::HttpResponse};
 use crate::service::documents::BATCH_BYTES_MAX;
 use serde_json::Value;
 
@@ -11,19 +11,19 @@ const WRITE_BYTES: usize = 160;
 
 /// Writes for `POST /v1/batch`. They fit into one entry of the replicated log, so they take effect together or not at
 /// all.
-pub(super) struct Batch {
+pub(super) struct ImportBatch {
     /// The start of the request's body, as JSON text.
     body: String,
     writes: usize,
     writes_max: usize,
-    /// Upper limit of their size in the log.
+    /// Upper bound for the size of the writes in the log, in bytes.
     bytes: usize,
 }
 
-impl Batch {
+impl ImportBatch {
     /// An empty batch for at most `writes_max` writes.
     pub(super) fn new(writes_max: usize) -> Self {
-        Batch { body: String::new(), writes: 0, writes_max, bytes: 0 }
+        ImportBatch { body: String::new(), writes: 0, writes_max, bytes: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -44,13 +44,13 @@ impl Batch {
         self.bytes += WRITE_BYTES + value.len();
     }
 
-    /// Sends the writes and empties the batch. Returns how many there were.
-    pub(super) fn send(&mut self, client: &mut Client) -> Result<usize, Problem> {
+    /// Sends the writes and empties the batch. Returns the number of writes.
+    pub(super) fn send(&mut self, client: &mut HttpClient) -> Result<usize, Problem> {
         if self.is_empty() {
             return Ok(0);
         }
-        let Batch { body, writes, .. } = std::mem::replace(self, Batch::new(self.writes_max));
-        let _: Reply = client.call(Request::new("POST", "/v1/batch").body(body + "]}"))?;
+        let ImportBatch { body, writes, .. } = std::mem::replace(self, ImportBatch::new(self.writes_max));
+        let _: HttpResponse = client.call(HttpClientRequest::new("POST", "/v1/batch").body(body + "]}"))?;
         Ok(writes)
     }
 }
@@ -63,11 +63,11 @@ mod tests {
     #[test]
     fn a_batch_holds_any_document_and_never_more_than_a_log_entry() {
         let largest = "x".repeat(DOCUMENT_BYTES_MAX);
-        let mut batch = Batch::new(500);
+        let mut batch = ImportBatch::new(500);
         assert!(batch.has_room(&largest));
         batch.add("insert", "people", "document", &largest);
         assert!(!batch.has_room(&largest) && batch.has_room("{}"));
-        let mut few = Batch::new(1);
+        let mut few = ImportBatch::new(1);
         few.add("delete", "people", "id", "\"ada\"");
         assert!(!few.has_room("{}"));
     }

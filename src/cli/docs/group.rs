@@ -1,11 +1,11 @@
-//! The node and its group.
+//! The commands `status`, `members` and `outcome`.
 
-use super::target::Where;
+use super::target::StoreArgs;
 use super::write::key;
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::http::client::{Request, segment};
-use crate::protocol::replicated_log::Key;
+use crate::http::client::{HttpClientRequest, segment};
+use crate::protocol::replicated_log::IdempotencyKey;
 use serde_json::Value;
 
 /// Show a node and its view of the group
@@ -13,10 +13,10 @@ use serde_json::Value;
 #[command(after_help = "Example:\n  nodewright docs status --at 127.0.0.1:8080")]
 pub(super) struct StatusArgs {
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn status(args: &StatusArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn status(args: &StatusArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open_to_read(terminal)?;
     let status = target.client.status();
     let status = target.well(status)?;
@@ -41,7 +41,7 @@ pub(super) fn status(args: &StatusArgs, terminal: &Terminal) -> Result<(), Failu
     ));
     terminal.line(&format!("voters       {}, learners {}", log["voters"], log["learners"]));
     if let Some(why) = log["unusable"].as_str() {
-        terminal.line(&format!("unusable     {why}"));
+        terminal.line(&format!("disabled     {why}"));
     }
     terminal.line(&format!("store        {} of {} bytes", store["bytes"], store["budget"]));
     for it in store["collections"].as_array().into_iter().flatten() {
@@ -56,26 +56,26 @@ pub(super) fn status(args: &StatusArgs, terminal: &Terminal) -> Result<(), Failu
     after_help = "Examples:\n  nodewright docs members --dir cluster\n  nodewright docs members --remove n2 --dir cluster"
 )]
 pub(super) struct MembersArgs {
-    /// Remove this node, by name or id: it stops taking part
+    /// Remove this node (name or id) from the group
     #[arg(long, value_name = "NODE")]
     remove: Option<String>,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn members(args: &MembersArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn members(args: &MembersArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = match &args.remove {
         Some(_) => args.at.open(terminal)?,
         None => args.at.open_to_read(terminal)?,
     };
     if let Some(node) = &args.remove {
-        let removed = target.client.call(Request::new("DELETE", format!("/v1/members/{}", segment(node))));
+        let removed = target.client.call(HttpClientRequest::new("DELETE", format!("/v1/members/{}", segment(node))));
         target.well(removed)?;
         if !args.at.json {
             terminal.line(&format!("{node} is removed"));
         }
     }
-    let reply = target.client.call(Request::new("GET", "/v1/members"));
+    let reply = target.client.call(HttpClientRequest::new("GET", "/v1/members"));
     let value = target.well(reply.and_then(|reply| reply.value()))?;
     if args.at.json {
         terminal.json(&value);
@@ -93,18 +93,18 @@ pub(super) fn members(args: &MembersArgs, terminal: &Terminal) -> Result<(), Fai
     Ok(())
 }
 
-/// Show what became of a write whose outcome was unknown
+/// Show whether a write with an unknown outcome took effect
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  nodewright docs outcome 6fa459eaee8a3ca4894edb77e160355e --dir cluster")]
 pub(super) struct OutcomeArgs {
-    /// Its idempotency key
+    /// Idempotency key of the write
     #[arg(value_parser = key)]
-    key: Key,
+    key: IdempotencyKey,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn outcome(args: &OutcomeArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn outcome(args: &OutcomeArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open_to_read(terminal)?;
     let outcome = target.client.outcome(args.key);
     let outcome = target.well(outcome)?;
@@ -116,7 +116,7 @@ pub(super) fn outcome(args: &OutcomeArgs, terminal: &Terminal) -> Result<(), Fai
         terminal.line(&format!("{state}: {rest}"));
     }
     match outcome["state"].as_str() {
-        Some("unknown") => Err(Failure { status: 3, message: String::new() }),
+        Some("unknown") => Err(CliError { status: 3, message: String::new() }),
         _ => Ok(()),
     }
 }

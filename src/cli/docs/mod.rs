@@ -1,17 +1,16 @@
 //! `nodewright docs`: the document store from the command line.
 //!
-//! | file | what |
+//! | file | content |
 //! |---|---|
-//! | `target` | which nodes are asked: by address, by a cluster's directory, or a store opened here |
-//! | `write` `read` | one document or many |
+//! | `target` | finds the store: by address, by a cluster directory, or by opening it in this process |
+//! | `write` `read` | commands that write and read documents |
 //! | `transfer` | import and export of NDJSON files |
 //! | `backup` `restore` | copies a whole store to a file and back |
 //! | `batch` | writes that take effect together |
 //! | `group` | status, members, outcome |
-//! | `serve` `up` | one member; a cluster of processes |
+//! | `serve` `up` | runs one member; runs a cluster of processes |
 //!
-//! Every subcommand talks REST, to a store opened here as well, so that there is one
-//! way in.
+//! All subcommands use the REST API, even for a store that is opened in this process, so there is only one code path.
 
 mod backup;
 mod batch;
@@ -24,7 +23,7 @@ mod transfer;
 pub mod up;
 mod write;
 
-use super::Failure;
+use super::CliError;
 use super::terminal::Terminal;
 use crate::error::Effect;
 use crate::http::Problem;
@@ -32,26 +31,26 @@ use clap::Subcommand;
 use serde_json::{Value, json};
 use std::io::Read;
 
-/// Collections of JSON documents: on a cluster, or in a directory
+/// Store and query JSON documents, on a cluster or in a directory
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   nodewright docs add people '{\"name\":\"Ada\",\"born\":1815}' --create --dir store
-      No set-up: opens (or makes) a store in a directory, and closes it
+      Needs no server: opens (or creates) a store in a directory, and closes it
   nodewright docs up --nodes 3 --dir cluster
       Three nodes as processes of this machine; the other commands find them by --dir cluster
   nodewright docs find people '{\"born\":{\"$lt\":1900}}' --sort=-born --dir cluster
   nodewright docs watch people --at 127.0.0.1:8080
 
-Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 nobody could be asked
+Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node was available
 (not done), 5 there is no such document")]
 pub struct Args {
     #[command(subcommand)]
-    what: What,
+    what: DocsCommand,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum DocsCommand {
     Create(write::CreateArgs),
     Drop(write::DropArgs),
     Index(write::IndexArgs),
@@ -76,33 +75,33 @@ enum What {
 }
 
 /// Runs the subcommand.
-pub fn run(args: Args, terminal: &Terminal) -> Result<(), Failure> {
+pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
     match args.what {
-        What::Create(args) => write::create(&args, terminal),
-        What::Drop(args) => write::drop(&args, terminal),
-        What::Index(args) => write::index(&args, terminal),
-        What::List(args) => read::list(&args, terminal),
-        What::Add(args) => write::add(&args, terminal),
-        What::Get(args) => read::get(&args, terminal),
-        What::Find(args) => read::find(&args, terminal),
-        What::Count(args) => read::count(&args, terminal),
-        What::Explain(args) => read::explain(&args, terminal),
-        What::Patch(args) => write::patch(&args, terminal),
-        What::Delete(args) => write::delete(&args, terminal),
-        What::Watch(args) => read::watch(&args, terminal),
-        What::Import(args) => transfer::import(&args, terminal),
-        What::Export(args) => transfer::export(&args, terminal),
-        What::Backup(args) => backup::backup(&args, terminal),
-        What::Restore(args) => restore::restore(&args, terminal),
-        What::Status(args) => group::status(&args, terminal),
-        What::Members(args) => group::members(&args, terminal),
-        What::Outcome(args) => group::outcome(&args, terminal),
-        What::Up(args) => up::run(&args, terminal),
-        What::Serve(args) => serve::run(&args, terminal),
+        DocsCommand::Create(args) => write::create(&args, terminal),
+        DocsCommand::Drop(args) => write::drop(&args, terminal),
+        DocsCommand::Index(args) => write::index(&args, terminal),
+        DocsCommand::List(args) => read::list(&args, terminal),
+        DocsCommand::Add(args) => write::add(&args, terminal),
+        DocsCommand::Get(args) => read::get(&args, terminal),
+        DocsCommand::Find(args) => read::find(&args, terminal),
+        DocsCommand::Count(args) => read::count(&args, terminal),
+        DocsCommand::Explain(args) => read::explain(&args, terminal),
+        DocsCommand::Patch(args) => write::patch(&args, terminal),
+        DocsCommand::Delete(args) => write::delete(&args, terminal),
+        DocsCommand::Watch(args) => read::watch(&args, terminal),
+        DocsCommand::Import(args) => transfer::import(&args, terminal),
+        DocsCommand::Export(args) => transfer::export(&args, terminal),
+        DocsCommand::Backup(args) => backup::backup(&args, terminal),
+        DocsCommand::Restore(args) => restore::restore(&args, terminal),
+        DocsCommand::Status(args) => group::status(&args, terminal),
+        DocsCommand::Members(args) => group::members(&args, terminal),
+        DocsCommand::Outcome(args) => group::outcome(&args, terminal),
+        DocsCommand::Up(args) => up::run(&args, terminal),
+        DocsCommand::Serve(args) => serve::run(&args, terminal),
     }
 }
 
-/// The exit status that a problem means.
+/// Returns the exit status for `problem`.
 fn status_of(problem: &Problem) -> u8 {
     match (problem.state, problem.code.as_str()) {
         (Effect::Unknown, _) => 3,
@@ -112,26 +111,26 @@ fn status_of(problem: &Problem) -> u8 {
     }
 }
 
-/// What went wrong, as the person or the program wants it.
-fn failed(problem: &Problem, json: bool, terminal: &Terminal) -> Failure {
+/// Converts `problem` to an error. With `json`, prints the problem as JSON and leaves the message empty.
+fn failed(problem: &Problem, json: bool, terminal: &Terminal) -> CliError {
     let status = status_of(problem);
     if json {
         terminal.json(&json!({ "problem": problem }));
-        return Failure { status, message: String::new() };
+        return CliError { status, message: String::new() };
     }
-    Failure { status, message: problem.to_string() }
+    CliError { status, message: problem.to_string() }
 }
 
-/// JSON from an argument, or with `-` from standard input.
-fn read_json(what: &str, text: &str) -> Result<Value, Failure> {
+/// Parses JSON from an argument, or from standard input if the argument is `-`.
+fn read_json(what: &str, text: &str) -> Result<Value, CliError> {
     let read = if text == "-" {
         let mut all = String::new();
         std::io::stdin()
             .read_to_string(&mut all)
-            .map_err(|error| Failure::failed(format!("standard input: {error}")))?;
+            .map_err(|error| CliError::failed(format!("standard input: {error}")))?;
         serde_json::from_str(&all)
     } else {
         serde_json::from_str(text)
     };
-    read.map_err(|error| Failure::usage(format!("{what} is no JSON: {error} (nothing was done)")))
+    read.map_err(|error| CliError::usage(format!("{what} is not valid JSON: {error} (nothing was done)")))
 }

@@ -1,28 +1,28 @@
-//! What only looks.
+//! Read-only commands.
 
 use super::read_json;
-use super::target::Where;
+use super::target::StoreArgs;
 use super::write::of;
-use crate::cli::Failure;
-use crate::cli::terminal::{Paint, Terminal};
+use crate::cli::CliError;
+use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::duration;
-use crate::http::client::{Request, segment};
+use crate::http::client::{HttpClientRequest, segment};
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
-/// How new what is read has to be
+/// Consistency of a read
 #[derive(clap::Args, Clone, Debug)]
-pub(super) struct Level {
-    /// What the asked node has now, without asking the others
+pub(super) struct ConsistencyArgs {
+    /// Read the local state of the contacted node; the result may be out of date
     #[arg(long, conflicts_with = "at_least")]
     stale: bool,
-    /// At least the state at this index: that of your last write, say
+    /// Read a state at this log index or later, for example the index of your last write
     #[arg(long, value_name = "INDEX")]
     at_least: Option<u64>,
 }
 
-impl Level {
-    fn of(&self, request: Request) -> Request {
+impl ConsistencyArgs {
+    fn of(&self, request: HttpClientRequest) -> HttpClientRequest {
         match (self.stale, self.at_least) {
             (true, _) => request.query("level", "stale"),
             (_, Some(index)) => request.query("level", &format!("at_least:{index}")),
@@ -36,14 +36,14 @@ impl Level {
 #[command(after_help = "Example:\n  nodewright docs list --dir store")]
 pub(super) struct ListArgs {
     #[command(flatten)]
-    level: Level,
+    level: ConsistencyArgs,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open_to_read(terminal)?;
-    let reply = target.client.call(args.level.of(Request::new("GET", "/v1/collections")));
+    let reply = target.client.call(args.level.of(HttpClientRequest::new("GET", "/v1/collections")));
     let value = target.well(reply.and_then(|reply| reply.value()))?;
     if args.at.json {
         terminal.json(&value);
@@ -59,7 +59,7 @@ pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), Failure> 
             it["bytes"],
             if indexes.is_empty() { "none".into() } else { indexes.join(", ") }
         );
-        terminal.line(&format!("{name:<24} {}", terminal.paint(Paint::Dim, &rest)));
+        terminal.line(&format!("{name:<24} {}", terminal.paint(Colour::Dim, &rest)));
     }
     Ok(())
 }
@@ -70,23 +70,23 @@ pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), Failure> 
     after_help = "Examples:\n  nodewright docs get people ada --dir store\n  nodewright docs get people ada --fields name,address.city --stale --at 127.0.0.1:8080"
 )]
 pub(super) struct GetArgs {
-    /// Of which collection
+    /// Name of the collection
     collection: String,
-    /// Its id
+    /// Id of the document
     id: String,
-    /// Only these fields, or with '-' before each all but these
+    /// Fields to show, or fields to omit if each has the prefix '-'
     #[arg(long, value_name = "PATHS", allow_hyphen_values = true, value_parser = paths)]
     fields: Option<String>,
     #[command(flatten)]
-    level: Level,
+    level: ConsistencyArgs,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn get(args: &GetArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn get(args: &GetArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open_to_read(terminal)?;
     let path = of(&args.collection, &format!("/documents/{}", segment(&args.id)));
-    let mut request = args.level.of(Request::new("GET", path));
+    let mut request = args.level.of(HttpClientRequest::new("GET", path));
     if let Some(fields) = &args.fields {
         request = request.query("projection", fields);
     }
@@ -101,7 +101,7 @@ pub(super) fn get(args: &GetArgs, terminal: &Terminal) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads paths of fields: `name,-address.city`.
+/// Parses field paths such as `name,-address.city`.
 fn paths(text: &str) -> Result<String, String> {
     if text.starts_with(['{', '[']) {
         return Err("this is JSON: write paths with commas between them, such as name,-born".into());
@@ -109,45 +109,45 @@ fn paths(text: &str) -> Result<String, String> {
     Ok(text.into())
 }
 
-/// What is looked for
+/// Arguments of a query
 #[derive(clap::Args, Clone, Debug)]
-struct Query {
-    /// In which collection
+struct QueryArgs {
+    /// Name of the collection
     collection: String,
-    /// A filter as JSON; all without one
+    /// Filter as JSON; the default matches all documents
     #[arg(default_value = "{}")]
     filter: String,
-    /// Refuse to look at all documents: an index has to narrow it
-    #[arg(long)]
-    demand_index: bool,
-    /// Refuse to examine more documents than this
-    #[arg(long, value_name = "N")]
-    examined_max: Option<u64>,
+    /// Reject the query if it needs a full scan instead of an index
+    #[arg(long, alias = "demand-index")]
+    require_index: bool,
+    /// Maximum number of documents that the query may examine
+    #[arg(long, alias = "examined-max", value_name = "N")]
+    max_examined: Option<u64>,
     #[command(flatten)]
-    level: Level,
+    level: ConsistencyArgs,
 }
 
-impl Query {
-    fn body(&self) -> Result<Value, Failure> {
+impl QueryArgs {
+    fn body(&self) -> Result<Value, CliError> {
         let mut body = json!({ "filter": read_json("the filter", &self.filter)? });
-        if self.demand_index {
-            body["demand_index"] = json!(true);
+        if self.require_index {
+            body["require_index"] = json!(true);
         }
-        if let Some(most) = self.examined_max {
-            body["examined_max"] = json!(most);
+        if let Some(most) = self.max_examined {
+            body["max_examined"] = json!(most);
         }
         Ok(body)
     }
 
-    fn request(&self, route: &str, body: &Value) -> Request {
-        self.level.of(Request::new("POST", of(&self.collection, route)).json(body).reading())
+    fn request(&self, route: &str, body: &Value) -> HttpClientRequest {
+        self.level.of(HttpClientRequest::new("POST", of(&self.collection, route)).json(body).idempotent())
     }
 }
 
 /// Find documents by a filter
 #[derive(clap::Args)]
 #[command(after_help = "\
-Tests of a field: $eq $ne $gt $gte $lt $lte $in $nin $exists $prefix $contains $size $not; of filters: $and $or $not.
+Field operators: $eq $ne $gt $gte $lt $lte $in $nin $exists $prefix $contains $size $not. Logical: $and $or $not.
 
 Examples:
   nodewright docs find people --dir store
@@ -155,27 +155,27 @@ Examples:
   nodewright docs find people '{\"tags\":{\"$contains\":\"x\"}}' --fields name --limit 10 --json --dir store")]
 pub(super) struct FindArgs {
     #[command(flatten)]
-    query: Query,
-    /// Paths to sort by, with '-' before one for descending
+    query: QueryArgs,
+    /// Fields to sort by; the prefix '-' sorts in descending order
     #[arg(long, value_name = "PATHS", allow_hyphen_values = true, value_parser = paths)]
     sort: Option<String>,
-    /// Only these fields, or with '-' before each all but these
+    /// Fields to show, or fields to omit if each has the prefix '-'
     #[arg(long, value_name = "PATHS", allow_hyphen_values = true, value_parser = paths)]
     fields: Option<String>,
-    /// At most so many documents
+    /// Maximum number of documents to show
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     limit: u32,
-    /// All documents, however many there are
+    /// Show all matching documents, without a limit
     #[arg(long, conflicts_with_all = ["cursor", "limit"])]
     all: bool,
-    /// Go on behind a page, by the cursor that it told
+    /// Show the next page, using the cursor printed with the previous page
     #[arg(long)]
     cursor: Option<String>,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn find(args: &FindArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn find(args: &FindArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut body = args.query.body()?;
     body["sort"] = json!(args.sort);
     body["limit"] = json!(args.limit);
@@ -213,12 +213,12 @@ pub(super) fn find(args: &FindArgs, terminal: &Terminal) -> Result<(), Failure> 
 #[command(after_help = "Example:\n  nodewright docs count people '{\"born\":{\"$lt\":1900}}' --dir store")]
 pub(super) struct CountArgs {
     #[command(flatten)]
-    query: Query,
+    query: QueryArgs,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn count(args: &CountArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn count(args: &CountArgs, terminal: &Terminal) -> Result<(), CliError> {
     let body = args.query.body()?;
     let mut target = args.at.open_to_read(terminal)?;
     let reply = target.client.call(args.query.request("/count", &body));
@@ -238,15 +238,15 @@ pub(super) fn count(args: &CountArgs, terminal: &Terminal) -> Result<(), Failure
 )]
 pub(super) struct ExplainArgs {
     #[command(flatten)]
-    query: Query,
-    /// Paths to sort by, with '-' before one for descending
+    query: QueryArgs,
+    /// Fields to sort by; the prefix '-' sorts in descending order
     #[arg(long, value_name = "PATHS", allow_hyphen_values = true, value_parser = paths)]
     sort: Option<String>,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn explain(args: &ExplainArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn explain(args: &ExplainArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut body = args.query.body()?;
     body["sort"] = json!(args.sort);
     let mut target = args.at.open_to_read(terminal)?;
@@ -263,31 +263,31 @@ pub(super) fn explain(args: &ExplainArgs, terminal: &Terminal) -> Result<(), Fai
 /// Watch changes as they happen
 #[derive(clap::Args)]
 #[command(after_help = "\
-Without a gap, across nodes that fail: each change once. The last token goes on later: --after TOKEN.
+Shows each change exactly once, even if nodes fail. To resume later, pass the last token to --after.
 
 Examples:
   nodewright docs watch people --dir cluster
   nodewright docs watch --state --json --for 10s --at 127.0.0.1:8080,127.0.0.1:8081")]
 pub(super) struct WatchArgs {
-    /// Which collection; all without one
+    /// Collection to watch; default: all collections
     collection: Option<String>,
-    /// Changes behind this token
+    /// Show the changes after this token
     #[arg(long, value_name = "TOKEN")]
     after: Option<u64>,
-    /// First all documents, then the changes behind that state
+    /// Show all current documents first, then all later changes
     #[arg(long, conflicts_with = "after")]
     state: bool,
-    /// Only of documents that pass; others are told as 'out'
+    /// Only show documents that match this filter; other changed documents appear as 'out', without content
     #[arg(long = "where", value_name = "FILTER", requires = "collection")]
     filter: Option<String>,
-    /// How long; until Ctrl-C without it
+    /// Stop after this time; default: run until Ctrl-C
     #[arg(long = "for", value_name = "TIME", value_parser = duration)]
     time: Option<Duration>,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliError> {
     let filter = args.filter.as_ref().map(|text| read_json("the filter", text)).transpose()?.map(|it| it.to_string());
     let mut target = args.at.open_to_read(terminal)?;
     let stats = target.client.collections();
@@ -295,7 +295,7 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), Failure
     if let Some(name) = &args.collection
         && !stats["collections"].as_array().into_iter().flatten().any(|it| it["name"] == name.as_str())
     {
-        return Err(Failure::failed(format!("there is no collection '{name}': `nodewright docs list` shows all")));
+        return Err(CliError::failed(format!("there is no collection '{name}': `nodewright docs list` shows all")));
     }
     let after = if args.state { None } else { args.after.or(stats["index"].as_u64()) };
     let until = args.time.map(|time| Instant::now() + time);
@@ -303,7 +303,7 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), Failure
     let mut events = target.client.watch(args.collection.as_deref(), after, filter.as_deref());
     loop {
         let left = until.map_or(Duration::from_secs(3600), |until| until.saturating_duration_since(Instant::now()));
-        let event = match events.next_within(left) {
+        let event = match events.next_timeout(left) {
             Ok(Some(event)) => event,
             Ok(None) if until.is_some() => return Ok(()),
             Ok(None) => continue,
@@ -317,12 +317,12 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), Failure
         let text = |name: &str| data[name].as_str().unwrap_or_default().to_string();
         match event.name.as_str() {
             "document" => terminal.line(&format!("= {} {}", text("collection"), data["found"]["document"])),
-            "state" => terminal.line(&terminal.paint(Paint::Dim, &format!("that is the state at {}", data["index"]))),
-            "gone" => terminal.line("history is no longer held: the state follows anew"),
+            "state" => terminal.line(&terminal.paint(Colour::Dim, &format!("end of the state at {}", data["index"]))),
+            "gone" => terminal.line("these changes are no longer stored; the full state follows"),
             "change" => terminal.line(&match text("type").as_str() {
                 "put" => format!("+ {} {}{token}", text("collection"), data["document"]),
                 "dropped" => format!("- {} dropped{token}", text("collection")),
-                "out" => format!("~ {} {} does not pass{token}", text("collection"), text("id")),
+                "out" => format!("~ {} {} does not match{token}", text("collection"), text("id")),
                 _ => format!("- {} {}{token}", text("collection"), text("id")),
             }),
             _ => {}

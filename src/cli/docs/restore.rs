@@ -1,24 +1,24 @@
-//! Brings a backup into a store. See [`super::backup`] for the file.
+//! Restores a backup into a store. See [`super::backup`] for the file format.
 
 use super::backup::{VERSION, documents};
-use super::batch::Batch;
-use super::target::{Target, Where};
+use super::batch::ImportBatch;
+use super::target::{StoreArgs, StoreTarget};
 use super::transfer::{Lines, progress};
 use super::write::of;
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::error::Effect;
-use crate::http::client::{Request, segment};
+use crate::http::client::{HttpClientRequest, segment};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{BufReader, Seek};
 use std::path::PathBuf;
 
-/// Writes of one batch.
+/// Maximum number of writes per batch.
 const BATCH: usize = 500;
 
-/// Bring a backup into a store that has none of its collections
+/// Restore a backup; its collections must not exist in the store yet
 #[derive(clap::Args)]
 #[command(after_help = "\
 The whole file is checked first. If the restore fails later, the collections that it created are dropped again.
@@ -26,16 +26,16 @@ The whole file is checked first. If the restore fails later, the collections tha
 Example:
   nodewright docs restore monday.backup --dir new-store")]
 pub(super) struct RestoreArgs {
-    /// The file
+    /// Backup file
     file: PathBuf,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Failure> {
-    let refused = |why: String| Failure::usage(format!("{}: {why} (nothing was done)", args.file.display()));
+pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), CliError> {
+    let refused = |why: String| CliError::usage(format!("{}: {why} (nothing was done)", args.file.display()));
     let mut file = File::open(&args.file).map_err(|error| refused(error.to_string()))?;
-    let plan = Plan::read(&file).map_err(refused)?;
+    let plan = RestorePlan::read(&file).map_err(refused)?;
     file.rewind().map_err(|error| refused(error.to_string()))?;
     let mut target = args.at.open(terminal)?;
     let stats = target.client.collections();
@@ -43,14 +43,15 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Fai
     let there = stats["collections"].as_array().into_iter().flatten().filter_map(|it| it["name"].as_str());
     let both: Vec<&str> = there.filter(|name| plan.collections.contains_key(*name)).collect();
     if let Some(first) = both.first() {
-        return Err(Failure::failed(format!(
+        return Err(CliError::failed(format!(
             "the store has {} already: remove it first (`nodewright docs drop {first}`), or restore into another store \
              (nothing was done)",
             both.join(", ")
         )));
     }
     let bar = progress(file.metadata().ok().map(|it| it.len()), "restore", args.at.json);
-    let mut restoring = Restoring { target: &mut target, plan: &plan, batch: Batch::new(BATCH), created: Vec::new() };
+    let mut restoring =
+        Restoring { target: &mut target, plan: &plan, batch: ImportBatch::new(BATCH), created: Vec::new() };
     if let Err(failure) = restoring.run(&file, |bytes| bar.inc(bytes)) {
         bar.abandon();
         return Err(restoring.undo(failure));
@@ -65,21 +66,21 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Fai
     Ok(())
 }
 
-/// What a complete backup contains.
-struct Plan {
-    collections: BTreeMap<String, Collection>,
+/// Summary of a verified backup file.
+struct RestorePlan {
+    collections: BTreeMap<String, RestoredCollection>,
     documents: u64,
 }
 
-struct Collection {
+struct RestoredCollection {
     options: Value,
     indexes: Value,
-    /// The line that says that an earlier collection of this name was dropped. What is before it does not count.
+    /// Number of the last line that drops a collection of this name, or 0. Earlier writes to it are ignored.
     dropped: u64,
 }
 
-impl Plan {
-    /// Checks the whole file. The error says what is wrong with it.
+impl RestorePlan {
+    /// Verifies the whole file. The error describes the first defect.
     fn read(file: &File) -> Result<Self, String> {
         let mut lines = Lines::new(BufReader::new(file));
         let (mut checksum, mut number, mut end) = (0, 0, None);
@@ -90,7 +91,7 @@ impl Plan {
             let mut value: Value =
                 serde_json::from_slice(text).map_err(|error| format!("line {number} is damaged: {error}"))?;
             if end.is_some() {
-                return Err(format!("line {number} is behind the end"));
+                return Err(format!("line {number} follows the end marker"));
             }
             match value["backup"].as_u64() {
                 Some(VERSION) if number == 1 => {}
@@ -123,47 +124,47 @@ impl Plan {
         let described = |it: &Value| {
             let name = it["name"].as_str()?.to_string();
             let dropped = dropped.get(&name).copied().unwrap_or(0);
-            Some((name, Collection { options: it["options"].clone(), indexes: it["indexes"].clone(), dropped }))
+            Some((name, RestoredCollection { options: it["options"].clone(), indexes: it["indexes"].clone(), dropped }))
         };
         let documents = documents(&collections);
         let collections = collections.iter().filter_map(described).collect();
-        Ok(Plan { collections, documents })
+        Ok(RestorePlan { collections, documents })
     }
 }
 
 struct Restoring<'a, 't> {
-    target: &'a mut Target<'t>,
-    plan: &'a Plan,
-    batch: Batch,
+    target: &'a mut StoreTarget<'t>,
+    plan: &'a RestorePlan,
+    batch: ImportBatch,
     created: Vec<&'a str>,
 }
 
 impl<'a> Restoring<'a, '_> {
-    fn run(&mut self, file: &File, progress: impl Fn(u64)) -> Result<(), Failure> {
+    fn run(&mut self, file: &File, progress: impl Fn(u64)) -> Result<(), CliError> {
         let plan = self.plan;
         for (name, collection) in &plan.collections {
             self.create(name, &collection.options)?;
         }
         let (mut lines, mut number) = (Lines::new(BufReader::new(file)), 0);
-        while let Some(line) = lines.next().map_err(Failure::failed)? {
+        while let Some(line) = lines.next().map_err(CliError::failed)? {
             progress(line.len() as u64);
             number += 1;
             self.line(number, line)?;
         }
         self.send()?;
-        // An index is built faster over documents that are there.
+        // Building an index after loading the documents is faster.
         for (name, collection) in &plan.collections {
             for index in collection.indexes.as_array().into_iter().flatten() {
                 let path = of(name, &format!("/indexes/{}", segment(index["name"].as_str().unwrap_or_default())));
                 let body = json!({ "fields": index["fields"], "unique": index["unique"], "sparse": index["sparse"] });
-                self.call(Request::new("PUT", path).json(&body))?;
+                self.call(HttpClientRequest::new("PUT", path).json(&body))?;
             }
         }
         Ok(())
     }
 
-    fn create(&mut self, name: &'a str, options: &Value) -> Result<(), Failure> {
-        let reply = self.target.client.call(Request::new("PUT", of(name, "")).json(options));
+    fn create(&mut self, name: &'a str, options: &Value) -> Result<(), CliError> {
+        let reply = self.target.client.call(HttpClientRequest::new("PUT", of(name, "")).json(options));
         let reply = reply.and_then(|reply| reply.value());
         // If the outcome is unknown, the collection may exist.
         let created = match &reply {
@@ -174,11 +175,11 @@ impl<'a> Restoring<'a, '_> {
             self.created.push(name);
         }
         self.target.well(reply)?;
-        if created { Ok(()) } else { Err(Failure::failed(format!("somebody else has just created '{name}'"))) }
+        if created { Ok(()) } else { Err(CliError::failed(format!("another client has just created '{name}'"))) }
     }
 
-    fn line(&mut self, number: u64, line: &[u8]) -> Result<(), Failure> {
-        let value: Value = serde_json::from_slice(line).map_err(Failure::failed)?;
+    fn line(&mut self, number: u64, line: &[u8]) -> Result<(), CliError> {
+        let value: Value = serde_json::from_slice(line).map_err(CliError::failed)?;
         let name = value["c"].as_str().unwrap_or_default();
         if self.plan.collections.get(name).is_none_or(|collection| number < collection.dropped) {
             return Ok(());
@@ -195,23 +196,23 @@ impl<'a> Restoring<'a, '_> {
         Ok(())
     }
 
-    fn call(&mut self, request: Request) -> Result<(), Failure> {
+    fn call(&mut self, request: HttpClientRequest) -> Result<(), CliError> {
         let reply = self.target.client.call(request);
         self.target.well(reply).map(drop)
     }
 
-    fn send(&mut self) -> Result<(), Failure> {
+    fn send(&mut self) -> Result<(), CliError> {
         let sent = self.batch.send(&mut self.target.client);
         self.target.well(sent).map(drop)
     }
 
-    /// Drops the created collections, so that the restore can be tried again. Returns the failure with what became of
-    /// them.
-    fn undo(&mut self, failure: Failure) -> Failure {
+    /// Drops the created collections, so that the restore can be tried again. Returns `failure` with the result of this
+    /// cleanup added to its message.
+    fn undo(&mut self, failure: CliError) -> CliError {
         let client = &mut self.target.client;
         let left: Vec<&str> = std::mem::take(&mut self.created)
             .into_iter()
-            .filter(|name| client.call(Request::new("DELETE", of(name, ""))).is_err())
+            .filter(|name| client.call(HttpClientRequest::new("DELETE", of(name, ""))).is_err())
             .collect();
         let outcome = if left.is_empty() {
             "the restore is undone: the store is as before".to_string()
@@ -219,6 +220,6 @@ impl<'a> Restoring<'a, '_> {
             format!("the restore is not complete: remove {} by `nodewright docs drop`, then try again", left.join(", "))
         };
         let message = if failure.message.is_empty() { outcome } else { format!("{}\n{outcome}", failure.message) };
-        Failure { message, ..failure }
+        CliError { message, ..failure }
     }
 }

@@ -1,17 +1,17 @@
-//! One member.
+//! `nodewright docs serve`: runs one member of a group.
 
-use crate::cli::Failure;
-use crate::cli::serving::{Up, listens, serve};
+use crate::cli::CliError;
+use crate::cli::serving::{ReadyMessage, listens, serve};
 use crate::cli::terminal::Terminal;
 use crate::node::{Documents, Http, Node};
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Run one member of a group, which answers HTTP
+/// Run one member of a group, with an HTTP API
 #[derive(clap::Args)]
 #[command(after_help = "\
-The members that begin a group name one another by --peers, the same list on all of them; they need the same
-secret (`nodewright keygen --secret cluster.secret`) unless all are on one machine. Alone, a node is a group of one.
+Give all initial members of a group the same --peers list. Unless all run on one machine, they also need the same
+secret (`nodewright keygen --secret cluster.secret`). A node without peers forms a group of one.
 
 Examples:
   nodewright docs serve --dir store
@@ -23,50 +23,50 @@ Examples:
       --secret-file cluster.secret --http 10.0.0.4:8080 --token-file http.token
       A fourth machine joins the running group; the next time --join may be left out
   The same command with an empty directory
-      A member whose disk was lost takes part again, under a new identity")]
+      A member whose disk was lost rejoins with a new identity")]
 pub(super) struct Args {
-    /// The member's directory; also one that `nodewright docs add --dir` made
+    /// Data directory; may be a store created by `nodewright docs add --dir`
     #[arg(long)]
     dir: PathBuf,
-    /// Where it links with the others
+    /// Address to listen on for other members
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:0")]
     listen: String,
-    /// All members' addresses, the own one among them or not
+    /// Addresses of all members; this member's own address is optional
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     peers: Vec<String>,
-    /// Members of a running group that it joins: its directory remembers them
+    /// Join a running group through these members; they are saved in the data directory
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "peers")]
     join: Vec<String>,
-    /// Where it answers HTTP
+    /// Address of the HTTP server
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
     http: String,
-    /// The token that each HTTP request has to carry; needed anywhere but on loopback
+    /// File with the token that each HTTP request must carry; required unless HTTP is on loopback only
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// The cluster secret; needed anywhere but on loopback
+    /// File with the cluster secret; required unless the node listens on loopback only
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Its name, unique in the group; without it, its address. A directory keeps its identity under every name
+    /// Node name, unique in the group; default: the listen address. Renaming a node does not change its identity
     #[arg(long)]
     name: Option<String>,
-    /// Collections to be made where they are not there
+    /// Collections to create if they do not exist
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     collections: Vec<String>,
-    /// The group's leader moves to a member that is much less loaded, four times an hour at most; the same on all
+    /// Move leadership to a much less loaded member, at most four times per hour; set on all members or none
     #[arg(long)]
     leader_by_load: bool,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
-    /// Ends with its standard input, and with the process that started it
+    /// Exit when standard input closes or the parent process exits
     #[arg(long, hide = true)]
     supervised: bool,
 }
 
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let name = args.name.clone().unwrap_or_else(|| args.listen.clone());
     let mut node = Node::new(name, 0, 16);
-    node.id_from(&args.dir).listen(&args.listen).has_peers(&args.peers).joins(&args.join);
+    node.id_from(&args.dir).listen(&args.listen).has_peers(&args.peers).join(&args.join);
     node.has_documents(Documents::from(&args.dir).collections(&args.collections));
     let http = Http::from(&args.http);
     node.has_http(match &args.token_file {
@@ -77,12 +77,12 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
         node.secret_file(path);
     }
     if args.leader_by_load {
-        node.log_leader_by_load();
+        node.balance_log_leader();
     }
     serve(&mut node, args.supervised, args.json, terminal, |running| {
         let http = running.http_addr().map(|address| address.to_string()).unwrap_or_default();
         let listen = listens(running);
-        let line = format!("answers at http://{http} and links at {listen}");
-        Up { facts: json!({ "http": http, "listen": listen }), line }
+        let line = format!("answers at http://{http} and listens for peers at {listen}");
+        ReadyMessage { facts: json!({ "http": http, "listen": listen }), line }
     })
 }

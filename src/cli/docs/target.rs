@@ -1,39 +1,39 @@
-//! Which nodes are asked.
+//! Finds the store that a command uses.
 
 use super::failed;
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
-use crate::http::{Client, Problem, Token, client};
+use crate::http::{BearerToken, HttpClient, Problem, client};
 use crate::node::{Http, Node, Running};
 use crate::protocol::replicated_log::LogLeader;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The file in a cluster's directory that tells its nodes.
+/// File in a cluster directory that lists the nodes.
 const CLUSTER_FILE: &str = "cluster.json";
-/// The name of a node that is only this process's.
+/// Name of the node that opens a store in this process.
 const EMBEDDED: &str = "embedded";
-/// Between two looks at whether a store can be opened at all.
+/// Interval between checks whether opening the store has failed.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Where the store is, and how long it is asked
+/// Location of the store, and request options
 #[derive(clap::Args, Clone, Debug)]
-pub(super) struct Where {
-    /// Nodes that answer HTTP; several are tried in turn [env: NODEWRIGHT_AT, unless --dir is given]
+pub(super) struct StoreArgs {
+    /// HTTP addresses of nodes, tried in turn [env: NODEWRIGHT_AT, unless --dir is given]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = address)]
     at: Vec<String>,
-    /// A cluster's directory (of `docs up`); or that of a store to be opened here
+    /// Directory of a cluster started by `docs up`, or of a store to open in this process
     #[arg(long, value_name = "DIR", conflicts_with = "at")]
     dir: Option<PathBuf>,
-    /// The file with the token that the nodes ask for
+    /// File with the HTTP token that the nodes require
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// How long it is tried
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
-    within: Duration,
-    /// One JSON object a line
+    /// Time limit for a request, including retries
+    #[arg(long, alias = "within", value_name = "TIME", default_value = "10s", value_parser = duration)]
+    timeout: Duration,
+    /// Print one JSON object per line
     #[arg(long)]
     pub(super) json: bool,
 }
@@ -50,7 +50,7 @@ fn address(text: &str) -> Result<String, String> {
     }
 }
 
-/// What a cluster's directory tells.
+/// Content of `cluster.json`.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct ClusterFile {
     /// The nodes, in order.
@@ -60,24 +60,24 @@ pub(super) struct ClusterFile {
 /// A node of a cluster.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(super) struct ClusterNode {
-    /// Its name.
+    /// Name of the node.
     pub(super) name: String,
-    /// Where it answers HTTP.
+    /// Address of the HTTP server.
     pub(super) http: String,
-    /// Where it links.
+    /// Address for connections from other nodes.
     pub(super) listen: String,
 }
 
 impl ClusterFile {
-    pub(super) fn load(dir: &Path) -> Result<Option<Self>, Failure> {
+    pub(super) fn load(dir: &Path) -> Result<Option<Self>, CliError> {
         let path = dir.join(CLUSTER_FILE);
         match std::fs::read(&path) {
             Ok(text) => match serde_json::from_slice(&text) {
                 Ok(file) => Ok(Some(file)),
-                Err(error) => Err(Failure::usage(format!("{} is no cluster's: {error}", path.display()))),
+                Err(error) => Err(CliError::usage(format!("{} is not a valid cluster file: {error}", path.display()))),
             },
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(Failure::usage(format!("{}: {error}", path.display()))),
+            Err(error) => Err(CliError::usage(format!("{}: {error}", path.display()))),
         }
     }
 
@@ -88,38 +88,38 @@ impl ClusterFile {
     }
 }
 
-/// A store that can be asked; closed at the end.
-pub(super) struct Target<'t> {
-    pub(super) client: Client,
+/// A client for a store. A store that was opened in this process is closed on drop.
+pub(super) struct StoreTarget<'t> {
+    pub(super) client: HttpClient,
     embedded: Option<Running>,
     pub(super) json: bool,
     pub(super) terminal: &'t Terminal,
 }
 
-impl Where {
+impl StoreArgs {
     /// The nodes that `--at` or the environment names. Clap does not read the variable, because it would refuse `--dir`
     /// wherever the variable is set.
-    fn addresses(&self) -> Result<Vec<String>, Failure> {
+    fn addresses(&self) -> Result<Vec<String>, CliError> {
         if !self.at.is_empty() {
             return Ok(self.at.clone());
         }
         let text = std::env::var("NODEWRIGHT_AT").unwrap_or_default();
         let addresses = text.split(',').filter(|address| !address.is_empty()).map(address).collect::<Result<_, _>>();
-        addresses.map_err(|why| Failure::usage(format!("NODEWRIGHT_AT={text}: {why}")))
+        addresses.map_err(|why| CliError::usage(format!("NODEWRIGHT_AT={text}: {why}")))
     }
 
     /// Finds the nodes, or opens the store.
-    pub(super) fn open<'t>(&self, terminal: &'t Terminal) -> Result<Target<'t>, Failure> {
+    pub(super) fn open<'t>(&self, terminal: &'t Terminal) -> Result<StoreTarget<'t>, CliError> {
         self.find(terminal, false)
     }
 
     /// Finds the nodes, or opens the store for a command that only reads: no file of the
     /// store is changed.
-    pub(super) fn open_to_read<'t>(&self, terminal: &'t Terminal) -> Result<Target<'t>, Failure> {
+    pub(super) fn open_to_read<'t>(&self, terminal: &'t Terminal) -> Result<StoreTarget<'t>, CliError> {
         self.find(terminal, true)
     }
 
-    fn find<'t>(&self, terminal: &'t Terminal, only_reads: bool) -> Result<Target<'t>, Failure> {
+    fn find<'t>(&self, terminal: &'t Terminal, only_reads: bool) -> Result<StoreTarget<'t>, CliError> {
         let nodes = match &self.dir {
             None => self.addresses()?,
             Some(dir) => match ClusterFile::load(dir)? {
@@ -128,58 +128,59 @@ impl Where {
             },
         };
         if nodes.is_empty() {
-            let why = "where is the store? Name nodes by --at HOST:PORT (or NODEWRIGHT_AT), or a directory by --dir";
-            return Err(Failure::usage(why));
+            let why = "no store given: use --at HOST:PORT (or NODEWRIGHT_AT) for nodes, or --dir for a directory";
+            return Err(CliError::usage(why));
         }
-        let mut client = Client::new(nodes);
+        let mut client = HttpClient::new(nodes);
         if let Some(path) = &self.token_file {
-            client = client.token(Token::load(path).map_err(Failure::usage)?);
+            client = client.token(BearerToken::load(path).map_err(CliError::usage)?);
         }
         Ok(self.target(client, None, terminal))
     }
 
     /// Opens the store in a directory, as the only node of its group.
-    fn open_here<'t>(&self, dir: &Path, only_reads: bool, terminal: &'t Terminal) -> Result<Target<'t>, Failure> {
+    fn open_here<'t>(&self, dir: &Path, only_reads: bool, terminal: &'t Terminal) -> Result<StoreTarget<'t>, CliError> {
         if self.token_file.is_some() {
             let why = format!("--token-file is for running nodes, and {} is opened here", dir.display());
-            return Err(Failure::usage(format!("{why}: leave it out (nothing was done)")));
+            return Err(CliError::usage(format!("{why}: leave it out (nothing was done)")));
         }
-        let token = Token::new(format!("{:032x}", client::new_key())).map_err(Failure::failed)?;
+        let token = BearerToken::new(format!("{:032x}", client::new_key())).map_err(CliError::failed)?;
         let mut node = Node::new(EMBEDDED, 0, 1);
         node.id_from(dir).has_documents(dir);
         if only_reads {
             node.dir_unchanged();
         }
-        let running = node.has_http(Http::from("127.0.0.1:0").token(token.clone())).start().map_err(Failure::failed)?;
+        let running =
+            node.has_http(Http::from("127.0.0.1:0").token(token.clone())).start().map_err(CliError::failed)?;
         let Some(address) = running.http_addr() else {
-            return Err(Failure::failed("the store does not answer"));
+            return Err(CliError::failed("the store does not answer"));
         };
-        let target = self.target(Client::new([address.to_string()]).token(token), Some(running), terminal);
-        target.led(self.within)?;
+        let target = self.target(HttpClient::new([address.to_string()]).token(token), Some(running), terminal);
+        target.led(self.timeout)?;
         Ok(target)
     }
 
-    fn target<'t>(&self, client: Client, embedded: Option<Running>, terminal: &'t Terminal) -> Target<'t> {
-        Target { client: client.within(self.within), embedded, json: self.json, terminal }
+    fn target<'t>(&self, client: HttpClient, embedded: Option<Running>, terminal: &'t Terminal) -> StoreTarget<'t> {
+        StoreTarget { client: client.timeout(self.timeout), embedded, json: self.json, terminal }
     }
 }
 
-impl Target<'_> {
-    /// Waits until a store that was opened here leads its group of one.
-    fn led(&self, within: Duration) -> Result<(), Failure> {
+impl StoreTarget<'_> {
+    /// If the store was opened in this process, waits until its single node is the leader.
+    fn led(&self, timeout: Duration) -> Result<(), CliError> {
         let Some(running) = &self.embedded else { return Ok(()) };
         let leaders = running.events::<LogLeader>();
-        let until = Instant::now() + within;
+        let until = Instant::now() + timeout;
         loop {
             let unusable = running.log_status().ok().and_then(|status| status.unusable);
             if let Some(why) = unusable {
-                return Err(Failure::failed(format!("the store cannot be opened: {why} (nothing was done)")));
+                return Err(CliError::failed(format!("the store cannot be opened: {why} (nothing was done)")));
             }
-            match leaders.next_within(until.saturating_duration_since(Instant::now()).min(LOOK)) {
+            match leaders.next_timeout(until.saturating_duration_since(Instant::now()).min(LOOK)) {
                 Some(LogLeader { node: Some(_), .. }) => return Ok(()),
                 _ if Instant::now() < until => {}
                 _ => {
-                    return Err(Failure {
+                    return Err(CliError {
                         status: 4,
                         message: "the store did not open in time (nothing was done)".into(),
                     });
@@ -188,13 +189,13 @@ impl Target<'_> {
         }
     }
 
-    /// The answer, or the exit that its problem means.
-    pub(super) fn well<T>(&self, answer: Result<T, Problem>) -> Result<T, Failure> {
+    /// Returns the answer, or converts its problem to an error with the matching exit status.
+    pub(super) fn well<T>(&self, answer: Result<T, Problem>) -> Result<T, CliError> {
         answer.map_err(|problem| failed(&problem, self.json, self.terminal))
     }
 }
 
-impl Drop for Target<'_> {
+impl Drop for StoreTarget<'_> {
     fn drop(&mut self) {
         if let Some(running) = &self.embedded {
             running.stop();

@@ -1,12 +1,12 @@
-//! NDJSON in and out: a document a line.
+//! Import and export of NDJSON: one document per line.
 
-use super::batch::Batch;
-use super::target::Where;
+use super::batch::ImportBatch;
+use super::target::StoreArgs;
 use super::write::of;
 use super::{failed, read_json, status_of};
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::http::client::{Client, Request};
+use crate::http::client::{HttpClient, HttpClientRequest};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Value, json};
 use std::fs::File;
@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 /// Longest line, in bytes. A document has at most 512 KiB, but escapes and spaces can make its line longer.
 const LINE_BYTES_MAX: u64 = 4 << 20;
 
-/// A bar on standard error where a person watches it.
+/// Creates a progress bar on standard error. The bar is shown only on a terminal, and never with `json`.
 pub(super) fn progress(total: Option<u64>, what: &'static str, json: bool) -> ProgressBar {
     let bar = match total {
         Some(total) => ProgressBar::new(total),
@@ -35,7 +35,7 @@ pub(super) fn progress(total: Option<u64>, what: &'static str, json: bool) -> Pr
     bar.with_prefix(what)
 }
 
-/// Import documents from NDJSON, one a line
+/// Import documents from NDJSON, one per line
 #[derive(clap::Args)]
 #[command(after_help = "\
 Documents are sent in batches; each batch takes effect as a whole or not at all. If a line is refused, the batches
@@ -45,27 +45,27 @@ Examples:
   nodewright docs import people people.ndjson --create --dir store
   zcat people.ndjson.gz | nodewright docs import people - --upsert --at 127.0.0.1:8080")]
 pub(super) struct ImportArgs {
-    /// To which collection
+    /// Collection to import into
     collection: String,
-    /// The file; '-' reads standard input
+    /// Input file; '-' reads standard input
     file: PathBuf,
-    /// Create the collection where it is not there
+    /// Create the collection if it does not exist
     #[arg(long)]
     create: bool,
-    /// Replace documents that exist; without it they are refused
+    /// Replace existing documents instead of failing
     #[arg(long)]
     upsert: bool,
-    /// Most documents of a batch
+    /// Maximum number of documents per batch
     #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     batch: u16,
     /// Begin at this line, counted from 1
     #[arg(long, value_name = "LINE", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     from: u64,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), CliError> {
     let (input, length) = opened(&args.file)?;
     let mut target = args.at.open(terminal)?;
     if args.create {
@@ -73,7 +73,7 @@ pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), Failu
         target.well(created)?;
     }
     let bar = progress(length, "import", args.at.json);
-    let batch = Batch::new(usize::from(args.batch));
+    let batch = ImportBatch::new(usize::from(args.batch));
     let mut import = Import { args, terminal, client: &mut target.client, batch, lines: Vec::new(), done: 0 };
     let (mut lines, mut number) = (Lines::new(input), 0);
     loop {
@@ -98,20 +98,20 @@ pub(super) fn import(args: &ImportArgs, terminal: &Terminal) -> Result<(), Failu
     Ok(())
 }
 
-/// An import that is under way.
+/// An import in progress.
 struct Import<'a> {
     args: &'a ImportArgs,
     terminal: &'a Terminal,
-    client: &'a mut Client,
-    batch: Batch,
+    client: &'a mut HttpClient,
+    batch: ImportBatch,
     /// The line number of each document in the batch.
     lines: Vec<u64>,
-    /// Documents that are imported.
+    /// Number of documents imported so far.
     done: usize,
 }
 
 impl Import<'_> {
-    fn line(&mut self, number: u64, line: &[u8]) -> Result<(), Failure> {
+    fn line(&mut self, number: u64, line: &[u8]) -> Result<(), CliError> {
         let document: Value =
             serde_json::from_slice(line).map_err(|error| self.stopped(number, &format!("not JSON: {error}"), 1))?;
         let document = document.to_string();
@@ -124,8 +124,8 @@ impl Import<'_> {
         if self.lines.len() == usize::from(self.args.batch) { self.send(number + 1) } else { Ok(()) }
     }
 
-    /// Sends the batch. `next` is the number of the line behind it.
-    fn send(&mut self, next: u64) -> Result<(), Failure> {
+    /// Sends the batch. `next` is the number of the first line after the batch.
+    fn send(&mut self, next: u64) -> Result<(), CliError> {
         match self.batch.send(self.client) {
             Ok(sent) => self.done += sent,
             Err(problem) => {
@@ -137,25 +137,25 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// The failure that ends the import at a line: what is imported, and how to continue.
-    fn stopped(&self, line: u64, why: &str, status: u8) -> Failure {
+    /// Builds the error for an import that stops at `line`. The error reports the progress and how to continue.
+    fn stopped(&self, line: u64, why: &str, status: u8) -> CliError {
         let (done, next) = (self.done, self.lines.first().copied().unwrap_or(line));
         if self.args.at.json {
             self.terminal.json(&json!({ "imported": done, "line": line, "from": next, "why": why }));
-            return Failure { status, message: String::new() };
+            return CliError { status, message: String::new() };
         }
         let message = format!(
             "line {line}: {why}\n{done} documents before line {next} are imported; continue with --from {next}"
         );
-        Failure { status, message }
+        CliError { status, message }
     }
 }
 
-fn opened(path: &Path) -> Result<(Box<dyn BufRead>, Option<u64>), Failure> {
+fn opened(path: &Path) -> Result<(Box<dyn BufRead>, Option<u64>), CliError> {
     if path.as_os_str() == "-" {
         return Ok((Box::new(BufReader::new(std::io::stdin())), None));
     }
-    let file = File::open(path).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
+    let file = File::open(path).map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
     let length = file.metadata().ok().map(|it| it.len());
     Ok((Box::new(BufReader::new(file)), length))
 }
@@ -184,36 +184,37 @@ impl<R: BufRead> Lines<R> {
     }
 }
 
-/// Export documents as NDJSON, one a line
+/// Export documents as NDJSON, one per line
 #[derive(clap::Args)]
 #[command(after_help = "\
-All lines show one state, however long it takes. The file appears when it is whole.
+All lines come from one consistent state, however long the export takes. The file appears only when it is complete.
 
 Examples:
   nodewright docs export people people.ndjson --dir store
   nodewright docs export people --where '{\"born\":{\"$lt\":1900}}' --at 127.0.0.1:8080 | gzip > old.ndjson.gz")]
 pub(super) struct ExportArgs {
-    /// Which collection
+    /// Collection to export
     collection: String,
-    /// The file; without one, standard output
+    /// Output file; default: standard output
     file: Option<PathBuf>,
-    /// Only those that pass this filter
+    /// Only export documents that match this filter
     #[arg(long = "where", value_name = "FILTER", default_value = "{}")]
     filter: String,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn export(args: &ExportArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn export(args: &ExportArgs, terminal: &Terminal) -> Result<(), CliError> {
     let filter = read_json("the filter", &args.filter)?;
     let mut target = args.at.open_to_read(terminal)?;
-    let mut out = Whole::create(args.file.as_deref())?;
+    let mut out = AtomicFile::create(args.file.as_deref())?;
     let bar = progress(None, "export", args.at.json || args.file.is_none());
-    // A scan of all is what an export is.
-    let mut body = json!({ "filter": filter, "limit": 1000, "examined_max": crate::service::documents::EXAMINED_MAX });
+    // An export may scan the whole collection, so use the highest limit.
+    let mut body = json!({ "filter": filter, "limit": 1000, "max_examined": crate::service::documents::EXAMINED_MAX });
     let (mut count, mut at) = (0u64, 0);
     loop {
-        let reply = target.client.call(Request::new("POST", of(&args.collection, "/find")).json(&body).reading());
+        let reply =
+            target.client.call(HttpClientRequest::new("POST", of(&args.collection, "/find")).json(&body).idempotent());
         let page = match reply.and_then(|reply| reply.value()) {
             Ok(page) => page,
             Err(problem) => return Err(failed(&problem, args.at.json, terminal)),
@@ -241,32 +242,32 @@ pub(super) fn export(args: &ExportArgs, terminal: &Terminal) -> Result<(), Failu
     Ok(())
 }
 
-/// A file that appears when it is whole and synced; or standard output.
-pub(super) struct Whole {
+/// Writes to standard output, or to a file that gets its final name only when it is complete and synced.
+pub(super) struct AtomicFile {
     out: Box<dyn Write>,
     file: Option<(PathBuf, PathBuf, File)>,
 }
 
-impl Whole {
-    pub(super) fn create(path: Option<&Path>) -> Result<Self, Failure> {
+impl AtomicFile {
+    pub(super) fn create(path: Option<&Path>) -> Result<Self, CliError> {
         let Some(path) = path else {
-            return Ok(Whole { out: Box::new(BufWriter::new(std::io::stdout())), file: None });
+            return Ok(AtomicFile { out: Box::new(BufWriter::new(std::io::stdout())), file: None });
         };
         let mut part = path.as_os_str().to_owned();
         part.push(".part");
         let part = PathBuf::from(part);
-        let refused = |error: std::io::Error| Failure::usage(format!("{}: {error}", part.display()));
+        let refused = |error: std::io::Error| CliError::usage(format!("{}: {error}", part.display()));
         let file = File::create(&part).map_err(refused)?;
         let out = file.try_clone().map_err(refused)?;
-        Ok(Whole { out: Box::new(BufWriter::new(out)), file: Some((part, path.to_path_buf(), file)) })
+        Ok(AtomicFile { out: Box::new(BufWriter::new(out)), file: Some((part, path.to_path_buf(), file)) })
     }
 
-    pub(super) fn line(&mut self, text: &str) -> Result<(), Failure> {
-        writeln!(self.out, "{text}").map_err(|error| Failure::failed(format!("the output: {error}")))
+    pub(super) fn line(&mut self, text: &str) -> Result<(), CliError> {
+        writeln!(self.out, "{text}").map_err(|error| CliError::failed(format!("cannot write the output: {error}")))
     }
 
-    pub(super) fn finish(mut self) -> Result<(), Failure> {
-        let failed = |error: std::io::Error| Failure::failed(format!("the output: {error}"));
+    pub(super) fn finish(mut self) -> Result<(), CliError> {
+        let failed = |error: std::io::Error| CliError::failed(format!("cannot write the output: {error}"));
         self.out.flush().map_err(failed)?;
         if let Some((part, path, file)) = &self.file {
             file.sync_all().map_err(failed)?;
@@ -278,7 +279,7 @@ impl Whole {
 }
 
 /// Removes a file that did not become complete.
-impl Drop for Whole {
+impl Drop for AtomicFile {
     fn drop(&mut self) {
         if let Some((part, ..)) = &self.file {
             let _ = std::fs::remove_file(part); // the failure that led here is reported

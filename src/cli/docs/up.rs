@@ -1,10 +1,10 @@
 //! A cluster of processes on this machine.
 
 use super::target::{ClusterFile, ClusterNode};
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::supervise::{self, LOOK, Supervised, keep};
 use crate::cli::terminal::Terminal;
-use crate::http::Client;
+use crate::http::HttpClient;
 use crate::transport::keys::ClusterSecret;
 use serde_json::json;
 use socket2::Socket;
@@ -15,84 +15,84 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// How long the nodes have to start and agree on a leader.
-const START_WITHIN: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Run a cluster of processes on this machine
 #[derive(clap::Args)]
 #[command(after_help = "\
-The nodes' addresses are written to DIR/cluster.json, where the other commands find them (--dir DIR). Started again
-on the same directory, the cluster goes on with all that was acknowledged.
+The nodes' addresses are written to DIR/cluster.json, where the other commands find them (--dir DIR). A cluster that
+is restarted on the same directory keeps all acknowledged writes.
 
 Examples:
   nodewright docs up --nodes 3 --dir cluster
   nodewright docs up --nodes 5 --dir cluster --base-port 8080 --restart
       HTTP at 8080 to 8084, links at 8085 to 8089; nodes that die are started again")]
 pub struct Args {
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=5))]
     nodes: u16,
-    /// Where they keep everything
+    /// Directory for the data and logs of all nodes
     #[arg(long)]
     dir: PathBuf,
-    /// The first port; without it the system chooses
+    /// First port to use; default: the system chooses free ports
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: Option<u16>,
-    /// Start nodes that die again
+    /// Restart nodes that exit
     #[arg(long)]
     restart: bool,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
 
-/// One node's process, or where it was.
-struct Member {
+/// A node and, while it runs, its process.
+struct DocsProcess {
     node: ClusterNode,
-    /// Keep the ports: bound and not listened on, also while the node is down.
+    /// Bound sockets that do not listen. They reserve the ports, even while the node is down.
     _ports: [Socket; 2],
     process: Option<Supervised>,
 }
 
 /// Processes of a cluster; killed when dropped.
-pub struct Cluster {
-    members: Vec<Member>,
+pub struct DocsCluster {
+    members: Vec<DocsProcess>,
     dir: PathBuf,
 }
 
-impl Cluster {
-    /// Makes or opens a cluster's directory; starts nothing.
-    pub fn open(dir: &Path, nodes: u16, base_port: Option<u16>) -> Result<Self, Failure> {
-        std::fs::create_dir_all(dir).map_err(|error| Failure::usage(format!("{}: {error}", dir.display())))?;
+impl DocsCluster {
+    /// Creates or opens a cluster directory. Does not start the nodes.
+    pub fn open(dir: &Path, nodes: u16, base_port: Option<u16>) -> Result<Self, CliError> {
+        std::fs::create_dir_all(dir).map_err(|error| CliError::usage(format!("{}: {error}", dir.display())))?;
         let before = ClusterFile::load(dir)?;
         if let Some(before) = before.as_ref().filter(|it| it.nodes.len() != usize::from(nodes)) {
             let (count, dir) = (before.nodes.len(), dir.display());
-            return Err(Failure::usage(format!("{dir} is a cluster of {count} nodes: say --nodes {count}")));
+            return Err(CliError::usage(format!("{dir} is a cluster of {count} nodes: use --nodes {count}")));
         }
         let secret = dir.join("cluster.secret");
         if !secret.exists() {
-            ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(Failure::failed)?;
+            ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
         }
         let mut members = Vec::new();
         for number in 0..nodes {
             let name = format!("n{}", number + 1);
             let base = base_port.map_or(0, |base| base + number);
             let links = base_port.map_or(0, |base| base + nodes + number);
-            let refused = |port: u16, error: io::Error| Failure::failed(format!("port {port} of {name}: {error}"));
+            let refused = |port: u16, error: io::Error| CliError::failed(format!("port {port} of {name}: {error}"));
             let keep = |port| keep((Ipv4Addr::LOCALHOST, port).into()).map_err(|error| refused(port, error));
             let ((http, http_address), (listen, listen_address)) = (keep(base)?, keep(links)?);
             let node = ClusterNode { name, http: http_address.to_string(), listen: listen_address.to_string() };
-            members.push(Member { node, _ports: [http, listen], process: None });
+            members.push(DocsProcess { node, _ports: [http, listen], process: None });
         }
         let file = ClusterFile { nodes: members.iter().map(|member| member.node.clone()).collect() };
-        file.save(dir).map_err(|error| Failure::failed(format!("{}: {error}", dir.display())))?;
-        Ok(Cluster { members, dir: dir.to_path_buf() })
+        file.save(dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
+        Ok(DocsCluster { members, dir: dir.to_path_buf() })
     }
 
     pub fn node_count(&self) -> usize {
         self.members.len()
     }
 
-    /// Where all nodes answer HTTP.
+    /// Returns the HTTP addresses of all nodes.
     #[cfg(feature = "lab")]
     pub fn addresses(&self) -> Vec<String> {
         self.members.iter().map(|member| member.node.http.clone()).collect()
@@ -118,14 +118,14 @@ impl Cluster {
     }
 
     /// Waits until a leader is known to all nodes that run.
-    pub fn ready(&self) -> Result<(), Failure> {
-        let until = Instant::now() + START_WITHIN;
+    pub fn ready(&self) -> Result<(), CliError> {
+        let until = Instant::now() + START_TIMEOUT;
         for member in self.members.iter().filter(|member| member.process.is_some()) {
-            let mut client = Client::new([member.node.http.clone()]).within(Duration::from_secs(5));
+            let mut client = HttpClient::new([member.node.http.clone()]).timeout(Duration::from_secs(5));
             while client.status().ok().is_none_or(|status| status["log"]["leader"].is_null()) {
                 if Instant::now() > until {
-                    return Err(Failure::failed(format!(
-                        "{} knows no leader within {START_WITHIN:?}",
+                    return Err(CliError::failed(format!(
+                        "{} knows no leader within {START_TIMEOUT:?}",
                         member.node.name
                     )));
                 }
@@ -135,12 +135,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Which node leads, as a node says that runs.
+    /// Returns the index of the leader, as reported by a running node.
     #[cfg(feature = "lab")]
     pub fn leader(&self) -> Option<usize> {
         let running = self.members.iter().filter(|member| member.process.is_some());
         running.into_iter().find_map(|member| {
-            let status = Client::new([member.node.http.clone()]).within(Duration::from_secs(1)).status().ok()?;
+            let status = HttpClient::new([member.node.http.clone()]).timeout(Duration::from_secs(1)).status().ok()?;
             let name = status["log"]["leader"].as_str()?.to_string();
             let at = self.members.iter().position(|it| it.node.name == name)?;
             self.members[at].process.is_some().then_some(at)
@@ -152,7 +152,7 @@ impl Cluster {
         self.members[number].process.take().map_or(Ok(()), |mut process| process.kill())
     }
 
-    /// Nodes that ended by themselves since the last look.
+    /// Returns the nodes that exited on their own since the last call, with their exit status.
     fn ended(&mut self) -> Vec<(usize, String)> {
         let mut ended = Vec::new();
         for (number, member) in self.members.iter_mut().enumerate() {
@@ -166,19 +166,19 @@ impl Cluster {
         ended
     }
 
-    /// Asks all to end, and waits.
+    /// Stops all nodes and waits until they have exited.
     fn stop(&mut self) {
         supervise::stop(self.members.iter_mut().filter_map(|member| member.process.take()).collect());
     }
 }
 
-pub fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let (interrupt, interrupted) = flume::bounded(1);
     let handled = ctrlc::set_handler(move || {
         let _ = interrupt.try_send(()); // once is enough
     });
-    handled.map_err(Failure::failed)?;
-    let mut cluster = Cluster::open(&args.dir, args.nodes, args.base_port)?;
+    handled.map_err(CliError::failed)?;
+    let mut cluster = DocsCluster::open(&args.dir, args.nodes, args.base_port)?;
     let say = |event: &str, node: &ClusterNode, more: serde_json::Value, words: String| {
         if args.json {
             terminal.json(
@@ -189,7 +189,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
         }
     };
     for number in 0..cluster.node_count() {
-        cluster.start(number).map_err(Failure::failed)?;
+        cluster.start(number).map_err(CliError::failed)?;
         let member = &cluster.members[number];
         let pid = member.process.as_ref().map(Supervised::pid);
         say(
@@ -211,7 +211,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
             let node = cluster.members[number].node.clone();
             say("ended", &node, json!({ "status": status }), format!("{} ended by itself: {status}", node.name));
             if args.restart {
-                cluster.start(number).map_err(Failure::failed)?;
+                cluster.start(number).map_err(CliError::failed)?;
                 let pid = cluster.members[number].process.as_ref().map(Supervised::pid);
                 say("up", &node, json!({ "pid": pid }), format!("{} is up again", node.name));
             }

@@ -1,48 +1,52 @@
-//! What changes something.
+//! Commands that modify the store.
 
 use super::read_json;
-use super::target::{Target, Where};
-use crate::cli::Failure;
+use super::target::{StoreArgs, StoreTarget};
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
-use crate::http::client::{Reply, Request, segment};
-use crate::protocol::replicated_log::Key;
+use crate::http::client::{HttpClientRequest, HttpResponse, segment};
+use crate::protocol::replicated_log::IdempotencyKey;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// A write's own name, so that it is done once
+/// Idempotency key of a write
 #[derive(clap::Args, Clone, Debug)]
-pub(super) struct Once {
-    /// Idempotency key, 32 hexadecimal digits: the same key again does it once
+pub(super) struct IdempotencyArgs {
+    /// Idempotency key (32 hexadecimal digits); repeating a write with the same key has no further effect
     #[arg(long, value_name = "KEY", value_parser = key)]
-    key: Option<Key>,
+    key: Option<IdempotencyKey>,
 }
 
-pub(super) fn key(text: &str) -> Result<Key, String> {
+pub(super) fn key(text: &str) -> Result<IdempotencyKey, String> {
     let digits: String = text.chars().filter(|c| *c != '-').collect();
     let is_key = digits.len() == 32 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     is_key
-        .then(|| Key::from_str_radix(&digits, 16).ok())
+        .then(|| IdempotencyKey::from_str_radix(&digits, 16).ok())
         .flatten()
-        .ok_or_else(|| format!("'{text}' is no key: 32 hexadecimal digits, or a UUID"))
+        .ok_or_else(|| format!("'{text}' is not a valid key: use 32 hexadecimal digits, or a UUID"))
 }
 
-/// The path of a collection's part.
+/// Returns the URL path of `collection`, followed by `rest`.
 pub(super) fn of(collection: &str, rest: &str) -> String {
     format!("/v1/collections/{}{rest}", segment(collection))
 }
 
-impl Target<'_> {
-    pub(super) fn write(&mut self, request: Request, once: &Once) -> Result<Reply, Failure> {
+impl StoreTarget<'_> {
+    pub(super) fn write(
+        &mut self,
+        request: HttpClientRequest,
+        once: &IdempotencyArgs,
+    ) -> Result<HttpResponse, CliError> {
         if let Some(key) = once.key {
-            self.client.next_key(key);
+            self.client.idempotency_key(key);
         }
         let reply = self.client.call(request);
         self.well(reply)
     }
 
-    /// Shows what a write came to: `words` for people.
-    fn show(&self, reply: &Reply, words: impl FnOnce(&Value) -> String) -> Result<(), Failure> {
+    /// Prints the result of a write. `words` builds the human-readable text.
+    fn show(&self, reply: &HttpResponse, words: impl FnOnce(&Value) -> String) -> Result<(), CliError> {
         let value = self.well(reply.value())?;
         if self.json {
             self.terminal.json(&value);
@@ -64,46 +68,46 @@ impl Target<'_> {
     after_help = "Examples:\n  nodewright docs create people --dir store\n  nodewright docs create sessions --expire-after 30m --at 127.0.0.1:8080"
 )]
 pub(super) struct CreateArgs {
-    /// Its name: letters, digits, and '_-.' behind the first
+    /// Name of the collection: letters, digits and, after the first character, '_-.'
     collection: String,
-    /// Documents go so long after they were last written
+    /// Delete documents this long after their last write
     #[arg(long, value_name = "TIME", value_parser = duration)]
     expire_after: Option<Duration>,
     #[command(flatten)]
-    once: Once,
+    once: IdempotencyArgs,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn create(args: &CreateArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn create(args: &CreateArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open(terminal)?;
     let options = match args.expire_after {
         Some(time) => json!({ "expire_after_ms": time.as_millis() as u64 }),
         None => json!({}),
     };
-    let reply = target.write(Request::new("PUT", of(&args.collection, "")).json(&options), &args.once)?;
+    let reply = target.write(HttpClientRequest::new("PUT", of(&args.collection, "")).json(&options), &args.once)?;
     target.show(&reply, |it| {
-        format!("{} {}", args.collection, if it["changed"] == true { "created" } else { "was there already" })
+        format!("{} {}", args.collection, if it["changed"] == true { "created" } else { "already exists" })
     })
 }
 
-/// Drop a collection with all it holds
+/// Drop a collection and all its documents
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  nodewright docs drop people --dir store")]
 pub(super) struct DropArgs {
-    /// Which
+    /// Name of the collection
     collection: String,
     #[command(flatten)]
-    once: Once,
+    once: IdempotencyArgs,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn drop(args: &DropArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn drop(args: &DropArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open(terminal)?;
-    let reply = target.write(Request::new("DELETE", of(&args.collection, "")), &args.once)?;
+    let reply = target.write(HttpClientRequest::new("DELETE", of(&args.collection, "")), &args.once)?;
     target.show(&reply, |it| {
-        format!("{} {}", args.collection, if it["changed"] == true { "dropped" } else { "was not there" })
+        format!("{} {}", args.collection, if it["changed"] == true { "dropped" } else { "does not exist" })
     })
 }
 
@@ -113,26 +117,26 @@ pub(super) fn drop(args: &DropArgs, terminal: &Terminal) -> Result<(), Failure> 
     after_help = "Examples:\n  nodewright docs index people born --fields born --dir store\n  nodewright docs index people mail --fields mail --unique --sparse --dir store\n  nodewright docs index people born --drop --dir store"
 )]
 pub(super) struct IndexArgs {
-    /// Of which collection
+    /// Name of the collection
     collection: String,
-    /// Its name
+    /// Name of the index
     index: String,
-    /// Over which fields, the first orders first
+    /// Fields to index, most significant first
     #[arg(long, value_name = "PATH", value_delimiter = ',', required_unless_present = "drop", value_parser = indexed)]
     fields: Vec<String>,
-    /// No two documents have the same values
+    /// Reject documents with duplicate values in these fields
     #[arg(long)]
     unique: bool,
-    /// Documents without the first field are not in it
+    /// Do not index documents that lack the first field
     #[arg(long)]
     sparse: bool,
-    /// Drop it
+    /// Drop the index
     #[arg(long, conflicts_with_all = ["fields", "unique", "sparse"])]
     drop: bool,
     #[command(flatten)]
-    once: Once,
+    once: IdempotencyArgs,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
 /// Reads the path of an indexed field.
@@ -144,47 +148,48 @@ fn indexed(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) fn index(args: &IndexArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn index(args: &IndexArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open(terminal)?;
     let path = of(&args.collection, &format!("/indexes/{}", segment(&args.index)));
     let request = if args.drop {
-        Request::new("DELETE", path)
+        HttpClientRequest::new("DELETE", path)
     } else {
-        Request::new("PUT", path).json(&json!({ "fields": args.fields, "unique": args.unique, "sparse": args.sparse }))
+        HttpClientRequest::new("PUT", path)
+            .json(&json!({ "fields": args.fields, "unique": args.unique, "sparse": args.sparse }))
     };
     let reply = target.write(request, &args.once)?;
     target.show(&reply, |it| {
         let word = match (args.drop, it["changed"] == true) {
             (true, true) => "dropped",
-            (true, false) => "was not there",
-            (false, true) => "created; it is built while writes go on",
-            (false, false) => "was there already",
+            (true, false) => "does not exist",
+            (false, true) => "created; it is built in the background",
+            (false, false) => "already exists",
         };
         format!("index {} of {} {word}", args.index, args.collection)
     })
 }
 
-/// Add documents, all or none
+/// Add documents atomically: all or none
 #[derive(clap::Args)]
 #[command(
     after_help = "Examples:\n  nodewright docs add people '{\"name\":\"Ada\"}' '{\"_id\":\"bo\",\"name\":\"Bo\"}' --create --dir store\n  echo '{\"name\":\"Cy\"}' | nodewright docs add people - --dir store"
 )]
 pub(super) struct AddArgs {
-    /// To which collection
+    /// Name of the collection
     collection: String,
     /// Documents as JSON; '-' reads one, or a list, from standard input
     #[arg(required = true, value_name = "JSON")]
     documents: Vec<String>,
-    /// Create the collection where it is not there
+    /// Create the collection if it does not exist
     #[arg(long)]
     create: bool,
     #[command(flatten)]
-    once: Once,
+    once: IdempotencyArgs,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), CliError> {
     let documents = args.documents.iter().map(|text| read_json("a document", text)).collect::<Result<Vec<_>, _>>()?;
     let mut target = args.at.open(terminal)?;
     if args.create {
@@ -195,7 +200,8 @@ pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), Failure> {
         Ok([one]) => one,
         Err(several) => Value::Array(several),
     };
-    let reply = target.write(Request::new("POST", of(&args.collection, "/documents")).json(&body), &args.once)?;
+    let reply =
+        target.write(HttpClientRequest::new("POST", of(&args.collection, "/documents")).json(&body), &args.once)?;
     target.show(&reply, |it| match it["results"].as_array() {
         Some(results) => {
             let ids: Vec<_> = results.iter().filter_map(|one| one["id"].as_str()).collect();
@@ -205,49 +211,49 @@ pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), Failure> {
     })
 }
 
-/// Change a document, or all that pass a filter
+/// Change one document, or all documents that match a filter
 #[derive(clap::Args)]
 #[command(after_help = "\
-A patch is operators ($set $unset $inc $min $max $push $add $pull), or without any '$' an RFC 7396 merge patch.
+A patch uses operators ($set $unset $inc $min $max $push $add $pull). A patch without '$' is an RFC 7396 merge patch.
 
 Examples:
   nodewright docs patch people ada '{\"$inc\":{\"age\":1},\"$push\":{\"tags\":\"x\"}}' --dir store
   nodewright docs patch people ada '{\"age\":37,\"old\":null}' --revision 41 --dir store
   nodewright docs patch people --where '{\"age\":{\"$gte\":18}}' '{\"$set\":{\"adult\":true}}' --dir store")]
 pub(super) struct PatchArgs {
-    /// Of which collection
+    /// Name of the collection
     collection: String,
     /// Id of the document (not with --where), and the patch as JSON
     #[arg(required = true, num_args = 1..=2, value_name = "[ID] PATCH")]
     rest: Vec<String>,
-    /// Change all that pass this filter
+    /// Change all documents that match this filter
     #[arg(long = "where", value_name = "FILTER")]
     filter: Option<String>,
-    /// Only at this revision
+    /// Change the document only if it has this revision
     #[arg(long, conflicts_with = "filter")]
     revision: Option<u64>,
-    /// Make the document where it is not there
+    /// Create the document if it does not exist
     #[arg(long, conflicts_with_all = ["filter", "revision"])]
     upsert: bool,
     #[command(flatten)]
-    once: Once,
+    once: IdempotencyArgs,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliError> {
     let request = match (&args.filter, &args.rest[..]) {
         (Some(filter), [patch]) => {
             let body = json!({ "filter": read_json("the filter", filter)?, "patch": read_json("the patch", patch)? });
-            Request::new("POST", of(&args.collection, "/patch")).json(&body)
+            HttpClientRequest::new("POST", of(&args.collection, "/patch")).json(&body)
         }
         (None, [id, patch]) => {
             let path = of(&args.collection, &format!("/documents/{}", segment(id)));
-            let request = Request::new("PATCH", path).json(&read_json("the patch", patch)?);
+            let request = HttpClientRequest::new("PATCH", path).json(&read_json("the patch", patch)?);
             let request = if args.upsert { request.query("upsert", "true") } else { request };
             at_revision(request, args.revision)
         }
-        _ => return Err(Failure::usage("either an id and a patch, or --where FILTER and a patch")),
+        _ => return Err(CliError::usage("give either an id and a patch, or --where FILTER and a patch")),
     };
     let mut target = args.at.open(terminal)?;
     let reply = target.write(request, &args.once)?;
@@ -257,52 +263,52 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), Failure
     })
 }
 
-/// Delete documents by id, or all that pass a filter
+/// Delete documents by id or by a filter
 #[derive(clap::Args)]
 #[command(
     after_help = "Examples:\n  nodewright docs delete people ada bo --dir store\n  nodewright docs delete people --where '{\"age\":{\"$lt\":18}}' --dir store\n  nodewright docs delete people --exact '{\"name\":\"Ada\",\"born\":1815}' --dir store"
 )]
 pub(super) struct DeleteArgs {
-    /// Of which collection
+    /// Name of the collection
     collection: String,
-    /// Ids
+    /// Ids of the documents
     #[arg(required_unless_present_any = ["filter", "exact"], conflicts_with_all = ["filter", "exact"])]
     ids: Vec<String>,
-    /// All that pass this filter
+    /// Delete all documents that match this filter
     #[arg(long = "where", value_name = "FILTER", conflicts_with = "exact")]
     filter: Option<String>,
-    /// All whose given attributes are equal
+    /// Delete all documents whose fields equal the fields of this JSON object
     #[arg(long, value_name = "JSON")]
     exact: Option<String>,
-    /// Only at this revision; for a single id
+    /// Delete the document only if it has this revision; needs a single id
     #[arg(long, conflicts_with_all = ["filter", "exact"])]
     revision: Option<u64>,
     #[command(flatten)]
-    once: Once,
+    once: IdempotencyArgs,
     #[command(flatten)]
-    at: Where,
+    at: StoreArgs,
 }
 
-pub(super) fn delete(args: &DeleteArgs, terminal: &Terminal) -> Result<(), Failure> {
-    let by = |name: &str, text: &str| -> Result<Request, Failure> {
+pub(super) fn delete(args: &DeleteArgs, terminal: &Terminal) -> Result<(), CliError> {
+    let by = |name: &str, text: &str| -> Result<HttpClientRequest, CliError> {
         let body = json!({ name: read_json("the filter", text)? });
-        Ok(Request::new("POST", of(&args.collection, "/delete")).json(&body))
+        Ok(HttpClientRequest::new("POST", of(&args.collection, "/delete")).json(&body))
     };
     let request = match (&args.filter, &args.exact, &args.ids[..]) {
         (Some(filter), ..) => by("filter", filter)?,
         (_, Some(example), _) => by("exact", example)?,
         (.., [id]) => {
             let path = of(&args.collection, &format!("/documents/{}", segment(id)));
-            at_revision(Request::new("DELETE", path), args.revision)
+            at_revision(HttpClientRequest::new("DELETE", path), args.revision)
         }
         (.., ids) if args.revision.is_some() => {
             let why = format!("--revision belongs to a single document, and there are {} ids", ids.len());
-            return Err(Failure::usage(format!("{why}: delete them one by one (nothing was done)")));
+            return Err(CliError::usage(format!("{why}: delete them one by one (nothing was done)")));
         }
         (.., ids) => {
             let one = |id| json!({ "op": "delete", "collection": args.collection, "id": id });
             let writes: Vec<Value> = ids.iter().map(one).collect();
-            Request::new("POST", "/v1/batch").json(&json!({ "writes": writes }))
+            HttpClientRequest::new("POST", "/v1/batch").json(&json!({ "writes": writes }))
         }
     };
     let mut target = args.at.open(terminal)?;
@@ -316,7 +322,7 @@ pub(super) fn delete(args: &DeleteArgs, terminal: &Terminal) -> Result<(), Failu
     })
 }
 
-fn at_revision(request: Request, revision: Option<u64>) -> Request {
+fn at_revision(request: HttpClientRequest, revision: Option<u64>) -> HttpClientRequest {
     match revision {
         Some(revision) => request.header("if-match", format!("\"{revision}\"")),
         None => request,

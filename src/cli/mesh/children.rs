@@ -1,13 +1,12 @@
 //! The nodes of a mesh as child processes.
 //!
-//! A child is told what to do by lines on its standard input and reports by
-//! lines on its standard output. The end of its input ends it, and so does the
-//! death of this process (the child asks the system for that itself), so no
-//! node is left behind, whichever way the command ends.
+//! A child reads commands from its standard input and writes reports to its standard output, one per line. The child
+//! exits when its input closes. It also asks the kernel to kill it when this process dies, so no node is ever left
+//! running.
 
-use super::plan::Plan;
+use super::plan::MeshPlan;
 use crate::cli::process::signal;
-use crate::cli::report::Report;
+use crate::cli::report::NodeReport;
 use rustix::process::Signal;
 use socket2::{Domain, Socket, Type};
 use std::fs::OpenOptions;
@@ -17,29 +16,31 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 
-/// How glibc's allocator is asked to behave. What waits for a killed node is
-/// freed on other threads than it was allocated on, and links come with new
-/// threads: an arena a thread would keep a high-water mark for each. And once a
-/// large buffer was freed, glibc takes such from the heap instead of the system,
-/// where those of an outage lie between what stays and are never given back.
+/// Settings for glibc's allocator that let the nodes return memory to the system.
+///
+/// One arena: messages queued for a killed node are allocated and freed on different threads, and new links start new
+/// threads. With one arena per thread, each arena would stay at its peak size.
+///
+/// Fixed thresholds: by default, glibc allocates large buffers on the heap after the first one was freed. Buffers from
+/// an outage would then sit between long-lived allocations and never be returned.
 const ALLOCATOR: &str =
     "glibc.malloc.arena_max=1:glibc.malloc.mmap_threshold=131072:glibc.malloc.trim_threshold=131072";
 
-/// What comes in from outside the plan.
+/// An event from a child process or from the user.
 #[derive(Debug)]
-pub(super) enum Event {
-    /// A line of a child, with its number and how often it was started.
-    Report(usize, u32, Report),
+pub(super) enum MeshInput {
+    /// A report from a child, with the child's index and start count.
+    Report(usize, u32, NodeReport),
     /// A child's output ended.
     Closed(usize, u32),
     /// Ctrl-C.
     Interrupt,
 }
 
-/// Orders to a child, each a line.
+/// A command for a child, sent as one line.
 #[derive(Copy, Clone, Debug)]
-pub(super) enum Order {
-    /// Broadcast no more, and report when it is quiet.
+pub(super) enum NodeCommand {
+    /// Stop broadcasting, and report when no messages are in flight.
     Hush,
     /// Stop.
     Stop,
@@ -47,53 +48,53 @@ pub(super) enum Order {
     Cut,
 }
 
-impl Order {
-    /// The line.
+impl NodeCommand {
+    /// Returns the text that is sent to the child.
     fn line(self) -> &'static str {
         match self {
-            Order::Hush => "hush",
-            Order::Stop => "stop",
-            Order::Cut => "cut",
+            NodeCommand::Hush => "hush",
+            NodeCommand::Stop => "stop",
+            NodeCommand::Cut => "cut",
         }
     }
 }
 
-/// One node's process, or where it was.
-pub(super) struct Node {
+/// A node and, while it runs, its process.
+pub(super) struct MeshProcess {
     /// The node's name.
     pub(super) name: String,
     address: SocketAddr,
-    /// Keeps the port: bound and not listened on, so that only who asks for
-    /// exactly this port (the child) gets it, also while the node is down.
+    /// A bound socket that does not listen. It reserves the port, even while the node is down: only a process that
+    /// binds exactly this port (the child) gets it.
     _port: Socket,
     process: Option<(Child, ChildStdin)>,
-    /// How often it was started.
+    /// Number of times the node was started.
     pub(super) starts: u32,
 }
 
 /// All nodes of a mesh.
 pub(super) struct Children {
     /// The nodes.
-    pub(super) nodes: Vec<Node>,
+    pub(super) nodes: Vec<MeshProcess>,
     dir: PathBuf,
     common: Vec<String>,
-    events: flume::Sender<Event>,
+    events: flume::Sender<MeshInput>,
 }
 
-/// Lines of a node's log that are told when it ended by itself.
+/// Number of log lines that are shown when a node exits unexpectedly.
 const LOG_LINES: usize = 5;
 
 const NAMES: [&str; 12] =
     ["alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta", "theta", "iota", "kappa", "lambda", "mu"];
 
 impl Children {
-    /// Finds names and ports; starts nothing.
+    /// Chooses names and ports. Does not start the nodes.
     pub(super) fn new(
-        plan: &Plan,
+        plan: &MeshPlan,
         dir: &Path,
         secret: &Path,
         traces: Option<&Path>,
-        events: flume::Sender<Event>,
+        events: flume::Sender<MeshInput>,
     ) -> io::Result<Self> {
         let mut nodes = Vec::new();
         for number in 0..plan.nodes {
@@ -102,7 +103,7 @@ impl Children {
             port.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
             let address = port.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
             let name = NAMES.get(number).map_or_else(|| format!("node{}", number + 1), ToString::to_string);
-            nodes.push(Node { name, address, _port: port, process: None, starts: 0 });
+            nodes.push(MeshProcess { name, address, _port: port, process: None, starts: 0 });
         }
         let peers: Vec<_> = nodes.iter().map(|node| format!("{}@{}", node.name, node.address)).collect();
         let common = [
@@ -152,20 +153,20 @@ impl Children {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                 match serde_json::from_str(&line) {
                     Ok(report) => {
-                        if events.send(Event::Report(number, starts, report)).is_err() {
+                        if events.send(MeshInput::Report(number, starts, report)).is_err() {
                             return;
                         }
                     }
                     Err(error) => log::warn!("a node reports '{line}': {error}"),
                 }
             }
-            // The run may be over, and with it the receiver.
-            let _ = events.send(Event::Closed(number, starts));
+            // The receiver is gone if the run has ended.
+            let _ = events.send(MeshInput::Closed(number, starts));
         })?;
         Ok(())
     }
 
-    /// Whether a node's process is there.
+    /// Returns whether the node has a process.
     pub(super) fn is_up(&self, number: usize) -> bool {
         self.nodes[number].process.is_some()
     }
@@ -189,15 +190,15 @@ impl Children {
 
     /// Sends a command to a node. A node that has just ended does not receive the command;
     /// its end is reported separately.
-    pub(super) fn order(&mut self, number: usize, order: Order) {
+    pub(super) fn order(&mut self, number: usize, order: NodeCommand) {
         if let Some((_, stdin)) = &mut self.nodes[number].process
             && let Err(error) = writeln!(stdin, "{}", order.line())
         {
-            log::debug!("{} does not hear '{}': {error}", self.nodes[number].name, order.line());
+            log::debug!("{} did not receive '{}': {error}", self.nodes[number].name, order.line());
         }
     }
 
-    /// The last lines that a node wrote to its log, for people.
+    /// Returns the last lines of a node's log, indented for display.
     pub(super) fn log_tail(&self, number: usize) -> String {
         let log = std::fs::read_to_string(self.log_of(number)).unwrap_or_default();
         let lines: Vec<_> = log.lines().collect();
@@ -208,7 +209,7 @@ impl Children {
         self.dir.join(format!("{}.log", self.nodes[number].name))
     }
 
-    /// Collects a node whose output ended: how it ended.
+    /// Waits for a node whose output has closed, and returns its exit status.
     pub(super) fn collect(&mut self, number: usize) -> io::Result<Option<ExitStatus>> {
         match self.nodes[number].process.take() {
             Some((mut child, stdin)) => {

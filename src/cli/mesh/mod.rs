@@ -1,5 +1,4 @@
-//! `nodewright mesh`: nodes as real processes on loopback, faults by plan, a
-//! verdict at the end.
+//! `nodewright mesh`: runs nodes as processes on loopback, injects planned faults, and prints a verdict.
 
 mod children;
 mod plan;
@@ -7,14 +6,14 @@ mod run;
 mod tracing;
 
 #[cfg(feature = "lab")]
-pub use plan::Action;
-pub use plan::Plan;
+pub use plan::FaultAction;
+pub use plan::MeshPlan;
 pub use run::run_plan;
 
-use super::Failure;
+use super::CliError;
 use super::terminal::Terminal;
-use super::values::{At, Span, duration, rate};
-use super::verdict_command::tell;
+use super::values::{NodeTime, Span, duration, rate};
+use super::verdict_args::tell;
 use crate::protocol::delivery::Delivery;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -47,10 +46,10 @@ pub struct Args {
     run_for: Duration,
     /// Kill a node (SIGKILL), as in 2@5s; may be repeated
     #[arg(long, value_name = "NODE@TIME", value_delimiter = ',')]
-    kill: Vec<At>,
+    kill: Vec<NodeTime>,
     /// Start a killed node again, as in 2@10s; may be repeated
     #[arg(long, value_name = "NODE@TIME", value_delimiter = ',')]
-    restart: Vec<At>,
+    restart: Vec<NodeTime>,
     /// Pause a node (SIGSTOP) and resume it, as in 3@6s..9s; may be repeated
     #[arg(long, value_name = "NODE@FROM..UNTIL", value_delimiter = ',')]
     pause: Vec<Span>,
@@ -60,7 +59,7 @@ pub struct Args {
     /// Delivery guarantee: best_effort, reliable or uniform, each also with .fifo, the last two also with .causal
     #[arg(long, default_value = "uniform.causal")]
     delivery: Delivery,
-    /// Messages that each node broadcasts a second, such as 100 or 0.5; 0 for an idle mesh
+    /// Messages that each node broadcasts per second, such as 100 or 0.5; 0 for an idle mesh
     #[arg(long, default_value = "0.25", value_parser = rate)]
     rate: f64,
     /// Print each received message also at rates above 1
@@ -75,15 +74,15 @@ pub struct Args {
     /// Record the run in this file; in an existing folder, each process writes a file of its own
     #[arg(long, value_name = "FILE|DIR")]
     trace: Option<PathBuf>,
-    /// Print one JSON object a line, the verdict last
+    /// Print one JSON object per line, with the verdict last
     #[arg(long)]
     json: bool,
 }
 
 /// Runs the subcommand.
-pub fn run(args: Args, terminal: &Terminal) -> Result<(), Failure> {
+pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
     let json = args.json;
-    let outcome = run_plan(&Plan::new(args)?, terminal, json)?;
+    let outcome = run_plan(&MeshPlan::new(args)?, terminal, json)?;
     tell(terminal, json, &outcome.verdict, &outcome.totals, &outcome.findings);
-    if outcome.verdict.ok() { Ok(()) } else { Err(Failure::told()) }
+    if outcome.verdict.ok() { Ok(()) } else { Err(CliError::told()) }
 }

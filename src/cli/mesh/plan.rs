@@ -1,16 +1,15 @@
-//! What is to happen in a run, checked before anything starts.
+//! The plan of a run, validated before any node starts.
 
 use super::Args;
-use crate::cli::Failure;
-use crate::cli::payload;
 use crate::cli::values::show;
+use crate::cli::{CliError, payload};
 use crate::protocol::delivery::Delivery;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Something done to a node, counted from 0.
+/// A fault to inject. The value is the index of the node, counted from 0.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum FaultAction {
     /// SIGKILL.
     Kill(usize),
     /// A new process for a killed node.
@@ -21,41 +20,41 @@ pub enum Action {
     Resume(usize),
 }
 
-/// A run.
+/// Parameters of a run.
 #[derive(Clone, Debug)]
-pub struct Plan {
-    /// How many nodes.
+pub struct MeshPlan {
+    /// Number of nodes.
     pub nodes: usize,
-    /// How long they broadcast.
+    /// How long the nodes broadcast.
     pub run_for: Duration,
-    /// What is done and when, in time order.
-    pub script: Vec<(Duration, Action)>,
+    /// Faults and their times, in time order.
+    pub script: Vec<(Duration, FaultAction)>,
     /// How often connections are cut.
     pub cut_links: Option<Duration>,
-    /// The delivery.
+    /// Delivery guarantee of the broadcasts.
     pub delivery: Delivery,
-    /// Broadcasts a second and node.
+    /// Broadcasts per second and node.
     pub rate: f64,
     /// Whether each received message is printed, however many there are.
     pub show_messages: bool,
-    /// Bytes of a broadcast.
+    /// Size of a message, in bytes.
     pub size: usize,
-    /// Where files go; a temporary directory if `None`.
+    /// Output directory; a temporary directory if `None`.
     pub dir: Option<PathBuf>,
-    /// Where the run's trace goes, if one is wanted.
+    /// Output path for the trace, if tracing is enabled.
     pub trace: Option<PathBuf>,
 }
 
-impl Plan {
-    pub(super) fn new(args: Args) -> Result<Self, Failure> {
+impl MeshPlan {
+    pub(super) fn new(args: Args) -> Result<Self, CliError> {
         let mut script = Vec::new();
-        script.extend(args.kill.iter().map(|at| (at.when, Action::Kill(at.node - 1))));
-        script.extend(args.restart.iter().map(|at| (at.when, Action::Restart(at.node - 1))));
+        script.extend(args.kill.iter().map(|at| (at.when, FaultAction::Kill(at.node - 1))));
+        script.extend(args.restart.iter().map(|at| (at.when, FaultAction::Restart(at.node - 1))));
         for span in &args.pause {
-            script.push((span.from, Action::Pause(span.node - 1)));
-            script.push((span.until, Action::Resume(span.node - 1)));
+            script.push((span.from, FaultAction::Pause(span.node - 1)));
+            script.push((span.until, FaultAction::Resume(span.node - 1)));
         }
-        let plan = Plan {
+        let plan = MeshPlan {
             nodes: usize::from(args.nodes),
             run_for: args.run_for,
             script,
@@ -67,25 +66,21 @@ impl Plan {
             dir: args.dir,
             trace: args.trace,
         };
-        plan.checked().map_err(Failure::usage)
+        plan.checked().map_err(CliError::usage)
     }
 
-    /// Puts the script in order and looks for what cannot be done.
+    /// Sorts the script by time and validates the plan.
     ///
     /// # Errors
-    /// The first impossible step, for people.
+    /// Describes the first invalid setting or impossible step.
     pub fn checked(mut self) -> Result<Self, String> {
         self.script.sort_by_key(|(when, _)| *when);
         if self.size < payload::BYTES_MIN {
-            return Err(format!(
-                "--size {}: a payload that says whose it is needs {} bytes",
-                self.size,
-                payload::BYTES_MIN
-            ));
+            return Err(format!("--size {}: a message needs at least {} bytes", self.size, payload::BYTES_MIN));
         }
         if self.delivery == Delivery::UniformAllAck {
             return Err(
-                "--delivery uniform.all_ack rests on synchrony, which killed and paused processes break".to_string()
+                "--delivery uniform.all_ack assumes synchrony, which killed and paused processes break".to_string()
             );
         }
         if self.cut_links.is_some_and(|every| every < Duration::from_millis(10)) {
@@ -93,7 +88,10 @@ impl Plan {
         }
         let (mut up, mut paused) = (vec![true; self.nodes], vec![false; self.nodes]);
         for (when, action) in &self.script {
-            let (Action::Kill(node) | Action::Restart(node) | Action::Pause(node) | Action::Resume(node)) = *action;
+            let (FaultAction::Kill(node)
+            | FaultAction::Restart(node)
+            | FaultAction::Pause(node)
+            | FaultAction::Resume(node)) = *action;
             let said = |what: &str| format!("at {}, node {}: {what}", show(*when), node + 1);
             if node >= self.nodes {
                 return Err(said(&format!("there are only {} nodes", self.nodes)));
@@ -102,15 +100,15 @@ impl Plan {
                 return Err(said(&format!("the run is over at {} (--for)", show(self.run_for))));
             }
             match action {
-                Action::Restart(_) if up[node] => return Err(said("cannot restart what was not killed")),
-                Action::Kill(_) | Action::Pause(_) | Action::Resume(_) if !up[node] => {
+                FaultAction::Restart(_) if up[node] => return Err(said("cannot restart a node that was not killed")),
+                FaultAction::Kill(_) | FaultAction::Pause(_) | FaultAction::Resume(_) if !up[node] => {
                     return Err(said("it was killed before"));
                 }
-                Action::Pause(_) if paused[node] => return Err(said("it is paused already")),
+                FaultAction::Pause(_) if paused[node] => return Err(said("it is paused already")),
                 _ => {}
             }
-            up[node] = !matches!(action, Action::Kill(_));
-            paused[node] = matches!(action, Action::Pause(_));
+            up[node] = !matches!(action, FaultAction::Kill(_));
+            paused[node] = matches!(action, FaultAction::Pause(_));
         }
         Ok(self)
     }
@@ -120,8 +118,8 @@ impl Plan {
 mod tests {
     use super::*;
 
-    fn plan(script: &[(u64, Action)]) -> Result<Plan, String> {
-        Plan {
+    fn plan(script: &[(u64, FaultAction)]) -> Result<MeshPlan, String> {
+        MeshPlan {
             nodes: 4,
             run_for: Duration::from_secs(20),
             script: script.iter().map(|(s, action)| (Duration::from_secs(*s), *action)).collect(),
@@ -138,14 +136,14 @@ mod tests {
 
     #[test]
     fn a_plan_is_put_in_order_and_what_cannot_be_done_is_refused() {
-        let script = plan(&[(10, Action::Restart(1)), (5, Action::Kill(1))]).unwrap().script;
-        assert_eq!(script[0].1, Action::Kill(1));
+        let script = plan(&[(10, FaultAction::Restart(1)), (5, FaultAction::Kill(1))]).unwrap().script;
+        assert_eq!(script[0].1, FaultAction::Kill(1));
         for (wrong, why) in [
-            (vec![(5, Action::Restart(1))], "not killed"),
-            (vec![(5, Action::Kill(4))], "only 4 nodes"),
-            (vec![(25, Action::Kill(1))], "over at 20s"),
-            (vec![(5, Action::Kill(1)), (6, Action::Pause(1)), (7, Action::Resume(1))], "killed before"),
-            (vec![(5, Action::Kill(1)), (6, Action::Kill(1))], "killed before"),
+            (vec![(5, FaultAction::Restart(1))], "not killed"),
+            (vec![(5, FaultAction::Kill(4))], "only 4 nodes"),
+            (vec![(25, FaultAction::Kill(1))], "over at 20s"),
+            (vec![(5, FaultAction::Kill(1)), (6, FaultAction::Pause(1)), (7, FaultAction::Resume(1))], "killed before"),
+            (vec![(5, FaultAction::Kill(1)), (6, FaultAction::Kill(1))], "killed before"),
         ] {
             let said = plan(&wrong).unwrap_err();
             assert!(said.contains(why), "{said}");

@@ -1,14 +1,14 @@
-//! Carries a plan out: start, act, drain, stop, judge.
+//! Executes a plan: starts the nodes, injects faults, waits for messages in flight, stops, and checks the records.
 
-use super::children::{Children, Event, Order};
-use super::plan::{Action, Plan};
+use super::children::{Children, MeshInput, NodeCommand};
+use super::plan::{FaultAction, MeshPlan};
 use super::tracing::Tracing;
-use crate::cli::Failure;
-use crate::cli::records::Standing;
-use crate::cli::report::{Report, What, seconds};
-use crate::cli::terminal::{Paint, Terminal};
+use crate::cli::CliError;
+use crate::cli::records::PeerState;
+use crate::cli::report::{NodeReport, ReportEvent, seconds};
+use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::verdict::{Finding, NodeTotals, Verdict, judge, load};
-use crate::id::{Life, NodeId};
+use crate::id::{Incarnation, NodeId};
 use crate::trace;
 use crate::transport::keys::ClusterSecret;
 use rustix::process::Signal;
@@ -17,44 +17,43 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How long the nodes may take to link with one another.
-const START_WITHIN: Duration = Duration::from_secs(60);
-/// How long they may take to become quiet once they broadcast no more.
-const DRAIN_WITHIN: Duration = Duration::from_secs(60);
-/// How long they may take to stop.
-const STOP_WITHIN: Duration = Duration::from_secs(20);
+/// Time limit for all nodes to connect to each other.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for messages in flight to arrive after the last broadcast.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for all nodes to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often the state of the mesh is shown.
 const SHOW_EVERY: Duration = Duration::from_secs(5);
-/// Reports waiting to be read; a full queue makes the readers, and then the
-/// nodes' reports, wait.
+/// Capacity of the report queue. A full queue blocks the reader threads, and then the nodes' output.
 const EVENTS_MAX: usize = 4096;
 
-/// What a run brought.
-pub struct Outcome {
+/// Result of a run.
+pub struct MeshResult {
     /// The verdict.
     pub verdict: Verdict,
-    /// Per life.
+    /// Totals for each incarnation.
     pub totals: Vec<NodeTotals>,
-    /// What was found.
+    /// Problems found in the run.
     pub findings: Vec<Finding>,
-    /// What the lives left behind.
+    /// Recorded histories of all incarnations.
     #[cfg(feature = "lab")]
     pub histories: crate::cli::verdict::Histories,
 }
 
-/// Carries `plan` out and judges what the nodes left behind.
+/// Executes `plan` and checks the records that the nodes wrote.
 ///
 /// # Errors
 /// When the nodes cannot be started.
-pub fn run_plan(plan: &Plan, terminal: &Terminal, json: bool) -> Result<Outcome, Failure> {
+pub fn run_plan(plan: &MeshPlan, terminal: &Terminal, json: bool) -> Result<MeshResult, CliError> {
     let (dir, temporary) = directory(plan)?;
     let secret = dir.join("cluster.secret");
-    ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(Failure::failed)?;
+    ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
     let (sender, events) = flume::bounded(EVENTS_MAX);
     let interrupt = sender.clone();
     let handled = ctrlc::set_handler(move || {
-        // A full queue is being read: the next Ctrl-C finds room.
-        let _ = interrupt.try_send(Event::Interrupt);
+        // If the queue is full, the main loop is draining it, so the next Ctrl-C gets through.
+        let _ = interrupt.try_send(MeshInput::Interrupt);
     });
     if let Err(error) = handled {
         log::warn!("Ctrl-C will not stop the nodes in order: {error}");
@@ -62,9 +61,9 @@ pub fn run_plan(plan: &Plan, terminal: &Terminal, json: bool) -> Result<Outcome,
     let tracing = plan.trace.as_ref().map(|path| Tracing::new(path, &dir, plan.nodes)).transpose()?;
     let traces = tracing.as_ref().map(Tracing::dir);
     let children = Children::new(plan, &dir, &secret, traces, sender).map_err(|error| cannot("find ports", &error))?;
-    let nodes = vec![Seen::default(); plan.nodes];
+    let nodes = vec![NodeProgress::default(); plan.nodes];
     let started = Instant::now();
-    let mut run = Run {
+    let mut run = MeshRun {
         plan,
         terminal,
         json,
@@ -88,10 +87,10 @@ pub fn run_plan(plan: &Plan, terminal: &Terminal, json: bool) -> Result<Outcome,
     if let Some((path, records)) = tracing.map(Tracing::finish).transpose()? {
         log::info!("{}: {records} records", path.display());
         if !json {
-            terminal.line(&terminal.paint(Paint::Dim, &format!("trace {}: {records} records", path.display())));
+            terminal.line(&terminal.paint(Colour::Dim, &format!("trace {}: {records} records", path.display())));
         }
     }
-    let histories = load(&dir).map_err(Failure::failed)?;
+    let histories = load(&dir).map_err(CliError::failed)?;
     let (mut verdict, totals, mut judged) = judge(&histories, Some(plan.nodes));
     if !findings.is_empty() {
         verdict.verdict = "failed";
@@ -99,12 +98,12 @@ pub fn run_plan(plan: &Plan, terminal: &Terminal, json: bool) -> Result<Outcome,
     }
     if temporary && verdict.ok() {
         if let Err(error) = std::fs::remove_dir_all(&dir) {
-            log::warn!("{} stays: {error}", dir.display());
+            log::warn!("cannot remove {}: {error}", dir.display());
         }
     } else if temporary {
         terminal.complain(&format!("the nodes' records and logs are kept in {}", dir.display()));
     }
-    Ok(Outcome {
+    Ok(MeshResult {
         verdict,
         totals,
         findings: judged,
@@ -113,19 +112,19 @@ pub fn run_plan(plan: &Plan, terminal: &Terminal, json: bool) -> Result<Outcome,
     })
 }
 
-fn cannot(what: &str, error: &io::Error) -> Failure {
-    Failure::failed(format!("cannot {what}: {error}"))
+fn cannot(what: &str, error: &io::Error) -> CliError {
+    CliError::failed(format!("cannot {what}: {error}"))
 }
 
-/// The directory of the run, and whether it is ours to remove.
-fn directory(plan: &Plan) -> Result<(PathBuf, bool), Failure> {
+/// Creates the directory of the run. Returns its path and whether it is temporary.
+fn directory(plan: &MeshPlan) -> Result<(PathBuf, bool), CliError> {
     let make =
         |dir: &Path| std::fs::create_dir_all(dir).map_err(|error| cannot(&format!("make {}", dir.display()), &error));
     if let Some(dir) = &plan.dir {
         make(dir)?;
         let used = std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
         if used {
-            return Err(Failure::usage(format!("{} is not empty: name a new directory", dir.display())));
+            return Err(CliError::usage(format!("{} is not empty: name a new directory", dir.display())));
         }
         return Ok((dir.clone(), false));
     }
@@ -136,9 +135,9 @@ fn directory(plan: &Plan) -> Result<(PathBuf, bool), Failure> {
     Ok((dir, true))
 }
 
-/// What a node was last seen to be.
+/// Last known state of a node.
 #[derive(Clone, Default)]
-struct Seen {
+struct NodeProgress {
     linked: BTreeSet<String>,
     delivered: u64,
     broadcasts: u64,
@@ -148,14 +147,14 @@ struct Seen {
     suspected: u64,
 }
 
-struct Run<'a> {
-    plan: &'a Plan,
+struct MeshRun<'a> {
+    plan: &'a MeshPlan,
     terminal: &'a Terminal,
     json: bool,
     children: Children,
-    events: flume::Receiver<Event>,
-    nodes: Vec<Seen>,
-    /// Start of the processes, then, once all are linked, of the run.
+    events: flume::Receiver<MeshInput>,
+    nodes: Vec<NodeProgress>,
+    /// Start time of the processes; reset when all nodes are connected.
     started: Instant,
     findings: Vec<Finding>,
     interrupted: bool,
@@ -164,21 +163,21 @@ struct Run<'a> {
     tracing: Option<Tracing>,
 }
 
-impl Run<'_> {
+impl MeshRun<'_> {
     /// Starts all nodes and waits until each is connected to all others.
-    fn start(&mut self) -> Result<(), Failure> {
+    fn start(&mut self) -> Result<(), CliError> {
         for number in 0..self.plan.nodes {
             self.children.start(number).map_err(|error| cannot("start a node", &error))?;
         }
         let others = self.plan.nodes - 1;
-        let deadline = Instant::now() + START_WITHIN;
+        let deadline = Instant::now() + START_TIMEOUT;
         let all_linked = |run: &Self| run.nodes.iter().all(|node| node.linked.len() >= others);
         // A node that ends now cannot connect any more: waiting longer would not help.
         self.listen_until(deadline, |run| run.interrupted || !run.findings.is_empty() || all_linked(run));
         if self.findings.is_empty() && (self.interrupted || self.nodes.iter().all(|node| node.linked.len() >= others)) {
             if !self.interrupted {
                 let text = format!("all {} nodes are connected to each other", self.plan.nodes);
-                self.say("", &text, Paint::Green);
+                self.say("", &text, Colour::Green);
             }
             self.connected = true;
             self.started = Instant::now();
@@ -187,17 +186,17 @@ impl Run<'_> {
         let ended = self.findings.iter().map(|finding| format!("\n  {}", finding.what)).collect::<String>();
         if ended.is_empty() {
             let connected = self.nodes.iter().filter(|node| node.linked.len() >= others).count();
-            let (nodes, within) = (self.plan.nodes, START_WITHIN.as_secs());
-            return Err(Failure::failed(format!(
-                "only {connected} of {nodes} nodes are connected to all others after {within} s: the machine may be too \
+            let (nodes, timeout) = (self.plan.nodes, START_TIMEOUT.as_secs());
+            return Err(CliError::failed(format!(
+                "only {connected} of {nodes} nodes are connected to all others after {timeout} s: the machine may be too \
                  slow, try fewer nodes"
             )));
         }
-        Err(Failure::failed(format!("the nodes did not connect to one another, because some ended:{ended}")))
+        Err(CliError::failed(format!("the nodes did not connect to one another, because some ended:{ended}")))
     }
 
-    /// Broadcasts go on; the script is carried out.
-    fn act(&mut self) -> Result<(), Failure> {
+    /// Executes the fault script while the nodes broadcast.
+    fn act(&mut self) -> Result<(), CliError> {
         let end = self.started + self.plan.run_for;
         let mut script = self.plan.script.iter().peekable();
         let mut cut = self.plan.cut_links.map(|every| self.started + every);
@@ -214,7 +213,7 @@ impl Run<'_> {
                 && at <= now
             {
                 for number in 0..self.plan.nodes {
-                    self.children.order(number, Order::Cut);
+                    self.children.order(number, NodeCommand::Cut);
                 }
                 cut = Some(at + every);
             }
@@ -226,23 +225,23 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Broadcasts end; what is on its way arrives.
+    /// Stops the broadcasts and waits for messages in flight.
     fn drain(&mut self) {
         for number in 0..self.plan.nodes {
             if std::mem::take(&mut self.nodes[number].paused) {
-                self.mark(number, trace::What::Resumed);
+                self.mark(number, trace::TraceEvent::Resumed);
                 self.signal(number, Signal::CONT);
             }
-            self.children.order(number, Order::Hush);
+            self.children.order(number, NodeCommand::Hush);
         }
-        self.say("", "no more broadcasts; waiting for messages in flight", Paint::Dim);
+        self.say("", "no more broadcasts; waiting for messages in flight", Colour::Dim);
         let all_quiet =
             |run: &Self| (0..run.plan.nodes).all(|number| run.nodes[number].quiet || !run.children.is_up(number));
-        self.listen_until(Instant::now() + DRAIN_WITHIN, all_quiet);
+        self.listen_until(Instant::now() + DRAIN_TIMEOUT, all_quiet);
         for number in 0..self.plan.nodes {
             if self.children.is_up(number) && !self.nodes[number].quiet {
-                let within = DRAIN_WITHIN.as_secs();
-                self.find("unquiet", number, format!("its broadcasts did not all arrive within {within} s"));
+                let timeout = DRAIN_TIMEOUT.as_secs();
+                self.find("unquiet", number, format!("its broadcasts did not all arrive within {timeout} s"));
             }
         }
     }
@@ -250,66 +249,67 @@ impl Run<'_> {
     /// Stops the nodes.
     fn stop(&mut self) {
         for number in 0..self.plan.nodes {
-            self.children.order(number, Order::Stop);
+            self.children.order(number, NodeCommand::Stop);
         }
         let down = |run: &Self| (0..run.plan.nodes).all(|number| !run.children.is_up(number));
-        self.listen_until(Instant::now() + STOP_WITHIN, down);
+        self.listen_until(Instant::now() + STOP_TIMEOUT, down);
         for number in 0..self.plan.nodes {
             if self.children.is_up(number) {
-                self.find("crashed", number, format!("it did not stop within {} s", STOP_WITHIN.as_secs()));
+                self.find("crashed", number, format!("it did not stop within {} s", STOP_TIMEOUT.as_secs()));
             }
         }
     }
 
-    /// Handles what comes in until `deadline` or until `done`.
+    /// Handles events until `deadline` passes or `done` returns true.
     fn listen_until(&mut self, deadline: Instant, done: impl Fn(&Self) -> bool) {
         while !done(self) {
             match self.events.recv_deadline(deadline) {
-                Ok(Event::Report(number, starts, report)) if starts == self.children.nodes[number].starts => {
+                Ok(MeshInput::Report(number, starts, report)) if starts == self.children.nodes[number].starts => {
                     self.report(number, report);
                 }
-                Ok(Event::Closed(number, starts)) if starts == self.children.nodes[number].starts => {
+                Ok(MeshInput::Closed(number, starts)) if starts == self.children.nodes[number].starts => {
                     self.closed(number)
                 }
-                // Of a process that was killed.
-                Ok(Event::Report(..) | Event::Closed(..)) => {}
-                Ok(Event::Interrupt) if self.interrupted => {
+                // A late event from a killed process.
+                Ok(MeshInput::Report(..) | MeshInput::Closed(..)) => {}
+                Ok(MeshInput::Interrupt) if self.interrupted => {
                     self.find("crashed", 0, "interrupted twice: the nodes are killed".to_string());
                     for number in 0..self.plan.nodes {
                         self.kill(number);
                     }
                 }
-                Ok(Event::Interrupt) => self.interrupted = true,
+                Ok(MeshInput::Interrupt) => self.interrupted = true,
                 Err(_) => return,
             }
         }
     }
 
-    fn report(&mut self, number: usize, mut report: Report) {
+    fn report(&mut self, number: usize, mut report: NodeReport) {
         let node = &mut self.nodes[number];
         match &report.what {
-            What::Peer { peer, standing: Standing::Joined, .. } => {
+            ReportEvent::Peer { peer, standing: PeerState::Joined, .. } => {
                 node.linked.insert(peer.clone());
             }
-            What::Peer { standing: Standing::Suspected, .. } => node.suspected += 1,
-            What::Up { incarnation } => {
+            ReportEvent::Peer { standing: PeerState::Suspected, .. } => node.suspected += 1,
+            ReportEvent::Up { incarnation_number } => {
                 if let Some(tracing) = &mut self.tracing {
-                    tracing.lives[number] = Some(Life::new(NodeId::from_name(&report.node), *incarnation));
+                    tracing.incarnations[number] =
+                        Some(Incarnation::new(NodeId::from_name(&report.node), *incarnation_number));
                 }
             }
-            What::Peer { .. } | What::Notice { .. } => {}
-            What::Status { broadcasts, delivered, .. } => {
+            ReportEvent::Peer { .. } | ReportEvent::Notice { .. } => {}
+            ReportEvent::Status { broadcasts, delivered, .. } => {
                 (node.broadcasts, node.delivered) = (*broadcasts, *delivered);
             }
-            What::Quiet { .. } => node.quiet = true,
-            What::Leader { .. } | What::Received { .. } => {}
-            What::Stopped => node.stopped = true,
+            ReportEvent::Quiet { .. } => node.quiet = true,
+            ReportEvent::Leader { .. } | ReportEvent::Received { .. } => {}
+            ReportEvent::Stopped => node.stopped = true,
         }
         report.at_ms = self.elapsed_ms();
         // At first, one line says that all are connected. For 4 nodes, there would be 12 lines.
         let is_detail = match &report.what {
-            What::Status { .. } | What::Quiet { .. } => true,
-            What::Peer { standing: Standing::Joined, .. } => !self.connected,
+            ReportEvent::Status { .. } | ReportEvent::Quiet { .. } => true,
+            ReportEvent::Peer { standing: PeerState::Joined, .. } => !self.connected,
             _ => false,
         };
         if self.json {
@@ -326,34 +326,34 @@ impl Run<'_> {
             Ok(Some(status)) if status.success() && self.nodes[number].stopped => return,
             Ok(Some(status)) => format!("its process ended by itself ({status})"),
             Ok(None) => return,
-            Err(error) => format!("its process is lost: {error}"),
+            Err(error) => format!("cannot wait for its process: {error}"),
         };
         let log = self.children.log_tail(number);
         self.find("crashed", number, format!("{ended}{log}"));
     }
 
-    fn perform(&mut self, action: Action) -> Result<(), Failure> {
+    fn perform(&mut self, action: FaultAction) -> Result<(), CliError> {
         let name = |number: usize| self.children.nodes[number].name.clone();
         match action {
-            Action::Kill(number) => {
-                self.say(&name(number), "is killed (SIGKILL)", Paint::Red);
+            FaultAction::Kill(number) => {
+                self.say(&name(number), "is killed (SIGKILL)", Colour::Red);
                 self.kill(number);
             }
-            Action::Restart(number) => {
-                self.say(&name(number), "is started again", Paint::Green);
-                self.nodes[number] = Seen::default();
+            FaultAction::Restart(number) => {
+                self.say(&name(number), "is started again", Colour::Green);
+                self.nodes[number] = NodeProgress::default();
                 self.children.start(number).map_err(|error| cannot("restart a node", &error))?;
             }
-            Action::Pause(number) => {
-                self.say(&name(number), "is paused (SIGSTOP)", Paint::Yellow);
+            FaultAction::Pause(number) => {
+                self.say(&name(number), "is paused (SIGSTOP)", Colour::Yellow);
                 self.nodes[number].paused = true;
                 self.signal(number, Signal::STOP);
-                self.mark(number, trace::What::Paused);
+                self.mark(number, trace::TraceEvent::Paused);
             }
-            Action::Resume(number) => {
-                self.say(&name(number), "is resumed (SIGCONT)", Paint::Green);
+            FaultAction::Resume(number) => {
+                self.say(&name(number), "is resumed (SIGCONT)", Colour::Green);
                 self.nodes[number].paused = false;
-                self.mark(number, trace::What::Resumed);
+                self.mark(number, trace::TraceEvent::Resumed);
                 self.signal(number, Signal::CONT);
             }
         }
@@ -362,13 +362,13 @@ impl Run<'_> {
 
     fn kill(&mut self, number: usize) {
         match self.children.kill(number) {
-            // nothing of it can be later than this
-            Ok(()) => self.mark(number, trace::What::Crashed),
+            // Recorded after the kill, so that no event of the process has a later time.
+            Ok(()) => self.mark(number, trace::TraceEvent::Crashed),
             Err(error) => self.find("crashed", number, format!("it cannot be killed: {error}")),
         }
     }
 
-    fn mark(&mut self, number: usize, what: trace::What) {
+    fn mark(&mut self, number: usize, what: trace::TraceEvent) {
         if let Some(tracing) = &mut self.tracing {
             tracing.mark(number, what);
         }
@@ -393,33 +393,33 @@ impl Run<'_> {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Something that this command did.
-    fn say(&self, node: &str, text: &str, paint: Paint) {
+    /// Prints a notice about an action of this command.
+    fn say(&self, node: &str, text: &str, paint: Colour) {
         if self.json {
-            let what = What::Notice { text: text.to_string() };
-            self.terminal.json(&Report { node: node.to_string(), at_ms: self.elapsed_ms(), what });
+            let what = ReportEvent::Notice { text: text.to_string() };
+            self.terminal.json(&NodeReport { node: node.to_string(), at_ms: self.elapsed_ms(), what });
             return;
         }
         self.terminal.progress_done();
-        let time = self.terminal.paint(Paint::Dim, &seconds(self.elapsed_ms()));
+        let time = self.terminal.paint(Colour::Dim, &seconds(self.elapsed_ms()));
         self.terminal.line(&format!("{time} {node:<8} {}", self.terminal.paint(paint, text)));
     }
 
-    /// One line on all nodes.
+    /// Prints one line with the state of all nodes.
     fn show(&self) {
         if self.json {
             return;
         }
-        let of = |(number, node): (usize, &Seen)| {
+        let of = |(number, node): (usize, &NodeProgress)| {
             let name = &self.children.nodes[number].name;
             match (self.children.is_up(number), node.paused) {
-                (false, _) => format!("{name} {}", self.terminal.paint(Paint::Red, "down")),
-                (true, true) => format!("{name} {}", self.terminal.paint(Paint::Yellow, "paused")),
+                (false, _) => format!("{name} {}", self.terminal.paint(Colour::Red, "down")),
+                (true, true) => format!("{name} {}", self.terminal.paint(Colour::Yellow, "paused")),
                 (true, false) => format!("{name} {}", node.delivered),
             }
         };
         let nodes: Vec<_> = self.nodes.iter().enumerate().map(of).collect();
-        self.say("", &format!("messages received so far: {}", nodes.join(", ")), Paint::Dim);
+        self.say("", &format!("messages received so far: {}", nodes.join(", ")), Colour::Dim);
     }
 
     fn progress(&self) {

@@ -1,56 +1,55 @@
-//! The trace of a run: each process records its own, this one what it does to
-//! them; in the end they are merged.
+//! Tracing of a run. Each node records its own trace, and this process records the injected faults. All traces are
+//! merged at the end.
 
-use crate::cli::{Failure, traces};
-use crate::id::Life;
-use crate::trace::{Clock, Header, Record, Tail, Trace, What};
+use crate::cli::{CliError, traces};
+use crate::id::Incarnation;
+use crate::trace::{TimeBase, Trace, TraceEnd, TraceEvent, TraceHeader, TraceRecord};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Where the nodes record, and what was done to them.
+/// Trace locations and injected faults of a run.
 pub(super) struct Tracing {
-    /// Where the whole goes; none if the directory itself was asked for.
+    /// Output file for the merged trace; `None` if the user gave a directory.
     file: Option<PathBuf>,
     dir: PathBuf,
     epoch_unix_ns: u64,
-    marks: Vec<Record>,
-    /// The newest life of each node.
-    pub(super) lives: Vec<Option<Life>>,
+    marks: Vec<TraceRecord>,
+    /// The newest incarnation of each node.
+    pub(super) incarnations: Vec<Option<Incarnation>>,
 }
 
-/// The file with what was done to the nodes.
+/// Trace file for the injected faults.
 const PLAN: &str = "plan.trace";
 
 impl Tracing {
-    /// Recording into `path`: a directory that is there, or a file that is to
-    /// be made, while the nodes' own go into `dir`.
-    pub(super) fn new(path: &Path, dir: &Path, nodes: usize) -> Result<Self, Failure> {
+    /// Prepares tracing. If `path` is an existing directory, the nodes write their traces there. Otherwise they write
+    /// below `dir`, and `path` is the file for the merged trace.
+    pub(super) fn new(path: &Path, dir: &Path, nodes: usize) -> Result<Self, CliError> {
         let (file, dir) = match path.is_dir() {
             true => (None, path.to_path_buf()),
             false => (Some(path.to_path_buf()), dir.join("traces")),
         };
-        std::fs::create_dir_all(&dir).map_err(|error| Failure::usage(format!("{}: {error}", dir.display())))?;
-        Ok(Tracing { file, dir, epoch_unix_ns: unix_ns(), marks: Vec::new(), lives: vec![None; nodes] })
+        std::fs::create_dir_all(&dir).map_err(|error| CliError::usage(format!("{}: {error}", dir.display())))?;
+        Ok(Tracing { file, dir, epoch_unix_ns: unix_ns(), marks: Vec::new(), incarnations: vec![None; nodes] })
     }
 
-    /// Where the nodes record.
+    /// Returns the directory for the nodes' traces.
     pub(super) fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Something was done to a node just now.
-    pub(super) fn mark(&mut self, node: usize, what: What) {
-        if let Some(life) = self.lives[node] {
+    /// Records a fault that was just injected into `node`.
+    pub(super) fn mark(&mut self, node: usize, what: TraceEvent) {
+        if let Some(incarnation) = self.incarnations[node] {
             let at = unix_ns().saturating_sub(self.epoch_unix_ns);
-            self.marks.push(Record { at, life, what });
+            self.marks.push(TraceRecord { at, incarnation, what });
         }
     }
 
-    /// Writes the marks, and the whole if it was asked for: where it is, and of
-    /// how many records.
-    pub(super) fn finish(self) -> Result<(PathBuf, usize), Failure> {
-        let header = Header::new(Clock::Wall, self.epoch_unix_ns, "done to them by nodewright mesh");
-        let plan = Trace { header, records: self.marks, tail: Tail::Finished };
+    /// Writes the injected faults and, if requested, the merged trace. Returns the path and the number of records.
+    pub(super) fn finish(self) -> Result<(PathBuf, usize), CliError> {
+        let header = TraceHeader::new(TimeBase::Wall, self.epoch_unix_ns, "faults injected by nodewright mesh");
+        let plan = Trace { header, records: self.marks, tail: TraceEnd::Finished };
         traces::save(&plan, &self.dir.join(PLAN))?;
         let whole = traces::load(std::slice::from_ref(&self.dir))?;
         let records = whole.records.len();

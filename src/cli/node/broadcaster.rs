@@ -1,7 +1,6 @@
-//! Broadcasts at a steady rate, on a thread of its own: a full window makes
-//! it wait, and nothing else.
+//! Broadcasts at a steady rate. Uses its own thread, so that a full send window blocks nothing else.
 
-use super::session::Session;
+use super::recording::DemoSession;
 use crate::cli::payload;
 use crate::node::Running;
 use crate::protocol::delivery::Delivery;
@@ -16,14 +15,13 @@ pub(super) struct Broadcaster {
     thread: Option<JoinHandle<()>>,
 }
 
-/// A node that was paused or that waited for room does not make up for more
-/// than this.
+/// After a pause or a full window, the node catches up on at most this much time.
 const BACKLOG_MAX: Duration = Duration::from_millis(200);
 
 impl Broadcaster {
     pub(super) fn start(
         running: Running,
-        session: Arc<Session>,
+        session: Arc<DemoSession>,
         delivery: Delivery,
         interval: Duration,
         size: usize,
@@ -48,7 +46,7 @@ impl Broadcaster {
         Ok(Broadcaster { hushed, thread: Some(thread) })
     }
 
-    /// Ends the broadcasts; the last one may still be waiting for room.
+    /// Stops broadcasting. The last broadcast may still be blocked by a full window.
     pub(super) fn hush(&self) {
         self.hushed.store(true, Ordering::Relaxed);
         if let Some(thread) = &self.thread {
@@ -66,11 +64,11 @@ impl Drop for Broadcaster {
     }
 }
 
-fn broadcast(running: &Running, session: &Session, delivery: Delivery, size: usize) {
+fn broadcast(running: &Running, session: &DemoSession, delivery: Delivery, size: usize) {
     let Some(chapter) = session.current() else { return };
     let n = chapter.broadcast();
-    if let Err(error) = running.broadcast(delivery, payload::write(chapter.life, n, size).as_slice()) {
-        log::info!("broadcast {n} of {}: {error}", chapter.life);
+    if let Err(error) = running.broadcast(delivery, payload::write(chapter.incarnation, n, size).as_slice()) {
+        log::info!("broadcast {n} of {}: {error}", chapter.incarnation);
         chapter.refused(n);
     }
 }

@@ -1,25 +1,22 @@
-//! `nodewright node`: one node that tells what happens, and that can broadcast
-//! and record for a verdict.
+//! `nodewright node`: runs one node and prints its events. The node can also broadcast, and record for a verdict.
 
 mod broadcaster;
 mod orders;
-mod session;
+mod recording;
 
-use super::Failure;
-use super::payload;
-use super::process;
-use super::records::{FLUSH_EVERY, FLUSH_EVERY_IDLE, Record};
-use super::report::{Report, What};
+use super::records::{FLUSH_EVERY, FLUSH_EVERY_IDLE, HistoryRecord};
+use super::report::{NodeReport, ReportEvent};
 use super::terminal::Terminal;
 use super::values::{duration, rate};
+use super::{CliError, payload, process};
 use crate::id::NodeId;
 use crate::node::{Config, MessageType, Node, StartError};
 use crate::protocol::delivery::{Delivery, Guarantee};
 use crate::protocol::election::LeaderElected;
 use crate::protocol::membership::View;
 use broadcaster::Broadcaster;
-use orders::Order;
-use session::{Identity, Session};
+use orders::NodeCommand;
+use recording::{DemoSession, Identity};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,8 +24,8 @@ use std::time::{Duration, Instant};
 /// Run one node in the foreground; Ctrl-C stops it gracefully
 #[derive(clap::Args)]
 #[command(after_help = "\
-What is said here goes before the environment (NODEWRIGHT_<KEY>, with the keys of `nodewright config --example` and
-the names of the options below), and that before the file.
+Options override environment variables, which override the file. The variables are named NODEWRIGHT_<KEY>, with the
+keys of `nodewright config --example` and the names of the options.
 
 Examples:
   nodewright node --config alpha.toml
@@ -37,81 +34,81 @@ Examples:
       --secret-file cluster.secret
   nodewright node --name alpha --listen 127.0.0.1:9001 --peers 127.0.0.1:9001,127.0.0.1:9002 \\
       --broadcast-every 100ms --record records
-      Without a secret a node stays on loopback. Judge what was recorded by `nodewright verdict records`
+      Without a secret a node stays on loopback. Check the records with `nodewright verdict records`
   nodewright node --config alpha.toml --trace alpha.trace
-      Recorded: draw it by `nodewright trace alpha.trace beta.trace --html run.html`
+      Record a trace; draw it with `nodewright trace alpha.trace beta.trace --html run.html`
 
 Exit status: 0 stopped as asked, 1 it failed, 2 wrong usage or configuration")]
 pub(crate) struct Args {
-    /// Everything in a file; see `nodewright config --example`
+    /// Configuration file; see `nodewright config --example`
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// The node's name
     #[arg(long)]
     name: Option<String>,
-    /// Where to listen; loopback at a port of the system's choice, if not said
+    /// Address to listen on; default: a free port on loopback
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
-    /// All voters' addresses, separated by commas; the own one may be among them
+    /// Addresses of all voters, separated by commas; may include this node's address
     #[arg(long, value_name = "HOST:PORT,...")]
     peers: Option<String>,
-    /// The cluster secret; needed to listen on anything but loopback
+    /// File with the cluster secret; required unless the node listens on loopback only
     #[arg(long, value_name = "FILE")]
     secret_file: Option<String>,
-    /// This node's private key, where others list or pin its public half
+    /// File with this node's private key; required if other nodes allow or pin its public key
     #[arg(long, value_name = "FILE")]
     key_file: Option<String>,
-    /// Public keys that may link, separated by commas; everyone who has the secret, if not said
+    /// Public keys that may connect, separated by commas; default: every node that has the secret
     #[arg(long, value_name = "KEY,...")]
     allow_keys: Option<String>,
     /// Names bound to public keys, separated by commas; another key under such a name is refused
     #[arg(long, value_name = "NAME@KEY,...")]
     pin_key: Option<String>,
-    /// Record all that happens into this new file, or into one of its own name in this directory, for
-    /// `nodewright check` and `nodewright trace`
+    /// Record a trace for `nodewright check` and `nodewright trace`, in this new file or in a new file in this
+    /// directory
     #[arg(long, value_name = "FILE|DIR")]
     trace: Option<String>,
     #[command(flatten)]
-    demo: Demo,
-    /// One JSON object a line
+    demo: DemoArgs,
+    /// Print one JSON object per line
     #[arg(long, env = "NODEWRIGHT_JSON")]
     json: bool,
-    /// Take orders on standard input and die with the parent
+    /// Read commands from standard input, and exit with the parent process
     #[arg(long, hide = true)]
     supervised: bool,
 }
 
-/// What a node of the command does beside being one.
+/// Options for broadcasting and recording test messages.
 #[derive(clap::Args)]
-struct Demo {
-    /// What it broadcasts by and records
+struct DemoArgs {
+    /// Delivery guarantee of the messages to broadcast and record
     #[arg(long, env = "NODEWRIGHT_DELIVERY", default_value = "uniform.causal")]
     delivery: Delivery,
-    /// Broadcast once in this time
+    /// Interval between two broadcasts
     #[arg(long, env = "NODEWRIGHT_BROADCAST_EVERY", value_name = "TIME", value_parser = duration, conflicts_with = "rate")]
     broadcast_every: Option<Duration>,
-    /// Messages to broadcast a second, such as 100 or 0.5
+    /// Messages to broadcast per second, such as 100 or 0.5
     #[arg(long, env = "NODEWRIGHT_RATE", value_name = "N", value_parser = rate)]
     rate: Option<f64>,
     /// Print each received message; default if this node broadcasts at most once a second
     #[arg(long, env = "NODEWRIGHT_SHOW_MESSAGES")]
     show_messages: bool,
-    /// Bytes of a broadcast, at least 28
+    /// Size of a message in bytes, at least 28
     #[arg(long, env = "NODEWRIGHT_SIZE", value_name = "BYTES", default_value_t = 64)]
     size: usize,
-    /// Record broadcasts and deliveries in this directory, a file a life
+    /// Record broadcasts and deliveries in this directory, one file per incarnation
     #[arg(long, env = "NODEWRIGHT_RECORD", value_name = "DIR")]
     record: Option<PathBuf>,
-    /// A node that is asked to stop first waits until nothing arrived for so long
+    /// Before stopping, wait until no message has arrived for this long
     #[arg(long, env = "NODEWRIGHT_LINGER", value_name = "TIME", value_parser = duration, default_value = "1s")]
     linger: Duration,
 }
 
-/// Messages are printed without being asked for, if each node broadcasts at most this often.
+/// Messages are printed by default if the broadcast interval is at least this long.
 const READABLE_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Demo {
-    /// From one broadcast to the next; `None` if there are none.
+impl DemoArgs {
+    /// Returns the interval between broadcasts, or `None` if the node does not broadcast.
     fn interval(&self) -> Option<Duration> {
         let of_rate = |rate: f64| (rate > 0.0).then(|| Duration::from_secs_f64(1.0 / rate));
         self.broadcast_every.or_else(|| of_rate(self.rate?)).filter(|interval| !interval.is_zero())
@@ -124,20 +121,18 @@ impl Demo {
 }
 
 /// Runs the subcommand.
-pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
     if args.supervised {
-        process::die_with_parent().map_err(Failure::failed)?;
+        process::die_with_parent().map_err(CliError::failed)?;
     }
     let demo = &args.demo;
     if demo.size < payload::BYTES_MIN {
         let least = payload::BYTES_MIN;
-        return Err(Failure::usage(format!(
-            "--size {}: a payload that says whose it is needs {least} bytes",
-            demo.size
-        )));
+        return Err(CliError::usage(format!("--size {}: a message needs at least {least} bytes", demo.size)));
     }
     if let Some(dir) = &demo.record {
-        std::fs::create_dir_all(dir).map_err(|error| Failure::usage(format!("--record {}: {error}", dir.display())))?;
+        std::fs::create_dir_all(dir)
+            .map_err(|error| CliError::usage(format!("--record {}: {error}", dir.display())))?;
     }
     let mut node = composed(&args)?;
     let identity = Identity {
@@ -147,41 +142,41 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), Failure> {
         show_messages: demo.shows_messages(),
     };
     let (reports, told) = flume::bounded(REPORTS_MAX);
-    let session = Arc::new(Session::new(identity, reports));
+    let session = Arc::new(DemoSession::new(identity, reports));
     watch(&mut node, &session, demo.delivery);
     let running = node.start().map_err(refused)?;
     let broadcaster = demo
         .interval()
         .map(|interval| Broadcaster::start(running.clone(), session.clone(), demo.delivery, interval, demo.size))
         .transpose()
-        .map_err(Failure::failed)?;
+        .map_err(CliError::failed)?;
     let orders = orders::listen(args.supervised);
     let linger_ms = u64::try_from(demo.linger.as_millis()).unwrap_or(u64::MAX);
-    let mut host = Host { terminal, json: args.json, session: &session, told, broadcaster, linger_ms, hushed: false };
+    let mut host =
+        NodeLoop { terminal, json: args.json, session: &session, told, broadcaster, linger_ms, hushed: false };
     host.run(&orders);
     running.stop();
     host.end();
     Ok(())
 }
 
-/// Reports waiting to be printed.
+/// Maximum number of reports that wait to be printed.
 const REPORTS_MAX: usize = 4096;
 
 /// A wrong configuration is wrong usage; everything else is a failure.
-pub(super) fn refused(error: StartError) -> Failure {
+pub(super) fn refused(error: StartError) -> CliError {
     match error {
-        StartError::Wiring(report) => Failure::usage(report),
-        error => Failure::failed(error),
+        StartError::Wiring(report) => CliError::usage(report),
+        error => CliError::failed(error),
     }
 }
 
-/// Variables of the environment that are this command's or the simulator's
-/// own, not a node's keys.
+/// Environment variables that belong to this command or to the simulator, not to the node's configuration.
 pub(super) const OWN_VARIABLES: [&str; 11] =
     ["AT", "DELIVERY", "BROADCAST_EVERY", "RATE", "SHOW_MESSAGES", "SIZE", "RECORD", "LINGER", "JSON", "SEED", "SEEDS"];
 
 /// The node that file, environment and arguments describe.
-fn composed(args: &Args) -> Result<Node, Failure> {
+fn composed(args: &Args) -> Result<Node, CliError> {
     let file = args.config.as_deref().map_or_else(|| Ok(Config::default()), Config::read);
     let said = [
         ("NAME", &args.name),
@@ -194,23 +189,23 @@ fn composed(args: &Args) -> Result<Node, Failure> {
         ("TRACE", &args.trace),
     ];
     let said = said.into_iter().filter_map(|(key, value)| Some((format!("NODEWRIGHT_{key}"), value.clone()?)));
-    let config = file.map_err(Failure::usage)?.with_environment(&OWN_VARIABLES).with_variables(said, &[]);
-    config.node().map_err(Failure::usage)
+    let config = file.map_err(CliError::usage)?.with_environment(&OWN_VARIABLES).with_variables(said, &[]);
+    config.node().map_err(CliError::usage)
 }
 
 /// Registers the session's callbacks.
-fn watch(node: &mut Node, session: &Arc<Session>, delivery: Delivery) {
+fn watch(node: &mut Node, session: &Arc<DemoSession>, delivery: Delivery) {
     let (entered, id) = (session.clone(), NodeId::from_name(session.name()));
     node.has_delivery(delivery).on_event(move |view: &View| {
-        let own = view.voters.iter().chain(&view.listeners).find(|member| member.life.node == id);
+        let own = view.voters.iter().chain(&view.observers).find(|member| member.incarnation.node == id);
         if let Some(member) = own {
-            entered.enter(member.life, view.configured);
+            entered.enter(member.incarnation, view.configured);
         }
     });
     let led = session.clone();
     node.on_event(move |elected: &LeaderElected| {
-        let (leader, incarnation) = (elected.name.to_string(), elected.leader.incarnation.0);
-        led.report(What::Leader { leader, incarnation, epoch: elected.epoch.number });
+        let (leader, incarnation_number) = (elected.name.to_string(), elected.leader.number.0);
+        led.report(ReportEvent::Leader { leader, incarnation_number, epoch: elected.epoch.number });
     });
     let recorded = session.clone();
     node.on_receive_message(message_type(delivery), move |message| recorded.delivered(&message));
@@ -220,7 +215,7 @@ fn watch(node: &mut Node, session: &Arc<Session>, delivery: Delivery) {
     }
 }
 
-/// How callbacks are told what a delivery brings.
+/// Returns the callback message type for `delivery`.
 fn message_type(delivery: Delivery) -> MessageType {
     match delivery.guarantee() {
         Guarantee::BestEffort => MessageType::BestEffortDelivery,
@@ -230,24 +225,24 @@ fn message_type(delivery: Delivery) -> MessageType {
     }
 }
 
-/// The main loop: prints, samples, flushes, and takes orders.
-struct Host<'a> {
+/// The main loop: prints reports, samples resource usage, flushes records and handles commands.
+struct NodeLoop<'a> {
     terminal: &'a Terminal,
     json: bool,
-    session: &'a Arc<Session>,
-    told: flume::Receiver<What>,
+    session: &'a Arc<DemoSession>,
+    told: flume::Receiver<ReportEvent>,
     broadcaster: Option<Broadcaster>,
     linger_ms: u64,
     hushed: bool,
 }
 
-/// How often a node says how far it has come, and samples what it costs.
+/// Interval at which a node reports its progress and samples its resource usage.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
-/// How long a node that is asked to stop waits for what is on its way.
-const DRAIN_WITHIN: Duration = Duration::from_secs(45);
+/// How long a stopping node waits for messages in flight.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(45);
 
-impl Host<'_> {
-    fn run(&mut self, orders: &flume::Receiver<Order>) {
+impl NodeLoop<'_> {
+    fn run(&mut self, orders: &flume::Receiver<NodeCommand>) {
         let mut random = fastrand::Rng::with_seed(u64::from(std::process::id()));
         let mut status_at = Instant::now();
         let mut stop_by = None;
@@ -255,13 +250,13 @@ impl Host<'_> {
         let mut flush_after = FLUSH_EVERY;
         loop {
             match orders.recv_deadline(Instant::now() + flush_after) {
-                Ok(Order::Stop) if stop_by.is_some() => return,
-                Ok(Order::Stop) => {
+                Ok(NodeCommand::Stop) if stop_by.is_some() => return,
+                Ok(NodeCommand::Stop) => {
                     self.hush();
-                    stop_by = Some(Instant::now() + DRAIN_WITHIN);
+                    stop_by = Some(Instant::now() + DRAIN_TIMEOUT);
                 }
-                Ok(Order::Hush) => self.hush(),
-                Ok(Order::Cut) => match process::cut_connections(&mut random) {
+                Ok(NodeCommand::Hush) => self.hush(),
+                Ok(NodeCommand::Cut) => match process::cut_connections(&mut random) {
                     Ok(cut) => self.session.notice(format!("cut {cut} connections")),
                     Err(error) => self.session.notice(format!("cannot cut connections: {error}")),
                 },
@@ -278,7 +273,7 @@ impl Host<'_> {
             let (broadcasts, delivered, pending) = chapter.counts();
             if !quiet && self.hushed && pending == 0 && self.session.silent_ms() >= self.linger_ms {
                 quiet = true;
-                self.session.report(What::Quiet { broadcasts, delivered });
+                self.session.report(ReportEvent::Quiet { broadcasts, delivered });
             }
             if stop_by.is_some_and(|deadline| quiet || deadline <= now) {
                 return;
@@ -286,7 +281,7 @@ impl Host<'_> {
         }
     }
 
-    /// Broadcasts end here. Quiet is counted from now at the earliest.
+    /// Stops broadcasting and restarts the linger time.
     fn hush(&mut self) {
         if !std::mem::replace(&mut self.hushed, true) {
             self.session.hushed();
@@ -299,19 +294,19 @@ impl Host<'_> {
     fn status(&self) {
         let Some(chapter) = self.session.current() else { return };
         match process::sample(chapter.began) {
-            Ok(sample) => chapter.append(&Record::Sample(sample)),
+            Ok(sample) => chapter.append(&HistoryRecord::Sample(sample)),
             Err(error) => log::warn!("cannot sample this process: {error}"),
         }
         let (broadcasts, delivered, pending) = chapter.counts();
-        self.session.report(What::Status { broadcasts, delivered, pending });
+        self.session.report(ReportEvent::Status { broadcasts, delivered, pending });
     }
 
     fn print(&self) {
         for what in self.told.try_iter() {
-            let report = Report { node: self.session.name().to_string(), at_ms: self.session.now_ms(), what };
+            let report = NodeReport { node: self.session.name().to_string(), at_ms: self.session.now_ms(), what };
             match &report.what {
                 _ if self.json => self.terminal.json(&report),
-                What::Status { broadcasts, delivered, pending } => self
+                ReportEvent::Status { broadcasts, delivered, pending } => self
                     .terminal
                     .progress(&format!("sent {broadcasts} ({pending} not delivered yet), received {delivered}")),
                 _ => {
@@ -327,10 +322,10 @@ impl Host<'_> {
         drop(self.broadcaster.take());
         self.status();
         if let Some(chapter) = self.session.current() {
-            chapter.append(&Record::End);
+            chapter.append(&HistoryRecord::End);
             chapter.flush(self.session);
         }
-        self.session.report(What::Stopped);
+        self.session.report(ReportEvent::Stopped);
         self.print();
     }
 }

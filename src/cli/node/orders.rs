@@ -1,29 +1,28 @@
-//! What a node is told while it runs: by Ctrl-C or TERM, and, when it is
-//! supervised, by lines on its standard input.
+//! Commands for a running node: Ctrl-C, SIGTERM and, for a supervised node, lines on standard input.
 
 use std::io::BufRead;
 
-/// An order.
+/// A command for the main loop.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub(super) enum Order {
-    /// Broadcast no more.
+pub(super) enum NodeCommand {
+    /// Stop broadcasting.
     Hush,
-    /// Stop once it is quiet; the second time at once.
+    /// Stop when no messages are in flight. A second `Stop` takes effect immediately.
     Stop,
     /// Cut connections at random.
     Cut,
 }
 
-/// Orders that wait; more make whoever gives them wait.
+/// Capacity of the command queue. A full queue blocks the sender.
 const ORDERS_MAX: usize = 64;
 
-/// Listens from now on. The end of a supervisor's orders is an order to stop.
-pub(super) fn listen(supervised: bool) -> flume::Receiver<Order> {
+/// Starts listening for commands. If `supervised`, the end of standard input means `Stop`.
+pub(super) fn listen(supervised: bool) -> flume::Receiver<NodeCommand> {
     let (sender, orders) = flume::bounded(ORDERS_MAX);
     let interrupt = sender.clone();
     let handled = ctrlc::set_handler(move || {
-        // Where so many orders wait, one to stop is among them.
-        let _ = interrupt.try_send(Order::Stop);
+        // A full queue is assumed to contain a `Stop` already.
+        let _ = interrupt.try_send(NodeCommand::Stop);
     });
     if let Err(error) = handled {
         log::warn!("Ctrl-C will not stop this node gracefully: {error}");
@@ -32,11 +31,11 @@ pub(super) fn listen(supervised: bool) -> flume::Receiver<Order> {
         let read = move || {
             for line in std::io::stdin().lock().lines().map_while(Result::ok) {
                 let order = match line.as_str() {
-                    "hush" => Order::Hush,
-                    "stop" => Order::Stop,
-                    "cut" => Order::Cut,
+                    "hush" => NodeCommand::Hush,
+                    "stop" => NodeCommand::Stop,
+                    "cut" => NodeCommand::Cut,
                     other => {
-                        log::warn!("'{other}' is no order");
+                        log::warn!("unknown command '{other}'");
                         continue;
                     }
                 };
@@ -44,11 +43,11 @@ pub(super) fn listen(supervised: bool) -> flume::Receiver<Order> {
                     return;
                 }
             }
-            // The main loop may be gone by now, and then it has stopped.
-            let _ = sender.send(Order::Stop);
+            // Sending fails only if the main loop has already stopped.
+            let _ = sender.send(NodeCommand::Stop);
         };
         if let Err(error) = std::thread::Builder::new().name("orders".into()).spawn(read) {
-            log::error!("this node cannot hear orders: {error}");
+            log::error!("this node cannot read commands: {error}");
         }
     }
     orders

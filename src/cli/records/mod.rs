@@ -1,23 +1,21 @@
-//! Delivery records: what one life of a node broadcast and delivered, in the
-//! order in which it happened there, on disk.
+//! Delivery records: the broadcasts and deliveries of one incarnation, stored on disk in local order.
 //!
-//! One append-only file a life, `<name>.<incarnation>.records`: frames of
-//! `[length u32][crc32c u32][postcard record]`, little endian. The order of
-//! the records is the life's local history, which is all that a verdict needs:
-//! FIFO order is the order of an origin's broadcasts, and the causal past of a
-//! broadcast is what stands before it in its origin's file.
+//! Each incarnation has one append-only file, `<name>.<incarnation_number>.records`. The file contains frames of
+//! `[length u32][crc32c u32][postcard record]`, little endian. A verdict needs only the order of the records. FIFO
+//! order is the order of an origin's broadcasts. The causal past of a broadcast consists of the earlier records in its
+//! origin's file.
 //!
-//! Records are written about 20 ms after what they record (100 ms for the first
-//! after a pause), so that a killed life loses only the tail of its history. A frame torn at the end of a
-//! file is that crash; a whole frame with a wrong checksum is damage.
+//! A record is written about 20 ms after its event (100 ms for the first record after a pause). A killed incarnation
+//! therefore loses only the end of its history. An incomplete last frame indicates such a crash; a complete frame with
+//! a wrong checksum indicates corruption.
 
 mod reader;
 mod writer;
 
-pub use reader::{Tail, read};
-pub use writer::{FLUSH_EVERY, FLUSH_EVERY_IDLE, Recorder};
+pub use reader::{HistoryEnd, read};
+pub use writer::{FLUSH_EVERY, FLUSH_EVERY_IDLE, HistoryWriter};
 
-use crate::id::Life;
+use crate::id::Incarnation;
 use crate::protocol::delivery::Delivery;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -25,86 +23,88 @@ use std::path::{Path, PathBuf};
 /// Version of this format.
 const FORMAT: u16 = 1;
 
-/// Most bytes of one record: a length above it is damage, not a record.
+/// Maximum size of a record, in bytes. A greater length indicates corruption.
 const RECORD_BYTES_MAX: usize = 4096;
 
-/// One entry of a life's history.
+/// One entry in the history of an incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Record {
-    /// Whose history this is; the first record.
-    Life {
+pub enum HistoryRecord {
+    /// The first record, which identifies the incarnation.
+    #[serde(rename = "life")]
+    Incarnation {
         /// Version of the format.
         format: u16,
-        /// The life.
-        life: Life,
+        /// The incarnation that wrote this history.
+        #[serde(rename = "life")]
+        incarnation: Incarnation,
         /// The node's name.
         name: String,
-        /// The delivery that the broadcasts go through.
+        /// Delivery guarantee of the broadcasts.
         delivery: String,
-        /// Wall clock at the start, for people.
+        /// Wall-clock time of the start, for information only.
         unix_ms: u64,
     },
     /// How many voters are configured.
     Voters(u32),
-    /// This life is about to broadcast its `n`th payload.
+    /// This incarnation is about to broadcast its `n`th payload.
     Broadcast {
         /// Counted from 1.
         n: u64,
     },
-    /// That broadcast was refused: it was not done.
+    /// Broadcast `n` was rejected and had no effect.
     Refused {
         /// As in `Broadcast`.
         n: u64,
     },
     /// A payload was delivered here.
-    Delivered(Delivered),
-    /// A peer's standing changed in this life's eyes.
+    Delivered(DeliveryRecord),
+    /// A peer's state changed, as seen by this incarnation.
     Peer {
         /// The peer.
-        life: Life,
-        /// What happened.
-        standing: Standing,
+        #[serde(rename = "life")]
+        incarnation: Incarnation,
+        /// The peer's new state.
+        standing: PeerState,
     },
-    /// What this life costs.
-    Sample(Sample),
-    /// The life stopped as it was asked to; the last record.
+    /// Resource usage of the process.
+    Sample(ProcessSample),
+    /// The last record: the incarnation stopped on request.
     End,
 }
 
 /// A delivery: the message's place in the protocol and what it carried.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Delivered {
-    /// The life that broadcast it, as the delivery component says.
-    pub origin: Life,
-    /// Its batch.
+pub struct DeliveryRecord {
+    /// The origin, as reported by the delivery component.
+    pub origin: Incarnation,
+    /// Batch number of the message.
     pub batch: u64,
-    /// Its place in the batch.
+    /// Position of the message in its batch.
     pub index: u32,
-    /// Who broadcast it and as which payload, as its bytes say; `None` if the
-    /// bytes are not those of a whole payload.
-    pub payload: Option<(Life, u64)>,
+    /// Origin and sequence number read from the payload; `None` if the payload is damaged.
+    pub payload: Option<(Incarnation, u64)>,
 }
 
-/// What happened to a peer.
+/// State of a peer.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Standing {
-    /// Linked and known.
+pub enum PeerState {
+    /// The peer is connected.
     Joined,
-    /// The failure detector takes it for crashed.
+    /// The failure detector suspects that the peer has crashed.
     Suspected,
-    /// The failure detector was wrong, or it came back.
+    /// The peer is no longer suspected.
     Restored,
-    /// Its life is over: it crashed, or the voters ended it.
+    /// The incarnation has ended: it crashed, or the voters excluded it.
     Ended,
-    /// It said that it leaves.
+    /// The peer left gracefully.
     Left,
 }
 
-/// What a process costs, from `/proc`.
+/// Resource usage of a process, read from `/proc`.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct Sample {
-    /// Since the start of the life.
+pub struct ProcessSample {
+    /// Time since the start of the incarnation.
     pub at_ms: u64,
     /// Resident memory now.
     pub rss_bytes: u64,
@@ -118,18 +118,24 @@ pub struct Sample {
     pub cpu_ms: u64,
 }
 
-/// The file that holds a life's history.
-pub fn file_of(dir: &Path, name: &str, life: Life) -> PathBuf {
-    dir.join(format!("{name}.{}.{EXTENSION}", life.incarnation.0))
+/// Returns the path of an incarnation's history file.
+pub fn file_of(dir: &Path, name: &str, incarnation: Incarnation) -> PathBuf {
+    dir.join(format!("{name}.{}.{EXTENSION}", incarnation.number.0))
 }
 
 /// Extension of the files.
 pub const EXTENSION: &str = "records";
 
-/// What a life's first record says of it.
-pub fn header(life: Life, name: &str, delivery: Delivery) -> Record {
+/// Builds the first record of an incarnation's history.
+pub fn header(incarnation: Incarnation, name: &str, delivery: Delivery) -> HistoryRecord {
     let unix_ms = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX));
-    Record::Life { format: FORMAT, life, name: name.to_string(), delivery: delivery.name().to_string(), unix_ms }
+    HistoryRecord::Incarnation {
+        format: FORMAT,
+        incarnation,
+        name: name.to_string(),
+        delivery: delivery.name().to_string(),
+        unix_ms,
+    }
 }

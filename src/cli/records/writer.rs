@@ -1,60 +1,56 @@
-//! Appends a life's history to its file.
+//! Appends the history of an incarnation to its file.
 
-use super::Record;
+use super::HistoryRecord;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// How often whoever owns a recorder calls [`Recorder::flush`] while something
-/// is recorded: about this much of its history's tail a killed life loses.
+/// Interval at which the owner calls [`HistoryWriter::flush`] while records arrive. A killed incarnation loses about
+/// this much of its history.
 pub const FLUSH_EVERY: Duration = Duration::from_millis(20);
 
-/// How often while nothing is recorded: the first records after a pause may
-/// wait so long.
+/// Flush interval while idle. The first records after a pause may wait this long.
 pub const FLUSH_EVERY_IDLE: Duration = Duration::from_millis(100);
 
-/// Buffered bytes after which a record flushes by itself.
+/// Buffer size, in bytes, at which `append` flushes automatically.
 const BUFFER_BYTES: usize = 32 * 1024;
 
-/// Writes one life's records.
+/// Writes the records of one incarnation.
 ///
-/// The lock is there because one history has several writers (the thread that
-/// broadcasts, the threads that callbacks run on) and its order must be the
-/// order in which things happened.
-pub struct Recorder {
-    state: Mutex<State>,
+/// The broadcasting thread and the callback threads write to the same history. The lock keeps the records in the
+/// order of their events.
+pub struct HistoryWriter {
+    state: Mutex<WriterState>,
 }
 
-struct State {
+struct WriterState {
     file: File,
     buffer: Vec<u8>,
     failed: Option<io::ErrorKind>,
 }
 
-impl Recorder {
-    /// Creates the file; one that exists is another life's and is never
-    /// appended to.
-    pub fn create(path: &Path, header: &Record) -> io::Result<Self> {
+impl HistoryWriter {
+    /// Creates the file. Fails if the file exists, because it then belongs to another incarnation.
+    pub fn create(path: &Path, header: &HistoryRecord) -> io::Result<Self> {
         let file = OpenOptions::new().write(true).create_new(true).open(path)?;
-        let mut state = State { file, buffer: Vec::new(), failed: None };
+        let mut state = WriterState { file, buffer: Vec::new(), failed: None };
         state.append(header);
         state.flush();
         match state.failed {
-            None => Ok(Recorder { state: Mutex::new(state) }),
+            None => Ok(HistoryWriter { state: Mutex::new(state) }),
             Some(kind) => Err(kind.into()),
         }
     }
 
-    /// Records what just happened, or what is about to be done: a broadcast is
-    /// recorded before it is made, or its delivery here could stand before it.
-    pub fn append(&self, record: &Record) {
+    /// Appends a record. Record a broadcast before sending it; otherwise its local delivery could be recorded first.
+    pub fn append(&self, record: &HistoryRecord) {
         self.state().append(record);
     }
 
-    /// Hands what is buffered to the operating system, which keeps it when
-    /// this process is killed; whether there was anything.
+    /// Passes buffered records to the operating system, so that they survive a kill of this process. Returns whether
+    /// any records were buffered.
     ///
     /// # Errors
     /// The first failure to write since the last call.
@@ -65,14 +61,14 @@ impl Recorder {
         state.failed.take().map_or(Ok(any), |kind| Err(kind.into()))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, WriterState> {
         // A panic between two appends leaves whole frames in the buffer.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// What was recorded last reaches the file.
-impl Drop for Recorder {
+/// Flushes the remaining records.
+impl Drop for HistoryWriter {
     fn drop(&mut self) {
         if let Err(error) = self.flush() {
             log::error!("records are incomplete: {error}");
@@ -80,8 +76,8 @@ impl Drop for Recorder {
     }
 }
 
-impl State {
-    fn append(&mut self, record: &Record) {
+impl WriterState {
+    fn append(&mut self, record: &HistoryRecord) {
         frame(&mut self.buffer, record);
         if self.buffer.len() >= BUFFER_BYTES {
             self.flush();
@@ -97,11 +93,11 @@ impl State {
 }
 
 /// Appends `record` as one frame.
-pub(super) fn frame(out: &mut Vec<u8>, record: &Record) {
+pub(super) fn frame(out: &mut Vec<u8>, record: &HistoryRecord) {
     let at = out.len();
     out.extend_from_slice(&[0; 8]);
     if let Err(error) = postcard::to_io(record, &mut *out) {
-        log::error!("a record refuses to serialize: {error}");
+        log::error!("cannot serialize a record: {error}");
         out.truncate(at);
         return;
     }

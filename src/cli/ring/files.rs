@@ -1,14 +1,14 @@
-//! What the ring has.
+//! The commands `list`, `rm`, `undo`, `stat` and `explain`.
 
 use super::push::name;
-use super::target::{Target, Where};
-use crate::cli::Failure;
-use crate::cli::terminal::{Paint, Terminal};
-use crate::service::ring::text::answer::{Listed, Row, Stat, version};
-use crate::service::ring::text::{Listing, Request};
+use super::target::{RingArgs, RingTarget};
+use crate::cli::CliError;
+use crate::cli::terminal::{Colour, Terminal};
+use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine, version};
+use crate::service::ring::text::{ListRequest, RingRequest};
 use serde_json::json;
 
-/// Rows that are asked for at once.
+/// Number of rows per request.
 const PAGE: u32 = 500;
 
 /// List files
@@ -19,40 +19,40 @@ Examples:
   nodewright ring list photos/ --json
   nodewright ring list --after photos/z --limit 100")]
 pub(super) struct ListArgs {
-    /// Only names that begin so
+    /// Only list names with this prefix
     #[arg(default_value = "")]
     prefix: String,
-    /// Only names behind this one
+    /// Only list names that sort after this name
     #[arg(long, default_value = "")]
     after: String,
-    /// At most so many
+    /// Maximum number of files to list
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-/// All files of the ring, a page at a time, as long as `each` wants more.
+/// Lists files page by page, and calls `each` for every file until it returns false.
 pub(super) fn pages(
-    target: &Target<'_>,
+    target: &RingTarget<'_>,
     prefix: &str,
     after: &str,
-    mut each: impl FnMut(Row) -> bool,
-) -> Result<(), Failure> {
+    mut each: impl FnMut(FileRow) -> bool,
+) -> Result<(), CliError> {
     let mut after = after.as_bytes().to_vec();
     loop {
-        let listing = Listing { prefix: prefix.into(), after, limit: PAGE };
-        let last = |line: &str| matches!(Listed::read(line), Ok(Listed::End(_)) | Err(_));
+        let listing = ListRequest { prefix: prefix.into(), after, limit: PAGE };
+        let last = |line: &str| matches!(ListLine::read(line), Ok(ListLine::End(_)) | Err(_));
         let mut next = None;
-        for line in target.ask(&target.reading(Request::ListPage(listing)), last)? {
-            match target.well(Listed::read(&line))? {
-                Listed::Header => {}
-                Listed::Row(row) => {
+        for line in target.ask(&target.reading(RingRequest::ListPage(listing)), last)? {
+            match target.well(ListLine::read(&line))? {
+                ListLine::Header => {}
+                ListLine::Row(row) => {
                     if !each(row) {
                         return Ok(());
                     }
                 }
-                Listed::End(end) => next = end,
+                ListLine::End(end) => next = end,
             }
         }
         match next {
@@ -62,12 +62,12 @@ pub(super) fn pages(
     }
 }
 
-pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
     let mut left = args.limit.unwrap_or(u64::MAX);
     let mut first = true;
     pages(&target, &args.prefix, &args.after, |row| {
-        let Row { name, start, size, version, parts, copies, mtime_ms, root } = row;
+        let FileRow { name, start, size, version, parts, copies, mtime_ms, root } = row;
         if args.at.json {
             terminal.json(&json!({ "name": name, "start": start, "size": size, "version": version, "parts": parts,
                 "copies": copies, "mtime_ms": mtime_ms, "root": root }));
@@ -75,7 +75,7 @@ pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), Failure> 
             if first {
                 let head =
                     format!("{:>14}  {:>7}  {:>5}  {:>6}  {:>5}  name", "bytes", "version", "parts", "copies", "start");
-                terminal.line(&terminal.paint(Paint::Dim, &head));
+                terminal.line(&terminal.paint(Colour::Dim, &head));
             }
             terminal.line(&format!("{size:>14}  {version:>7}  {parts:>5}  {copies:>6}  {start:>5}  {name}"));
         }
@@ -85,7 +85,7 @@ pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), Failure> 
     })
 }
 
-/// Delete files; for a while they can be brought back by `undo`
+/// Delete files; `undo` can restore them for a limited time
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -96,20 +96,20 @@ pub(super) struct RmArgs {
     #[arg(required = true)]
     names: Vec<String>,
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-pub(super) fn rm(args: &RmArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn rm(args: &RmArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
     for text in &args.names {
         let name = name(text)?;
-        let line = target.change(&Request::Delete(name.clone()))?;
+        let line = target.change(&RingRequest::Delete(name.clone()))?;
         changed(&target, name.as_str(), "deleted", target.well(version(&line))?);
     }
     Ok(())
 }
 
-fn changed(target: &Target<'_>, name: &str, what: &str, version: u64) {
+fn changed(target: &RingTarget<'_>, name: &str, what: &str, version: u64) {
     if target.json {
         target.terminal.json(&json!({ "name": name, "done": what, "version": version }));
     } else {
@@ -117,7 +117,7 @@ fn changed(target: &Target<'_>, name: &str, what: &str, version: u64) {
     }
 }
 
-/// Bring back what was deleted or overwritten of late
+/// Restore a file that was recently deleted or overwritten
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -126,18 +126,18 @@ pub(super) struct UndoArgs {
     /// The file's name
     name: String,
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-pub(super) fn undo(args: &UndoArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn undo(args: &UndoArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
     let name = name(&args.name)?;
-    let line = target.change(&Request::Undo(name.clone()))?;
+    let line = target.change(&RingRequest::Undo(name.clone()))?;
     changed(&target, name.as_str(), "brought back", target.well(version(&line))?);
     Ok(())
 }
 
-/// What is known of a file
+/// Show the size, version and hash of a file
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -147,14 +147,14 @@ pub(super) struct StatArgs {
     /// The file's name
     name: String,
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-pub(super) fn stat(args: &StatArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn stat(args: &StatArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
     let name = name(&args.name)?;
-    let stat = target.well(Stat::read(&target.ask_line(&Request::Stat(name.clone()))?))?;
-    let Stat { size, root, version, parts, copies, mtime_ms, deleted } = stat;
+    let stat = target.well(FileStat::read(&target.ask_line(&RingRequest::Stat(name.clone()))?))?;
+    let FileStat { size, root, version, parts, copies, mtime_ms, deleted } = stat;
     if args.at.json {
         terminal.json(&json!({ "name": name.as_str(), "size": size, "root": root, "version": version, "parts": parts,
             "copies": copies, "mtime_ms": mtime_ms, "deleted": deleted }));
@@ -166,8 +166,8 @@ pub(super) fn stat(args: &StatArgs, terminal: &Terminal) -> Result<(), Failure> 
     Ok(())
 }
 
-/// One copy of a part, as `FILE EXPLAIN` tells it.
-pub(super) struct Copy {
+/// One copy of a part, as reported by `FILE EXPLAIN`.
+pub(super) struct PartCopy {
     pub(super) part: u64,
     pub(super) role: String,
     pub(super) port: String,
@@ -176,26 +176,26 @@ pub(super) struct Copy {
 }
 
 #[cfg(test)]
-impl Copy {
+impl PartCopy {
     pub(super) fn new(part: u64, role: &str, port: &str, state: &str) -> Self {
         let (role, port, state) = (role.into(), port.into(), state.into());
-        Copy { part, role, port, state, verified: "never".into() }
+        PartCopy { part, role, port, state, verified: "never".into() }
     }
 }
 
-/// Where each part and copy of a file is.
-pub(super) fn copies(target: &Target<'_>, text: &str) -> Result<Vec<Copy>, Failure> {
-    let lines = target.ask(&target.reading(Request::Explain(name(text)?)), |line| line == "OK")?;
+/// Returns the location and state of all copies of a file's parts.
+pub(super) fn copies(target: &RingTarget<'_>, text: &str) -> Result<Vec<PartCopy>, CliError> {
+    let lines = target.ask(&target.reading(RingRequest::Explain(name(text)?)), |line| line == "OK")?;
     let read = |line: &String| {
         let mut fields = line.strip_prefix("part ")?.split(' ').map(str::to_owned);
         let (part, role, port, state) = (fields.next()?.parse().ok()?, fields.next()?, fields.next()?, fields.next()?);
         let verified = fields.next()?.strip_prefix("verified=")?.to_owned();
-        Some(Copy { part, role, port, state, verified })
+        Some(PartCopy { part, role, port, state, verified })
     };
     Ok(lines.iter().filter_map(read).collect())
 }
 
-/// Where each part and copy of a file is
+/// Show which nodes store the parts of a file
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -204,18 +204,18 @@ pub(super) struct ExplainArgs {
     /// The file's name
     name: String,
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-pub(super) fn explain(args: &ExplainArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn explain(args: &ExplainArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    for Copy { part, role, port, state, verified } in copies(&target, &args.name)? {
+    for PartCopy { part, role, port, state, verified } in copies(&target, &args.name)? {
         if args.at.json {
             let verified: Option<u64> = verified.parse().ok();
             terminal
                 .json(&json!({ "part": part, "role": role, "port": port, "state": state, "verified_ms": verified }));
         } else {
-            let paint = if state == "there" { Paint::Green } else { Paint::Red };
+            let paint = if state == "there" { Colour::Green } else { Colour::Red };
             terminal.line(&format!("part {part:<4} {role:<7} {port:>6}  {}", terminal.paint(paint, &state)));
         }
     }

@@ -1,19 +1,19 @@
-//! One port in front of the ring.
+//! `nodewright ring gateway`: one port for access to the whole ring.
 
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::process::die_with_parent;
 use crate::cli::serving::at_end_of_input;
 use crate::cli::terminal::Terminal;
 use crate::cli::token::token;
 use crate::cli::values::duration;
-use crate::http::Token;
-use crate::ring_gateway::{Gateway, Options, Origin};
+use crate::http::BearerToken;
+use crate::ring_gateway::{Gateway, GatewayOptions, WebOrigin};
 use serde_json::json;
 use std::net::{TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Run a gateway: the text protocol and HTTP on one port, at whichever node is alive
+/// Run a gateway that accepts the text protocol and HTTP on one port and forwards to a live node
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -22,51 +22,51 @@ Examples:
   curl -r 0-99 http://127.0.0.1:8000/files/photo.jpg
   printf 'FILE PULL photo.jpg\\n' | nc 127.0.0.1 8000 > photo.jpg
   nodewright ring gateway --listen 10.0.0.9:8000 --nodes 10.0.0.1:7000,10.0.0.2:7000 --token-file ring.token
-      Where others can reach it, each client has to say the token; it is said to the nodes too")]
+      Reachable from other machines: each client must send the token, and the gateway sends it to the nodes")]
 pub(super) struct Args {
-    /// Where clients reach it
+    /// Address to listen on for clients
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8000")]
     listen: String,
-    /// Nodes of the ring; those that join later it learns from them
+    /// Some nodes of the ring; the gateway discovers the others
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     nodes: Vec<String>,
-    /// How often the nodes' states are asked for
+    /// Interval for polling the state of the nodes
     #[arg(long, visible_alias = "dns-poll", value_name = "TIME", default_value = "5s", value_parser = duration)]
     poll: Duration,
-    /// What clients have to say, and what is said to the nodes; needed anywhere but on loopback
+    /// File with the token that clients must send, also sent to the nodes; required unless on loopback only
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Web pages that may use the gateway, as http://localhost:5173
+    /// Web origins that may use the gateway, such as http://localhost:5173
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
-    allow_origin: Vec<Origin>,
-    /// One JSON object a line
+    allow_origin: Vec<WebOrigin>,
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
-    /// End with the process that started this one
+    /// Exit with the parent process
     #[arg(long, hide = true)]
     supervised: bool,
 }
 
-/// Starts a gateway where `listen` says.
+/// Starts a gateway on the address `listen`.
 pub(super) fn start(
     listen: &str,
     nodes: Vec<String>,
     poll: Duration,
     said: Option<&PathBuf>,
-    origins: Vec<Origin>,
-) -> Result<Gateway, Failure> {
-    let wrong = |error: &dyn std::fmt::Display| Failure::usage(format!("the gateway at {listen}: {error}"));
+    origins: Vec<WebOrigin>,
+) -> Result<Gateway, CliError> {
+    let wrong = |error: &dyn std::fmt::Display| CliError::usage(format!("the gateway at {listen}: {error}"));
     let mut addresses = listen.to_socket_addrs().map_err(|error| wrong(&error))?;
     let address = addresses.next().ok_or_else(|| wrong(&"no such host"))?;
-    let token = token(said)?.map(Token::new).transpose().map_err(Failure::usage)?;
+    let token = token(said)?.map(BearerToken::new).transpose().map_err(CliError::usage)?;
     let listener = TcpListener::bind(address).map_err(|error| wrong(&error))?;
-    let options = Options { nodes, poll, token, origins, ..Options::default() };
+    let options = GatewayOptions { nodes, poll, token, origins, ..GatewayOptions::default() };
     Gateway::start(listener, options).map_err(|error| wrong(&error))
 }
 
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if args.supervised {
-        die_with_parent().map_err(Failure::failed)?;
+        die_with_parent().map_err(CliError::failed)?;
     }
     let (interrupt, interrupted) = flume::bounded(1);
     if args.supervised {
@@ -76,7 +76,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
     let handled = ctrlc::set_handler(move || {
         let _ = interrupt.try_send(()); // once is enough
     });
-    handled.map_err(Failure::failed)?;
+    handled.map_err(CliError::failed)?;
     let (token, origins) = (args.token_file.as_ref(), args.allow_origin.clone());
     let mut gateway = start(&args.listen, args.nodes.clone(), args.poll, token, origins)?;
     let address = gateway.local_addr();

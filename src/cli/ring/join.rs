@@ -1,34 +1,34 @@
-//! A new member.
+//! `nodewright ring join`: adds a member to a running ring.
 
 use super::serve;
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use clap::Parser;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-/// Run a node that takes part in a running ring (as `ring serve --join`)
+/// Run a node that joins a running ring (same as `ring serve --join`)
 #[derive(clap::Args)]
 #[command(after_help = "\
-What is stored already stays where it is; what is stored from then on is cut for the new ring too.
+Existing files stay on their nodes until you run `ring rebalance`. New files also use the new node.
 
 Examples:
   nodewright ring join 127.0.0.1:7000 --listen 127.0.0.1:7005 --dir nodes/7005 --secret-file nodes/cluster.secret
-      Into the ring of `ring up`")]
+      Join a ring started by `ring up`")]
 pub(super) struct Args {
-    /// Any of the ring's members
+    /// Addresses of one or more members of the ring
     #[arg(value_name = "HOST:PORT", value_delimiter = ',', required = true)]
     members: Vec<String>,
-    /// Where clients and the other members reach it
+    /// Address to listen on for clients and other members
     #[arg(long, value_name = "HOST:PORT")]
     listen: String,
-    /// The member's directory
+    /// Data directory
     #[arg(long)]
     dir: PathBuf,
-    /// The cluster secret; needed anywhere but on loopback
+    /// File with the cluster secret; required unless the node listens on loopback only
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
     /// More arguments of `ring serve`
@@ -38,12 +38,12 @@ pub(super) struct Args {
 
 /// The arguments of `ring serve`, read as from a command line.
 #[derive(Parser)]
-struct Serve {
+struct ServeArgs {
     #[command(flatten)]
     args: serve::Args,
 }
 
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let mut words: Vec<OsString> = ["serve", "--listen", &args.listen, "--dir"].map(Into::into).into();
     words.extend([args.dir.clone().into(), "--join".into(), args.members.join(",").into()]);
     if let Some(file) = &args.secret_file {
@@ -53,5 +53,5 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
         words.push("--json".into());
     }
     words.extend(args.more.iter().cloned());
-    serve::run(&Serve::try_parse_from(words).map_err(Failure::usage)?.args, terminal)
+    serve::run(&ServeArgs::try_parse_from(words).map_err(CliError::usage)?.args, terminal)
 }

@@ -1,10 +1,10 @@
 //! Connects rings that were started separately, when a client sends `NODE NEXT`.
 
-use super::talk::{Talk, Trouble};
-use crate::cli::Failure;
+use super::connection::{RingClientError, RingConnection};
+use crate::cli::CliError;
 use crate::node::Running;
 use crate::service::ring::member::Meeting;
-use crate::service::ring::text::Request;
+use crate::service::ring::text::RingRequest;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -12,10 +12,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// How long an invited node may take to start and to answer.
-const INVITED_WITHIN: Duration = Duration::from_secs(30);
-/// Between two invitations.
+const INVITED_TIMEOUT: Duration = Duration::from_secs(30);
+/// Delay before an invitation is repeated.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// Between the answer to a client and the end of its connection.
+/// Delay before the node stops, so that the client receives its reply.
 const ANSWERED_BEFORE: Duration = Duration::from_millis(200);
 
 /// Acts on the node's meetings. When the node has stopped, the result holds the address of the ring that it should join,
@@ -40,10 +40,11 @@ pub(super) fn watch(running: &Running, own: String, token: Option<String>) -> Ar
 
 /// Asks another node to join this ring. Tries again while that node starts.
 fn invite(address: &str, own: &str, token: Option<&str>) {
-    let until = Instant::now() + INVITED_WITHIN;
+    let until = Instant::now() + INVITED_TIMEOUT;
     loop {
-        let talk = Talk::open(address, token, INVITED_WITHIN).map_err(|error| Trouble::Nobody(error.to_string()));
-        match talk.and_then(|mut talk| talk.ask(&Request::Next(own.to_owned()), |_| true)) {
+        let talk = RingConnection::open(address, token, INVITED_TIMEOUT)
+            .map_err(|error| RingClientError::Nobody(error.to_string()));
+        match talk.and_then(|mut talk| talk.ask(&RingRequest::Next(own.to_owned()), |_| true)) {
             Err(trouble) if trouble.may_pass() && Instant::now() < until => std::thread::sleep(AGAIN_AFTER),
             Err(why) => return log::warn!("{address} does not join the ring of {own}: {why}"),
             Ok(_) => return,
@@ -52,15 +53,15 @@ fn invite(address: &str, own: &str, token: Option<&str>) {
 }
 
 /// Deletes the directory of an empty ring, and starts this program again as a member of another ring.
-pub(super) fn join(dir: &Path, address: &str) -> Failure {
+pub(super) fn join(dir: &Path, address: &str) -> CliError {
     if let Err(error) = std::fs::remove_dir_all(dir) {
-        return Failure::failed(format!("{}: {error}", dir.display()));
+        return CliError::failed(format!("{}: {error}", dir.display()));
     }
-    let program = std::env::current_exe().map_err(Failure::failed);
+    let program = std::env::current_exe().map_err(CliError::failed);
     let started =
         program.map(|program| Command::new(program).args(std::env::args_os().skip(1)).args(["--join", address]).exec());
     match started {
-        Ok(error) => Failure::failed(error), // `exec` returns only if it fails
+        Ok(error) => CliError::failed(error), // `exec` returns only if it fails
         Err(failure) => failure,
     }
 }

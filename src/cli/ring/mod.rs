@@ -1,41 +1,40 @@
 //! `nodewright ring`: the ring's file store from the command line.
 //!
-//! | file | what |
+//! | file | content |
 //! |---|---|
 //! | `serve` `up` `gateway` | one member; a ring of processes; one port in front of the ring |
-//! | `original` | `set-network` and `run`, with the original's flags |
-//! | `meeting` | nodes that were started separately are connected |
-//! | `target` `talk` | which nodes are asked; a conversation in the text protocol |
-//! | `push` `pull` | files in and out, verified; a pull that was cut goes on |
+//! | `ouroboros_compat` | `set-network` and `run`, with the flags of OuroborosFS |
+//! | `meeting` | connects nodes that were started separately |
+//! | `target` `connection` | chooses a node; client connection for the text protocol |
+//! | `push` `pull` | verified upload and download; an interrupted pull resumes |
 //! | `files` | list, rm, undo, stat, explain |
 //! | `nodes` | heal, scrub, what-if, drain, forget, rebuild, topology |
-//! | `rebalance` | files to nodes that came later |
+//! | `rebalance` | moves files to nodes that joined later |
 //! | `status` | the ring as a picture |
 //!
-//! All but the processes themselves are clients of the text protocol, of a node or of a
-//! gateway.
+//! Commands that do not run a server are clients of the text protocol. They connect to a node or to a gateway.
 
+mod connection;
 mod files;
 #[cfg(feature = "http")]
 mod gateway;
 mod join;
 mod meeting;
 mod nodes;
-pub(super) mod original;
+pub(super) mod ouroboros_compat;
 mod pull;
 mod push;
 mod rebalance;
 mod serve;
 mod status;
-mod talk;
 mod target;
 mod up;
 
-use super::Failure;
+use super::CliError;
 use super::terminal::Terminal;
 use clap::Subcommand;
 
-/// Files in parts on a ring of nodes, each part with its backups
+/// Store files in replicated parts on a ring of nodes
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -44,18 +43,18 @@ Examples:
   nodewright ring push photo.jpg --at 127.0.0.1:8000
   nodewright ring pull photo.jpg --at 127.0.0.1:8000
   nodewright ring status --at 127.0.0.1:8000
-      Who is up, who backs whom, what is missing
+      Show node states, backups and missing parts
   printf 'FILE PULL photo.jpg\\n' | nc 127.0.0.1 8000 > photo.jpg
 
-Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 nobody could be asked, or too few
+Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node is reachable, or too few
 nodes answer (not done), 5 there is no such file")]
 pub(crate) struct Args {
     #[command(subcommand)]
-    what: What,
+    what: RingCommand,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum RingCommand {
     Up(up::Args),
     Serve(serve::Args),
     Join(join::Args),
@@ -80,28 +79,28 @@ enum What {
 }
 
 /// Runs the subcommand.
-pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     match &args.what {
-        What::Up(args) => up::run(args, terminal),
-        What::Serve(args) => serve::run(args, terminal),
-        What::Join(args) => join::run(args, terminal),
+        RingCommand::Up(args) => up::run(args, terminal),
+        RingCommand::Serve(args) => serve::run(args, terminal),
+        RingCommand::Join(args) => join::run(args, terminal),
         #[cfg(feature = "http")]
-        What::Gateway(args) => gateway::run(args, terminal),
-        What::Push(args) => push::run(args, terminal),
-        What::Pull(args) => pull::run(args, terminal),
-        What::List(args) => files::list(args, terminal),
-        What::Rm(args) => files::rm(args, terminal),
-        What::Undo(args) => files::undo(args, terminal),
-        What::Stat(args) => files::stat(args, terminal),
-        What::Explain(args) => files::explain(args, terminal),
-        What::Status(args) => status::run(args, terminal),
-        What::Topology(args) => nodes::topology(args, terminal),
-        What::Heal(args) => nodes::heal(args, terminal),
-        What::Scrub(args) => nodes::scrub(args, terminal),
-        What::Whatif(args) => nodes::whatif(args, terminal),
-        What::Drain(args) => nodes::drain(args, terminal),
-        What::Forget(args) => nodes::forget(args, terminal),
-        What::Rebuild(args) => nodes::rebuild(args, terminal),
-        What::Rebalance(args) => rebalance::run(args, terminal),
+        RingCommand::Gateway(args) => gateway::run(args, terminal),
+        RingCommand::Push(args) => push::run(args, terminal),
+        RingCommand::Pull(args) => pull::run(args, terminal),
+        RingCommand::List(args) => files::list(args, terminal),
+        RingCommand::Rm(args) => files::rm(args, terminal),
+        RingCommand::Undo(args) => files::undo(args, terminal),
+        RingCommand::Stat(args) => files::stat(args, terminal),
+        RingCommand::Explain(args) => files::explain(args, terminal),
+        RingCommand::Status(args) => status::run(args, terminal),
+        RingCommand::Topology(args) => nodes::topology(args, terminal),
+        RingCommand::Heal(args) => nodes::heal(args, terminal),
+        RingCommand::Scrub(args) => nodes::scrub(args, terminal),
+        RingCommand::Whatif(args) => nodes::whatif(args, terminal),
+        RingCommand::Drain(args) => nodes::drain(args, terminal),
+        RingCommand::Forget(args) => nodes::forget(args, terminal),
+        RingCommand::Rebuild(args) => nodes::rebuild(args, terminal),
+        RingCommand::Rebalance(args) => rebalance::run(args, terminal),
     }
 }

@@ -1,30 +1,30 @@
-//! What is asked of the nodes.
+//! Commands that inspect and maintain the nodes of a ring.
 
 use super::push::name;
-use super::target::{Target, Where};
-use crate::cli::Failure;
-use crate::cli::terminal::{Paint, Terminal};
-use crate::service::ring::text::Request;
+use super::target::{RingArgs, RingTarget};
+use crate::cli::CliError;
+use crate::cli::terminal::{Colour, Terminal};
+use crate::service::ring::text::RingRequest;
 use serde_json::{Map, Value, json};
 
-/// Who is next to whom
+/// Show the order of the nodes in the ring
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   nodewright ring topology")]
 pub(super) struct TopologyArgs {
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-/// The ring's order: who is followed by whom.
-pub(super) fn hops(target: &Target<'_>) -> Result<Vec<(String, String)>, Failure> {
-    let lines = target.ask(&Request::Walk, |line| line == "OK")?;
+/// Returns each node with its successor in the ring.
+pub(super) fn hops(target: &RingTarget<'_>) -> Result<Vec<(String, String)>, CliError> {
+    let lines = target.ask(&RingRequest::Walk, |line| line == "OK")?;
     let hop = |line: &String| line.split_once("->").map(|(from, to)| (from.to_owned(), to.to_owned()));
     Ok(lines.iter().filter_map(hop).collect())
 }
 
-pub(super) fn topology(args: &TopologyArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn topology(args: &TopologyArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
     for (from, to) in hops(&target)? {
         if args.at.json {
@@ -36,8 +36,8 @@ pub(super) fn topology(args: &TopologyArgs, terminal: &Terminal) -> Result<(), F
     Ok(())
 }
 
-/// An answer of one line, as the person or the program wants it.
-fn told(target: &Target<'_>, line: &str) {
+/// Prints a one-line reply as text or JSON.
+fn told(target: &RingTarget<'_>, line: &str) {
     let text = line.trim_start_matches("OK").trim();
     if target.json {
         let fields: Map<String, Value> = text
@@ -52,62 +52,62 @@ fn told(target: &Target<'_>, line: &str) {
     }
 }
 
-/// Have every node look through what it holds, and fetch what is missing
+/// Make every node check its stored parts and fetch missing ones
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   nodewright ring heal")]
 pub(super) struct HealArgs {
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-pub(super) fn heal(args: &HealArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn heal(args: &HealArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    told(&target, &target.ask_line(&Request::Heal)?);
+    told(&target, &target.ask_line(&RingRequest::Heal)?);
     Ok(())
 }
 
 /// Read all copies, of one file or of all, and compare them with their hashes
 #[derive(clap::Args)]
 #[command(after_help = "\
-Copies that are bad are put into quarantine and made anew; the exit status is 1 then.
+Corrupt copies are quarantined and replaced. The exit status is 1 if any copy was corrupt.
 
 Examples:
-  nodewright ring scrub --within 10m
+  nodewright ring scrub --timeout 10m
   nodewright ring scrub photo.jpg")]
 pub(super) struct ScrubArgs {
-    /// The file's name; else all
+    /// File to check; default: all files
     name: Option<String>,
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-pub(super) fn scrub(args: &ScrubArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn scrub(args: &ScrubArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    let line = target.ask_line(&Request::Scrub(args.name.as_deref().map(name).transpose()?))?;
+    let line = target.ask_line(&RingRequest::Scrub(args.name.as_deref().map(name).transpose()?))?;
     told(&target, &line);
-    if line.ends_with(" bad=0") { Ok(()) } else { Err(Failure::told()) }
+    if line.ends_with(" bad=0") { Ok(()) } else { Err(CliError::told()) }
 }
 
-/// What would be unreadable if these nodes were down
+/// Show how many files would be unreadable if the given nodes were down
 #[derive(clap::Args)]
 #[command(after_help = "\
-The exit status is 1 where something would be unreadable.
+The exit status is 1 if any file would be unreadable.
 
 Examples:
   nodewright ring whatif 7001,7002")]
 pub(super) struct WhatifArgs {
-    /// Their ports
+    /// Ports of the nodes
     #[arg(value_delimiter = ',', required = true)]
     ports: Vec<String>,
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-pub(super) fn whatif(args: &WhatifArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn whatif(args: &WhatifArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    let lines = target.ask(&Request::WhatIf(args.ports.clone()), |line| line == "OK")?;
+    let lines = target.ask(&RingRequest::WhatIf(args.ports.clone()), |line| line == "OK")?;
     let line = lines.first().cloned().unwrap_or_default();
     if args.at.json {
         told(&target, &line);
@@ -117,73 +117,73 @@ pub(super) fn whatif(args: &WhatifArgs, terminal: &Terminal) -> Result<(), Failu
             field.and_then(|value| value.parse::<u64>().ok()).unwrap_or(0)
         };
         let (unreadable, degraded) = (number("unreadable="), number("degraded="));
-        let paint = if unreadable > 0 { Paint::Red } else { Paint::Green };
+        let paint = if unreadable > 0 { Colour::Red } else { Colour::Green };
         let (files, bytes, ports) = (number("files="), number("bytes="), args.ports.join(" and "));
         let words = format!("{unreadable} of {files} files ({bytes} bytes) would be unreadable");
         terminal.line(&format!("without {ports}: {}, {degraded} short of copies", terminal.paint(paint, &words)));
     }
-    if line.contains(" unreadable=0 ") { Ok(()) } else { Err(Failure::told()) }
+    if line.contains(" unreadable=0 ") { Ok(()) } else { Err(CliError::told()) }
 }
 
-/// Have a node leave the ring, and wait until it can be switched off
+/// Move all parts off a node, and wait until it can be switched off
 #[derive(clap::Args)]
 #[command(after_help = "\
 The exit status is 0 when all parts of the node have their copies on other nodes: only then switch it off. Otherwise the
-message says how many parts are left. Copying goes on, and the same command can be repeated. Contents that can still be
-brought back count too, for at most 10 minutes.
+message says how many parts are left. Copying continues, and you can repeat the command. Old versions that `undo` can
+still restore count too, for at most 10 minutes.
 
 Examples:
-  nodewright ring drain 127.0.0.1:7004 --within 10m")]
+  nodewright ring drain 127.0.0.1:7004 --timeout 10m")]
 pub(super) struct DrainArgs {
-    /// The node
+    /// Address of the node to drain
     #[arg(value_name = "HOST:PORT")]
     node: String,
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-pub(super) fn drain(args: &DrainArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn drain(args: &DrainArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    told(&target, &target.ask_line(&Request::Drain(args.node.clone()))?);
+    told(&target, &target.ask_line(&RingRequest::Drain(args.node.clone()))?);
     Ok(())
 }
 
-/// Count a node that will not come back as no member any more
+/// Remove a permanently lost node from the ring
 #[derive(clap::Args)]
 #[command(after_help = "\
-What it held is copied from the backups. A node that is only down needs no forgetting.
+The node's parts are restored from their backups. Do not use this command for a node that is only temporarily down.
 
 Examples:
   nodewright ring forget 127.0.0.1:7004")]
 pub(super) struct ForgetArgs {
-    /// The node
+    /// Address of the node to remove
     #[arg(value_name = "HOST:PORT")]
     node: String,
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-pub(super) fn forget(args: &ForgetArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn forget(args: &ForgetArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    told(&target, &target.change(&Request::Forget(args.node.clone()))?);
+    told(&target, &target.change(&RingRequest::Forget(args.node.clone()))?);
     Ok(())
 }
 
 /// Restore files from a node's disk after the ring has lost its logs
 #[derive(clap::Args)]
 #[command(after_help = "\
-For a ring of which a majority of the nodes lost their logs, and still have their parts. Run it once for each node, and
+Use this if a majority of the nodes lost their logs but still have their parts. Run it once for each node, and
 name the node itself, not a gateway. Files that the ring knows stay as they are, and deleted files stay deleted.
 
 Examples:
   nodewright ring rebuild --at 127.0.0.1:7000")]
 pub(super) struct RebuildArgs {
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-pub(super) fn rebuild(args: &RebuildArgs, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn rebuild(args: &RebuildArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    told(&target, &target.change(&Request::Rebuild)?);
+    told(&target, &target.change(&RingRequest::Rebuild)?);
     Ok(())
 }

@@ -1,13 +1,13 @@
-//! Files out.
+//! `nodewright ring pull`: downloads a file.
 
+use super::connection::{BLOCK_BYTES, RingClientError};
 use super::push::{name, progress};
-use super::talk::{BLOCK_BYTES, Trouble};
-use super::target::{Target, Where};
-use crate::cli::Failure;
+use super::target::{RingArgs, RingTarget};
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::service::ring::name::Name;
-use crate::service::ring::text::Request;
-use crate::service::ring::text::answer::{Ranged, Stat};
+use crate::service::ring::name::FileName;
+use crate::service::ring::text::RingRequest;
+use crate::service::ring::text::client_replies::{FileStat, RangeHeader};
 use indicatif::ProgressBar;
 use serde_json::json;
 use std::fs::{File, OpenOptions};
@@ -15,14 +15,14 @@ use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Between two tries.
+/// Delay between two attempts.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// Fetch a file
 #[derive(clap::Args)]
 #[command(after_help = "\
-The file appears under its name when it is whole and its BLAKE3 is the one that the ring tells. Until then it is
-NAME.<root>.partial, and the same command goes on where it was cut.
+The file gets its final name when it is complete and its BLAKE3 hash matches. Until then it is named
+NAME.<root>.partial. Repeat the command to resume an interrupted download.
 
 Examples:
   nodewright ring pull photo.jpg
@@ -31,28 +31,28 @@ Examples:
 pub(super) struct Args {
     /// The file's name in the ring
     name: String,
-    /// Where to; '-' is standard output. Else the last part of the name, here
+    /// Output file, or '-' for standard output; default: the last segment of the name, in the current directory
     #[arg(long, short)]
     output: Option<PathBuf>,
-    /// Accept older content, or no file, if no majority of the nodes answers
+    /// Read even without a majority of the nodes; the file may then be outdated or reported as missing
     #[arg(long)]
     stale: bool,
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let name = name(&args.name)?;
     let own = || PathBuf::from(args.name.rsplit('/').find(|part| !part.is_empty()).unwrap_or("file"));
     let output = args.output.clone().unwrap_or_else(own);
     let target = args.at.find(terminal)?;
     let target = if args.stale { target.accepting_older() } else { target };
-    let mut pull = Pull { target: &target, name: &name, until: Instant::now() + target.within };
+    let mut pull = Download { target: &target, name: &name, until: Instant::now() + target.timeout };
     let stat = match output.as_os_str() == "-" {
         true => target.well(pull.fill_output())?,
         false => target.well(pull.fill_file(&output))?,
     };
-    let Stat { size, root, version, .. } = stat;
+    let FileStat { size, root, version, .. } = stat;
     if output.as_os_str() == "-" {
         return Ok(());
     }
@@ -65,35 +65,35 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
     Ok(())
 }
 
-struct Pull<'a> {
-    target: &'a Target<'a>,
-    name: &'a Name,
-    /// When it is given up; moves as long as bytes come.
+struct Download<'a> {
+    target: &'a RingTarget<'a>,
+    name: &'a FileName,
+    /// Deadline for retries; extended whenever data arrives.
     until: Instant,
 }
 
-/// Why a try ended early.
-enum Cut {
-    /// It may go on.
-    Trouble(Trouble),
-    /// Another content stands there now.
+/// Reason why an attempt failed.
+enum PullError {
+    /// An error, after which the download may be able to resume.
+    Trouble(RingClientError),
+    /// The file was overwritten during the download.
     Changed,
 }
 
-impl<T: Into<Trouble>> From<T> for Cut {
+impl<T: Into<RingClientError>> From<T> for PullError {
     fn from(trouble: T) -> Self {
-        Cut::Trouble(trouble.into())
+        PullError::Trouble(trouble.into())
     }
 }
 
-impl Pull<'_> {
-    fn stat(&self) -> Result<Stat, Trouble> {
-        let lines = self.target.talk()?.ask(&self.target.reading(Request::Stat(self.name.clone())), |_| true)?;
-        Ok(Stat::read(lines.first().map_or("", String::as_str))?)
+impl Download<'_> {
+    fn stat(&self) -> Result<FileStat, RingClientError> {
+        let lines = self.target.talk()?.ask(&self.target.reading(RingRequest::Stat(self.name.clone())), |_| true)?;
+        Ok(FileStat::read(lines.first().map_or("", String::as_str))?)
     }
 
-    /// Waits a little if there is time; else gives up.
-    fn again(&self, trouble: Trouble) -> Result<(), Trouble> {
+    /// Waits before a retry. Returns the error if it is permanent or the deadline has passed.
+    fn again(&self, trouble: RingClientError) -> Result<(), RingClientError> {
         if !trouble.may_pass() || Instant::now() > self.until {
             return Err(trouble);
         }
@@ -101,7 +101,7 @@ impl Pull<'_> {
         Ok(())
     }
 
-    fn fill_file(&mut self, output: &Path) -> Result<Stat, Trouble> {
+    fn fill_file(&mut self, output: &Path) -> Result<FileStat, RingClientError> {
         loop {
             let stat = match self.stat() {
                 Ok(stat) => stat,
@@ -112,15 +112,19 @@ impl Pull<'_> {
             };
             match self.whole(&stat, output) {
                 Ok(()) => return Ok(stat),
-                Err(Cut::Changed) => self.again(Trouble::Nobody("the file changes all the time".into()))?,
-                Err(Cut::Trouble(trouble)) => self.again(trouble)?,
+                Err(PullError::Changed) => {
+                    self.again(RingClientError::Nobody("the file changes all the time".into()))?
+                }
+                Err(PullError::Trouble(trouble)) => self.again(trouble)?,
             }
         }
     }
 
-    /// One try, from where the last one was cut.
-    fn whole(&mut self, stat: &Stat, output: &Path) -> Result<(), Cut> {
-        let here = |path: &Path, error: io::Error| Cut::Trouble(Trouble::Here(format!("{}: {error}", path.display())));
+    /// Makes one attempt to download the file, resuming a partial download.
+    fn whole(&mut self, stat: &FileStat, output: &Path) -> Result<(), PullError> {
+        let here = |path: &Path, error: io::Error| {
+            PullError::Trouble(RingClientError::Here(format!("{}: {error}", path.display())))
+        };
         let mut partial = output.as_os_str().to_owned();
         partial.push(format!(".{}.partial", stat.root.get(..16).unwrap_or(&stat.root)));
         let partial = PathBuf::from(partial);
@@ -136,10 +140,10 @@ impl Pull<'_> {
         }
         bar.finish_and_clear();
         if had != stat.size || hash.finalize().to_hex().as_str() != stat.root {
-            // it cannot become right any more
+            // The partial file is corrupt, so resuming it would fail again.
             std::fs::remove_file(&partial).map_err(|error| here(&partial, error))?;
-            return Err(Cut::Trouble(Trouble::Wrong(format!(
-                "{}: what came is not what the ring tells ({}); nothing is kept",
+            return Err(PullError::Trouble(RingClientError::Wrong(format!(
+                "{}: the download does not match its hash ({}); nothing is kept",
                 self.name, stat.root
             ))));
         }
@@ -147,7 +151,7 @@ impl Pull<'_> {
         std::fs::rename(&partial, output).map_err(|error| here(output, error))
     }
 
-    fn fill_output(&mut self) -> Result<Stat, Trouble> {
+    fn fill_output(&mut self) -> Result<FileStat, RingClientError> {
         let (mut out, mut hash) = (io::stdout().lock(), blake3::Hasher::new());
         let mut stat = self.stat();
         while let Err(trouble) = stat {
@@ -159,61 +163,62 @@ impl Pull<'_> {
         let mut had = 0;
         while had < stat.size {
             let mut write = |bytes: &[u8]| {
-                let written = out.write_all(bytes).map_err(|error| Trouble::Here(format!("standard output: {error}")));
+                let written =
+                    out.write_all(bytes).map_err(|error| RingClientError::Here(format!("standard output: {error}")));
                 had += bytes.len() as u64;
-                written.map_err(Cut::Trouble)
+                written.map_err(PullError::Trouble)
             };
             let from = bar.position();
             match self.stream(&stat, from, &bar, &mut hash, &mut write) {
                 Ok(_) => {}
-                Err(Cut::Trouble(trouble)) => self.again(trouble)?,
-                Err(Cut::Changed) => {
+                Err(PullError::Trouble(trouble)) => self.again(trouble)?,
+                Err(PullError::Changed) => {
                     let why = format!("{} was overwritten while it was read", self.name);
-                    return Err(Trouble::Wrong(why));
+                    return Err(RingClientError::Wrong(why));
                 }
             }
         }
         bar.finish_and_clear();
-        out.flush().map_err(|error| Trouble::Here(format!("standard output: {error}")))?;
+        out.flush().map_err(|error| RingClientError::Here(format!("standard output: {error}")))?;
         if hash.finalize().to_hex().as_str() != stat.root {
-            return Err(Trouble::Wrong(format!("{}: what came is not what the ring tells", self.name)));
+            return Err(RingClientError::Wrong(format!("{}: the download does not match its hash", self.name)));
         }
         Ok(stat)
     }
 
-    /// The bytes from `had` on; how many there are then.
+    /// Downloads from the offset `had` to the end. Returns the new offset.
     fn stream(
         &mut self,
-        stat: &Stat,
+        stat: &FileStat,
         mut had: u64,
         bar: &ProgressBar,
         hash: &mut blake3::Hasher,
-        mut write: impl FnMut(&[u8]) -> Result<(), Cut>,
-    ) -> Result<u64, Cut> {
+        mut write: impl FnMut(&[u8]) -> Result<(), PullError>,
+    ) -> Result<u64, PullError> {
         let mut talk = self.target.talk()?;
         let length = stat.size - had;
-        let request = Request::Get { offset: had, length, name: self.name.clone() };
+        let request = RingRequest::Get { offset: had, length, name: self.name.clone() };
         let line = talk.ask(&self.target.reading(request), |_| true)?;
-        let ranged = Ranged::read(line.first().map_or("", String::as_str))?;
+        let ranged = RangeHeader::read(line.first().map_or("", String::as_str))?;
         if (ranged.version, ranged.length) != (stat.version, length) {
-            return Err(Cut::Changed);
+            return Err(PullError::Changed);
         }
         let mut block = vec![0; BLOCK_BYTES];
         while had < stat.size {
             let most = (stat.size - had).min(BLOCK_BYTES as u64) as usize;
-            let broken = |error| Trouble::Broken { error, unknown: false };
+            let broken = |error| RingClientError::Broken { error, unknown: false };
             let read = talk.bytes(&mut block[..most]).map_err(broken)?;
             write(&block[..read])?;
             hash.update(&block[..read]);
             had += read as u64;
             bar.set_position(had);
-            self.until = Instant::now() + self.target.within;
+            self.until = Instant::now() + self.target.timeout;
         }
         Ok(had)
     }
 }
 
-/// Hashes what a file has, to its end.
+/// Hashes the rest of `file`. Returns the number of bytes read.
 fn hash_all(file: &mut File, hash: &mut blake3::Hasher) -> io::Result<u64> {
     let (mut block, mut had) = (vec![0; BLOCK_BYTES], 0);
     loop {

@@ -1,69 +1,69 @@
-//! The ring as a picture.
+//! `nodewright ring status`: draws the state of the ring.
 
-use super::files::{Copy, copies, pages};
+use super::files::{PartCopy, copies, pages};
 use super::nodes::hops;
-use super::target::{Target, Where};
-use crate::cli::Failure;
-use crate::cli::terminal::{Paint, Terminal};
-use crate::service::ring::netmap::{Netmap, Status};
-use crate::service::ring::text::Request;
+use super::target::{RingArgs, RingTarget};
+use crate::cli::CliError;
+use crate::cli::terminal::{Colour, Terminal};
+use crate::service::ring::netmap::{Netmap, NodeStatus};
+use crate::service::ring::text::RingRequest;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Show the ring: nodes, states, who backs whom, which parts are missing
+/// Show the nodes of the ring with their states, backups and missing parts
 #[derive(clap::Args)]
 #[command(after_help = "\
-Parts are counted over the first files; a part is missing where its node is up and does not have it, and silent where
-its node does not answer. The exit status is 1 where a node is dead or a part has no copy that answers.
+Parts are counted only for the first files (see --files). A part counts as missing if its node does not have it or does
+not answer. The exit status is 1 if a node is dead or a part has no reachable copy.
 
 Examples:
   nodewright ring status
   nodewright ring status --files 0
-      The nodes alone
+      Show only the nodes
   nodewright ring status --json")]
 pub(super) struct Args {
-    /// Over how many files parts are counted
+    /// Maximum number of files whose parts are counted
     #[arg(long, default_value_t = 200)]
     files: u64,
     #[command(flatten)]
-    at: Where,
+    at: RingArgs,
 }
 
-/// What a node holds of the files that were looked at.
+/// Part counts of one node, for the examined files.
 #[derive(Default, Clone, PartialEq, Eq, Debug)]
-struct Holds {
+struct StoredParts {
     owned: u64,
     backed: u64,
     missing: u64,
 }
 
-/// What was found.
+/// Totals for the files of the ring.
 #[derive(Default)]
-struct Found {
-    nodes: BTreeMap<String, Holds>,
+struct FileTotals {
+    nodes: BTreeMap<String, StoredParts>,
     files: u64,
     bytes: u64,
     looked_at: u64,
-    /// Parts without any copy that answers: file, part.
+    /// Parts without a reachable copy, as file name and part number.
     unreadable: Vec<(String, u64)>,
     /// Parts with fewer copies than there should be.
     short: u64,
 }
 
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    let lines = target.ask(&Request::Netmap { all: true }, |line| line == "OK")?;
-    let map = Netmap::from_lines(lines.iter().map(String::as_str)).map_err(Failure::failed)?;
+    let lines = target.ask(&RingRequest::Netmap { all: true }, |line| line == "OK")?;
+    let map = Netmap::from_lines(lines.iter().map(String::as_str)).map_err(CliError::failed)?;
     let order = order(&hops(&target)?, &map);
-    // the state of the ring is of interest most of all while too few nodes are up
+    // Use stale reads: the status matters most when no majority is up.
     let found = look(&args.at.find(terminal)?.accepting_older(), args.files)?;
-    let well = map.0.values().all(|status| *status != Status::Dead) && found.unreadable.is_empty();
+    let well = map.0.values().all(|status| *status != NodeStatus::Dead) && found.unreadable.is_empty();
     if args.at.json {
         let nodes: Vec<_> = order
             .iter()
             .enumerate()
             .map(|(at, port)| {
-                let Holds { owned, backed, missing } = found.nodes.get(port).cloned().unwrap_or_default();
+                let StoredParts { owned, backed, missing } = found.nodes.get(port).cloned().unwrap_or_default();
                 let (status, backs) = (map.0.get(port).map(ToString::to_string), &order[(at + 1) % order.len()]);
                 json!({ "port": port, "state": status, "backs": backs, "parts": owned, "backups": backed,
                     "missing": missing })
@@ -75,8 +75,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
             .json(&json!({ "nodes": nodes, "files": found.files, "bytes": found.bytes, "looked_at": found.looked_at,
             "short_of_copies": found.short, "unreadable": unreadable, "well": well }));
     } else {
-        let dark = |text: &str| terminal.paint(Paint::Dim, text);
-        let alive = map.0.values().filter(|status| status.plain() == Status::Alive).count();
+        let dark = |text: &str| terminal.paint(Colour::Dim, text);
+        let alive = map.0.values().filter(|status| status.plain() == NodeStatus::Alive).count();
         terminal.line(&format!("ring of {}, {alive} alive; {} files, {} bytes", order.len(), found.files, found.bytes));
         for line in picture(&order, &map, &found, terminal) {
             terminal.line(&line);
@@ -85,19 +85,19 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
             terminal.line(&dark(&format!("parts of the first {} files", found.looked_at)));
         }
         if found.short > 0 {
-            terminal.line(&terminal.paint(Paint::Yellow, &format!("{} parts are short of copies", found.short)));
+            terminal.line(&terminal.paint(Colour::Yellow, &format!("{} parts are short of copies", found.short)));
         }
         for (file, part) in found.unreadable.iter().take(10) {
-            terminal.line(&terminal.paint(Paint::Red, &format!("unreadable now: part {part} of {file}")));
+            terminal.line(&terminal.paint(Colour::Red, &format!("unreadable now: part {part} of {file}")));
         }
         if found.unreadable.len() > 10 {
-            terminal.line(&terminal.paint(Paint::Red, &format!("and {} more", found.unreadable.len() - 10)));
+            terminal.line(&terminal.paint(Colour::Red, &format!("and {} more", found.unreadable.len() - 10)));
         }
     }
-    if well { Ok(()) } else { Err(Failure::told()) }
+    if well { Ok(()) } else { Err(CliError::told()) }
 }
 
-/// The nodes from one to the next; those that no hop names stand behind.
+/// Returns the nodes in ring order, followed by the nodes that are missing from `hops`.
 fn order(hops: &[(String, String)], map: &Netmap) -> Vec<String> {
     let next: BTreeMap<&str, &str> = hops.iter().map(|(from, to)| (from.as_str(), to.as_str())).collect();
     let mut order: Vec<String> = Vec::new();
@@ -110,8 +110,8 @@ fn order(hops: &[(String, String)], map: &Netmap) -> Vec<String> {
     order
 }
 
-fn look(target: &Target<'_>, most: u64) -> Result<Found, Failure> {
-    let (mut found, mut names) = (Found::default(), Vec::new());
+fn look(target: &RingTarget<'_>, most: u64) -> Result<FileTotals, CliError> {
+    let (mut found, mut names) = (FileTotals::default(), Vec::new());
     pages(target, "", "", |row| {
         found.files += 1;
         found.bytes += row.size;
@@ -131,8 +131,8 @@ fn look(target: &Target<'_>, most: u64) -> Result<Found, Failure> {
     Ok(found)
 }
 
-impl Found {
-    fn count(&mut self, name: &str, copies: &[Copy]) {
+impl FileTotals {
+    fn count(&mut self, name: &str, copies: &[PartCopy]) {
         let mut parts: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
         for copy in copies {
             let there = copy.state == "there";
@@ -156,15 +156,15 @@ impl Found {
     }
 }
 
-fn picture(order: &[String], map: &Netmap, found: &Found, terminal: &Terminal) -> Vec<String> {
+fn picture(order: &[String], map: &Netmap, found: &FileTotals, terminal: &Terminal) -> Vec<String> {
     let width = order.iter().map(String::len).max().unwrap_or(0);
     let last = order.len().saturating_sub(1);
     let line = |(at, port): (usize, &String)| {
-        let status = map.0.get(port).copied().unwrap_or(Status::Dead);
+        let status = map.0.get(port).copied().unwrap_or(NodeStatus::Dead);
         let (dot, paint) = match status {
-            Status::Alive => ("●", Paint::Green),
-            Status::Suspect | Status::Full | Status::Joining => ("◐", Paint::Yellow),
-            Status::Dead => ("○", Paint::Red),
+            NodeStatus::Alive => ("●", Colour::Green),
+            NodeStatus::Suspect | NodeStatus::Full | NodeStatus::Joining => ("◐", Colour::Yellow),
+            NodeStatus::Dead => ("○", Colour::Red),
         };
         let edge = match (at, last) {
             (0, 0) => "──",
@@ -172,10 +172,10 @@ fn picture(order: &[String], map: &Netmap, found: &Found, terminal: &Terminal) -
             (at, last) if at == last => "└─",
             _ => "│ ",
         };
-        let Holds { owned, backed, missing } = found.nodes.get(port).cloned().unwrap_or_default();
+        let StoredParts { owned, backed, missing } = found.nodes.get(port).cloned().unwrap_or_default();
         let lacks = match missing {
             0 => String::new(),
-            missing => terminal.paint(Paint::Red, &format!(", {missing} missing")),
+            missing => terminal.paint(Colour::Red, &format!(", {missing} missing")),
         };
         let state = terminal.paint(paint, &format!("{dot} {:<7}", status.to_string()));
         let backs = &order[(at + 1) % order.len()];
@@ -188,8 +188,8 @@ fn picture(order: &[String], map: &Netmap, found: &Found, terminal: &Terminal) -
 mod tests {
     use super::*;
 
-    fn copy(part: u64, role: &str, port: &str, state: &str) -> Copy {
-        Copy::new(part, role, port, state)
+    fn copy(part: u64, role: &str, port: &str, state: &str) -> PartCopy {
+        PartCopy::new(part, role, port, state)
     }
 
     #[test]
@@ -198,7 +198,7 @@ mod tests {
         let map = Netmap::from_entries("7000=Alive,7001=Dead,7002=Alive,7009=Joining").expect("a map");
         let order = order(&hops, &map);
         assert_eq!(order, ["7000", "7001", "7002", "7009"]);
-        let mut found = Found::default();
+        let mut found = FileTotals::default();
         let copies = [
             copy(1, "owner", "7000", "there"),
             copy(1, "backup", "7002", "there"),
@@ -209,7 +209,7 @@ mod tests {
         ];
         found.count("a", &copies);
         assert_eq!((found.short, &found.unreadable[..]), (1, &[("a".to_owned(), 3)][..]));
-        assert_eq!(found.nodes["7001"], Holds { owned: 0, backed: 0, missing: 2 });
+        assert_eq!(found.nodes["7001"], StoredParts { owned: 0, backed: 0, missing: 2 });
         let lines = picture(&order, &map, &found, &Terminal::new());
         assert_eq!(lines[0], "  ┌▶ 7000 ● Alive   backs 7001  1 parts, 1 backups");
         assert!(lines[1].contains("○ Dead") && lines[1].ends_with("0 parts, 0 backups, 2 missing"), "{lines:?}");

@@ -1,64 +1,64 @@
-//! Which nodes are asked.
+//! Finds the nodes that a command sends its requests to.
 
-use super::talk::{Talk, Trouble};
-use crate::cli::Failure;
+use super::connection::{RingClientError, RingConnection};
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::token::token;
 use crate::cli::values::duration;
-use crate::service::ring::text::Request;
+use crate::service::ring::text::RingRequest;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The file in a ring's directory that tells its nodes.
+/// File in a ring's directory that lists the nodes.
 const RING_FILE: &str = "ring.json";
-/// Between two rounds through all addresses.
+/// Delay before all addresses are tried again.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
 
-/// Where the ring is, and how long it is asked
+/// Location of the ring, and request options
 #[derive(clap::Args, Clone, Debug)]
-pub(super) struct Where {
-    /// A gateway, or nodes; several are tried in turn
+pub(super) struct RingArgs {
+    /// Addresses of a gateway or of nodes, tried in turn
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', env = "NODEWRIGHT_RING")]
     at: Vec<String>,
-    /// A ring's directory (of `ring up`); without it and --at: 127.0.0.1:8000, then :7000
+    /// Directory of a ring started by `ring up`; default without --at: try 127.0.0.1:8000, then port 7000
     #[arg(long, value_name = "DIR", conflicts_with = "at")]
     dir: Option<PathBuf>,
-    /// The file with the token that is asked for
+    /// File with the token that the ring requires
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// How long it is tried, and how long one may stall
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
-    pub(super) within: Duration,
-    /// One JSON object a line
+    /// Time limit for retries, and for a connection that makes no progress
+    #[arg(long, alias = "within", value_name = "TIME", default_value = "30s", value_parser = duration)]
+    pub(super) timeout: Duration,
+    /// Print one JSON object per line
     #[arg(long)]
     pub(super) json: bool,
 }
 
-/// What a ring's directory tells.
+/// Content of `ring.json`.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct RingFile {
     /// The nodes' addresses, in order.
     pub(super) nodes: Vec<String>,
-    /// The gateway's, if there is one.
+    /// Address of the gateway, if the ring has one.
     pub(super) gateway: Option<String>,
 }
 
 impl RingFile {
-    pub(super) fn load(dir: &Path) -> Result<Option<Self>, Failure> {
+    pub(super) fn load(dir: &Path) -> Result<Option<Self>, CliError> {
         let path = dir.join(RING_FILE);
         match std::fs::read(&path) {
             Ok(text) => match serde_json::from_slice(&text) {
                 Ok(file) => Ok(Some(file)),
-                Err(error) => Err(Failure::usage(format!("{} is no ring's: {error}", path.display()))),
+                Err(error) => Err(CliError::usage(format!("{} is not a valid ring file: {error}", path.display()))),
             },
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(Failure::usage(format!("{}: {error}", path.display()))),
+            Err(error) => Err(CliError::usage(format!("{}: {error}", path.display()))),
         }
     }
 
-    /// Writes it, all or nothing.
+    /// Writes the file atomically.
     pub(super) fn save(&self, dir: &Path) -> std::io::Result<()> {
         let (path, new) = (dir.join(RING_FILE), dir.join("ring.json.new"));
         std::fs::write(&new, serde_json::to_vec_pretty(self)?)?;
@@ -66,23 +66,23 @@ impl RingFile {
     }
 }
 
-/// Nodes that can be asked.
-pub(super) struct Target<'t> {
+/// A client for the nodes of a ring.
+pub(super) struct RingTarget<'t> {
     addresses: Vec<String>,
     token: Option<String>,
-    pub(super) within: Duration,
+    pub(super) timeout: Duration,
     pub(super) json: bool,
     pub(super) terminal: &'t Terminal,
-    /// Files are read from what one node knows, without a majority.
+    /// Whether reads use the local state of one node instead of a majority.
     stale: bool,
 }
 
-impl Where {
-    pub(super) fn find<'t>(&self, terminal: &'t Terminal) -> Result<Target<'t>, Failure> {
+impl RingArgs {
+    pub(super) fn find<'t>(&self, terminal: &'t Terminal) -> Result<RingTarget<'t>, CliError> {
         let addresses = match &self.dir {
             Some(dir) => {
                 let found = RingFile::load(dir)?;
-                let none = || Failure::usage(format!("{} is no ring's directory: no {RING_FILE}", dir.display()));
+                let none = || CliError::usage(format!("{} is not a ring directory: no {RING_FILE}", dir.display()));
                 let RingFile { nodes, gateway } = found.ok_or_else(none)?;
                 gateway.into_iter().chain(nodes).collect()
             }
@@ -90,37 +90,37 @@ impl Where {
             None => self.at.clone(),
         };
         let token = token(self.token_file.as_ref())?;
-        Ok(Target { addresses, token, within: self.within, json: self.json, terminal, stale: false })
+        Ok(RingTarget { addresses, token, timeout: self.timeout, json: self.json, terminal, stale: false })
     }
 }
 
-impl Target<'_> {
+impl RingTarget<'_> {
     /// Accepts answers that may be older than the newest files, and need no majority.
     #[must_use]
     pub(super) fn accepting_older(self) -> Self {
-        Target { stale: true, ..self }
+        RingTarget { stale: true, ..self }
     }
 
-    /// The request as it is sent; `request` has to be one that reads files.
-    pub(super) fn reading(&self, request: Request) -> Request {
-        if self.stale { Request::Stale(Box::new(request)) } else { request }
+    /// Marks `request` as a stale read, if stale reads are accepted. `request` must be a request that reads files.
+    pub(super) fn reading(&self, request: RingRequest) -> RingRequest {
+        if self.stale { RingRequest::Stale(Box::new(request)) } else { request }
     }
 
-    /// A conversation with the first that answers.
-    pub(super) fn talk(&self) -> Result<Talk, Trouble> {
+    /// Connects to the first address that answers.
+    pub(super) fn talk(&self) -> Result<RingConnection, RingClientError> {
         let mut whys = Vec::new();
         for address in &self.addresses {
-            match Talk::open(address, self.token.as_deref(), self.within) {
+            match RingConnection::open(address, self.token.as_deref(), self.timeout) {
                 Ok(talk) => return Ok(talk),
                 Err(why) => whys.push(format!("{address}: {why}")),
             }
         }
-        Err(Trouble::Nobody(format!("nobody answers ({})", whys.join("; "))))
+        Err(RingClientError::Nobody(format!("nobody answers ({})", whys.join("; "))))
     }
 
-    /// Asks a question that does no harm, again and again until it is answered.
-    pub(super) fn ask(&self, request: &Request, last: impl Fn(&str) -> bool) -> Result<Vec<String>, Failure> {
-        let until = Instant::now() + self.within;
+    /// Sends an idempotent request. Retries after temporary errors until the timeout expires.
+    pub(super) fn ask(&self, request: &RingRequest, last: impl Fn(&str) -> bool) -> Result<Vec<String>, CliError> {
+        let until = Instant::now() + self.timeout;
         loop {
             let lines = self.talk().and_then(|mut talk| talk.ask(request, &last));
             match lines {
@@ -130,31 +130,31 @@ impl Target<'_> {
         }
     }
 
-    /// Asks a question whose answer is one line.
-    pub(super) fn ask_line(&self, request: &Request) -> Result<String, Failure> {
+    /// Like `ask`, for a request with a one-line reply.
+    pub(super) fn ask_line(&self, request: &RingRequest) -> Result<String, CliError> {
         Ok(self.ask(request, |_| true)?.pop().unwrap_or_default())
     }
 
-    /// Has something changed, which is asked once.
-    pub(super) fn change(&self, request: &Request) -> Result<String, Failure> {
+    /// Sends a request that modifies the ring. Never retries.
+    pub(super) fn change(&self, request: &RingRequest) -> Result<String, CliError> {
         let line = self.talk().and_then(|mut talk| talk.ask(request, |_| true));
         let mut lines = line.map_err(|trouble| self.failed(&trouble))?;
         Ok(lines.pop().unwrap_or_default())
     }
 
-    /// What went wrong, as the person or the program wants it.
-    pub(super) fn failed(&self, trouble: &Trouble) -> Failure {
+    /// Converts `trouble` to a command error. In JSON mode, prints the error and leaves the message empty.
+    pub(super) fn failed(&self, trouble: &RingClientError) -> CliError {
         let status = trouble.status();
         if self.json {
             let problem = json!({ "code": trouble.code(), "message": trouble.to_string(), "state": trouble.state() });
             self.terminal.json(&json!({ "problem": problem }));
-            return Failure { status, message: String::new() };
+            return CliError { status, message: String::new() };
         }
-        Failure { status, message: trouble.to_string() }
+        CliError { status, message: trouble.to_string() }
     }
 
-    /// The answer, or the exit that its absence means.
-    pub(super) fn well<T, E: Into<Trouble>>(&self, answer: Result<T, E>) -> Result<T, Failure> {
+    /// Returns the answer, or converts its error to a command error with the matching exit status.
+    pub(super) fn well<T, E: Into<RingClientError>>(&self, answer: Result<T, E>) -> Result<T, CliError> {
         answer.map_err(|error| self.failed(&error.into()))
     }
 }

@@ -1,24 +1,24 @@
-//! A ring of processes on this machine, watched and started again.
+//! Runs a ring of processes on this machine, and restarts processes that exit.
 //!
 //! ```text
-//!   start all -> each says that it is up -> ready when each knows the others
-//!   one ends  -> after 100 ms, 200 ms, .. 10 s it is started again, on its own directory
-//!   too often -> it is given up, and the others go on
-//!   Ctrl-C    -> the gateway ends, then all nodes
+//!   start all  -> each node reports that it is up -> ready when each knows the others
+//!   node exits -> restarted on the same directory after 100 ms, 200 ms, .. 10 s
+//!   too often  -> no more restarts; the other nodes continue
+//!   Ctrl-C     -> the gateway stops, then all nodes
 //! ```
 //!
-//! Only the end of a process counts: one that is stopped or does not answer still is
-//! there, holds its directory's lock, and is never doubled.
+//! Only a process that has exited is restarted. A paused or unresponsive process still holds the lock on its
+//! directory, so no second process is started for it.
 
-use super::talk::Talk;
+use super::connection::RingConnection;
 use super::target::RingFile;
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::supervise::{self, Respawn, Supervised, keep};
-use crate::cli::terminal::{Paint, Terminal};
+use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::{duration, show};
 use crate::service::ring::durability::Durability;
-use crate::service::ring::netmap::{Netmap, Status};
-use crate::service::ring::text::{Listing, Request};
+use crate::service::ring::netmap::{Netmap, NodeStatus};
+use crate::service::ring::text::{ListRequest, RingRequest};
 use crate::transport::keys::ClusterSecret;
 use flume::{Receiver, Sender};
 use serde_json::{Value, json};
@@ -31,18 +31,18 @@ use std::time::{Duration, Instant};
 
 /// The file with the cluster secret, in the ring's directory.
 const SECRET_FILE: &str = "cluster.secret";
-/// Between two looks at whether a process has ended.
+/// Interval between checks for exited processes.
 const LOOK: Duration = Duration::from_millis(100);
-/// Events that wait for the main thread; who has one more waits.
+/// Capacity of the main thread's event queue. A full queue blocks the sender.
 const EVENTS_MAX: usize = 64;
-/// How long a node is asked whether it is ready.
-const READY_WITHIN: Duration = Duration::from_secs(1);
+/// Timeout for checking whether a node is ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Run a ring of processes on this machine, with a gateway
 #[derive(clap::Args, Clone)]
 #[command(after_help = "\
-Started again on the same directory, the ring goes on with all that was acknowledged. Nodes that die are started
-again; one that dies too often is given up. The other commands find the ring at its gateway, or by --dir DIR.
+A ring that is restarted on the same directory keeps all acknowledged files. A node that exits is restarted, unless it
+exits too often. The other commands find the ring through its gateway, or with --dir DIR.
 
 Examples:
   nodewright ring up
@@ -50,7 +50,7 @@ Examples:
   nodewright ring up --nodes 3 --base-port 9000 --gateway-port 9100 --dir ring --poll 1s
   nodewright ring up --exact-split --replicas 3")]
 pub(super) struct Args {
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub(super) nodes: u16,
     /// The first node's port, the others follow; 0 lets the system choose
@@ -59,101 +59,101 @@ pub(super) struct Args {
     /// The gateway's port; 0 lets the system choose
     #[arg(long, value_name = "PORT", default_value = "8000")]
     pub(super) gateway_port: Option<u16>,
-    /// No gateway
+    /// Do not start a gateway
     #[arg(long, conflicts_with_all = ["gateway_port", "poll"])]
     pub(super) no_gateway: bool,
     /// How often the gateway asks for the nodes' states
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     pub(super) poll: Duration,
-    /// Where the nodes keep everything, each in DIR/PORT
+    /// Data directory; each node uses DIR/PORT
     #[arg(long, default_value = "nodes")]
     pub(super) dir: PathBuf,
-    /// Copies of each part
+    /// Number of copies of each part
     #[arg(long, default_value_t = 2)]
     pub(super) replicas: u8,
-    /// Cut files into fewer parts rather than into ones shorter than so many bytes
+    /// Minimum size of a part; small files are split into fewer parts
     #[arg(long, value_name = "BYTES", default_value_t = 0)]
     pub(super) min_part: u64,
-    /// Cut files into parts of equal length, to the byte
+    /// Split files into parts of equal length, to the byte
     #[arg(long)]
     pub(super) exact_split: bool,
-    /// What an acknowledged push rests on: strict, all copies synced; group, all written, and synced together within
-    /// 100 ms; none, all written
+    /// When to acknowledge a push. strict: all copies are synced to disk; group: all copies are written, and synced
+    /// within 100 ms; none: all copies are written
     #[arg(long, value_name = "LEVEL", default_value = "strict")]
     pub(super) durability: Durability,
-    /// Period of the nodes' heartbeats
+    /// Interval between heartbeats
     #[arg(long, value_name = "TIME", default_value = "500ms", value_parser = duration)]
     pub(super) wait_time: Duration,
-    /// The address of this machine where nodes and gateway listen
+    /// Local IP address that the nodes and the gateway listen on
     #[arg(long, default_value = "127.0.0.1")]
     pub(super) host: IpAddr,
-    /// What clients have to say; needed anywhere but on loopback
+    /// File with the token that clients must send; required unless the ring listens on loopback only
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<PathBuf>,
-    /// Web pages that may use the gateway, as http://localhost:5173
+    /// Web origins that may use the gateway, such as http://localhost:5173
     #[cfg(feature = "http")]
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
-    pub(super) allow_origin: Vec<crate::ring_gateway::Origin>,
-    /// Refuse larger files
+    pub(super) allow_origin: Vec<crate::ring_gateway::WebOrigin>,
+    /// Reject files larger than this
     #[arg(long, value_name = "BYTES")]
     pub(super) max_file_size: Option<u64>,
     /// Delete the directory first.
     #[arg(skip)]
     pub(super) overwrite: bool,
-    /// A node that dies more often than this within two minutes is given up
+    /// Stop restarting a node that exits more often than this within two minutes
     #[arg(long, value_name = "TIMES", default_value_t = 10)]
     pub(super) respawn_limit: usize,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     pub(super) json: bool,
 }
 
-/// What the main thread waits for.
-enum Event {
+/// An event for the main thread.
+enum RingInput {
     Interrupted,
     /// The process of a node listens.
     Up(usize, u32),
 }
 
-struct Member {
+struct RingProcess {
     address: SocketAddr,
-    /// Keeps the port, also while the node is down.
+    /// Reserves the port, even while the node is down.
     _port: Socket,
     process: Option<Supervised>,
-    /// It has said that it listens, and is not ready for certain.
+    /// The node has reported that it listens, but may not be ready yet.
     up: bool,
     ready: bool,
     respawn: Respawn,
     again_at: Option<Instant>,
 }
 
-impl Member {
+impl RingProcess {
     fn port(&self) -> u16 {
         self.address.port()
     }
 }
 
-struct Ring<'a> {
+struct RingProcesses<'a> {
     args: &'a Args,
     terminal: &'a Terminal,
-    members: Vec<Member>,
-    events: (Sender<Event>, Receiver<Event>),
+    members: Vec<RingProcess>,
+    events: (Sender<RingInput>, Receiver<RingInput>),
 }
 
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let events = flume::bounded(EVENTS_MAX);
     let interrupt = events.0.clone();
     let handled = ctrlc::set_handler(move || {
-        let _ = interrupt.send(Event::Interrupted); // the main thread ends with it
+        let _ = interrupt.send(RingInput::Interrupted); // the main thread ends with it
     });
-    handled.map_err(Failure::failed)?;
-    let mut ring = Ring { args, terminal, members: members(args)?, events };
+    handled.map_err(CliError::failed)?;
+    let mut ring = RingProcesses { args, terminal, members: members(args)?, events };
     let secret = args.dir.join(SECRET_FILE);
     if !secret.exists() {
-        ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(Failure::failed)?;
+        ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
     }
     for number in 0..ring.members.len() {
-        ring.start(number).map_err(Failure::failed)?;
+        ring.start(number).map_err(CliError::failed)?;
     }
     if !ring.all_up()? {
         ring.stop();
@@ -161,8 +161,12 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
     }
     let gateway = ring.gateway()?;
     let addresses = ring.members.iter().map(|member| member.address.to_string()).collect();
-    let file = RingFile { nodes: addresses, gateway: gateway.as_ref().map(|gateway| gateway.local_addr().to_string()) };
-    file.save(&args.dir).map_err(|error| Failure::failed(format!("{}: {error}", args.dir.display())))?;
+    #[cfg(feature = "http")]
+    let address = gateway.as_ref().map(|gateway| gateway.local_addr().to_string());
+    #[cfg(not(feature = "http"))]
+    let address = gateway.clone();
+    let file = RingFile { nodes: addresses, gateway: address };
+    file.save(&args.dir).map_err(|error| CliError::failed(format!("{}: {error}", args.dir.display())))?;
     let watched = ring.watch(file.gateway.as_deref());
     drop(gateway);
     ring.stop();
@@ -170,8 +174,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
 }
 
 /// Deletes the directory of a ring that is not running.
-fn delete_ring(dir: &Path) -> Result<(), Failure> {
-    let refused = |why: &str| Failure::usage(format!("{}: {why} (nothing was deleted)", dir.display()));
+fn delete_ring(dir: &Path) -> Result<(), CliError> {
+    let refused = |why: &str| CliError::usage(format!("{}: {why} (nothing was deleted)", dir.display()));
     if std::fs::read_dir(dir).map_or(true, |mut entries| entries.next().is_none()) {
         return Ok(()); // missing or empty
     }
@@ -182,27 +186,27 @@ fn delete_ring(dir: &Path) -> Result<(), Failure> {
     if nodes.iter().filter_map(|node| node.parse().ok()).any(|node| keep(node).is_err()) {
         return Err(refused("its nodes are running: stop them first"));
     }
-    std::fs::remove_dir_all(dir).map_err(|error| Failure::failed(format!("{}: {error}", dir.display())))
+    std::fs::remove_dir_all(dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))
 }
 
-/// The nodes with their ports; none is started.
-fn members(args: &Args) -> Result<Vec<Member>, Failure> {
+/// Reserves the ports of all nodes. Does not start the nodes.
+fn members(args: &Args) -> Result<Vec<RingProcess>, CliError> {
     if args.overwrite {
         delete_ring(&args.dir)?;
     }
-    std::fs::create_dir_all(&args.dir).map_err(|error| Failure::usage(format!("{}: {error}", args.dir.display())))?;
+    std::fs::create_dir_all(&args.dir).map_err(|error| CliError::usage(format!("{}: {error}", args.dir.display())))?;
     let before = RingFile::load(&args.dir)?.map(|file| file.nodes).filter(|nodes| !nodes.is_empty());
     let mut members = Vec::new();
     for number in 0..args.nodes {
         let earlier = before.as_ref().and_then(|nodes| nodes.get(usize::from(number))?.parse::<SocketAddr>().ok());
         let port = match (args.base_port, earlier) {
             (0, earlier) => earlier.map_or(0, |address| address.port()),
-            (base, _) => base.checked_add(number).ok_or_else(|| Failure::usage("there are no ports above 65535"))?,
+            (base, _) => base.checked_add(number).ok_or_else(|| CliError::usage("there are no ports above 65535"))?,
         };
         let (socket, address) = keep((args.host, port).into())
-            .map_err(|error| Failure::failed(format!("port {port} cannot be had: {error} (nothing was started)")))?;
+            .map_err(|error| CliError::failed(format!("cannot bind port {port}: {error} (nothing was started)")))?;
         let respawn = Respawn::new(args.respawn_limit);
-        members.push(Member {
+        members.push(RingProcess {
             address,
             _port: socket,
             process: None,
@@ -216,8 +220,9 @@ fn members(args: &Args) -> Result<Vec<Member>, Failure> {
     match before {
         Some(before) if before != now => {
             let (dir, count) = (args.dir.display(), before.len());
-            Err(Failure::usage(format!(
-                "{dir} is a ring of {count} nodes at {}: say its --nodes and --base-port, or another --dir (nothing was started)",
+            Err(CliError::usage(format!(
+                "{dir} is a ring of {count} nodes at {}: use its --nodes and --base-port, or another --dir \
+                 (nothing was started)",
                 before.join(", ")
             )))
         }
@@ -225,7 +230,7 @@ fn members(args: &Args) -> Result<Vec<Member>, Failure> {
     }
 }
 
-impl Ring<'_> {
+impl RingProcesses<'_> {
     fn say(&self, event: &str, number: usize, more: Value, words: &str) {
         let member = &self.members[number];
         if self.args.json {
@@ -238,8 +243,7 @@ impl Ring<'_> {
         }
     }
 
-    /// Starts a node's process. From the main thread only: it dies with the thread that
-    /// started it.
+    /// Starts a node's process. Call only from the main thread: the child dies with the thread that started it.
     fn start(&mut self, number: usize) -> io::Result<()> {
         let peers: Vec<String> = self.members.iter().map(|member| member.address.to_string()).collect();
         let member = &mut self.members[number];
@@ -270,7 +274,7 @@ impl Ring<'_> {
         std::thread::spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
                 let up = serde_json::from_str::<Value>(&line).is_ok_and(|line| line["event"] == "up");
-                if up && events.send(Event::Up(number, pid)).is_err() {
+                if up && events.send(RingInput::Up(number, pid)).is_err() {
                     return; // nobody waits for it any more
                 }
             }
@@ -278,8 +282,8 @@ impl Ring<'_> {
         Ok(())
     }
 
-    fn take(&mut self, event: Event) {
-        if let Event::Up(number, pid) = event
+    fn take(&mut self, event: RingInput) {
+        if let RingInput::Up(number, pid) = event
             && self.members[number].process.as_ref().is_some_and(|process| process.pid() == pid)
         {
             self.members[number].up = true;
@@ -287,12 +291,12 @@ impl Ring<'_> {
         }
     }
 
-    /// Waits until all listen; `false` where it is interrupted before. One that ends
-    /// instead would end again.
-    fn all_up(&mut self) -> Result<bool, Failure> {
+    /// Waits until all nodes listen. Returns `false` if interrupted. A node that exits during startup is an error,
+    /// because a restart would fail too.
+    fn all_up(&mut self) -> Result<bool, CliError> {
         while self.members.iter().any(|member| !member.up) {
             match self.events.1.recv_timeout(LOOK) {
-                Ok(Event::Interrupted) => return Ok(false),
+                Ok(RingInput::Interrupted) => return Ok(false),
                 Ok(event) => self.take(event),
                 Err(_) => {}
             }
@@ -301,7 +305,7 @@ impl Ring<'_> {
                 if let Some(process) = &mut member.process
                     && let Ok(Some(status)) = process.ended()
                 {
-                    return Err(Failure::failed(process.did_not_start(&port.to_string(), status)));
+                    return Err(CliError::failed(process.did_not_start(&port.to_string(), status)));
                 }
             }
         }
@@ -309,7 +313,7 @@ impl Ring<'_> {
     }
 
     #[cfg(feature = "http")]
-    fn gateway(&self) -> Result<Option<crate::ring_gateway::Gateway>, Failure> {
+    fn gateway(&self) -> Result<Option<crate::ring_gateway::Gateway>, CliError> {
         let port = self.args.gateway_port.filter(|_| !self.args.no_gateway);
         let nodes = self.members.iter().map(|member| member.address.to_string()).collect();
         let listen = |port| SocketAddr::from((self.args.host, port)).to_string();
@@ -318,26 +322,26 @@ impl Ring<'_> {
     }
 
     #[cfg(not(feature = "http"))]
-    fn gateway(&self) -> Result<Option<SocketAddr>, Failure> {
+    fn gateway(&self) -> Result<Option<String>, CliError> {
         match self.args.no_gateway {
             true => Ok(None),
-            false => Err(Failure::usage("this program was built without the feature `http`: say --no-gateway")),
+            false => Err(CliError::usage("this program was built without the feature `http`: use --no-gateway")),
         }
     }
 
-    /// Until it is interrupted, or nothing is left to watch.
-    fn watch(&mut self, gateway: Option<&str>) -> Result<(), Failure> {
+    /// Supervises the nodes until Ctrl-C, or until all nodes have exceeded their restart limit.
+    fn watch(&mut self, gateway: Option<&str>) -> Result<(), CliError> {
         let mut told = false;
         loop {
             match self.events.1.recv_timeout(LOOK) {
-                Ok(Event::Interrupted) => return Ok(()),
+                Ok(RingInput::Interrupted) => return Ok(()),
                 Ok(event) => self.take(event),
                 Err(_) => {}
             }
             self.bury();
             self.start_due()?;
             if self.members.iter().all(|member| member.process.is_none() && member.again_at.is_none()) {
-                return Err(Failure::failed("all nodes died too often"));
+                return Err(CliError::failed("all nodes died too often"));
             }
             if !told && self.is_ready() {
                 told = true;
@@ -346,7 +350,7 @@ impl Ring<'_> {
         }
     }
 
-    /// Those that have ended by themselves.
+    /// Collects exited processes and schedules their restart.
     fn bury(&mut self) {
         for number in 0..self.members.len() {
             let member = &mut self.members[number];
@@ -364,24 +368,29 @@ impl Ring<'_> {
                 }
                 None => {
                     let log = self.args.dir.join(format!("{}.log", self.members[number].port()));
-                    let words = format!("died too often ({status}) and is given up; its log: {}", log.display());
-                    self.say("given_up", number, json!({ "status": status }), &self.terminal.paint(Paint::Red, &words));
+                    let words = format!("died too often ({status}) and is not restarted; its log: {}", log.display());
+                    self.say(
+                        "given_up",
+                        number,
+                        json!({ "status": status }),
+                        &self.terminal.paint(Colour::Red, &words),
+                    );
                 }
             }
         }
     }
 
-    fn start_due(&mut self) -> Result<(), Failure> {
+    fn start_due(&mut self) -> Result<(), CliError> {
         let now = Instant::now();
         for number in 0..self.members.len() {
             if self.members[number].again_at.is_some_and(|at| at <= now) {
-                self.start(number).map_err(Failure::failed)?;
+                self.start(number).map_err(CliError::failed)?;
             }
         }
         Ok(())
     }
 
-    /// Whether each node that is there answers, and knows of all that are.
+    /// Returns whether every running node answers and sees all running nodes as alive.
     fn is_ready(&mut self) -> bool {
         let here = self.members.iter().filter(|member| member.process.is_some()).count();
         let token = self.args.token_file.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
@@ -391,12 +400,12 @@ impl Ring<'_> {
             }
             let asked = || {
                 let token = token.as_deref().map(str::trim);
-                let mut talk = Talk::open(&member.address.to_string(), token, READY_WITHIN).ok()?;
-                let lines = talk.ask(&Request::Netmap { all: true }, |line| line == "OK").ok()?;
+                let mut talk = RingConnection::open(&member.address.to_string(), token, READY_TIMEOUT).ok()?;
+                let lines = talk.ask(&RingRequest::Netmap { all: true }, |line| line == "OK").ok()?;
                 let map = Netmap::from_lines(lines.iter().map(String::as_str)).ok()?;
-                let listing = Listing { prefix: Vec::new(), after: Vec::new(), limit: 1 };
-                talk.ask(&Request::ListPage(listing), |line| line.starts_with("OK")).ok()?;
-                Some(map.0.values().filter(|status| **status == Status::Alive).count() >= here)
+                let listing = ListRequest { prefix: Vec::new(), after: Vec::new(), limit: 1 };
+                talk.ask(&RingRequest::ListPage(listing), |line| line.starts_with("OK")).ok()?;
+                Some(map.0.values().filter(|status| **status == NodeStatus::Alive).count() >= here)
             };
             member.ready = asked() == Some(true);
             if !member.ready {
@@ -417,7 +426,7 @@ impl Ring<'_> {
         }
     }
 
-    /// Asks all to end, and waits.
+    /// Stops all nodes and waits until they have exited.
     fn stop(&mut self) {
         supervise::stop(self.members.iter_mut().filter_map(|member| member.process.take()).collect());
     }

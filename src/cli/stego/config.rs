@@ -1,8 +1,7 @@
-//! The configuration files of the service: servers' and clients'. Every key is
-//! honoured; one that is not known is refused by its name.
+//! Configuration files for the servers and clients of the service. An unknown key causes an error that names the key.
 
 use super::schedule::Schedule;
-use crate::cli::Failure;
+use crate::cli::CliError;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
@@ -12,20 +11,20 @@ use std::time::Duration;
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ServerFile {
-    pub(super) server: Server,
-    pub(super) peers: Peers,
+    pub(super) server: ServerSettings,
+    pub(super) peers: PeerList,
     #[serde(default)]
-    pub(super) election: Election,
+    pub(super) election: ElectionSettings,
     #[serde(default)]
     pub(super) encryption: Encryption,
 }
 
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Server {
-    /// From 1.
+pub(super) struct ServerSettings {
+    /// Server id, counted from 1.
     pub(super) id: u32,
-    /// Where it links with the others, and where clients reach it.
+    /// Address to listen on for clients and other servers.
     pub(super) address: String,
     /// The image for clients that send only a secret.
     pub(super) cover_image: Option<PathBuf>,
@@ -33,30 +32,30 @@ pub(super) struct Server {
 
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Peers {
-    pub(super) peers: Vec<Peer>,
+pub(super) struct PeerList {
+    pub(super) peers: Vec<PeerSettings>,
 }
 
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Peer {
+pub(super) struct PeerSettings {
     pub(super) id: u32,
     pub(super) address: String,
 }
 
-/// Seconds, whole or not.
+/// Election timing, in seconds; fractions are allowed.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Election {
+pub(super) struct ElectionSettings {
     pub(super) heartbeat_interval_secs: f64,
     pub(super) election_timeout_secs: f64,
     pub(super) failure_timeout_secs: f64,
     pub(super) monitor_interval_secs: f64,
 }
 
-impl Default for Election {
+impl Default for ElectionSettings {
     fn default() -> Self {
-        Election {
+        ElectionSettings {
             heartbeat_interval_secs: 1.0,
             election_timeout_secs: 2.0,
             failure_timeout_secs: 3.0,
@@ -82,14 +81,14 @@ impl Default for Encryption {
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClientFile {
-    pub(super) client: Client,
+    pub(super) client: ClientSettings,
     #[serde(default)]
-    pub(super) requests: Requests,
+    pub(super) requests: RequestSettings,
 }
 
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Client {
+pub(super) struct ClientSettings {
     pub(super) name: String,
     pub(super) server_addresses: Vec<String>,
     /// Folder with the images to send.
@@ -101,7 +100,7 @@ pub(super) struct Client {
 /// When requests are sent: at a rate for a duration, or a number of them with random pauses.
 #[derive(Deserialize, Debug, Default)]
 #[serde(deny_unknown_fields, default)]
-pub(super) struct Requests {
+pub(super) struct RequestSettings {
     rate_per_second: Option<f64>,
     duration_seconds: Option<f64>,
     /// Pause of a sender after each answer.
@@ -109,11 +108,11 @@ pub(super) struct Requests {
     total_requests: Option<u64>,
     min_delay_ms: Option<u64>,
     max_delay_ms: Option<u64>,
-    /// Goes into the report.
+    /// Only copied into the report.
     pub(super) load_per_request: Option<f64>,
 }
 
-impl Requests {
+impl RequestSettings {
     /// Returns the schedule that the keys describe, or what is wrong with them.
     pub(super) fn schedule(&self) -> Result<Schedule, String> {
         let by_number = self.total_requests.is_some() || self.min_delay_ms.is_some() || self.max_delay_ms.is_some();
@@ -128,7 +127,7 @@ impl Requests {
             let shortest = self.min_delay_ms.unwrap_or(0);
             let longest = self.max_delay_ms.unwrap_or(shortest);
             if total == 0 {
-                return Err("requests.total_requests = 0: take at least 1".into());
+                return Err("requests.total_requests = 0: use at least 1".into());
             }
             if longest < shortest {
                 return Err(format!("requests.max_delay_ms = {longest} is less than min_delay_ms = {shortest}"));
@@ -138,27 +137,27 @@ impl Requests {
         }
         let (rate, duration) = (self.rate_per_second.unwrap_or(1.0), self.duration_seconds.unwrap_or(60.0));
         if !(1e-6..=1e6).contains(&rate) {
-            return Err(format!("requests.rate_per_second = {rate}: take 0.000001 to 1000000"));
+            return Err(format!("requests.rate_per_second = {rate}: use 0.000001 to 1000000"));
         }
         if !(0.0..=1e9).contains(&duration) {
-            return Err(format!("requests.duration_seconds = {duration}: take 0 to 1000000000"));
+            return Err(format!("requests.duration_seconds = {duration}: use 0 to 1000000000"));
         }
         let pause = Duration::from_millis(self.request_processing_ms.unwrap_or(0));
         Ok(Schedule::Rate { per_second: rate, duration: seconds(duration), pause })
     }
 }
 
-fn read<T: DeserializeOwned>(path: &Path) -> Result<T, Failure> {
+fn read<T: DeserializeOwned>(path: &Path) -> Result<T, CliError> {
     let name = path.display();
-    let text = std::fs::read_to_string(path).map_err(|error| Failure::usage(format!("{name}: {error}")))?;
-    toml::from_str(&text).map_err(|error| Failure::usage(format!("{name}: {error}")))
+    let text = std::fs::read_to_string(path).map_err(|error| CliError::usage(format!("{name}: {error}")))?;
+    toml::from_str(&text).map_err(|error| CliError::usage(format!("{name}: {error}")))
 }
 
 impl ServerFile {
-    pub(super) fn load(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn load(path: &Path) -> Result<Self, CliError> {
         let file: ServerFile = read(path)?;
         match file.fault() {
-            Some(why) => Err(Failure::usage(format!("{}: {why}", path.display()))),
+            Some(why) => Err(CliError::usage(format!("{}: {why}", path.display()))),
             None => Ok(file),
         }
     }
@@ -172,8 +171,12 @@ impl ServerFile {
         if ids.contains(&0) {
             return Some("ids begin with 1".into());
         }
-        let Election { heartbeat_interval_secs, election_timeout_secs, failure_timeout_secs, monitor_interval_secs } =
-            self.election;
+        let ElectionSettings {
+            heartbeat_interval_secs,
+            election_timeout_secs,
+            failure_timeout_secs,
+            monitor_interval_secs,
+        } = self.election;
         for (key, value) in [
             ("election.heartbeat_interval_secs", heartbeat_interval_secs),
             ("election.election_timeout_secs", election_timeout_secs),
@@ -181,30 +184,30 @@ impl ServerFile {
             ("election.monitor_interval_secs", monitor_interval_secs),
         ] {
             if !(0.01..=86_400.0).contains(&value) {
-                return Some(format!("{key} = {value}: take 0.01 to 86400 seconds"));
+                return Some(format!("{key} = {value}: use 0.01 to 86400 seconds"));
             }
         }
         if self.encryption.thread_pool_size == 0 || self.encryption.thread_pool_size > 1024 {
             let given = self.encryption.thread_pool_size;
-            return Some(format!("encryption.thread_pool_size = {given}: take 1 to 1024 threads"));
+            return Some(format!("encryption.thread_pool_size = {given}: use 1 to 1024 threads"));
         }
         None
     }
 }
 
 impl ClientFile {
-    pub(super) fn load(path: &Path) -> Result<Self, Failure> {
+    pub(super) fn load(path: &Path) -> Result<Self, CliError> {
         let file: ClientFile = read(path)?;
         let fault = match file.requests.schedule() {
             _ if file.client.server_addresses.is_empty() => "client.server_addresses is empty".to_string(),
             Err(why) => why,
             Ok(_) => return Ok(file),
         };
-        Err(Failure::usage(format!("{}: {fault}", path.display())))
+        Err(CliError::usage(format!("{}: {fault}", path.display())))
     }
 }
 
-/// Seconds of a file.
+/// Converts seconds from a configuration file to a duration.
 pub(super) fn seconds(value: f64) -> Duration {
     Duration::from_secs_f64(value)
 }

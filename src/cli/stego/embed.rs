@@ -1,15 +1,15 @@
 //! `nodewright stego embed`.
 
 use super::{FormatArg, LimitArgs, files, for_each, refused, session};
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::lsb::{Bits, Channels};
-use crate::service::stego::{Embedded, Format, Options, Output, Payload, embed, embed_over};
+use crate::service::stego::{EmbedOptions, Format, Output, Payload, StegoImage, embed, embed_over};
 use clap::ValueEnum;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-/// Hides a payload in a cover, or in each of several, or over all of them.
+/// Hide a payload in one or more cover images
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -27,34 +27,34 @@ pub(super) struct Args {
     /// The payload as a file; `-` for standard input
     #[arg(long)]
     file: Option<PathBuf>,
-    /// Where to: a file, `-` for standard output; a folder for several covers
+    /// Output file, or `-` for standard output; a folder for several covers
     #[arg(long)]
     out: Option<PathBuf>,
-    /// How it lies in the image; sealed if there is a password, else boxed
+    /// Payload format; default: sealed with a password, otherwise boxed
     #[arg(long)]
     format: Option<FormatArg>,
-    /// A file with the password; its last line end is no part of it
+    /// File with the password; one trailing line break is ignored
     #[arg(long)]
     password_file: Option<PathBuf>,
-    /// Bits a sample
+    /// Payload bits per colour sample
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=4))]
     bits: u8,
-    /// Colours that carry, of `rgb`
+    /// Colour channels that carry the payload: any letters of `rgb`
     #[arg(long, default_value = "rgb", value_parser = channels)]
     channels: Channels,
-    /// Move samples by one instead of replacing bits: harder to detect
+    /// Change samples by one instead of replacing bits; harder to detect
     #[arg(long)]
     matching: bool,
-    /// One payload over all covers; each is needed to extract it
+    /// Split one payload across all covers; extraction needs all images
     #[arg(long)]
     over: bool,
-    /// How the result is written
+    /// Image format of the result
     #[arg(long, value_enum, default_value_t = OutputArg::Fast)]
     output: OutputArg,
     /// Take the first frame of an animation
     #[arg(long)]
     first_frame: bool,
-    /// One JSON object an image
+    /// Print one JSON object per image
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -78,9 +78,9 @@ pub(super) fn channels(text: &str) -> Result<Channels, String> {
 }
 
 impl Args {
-    fn options(&self) -> Options {
+    fn options(&self) -> EmbedOptions {
         let sealed = if self.password_file.is_some() { Format::Sealed } else { Format::Boxed };
-        Options {
+        EmbedOptions {
             format: self.format.map_or(sealed, Format::from),
             bits: Bits::new(self.bits).unwrap_or_default(),
             channels: self.channels,
@@ -96,7 +96,7 @@ impl Args {
         }
     }
 
-    fn payload(&self) -> Result<Payload, Failure> {
+    fn payload(&self) -> Result<Payload, CliError> {
         match (&self.text, &self.file) {
             (Some(text), _) => Ok(Payload::Text(text.clone())),
             (None, Some(path)) if files::is_pipe(path) => Ok(Payload::Bytes(files::read(path)?)),
@@ -104,16 +104,16 @@ impl Args {
                 let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
                 Ok(Payload::File { name, bytes: files::read(path)? })
             }
-            (None, None) => Err(Failure::usage("say what to hide: --text TEXT or --file FILE")),
+            (None, None) => Err(CliError::usage("no payload given: use --text TEXT or --file FILE")),
         }
     }
 }
 
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let covers = files::expand(&args.covers)?;
     let pipes = [args.file.as_ref(), args.password_file.as_ref()].into_iter().flatten().chain(&covers);
     if pipes.filter(|path| files::is_pipe(path)).count() > 1 {
-        return Err(Failure::usage("standard input can be read once: name a file for the others"));
+        return Err(CliError::usage("standard input can be read once: name a file for the others"));
     }
     let mut session = session(args.password_file.as_ref())?;
     let (options, payload, mut random) = (args.options(), args.payload()?, files::random()?);
@@ -127,7 +127,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
         return for_each(std::slice::from_ref(cover), args.json, terminal, &mut |cover| {
             let to_stdout = files::to_stdout(place.as_ref(), false)?;
             if to_stdout && args.json {
-                return Err(Failure::usage("--json and the image cannot both go to standard output: add --out FILE"));
+                return Err(CliError::usage("--json and the image cannot both go to standard output: add --out FILE"));
             }
             let hidden = embed(&files::read(cover)?, &payload, &options, session.as_mut(), &mut random);
             let hidden = hidden.map_err(|error| refused(&error))?;
@@ -138,7 +138,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
         });
     }
     let folder = args.out.as_ref().filter(|out| !files::is_pipe(out));
-    let folder = folder.ok_or_else(|| Failure::usage("several covers need --out FOLDER"))?;
+    let folder = folder.ok_or_else(|| CliError::usage("several covers need --out FOLDER"))?;
     let places = files::places(&covers, folder, ending)?;
     if !args.over {
         files::folder(folder)?;
@@ -161,8 +161,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
         .try_for_each(|((cover, place), hidden)| finish(cover, place, hidden, args.json, terminal))
 }
 
-/// Writes a result and says what was done.
-fn finish(cover: &Path, place: &Path, hidden: &Embedded, json: bool, terminal: &Terminal) -> Result<(), Failure> {
+/// Writes a result image and prints a summary.
+fn finish(cover: &Path, place: &Path, hidden: &StegoImage, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     files::write(place, &hidden.image)?;
     let (name, out) = (files::shown(cover), place.display().to_string());
     if json {

@@ -2,13 +2,13 @@
 
 use super::page::base64;
 use super::{FormatArg, LimitArgs, files, for_each, refused, session};
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::service::stego::{Extracted, Format, Payload, Reading, extract, extract_over};
+use crate::service::stego::{ExtractOptions, Extracted, Format, Payload, extract, extract_over};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-/// Finds what is hidden in an image, in each of several, or over all of them.
+/// Extract hidden payloads from one or more images
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -20,35 +20,33 @@ pub(super) struct Args {
     /// Images, folders or patterns; `-` for standard input
     #[arg(required = true)]
     images: Vec<PathBuf>,
-    /// Where to: a file, `-` for standard output (the default); or a folder, where a
-    /// hidden file gets its own name
+    /// Output file, `-` for standard output (the default), or a folder; in a folder, a hidden file keeps its name
     #[arg(long)]
     out: Option<PathBuf>,
-    /// Refuse what is no UTF-8 text
+    /// Fail unless the payload is UTF-8 text
     #[arg(long)]
     text: bool,
-    /// How it lies in the image; without it: sealed with a password, else boxed, else
-    /// raw
+    /// Payload format; default: sealed with a password, otherwise try boxed, then raw
     #[arg(long)]
     format: Option<FormatArg>,
-    /// A file with the password; its last line end is no part of it
+    /// File with the password; one trailing line break is ignored
     #[arg(long)]
     password_file: Option<PathBuf>,
-    /// One payload over all images
+    /// Extract one payload that is split across all images
     #[arg(long)]
     over: bool,
-    /// One JSON object an image
+    /// Print one JSON object per image
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     limits: LimitArgs,
 }
 
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let images = files::expand(&args.images)?;
-    let reading = Reading { format: args.format.map(Format::from), limits: args.limits.limits() };
+    let reading = ExtractOptions { format: args.format.map(Format::from), limits: args.limits.limits() };
     if args.password_file.iter().chain(&images).filter(|path| files::is_pipe(path)).count() > 1 {
-        return Err(Failure::usage("standard input can be read once: name a file for the others"));
+        return Err(CliError::usage("standard input can be read once: name a file for the others"));
     }
     let mut session = session(args.password_file.as_ref())?;
     if args.over {
@@ -64,7 +62,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
             places.into_iter()
         }
         None if images.len() > 1 && !args.json => {
-            return Err(Failure::usage("several images need --out FOLDER, or --json, or --over for one payload"));
+            return Err(CliError::usage("several images need --out FOLDER, or --json, or --over for one payload"));
         }
         _ => Vec::new().into_iter(),
     };
@@ -75,14 +73,14 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
     })
 }
 
-/// Hands the payload over. `place` is where it goes in a batch.
+/// Writes or prints the payload. `place` is its output path if several images are processed.
 fn finish(
     args: &Args,
     image: &Path,
     found: Extracted,
     place: Option<PathBuf>,
     terminal: &Terminal,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let Extracted { payload, format, rows_read } = found;
     let name = payload.safe_name();
     let payload =

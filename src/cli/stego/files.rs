@@ -1,13 +1,13 @@
 //! Files, folders, patterns and pipes.
 
-use crate::cli::Failure;
+use crate::cli::CliError;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 /// Standard input or output.
 const PIPE: &str = "-";
-/// What in a folder is taken for an image.
+/// File extensions that count as images in a folder.
 const IMAGES: [&str; 8] = ["png", "jpg", "jpeg", "webp", "bmp", "gif", "tif", "tiff"];
 
 pub(super) fn is_pipe(path: &Path) -> bool {
@@ -18,9 +18,9 @@ pub(super) fn shown(path: &Path) -> String {
     if is_pipe(path) { "standard input".into() } else { path.display().to_string() }
 }
 
-/// The files that arguments name: themselves, the images of a folder, what a
-/// pattern in the last part (`*`, `?`) matches; in the order of names.
-pub(super) fn expand(arguments: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
+/// Expands arguments to files. A folder expands to its images, and a pattern (`*` or `?` in the last segment) to its
+/// matches. Each expansion is sorted by name.
+pub(super) fn expand(arguments: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
     let mut found = Vec::new();
     for argument in arguments {
         let name = argument.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -37,24 +37,24 @@ pub(super) fn expand(arguments: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
             let wanted: Vec<char> = name.chars().collect();
             let matches = listed(folder, &|name| matches(&wanted, &name.chars().collect::<Vec<_>>()))?;
             if matches.is_empty() {
-                return Err(Failure::usage(format!("no file matches {}", argument.display())));
+                return Err(CliError::usage(format!("no file matches {}", argument.display())));
             }
             found.extend(matches);
         } else {
-            return Err(Failure::failed(format!("{}: there is no such file", argument.display())));
+            return Err(CliError::failed(format!("{}: there is no such file", argument.display())));
         }
     }
     if found.is_empty() {
-        return Err(Failure::usage("there is no image among what was named"));
+        return Err(CliError::usage("the given paths contain no image"));
     }
     if found.iter().filter(|path| is_pipe(path)).count() > 1 {
-        return Err(Failure::usage("standard input can be read once"));
+        return Err(CliError::usage("standard input can be read once"));
     }
     Ok(found)
 }
 
-fn listed(folder: &Path, wanted: &dyn Fn(&str) -> bool) -> Result<Vec<PathBuf>, Failure> {
-    let fault = |error: io::Error| Failure::failed(format!("{}: {error}", folder.display()));
+fn listed(folder: &Path, wanted: &dyn Fn(&str) -> bool) -> Result<Vec<PathBuf>, CliError> {
+    let fault = |error: io::Error| CliError::failed(format!("{}: {error}", folder.display()));
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).map_err(fault)? {
         let entry = entry.map_err(fault)?;
@@ -78,40 +78,40 @@ fn matches(pattern: &[char], name: &[char]) -> bool {
     }
 }
 
-/// All of a file, or of standard input; a terminal is not waited for.
-pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+/// Reads a whole file, or standard input. Fails if standard input is a terminal.
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, CliError> {
     if !is_pipe(path) {
-        return fs::read(path).map_err(|error| Failure::failed(format!("{}: {error}", path.display())));
+        return fs::read(path).map_err(|error| CliError::failed(format!("{}: {error}", path.display())));
     }
     if io::stdin().is_terminal() {
-        return Err(Failure::usage("standard input is a terminal: name a file, or pipe one in"));
+        return Err(CliError::usage("standard input is a terminal: name a file, or pipe one in"));
     }
     let mut bytes = Vec::new();
     let read = io::stdin().lock().read_to_end(&mut bytes);
-    read.map_err(|error| Failure::failed(format!("standard input: {error}")))?;
+    read.map_err(|error| CliError::failed(format!("standard input: {error}")))?;
     Ok(bytes)
 }
 
-/// Whether bytes may go to standard output: `-`, or nothing named and a pipe there.
-pub(super) fn to_stdout(out: Option<&PathBuf>, is_text: bool) -> Result<bool, Failure> {
+/// Returns whether the result goes to standard output. Without `out`, binary output to a terminal is an error.
+pub(super) fn to_stdout(out: Option<&PathBuf>, is_text: bool) -> Result<bool, CliError> {
     match out {
         Some(path) => Ok(is_pipe(path)),
         None if is_text || !io::stdout().is_terminal() => Ok(true),
-        None => Err(Failure::usage("the result is no text and standard output is a terminal: add --out FILE")),
+        None => Err(CliError::usage("the result is binary and standard output is a terminal: add --out FILE")),
     }
 }
 
-pub(super) fn write_stdout(bytes: &[u8]) -> Result<(), Failure> {
+pub(super) fn write_stdout(bytes: &[u8]) -> Result<(), CliError> {
     let mut out = io::stdout().lock();
     out.write_all(bytes)
         .and_then(|()| out.flush())
-        .map_err(|error| Failure::failed(format!("standard output: {error}")))
+        .map_err(|error| CliError::failed(format!("standard output: {error}")))
 }
 
-/// Writes beside the place, syncs and renames: whole or not at all.
-pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let fault = |error: io::Error| Failure::failed(format!("{}: {error}; nothing was written there", path.display()));
-    let name = path.file_name().ok_or_else(|| Failure::usage(format!("{} names no file", path.display())))?;
+/// Writes a file atomically: writes a temporary file, syncs it and renames it.
+pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
+    let fault = |error: io::Error| CliError::failed(format!("{}: {error}; nothing was written there", path.display()));
+    let name = path.file_name().ok_or_else(|| CliError::usage(format!("{} names no file", path.display())))?;
     let beside = path.with_file_name(format!(".{}.{}.partial", name.to_string_lossy(), std::process::id()));
     let whole = || -> io::Result<()> {
         let mut file = File::create(&beside)?;
@@ -125,21 +125,21 @@ pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     })
 }
 
-/// A folder, made if it is not there.
-pub(super) fn folder(path: &Path) -> Result<(), Failure> {
-    fs::create_dir_all(path).map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
+/// Creates a folder if it does not exist.
+pub(super) fn folder(path: &Path) -> Result<(), CliError> {
+    fs::create_dir_all(path).map_err(|error| CliError::failed(format!("{}: {error}", path.display())))
 }
 
-/// Where each input's result goes in a folder: its name with another ending. Two
-/// that would have the same name are refused before anything is written.
-pub(super) fn places(inputs: &[PathBuf], folder: &Path, ending: &str) -> Result<Vec<PathBuf>, Failure> {
+/// Returns the output path in `folder` for each input: the same name with the extension `ending`. Fails if two inputs
+/// would get the same path.
+pub(super) fn places(inputs: &[PathBuf], folder: &Path, ending: &str) -> Result<Vec<PathBuf>, CliError> {
     let mut places: Vec<PathBuf> = Vec::new();
     for input in inputs {
         let stem = if is_pipe(input) { "stdin".into() } else { input.file_stem().unwrap_or_default().to_os_string() };
         let place = folder.join(stem).with_added_extension(ending);
         if places.contains(&place) {
             let why = format!("two results would be called {}: embed them in two runs", place.display());
-            return Err(Failure::usage(why));
+            return Err(CliError::usage(why));
         }
         places.push(place);
     }
@@ -147,13 +147,13 @@ pub(super) fn places(inputs: &[PathBuf], folder: &Path, ending: &str) -> Result<
 }
 
 /// Fills bytes with the system's randomness.
-pub(super) fn random() -> Result<impl FnMut(&mut [u8]), Failure> {
-    let fault = |error: io::Error| Failure::failed(format!("the operating system gives no random bytes: {error}"));
+pub(super) fn random() -> Result<impl FnMut(&mut [u8]), CliError> {
+    let fault = |error: io::Error| CliError::failed(format!("the operating system gives no random bytes: {error}"));
     let mut source = File::open("/dev/urandom").map_err(fault)?;
     let mut first = [0; 1];
     source.read_exact(&mut first).map_err(fault)?;
     Ok(move |bytes: &mut [u8]| {
-        // It was just read from; the kernel's source does not end.
+        // The first read succeeded, and `/dev/urandom` never ends.
         source.read_exact(bytes).expect("random bytes of the operating system");
     })
 }

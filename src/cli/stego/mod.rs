@@ -1,26 +1,24 @@
-//! `nodewright stego`: steganography on files and pipes; and the service (`serve`,
-//! `send`, `stats`, `up`), which does it for clients.
+//! `nodewright stego`: steganography on files and pipes, and as a network service (`serve`, `send`, `stats`, `up`).
 //!
-//! Never asks: what is missing is named, with status 2. Output is there whole or
-//! not at all: written beside its place, synced and renamed.
+//! The commands never prompt: missing input is reported with status 2. Output files are written atomically, by
+//! syncing and renaming a temporary file.
 //!
 //! | status | means |
 //! |---|---|
 //! | 0 | done |
 //! | 1 | a file could not be read or written |
-//! | 2 | wrong use: does not fit, does not go together, no image |
+//! | 2 | wrong usage: payload too large, conflicting options, not an image |
 //! | 3 | nothing found |
-//! | 4 | something is or was there, and is damaged; or the password does not open it |
+//! | 4 | the payload is damaged, or the password is wrong |
 //!
-//! Of several images the first that fails gives the status; the others are done
-//! all the same.
+//! With several images, all are processed, and the first failure determines the status.
 
 #[cfg(feature = "stego_service")]
 mod config;
 mod embed;
 mod extract;
 mod files;
-mod look;
+mod inspect;
 mod page;
 #[cfg(feature = "stego_service")]
 mod progress;
@@ -29,21 +27,21 @@ mod schedule;
 #[cfg(feature = "stego_service")]
 mod send;
 #[cfg(feature = "stego_service")]
+mod send_report;
+#[cfg(feature = "stego_service")]
 mod serve;
 #[cfg(feature = "stego_service")]
 mod stats;
 #[cfg(feature = "stego_service")]
-mod tally;
-#[cfg(feature = "stego_service")]
 pub mod up;
 
-use super::Failure;
+use super::CliError;
 use super::terminal::Terminal;
-use crate::service::stego::{Error, Format, Limits, Outcome, Session};
+use crate::service::stego::{Error, ErrorKind, Format, ImageLimits, PasswordSession};
 use clap::ValueEnum;
 use std::path::PathBuf;
 
-/// Hides payloads in images, and finds them.
+/// Hide payloads in images, and extract them
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -53,19 +51,19 @@ Examples:
   nodewright stego report hidden.png --cover cover.jpg --html report.html
   nodewright stego up --servers 3 --dir cluster
 
-Exit status: 0 done, 1 a file could not be read or written, 2 wrong use, 3 nothing found, 4 damaged or another password")]
+Exit status: 0 done, 1 cannot read or write a file, 2 wrong usage, 3 nothing found, 4 damaged or wrong password")]
 pub struct Args {
     #[command(subcommand)]
-    what: What,
+    what: StegoCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum StegoCommand {
     Embed(embed::Args),
     Extract(extract::Args),
-    Capacity(look::CapacityArgs),
-    Probe(look::ProbeArgs),
-    Report(look::ReportArgs),
+    Capacity(inspect::CapacityArgs),
+    Probe(inspect::ProbeArgs),
+    Report(inspect::ReportArgs),
     #[cfg(feature = "stego_service")]
     Serve(serve::Args),
     #[cfg(feature = "stego_service")]
@@ -77,32 +75,32 @@ enum What {
 }
 
 /// Runs a subcommand.
-pub fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     match &args.what {
-        What::Embed(args) => embed::run(args, terminal),
-        What::Extract(args) => extract::run(args, terminal),
-        What::Capacity(args) => look::capacity(args, terminal),
-        What::Probe(args) => look::probe(args, terminal),
-        What::Report(args) => look::report(args, terminal),
+        StegoCommand::Embed(args) => embed::run(args, terminal),
+        StegoCommand::Extract(args) => extract::run(args, terminal),
+        StegoCommand::Capacity(args) => inspect::capacity(args, terminal),
+        StegoCommand::Probe(args) => inspect::probe(args, terminal),
+        StegoCommand::Report(args) => inspect::report(args, terminal),
         #[cfg(feature = "stego_service")]
-        What::Serve(args) => serve::run(args, terminal),
+        StegoCommand::Serve(args) => serve::run(args, terminal),
         #[cfg(feature = "stego_service")]
-        What::Send(args) => send::run(args, terminal),
+        StegoCommand::Send(args) => send::run(args, terminal),
         #[cfg(feature = "stego_service")]
-        What::Stats(args) => stats::run(args, terminal),
+        StegoCommand::Stats(args) => stats::run(args, terminal),
         #[cfg(feature = "stego_service")]
-        What::Up(args) => up::run(args, terminal),
+        StegoCommand::Up(args) => up::run(args, terminal),
     }
 }
 
-/// How a payload lies in an image, as an argument.
+/// Payload format, as a command-line argument.
 #[derive(Copy, Clone, PartialEq, Eq, ValueEnum)]
 enum FormatArg {
-    /// As existing programs read and write it
+    /// Compatible with existing programs
     Raw,
     /// With a header and a tag
     Boxed,
-    /// Under a password
+    /// Encrypted with a password
     Sealed,
 }
 
@@ -119,21 +117,21 @@ impl From<FormatArg> for Format {
 /// The largest image that is accepted.
 #[derive(clap::Args)]
 struct LimitArgs {
-    /// Refuse images of more megapixels, by their header
+    /// Reject images whose header declares more megapixels than this
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     megapixels_max: u64,
 }
 
 impl LimitArgs {
-    fn limits(&self) -> Limits {
-        let (pixels_max, plain) = (self.megapixels_max * 1_000_000, Limits::default());
+    fn limits(&self) -> ImageLimits {
+        let (pixels_max, plain) = (self.megapixels_max * 1_000_000, ImageLimits::default());
         // Eight bytes a pixel at most, and some room for the decoder.
-        Limits { pixels_max, decoded_bytes_max: plain.decoded_bytes_max.max(pixels_max * 9), ..plain }
+        ImageLimits { pixels_max, decoded_bytes_max: plain.decoded_bytes_max.max(pixels_max * 9), ..plain }
     }
 }
 
-/// The session of a password file, if there is one. One line end is no part of it.
-fn session(path: Option<&PathBuf>) -> Result<Option<Session>, Failure> {
+/// Creates a session from the password file, if given. Ignores one trailing line break.
+fn session(path: Option<&PathBuf>) -> Result<Option<PasswordSession>, CliError> {
     let Some(path) = path else { return Ok(None) };
     let mut password = files::read(path)?;
     if password.ends_with(b"\n") {
@@ -142,17 +140,17 @@ fn session(path: Option<&PathBuf>) -> Result<Option<Session>, Failure> {
             password.pop();
         }
     }
-    Session::new(password).map(Some).map_err(|error| refused(&error))
+    PasswordSession::new(password).map(Some).map_err(|error| refused(&error))
 }
 
-/// What a library's error means for the command.
-fn refused(error: &Error) -> Failure {
-    let status = match error.outcome() {
-        Outcome::WrongUse => 2,
-        Outcome::NothingFound => 3,
-        Outcome::Damaged => 4,
+/// Converts a library error to a command error with the matching exit status.
+fn refused(error: &Error) -> CliError {
+    let status = match error.kind() {
+        ErrorKind::WrongUse => 2,
+        ErrorKind::NothingFound => 3,
+        ErrorKind::Damaged => 4,
     };
-    Failure { status, message: error.to_string() }
+    CliError { status, message: error.to_string() }
 }
 
 /// One word for a status, in JSON.
@@ -166,14 +164,14 @@ fn word(status: u8) -> &'static str {
     }
 }
 
-/// Does `each` for every image, with a bar where a person watches several of them.
-/// All are tried; the first failure is the result.
+/// Calls `each` for every image, even after a failure, and returns the first failure. Shows a progress bar on a
+/// terminal if there are several images.
 fn for_each(
     images: &[PathBuf],
     json: bool,
     terminal: &Terminal,
-    each: &mut dyn FnMut(&PathBuf) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    each: &mut dyn FnMut(&PathBuf) -> Result<(), CliError>,
+) -> Result<(), CliError> {
     let bar = if images.len() > 1 {
         indicatif::ProgressBar::new(images.len() as u64)
     } else {
@@ -194,5 +192,5 @@ fn for_each(
         bar.inc(1);
     }
     bar.finish_and_clear();
-    first.map_or(Ok(()), |status| Err(Failure { status, message: String::new() }))
+    first.map_or(Ok(()), |status| Err(CliError { status, message: String::new() }))
 }

@@ -1,7 +1,6 @@
-//! The report as one page that needs nothing else: cover, result and changed bits
-//! side by side.
+//! The report as a self-contained HTML page: cover, result and changed bits side by side.
 
-use crate::service::stego::{Cover, Detection, Error, Limits, Output, Report, changed_bits};
+use crate::service::stego::{Cover, Detection, Error, ImageLimits, ImageReport, Output, changed_bits};
 
 const STYLE: &str = "\
 :root{color-scheme:light dark}body{font:15px/1.5 system-ui,sans-serif;margin:2rem auto;max-width:110rem;padding:0 1rem}\
@@ -10,8 +9,14 @@ img{width:100%;image-rendering:pixelated;border:1px solid #8886}figcaption{paddi
 table{border-collapse:collapse;margin:1rem 0}td,th{padding:.2rem .8rem;text-align:right;border-bottom:1px solid #8884}\
 th:first-child,td:first-child{text-align:left}";
 
-/// The page.
-pub(super) fn page(name: &str, image: &[u8], cover: &[u8], report: &Report, limits: &Limits) -> Result<String, Error> {
+/// Renders the report as HTML.
+pub(super) fn page(
+    name: &str,
+    image: &[u8],
+    cover: &[u8],
+    report: &ImageReport,
+    limits: &ImageLimits,
+) -> Result<String, Error> {
     let cover = Cover::read(cover, limits, true)?.write(Output::Fast)?;
     let result = if image.starts_with(b"\x89PNG") {
         image.to_vec()

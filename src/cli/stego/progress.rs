@@ -1,18 +1,18 @@
 //! Progress of a client: a bar on a terminal, else a line from time to time.
 
-use super::tally::Sent;
+use super::send_report::SentRequest;
 use crate::cli::terminal::Terminal;
 use flume::{Receiver, RecvTimeoutError};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::time::{Duration, Instant};
 
-/// Time between two lines where nobody watches a bar.
+/// Interval between progress lines if no bar is shown.
 const LINE_EVERY: Duration = Duration::from_secs(10);
 /// Time between two updates of the bar's clock.
 const TICK: Duration = Duration::from_secs(1);
 
 /// Shows how many requests have ended.
-pub(super) struct Progress<'t> {
+pub(super) struct SendProgress<'t> {
     terminal: &'t Terminal,
     bar: ProgressBar,
     total: u64,
@@ -20,8 +20,8 @@ pub(super) struct Progress<'t> {
     shown: Instant,
 }
 
-impl<'t> Progress<'t> {
-    /// Shows the beginning.
+impl<'t> SendProgress<'t> {
+    /// Starts the progress display.
     pub(super) fn new(total: u64, terminal: &'t Terminal) -> Self {
         let bar = ProgressBar::new(total);
         if let Ok(style) = ProgressStyle::with_template("{bar:40} {pos}/{len} {msg} {elapsed}") {
@@ -32,12 +32,12 @@ impl<'t> Progress<'t> {
             terminal.complain(&format!("sending {total} requests"));
         }
         let begun = Instant::now();
-        Progress { terminal, bar, total, begun, shown: begun }
+        SendProgress { terminal, bar, total, begun, shown: begun }
     }
 
     /// Waits for the next result, and returns `None` after the last one. The inner value is `None` if it is
     /// time to show the progress again.
-    pub(super) fn wait(&self, results: &Receiver<(u64, Sent)>) -> Option<Option<(u64, Sent)>> {
+    pub(super) fn wait(&self, results: &Receiver<(u64, SentRequest)>) -> Option<Option<(u64, SentRequest)>> {
         match results.recv_timeout(LINE_EVERY) {
             Ok(result) => Some(Some(result)),
             Err(RecvTimeoutError::Timeout) => Some(None),

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-/// Most requests under way at a time; the rate waits beyond that.
+/// Maximum number of requests in flight. Further requests wait.
 const UNDER_WAY_MAX: usize = 64;
 
 /// The times of a client's requests, as its file describes them.
@@ -10,7 +10,7 @@ const UNDER_WAY_MAX: usize = 64;
 pub(super) enum Schedule {
     /// Requests at a fixed rate, several at a time if answers are slow.
     Rate {
-        /// Requests in a second.
+        /// Requests per second.
         per_second: f64,
         /// Time after which no more requests are sent.
         duration: Duration,
@@ -19,7 +19,7 @@ pub(super) enum Schedule {
     },
     /// One request after another, with a random pause between them.
     OneByOne {
-        /// How many.
+        /// Number of requests.
         total: u64,
         /// Shortest pause.
         shortest: Duration,
@@ -55,8 +55,8 @@ impl Schedule {
         }
     }
 
-    /// Gives each request's number to a sender when its time has come. With `count`, it sends so many
-    /// requests; else it returns when the file's duration or number of requests is reached.
+    /// Passes each request number to a sender when the request is due. Returns after `count` requests if given,
+    /// otherwise after the configured duration or number of requests.
     pub(super) fn run(&self, count: Option<u64>, numbers: &flume::Sender<u64>) {
         let begun = Instant::now();
         let end = match self {

@@ -1,16 +1,16 @@
-//! A client: sends images at a rate, verifies what comes back, and counts.
+//! A client that sends images at a given rate, and verifies and counts the results.
 
 use super::config::ClientFile;
 use super::files;
-use super::progress::Progress;
+use super::progress::SendProgress;
 use super::schedule::Schedule;
-use super::tally::Tally;
-use crate::cli::Failure;
+use super::send_report::SendReport;
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::token::token;
 use crate::node::{StegoClient, TaskError};
 use crate::service::stego::Format;
-use crate::service::stego::service::Work;
+use crate::service::stego::service::TaskInput;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -18,15 +18,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 /// Folder with the images, if neither the command nor the file names one.
 const IMAGES: &str = "user-data/uploads";
 
-/// Send images to the servers, verify and keep what comes back
+/// Send images to the servers, then verify and save the results
 #[derive(clap::Args)]
 #[command(after_help = "\
-The file is that of existing clients: [client] name, server_addresses, image_dir; and one group of [requests]:
+The file has the format of existing clients: [client] name, server_addresses, image_dir; and one group of [requests]:
   rate_per_second, duration_seconds, request_processing_ms
       Requests are sent at this rate until the duration has passed. After each answer, the sender pauses for
       request_processing_ms; other senders continue, 64 at most.
   total_requests, min_delay_ms, max_delay_ms
-      So many requests, one after another, with a random pause between them.
+      A fixed number of requests, one after another, with a random pause between them.
 load_per_request is copied into the report. The images of image_dir are used in turn; the text is hidden in them.
 
 If a server fails, the client asks the others until there is a result. Requests that were sent before the end are
@@ -37,7 +37,7 @@ Examples:
   nodewright stego send -c client1.toml --report
   nodewright stego send -c client1.toml --image photo.jpg --text 'meet at dawn' --count 1 --out results")]
 pub(super) struct Args {
-    /// The client's file
+    /// Configuration file of the client
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
     /// An image, or a folder of images [default: image_dir of the file, else user-data/uploads]
@@ -46,13 +46,13 @@ pub(super) struct Args {
     /// File with the servers' token; needed for servers on other machines
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// What is hidden; else the client, the request and the image are named
+    /// Text to hide; default: the client name, request number and image name
     #[arg(long)]
     text: Option<String>,
-    /// Where results go, as <client>-<request>.png
+    /// Folder for the results, named <client>-<request>.png
     #[arg(long, value_name = "DIR", default_value = "user-data/outputs")]
     out: PathBuf,
-    /// How it lies in the image
+    /// Payload format
     #[arg(long, value_enum, default_value = "boxed")]
     format: SentFormat,
     /// Print a report at the end
@@ -61,40 +61,40 @@ pub(super) struct Args {
     /// Write the report here, in JSON
     #[arg(long, value_name = "FILE")]
     metrics_output: Option<PathBuf>,
-    /// Put behind the client's name, for several clients of one file
+    /// Number appended to the client name, so that several clients can share one configuration
     #[arg(long, value_name = "N")]
     client_id: Option<u64>,
-    /// Send so many requests, whatever the file says of duration or number
+    /// Number of requests; overrides the duration or number in the configuration
     #[arg(long, value_name = "N")]
     count: Option<u64>,
-    /// Give up on a request after so long [default: never]
-    #[arg(long, value_name = "SECONDS")]
-    give_up_after: Option<f64>,
+    /// Time limit for each request [default: none]
+    #[arg(long, value_name = "SECONDS", value_parser = |text: &str| crate::cli::values::duration(&format!("{text}s")))]
+    give_up_after: Option<Duration>,
 }
 
-/// What travels without a password.
+/// Payload formats that need no password.
 #[derive(Copy, Clone, PartialEq, Eq, clap::ValueEnum)]
 enum SentFormat {
-    /// As existing programs read it
+    /// Compatible with existing programs
     Raw,
     /// With a header and a tag
     Boxed,
 }
 
-/// A run, as its senders share it.
-struct Plan<'a> {
+/// Settings of a run, shared by all senders.
+struct SendPlan<'a> {
     args: &'a Args,
     name: String,
     servers: Vec<String>,
     schedule: Schedule,
     token: Option<String>,
     images: Vec<(String, Bytes)>,
-    /// Request ids follow this one: no two runs of a client share them.
+    /// First request id. Based on the start time, so that two runs of a client use different ids.
     base: u64,
     begun: Instant,
 }
 
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let file = ClientFile::load(&args.config)?;
     files::folder(&args.out)?;
     let name = match args.client_id {
@@ -107,11 +107,11 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
     }
     let folder = args.image.as_deref().or(file.client.image_dir.as_deref()).unwrap_or(Path::new(IMAGES));
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let plan = Plan {
+    let plan = SendPlan {
         args,
         name,
         servers: file.client.server_addresses.clone(),
-        schedule: file.requests.schedule().map_err(Failure::usage)?,
+        schedule: file.requests.schedule().map_err(CliError::usage)?,
         token: token(args.token_file.as_ref())?,
         images: images(folder)?,
         base: u64::try_from(since.as_micros()).unwrap_or(u64::MAX / 2),
@@ -128,26 +128,26 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
         terminal.line(&tally.summary());
     }
     match tally.first_failure() {
-        Some(why) => Err(Failure::failed(why)),
+        Some(why) => Err(CliError::failed(why)),
         None => Ok(()),
     }
 }
 
 /// Reads the images of a folder, or the one image.
-fn images(path: &Path) -> Result<Vec<(String, Bytes)>, Failure> {
+fn images(path: &Path) -> Result<Vec<(String, Bytes)>, CliError> {
     let paths = files::expand(&[path.to_path_buf()])?;
     paths.iter().map(|path| Ok((files::shown(path), Bytes::from(files::read(path)?)))).collect()
 }
 
-impl Plan<'_> {
+impl SendPlan<'_> {
     /// Sends all requests. A slow answer delays only its own sender.
-    fn run(&self, terminal: &Terminal) -> Tally {
+    fn run(&self, terminal: &Terminal) -> SendReport {
         let total = self.args.count.unwrap_or_else(|| self.schedule.total());
-        let mut progress = Progress::new(total, terminal);
+        let mut progress = SendProgress::new(total, terminal);
         let (numbers, taken) = flume::bounded(0);
         // Nothing is sent on this channel: it ends the senders' pauses when there are no more requests.
         let (more, ended) = flume::bounded(0);
-        let mut tally = Tally::default();
+        let mut tally = SendReport::default();
         std::thread::scope(|scope| {
             let (done, results) = flume::unbounded(); // as many as there are senders
             for sender in 0..self.schedule.senders(total) {
@@ -175,9 +175,9 @@ impl Plan<'_> {
         sender: usize,
         numbers: &flume::Receiver<u64>,
         ended: &flume::Receiver<()>,
-        done: &flume::Sender<(u64, super::tally::Sent)>,
+        done: &flume::Sender<(u64, super::send_report::SentRequest)>,
     ) {
-        let mut client = StegoClient::new(&self.name, &self.servers).starting_at(sender);
+        let mut client = StegoClient::new(&self.name, &self.servers).prefer_server(sender);
         if let Some(token) = &self.token {
             client = client.token(token);
         }
@@ -188,8 +188,8 @@ impl Plan<'_> {
             let (name, cover) = &self.images[number as usize % self.images.len()];
             let text = self.args.text.clone().unwrap_or_else(|| format!("{} {number} {name}", self.name));
             let format = if self.args.format == SentFormat::Raw { Format::Raw } else { Format::Boxed };
-            let work = Work { cover: Some(cover.clone()), payload: text.into(), is_text: true, format };
-            let until = self.args.give_up_after.map(|seconds| Instant::now() + Duration::from_secs_f64(seconds));
+            let work = TaskInput { cover: Some(cover.clone()), payload: text.into(), is_text: true, format };
+            let until = self.args.give_up_after.and_then(|time| Instant::now().checked_add(time));
             let result = client.embed(request, work, until).and_then(|embedded| self.keep(number, embedded));
             if done.send((number, result)).is_err() {
                 return;
@@ -198,7 +198,7 @@ impl Plan<'_> {
         }
     }
 
-    fn keep(&self, number: u64, embedded: crate::node::TaskImage) -> super::tally::Sent {
+    fn keep(&self, number: u64, embedded: crate::node::TaskImage) -> super::send_report::SentRequest {
         let place = self.args.out.join(super::serve::file_name(&self.name, number));
         match files::write(&place, &embedded.image) {
             Ok(()) => Ok(embedded),

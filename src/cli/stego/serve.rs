@@ -2,36 +2,34 @@
 
 use super::config::{ServerFile, seconds};
 use super::files;
-use crate::cli::Failure;
-use crate::cli::serving::{Up, serve};
+use crate::cli::CliError;
+use crate::cli::serving::{ReadyMessage, serve};
 use crate::cli::terminal::Terminal;
-use crate::cli::token::token;
 use crate::id::NodeId;
-use crate::node::{LeaderElection, Node};
-use crate::protocol::client_access::ClientAccess;
-use crate::protocol::election::By;
-use crate::service::stego::service::{Config, TaskDone};
+use crate::node::{LeaderElection, Node, Steganography};
+use crate::protocol::election::RankBy;
+use crate::service::stego::service::TaskDone;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
 /// Run one server of the service
 #[derive(clap::Args)]
 #[command(after_help = "\
-The file is that of existing servers: [server] id, address, cover_image; [peers] peers; [election]
+The file has the format of existing servers: [server] id, address, cover_image; [peers] peers; [election]
 heartbeat_interval_secs, election_timeout_secs, failure_timeout_secs, monitor_interval_secs; [encryption]
-thread_pool_size, max_queue_size. The server links with the others and answers clients at the one address, in this
-program's own dialect and in the JSON of existing clients. The history is kept in a directory, and a majority of
-the servers named has to be up.
+thread_pool_size, max_queue_size. Other servers and clients connect to the same address. Clients can use this program's
+own protocol or the JSON protocol of existing clients. The task history is stored in a directory. A majority of the
+configured servers must be up.
 
 Examples:
   nodewright stego serve -c server1.toml
   nodewright stego serve -c server1.toml --secret-file cluster.secret --token-file client.token
       For several machines: clients send the token in client.token, 16 or more characters")]
 pub(super) struct Args {
-    /// The server's file
+    /// Configuration file of the server
     #[arg(short, long, value_name = "FILE")]
     config: PathBuf,
-    /// Where it keeps the history [default: stego-data/server<ID>]
+    /// Directory for the task history [default: stego-data/server<ID>]
     #[arg(long)]
     dir: Option<PathBuf>,
     /// Keep a copy of each result here
@@ -43,50 +41,47 @@ pub(super) struct Args {
     /// File with the token that clients on other machines must send; without it they are rejected
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
-    /// Ends with its standard input, and with the process that started it
+    /// Exit when standard input closes or the parent process exits
     #[arg(long, hide = true)]
     supervised: bool,
 }
 
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let file = ServerFile::load(&args.config)?;
     let address = file.server.address.clone();
     serve(&mut node(args, &file)?, args.supervised, args.json, terminal, |_| {
         let line = format!("answers at {address}");
-        Up { facts: json!({ "address": address }), line }
+        ReadyMessage { facts: json!({ "address": address }), line }
     })
 }
 
-fn node(args: &Args, file: &ServerFile) -> Result<Node, Failure> {
+fn node(args: &Args, file: &ServerFile) -> Result<Node, CliError> {
     let (server, election) = (&file.server, &file.election);
-    let cover = server.cover_image.as_ref().map(|path| files::read(path)).transpose()?;
-    let config = Config {
-        address: server.address.clone(),
-        workers: file.encryption.thread_pool_size,
-        queue_max: file.encryption.max_queue_size,
-        publish_every: seconds(election.heartbeat_interval_secs),
-        look_every: seconds(election.monitor_interval_secs),
-        unheard_after: seconds(election.failure_timeout_secs.max(2.0 * election.heartbeat_interval_secs)),
-        cover: cover.map(Into::into),
-        publish_results: args.save_dir.is_some(),
-        access: match token(args.token_file.as_ref())? {
-            Some(token) => ClientAccess::with_token(token),
-            None => ClientAccess::default(),
-        },
-        ..Config::default()
-    };
     let name = format!("server{}", server.id);
     let dir = args.dir.clone().unwrap_or_else(|| Path::new("stego-data").join(&name));
+    let settings = Steganography {
+        dir,
+        address: Some(server.address.clone()),
+        workers: file.encryption.thread_pool_size as usize,
+        max_queued: file.encryption.max_queue_size as usize,
+        report_every: seconds(election.heartbeat_interval_secs),
+        check_every: seconds(election.monitor_interval_secs),
+        report_timeout: seconds(election.failure_timeout_secs.max(2.0 * election.heartbeat_interval_secs)),
+        cover_file: server.cover_image.clone(),
+        token_file: args.token_file.clone(),
+        publish_results: args.save_dir.is_some(),
+        ..Steganography::default()
+    };
     let mut node = Node::new(&name, 0, file.peers.peers.len().max(1));
     node.id(NodeId(server.id.into()))
         .listen(&server.address)
         .has_peers(file.peers.peers.iter().map(|peer| &peer.address))
         .has_failure_detector(seconds(election.failure_timeout_secs), seconds(election.heartbeat_interval_secs))
-        .has_election(LeaderElection::from(By::Load).timeout(seconds(election.election_timeout_secs)))
-        .has_steganography(dir, config);
+        .has_election(LeaderElection::from(RankBy::Load).timeout(seconds(election.election_timeout_secs)))
+        .has_steganography(settings);
     if let Some(path) = &args.secret_file {
         node.secret_file(path);
     }
@@ -102,7 +97,7 @@ fn node(args: &Args, file: &ServerFile) -> Result<Node, Failure> {
     Ok(node)
 }
 
-/// A file's name for a client's result; a client's name is a stranger's text.
+/// Returns the file name for a result. Sanitizes the client name, which is untrusted input.
 pub(super) fn file_name(client: &str, request: u64) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() || c == '-' || c == '_' { c } else { '_' };
     format!("{}-{request}.png", client.chars().map(plain).take(64).collect::<String>())

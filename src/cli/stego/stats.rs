@@ -1,7 +1,7 @@
-//! How servers do, each by its own word.
+//! `nodewright stego stats`: shows the statistics that each server reports.
 
 use super::config::ClientFile;
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::token::token;
 use crate::node::StegoClient;
@@ -17,21 +17,21 @@ Examples:
   nodewright stego stats --at 127.0.0.1:8001,127.0.0.1:8002,127.0.0.1:8003
   nodewright stego stats --config client1.toml --json")]
 pub(super) struct Args {
-    /// The servers
+    /// Addresses of the servers
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', required_unless_present = "config")]
     at: Vec<String>,
-    /// A client's file that names them
+    /// Read the server addresses from this client configuration
     #[arg(short, long, value_name = "FILE", conflicts_with = "at")]
     config: Option<PathBuf>,
     /// File with the servers' token; needed for servers on other machines
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
 
-pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let servers = match &args.config {
         Some(path) => ClientFile::load(path)?.client.server_addresses,
         None => args.at.clone(),
@@ -65,5 +65,5 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
             }
         }
     }
-    if silent.is_empty() { Ok(()) } else { Err(Failure::failed(format!("no answer from {}", silent.join(", ")))) }
+    if silent.is_empty() { Ok(()) } else { Err(CliError::failed(format!("no answer from {}", silent.join(", ")))) }
 }

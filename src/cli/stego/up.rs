@@ -1,6 +1,6 @@
 //! A cluster of servers as processes on this machine.
 
-use crate::cli::Failure;
+use crate::cli::CliError;
 use crate::cli::process::signal;
 use crate::cli::terminal::Terminal;
 use crate::node::StegoClient;
@@ -17,75 +17,75 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// How long the servers have to start and elect a leader.
-const START_WITHIN: Duration = Duration::from_secs(60);
-/// How long a server that was asked to end may take.
-const STOP_WITHIN: Duration = Duration::from_secs(20);
-/// Between two looks at what cannot be waited for.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for a server to stop before it is killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Polling interval.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Run a cluster of servers on this machine, from nothing
+/// Set up and run a cluster of servers on this machine
 #[derive(clap::Args)]
 #[command(after_help = "\
 Writes server1.toml and so on, a cluster secret and client.toml into DIR, and starts a process for each server.
-Detectors and elections are set for one machine: a fallen leader is replaced within about a second. Started again on
-the same directory the cluster goes on with its history.
+The timeouts suit one machine: a failed leader is replaced within about a second. A cluster that is restarted on the
+same directory keeps its task history.
 
 Examples:
   nodewright stego up --servers 3 --dir cluster
   nodewright stego send --config cluster/client.toml --image photo.jpg --report")]
 pub struct Args {
-    /// How many servers
+    /// Number of servers
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=15))]
     servers: u16,
-    /// Where they keep everything
+    /// Directory for the configuration, data and logs of all servers
     #[arg(long, default_value = "stego-cluster")]
     dir: PathBuf,
-    /// The first port; without it the system chooses
+    /// First port to use; default: the system chooses free ports
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: Option<u16>,
-    /// Threads of each server
+    /// Worker threads per server
     #[arg(long, default_value_t = 4)]
     workers: u32,
-    /// Notice falls as slowly as existing servers' files have it: after 3 s
+    /// Detect failures after 3 s, as in the configuration files of existing servers
     #[arg(long)]
     as_in_files: bool,
-    /// Start servers that die again
+    /// Restart servers that exit
     #[arg(long)]
     restart: bool,
-    /// One JSON object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
 
-/// How quick the servers are to notice; in seconds.
+/// Heartbeat interval and timeouts of the servers, in seconds.
 #[derive(Copy, Clone)]
-pub struct Pace {
+pub struct PollInterval {
     heartbeat: f64,
     failure: f64,
     election: f64,
 }
 
-impl Pace {
-    /// For one machine.
-    pub const QUICK: Pace = Pace { heartbeat: 0.1, failure: 0.5, election: 0.4 };
-    /// That of existing servers' files.
-    pub const AS_IN_FILES: Pace = Pace { heartbeat: 1.0, failure: 3.0, election: 2.0 };
+impl PollInterval {
+    /// Fast timing for a cluster on one machine.
+    pub const QUICK: PollInterval = PollInterval { heartbeat: 0.1, failure: 0.5, election: 0.4 };
+    /// Timing from the configuration files of existing servers.
+    pub const AS_IN_FILES: PollInterval = PollInterval { heartbeat: 1.0, failure: 3.0, election: 2.0 };
 }
 
-struct Member {
+struct StegoProcess {
     address: SocketAddr,
-    /// Keeps the port: bound and not listened on, also while the server is down.
+    /// A bound socket that does not listen. It reserves the port, even while the server is down.
     _port: Socket,
     process: Option<(Child, ChildStdin)>,
 }
 
 /// Processes of a cluster; killed when dropped.
-pub struct Cluster {
-    members: Vec<Member>,
+pub struct StegoCluster {
+    members: Vec<StegoProcess>,
     dir: PathBuf,
 }
 
-/// A port that only who asks for exactly this one gets.
+/// Reserves a port. Only a process that binds exactly this port can use it.
 fn keep(port: u16) -> io::Result<(Socket, SocketAddr)> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
@@ -94,28 +94,34 @@ fn keep(port: u16) -> io::Result<(Socket, SocketAddr)> {
     Ok((socket, address))
 }
 
-impl Cluster {
-    /// Makes or opens a cluster's directory; starts nothing.
-    pub fn open(dir: &Path, servers: u16, base_port: Option<u16>, workers: u32, pace: Pace) -> Result<Self, Failure> {
-        std::fs::create_dir_all(dir).map_err(|error| Failure::usage(format!("{}: {error}", dir.display())))?;
+impl StegoCluster {
+    /// Creates or opens a cluster directory. Does not start the servers.
+    pub fn open(
+        dir: &Path,
+        servers: u16,
+        base_port: Option<u16>,
+        workers: u32,
+        pace: PollInterval,
+    ) -> Result<Self, CliError> {
+        std::fs::create_dir_all(dir).map_err(|error| CliError::usage(format!("{}: {error}", dir.display())))?;
         let secret = dir.join("cluster.secret");
         if !secret.exists() {
-            ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(Failure::failed)?;
+            ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
         }
         let mut members = Vec::new();
         for number in 0..servers {
             let base = base_port.map_or(0, |base| base + number);
-            let refused = |error: io::Error| Failure::failed(format!("port {base} of server{}: {error}", number + 1));
+            let refused = |error: io::Error| CliError::failed(format!("port {base} of server{}: {error}", number + 1));
             let (port, address) = keep(base).map_err(refused)?;
-            members.push(Member { address, _port: port, process: None });
+            members.push(StegoProcess { address, _port: port, process: None });
         }
-        let cluster = Cluster { members, dir: dir.to_path_buf() };
-        cluster.write_files(workers, pace).map_err(|error| Failure::failed(format!("{}: {error}", dir.display())))?;
+        let cluster = StegoCluster { members, dir: dir.to_path_buf() };
+        cluster.write_files(workers, pace).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
         Ok(cluster)
     }
 
-    fn write_files(&self, workers: u32, pace: Pace) -> io::Result<()> {
-        let Pace { heartbeat, failure, election } = pace;
+    fn write_files(&self, workers: u32, pace: PollInterval) -> io::Result<()> {
+        let PollInterval { heartbeat, failure, election } = pace;
         for (number, member) in self.members.iter().enumerate() {
             let others = self.members.iter().enumerate().filter(|(other, _)| *other != number);
             let peers: Vec<String> = others
@@ -148,7 +154,7 @@ impl Cluster {
         self.members.len()
     }
 
-    /// Where all servers answer.
+    /// Returns the addresses of all servers.
     pub fn addresses(&self) -> Vec<String> {
         self.members.iter().map(|member| member.address.to_string()).collect()
     }
@@ -192,21 +198,21 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until all servers that run know one leader, and that it is up.
-    pub fn ready(&self) -> Result<usize, Failure> {
-        let until = Instant::now() + START_WITHIN;
+    /// Waits until all running servers agree on a running leader, and returns its index.
+    pub fn ready(&self) -> Result<usize, CliError> {
+        let until = Instant::now() + START_TIMEOUT;
         loop {
             if let Some(leader) = self.leader() {
                 return Ok(leader);
             }
             if Instant::now() > until {
-                return Err(Failure::failed(format!("no leader is known to all within {START_WITHIN:?}")));
+                return Err(CliError::failed(format!("no leader is known to all within {START_TIMEOUT:?}")));
             }
             std::thread::sleep(LOOK);
         }
     }
 
-    /// Who leads, if all that run say the same of one that runs.
+    /// Returns the index of the leader, if all running servers agree on a running leader.
     pub fn leader(&self) -> Option<usize> {
         let running = self.members.iter().filter(|member| member.process.is_some());
         let addresses: Vec<String> = running.map(|member| member.address.to_string()).collect();
@@ -226,7 +232,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Servers that ended by themselves since the last look.
+    /// Returns the servers that exited on their own since the last call, with their exit status.
     fn ended(&mut self) -> Vec<(usize, String)> {
         let mut ended = Vec::new();
         for (number, member) in self.members.iter_mut().enumerate() {
@@ -240,15 +246,15 @@ impl Cluster {
         ended
     }
 
-    /// Asks all to end, and waits.
+    /// Stops all servers and waits until they have exited.
     fn stop(&mut self) {
         let mut children: Vec<Child> =
             self.members.iter_mut().filter_map(|member| member.process.take()).map(|(child, _stdin)| child).collect();
         for child in &children {
-            // One that is paused cannot hear that its input has ended.
+            // A paused process would not notice that its input has closed.
             let _ = signal(child, Signal::CONT);
         }
-        let until = Instant::now() + STOP_WITHIN;
+        let until = Instant::now() + STOP_TIMEOUT;
         while children.iter_mut().any(|child| matches!(child.try_wait(), Ok(None))) && Instant::now() < until {
             std::thread::sleep(LOOK);
         }
@@ -259,7 +265,7 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for StegoCluster {
     fn drop(&mut self) {
         for number in 0..self.members.len() {
             if let Err(error) = self.kill(number) {
@@ -269,14 +275,14 @@ impl Drop for Cluster {
     }
 }
 
-pub fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let (interrupt, interrupted) = flume::bounded(1);
     let handled = ctrlc::set_handler(move || {
         let _ = interrupt.try_send(()); // once is enough
     });
-    handled.map_err(Failure::failed)?;
-    let pace = if args.as_in_files { Pace::AS_IN_FILES } else { Pace::QUICK };
-    let mut cluster = Cluster::open(&args.dir, args.servers, args.base_port, args.workers, pace)?;
+    handled.map_err(CliError::failed)?;
+    let pace = if args.as_in_files { PollInterval::AS_IN_FILES } else { PollInterval::QUICK };
+    let mut cluster = StegoCluster::open(&args.dir, args.servers, args.base_port, args.workers, pace)?;
     let say = |event: &str, number: usize, address: &str, pid: Option<u32>, words: &str| {
         let name = format!("server{}", number + 1);
         if args.json {
@@ -287,7 +293,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
     };
     let addresses = cluster.addresses();
     for (number, address) in addresses.iter().enumerate() {
-        cluster.start(number).map_err(Failure::failed)?;
+        cluster.start(number).map_err(CliError::failed)?;
         say("up", number, address, cluster.pid(number), &format!("answers at {address}"));
     }
     let leader = cluster.ready()?;
@@ -307,7 +313,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
         for (number, status) in cluster.ended() {
             say("ended", number, &addresses[number], None, &format!("ended by itself: {status}"));
             if args.restart {
-                cluster.start(number).map_err(Failure::failed)?;
+                cluster.start(number).map_err(CliError::failed)?;
                 say("up", number, &addresses[number], cluster.pid(number), "is up again");
             }
         }

@@ -1,9 +1,8 @@
-//! Processes that this one runs: nodes of a cluster on this machine.
+//! Supervision of child processes: the nodes of a cluster on this machine.
 //!
-//! None of them outlives this process: each ends with its standard input, and is killed
-//! by the system when the thread that started it dies, so that `kill -9` leaves nothing
-//! behind either. A process that is stopped (SIGSTOP) is there all the same: only one
-//! that has ended is started again.
+//! No child outlives this process, even after `kill -9`. A child exits when its standard input closes, and the kernel
+//! kills it when the thread that started it dies. A child is restarted only after it has exited, not while it is
+//! paused (SIGSTOP).
 
 mod respawn;
 
@@ -20,13 +19,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-/// How long processes that were asked to end may take.
-const STOP_WITHIN: Duration = Duration::from_secs(20);
-/// Between two looks at what cannot be waited for.
+/// Time limit for processes to stop before they are killed.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Polling interval.
 pub const LOOK: Duration = Duration::from_millis(20);
 
-/// A port that only who asks for exactly this one gets: bound and not listened on, also
-/// while the process that listens there is down. 0 lets the system choose.
+/// Reserves a port by binding it without listening. Only a process that binds exactly this port can use it. The
+/// reservation remains while that process is down. Port 0 lets the system choose.
 pub fn keep(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
@@ -35,17 +34,16 @@ pub fn keep(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     Ok((socket, address))
 }
 
-/// A process that ends with this one; killed when dropped.
+/// A child process that exits with its parent, and is killed on drop.
 pub struct Supervised {
     child: Child,
-    /// Its end asks the process to end.
+    /// Closing this pipe asks the child to exit.
     stdin: Option<ChildStdin>,
     log: PathBuf,
 }
 
 impl Supervised {
-    /// Starts `command`, whose log goes to a file. From a thread that lives as long as
-    /// the process should.
+    /// Starts `command` and appends its standard error to `log`. The calling thread must run as long as the child.
     pub fn start(command: &mut Command, log: &Path) -> io::Result<(Self, ChildStdout)> {
         let stderr = OpenOptions::new().create(true).append(true).open(log)?;
         let mut child = command
@@ -61,7 +59,7 @@ impl Supervised {
         Ok((Supervised { child, stdin: Some(stdin), log: log.to_path_buf() }, stdout))
     }
 
-    /// The same, and waits until it says its first line.
+    /// Like `start`, but waits for the child's first line of output.
     pub fn start_up(command: &mut Command, log: &Path, name: &str) -> io::Result<Self> {
         let (mut started, stdout) = Supervised::start(command, log)?;
         let mut line = String::new();
@@ -73,7 +71,7 @@ impl Supervised {
         Ok(started)
     }
 
-    /// Why it ended before it was up, in the words of its log.
+    /// Builds the error message for a failed start, with the last lines of the child's log.
     pub fn did_not_start(&self, name: &str, status: ExitStatus) -> String {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         let tail: Vec<_> = log.lines().rev().take(5).collect();
@@ -84,7 +82,7 @@ impl Supervised {
         self.child.id()
     }
 
-    /// How it ended, if it has.
+    /// Returns the exit status, or `None` if the child is still running.
     pub fn ended(&mut self) -> io::Result<Option<ExitStatus>> {
         self.child.try_wait()
     }
@@ -103,14 +101,14 @@ impl Drop for Supervised {
     }
 }
 
-/// Asks all to end, waits, and kills those that do not.
+/// Asks all processes to exit, and kills any that still run after the time limit.
 pub fn stop(mut all: Vec<Supervised>) {
     for process in &mut all {
-        // One that is paused cannot hear that its input has ended.
+        // A paused process would not notice that its input has closed.
         let _ = signal(&process.child, Signal::CONT);
         process.stdin = None;
     }
-    let until = Instant::now() + STOP_WITHIN;
+    let until = Instant::now() + STOP_TIMEOUT;
     while all.iter_mut().any(|process| matches!(process.ended(), Ok(None))) && Instant::now() < until {
         std::thread::sleep(LOOK);
     }

@@ -1,19 +1,19 @@
-//! When a process that died is started again.
+//! Restart delays and limits for child processes.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// The wait after the first death; it doubles with each further one of late.
+/// Delay after the first exit. The delay doubles with each further recent exit.
 const FIRST: Duration = Duration::from_millis(100);
 /// The longest wait.
 const LONGEST: Duration = Duration::from_secs(10);
-/// Deaths before that are forgotten.
+/// Exits older than this are forgotten.
 const SPAN: Duration = Duration::from_secs(120);
 
-/// The deaths of one process of late.
+/// Recent exits of one process.
 #[derive(Clone, Debug)]
 pub struct Respawn {
-    /// After so many within two minutes it is given up.
+    /// Maximum number of restarts within two minutes.
     limit: usize,
     deaths: VecDeque<Instant>,
 }
@@ -23,8 +23,7 @@ impl Respawn {
         Respawn { limit, deaths: VecDeque::new() }
     }
 
-    /// It died: after which wait it is to be started again, or `None` where it is given
-    /// up.
+    /// Records an exit. Returns the delay before the restart, or `None` if the limit is exceeded.
     pub fn died(&mut self, now: Instant) -> Option<Duration> {
         while self.deaths.front().is_some_and(|at| now.saturating_duration_since(*at) > SPAN) {
             self.deaths.pop_front();

@@ -1,99 +1,100 @@
-//! Histories in memory: eight bytes an event, lives by number.
+//! Histories in memory. Incarnations are referenced by index, so that an event takes only eight bytes.
 
-use crate::cli::records::{self, Delivered, Record, Sample, Standing, Tail};
-use crate::id::{Life, NodeId};
+use crate::cli::records::{self, DeliveryRecord, HistoryEnd, HistoryRecord, PeerState, ProcessSample};
+use crate::id::{Incarnation, NodeId};
 use crate::protocol::delivery::Delivery;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-/// A life's number among those of a run.
-pub type LifeNumber = u16;
+/// Index of an incarnation within a run.
+pub type LifelineNumber = u16;
 
-/// A message: its origin, and which of its broadcasts it is.
-pub type Message = (LifeNumber, u32);
+/// A message, identified by its origin and sequence number.
+pub type RecordedMessage = (LifelineNumber, u32);
 
-/// One event of a life.
+/// One event of an incarnation.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub enum Event {
-    /// It broadcast its nth payload.
+pub enum HistoryEvent {
+    /// The incarnation broadcast its nth payload.
     Broadcast(u32),
     /// That broadcast was refused.
     Refused(u32),
-    /// It delivered a message.
-    Delivered(LifeNumber, u32),
+    /// The incarnation delivered a message.
+    Delivered(LifelineNumber, u32),
 }
 
-/// What one life left behind.
+/// Recorded history of one incarnation.
 #[derive(Debug)]
-pub struct History {
-    /// The life.
-    pub life: Life,
-    /// Its node's name; empty if the life is known from others only.
+pub struct NodeHistory {
+    /// The incarnation that this history belongs to.
+    pub incarnation: Incarnation,
+    /// The node's name; empty if the incarnation appears only in other histories.
     pub name: String,
-    /// Whether it left records of its own.
+    /// Whether the incarnation wrote its own records.
     pub declared: bool,
-    /// Whether it stopped as it was asked to.
+    /// Whether the incarnation stopped on request.
     pub ended_well: bool,
-    /// What happened, in its order.
-    pub events: Vec<Event>,
-    /// Costs, about once a second.
-    pub samples: Vec<Sample>,
-    /// How often it suspected a peer.
+    /// Events in local order.
+    pub events: Vec<HistoryEvent>,
+    /// Resource usage, sampled about once per second.
+    pub samples: Vec<ProcessSample>,
+    /// Number of times the incarnation suspected a peer.
     pub suspected: u64,
-    /// How often it took a suspicion back.
+    /// Number of suspicions that were withdrawn.
     pub restored: u64,
 }
 
 /// All histories of a run.
 #[derive(Debug, Default)]
 pub struct Histories {
-    lives: Vec<History>,
-    numbers: BTreeMap<Life, LifeNumber>,
+    incarnations: Vec<NodeHistory>,
+    numbers: BTreeMap<Incarnation, LifelineNumber>,
     deliveries: BTreeSet<Delivery>,
-    /// Configured voters, as the lives say.
+    /// Number of configured voters, according to the records.
     pub voters: usize,
-    /// What no whole history may contain: wrong payloads, damage.
+    /// Defects found in the records, such as wrong payloads or corruption.
     pub defects: Vec<String>,
 }
 
 impl Histories {
-    /// All lives, by number.
-    pub fn lives(&self) -> &[History] {
-        &self.lives
+    /// Returns all incarnations, ordered by index.
+    pub fn incarnations(&self) -> &[NodeHistory] {
+        &self.incarnations
     }
 
-    /// The delivery under judgement, if the lives agree on it.
+    /// Returns the delivery guarantee to check. Fails unless all incarnations used the same one.
     pub fn delivery(&self) -> Result<Delivery, String> {
         match self.deliveries.len() {
             1 => self.deliveries.first().copied().ok_or_else(String::new),
             0 => Err("there are no records".to_string()),
-            _ => Err(format!("the lives broadcast by different deliveries: {:?}", self.deliveries)),
+            _ => Err(format!("the incarnations used different delivery guarantees: {:?}", self.deliveries)),
         }
     }
 
-    /// Lives of `node` that anyone knows of.
-    pub fn lives_of(&self, node: NodeId) -> impl Iterator<Item = &History> {
-        self.lives.iter().filter(move |history| history.life.node == node)
+    /// Returns all known incarnations of `node`.
+    pub fn incarnations_of(&self, node: NodeId) -> impl Iterator<Item = &NodeHistory> {
+        self.incarnations.iter().filter(move |history| history.incarnation.node == node)
     }
 
-    /// What that life cost.
+    /// Returns the resource usage samples of an incarnation.
     #[cfg(feature = "lab")]
-    pub fn samples(&self, name: &str, incarnation: u64) -> &[Sample] {
-        let life = |history: &&History| history.name == name && history.life.incarnation.0 == incarnation;
-        self.lives.iter().find(life).map_or(&[], |history| &history.samples)
+    pub fn samples(&self, name: &str, incarnation_number: u64) -> &[ProcessSample] {
+        let incarnation =
+            |history: &&NodeHistory| history.name == name && history.incarnation.number.0 == incarnation_number;
+        self.incarnations.iter().find(incarnation).map_or(&[], |history| &history.samples)
     }
 
     /// Begins the history that `header` opens.
-    pub fn open(&mut self, header: &Record) -> Result<LifeNumber, String> {
-        let Record::Life { life, name, delivery, .. } = header else {
-            return Err("the records do not begin with whose they are".to_string());
+    pub fn open(&mut self, header: &HistoryRecord) -> Result<LifelineNumber, String> {
+        let HistoryRecord::Incarnation { incarnation, name, delivery, .. } = header else {
+            return Err("the records do not begin with a header".to_string());
         };
-        let number = self.number(*life)?;
-        let history = &mut self.lives[usize::from(number)];
+        let number = self.number(*incarnation)?;
+        let history = &mut self.incarnations[usize::from(number)];
         if history.declared {
-            return Err(format!("{name} {life} left two histories"));
+            return Err(format!("{name} {incarnation} left two histories"));
         }
         history.name.clone_from(name);
         history.declared = true;
@@ -101,64 +102,69 @@ impl Histories {
         Ok(number)
     }
 
-    /// Appends `record` to the history of the life `number`.
-    pub fn add(&mut self, number: LifeNumber, record: &Record) -> Result<(), String> {
+    /// Appends `record` to the history with the index `number`.
+    pub fn add(&mut self, number: LifelineNumber, record: &HistoryRecord) -> Result<(), String> {
         let event = match record {
-            Record::Broadcast { n } => Some(Event::Broadcast(narrow(*n)?)),
-            Record::Refused { n } => Some(Event::Refused(narrow(*n)?)),
-            Record::Delivered(delivered) => self.delivered(number, delivered)?,
-            Record::Peer { life, .. } => {
-                self.number(*life)?;
+            HistoryRecord::Broadcast { n } => Some(HistoryEvent::Broadcast(narrow(*n)?)),
+            HistoryRecord::Refused { n } => Some(HistoryEvent::Refused(narrow(*n)?)),
+            HistoryRecord::Delivered(delivered) => self.delivered(number, delivered)?,
+            HistoryRecord::Peer { incarnation, .. } => {
+                self.number(*incarnation)?;
                 None
             }
-            Record::Life { .. } => return Err("a second header".to_string()),
-            Record::Voters(voters) => {
+            HistoryRecord::Incarnation { .. } => return Err("a second header".to_string()),
+            HistoryRecord::Voters(voters) => {
                 self.voters = self.voters.max(*voters as usize);
                 None
             }
-            Record::Sample(_) | Record::End => None,
+            HistoryRecord::Sample(_) | HistoryRecord::End => None,
         };
-        let history = &mut self.lives[usize::from(number)];
+        let history = &mut self.incarnations[usize::from(number)];
         history.events.extend(event);
         match record {
-            Record::Sample(sample) => history.samples.push(*sample),
-            Record::End => history.ended_well = true,
-            Record::Peer { standing: Standing::Suspected, .. } => history.suspected += 1,
-            Record::Peer { standing: Standing::Restored, .. } => history.restored += 1,
+            HistoryRecord::Sample(sample) => history.samples.push(*sample),
+            HistoryRecord::End => history.ended_well = true,
+            HistoryRecord::Peer { standing: PeerState::Suspected, .. } => history.suspected += 1,
+            HistoryRecord::Peer { standing: PeerState::Restored, .. } => history.restored += 1,
             _ => {}
         }
         Ok(())
     }
 
-    fn delivered(&mut self, number: LifeNumber, delivered: &Delivered) -> Result<Option<Event>, String> {
+    fn delivered(
+        &mut self,
+        number: LifelineNumber,
+        delivered: &DeliveryRecord,
+    ) -> Result<Option<HistoryEvent>, String> {
         let at = (delivered.batch, delivered.index);
         match delivered.payload {
-            // Written by one life and, when that one ended in the meantime,
-            // broadcast by the next: it is the earlier life's message still.
+            // If the node restarts after creating a payload, the next incarnation broadcasts it.
+            // The message still counts for the earlier incarnation.
             Some((origin, n)) if origin.node == delivered.origin.node && origin <= delivered.origin => {
-                Ok(Some(Event::Delivered(self.number(origin)?, narrow(n)?)))
+                Ok(Some(HistoryEvent::Delivered(self.number(origin)?, narrow(n)?)))
             }
             Some((origin, n)) => {
-                let name = &self.lives[usize::from(number)].name;
+                let name = &self.incarnations[usize::from(number)].name;
                 self.defects.push(format!("{name} delivered payload {n} of {origin} as one of {}", delivered.origin));
                 Ok(None)
             }
             None => {
-                let name = &self.lives[usize::from(number)].name;
+                let name = &self.incarnations[usize::from(number)].name;
                 self.defects.push(format!("{name} delivered a damaged payload from {} at {at:?}", delivered.origin));
                 Ok(None)
             }
         }
     }
 
-    fn number(&mut self, life: Life) -> Result<LifeNumber, String> {
-        if let Some(number) = self.numbers.get(&life) {
+    fn number(&mut self, incarnation: Incarnation) -> Result<LifelineNumber, String> {
+        if let Some(number) = self.numbers.get(&incarnation) {
             return Ok(*number);
         }
-        let number = LifeNumber::try_from(self.lives.len()).map_err(|_| "more lives than a verdict can number")?;
-        self.numbers.insert(life, number);
-        self.lives.push(History {
-            life,
+        let number =
+            LifelineNumber::try_from(self.incarnations.len()).map_err(|_| "too many incarnations for a verdict")?;
+        self.numbers.insert(incarnation, number);
+        self.incarnations.push(NodeHistory {
+            incarnation,
             name: String::new(),
             declared: false,
             ended_well: false,
@@ -172,10 +178,10 @@ impl Histories {
 }
 
 fn narrow(n: u64) -> Result<u32, String> {
-    u32::try_from(n).map_err(|_| format!("payload number {n} is beyond what a run can reach"))
+    u32::try_from(n).map_err(|_| format!("payload number {n} is too large"))
 }
 
-/// Reads every file of records in `dir`. What cannot be read becomes a defect.
+/// Reads all record files in `dir`. An unreadable file is added to the defects.
 ///
 /// # Errors
 /// When the directory cannot be listed.
@@ -205,7 +211,7 @@ pub fn load(dir: &Path) -> Result<Histories, String> {
             match (wrong, tail) {
                 (Some(wrong), _) => Err(wrong),
                 (None, Err(error)) => Err(error.to_string()),
-                (None, Ok(Tail::Whole | Tail::Torn)) => Ok(()),
+                (None, Ok(HistoryEnd::Whole | HistoryEnd::Torn)) => Ok(()),
             }
         });
         if let Err(wrong) = read {

@@ -1,6 +1,6 @@
-//! The judgement: pure, from histories to a verdict.
+//! Computes a verdict from histories, without side effects.
 
-use super::history::{Event, Histories, History, LifeNumber, Message};
+use super::history::{Histories, HistoryEvent, LifelineNumber, NodeHistory, RecordedMessage};
 use super::order::out_of_order;
 use crate::protocol::delivery::{Delivery, Guarantee};
 use serde::Serialize;
@@ -12,70 +12,71 @@ pub struct Verdict {
     pub verdict: &'static str,
     /// Nodes that left records.
     pub nodes: usize,
-    /// Broadcasts that were not refused, by all lives.
+    /// Accepted broadcasts of all incarnations.
     pub broadcasts: u64,
-    /// Deliveries by all lives.
+    /// Deliveries of all incarnations.
     pub deliveries: u64,
-    /// See the module.
+    /// Required messages that a node never delivered, although it was up for the whole run.
     pub lost: u64,
-    /// See the module.
+    /// Repeated deliveries of a message by the same incarnation.
     pub duplicated: u64,
-    /// See the module.
+    /// Deliveries that violate the guaranteed order.
     pub out_of_order: u64,
-    /// Suspicions, over all lives.
+    /// Suspicions of all incarnations.
     pub suspected: u64,
-    /// Suspicions taken back.
+    /// Suspicions that were withdrawn.
     pub restored: u64,
-    /// The greatest resident memory of any life.
+    /// Highest resident memory of any incarnation.
     pub rss_bytes_max: u64,
 }
 
 impl Verdict {
-    /// Whether all is well.
+    /// Returns whether the run passed all checks.
     pub fn ok(&self) -> bool {
         self.verdict == "ok"
     }
 }
 
-/// Something to tell beside the counts.
+/// A problem found in a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// `lost`, `duplicated`, `out_of_order`, `created`, `silent`, `damaged` or
     /// `unjudged`.
     pub finding: &'static str,
-    /// The node that it was seen at.
+    /// Name of the affected node; empty if there is no single node.
     pub node: String,
-    /// What, for people.
+    /// Human-readable description.
     pub what: String,
 }
 
-/// One life's part in the run.
+/// Totals of one incarnation.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NodeTotals {
     /// The node's name.
     pub node: String,
-    /// Which of its lives.
-    pub incarnation: u64,
+    /// The node's incarnation number.
+    #[serde(rename = "incarnation")]
+    pub incarnation_number: u64,
     /// Whether it was up from the start of the run to its end.
     pub up_throughout: bool,
-    /// Whether it stopped as it was asked to.
+    /// Whether the incarnation stopped on request.
     pub ended_well: bool,
     /// Its broadcasts.
     pub broadcasts: u64,
     /// Its deliveries.
     pub deliveries: u64,
-    /// Processor time it used, in percent of one core over its life.
+    /// Average processor usage, in percent of one core.
     pub cpu_percent: f64,
     /// Its greatest resident memory.
     pub rss_bytes_max: u64,
 }
 
-/// Most findings of one sort that are told one by one.
+/// Maximum number of findings of one kind that are reported individually.
 const TOLD_MAX: usize = 5;
 
 /// Judges a run of `expected` nodes (as many as the records say, if `None`).
 pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<NodeTotals>, Vec<Finding>) {
-    let lives = histories.lives();
+    let incarnations = histories.incarnations();
     let mut findings = Findings::default();
     let mut failed = false;
     let delivery = histories.delivery().unwrap_or_else(|why| {
@@ -87,8 +88,8 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
         failed = true;
         findings.tell("damaged", "", defect.clone());
     }
-    let declared = || lives.iter().filter(|history| history.declared);
-    let mut nodes: Vec<_> = declared().map(|history| history.life.node).collect();
+    let declared = || incarnations.iter().filter(|history| history.declared);
+    let mut nodes: Vec<_> = declared().map(|history| history.incarnation.node).collect();
     nodes.sort_unstable();
     nodes.dedup();
     let expected = expected.unwrap_or(histories.voters);
@@ -97,41 +98,42 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
         findings.tell("silent", "", format!("{} of {expected} nodes left records", nodes.len()));
     }
 
-    let mut sorted: Vec<Vec<Message>> = lives.iter().map(deliveries).collect();
+    let mut sorted: Vec<Vec<RecordedMessage>> = incarnations.iter().map(deliveries).collect();
     let mut duplicated = 0;
-    for (history, sorted) in lives.iter().zip(&mut sorted) {
+    for (history, sorted) in incarnations.iter().zip(&mut sorted) {
         sorted.sort_unstable();
         for pair in sorted.windows(2).filter(|pair| pair[0] == pair[1]) {
             duplicated += 1;
-            findings.tell("duplicated", &history.name, describe(lives, pair[0]));
+            findings.tell("duplicated", &history.name, describe(incarnations, pair[0]));
         }
         sorted.dedup();
     }
 
-    let survivors: Vec<usize> = (0..lives.len()).filter(|at| up_throughout(histories, &lives[*at])).collect();
+    let survivors: Vec<usize> =
+        (0..incarnations.len()).filter(|at| up_throughout(histories, &incarnations[*at])).collect();
     if survivors.is_empty() {
-        findings.tell("unjudged", "", "no node was up throughout: nothing can be said of lost messages".to_string());
+        findings.tell("unjudged", "", "no node was up throughout: lost messages cannot be detected".to_string());
     }
-    let mut lost: Vec<Message> = Vec::new();
-    let due = due(lives, &sorted, delivery.guarantee());
+    let mut lost: Vec<RecordedMessage> = Vec::new();
+    let due = due(incarnations, &sorted, delivery.guarantee());
     for at in &survivors {
         for message in due.iter().filter(|message| sorted[*at].binary_search(message).is_err()) {
             lost.push(*message);
-            findings.tell("lost", &lives[*at].name, describe(lives, *message));
+            findings.tell("lost", &incarnations[*at].name, describe(incarnations, *message));
         }
     }
     lost.sort_unstable();
     lost.dedup();
 
     let mut late = 0;
-    for history in lives {
-        for message in out_of_order(lives, history, delivery.order()) {
+    for history in incarnations {
+        for message in out_of_order(incarnations, history, delivery.order()) {
             late += 1;
-            findings.tell("out_of_order", &history.name, describe(lives, message));
+            findings.tell("out_of_order", &history.name, describe(incarnations, message));
         }
     }
 
-    failed |= created(lives, &sorted, &mut findings) | silent(lives, &sorted, &mut findings);
+    failed |= created(incarnations, &sorted, &mut findings) | silent(incarnations, &sorted, &mut findings);
     let totals: Vec<_> = declared().map(|history| totals(history, up_throughout(histories, history))).collect();
     failed |= !lost.is_empty() || duplicated > 0 || late > 0 || totals.is_empty();
     let verdict = Verdict {
@@ -142,39 +144,39 @@ pub fn judge(histories: &Histories, expected: Option<usize>) -> (Verdict, Vec<No
         lost: lost.len() as u64,
         duplicated,
         out_of_order: late,
-        suspected: lives.iter().map(|history| history.suspected).sum(),
-        restored: lives.iter().map(|history| history.restored).sum(),
+        suspected: incarnations.iter().map(|history| history.suspected).sum(),
+        restored: incarnations.iter().map(|history| history.restored).sum(),
         rss_bytes_max: totals.iter().map(|totals| totals.rss_bytes_max).max().unwrap_or(0),
     };
     (verdict, totals, findings.into_told())
 }
 
-/// Whether this is the only life of its node and it was there at the end.
-fn up_throughout(histories: &Histories, history: &History) -> bool {
-    history.ended_well && histories.lives_of(history.life.node).count() == 1
+/// Returns whether the node never restarted and ran until the end.
+fn up_throughout(histories: &Histories, history: &NodeHistory) -> bool {
+    history.ended_well && histories.incarnations_of(history.incarnation.node).count() == 1
 }
 
-fn deliveries(history: &History) -> Vec<Message> {
-    let delivered = |event: &Event| match event {
-        Event::Delivered(origin, n) => Some((*origin, *n)),
+fn deliveries(history: &NodeHistory) -> Vec<RecordedMessage> {
+    let delivered = |event: &HistoryEvent| match event {
+        HistoryEvent::Delivered(origin, n) => Some((*origin, *n)),
         _ => None,
     };
     history.events.iter().filter_map(delivered).collect()
 }
 
-/// What a life broadcast, without what was refused; sorted.
-fn broadcasts(history: &History) -> Vec<u32> {
+/// Returns the sorted numbers of an incarnation's accepted broadcasts.
+fn broadcasts(history: &NodeHistory) -> Vec<u32> {
     let mut done = Vec::new();
     for event in &history.events {
         match event {
-            Event::Broadcast(n) => done.push(*n),
+            HistoryEvent::Broadcast(n) => done.push(*n),
             // A refusal follows its broadcast closely.
-            Event::Refused(n) => {
+            HistoryEvent::Refused(n) => {
                 if let Some(at) = done.iter().rposition(|m| m == n) {
                     done.remove(at);
                 }
             }
-            Event::Delivered(..) => {}
+            HistoryEvent::Delivered(..) => {}
         }
     }
     done.sort_unstable();
@@ -182,19 +184,19 @@ fn broadcasts(history: &History) -> Vec<u32> {
 }
 
 /// The messages that every node which was up throughout has to deliver.
-fn due(lives: &[History], sorted: &[Vec<Message>], guarantee: Guarantee) -> Vec<Message> {
+fn due(incarnations: &[NodeHistory], sorted: &[Vec<RecordedMessage>], guarantee: Guarantee) -> Vec<RecordedMessage> {
     let mut due = Vec::new();
-    for (number, history) in lives.iter().enumerate().filter(|(_, history)| history.ended_well) {
-        let number = LifeNumber::try_from(number).expect("lives are numbered by this type");
+    for (number, history) in incarnations.iter().enumerate().filter(|(_, history)| history.ended_well) {
+        let number = LifelineNumber::try_from(number).expect("all incarnation indexes fit this type");
         due.extend(broadcasts(history).into_iter().map(|n| (number, n)));
     }
-    for (history, sorted) in lives.iter().zip(sorted) {
+    for (history, sorted) in incarnations.iter().zip(sorted) {
         match guarantee {
             Guarantee::Uniform | Guarantee::UniformAllAck => due.extend(sorted),
             Guarantee::Reliable if history.ended_well => due.extend(sorted),
             Guarantee::Reliable => {}
             Guarantee::BestEffort => {
-                due.extend(sorted.iter().filter(|(origin, _)| lives[usize::from(*origin)].ended_well));
+                due.extend(sorted.iter().filter(|(origin, _)| incarnations[usize::from(*origin)].ended_well));
             }
         }
         due.sort_unstable();
@@ -203,51 +205,52 @@ fn due(lives: &[History], sorted: &[Vec<Message>], guarantee: Guarantee) -> Vec<
     due
 }
 
-/// Deliveries of what nobody broadcast. The broadcasts that a killed life made
-/// after its last record are unknown.
-fn created(lives: &[History], sorted: &[Vec<Message>], findings: &mut Findings) -> bool {
-    let broadcast: Vec<Vec<u32>> = lives.iter().map(broadcasts).collect();
-    let highest = |history: &History| {
-        let number = |event: &Event| match event {
-            Event::Broadcast(n) => Some(*n),
+/// Reports delivered messages that were never broadcast. Ignores messages that a killed incarnation may have sent
+/// after its last record.
+fn created(incarnations: &[NodeHistory], sorted: &[Vec<RecordedMessage>], findings: &mut Findings) -> bool {
+    let broadcast: Vec<Vec<u32>> = incarnations.iter().map(broadcasts).collect();
+    let highest = |history: &NodeHistory| {
+        let number = |event: &HistoryEvent| match event {
+            HistoryEvent::Broadcast(n) => Some(*n),
             _ => None,
         };
         history.events.iter().filter_map(number).max().unwrap_or(0)
     };
-    let highest: Vec<u32> = lives.iter().map(highest).collect();
+    let highest: Vec<u32> = incarnations.iter().map(highest).collect();
     let mut any = false;
-    for (history, sorted) in lives.iter().zip(sorted) {
+    for (history, sorted) in incarnations.iter().zip(sorted) {
         for (origin, n) in sorted {
             let at = usize::from(*origin);
-            let unknown = !lives[at].ended_well && *n > highest[at];
+            let unknown = !incarnations[at].ended_well && *n > highest[at];
             if !unknown && broadcast[at].binary_search(n).is_err() {
                 any = true;
-                findings.tell("created", &history.name, describe(lives, (*origin, *n)));
+                findings.tell("created", &history.name, describe(incarnations, (*origin, *n)));
             }
         }
     }
     any
 }
 
-/// Lives that were there at the end and delivered nothing, though others that
-/// were there broadcast.
-fn silent(lives: &[History], sorted: &[Vec<Message>], findings: &mut Findings) -> bool {
+/// Reports incarnations that ran until the end but delivered nothing, although another surviving incarnation broadcast.
+fn silent(incarnations: &[NodeHistory], sorted: &[Vec<RecordedMessage>], findings: &mut Findings) -> bool {
     let mut any = false;
-    for (history, sorted) in lives.iter().zip(sorted) {
-        let others = |other: &&History| other.life != history.life && other.ended_well && !broadcasts(other).is_empty();
-        if history.ended_well && sorted.is_empty() && lives.iter().find(others).is_some() {
+    for (history, sorted) in incarnations.iter().zip(sorted) {
+        let others = |other: &&NodeHistory| {
+            other.incarnation != history.incarnation && other.ended_well && !broadcasts(other).is_empty()
+        };
+        if history.ended_well && sorted.is_empty() && incarnations.iter().find(others).is_some() {
             any = true;
-            findings.tell("silent", &history.name, format!("{} delivered nothing", history.life));
+            findings.tell("silent", &history.name, format!("{} delivered nothing", history.incarnation));
         }
     }
     any
 }
 
-fn totals(history: &History, up_throughout: bool) -> NodeTotals {
+fn totals(history: &NodeHistory, up_throughout: bool) -> NodeTotals {
     let last = history.samples.last().copied().unwrap_or_default();
     NodeTotals {
         node: history.name.clone(),
-        incarnation: history.life.incarnation.0,
+        incarnation_number: history.incarnation.number.0,
         up_throughout,
         ended_well: history.ended_well,
         broadcasts: broadcasts(history).len() as u64,
@@ -257,11 +260,11 @@ fn totals(history: &History, up_throughout: bool) -> NodeTotals {
     }
 }
 
-fn describe(lives: &[History], (origin, n): Message) -> String {
-    let history = &lives[usize::from(origin)];
+fn describe(incarnations: &[NodeHistory], (origin, n): RecordedMessage) -> String {
+    let history = &incarnations[usize::from(origin)];
     match history.name.as_str() {
-        "" => format!("message {n} of {}", history.life),
-        name => format!("message {n} of {name} ({})", history.life),
+        "" => format!("message {n} of {}", history.incarnation),
+        name => format!("message {n} of {name} ({})", history.incarnation),
     }
 }
 

@@ -1,19 +1,15 @@
-//! The verdict on a run, from the records that the nodes' lives left behind:
-//! nothing that happened in memory, nothing that a node says of itself.
+//! Computes the verdict on a run. Uses only the records on disk, not the nodes' memory or status reports.
+//! A *survivor* is an incarnation that was up at the end of the run.
 //!
-//! - **lost**: a message that had to be delivered and that a node which was up
-//!   throughout never delivered. Had to be: under a uniform delivery whatever
-//!   any life delivered, also one that was killed; under a reliable one
-//!   whatever a life delivered that was up at the end; under best effort what
-//!   was delivered anywhere and came from such a life. And under each, whatever
-//!   such a life broadcast (validity).
-//! - **duplicated**: delivered again by the same life.
-//! - **out of order**: delivered after something that it should precede: a
-//!   later broadcast of its origin (FIFO), or anything in whose causal past it
-//!   stands (causal; the past is read from the histories, not from the
-//!   protocol's own clocks).
+//! - **lost**: a node that was up for the whole run never delivered a required message. Every broadcast of a survivor
+//!   is required (validity). Uniform delivery also requires every message that any incarnation delivered, even a
+//!   killed one. Reliable delivery requires every message that a survivor delivered. Best effort requires every
+//!   delivered message whose origin is a survivor.
+//! - **duplicated**: an incarnation delivered the same message again.
+//! - **out of order**: a message was delivered after a later broadcast of its origin (FIFO), or after a message that
+//!   depends on it (causal). Dependencies are read from the histories, not from the protocol's own clocks.
 //!
-//! What a killed life did after its last record is unknown and accuses nobody.
+//! Events after the last record of a killed incarnation are unknown and never count as violations.
 
 mod history;
 mod judge;

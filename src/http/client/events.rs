@@ -1,8 +1,7 @@
-//! Changes as they happen, through whatever node answers.
+//! Receives changes as server-sent events, and fails over to another node if necessary.
 
-use super::connection::{Broken, Connection, whole};
-use super::{Attempt, Reply};
-use super::{Client, PAUSE, Request, judged, nobody};
+use super::connection::{ConnectionError, HttpConnection, whole};
+use super::{HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, judged, nobody};
 use crate::http::problem::Problem;
 use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
@@ -13,76 +12,75 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// A node sends something every ten seconds; one that is silent so long is left for
-/// another.
+/// Time without data after which the client switches to another node. A node sends data at least every ten seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(25);
 /// Longest line of an event.
 const LINE_BYTES_MAX: usize = 8 << 20;
 
-/// What a watch tells.
+/// An event of a watch.
 #[derive(Clone, PartialEq, Debug)]
-pub struct Event {
+pub struct ServerEvent {
     /// `document`, `state`, `change`, `through` or `gone`.
     pub name: String,
-    /// The token behind which a watch goes on.
+    /// The token for resuming the watch after this event.
     pub token: Option<u64>,
-    /// What is told.
+    /// The event's JSON payload.
     pub data: Value,
 }
 
-/// Events of a watch, without end: when a node falls silent or is gone it goes on
-/// behind the last token at the next one.
-pub struct Events<'c> {
-    client: &'c mut Client,
+/// The endless event stream of a watch. If a node goes silent or fails, the watch resumes on the next node, after the
+/// last token.
+pub struct ServerEvents<'c> {
+    client: &'c mut HttpClient,
     path: String,
     filter: Option<String>,
-    /// Where it goes on; `None` begins with the state.
+    /// The position for resuming; `None` starts with the full state.
     token: Option<u64>,
-    open: Option<Open>,
-    ready: VecDeque<Event>,
-    /// Events behind the last token, which come again after a break.
+    open: Option<OpenStream>,
+    ready: VecDeque<ServerEvent>,
+    /// Number of events since the last token. The server repeats them after a reconnect.
     behind: usize,
-    /// Of those, how many were told before the break.
+    /// Number of repeated events to skip, because the caller has already received them.
     skip: usize,
 }
 
-struct Open {
-    _connection: Connection,
+struct OpenStream {
+    _connection: HttpConnection,
     body: Incoming,
     line: Vec<u8>,
-    event: Partial,
+    event: PartialEvent,
 }
 
 #[derive(Default)]
-struct Partial {
+struct PartialEvent {
     name: String,
     token: Option<u64>,
     data: String,
 }
 
-impl Client {
-    /// Watches a collection, or all: behind an index, or its state first.
-    pub fn watch(&mut self, collection: Option<&str>, after: Option<u64>, filter: Option<&str>) -> Events<'_> {
+impl HttpClient {
+    /// Watches one collection, or all collections. Starts after the index `after`, or else with the full state.
+    pub fn watch(&mut self, collection: Option<&str>, after: Option<u64>, filter: Option<&str>) -> ServerEvents<'_> {
         let path = match collection {
             Some(name) => format!("/v1/collections/{}/watch", super::segment(name)),
             None => "/v1/watch".to_string(),
         };
         let (filter, ready) = (filter.map(str::to_string), VecDeque::new());
-        Events { client: self, path, filter, token: after, open: None, ready, behind: 0, skip: 0 }
+        ServerEvents { client: self, path, filter, token: after, open: None, ready, behind: 0, skip: 0 }
     }
 }
 
-impl Events<'_> {
-    /// The next event within this time; `None` if there is none.
+impl ServerEvents<'_> {
+    /// Waits up to `within` for the next event. Returns `None` on timeout.
     ///
     /// # Errors
     /// The watch is refused; or no node answers within the time.
-    pub fn next_within(&mut self, within: Duration) -> Result<Option<Event>, Problem> {
+    pub fn next_timeout(&mut self, within: Duration) -> Result<Option<ServerEvent>, Problem> {
         let until = Instant::now() + within;
         loop {
             while let Some(event) = self.ready.pop_front() {
                 if event.name == "problem" {
-                    self.broke(); // the node itself cannot go on: another one can
+                    self.broke(); // this node cannot continue, so try the next node
                     continue;
                 }
                 self.behind = if event.token.is_some() { 0 } else { self.behind + 1 };
@@ -112,18 +110,19 @@ impl Events<'_> {
         }
     }
 
-    /// After a break the events behind the last token come again: of a state that was
-    /// not whole all of them, of a batch those that were told.
+    /// Drops the connection and selects the next node, which repeats the events after the last token.
+    /// An incomplete initial state is returned again from its start. Repeated events of a batch are skipped.
     fn broke(&mut self) {
         self.open = None;
         self.ready.clear();
-        self.skip = if self.token.is_some() { self.behind } else { 0 };
+        // A further break can come before all repeated events were skipped.
+        self.skip = if self.token.is_some() { self.skip + self.behind } else { 0 };
         self.behind = 0;
         let count = self.client.addresses.len().max(1);
         self.client.at = (self.client.at + 1) % count;
     }
 
-    fn read(&mut self, mut open: Open, left: Duration) {
+    fn read(&mut self, mut open: OpenStream, left: Duration) {
         let client = &*self.client;
         let frame = client.runtime.block_on(async { timeout(left.min(SILENCE_MAX), open.body.frame()).await });
         match frame {
@@ -142,8 +141,7 @@ impl Events<'_> {
         }
     }
 
-    /// Begins at the node in turn; a problem within is one that another node or
-    /// another time may not have.
+    /// Opens the watch on the current node. The outer error is final. After an inner error, a retry may succeed.
     fn connect(&mut self, left: Duration) -> Result<Result<(), Problem>, Problem> {
         let address = self.client.address().to_string();
         let mut headers = HeaderMap::new();
@@ -156,7 +154,7 @@ impl Events<'_> {
         if let Some(token) = &self.client.token {
             put(header::AUTHORIZATION, format!("Bearer {}", token.as_str()));
         }
-        let mut request = Request::new("GET", self.path.clone());
+        let mut request = HttpClientRequest::new("GET", self.path.clone());
         match self.token {
             Some(token) => put(header::HeaderName::from_static("last-event-id"), token.to_string()),
             None => request = request.query("state", "true"),
@@ -166,26 +164,28 @@ impl Events<'_> {
         }
         let target = format!("{}{}", request.path, request.query);
         let begun = self.client.runtime.block_on(async {
-            let mut connection = Connection::open(&address, left).await?;
+            let mut connection = HttpConnection::open(&address, left).await?;
             let response = connection.begin("GET", &target, headers, Bytes::new(), left.min(SILENCE_MAX)).await?;
             if response.status().is_success() {
                 return Ok(Ok((connection, response.into_body())));
             }
-            whole(response, left).await.map(Err::<(Connection, Incoming), Reply>)
+            whole(response, left).await.map(Err::<(HttpConnection, Incoming), HttpResponse>)
         });
         let problem = match begun {
             Ok(Ok((connection, body))) => {
-                let (line, event) = (Vec::new(), Partial::default());
-                self.open = Some(Open { _connection: connection, body, line, event });
+                let (line, event) = (Vec::new(), PartialEvent::default());
+                self.open = Some(OpenStream { _connection: connection, body, line, event });
                 return Ok(Ok(()));
             }
             Ok(Err(reply)) => match judged(reply) {
-                // A node that lags behind the token: it, or another, will have come so far.
-                Attempt::Refused(problem) if problem.code != "token" => return Err(problem),
-                Attempt::Refused(problem) | Attempt::Elsewhere(problem) | Attempt::Unknown(problem) => problem,
-                Attempt::Answered(_) => nobody("no stream", ""),
+                // The code "token" means that the node lags behind the token, so a retry may succeed.
+                HttpAttempt::Refused(problem) if problem.code != "token" => return Err(problem),
+                HttpAttempt::Refused(problem) | HttpAttempt::Elsewhere(problem) | HttpAttempt::Unknown(problem) => {
+                    problem
+                }
+                HttpAttempt::Answered(_) => nobody("no stream", ""),
             },
-            Err(Broken::NotSent(why) | Broken::Sent(why)) => {
+            Err(ConnectionError::NotSent(why) | ConnectionError::Sent(why)) => {
                 nobody(&format!("{address} cannot be watched: {why}"), "is a node running there?")
             }
         };
@@ -194,9 +194,9 @@ impl Events<'_> {
     }
 }
 
-impl Open {
-    /// The events that end in `bytes`.
-    fn take(&mut self, bytes: &[u8]) -> Vec<Event> {
+impl OpenStream {
+    /// Parses `bytes` and returns the events that are now complete.
+    fn take(&mut self, bytes: &[u8]) -> Vec<ServerEvent> {
         let mut events = Vec::new();
         for byte in bytes {
             if *byte != b'\n' {
@@ -210,13 +210,31 @@ impl Open {
                 ("id", token) => self.event.token = token.parse().ok(),
                 ("data", data) => self.event.data = data.to_string(),
                 ("", "") if !self.event.name.is_empty() => {
-                    let Partial { name, token, data } = std::mem::take(&mut self.event);
+                    let PartialEvent { name, token, data } = std::mem::take(&mut self.event);
                     let data = serde_json::from_str(&data).unwrap_or(Value::Null);
-                    events.push(Event { name, token, data });
+                    events.push(ServerEvent { name, token, data });
                 }
                 _ => {}
             }
         }
         events
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_breaks_in_a_row_repeat_no_event() {
+        let change = |number: u64, token| ServerEvent { name: "change".into(), token, data: number.into() };
+        let mut client = HttpClient::new(["127.0.0.1:1"]);
+        let mut events = client.watch(None, Some(7), None);
+        events.ready.push_back(change(1, None));
+        assert_eq!(events.next_timeout(Duration::ZERO).expect("an event"), Some(change(1, None)));
+        events.broke();
+        events.broke();
+        events.ready.extend([change(1, None), change(2, Some(8))]);
+        assert_eq!(events.next_timeout(Duration::ZERO).expect("an event"), Some(change(2, Some(8))));
     }
 }

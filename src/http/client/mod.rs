@@ -1,12 +1,11 @@
-//! A client of a cluster: asks one node over HTTP, and the next one where that is
-//! safe.
+//! An HTTP client for a cluster. Sends each request to one node, and retries on the next node when that is safe.
 //!
 //! ```no_run
-//! use nodewright::documents::Client;
+//! use nodewright::documents::HttpClient;
 //! use serde_json::json;
 //!
 //! # fn main() -> Result<(), nodewright::documents::Problem> {
-//! let mut client = Client::new(["127.0.0.1:8080", "127.0.0.1:8081"]);
+//! let mut client = HttpClient::new(["127.0.0.1:8080", "127.0.0.1:8081"]);
 //! client.create_collection("people")?;
 //! let ada = client.insert("people", &json!({"name": "Ada", "born": 1815}))?;
 //! println!("{:?} is synced on {} nodes, at index {}", ada.value.id, ada.synced, ada.index);
@@ -16,86 +15,87 @@
 //! # }
 //! ```
 //!
-//! **Guarantee.** Each write has a key of its own, so it is done once, however often
-//! it is tried and through whatever node; it is tried until its time is over. What
-//! comes back then says whether it is not done, or unknown, and its key.
+//! **Guarantee.** Each write has its own idempotency key, so it takes effect at most once, even with retries on other
+//! nodes. The client retries until the timeout. The error then says whether the outcome is *not done* or *unknown*.
+//! For an unknown outcome, the error includes the key.
 
 mod connection;
 mod events;
 mod typed;
 
-pub use events::{Event, Events};
+pub use events::{ServerEvent, ServerEvents};
+pub use typed::RemoteDocument;
 
-use super::gate::Token;
+use super::auth::BearerToken;
 use super::problem::Problem;
 use super::{IDEMPOTENCY_KEY, RECEIPT};
 use crate::error::Effect;
-use crate::protocol::replicated_log::Key;
+use crate::protocol::replicated_log::IdempotencyKey;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
-use connection::{Broken, Connection};
+use connection::{ConnectionError, HttpConnection};
 use serde_json::Value;
 use std::fmt::Write;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::{Duration, Instant};
 
-/// How long a call is tried unless it is said.
-const WITHIN: Duration = Duration::from_secs(10);
+/// Default timeout of a call, including retries.
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// A node answers at its deadline; the client waits a little longer.
 const GRACE: Duration = Duration::from_secs(3);
-/// Between two rounds over all nodes.
+/// Pause after each round of attempts on all nodes.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// A client. One call at a time; make several for several threads.
-pub struct Client {
+/// A blocking client that makes one call at a time. Create one client per thread.
+pub struct HttpClient {
     addresses: Vec<String>,
     /// The address in use, or to be tried next.
     at: usize,
-    token: Option<Token>,
-    within: Duration,
-    key: Option<Key>,
+    token: Option<BearerToken>,
+    timeout: Duration,
+    key: Option<IdempotencyKey>,
     runtime: tokio::runtime::Runtime,
-    connection: Option<Connection>,
+    connection: Option<HttpConnection>,
 }
 
 /// A request to a route.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct HttpClientRequest {
     method: &'static str,
     path: String,
     query: String,
     body: Bytes,
-    /// Whether it may be asked again without a key.
+    /// Whether the request is safe to retry without an idempotency key.
     reads: bool,
     headers: Vec<(&'static str, String)>,
 }
 
-impl Request {
+impl HttpClientRequest {
     /// A request without a body. Parts of the path are encoded by [`segment`].
     pub fn new(method: &'static str, path: impl Into<String>) -> Self {
         let (path, reads) = (path.into(), method == "GET");
-        Request { method, path, query: String::new(), body: Bytes::new(), reads, headers: Vec::new() }
+        HttpClientRequest { method, path, query: String::new(), body: Bytes::new(), reads, headers: Vec::new() }
     }
 
-    /// With a body.
+    /// Sets a JSON body.
     #[must_use]
     pub fn json(self, body: &Value) -> Self {
-        Request { body: body.to_string().into(), ..self }
+        HttpClientRequest { body: body.to_string().into(), ..self }
     }
 
-    /// With a body that is JSON already.
+    /// Sets a body that is already serialized as JSON.
     #[must_use]
     pub fn body(self, body: impl Into<Bytes>) -> Self {
-        Request { body: body.into(), ..self }
+        HttpClientRequest { body: body.into(), ..self }
     }
 
-    /// A read, whatever its method: it is asked again at another node.
+    /// Marks the request as a read, regardless of its method. Reads are retried without an idempotency key.
     #[must_use]
-    pub fn reading(self) -> Self {
-        Request { reads: true, ..self }
+    pub fn idempotent(self) -> Self {
+        HttpClientRequest { reads: true, ..self }
     }
 
-    /// With `name=value` in the query.
+    /// Adds the query parameter `name=value`.
     #[must_use]
     pub fn query(mut self, name: &str, value: &str) -> Self {
         self.query += if self.query.is_empty() { "?" } else { "&" };
@@ -103,7 +103,7 @@ impl Request {
         self
     }
 
-    /// With a header.
+    /// Adds a header.
     #[must_use]
     pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
         self.headers.push((name, value.into()));
@@ -111,22 +111,22 @@ impl Request {
     }
 }
 
-/// A text as a part of a path: all but letters, digits and `-_.~` encoded.
+/// Percent-encodes `text` as a path segment. Only ASCII letters, digits and `-_.~` stay unchanged.
 pub fn segment(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
             out.push(char::from(byte));
         } else {
-            let _ = write!(out, "%{byte:02X}"); // into memory
+            let _ = write!(out, "%{byte:02X}"); // writing to a String cannot fail
         }
     }
     out
 }
 
-/// An answer that is well.
+/// A successful response.
 #[derive(Clone, Debug)]
-pub struct Reply {
+pub struct HttpResponse {
     /// Its status.
     pub status: u16,
     /// Its headers.
@@ -135,66 +135,65 @@ pub struct Reply {
     pub body: Bytes,
 }
 
-impl Reply {
+impl HttpResponse {
     /// The body as JSON.
     ///
     /// # Errors
-    /// It is none: the other side is of another kind.
+    /// The body is not valid JSON, so the server is probably another program.
     pub fn value(&self) -> Result<Value, Problem> {
         serde_json::from_slice(&self.body).map_err(|error| foreign(&error.to_string()))
     }
 
-    /// The receipt of a write, as the header tells it.
+    /// Returns the receipt header of a write.
     pub fn receipt(&self) -> Option<&str> {
         self.headers.get(RECEIPT)?.to_str().ok()
     }
 }
 
-/// What one attempt at one node brought.
-enum Attempt {
-    Answered(Reply),
+/// The result of one attempt on one node.
+enum HttpAttempt {
+    Answered(HttpResponse),
     Refused(Problem),
     /// Nothing was done; another node may do it.
     Elsewhere(Problem),
-    /// It may have been done.
+    /// The request may have taken effect.
     Unknown(Problem),
 }
 
-impl Client {
-    /// A client of the nodes that answer HTTP at these addresses (`host:port`). Links
-    /// with none yet.
+impl HttpClient {
+    /// Creates a client for the nodes with these HTTP addresses (`host:port`). Connects on the first call.
     ///
     /// # Panics
-    /// Where the system has no descriptors left for a runtime.
+    /// If the process has no file descriptors left for a tokio runtime.
     pub fn new<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
-        Client {
+        HttpClient {
             addresses: addresses.into_iter().map(Into::into).collect(),
             at: 0,
             token: None,
-            within: WITHIN,
+            timeout: TIMEOUT,
             key: None,
             runtime: runtime.expect("a process has a few descriptors left"),
             connection: None,
         }
     }
 
-    /// With the token that the nodes ask for.
+    /// Sets the bearer token that the nodes require.
     #[must_use]
-    pub fn token(mut self, token: Token) -> Self {
+    pub fn token(mut self, token: BearerToken) -> Self {
         self.token = Some(token);
         self
     }
 
-    /// With calls that are tried so long; 10 s unless it is said.
+    /// Sets the timeout of each call, including retries. Default: 10 s.
     #[must_use]
-    pub fn within(mut self, within: Duration) -> Self {
-        self.within = within;
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
     }
 
-    /// The next write has this key: to go on with one whose outcome is unknown.
-    pub fn next_key(&mut self, key: Key) {
+    /// Sets the idempotency key of the next call. Use this to retry a write whose outcome is unknown.
+    pub fn idempotency_key(&mut self, key: IdempotencyKey) {
         self.key = Some(key);
     }
 
@@ -203,21 +202,21 @@ impl Client {
         self.addresses.get(self.at).map_or("", String::as_str)
     }
 
-    /// Asks, and asks again where that is safe.
+    /// Sends a request and blocks until the response arrives. Retries until the timeout when that is safe.
     ///
     /// # Errors
-    /// [`Problem::state`] says what became of it.
-    pub fn call(&mut self, request: Request) -> Result<Reply, Problem> {
-        let key = self.key.take().unwrap_or_else(new_key);
-        let until = Instant::now() + self.within;
+    /// [`Problem::state`] says whether the request took effect.
+    pub fn call(&mut self, request: HttpClientRequest) -> Result<HttpResponse, Problem> {
+        let key = self.key.take_if(|_| !request.reads).unwrap_or_else(new_key);
+        let until = Instant::now() + self.timeout;
         let (mut tried, mut unknown): (usize, Option<Problem>) = (0, None);
         loop {
             let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             let problem = match self.attempt(&request, key, left) {
-                Attempt::Answered(reply) => return Ok(reply),
-                Attempt::Refused(problem) => return Err(problem),
-                Attempt::Elsewhere(problem) => problem,
-                Attempt::Unknown(problem) => unknown.insert(problem).clone(),
+                HttpAttempt::Answered(reply) => return Ok(reply),
+                HttpAttempt::Refused(problem) => return Err(problem),
+                HttpAttempt::Elsewhere(problem) => problem,
+                HttpAttempt::Unknown(problem) => unknown.insert(problem).clone(),
             };
             self.connection = None;
             self.at = (self.at + 1) % self.addresses.len().max(1);
@@ -233,14 +232,14 @@ impl Client {
                 });
             }
             if tried.is_multiple_of(self.addresses.len()) {
-                std::thread::sleep(PAUSE); // all were asked: one is elected, or comes back
+                std::thread::sleep(PAUSE); // all nodes were tried: wait for an election or a restart
             }
         }
     }
 
-    fn attempt(&mut self, request: &Request, key: Key, left: Duration) -> Attempt {
+    fn attempt(&mut self, request: &HttpClientRequest, key: IdempotencyKey, left: Duration) -> HttpAttempt {
         let Some(address) = self.addresses.get(self.at) else {
-            return Attempt::Refused(nobody("no address is known", "name one"));
+            return HttpAttempt::Refused(nobody("no address is known", "name one"));
         };
         let mut headers = HeaderMap::new();
         let mut put = |name: header::HeaderName, value: &str| {
@@ -260,13 +259,13 @@ impl Client {
             put(header::HeaderName::from_static(name), value);
         }
         let separator = if request.query.is_empty() { '?' } else { '&' };
-        let within = left.min(Duration::from_secs(290)).as_millis().max(1);
-        let target = format!("{}{}{separator}within={within}ms", request.path, request.query);
-        let kept = self.connection.take().filter(Connection::is_open);
+        let timeout = left.min(Duration::from_secs(290)).as_millis().max(1);
+        let target = format!("{}{}{separator}within={timeout}ms", request.path, request.query);
+        let kept = self.connection.take().filter(HttpConnection::is_open);
         let asked = self.runtime.block_on(async {
             let mut connection = match kept {
                 Some(connection) => connection,
-                None => Connection::open(address, left).await?,
+                None => HttpConnection::open(address, left).await?,
             };
             let reply = connection.ask(request.method, &target, headers, request.body.clone(), left + GRACE).await?;
             Ok((connection, reply))
@@ -276,10 +275,11 @@ impl Client {
                 self.connection = Some(connection);
                 judged(reply)
             }
-            Err(Broken::NotSent(why)) => {
-                Attempt::Elsewhere(nobody(&format!("{address} cannot be reached: {why}"), "is a node running there?"))
-            }
-            Err(Broken::Sent(why)) => Attempt::Unknown(Problem {
+            Err(ConnectionError::NotSent(why)) => HttpAttempt::Elsewhere(nobody(
+                &format!("{address} cannot be reached: {why}"),
+                "is a node running there?",
+            )),
+            Err(ConnectionError::Sent(why)) => HttpAttempt::Unknown(Problem {
                 state: Effect::Unknown,
                 ..nobody(&format!("{address} did not answer: {why}"), "")
             }),
@@ -287,18 +287,18 @@ impl Client {
     }
 }
 
-fn judged(reply: Reply) -> Attempt {
+fn judged(reply: HttpResponse) -> HttpAttempt {
     if reply.status < 400 {
-        return Attempt::Answered(reply);
+        return HttpAttempt::Answered(reply);
     }
     let problem = match serde_json::from_slice::<Problem>(&reply.body) {
         Ok(problem) => Problem { status: reply.status, ..problem },
         Err(error) => foreign(&format!("status {}: {error}", reply.status)),
     };
     match (problem.state, problem.code.as_str()) {
-        (Effect::Unknown, _) => Attempt::Unknown(problem),
-        (Effect::NotDone, "unavailable" | "connections" | "watches" | "rate") => Attempt::Elsewhere(problem),
-        _ => Attempt::Refused(problem),
+        (Effect::Unknown, _) => HttpAttempt::Unknown(problem),
+        (Effect::NotDone, "unavailable" | "connections" | "watches" | "rate") => HttpAttempt::Elsewhere(problem),
+        _ => HttpAttempt::Refused(problem),
     }
 }
 
@@ -307,7 +307,7 @@ fn nobody(message: &str, hint: &str) -> Problem {
 }
 
 fn foreign(why: &str) -> Problem {
-    let message = format!("the answer is not one of a node's: {why}");
+    let message = format!("unexpected response: {why}");
     Problem {
         state: Effect::Unknown,
         ..Problem::new(StatusCode::BAD_GATEWAY, "foreign", message, "is that a node's address?")
@@ -315,13 +315,28 @@ fn foreign(why: &str) -> Problem {
 }
 
 /// A random key. The standard library's hashers are keyed by the system's randomness.
-pub fn new_key() -> Key {
+pub fn new_key() -> IdempotencyKey {
     let half = || u128::from(RandomState::new().build_hasher().finish());
     half() << 64 | half()
 }
 
-impl std::fmt::Debug for Client {
+impl std::fmt::Debug for HttpClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Client({})", self.addresses.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_leaves_the_idempotency_key_for_the_next_write() {
+        let mut client = HttpClient::new(Vec::<String>::new());
+        client.idempotency_key(7);
+        assert!(client.call(HttpClientRequest::new("GET", "/v1/status")).is_err());
+        assert_eq!(client.key, Some(7));
+        assert!(client.call(HttpClientRequest::new("PUT", "/v1/collections/a")).is_err());
+        assert_eq!(client.key, None);
     }
 }

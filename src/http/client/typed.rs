@@ -1,48 +1,48 @@
-//! Calls by name.
+//! Typed client methods for the common routes.
 
-use super::{Client, Problem, Reply, Request, foreign, segment};
-use crate::protocol::replicated_log::Key;
-use crate::service::documents::{IndexSpec, Receipt, Written};
+use super::{HttpClient, HttpClientRequest, HttpResponse, Problem, foreign, segment};
+use crate::protocol::replicated_log::IdempotencyKey;
+use crate::service::documents::{IndexSpec, WriteReceipt, Written};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 #[derive(Deserialize)]
-struct Synced {
+struct ReceiptBody {
     term: u64,
     index: u64,
     synced: usize,
 }
 
 #[derive(Deserialize)]
-struct Wrote {
-    receipt: Synced,
+struct WriteReply {
+    receipt: ReceiptBody,
     #[serde(default)]
     changed: Value,
 }
 
-/// A document as a node tells it.
+/// A document as a node returns it.
 #[derive(Deserialize, Clone, PartialEq, Debug)]
-pub struct Document {
+pub struct RemoteDocument {
     /// Its id.
     pub id: String,
-    /// The index at which it was last changed.
+    /// The log index of the document's last change.
     pub revision: u64,
     /// The document.
     pub document: Value,
 }
 
-fn read<T: for<'de> Deserialize<'de>>(reply: &Reply) -> Result<T, Problem> {
+fn read<T: for<'de> Deserialize<'de>>(reply: &HttpResponse) -> Result<T, Problem> {
     serde_json::from_slice(&reply.body).map_err(|error| foreign(&error.to_string()))
 }
 
-fn receipt<T: for<'de> Deserialize<'de>>(reply: &Reply) -> Result<Receipt<T>, Problem> {
-    let Wrote { receipt: Synced { term, index, synced }, .. } = read(reply)?;
-    Ok(Receipt { term, index, synced, value: read(reply)? })
+fn receipt<T: for<'de> Deserialize<'de>>(reply: &HttpResponse) -> Result<WriteReceipt<T>, Problem> {
+    let WriteReply { receipt: ReceiptBody { term, index, synced }, .. } = read(reply)?;
+    Ok(WriteReceipt { term, index, synced, value: read(reply)? })
 }
 
-fn changed(reply: &Reply) -> Result<Receipt<bool>, Problem> {
-    let Wrote { receipt: Synced { term, index, synced }, changed } = read(reply)?;
-    Ok(Receipt { term, index, synced, value: changed == Value::Bool(true) })
+fn changed(reply: &HttpResponse) -> Result<WriteReceipt<bool>, Problem> {
+    let WriteReply { receipt: ReceiptBody { term, index, synced }, changed } = read(reply)?;
+    Ok(WriteReceipt { term, index, synced, value: changed == Value::Bool(true) })
 }
 
 fn of(collection: &str, rest: &str) -> String {
@@ -53,53 +53,52 @@ fn one(collection: &str, id: &str) -> String {
     of(collection, &format!("/documents/{}", segment(id)))
 }
 
-/// Each of them: [`Problem::state`] says what became of what was asked.
+/// If one of these methods fails, [`Problem::state`] says whether the request took effect.
 #[allow(clippy::missing_errors_doc, reason = "said once, above")]
-impl Client {
-    /// Makes a collection; whether it is new.
-    pub fn create_collection(&mut self, name: &str) -> Result<Receipt<bool>, Problem> {
-        changed(&self.call(Request::new("PUT", of(name, "")))?)
+impl HttpClient {
+    /// Creates a collection. The receipt's value says whether the collection is new.
+    pub fn create_collection(&mut self, name: &str) -> Result<WriteReceipt<bool>, Problem> {
+        changed(&self.call(HttpClientRequest::new("PUT", of(name, "")))?)
     }
 
-    /// Drops a collection with all it holds; whether it was there.
-    pub fn drop_collection(&mut self, name: &str) -> Result<Receipt<bool>, Problem> {
-        changed(&self.call(Request::new("DELETE", of(name, "")))?)
+    /// Drops a collection and its documents. The receipt's value says whether the collection existed.
+    pub fn drop_collection(&mut self, name: &str) -> Result<WriteReceipt<bool>, Problem> {
+        changed(&self.call(HttpClientRequest::new("DELETE", of(name, "")))?)
     }
 
-    /// All collections, in numbers.
+    /// Returns the statistics of all collections.
     pub fn collections(&mut self) -> Result<Value, Problem> {
-        self.call(Request::new("GET", "/v1/collections"))?.value()
+        self.call(HttpClientRequest::new("GET", "/v1/collections"))?.value()
     }
 
-    /// Makes an index; whether it is new.
-    pub fn create_index(&mut self, collection: &str, index: &IndexSpec) -> Result<Receipt<bool>, Problem> {
+    /// Creates an index. The receipt's value says whether the index is new.
+    pub fn create_index(&mut self, collection: &str, index: &IndexSpec) -> Result<WriteReceipt<bool>, Problem> {
         let IndexSpec { name, fields, unique, sparse } = index;
         let body = json!({ "fields": fields, "unique": unique, "sparse": sparse });
         let path = of(collection, &format!("/indexes/{}", segment(name)));
-        changed(&self.call(Request::new("PUT", path).json(&body))?)
+        changed(&self.call(HttpClientRequest::new("PUT", path).json(&body))?)
     }
 
-    /// A new document; one without `_id` gets one.
-    pub fn insert(&mut self, collection: &str, document: &Value) -> Result<Receipt<Written>, Problem> {
-        receipt(&self.call(Request::new("POST", of(collection, "/documents")).json(document))?)
+    /// Inserts a document. A missing `_id` is generated.
+    pub fn insert(&mut self, collection: &str, document: &Value) -> Result<WriteReceipt<Written>, Problem> {
+        receipt(&self.call(HttpClientRequest::new("POST", of(collection, "/documents")).json(document))?)
     }
 
-    /// Takes the place of the document with this id, or is new; at `revision` if one
-    /// is given.
+    /// Replaces or inserts the document with this id. If `revision` is given, the document must have that revision.
     pub fn put(
         &mut self,
         collection: &str,
         id: &str,
         document: &Value,
         revision: Option<u64>,
-    ) -> Result<Receipt<Written>, Problem> {
-        let request = Request::new("PUT", one(collection, id)).json(document);
+    ) -> Result<WriteReceipt<Written>, Problem> {
+        let request = HttpClientRequest::new("PUT", one(collection, id)).json(document);
         receipt(&self.call(at_revision(request, revision))?)
     }
 
     /// The document with this id, if there is one.
-    pub fn get(&mut self, collection: &str, id: &str) -> Result<Option<Document>, Problem> {
-        match self.call(Request::new("GET", one(collection, id))) {
+    pub fn get(&mut self, collection: &str, id: &str) -> Result<Option<RemoteDocument>, Problem> {
+        match self.call(HttpClientRequest::new("GET", one(collection, id))) {
             Ok(reply) => read(&reply).map(Some),
             Err(problem) if problem.code == "no_document" => Ok(None),
             Err(problem) => Err(problem),
@@ -113,56 +112,61 @@ impl Client {
         id: &str,
         patch: &Value,
         revision: Option<u64>,
-    ) -> Result<Receipt<Written>, Problem> {
-        let request = Request::new("PATCH", one(collection, id)).json(patch);
+    ) -> Result<WriteReceipt<Written>, Problem> {
+        let request = HttpClientRequest::new("PATCH", one(collection, id)).json(patch);
         receipt(&self.call(at_revision(request, revision))?)
     }
 
     /// Deletes a document, at `revision` if one is given.
-    pub fn delete(&mut self, collection: &str, id: &str, revision: Option<u64>) -> Result<Receipt<Written>, Problem> {
-        receipt(&self.call(at_revision(Request::new("DELETE", one(collection, id)), revision))?)
+    pub fn delete(
+        &mut self,
+        collection: &str,
+        id: &str,
+        revision: Option<u64>,
+    ) -> Result<WriteReceipt<Written>, Problem> {
+        receipt(&self.call(at_revision(HttpClientRequest::new("DELETE", one(collection, id)), revision))?)
     }
 
-    /// Deletes all documents that pass a filter.
-    pub fn delete_where(&mut self, collection: &str, filter: &Value) -> Result<Receipt<Written>, Problem> {
+    /// Deletes all documents that match a filter.
+    pub fn delete_where(&mut self, collection: &str, filter: &Value) -> Result<WriteReceipt<Written>, Problem> {
         let body = json!({ "filter": filter });
-        receipt(&self.call(Request::new("POST", of(collection, "/delete")).json(&body))?)
+        receipt(&self.call(HttpClientRequest::new("POST", of(collection, "/delete")).json(&body))?)
     }
 
-    /// Writes that are done all or none, as `/v1/batch` takes them.
-    pub fn batch(&mut self, writes: &[Value]) -> Result<Receipt<Vec<Written>>, Problem> {
+    /// Applies `writes` atomically. Each write has the format of `/v1/batch`.
+    pub fn batch(&mut self, writes: &[Value]) -> Result<WriteReceipt<Vec<Written>>, Problem> {
         #[derive(Deserialize)]
-        struct Results {
+        struct BatchResults {
             results: Vec<Written>,
         }
-        let reply = self.call(Request::new("POST", "/v1/batch").json(&json!({ "writes": writes })))?;
-        Ok(receipt::<Results>(&reply)?.map(|it| it.results))
+        let reply = self.call(HttpClientRequest::new("POST", "/v1/batch").json(&json!({ "writes": writes })))?;
+        Ok(receipt::<BatchResults>(&reply)?.map(|it| it.results))
     }
 
-    /// A page of the documents that pass, as the route `find` takes and answers it.
+    /// Returns a page of matching documents. Query and result have the format of the route `find`.
     pub fn find(&mut self, collection: &str, query: &Value) -> Result<Value, Problem> {
-        self.call(Request::new("POST", of(collection, "/find")).json(query).reading())?.value()
+        self.call(HttpClientRequest::new("POST", of(collection, "/find")).json(query).idempotent())?.value()
     }
 
-    /// How many documents pass.
+    /// Counts the documents that match a filter.
     pub fn count(&mut self, collection: &str, filter: &Value) -> Result<u64, Problem> {
         let body = json!({ "filter": filter });
-        let reply = self.call(Request::new("POST", of(collection, "/count")).json(&body).reading())?;
+        let reply = self.call(HttpClientRequest::new("POST", of(collection, "/count")).json(&body).idempotent())?;
         reply.value()?["count"].as_u64().ok_or_else(|| foreign("no count"))
     }
 
-    /// What became of a write.
-    pub fn outcome(&mut self, key: Key) -> Result<Value, Problem> {
-        self.call(Request::new("GET", format!("/v1/outcome/{key:032x}")))?.value()
+    /// Returns the outcome of the write with this idempotency key.
+    pub fn outcome(&mut self, key: IdempotencyKey) -> Result<Value, Problem> {
+        self.call(HttpClientRequest::new("GET", format!("/v1/outcome/{key:032x}")))?.value()
     }
 
     /// The node that answers, and its view of the group.
     pub fn status(&mut self) -> Result<Value, Problem> {
-        self.call(Request::new("GET", "/v1/status"))?.value()
+        self.call(HttpClientRequest::new("GET", "/v1/status"))?.value()
     }
 }
 
-fn at_revision(request: Request, revision: Option<u64>) -> Request {
+fn at_revision(request: HttpClientRequest, revision: Option<u64>) -> HttpClientRequest {
     match revision {
         Some(revision) => request.header("if-match", format!("\"{revision}\"")),
         None => request,

@@ -1,27 +1,27 @@
-//! The user's own: components, callbacks, handlers of requests.
+//! Builder methods that add the user's components, callbacks and request handlers.
 
 use super::Node;
-use crate::component::{Factory, NetComponent, Part};
+use crate::component::{Factory, NetComponent, RequestedComponent};
 use crate::event::Event;
-use crate::node::message::{Message, MessageBody, MessageType, Typed};
+use crate::node::message::{Message, MessageBody, MessageType, TypedMessage};
 use crate::node::sender::NodeSender;
-use crate::node::services::Asked;
+use crate::node::services::TypedRequest;
 use crate::protocol::delivery::Delivery;
 use crate::protocol::request::Params;
 use std::sync::Arc;
 
 impl Node {
-    /// A component of your own: the same contract, both drivers. `make` is
-    /// called for every life of the node.
+    /// Adds your own component. Like the built-in components, it runs on a real node and in the simulator.
+    /// `make` is called for every incarnation of the node.
     pub fn has_component<C: NetComponent>(&mut self, make: impl Fn() -> C + Send + Sync + 'static) -> &mut Self {
         let factory = Factory::new(make);
         let call = format!(".has_component(|| {})", factory.manifest().name);
-        self.own.push(Part::new(factory, call));
+        self.own.push(RequestedComponent::new(factory, call));
         self
     }
 
-    /// Calls `call` with every message of this type when it is *delivered*, or with news of
-    /// nodes. If the node has no delivery with that guarantee, the unordered one is added.
+    /// Calls `call` with every message of this type when it is *delivered*, or with notifications about
+    /// nodes. If the node has no delivery with that guarantee, the unordered delivery is added.
     ///
     /// Callbacks run one at a time on a thread of their own. A slow callback delays the other
     /// callbacks ([`Node::slow_callback_after`]).
@@ -52,7 +52,7 @@ impl Node {
     pub fn on<T: MessageBody + 'static>(
         &mut self,
         delivery: Delivery,
-        call: impl FnMut(Typed<T>) + Send + 'static,
+        call: impl FnMut(TypedMessage<T>) + Send + 'static,
     ) -> &mut Self {
         self.callbacks.on_typed(delivery, call);
         self
@@ -80,26 +80,26 @@ impl Node {
     /// its own callers only. A handler may wait: for a receipt, or for another node's answer.
     pub fn on_request<Q: MessageBody + 'static, R: MessageBody + 'static>(
         &mut self,
-        handle: impl Fn(Asked<Q>) -> Result<R, String> + Send + Sync + 'static,
+        handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
     ) -> &mut Self {
         let added = self.handlers.on_request(handle);
         self.one_handler(added, "on_request")
     }
 
-    /// Answers requests of type `Q` right where they arrive, which saves a
-    /// hand-over between threads (about 20 us). Only for short handlers that
-    /// never block: until one returns, nothing else arrives from that peer.
+    /// Answers requests of type `Q` on the thread that receives them, which saves a thread switch (about 20 us).
+    /// Use this only for short handlers that never block: all other messages from that peer wait for the handler.
     pub fn on_short_request<Q: MessageBody + 'static, R: MessageBody + 'static>(
         &mut self,
-        handle: impl Fn(Asked<Q>) -> Result<R, String> + Send + Sync + 'static,
+        handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
     ) -> &mut Self {
         let added = self.handlers.on_short_request(handle);
         self.one_handler(added, "on_short_request")
     }
 
-    /// A named service on bytes, for clients and nodes. An `Err` refuses the request: the
-    /// caller learns that nothing was done. The handler runs as those of
-    /// [`Node::on_request`] do.
+    /// Adds a named service that takes and returns bytes. Clients and nodes can call it.
+    ///
+    /// An `Err` refuses the request: the caller learns that nothing was done. The handler runs on the thread pool
+    /// described in [`Node::on_request`].
     ///
     /// ```
     /// use nodewright::Node;

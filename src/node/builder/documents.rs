@@ -12,7 +12,7 @@ settings! {
         /// Collections that the node creates at its start if they do not exist.
         collections: Vec<String> = Vec::new(),
             from |names: impl IntoIterator<Item: Into<String>>| names.into_iter().map(Into::into).collect();
-        /// Maximum of bytes in memory, with all indexes. Beyond it, writes are refused. The same on all voters.
+        /// Memory limit in bytes, including all indexes. Writes beyond the limit are refused. The same on all voters.
         bytes_max: u64 = 1 << 30;
     }
 }
@@ -29,7 +29,7 @@ impl Documents {
     pub(in crate::node) fn check(&self) -> Vec<Wrong> {
         let mut wrong = Vec::new();
         if self.bytes_max < 1 << 20 {
-            let problem = "less than 1 MiB is no room for documents";
+            let problem = "the store needs at least 1 MiB";
             wrong.push(Wrong::new(format!("Documents::bytes_max({})", self.bytes_max), problem, "bytes_max(1 << 30)"));
         }
         #[cfg(feature = "documents")]

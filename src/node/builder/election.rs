@@ -1,7 +1,7 @@
 //! The election of a leader: its settings, and the call that adds it to a node.
 
 use super::Node;
-use crate::protocol::election::By;
+use crate::protocol::election::RankBy;
 use crate::settings::{Setting, settings};
 use std::time::Duration;
 use toml::Value;
@@ -9,42 +9,42 @@ use toml::Value;
 settings! {
     /// Election of one leader among the voters. The same on all voters.
     LeaderElection = "election" {
-        /// Rule for the winner: "id", the highest id, or "load", the least loaded node.
-        by: By = By::Id;
-        /// Unit of an election, about as long as the failure detector needs to suspect a node. At least 40 ms.
+        /// Rule for the winner: "id", the highest name or chosen id, or "load", the least loaded node.
+        by: RankBy = RankBy::Id;
+        /// Base timeout of an election, about as long as the failure detector needs to suspect a node. At least 40 ms.
         ///
-        /// A shorter time finds a leader sooner and starts more needless elections.
+        /// A shorter time finds a leader sooner and starts more needless elections. Default: 2 s.
         timeout: Duration = Duration::from_secs(2);
         /// A much better node may replace a leader that works, at the earliest after 60 seconds.
         pre_emption: bool = false;
         /// Nodes elect a leader without a majority, although there is a replicated log. In a partition, each side can
         /// have a leader then.
-        allow_minority: bool = false;
+        elect_in_minority: bool = false;
     }
 }
 
 /// An election by id or by load, with the default settings.
-impl From<By> for LeaderElection {
-    fn from(by: By) -> Self {
+impl From<RankBy> for LeaderElection {
+    fn from(by: RankBy) -> Self {
         LeaderElection::default().by(by)
     }
 }
 
-impl Setting for By {
+impl Setting for RankBy {
     fn accepts() -> String {
         "one of \"id\", \"load\"".into()
     }
 
     fn read(value: &Value) -> Option<Self> {
         match value.as_str()? {
-            "id" => Some(By::Id),
-            "load" => Some(By::Load),
+            "id" => Some(RankBy::Id),
+            "load" => Some(RankBy::Load),
             _ => None,
         }
     }
 
     fn write(&self) -> Option<String> {
-        Some(if *self == By::Id { "\"id\"" } else { "\"load\"" }.into())
+        Some(if *self == RankBy::Id { "\"id\"" } else { "\"load\"" }.into())
     }
 
     fn variable(text: &str) -> Value {
@@ -53,8 +53,8 @@ impl Setting for By {
 }
 
 impl Node {
-    /// Adds the election of a leader. All voters agree on one leader: the node with the highest id, or
-    /// the least loaded one ([`By::Load`] needs the feature `load`, which is on by default).
+    /// Adds the election of a leader. All voters agree on one leader: the node with the highest name, or
+    /// the least loaded one ([`RankBy::Load`] needs the feature `load`, which is on by default).
     ///
     /// With a replicated log (*safe mode*), a leader needs a majority, and an
     /// [`Epoch`](crate::protocol::election::Epoch) has at most one leader under all faults.
@@ -62,25 +62,27 @@ impl Node {
     /// [`LeaderElected`](crate::protocol::election::LeaderElected) reports every change. Receivers of a
     /// leader's commands reject earlier epochs with a [`Fence`](crate::protocol::election::Fence).
     ///
+    /// Epoch numbers rise, but can skip values. A node without a directory derives its numbers from the clock.
+    ///
     /// ```
-    /// use nodewright::{By, LeaderElected, LeaderElection, Node};
+    /// use nodewright::{LeaderElected, LeaderElection, Node, RankBy};
     /// use std::time::Duration;
     ///
     /// let mut node = Node::new("alpha", 0, 5);
-    /// node.has_election(By::Id)
+    /// node.has_election(RankBy::Id)
     ///     .on_event::<LeaderElected>(|it| println!("{} leads in epoch {}", it.name, it.epoch.number));
-    /// let plan = node.plan().expect("all that it needs has a default").to_string();
+    /// let plan = node.plan().expect("all required components have defaults").to_string();
     /// assert!(plan.contains("textbook mode"), "there is no log: {plan}");
     ///
-    /// node.has_election(LeaderElection::from(By::Id).timeout(Duration::from_secs(1)));
+    /// node.has_election(LeaderElection::from(RankBy::Id).timeout(Duration::from_secs(1)));
     /// ```
     pub fn has_election(&mut self, election: impl Into<LeaderElection>) -> &mut Self {
         let election = election.into();
-        let call = format!(".has_election(By::{:?})", election.by);
+        let call = format!(".has_election(RankBy::{:?})", election.by);
         if self.election.as_ref().is_some_and(|(other, _)| other.by != election.by) {
             self.bad(&call, "the leader is elected by id or by load, not by both", "keep one of the two calls");
         }
-        if election.by == By::Load && cfg!(not(feature = "load")) {
+        if election.by == RankBy::Load && cfg!(not(feature = "load")) {
             self.bad(&call, "this program was built without measuring load", "build it with the feature `load`");
         }
         self.election = Some((election, call));

@@ -1,7 +1,7 @@
 //! The HTTP server of the document store: its settings, and the call that adds it to a node.
 
 use super::Node;
-use crate::http::Token;
+use crate::http::BearerToken;
 use crate::settings::{Setting, settings};
 use std::path::PathBuf;
 use toml::Value;
@@ -14,7 +14,7 @@ settings! {
         /// File with the token that each request must contain as `Authorization: Bearer`, in one line.
         token_file: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into()), as "\"http.token\"";
         /// The token itself, in place of 'token_file': 16 to 512 visible ASCII characters.
-        token: Option<Token> = None, from |token: Token| Some(token), as "\"0000000000000000\"";
+        token: Option<BearerToken> = None, from |token: BearerToken| Some(token), as "\"0000000000000000\"";
     }
 }
 
@@ -25,13 +25,13 @@ impl<A: Into<String>> From<A> for Http {
     }
 }
 
-impl Setting for Token {
+impl Setting for BearerToken {
     fn accepts() -> String {
         "a text of 16 to 512 visible ASCII characters".into()
     }
 
     fn read(value: &Value) -> Option<Self> {
-        Token::new(value.as_str()?).ok()
+        BearerToken::new(value.as_str()?).ok()
     }
 
     /// A token is never shown.

@@ -1,4 +1,4 @@
-//! The keys of a configuration that stand outside of tables. Each is a call on [`Node`].
+//! The top-level keys of a configuration file. Each key corresponds to a method of [`Node`].
 
 use super::Node;
 use super::limits::LIMITS;
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use toml::Value;
 
-/// Declares keys: name, type, default or example as a file has it, and the call with a value that was read.
+/// Declares keys: the name, the type, the default or example in file syntax, and the call that applies the value.
 macro_rules! calls {
     ($(
         $(#[doc = $about:literal])+
@@ -65,7 +65,7 @@ const CALLS: &[Key<Node>] = calls! {
     has_peers: Vec<String> = "[]" => |node, peers| node.has_peers(peers);
     /// Members of a running cluster that this node joins. With a replicated log it becomes a member, else an observer
     /// without a vote.
-    joins: Vec<String> = "[]" => |node, members| node.joins(members);
+    join: Vec<String> = "[]" => |node, members| node.join(members);
     /// The node's directory. Without one, the node loses its state at every restart.
     dir: PathBuf, as "\"data/alpha\"" => |node, dir| node.dir(dir);
     /// Failure detector: suspects a node after a silence of 'timeout'. Nodes send a heartbeat every 'period'.
@@ -74,7 +74,7 @@ const CALLS: &[Key<Node>] = calls! {
     /// Failure detector: the timeout starts at 'initial' and grows by 'step' with every false suspicion.
     has_growing_detector: Growing, as "{ initial = \"1s\", step = \"500ms\", period = \"200ms\" }"
         => |node, it| node.has_growing_detector(it.initial, it.step, it.period);
-    /// Failure detector: compares a silence with the intervals before. This is the default; name one detector only.
+    /// Failure detector: compares a silence with earlier heartbeat intervals. The default; set only one detector.
     has_phi_detector: Phi = "{ threshold = 8.0, period = \"200ms\" }"
         => |node, it| node.has_phi_detector(it.threshold, it.period);
     /// Declares that every correct node answers within the fixed timeout. The all-ack delivery depends on this.
@@ -85,7 +85,7 @@ const CALLS: &[Key<Node>] = calls! {
     has_reliable_delivery: bool = "false" => |node, on| if on { node.has_reliable_delivery(); };
     /// Broadcast: if any node delivered a message, all running nodes deliver it. A majority of the voters must run.
     has_uniform_reliable_delivery: bool = "false" => |node, on| if on { node.has_uniform_reliable_delivery(); };
-    /// Broadcast: delivered when every node stores the message that is not suspected. Needs 'has_failure_detector' and
+    /// Broadcast: a message is delivered when all unsuspected nodes store it. Needs 'has_failure_detector' and
     /// 'assume_synchrony'.
     has_uniform_reliable_delivery_all_ack: bool = "false"
         => |node, on| if on { node.has_uniform_reliable_delivery_all_ack(); };
@@ -95,7 +95,7 @@ const CALLS: &[Key<Node>] = calls! {
     has_replicated_log: PathBuf, as "\"data/alpha\"" => |node, dir| node.has_replicated_log(dir);
     /// Moves the leader of the replicated log to a voter with much less load, at most four times an hour. The same on
     /// all nodes.
-    log_leader_by_load: bool = "false" => |node, on| if on { node.log_leader_by_load(); };
+    balance_log_leader: bool = "false" => |node, on| if on { node.balance_log_leader(); };
     /// Adds Lamport times to messages.
     has_lamport_clock: bool = "false" => |node, on| if on { node.has_lamport_clock(); };
     /// Adds vector times to messages.

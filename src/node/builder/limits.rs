@@ -37,15 +37,15 @@ limits! {
     /// Time after which the other voters exclude a node that is suspected or does not acknowledge.
     ///
     /// Use many times the timeout of the failure detector. A longer time tolerates longer pauses, a shorter one frees
-    /// memory sooner. At least 100 ms.
+    /// memory sooner. At least 100 ms; default: 30 s.
     exclude_after: Duration = Duration::from_secs(30);
-    /// Maximum of bytes that one delivery stores for a node that does not acknowledge. Beyond it, the voters exclude
-    /// that node.
+    /// Maximum number of bytes that one delivery stores for a node that does not acknowledge. Above this limit, the
+    /// voters exclude that node.
     ///
     /// A larger limit tolerates longer pauses and costs memory. At least 64 KiB.
     unstable_bytes_max: u64 = 4 << 20;
-    /// Maximum of bytes that are broadcast by one delivery and not yet released. Beyond it, `broadcast` waits and
-    /// `try_broadcast` fails.
+    /// Maximum number of bytes that one delivery has broadcast and not yet released. Above this limit, `broadcast`
+    /// waits and `try_broadcast` fails.
     ///
     /// A larger window is faster over long links and costs memory. At least 64 KiB.
     window_bytes: u64 = 4 << 20;
@@ -55,7 +55,7 @@ limits! {
     trace_bytes_max: u64 = 256 << 20;
     /// Number of threads for long jobs of components.
     workers: usize = 2;
-    /// Number of threads for the handlers of requests and services, and so of requests that run at the same time.
+    /// Number of threads for request handlers and services. Limits how many requests run at the same time.
     service_threads: usize = 8;
 }
 

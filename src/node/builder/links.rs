@@ -1,4 +1,4 @@
-//! Where a node listens, who may link, and whom it knows.
+//! Builder methods for addresses, security, peers and the node's directory.
 
 use super::{Node, Secret, name_fault};
 use crate::transport::keys::{ClusterSecret, PublicKey};
@@ -7,44 +7,41 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 impl Node {
-    /// Listens on this address, `host:port` or a host alone for the port given
-    /// to [`Node::new`]. Anything but loopback needs a secret or
-    /// [`Node::insecure`].
+    /// Sets the address to listen on: `host:port`, or only a host to use the port given to [`Node::new`].
+    /// Any address other than loopback needs a secret or [`Node::insecure`].
     pub fn listen(&mut self, address: impl Into<String>) -> &mut Self {
         self.listen = Some(address.into());
         self
     }
 
-    /// Tells peers this address in place of the one listened on: for a node
-    /// behind a translated address.
+    /// Announces this address to peers instead of the listening address. Use this for a node behind NAT.
     pub fn advertise(&mut self, address: impl Into<String>) -> &mut Self {
         self.advertise = Some(address.into());
         self
     }
 
-    /// Seals links with the cluster secret in this file, the same on all
-    /// nodes; `nodewright keygen` makes it.
+    /// Encrypts connections with the cluster secret in this file. All nodes need the same secret.
+    /// `nodewright keygen` creates the file.
     pub fn secret_file(&mut self, path: impl Into<PathBuf>) -> &mut Self {
         self.secret = Some(Secret::File(path.into()));
         self
     }
 
-    /// Seals links with this cluster secret.
+    /// Encrypts connections with this cluster secret.
     pub fn secret(&mut self, secret: ClusterSecret) -> &mut Self {
         self.secret = Some(Secret::Given(secret));
         self
     }
 
-    /// The file with this node's private key, needed where others list the
-    /// keys that they allow. Without one a key is kept in the node's directory,
-    /// or made anew for every life.
+    /// Sets the file with this node's private key. The file is needed if other nodes list the keys that they allow.
+    /// By default, the key is stored in the node's directory. Without a directory, a key is generated at startup.
     pub fn key_file(&mut self, path: impl Into<PathBuf>) -> &mut Self {
         self.key_file = Some(path.into());
         self
     }
 
-    /// Links only to nodes with these public keys (`nwp1-...`). Without this
-    /// call everyone who has the secret may link.
+    /// Connects only to nodes with these public keys (`nwp1-...`). By default, every node that has the secret
+    /// may connect.
     pub fn allow_keys<K: AsRef<str>>(&mut self, keys: impl IntoIterator<Item = K>) -> &mut Self {
         let keys = keys.into_iter().filter_map(|key| self.read::<PublicKey>("allow_keys", key.as_ref(), "nwp1-..."));
         let keys: Vec<_> = keys.collect();
@@ -52,14 +49,14 @@ impl Node {
         self
     }
 
-    /// Binds a name to a public key (`nwp1-...`): who comes under this name, or
-    /// with the id that follows from it, with another key is refused, counted
-    /// and named. A pinned key needs no place in [`Node::allow_keys`]. The own
-    /// name may be pinned, so that all nodes have the same list; its key must
-    /// then be this node's.
+    /// Binds a node name to a public key (`nwp1-...`).
     ///
-    /// A pin keeps others from a name. That nobody takes a voter's place under
-    /// another name is said by `name@host:port` in [`Node::has_peers`].
+    /// A peer that uses this name, or the id derived from it, with another key is rejected, counted and reported.
+    /// A pinned key need not be listed in [`Node::allow_keys`]. You may also pin this node's name to its own key,
+    /// so that all nodes can use the same list.
+    ///
+    /// Pinning protects only the name. To prevent a node with another name from replacing a voter, list the voter
+    /// as `name@host:port` in [`Node::has_peers`].
     ///
     /// ```
     /// use nodewright::{ClusterSecret, KeyPair, Node};
@@ -87,18 +84,18 @@ impl Node {
         self
     }
 
-    /// Listens and links without any sealing, on whatever address: everyone who
-    /// reaches the port may link, read and write.
+    /// Allows unencrypted connections on any address. Everyone who reaches the port can connect, read and write.
     pub fn insecure(&mut self) -> &mut Self {
         self.insecure = true;
         self
     }
 
-    /// The voters: `host:port` or `name@host:port`, the same list on all nodes.
-    /// The own address is recognised and dropped. Majorities are majorities of this
-    /// list. It does not change while a cluster runs; but with a replicated log it
-    /// is only the first of several: who [`Node::joins`] comes to vote as well, in
-    /// all deliveries, and who is removed from the log votes nowhere.
+    /// Adds voters, each as `host:port` or `name@host:port`. Use the same list on all nodes: a node recognises and
+    /// skips its own address. Majorities are counted among these voters.
+    ///
+    /// Without a replicated log, the voter set is fixed while the cluster runs. With a log, this list is only the
+    /// initial voter set. A node added by [`Node::join`] can become a voter in all deliveries. A node that is removed
+    /// from the log loses its vote in all deliveries.
     pub fn has_peers<A: AsRef<str>>(&mut self, addresses: impl IntoIterator<Item = A>) -> &mut Self {
         for address in addresses {
             let read = self.read("has_peers", address.as_ref(), "host:port");
@@ -107,38 +104,37 @@ impl Node {
         self
     }
 
-    /// Joins a cluster that has no such node in its lists, through one of these
-    /// members.
+    /// Joins a running cluster whose configuration does not list this node. `seed_nodes` are the addresses of
+    /// members to contact first.
     ///
-    /// With a replicated log it becomes a member of that: it links with all
-    /// members, catches up, and votes once it has, where fewer than five do. From
-    /// then on it broadcasts and receives by all other deliveries too, the same on all
-    /// nodes; before, they are silent, and refuse what it sends. Its directory
-    /// remembers the members, so that its next start needs no call of this. Without
-    /// a log it is a *listener*: it receives what is broadcast, has no vote and
-    /// cannot broadcast.
+    /// With a replicated log, the node becomes a member of the log. The node connects to all members, catches up,
+    /// and then becomes a voter if there are fewer than five voters. As a voter, it can also use all other deliveries,
+    /// which must be the same on all nodes. Until then, these deliveries reject its messages and deliver nothing.
+    /// The members are stored in the node's directory, so later starts do not need this call.
+    ///
+    /// Without a log, the node is an *observer*: it receives broadcasts, but cannot vote or broadcast.
     ///
     /// ```
     /// use nodewright::Node;
     ///
     /// let mut delta = Node::new("delta", 0, 8);
-    /// delta.joins(["127.0.0.1:7001"]).has_replicated_log("data");
+    /// delta.join(["127.0.0.1:7001"]).has_replicated_log("data");
     /// assert!(delta.plan().is_ok());
     /// ```
-    pub fn joins<A: AsRef<str>>(&mut self, sponsors: impl IntoIterator<Item = A>) -> &mut Self {
-        for address in sponsors {
-            let read = self.read("joins", address.as_ref(), "host:port");
+    pub fn join<A: AsRef<str>>(&mut self, seed_nodes: impl IntoIterator<Item = A>) -> &mut Self {
+        for address in seed_nodes {
+            let read = self.read("join", address.as_ref(), "host:port");
             self.joins.extend(read);
         }
         self
     }
 
-    /// Whether it joins a replicated log.
+    /// Returns whether the node joins a replicated log.
     pub(in crate::node) fn is_joiner(&self) -> bool {
         !self.joins.is_empty() && self.log.is_some()
     }
 
-    /// Reads one value of a list; what does not read becomes a fault.
+    /// Parses one value of a list. An invalid value is recorded as a fault.
     fn read<T: FromStr<Err: Display>>(&mut self, call: &str, text: &str, shape: &str) -> Option<T> {
         match text.parse() {
             Ok(value) => Some(value),
@@ -149,9 +145,10 @@ impl Node {
         }
     }
 
-    /// The node's directory: its incarnation, its key and what components
-    /// keep. Without one a node has no memory of earlier lives; its incarnation
-    /// follows the wall clock.
+    /// Sets the node's directory, which stores its incarnation number, its key and the data of its components.
+    ///
+    /// Without a directory, the node loses its state at every restart, and derives its incarnation number from the
+    /// wall clock.
     pub fn dir(&mut self, path: impl Into<PathBuf>) -> &mut Self {
         self.dir = Some(path.into());
         self
@@ -164,13 +161,13 @@ impl Node {
         self
     }
 
-    /// Records all that happens on this node into a new file, off by default:
-    /// broadcasts, deliveries, suspicions, frames, lives, as a
-    /// [trace](crate::trace) that `nodewright check` judges and `nodewright
-    /// trace` draws. In a directory, a file `<name>.<milliseconds>.trace`.
+    /// Records the node's broadcasts, deliveries, suspicions, frames and incarnations in a new file. Off by default.
     ///
-    /// A thread of its own writes; nothing waits for it. What it cannot keep
-    /// up with is left out, counted, and marked in the trace.
+    /// The file is a trace: `nodewright check` verifies it and `nodewright trace` draws it.
+    /// If `path` is a directory, the file `<name>.<milliseconds>.trace` is created there.
+    ///
+    /// A separate thread writes the file, so recording never blocks the node. If that thread is too slow, records
+    /// are dropped and counted, and the gap is marked in the trace.
     pub fn trace(&mut self, path: impl Into<PathBuf>) -> &mut Self {
         self.trace = Some(path.into());
         self

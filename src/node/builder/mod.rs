@@ -20,7 +20,7 @@ use limits::Limits;
 use super::callbacks::Callbacks;
 use super::sender::NodeSender;
 use super::services::Handlers;
-use crate::component::{Manifest, Part, WiringFault};
+use crate::component::{Manifest, RequestedComponent, WiringFault};
 use crate::id::NodeId;
 use crate::protocol::delivery::Delivery;
 use crate::protocol::failure_detector;
@@ -31,13 +31,13 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-/// A node under construction: see [the module](crate::node) for a complete program.
+/// A node under construction: see [the guide](crate::guide::library) for a complete program.
 ///
 /// The calls may come in any order. Wrong values do not stop the program: [`Node::plan`] and
 /// [`Node::start`] report them, together with everything that is wrong with the composition.
 ///
-/// The builder works like [`std::process::Command`]. Put the node into a variable, or write all
-/// calls in one line; [`Node::take`] moves the node out of such a line:
+/// The builder works like [`std::process::Command`]. Put the node into a variable, or chain all
+/// calls. [`Node::take`] moves the node out of a chain:
 ///
 /// ```
 /// use nodewright::Node;
@@ -91,13 +91,15 @@ pub struct Node {
     pub(in crate::node) steered: Option<String>,
     pub(in crate::node) lamport_clock: bool,
     pub(in crate::node) vector_clock: bool,
-    pub(in crate::node) own: Vec<Part>,
+    pub(in crate::node) own: Vec<RequestedComponent>,
     pub(in crate::node) callbacks: Callbacks,
     pub(in crate::node) sender: NodeSender,
     pub(in crate::node) handlers: Handlers,
     pub(in crate::node) limits: Limits,
     /// Where clients reach the node's services, as soon as its port is known.
     pub(in crate::node) reached_at: Arc<OnceLock<String>>,
+    /// Number of nodes in `start_together`. The plan is made before their addresses are known.
+    pub(in crate::node) started_together: usize,
     pub(in crate::node) faults: Vec<WiringFault>,
 }
 
@@ -108,13 +110,14 @@ pub(in crate::node) enum Secret {
     Given(ClusterSecret),
 }
 
-/// Names are told in the handshake and stand in file and thread names.
+/// Maximum length of a node name. Names are sent in the handshake and used in file and thread names.
 const NAME_BYTES_MAX: usize = 64;
 
 impl Node {
-    /// A node named `name` that listens on `port` (0: the system chooses) and
-    /// links to at most `most_peers` others; a later one is refused by name.
-    /// It listens on loopback only, until [`Node::listen`] says otherwise.
+    /// Creates a builder for a node named `name` that listens on `port` (0: the system chooses).
+    ///
+    /// The node connects to at most `most_peers` other nodes. Further nodes are rejected and reported by name.
+    /// The node listens on loopback only, unless [`Node::listen`] sets another address.
     pub fn new(name: impl Into<String>, port: u16, most_peers: usize) -> Self {
         let name = name.into();
         let mut node = Node {
@@ -155,6 +158,7 @@ impl Node {
             handlers: Handlers::default(),
             limits: Limits::default(),
             reached_at: Arc::default(),
+            started_together: 0,
             faults: Vec::new(),
             name,
         };
@@ -164,7 +168,7 @@ impl Node {
         node
     }
 
-    /// Moves the node out of a line of calls, to keep it or to return it from a function. The
+    /// Moves the node out of a chain of calls, to keep it or to return it from a function. The
     /// builder that remains cannot be started.
     #[must_use]
     pub fn take(&mut self) -> Node {
@@ -174,19 +178,19 @@ impl Node {
         std::mem::replace(self, spent)
     }
 
-    /// Notes a value that is no good.
-    pub(in crate::node) fn bad(&mut self, call: impl Into<String>, problem: impl Display, mend: impl Into<String>) {
-        let (call, problem, mend) = (call.into(), problem.to_string(), mend.into());
-        self.faults.push(WiringFault::BadValue { call, problem, mend });
+    /// Records an invalid value, to be reported when the node is planned or started.
+    pub(in crate::node) fn bad(&mut self, call: impl Into<String>, problem: impl Display, fix: impl Into<String>) {
+        let (call, problem, fix) = (call.into(), problem.to_string(), fix.into());
+        self.faults.push(WiringFault::BadValue { call, problem, fix });
     }
 
-    /// The name it was given.
+    /// Returns the node's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The id, where it is not to be derived from the name. Ids are totally
-    /// ordered, and two nodes of one id refuse each other.
+    /// Sets the node's id. By default, the id is derived from the name. Ids are totally ordered, and two nodes with
+    /// the same id reject each other.
     pub fn id(&mut self, id: NodeId) -> &mut Self {
         if id.is_client() {
             self.bad(format!(".id({id})"), "this is a client's id", "an id below 2^63");
@@ -195,7 +199,7 @@ impl Node {
         self
     }
 
-    /// The deliveries asked for by name.
+    /// Returns the deliveries that were requested explicitly.
     pub(in crate::node) fn asked_deliveries(&self) -> Vec<Delivery> {
         self.deliveries.iter().map(|(delivery, _)| *delivery).collect()
     }
@@ -205,7 +209,7 @@ impl Node {
     }
 }
 
-/// Why no node can have this name.
+/// Returns the reason why `name` is invalid, or `None` if it is valid.
 fn name_fault(name: &str) -> Option<String> {
     if name.is_empty() {
         Some("the name is empty".to_string())

@@ -32,15 +32,15 @@ impl Node {
         self.detector(failure_detector::Config::fixed(timeout, period), call)
     }
 
-    /// The same as [`Node::has_failure_detector`], as earlier programs spell it.
+    /// Deprecated spelling of [`Node::has_failure_detector`].
     #[deprecated(note = "spelt `has_failure_detector`")]
     pub fn has_faillure_detector(&mut self, timeout: Duration, period: Duration) -> &mut Self {
         self.has_failure_detector(timeout, period)
     }
 
-    /// Suspects after a silence of `initial`, and grows that peer's timeout by
-    /// `step` with every mistake: in the end it makes none, where delays have
-    /// any bound at all (eventually perfect).
+    /// Adds a failure detector that suspects a peer after a silence of `initial`. Each false suspicion increases
+    /// that peer's timeout by `step`. If delays are bounded, false suspicions eventually stop: the detector is
+    /// eventually perfect.
     ///
     /// ```
     /// use nodewright::Node;
@@ -54,9 +54,12 @@ impl Node {
         self.detector(failure_detector::Config::growing(initial, step, period), call)
     }
 
-    /// Judges a silence by the intervals seen so far (phi accrual): suspects
-    /// from `threshold` on, where 8 means one mistake in 10^8 regular
-    /// intervals. The default, with 8 and a heartbeat every 200 ms.
+    /// Adds a phi accrual failure detector, which compares a silence with earlier heartbeat intervals.
+    ///
+    /// A peer is suspected when phi reaches `threshold`. A threshold of 8 means one false suspicion in 10^8 regular
+    /// intervals. This is the default detector, with a threshold of 8 and a heartbeat every 200 ms.
+    ///
+    /// The default is added only if a part requires a detector, such as a reliable delivery or an election.
     ///
     /// ```
     /// use nodewright::Node;
@@ -69,9 +72,8 @@ impl Node {
         self.detector(failure_detector::Config::phi(threshold, period), call)
     }
 
-    /// You warrant that no correct node and no link is ever slower than the
-    /// fixed timeout. All-ack delivery rests on it: where it does not hold,
-    /// that delivery's guarantee does not either.
+    /// Declares that every correct node answers within the fixed timeout. All-ack delivery depends on this: if a
+    /// correct node or a link is slower, its guarantee is lost.
     ///
     /// ```
     /// use nodewright::Node;
@@ -90,14 +92,14 @@ impl Node {
     /// Adds a delivery. A second call for the same delivery has no effect.
     fn delivery(&mut self, delivery: Delivery, call: impl Into<String>) -> &mut Self {
         if delivery == Delivery::Total {
-            self.total = Some(call.into()); // the log's
+            self.total = Some(call.into()); // the replicated log provides total order
         } else if !self.asked_deliveries().contains(&delivery) {
             self.deliveries.push((delivery, call.into()));
         }
         self
     }
 
-    /// Best effort: if the sender is correct, every correct node delivers.
+    /// Adds best-effort broadcast: if the sender is correct, every correct node delivers the message.
     ///
     /// ```
     /// use nodewright::Node;
@@ -108,7 +110,7 @@ impl Node {
         self.delivery(Delivery::BestEffort, ".has_best_effort_delivery()")
     }
 
-    /// Reliable: all correct nodes deliver the same, even if the sender fails.
+    /// Adds reliable broadcast: all correct nodes deliver the same messages, even if the sender fails.
     ///
     /// ```
     /// use nodewright::Node;
@@ -119,8 +121,8 @@ impl Node {
         self.delivery(Delivery::Reliable, ".has_reliable_delivery()")
     }
 
-    /// Uniform: what anyone delivered, also one that failed since, every
-    /// correct node delivers. Needs a majority of the voters up.
+    /// Adds uniform reliable broadcast: if any node delivers a message, every correct node delivers it. This holds
+    /// even if the first node fails afterwards. A majority of the voters must be running.
     ///
     /// ```
     /// use nodewright::Node;
@@ -131,20 +133,20 @@ impl Node {
         self.delivery(Delivery::Uniform, ".has_uniform_reliable_delivery()")
     }
 
-    /// Delivered once every node that is not suspected holds it. Needs
-    /// [`Node::assume_synchrony`] and the fixed timeout.
+    /// Adds all-ack uniform broadcast: a message is delivered when all unsuspected nodes store it.
+    /// Needs [`Node::assume_synchrony`] and the failure detector with a fixed timeout.
     ///
     /// ```
     /// use nodewright::Node;
     ///
     /// let plan = Node::new("alpha", 0, 5).has_uniform_reliable_delivery_all_ack().plan();
-    /// assert!(plan.is_err(), "nobody assumed synchrony");
+    /// assert!(plan.is_err(), "`assume_synchrony` is missing");
     /// ```
     pub fn has_uniform_reliable_delivery_all_ack(&mut self) -> &mut Self {
         self.delivery(Delivery::UniformAllAck, ".has_uniform_reliable_delivery_all_ack()")
     }
 
-    /// Any rung of the ladder: `Delivery::Uniform.causal()`.
+    /// Adds a delivery with any combination of guarantee and order, for example `Delivery::Uniform.causal()`.
     ///
     /// ```
     /// use nodewright::{Delivery, Node};
@@ -157,15 +159,14 @@ impl Node {
 
     // The replicated log
 
-    /// One log for all voters, on their disks: [`Delivery::Total`] (uniform
-    /// total-order broadcast) and the replicated map. Needs the crate's feature
-    /// `replicated_log`, which is on by default. `dir` is the
-    /// node's directory, as [`Node::dir`] says; the log is kept in a part of it. The
-    /// same on all voters. A majority of them must be up for anything to be
-    /// delivered; two voters stop when one is down.
+    /// Adds a replicated log, which all voters store on disk. The log provides [`Delivery::Total`] (uniform
+    /// total-order broadcast) and the replicated map. Needs the feature `replicated_log`, which is on by default.
     ///
-    /// The log also says who votes in the node's other deliveries, which wait until
-    /// it does: the first time, until all configured voters have met.
+    /// `dir` is the node's directory (see [`Node::dir`]); the log is stored inside it. Add the log on all voters.
+    /// Messages are delivered only while a majority of the voters runs, so a cluster of two voters needs both.
+    ///
+    /// The log also determines the voter set of the node's other deliveries, which wait until that set is known.
+    /// At the first start, they wait until all configured voters have connected.
     ///
     /// ```
     /// use nodewright::Node;
@@ -189,19 +190,20 @@ impl Node {
         self
     }
 
-    /// The replicated log's leader moves to a voter that is much less loaded (by 15
-    /// points and 30 % for 30 s), after it led for a quarter of an hour: so four times
-    /// an hour at most. Advice only: a wrong score costs latency, never data; see
-    /// [`steering`](crate::protocol::steering). The same on all nodes. Needs a log, and
-    /// the crate's feature `load`, which is on by default.
+    /// Moves the leadership of the replicated log to a voter with much less load.
+    ///
+    /// The voter's load must be lower by 15 points and by 30 % for 30 s. A leader stays for at least 15 minutes, so
+    /// leadership moves at most four times an hour. A wrong load score can increase latency, but never loses data.
+    ///
+    /// Use the same setting on all nodes. Needs a replicated log and the feature `load`, which is on by default.
     ///
     /// ```
     /// use nodewright::Node;
     ///
-    /// assert!(Node::new("alpha", 0, 5).has_documents("data/alpha").log_leader_by_load().plan().is_ok());
+    /// assert!(Node::new("alpha", 0, 5).has_documents("data/alpha").balance_log_leader().plan().is_ok());
     /// ```
-    pub fn log_leader_by_load(&mut self) -> &mut Self {
-        let call = ".log_leader_by_load()";
+    pub fn balance_log_leader(&mut self) -> &mut Self {
+        let call = ".balance_log_leader()";
         if cfg!(not(feature = "load")) {
             self.bad(call, "this program was built without measuring load", "build it with the feature `load`");
         }
@@ -211,7 +213,7 @@ impl Node {
 
     // Clocks
 
-    /// A Lamport clock: stamps deliveries, read by
+    /// Adds a Lamport clock, which timestamps delivered messages. Read the clock with
     /// [`Running::lamport`](crate::node::Running::lamport).
     ///
     /// ```
@@ -224,7 +226,7 @@ impl Node {
         self
     }
 
-    /// A vector clock: stamps deliveries, read by
+    /// Adds a vector clock, which timestamps delivered messages. Read the clock with
     /// [`Running::vector`](crate::node::Running::vector).
     ///
     /// ```

@@ -2,11 +2,11 @@
 
 use crate::error::{CallError, Effect};
 use crate::node::running::Running;
-use crate::service::ring::member::{Cut, Execute, RingCallError};
-use crate::service::ring::name::{Name, NameError};
-use crate::service::ring::text::answer::{Listed, Pushed, Row, Stat};
-use crate::service::ring::text::reply::{Reply, RequestError};
-use crate::service::ring::text::{Listing, Request};
+use crate::service::ring::member::{ConnectionReset, Execute, RingCallError};
+use crate::service::ring::name::{FileName, NameError};
+use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine, PushReceipt};
+use crate::service::ring::text::reply::{RequestError, RingReply};
+use crate::service::ring::text::{ListRequest, RingRequest};
 use bytes::{Bytes, BytesMut};
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ const PAGE: u32 = 1000;
 
 /// The ring's store of a running node: see [`Running::ring`].
 ///
-/// Every name is checked first: 1 to 1024 bytes of UTF-8 without control characters, not starting with `/`, and without
-/// `.` or `..` between slashes.
+/// A file name must be 1 to 1024 bytes of UTF-8. Control characters, a leading `/`, and `.` or `..` between slashes
+/// are rejected before the request is sent.
 #[derive(Clone, Debug)]
 pub struct RingHandle {
     node: Running,
@@ -27,7 +27,7 @@ pub struct RingHandle {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RingError {
-    /// The ring accepts no file with this name. Nothing was done.
+    /// The file name is invalid. Nothing was done.
     #[error("{0} (nothing was done)")]
     Name(#[from] NameError),
     /// The store refused the request, or could not finish it. The text says whether anything was changed.
@@ -35,8 +35,8 @@ pub enum RingError {
     Refused(#[from] RequestError),
     /// The answer is not complete.
     #[error(transparent)]
-    Cut(#[from] Cut),
-    /// The store was not asked, or did not answer in time.
+    Cut(#[from] ConnectionReset),
+    /// The request did not reach the store, or timed out.
     #[error(transparent)]
     Call(#[from] CallError),
 }
@@ -86,18 +86,18 @@ impl Running {
 impl RingHandle {
     /// Sets the time after which a request fails. Default: 60 s.
     #[must_use]
-    pub fn within(&self, timeout: Duration) -> Self {
+    pub fn timeout(&self, timeout: Duration) -> Self {
         RingHandle { timeout, ..self.clone() }
     }
 
     /// Stores a file, in place of an older one with this name. Blocks until it is committed.
     ///
     /// # Errors
-    /// The text says whether the file may have been stored.
-    pub fn push(&self, name: &str, content: impl Into<Bytes>) -> Result<Pushed, RingError> {
+    /// [`RingError::effect`] returns whether the file may have been stored.
+    pub fn push(&self, name: &str, content: impl Into<Bytes>) -> Result<PushReceipt, RingError> {
         let (name, content) = (checked(name)?, content.into());
-        match self.one(Request::Push { size: content.len() as u64, name }, content)? {
-            Reply::Pushed(pushed) => Ok(pushed),
+        match self.one(RingRequest::Push { size: content.len() as u64, name }, content)? {
+            RingReply::Pushed(pushed) => Ok(pushed),
             other => Err(unexpected(&other)),
         }
     }
@@ -107,9 +107,9 @@ impl RingHandle {
     /// # Errors
     /// There is no such file, it is larger, or too few nodes answer.
     pub fn pull(&self, name: &str) -> Result<Bytes, RingError> {
-        let request = Request::Get { offset: 0, length: u64::MAX, name: checked(name)? };
+        let request = RingRequest::Get { offset: 0, length: u64::MAX, name: checked(name)? };
         let mut pieces = self.all(request, Bytes::new())?.into_iter().filter_map(|reply| match reply {
-            Reply::Bytes(bytes) => Some(bytes),
+            RingReply::Bytes(bytes) => Some(bytes),
             _ => None, // the range, which is the whole file
         });
         let first = pieces.next().unwrap_or_default();
@@ -122,9 +122,9 @@ impl RingHandle {
     ///
     /// # Errors
     /// There is no such file, or too few nodes answer.
-    pub fn stat(&self, name: &str) -> Result<Stat, RingError> {
-        match self.one(Request::Stat(checked(name)?), Bytes::new())? {
-            Reply::Stat(stat) => Ok(stat),
+    pub fn stat(&self, name: &str) -> Result<FileStat, RingError> {
+        match self.one(RingRequest::Stat(checked(name)?), Bytes::new())? {
+            RingReply::Stat(stat) => Ok(stat),
             other => Err(unexpected(&other)),
         }
     }
@@ -133,17 +133,17 @@ impl RingHandle {
     ///
     /// # Errors
     /// Too few nodes answer.
-    pub fn list(&self, prefix: &str) -> Result<Vec<Row>, RingError> {
+    pub fn list(&self, prefix: &str) -> Result<Vec<FileRow>, RingError> {
         let (mut rows, mut after) = (Vec::new(), Some(Vec::new()));
         while let Some(last) = after.take() {
-            let page = Listing { prefix: prefix.as_bytes().to_vec(), after: last, limit: PAGE };
-            for reply in self.all(Request::ListPage(page), Bytes::new())? {
-                let Reply::Listed(lines) = reply else { return Err(unexpected(&reply)) };
+            let page = ListRequest { prefix: prefix.as_bytes().to_vec(), after: last, limit: PAGE };
+            for reply in self.all(RingRequest::ListPage(page), Bytes::new())? {
+                let RingReply::Listed(lines) = reply else { return Err(unexpected(&reply)) };
                 for line in lines {
                     match line {
-                        Listed::Header => {}
-                        Listed::Row(row) => rows.push(row),
-                        Listed::End(next) => after = next,
+                        ListLine::Header => {}
+                        ListLine::Row(row) => rows.push(row),
+                        ListLine::End(next) => after = next,
                     }
                 }
             }
@@ -154,46 +154,46 @@ impl RingHandle {
     /// Deletes a file, and returns the version of the deletion. [`undo`](RingHandle::undo) brings the file back.
     ///
     /// # Errors
-    /// There is no such file. Otherwise the text says whether the file may have been deleted.
+    /// The file does not exist. For other errors, see [`RingError::effect`].
     pub fn delete(&self, name: &str) -> Result<u64, RingError> {
-        self.version(Request::Delete(checked(name)?))
+        self.version(RingRequest::Delete(checked(name)?))
     }
 
     /// Brings back the content that was deleted or replaced last, and returns its new version.
     ///
     /// # Errors
-    /// There is none, or its time is over. Otherwise the text says whether the file may have changed.
+    /// There is no content to restore, or the undo time has expired. For other errors, see [`RingError::effect`].
     pub fn undo(&self, name: &str) -> Result<u64, RingError> {
-        self.version(Request::Undo(checked(name)?))
+        self.version(RingRequest::Undo(checked(name)?))
     }
 
-    fn version(&self, request: Request) -> Result<u64, RingError> {
+    fn version(&self, request: RingRequest) -> Result<u64, RingError> {
         match self.one(request, Bytes::new())? {
-            Reply::Version(version) => Ok(version),
+            RingReply::Version(version) => Ok(version),
             other => Err(unexpected(&other)),
         }
     }
 
     /// Sends a request that has a single reply.
-    fn one(&self, request: Request, body: Bytes) -> Result<Reply, RingError> {
+    fn one(&self, request: RingRequest, body: Bytes) -> Result<RingReply, RingError> {
         let last = self.all(request, body)?.pop();
         last.ok_or_else(|| CallError::Failed("the ring's answer is empty".into()).into())
     }
 
     /// Sends a request, and returns all its replies.
-    fn all(&self, request: Request, body: Bytes) -> Result<Vec<Reply>, RingError> {
+    fn all(&self, request: RingRequest, body: Bytes) -> Result<Vec<RingReply>, RingError> {
         let replies = self.node.call(Execute { request, body }, self.timeout)?;
         replies
             .into_iter()
-            .map(|reply| if let Reply::Error(error) = reply { Err(error.into()) } else { Ok(reply) })
+            .map(|reply| if let RingReply::Error(error) = reply { Err(error.into()) } else { Ok(reply) })
             .collect()
     }
 }
 
-fn checked(name: &str) -> Result<Name, NameError> {
-    Name::from_bytes(name.as_bytes())
+fn checked(name: &str) -> Result<FileName, NameError> {
+    FileName::from_bytes(name.as_bytes())
 }
 
-fn unexpected(reply: &Reply) -> RingError {
+fn unexpected(reply: &RingReply) -> RingError {
     CallError::Failed(format!("the ring answers another request: {reply:?}")).into()
 }

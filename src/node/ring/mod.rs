@@ -6,10 +6,10 @@ pub use crate::service::ring::durability::Durability;
 pub use handle::{RingError, RingHandle};
 
 use super::builder::Node;
-use crate::component::{Factory, Part};
+use crate::component::{Factory, RequestedComponent};
 use crate::protocol::client_access::ClientAccess;
-use crate::service::ring::holder::Holder;
 use crate::service::ring::member;
+use crate::service::ring::part_store::PartStore;
 use crate::settings::{Setting, Wrong, settings};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -114,18 +114,16 @@ impl Ring {
 
     /// Reads the token for clients on other machines.
     fn access(&self) -> Result<ClientAccess, Wrong> {
-        let Some(path) = &self.token_file else { return Ok(ClientAccess::default()) };
-        let wrong = |problem: String| {
-            Wrong::new(format!("Ring::token_file({path:?})"), problem, "a file with one line, the token")
-        };
-        match std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?.trim() {
-            "" => Err(wrong("the file is empty".into())),
-            token => Ok(ClientAccess::with_token(token)),
-        }
+        super::token_file::client_access("Ring", self.token_file.as_deref())
     }
 
     /// The components. `address` is where clients reach this node, as soon as its port is known.
-    pub(in crate::node) fn parts(&self, call: &str, address: &Arc<OnceLock<String>>, may_join: bool) -> Vec<Part> {
+    pub(in crate::node) fn parts(
+        &self,
+        call: &str,
+        address: &Arc<OnceLock<String>>,
+        may_join: bool,
+    ) -> Vec<RequestedComponent> {
         let usual = member::Config::default();
         let config = member::Config {
             address: address.clone(),
@@ -141,9 +139,13 @@ impl Ring {
             size_max: self.max_file_size.map_or(usual.size_max, |bytes| bytes.min(usual.size_max)),
             access: self.access().unwrap_or_default(), // a node with a wrong token file does not start
             may_join,
-            ..usual
+            #[cfg(feature = "lab")]
+            mutant: None,
         };
-        let ring = Factory::new(move || member::Ring::new(config.clone()));
-        vec![Part::new(Factory::new(|| Holder::with_ballast(BALLAST_BYTES)), call), Part::new(ring, call)]
+        let ring = Factory::new(move || member::RingMember::new(config.clone()));
+        vec![
+            RequestedComponent::new(Factory::new(|| PartStore::with_ballast(BALLAST_BYTES)), call),
+            RequestedComponent::new(ring, call),
+        ]
     }
 }

@@ -10,30 +10,30 @@ use std::time::Duration;
 
 impl Running {
     /// Events of type `E` from now on; retained ones come first. Does not block. The iterator does: it waits for
-    /// the next event. For asynchronous programs, see [`Events::into_stream`].
-    pub fn events<E: Event>(&self) -> Events<E> {
-        Events { heard: self.node.handle.subscribe(EventType::of::<E>()), event: PhantomData }
+    /// the next event. For asynchronous programs, see [`EventStream::into_stream`].
+    pub fn events<E: Event>(&self) -> EventStream<E> {
+        EventStream { heard: self.node.handle.subscribe(EventType::of::<E>()), event: PhantomData }
     }
 }
 
 /// The events of one type. Ends when the node stops. Keeps up to 1,024 events for a slow reader, then drops the
 /// oldest one.
-pub struct Events<E> {
+pub struct EventStream<E> {
     heard: flume::Receiver<AnyEvent>,
     event: PhantomData<fn() -> E>,
 }
 
-impl<E: Event + Clone> Events<E> {
+impl<E: Event + Clone> EventStream<E> {
     /// The next event, or `None` if there is none within `timeout` or the node has stopped. Blocks until then.
-    pub fn next_within(&self, timeout: Duration) -> Option<E> {
+    pub fn next_timeout(&self, timeout: Duration) -> Option<E> {
         self.heard.recv_timeout(timeout).ok().and_then(|event| event.get::<E>().cloned())
     }
 
-    /// The same events as a [`Stream`] for asynchronous programs, with any runtime or none.
+    /// The same events as a `futures_core::Stream` for asynchronous programs, with any runtime or none.
     ///
     /// ```no_run
-    /// use nodewright::node::Node;
-    /// use nodewright::protocol::membership::View;
+    /// use nodewright::Node;
+    /// use nodewright::View;
     ///
     /// # async fn program() -> Result<(), Box<dyn std::error::Error>> {
     /// let node = Node::new("alpha", 0, 5).start()?;
@@ -50,7 +50,7 @@ impl<E: Event + Clone> Events<E> {
 }
 
 /// Blocks until the next event.
-impl<E: Event + Clone> Iterator for Events<E> {
+impl<E: Event + Clone> Iterator for EventStream<E> {
     type Item = E;
 
     fn next(&mut self) -> Option<E> {
@@ -58,7 +58,7 @@ impl<E: Event + Clone> Iterator for Events<E> {
     }
 }
 
-/// The events of one type as a stream: see [`Events::into_stream`].
+/// The events of one type as a stream: see [`EventStream::into_stream`].
 pub struct AsyncEvents<E> {
     heard: flume::r#async::RecvStream<'static, AnyEvent>,
     event: PhantomData<fn() -> E>,

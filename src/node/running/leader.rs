@@ -10,11 +10,11 @@ impl Running {
     /// Does not block, and works in callbacks.
     ///
     /// ```no_run
-    /// use nodewright::node::Node;
-    /// use nodewright::protocol::election::By;
+    /// use nodewright::Node;
+    /// use nodewright::RankBy;
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let running = Node::new("alpha", 0, 5).has_election(By::Id).start()?;
+    /// let running = Node::new("alpha", 0, 5).has_election(RankBy::Id).start()?;
     /// match running.leader() {
     ///     Some(leader) => println!("{} leads in epoch {}", leader.name, leader.epoch.number),
     ///     None => println!("no leader yet"),
@@ -33,6 +33,6 @@ impl Running {
     /// before can still overlap with the work of the next leader. To exclude this, send the epoch with each
     /// command, and let the receivers check it with a [`Fence`](crate::protocol::election::Fence).
     pub fn is_leader(&self) -> bool {
-        self.leader().is_some_and(|leader| leader.leader == self.life())
+        self.leader().is_some_and(|leader| leader.leader == self.incarnation())
     }
 }

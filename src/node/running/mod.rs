@@ -1,59 +1,58 @@
 //! A running node, for the user's threads.
 
-mod asking;
 mod events;
 mod leader;
+mod requests;
 mod sending;
 
-pub use asking::Whom;
-pub use events::{AsyncEvents, Events};
+pub use events::{AsyncEvents, EventStream};
+pub use requests::NodeRef;
 pub use sending::MESSAGE_BYTES_MAX;
-pub(super) use sending::{Route, append, encode};
+pub(super) use sending::{SendRoute, append, encode};
 
-use super::app::Shared;
-use super::roster::Peer;
-use super::stats::Stats;
-use crate::component::{ComponentName, Inspection, Plan, Target};
+use super::callback_host::NodeState;
+use super::stats::StatsCollector;
+use crate::component::{ComponentName, Inspection, Peer, Plan, Target};
 use crate::error::CallError;
-use crate::id::{Life, MessageId};
+use crate::id::{Incarnation, MessageId};
 use crate::protocol::clock::{Clocks, Lamport, VectorClock};
 use crate::protocol::delivery::Delivery;
-use crate::runtime::{Counters, DeadLetter, Ended, Handle};
+use crate::runtime::{DeadLetter, ExitReason, Handle, NodeCounters};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A node that runs. Clones are the same node; dropping them does not stop it,
-/// [`Running::stop`] does.
+/// A handle to a running node. Clones refer to the same node. Dropping the handles does not stop the node:
+/// call [`Running::stop`].
 ///
 /// # Which functions block
 ///
 /// | functions | block |
 /// |---|---|
-/// | [`name`](Running::name), [`life`](Running::life), [`leader`](Running::leader), [`is_leader`](Running::is_leader), [`peers`](Running::peers), [`plan`](Running::plan), [`counters`](Running::counters), [`events`](Running::events), clocks, [`try_broadcast`](Running::try_broadcast) | never |
+/// | [`name`](Running::name), [`incarnation`](Running::incarnation), [`leader`](Running::leader), [`is_leader`](Running::is_leader), [`peers`](Running::peers), [`plan`](Running::plan), [`counters`](Running::counters), [`events`](Running::events), clocks, [`try_broadcast`](Running::try_broadcast) | never |
 /// | [`broadcast`](Running::broadcast), [`send`](Running::send) and their typed forms | while the window is full, or the node restarts |
 /// | [`request`](Running::request), [`call_service`](Running::call_service), and the functions of [`documents`](Running::documents), [`map`](Running::map) and [`ring`](Running::ring) | until the answer arrives, at most for their timeout |
 /// | [`inspect`](Running::inspect), [`stats`](Running::stats), [`explain`](Running::explain) | until all components have answered, at most 5 s |
 /// | [`stop`](Running::stop), [`join`](Running::join) | until the node has ended |
 ///
 /// In a callback, functions that would have to wait return an error instead. In asynchronous programs, wait for
-/// [receipts](crate::node::Receipt), [events](crate::node::Events::into_stream) and changes of documents with `.await`, and
-/// call the other functions on a thread that may block, for example with `tokio::task::spawn_blocking`.
+/// [receipts](crate::node::Receipt), [events](EventStream::into_stream) and changes of documents with `.await`.
+/// Call the other functions on a thread that may block, for example with `tokio::task::spawn_blocking`.
 #[derive(Clone)]
 pub struct Running {
-    pub(in crate::node) node: Arc<Started>,
+    pub(in crate::node) node: Arc<StartedNode>,
 }
 
-/// What a started node's clones share.
-pub(super) struct Started {
+/// State shared by all clones of a [`Running`].
+pub(super) struct StartedNode {
     pub(in crate::node) handle: Handle,
-    pub(in crate::node) shared: Arc<Shared>,
+    pub(in crate::node) shared: Arc<NodeState>,
     pub(in crate::node) plan: Plan,
-    pub(in crate::node) stats: Stats,
+    pub(in crate::node) stats: StatsCollector,
     pub(in crate::node) clocks: Clocks,
     pub(in crate::node) name: String,
     #[cfg(feature = "http")]
-    pub(in crate::node) serving: super::http::Serving,
+    pub(in crate::node) serving: super::http::HttpServerSlot,
 }
 
 impl Running {
@@ -67,28 +66,28 @@ impl Running {
             "documents" => ".has_documents(\"data\")",
             "ring" => ".has_ring(\"data\")",
             "steganography" => ".has_steganography(..)",
-            "election" => ".has_election(By::Id)",
+            "election" => ".has_election(RankBy::Id)",
             _ => ".has_component(..)",
         };
         Err(CallError::Refused(format!("this node has no {component}: add it with {builder_call}")))
     }
 
-    /// What the node consists of, and why.
+    /// Returns the node's components and the reason why each is included.
     pub fn plan(&self) -> &Plan {
         &self.node.plan
     }
 
-    /// Every component's state, for people.
+    /// Returns the state of every component in human-readable form.
     pub fn inspect(&self) -> Vec<(ComponentName, Inspection)> {
         self.node.handle.inspect()
     }
 
-    /// Everything that [`Running::inspect`] knows, and the peers, as JSON.
+    /// Returns the data of [`Running::inspect`], the counters and the peers as JSON.
     pub fn stats(&self) -> serde_json::Value {
         self.node.stats.own(&self.node.handle)
     }
 
-    /// What is known of a message and what it waits for, by component.
+    /// Describes the state of a message and the reason for any delay, for each component that knows the message.
     pub fn explain(&self, message: MessageId) -> String {
         let known = self.node.handle.explain(message);
         if known.is_empty() {
@@ -98,28 +97,28 @@ impl Running {
         lines.join("\n")
     }
 
-    /// Who is or was linked.
+    /// Returns the peers that are or were connected.
     pub fn peers(&self) -> Vec<Peer> {
-        self.node.shared.roster.list()
+        self.node.shared.peer_directory.list()
     }
 
-    /// The Lamport time, where the node has that clock.
+    /// Returns the Lamport time, if the node has a Lamport clock.
     pub fn lamport(&self) -> Option<Lamport> {
         self.node.clocks.lamport()
     }
 
-    /// The vector time, where the node has that clock.
+    /// Returns the vector time, if the node has a vector clock.
     pub fn vector(&self) -> Option<VectorClock> {
         self.node.clocks.vector()
     }
 
-    /// Counts a local event of yours on the node's clocks.
+    /// Advances the node's logical clocks by one local event.
     pub fn tick(&self) {
         self.node.clocks.local(1);
     }
 
     /// Bytes broadcast by `delivery` and not yet released.
-    pub fn outstanding_bytes(&self, delivery: Delivery) -> u64 {
+    pub fn unreleased_bytes(&self, delivery: Delivery) -> u64 {
         self.node.shared.windows.outstanding_bytes(delivery.kind(), Target::All)
     }
 
@@ -128,52 +127,58 @@ impl Running {
         &self.node.name
     }
 
-    /// The present life; the last one when the node is stopped.
-    pub fn life(&self) -> Life {
-        self.node.handle.life()
+    /// Returns the current incarnation, or the last one if the node has stopped.
+    pub fn incarnation(&self) -> Incarnation {
+        self.node.handle.incarnation()
     }
 
-    /// Where it listens.
+    /// Returns the address that the node listens on.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         self.node.handle.local_addr()
     }
 
-    /// Counts since the start.
-    pub fn counters(&self) -> Counters {
+    /// Returns the runtime's counters since the node started.
+    pub fn counters(&self) -> NodeCounters {
         self.node.handle.counters()
     }
 
-    /// The newest inputs that killed their component twice.
+    /// Returns the most recent inputs on which a component failed twice.
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
         self.node.handle.dead_letters()
     }
 
     /// The runtime's handle, for calls to components of your own.
-    pub fn handle(&self) -> &Handle {
+    pub(crate) fn handle(&self) -> &Handle {
         &self.node.handle
     }
 
-    /// Stops gracefully and waits for the end. In a callback or a handler of requests the
-    /// call does not wait.
+    /// Returns the runtime, for tests that close connections.
+    #[cfg(feature = "lab")]
+    pub fn runtime(&self) -> &Handle {
+        self.handle()
+    }
+
+    /// Stops the node gracefully and blocks until it has stopped. In a callback or a request handler, the call
+    /// returns without waiting.
     pub fn stop(&self) {
         #[cfg(feature = "http")]
         self.stop_http();
         self.node.handle.stop();
     }
 
-    /// Waits for the end of the node, whoever brings it about.
+    /// Blocks until the node has stopped or failed.
     ///
     /// # Errors
-    /// Why it ended, unless it was stopped.
-    pub fn join(&self) -> Result<(), Ended> {
+    /// The node failed. The error gives the reason.
+    pub fn join(&self) -> Result<(), ExitReason> {
         let ended = self.node.handle.join();
         #[cfg(feature = "http")]
         self.stop_http();
         ended
     }
 
-    /// Stops gracefully on Ctrl-C or TERM; a second one ends the process at
-    /// once. For one node of a process.
+    /// Installs a handler that stops the node gracefully on Ctrl-C or SIGTERM. A second signal exits the process
+    /// immediately. Only one node per process can use this method.
     ///
     /// # Errors
     /// The process handles these signals already.
@@ -184,7 +189,7 @@ impl Running {
             if asked.swap(true, std::sync::atomic::Ordering::SeqCst) {
                 std::process::exit(130);
             }
-            let node = node.clone(); // stopping waits, and the second signal must be heard meanwhile
+            let node = node.clone(); // `stop` blocks, but this thread must stay free for a second signal
             std::thread::spawn(move || node.stop());
         })
     }
@@ -192,6 +197,6 @@ impl Running {
 
 impl fmt::Debug for Running {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Running({} as {})", self.node.name, self.life())
+        write!(f, "Running({} as {})", self.node.name, self.incarnation())
     }
 }

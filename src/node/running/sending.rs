@@ -1,48 +1,47 @@
-//! Broadcasting and sending: batches through a window, receipts back.
+//! Broadcasting and sending: passes batches through the send window and returns receipts.
 
-use super::{Running, Started, Whom};
+use super::{NodeRef, Running, StartedNode};
 use crate::codec::{Batch, BatchBuilder};
-use crate::component::{PeerRole, Target};
+use crate::component::{Peer, PeerRole, Target};
 use crate::envelope::{Content, Envelope, PRIVATE_MESSAGES};
 use crate::id::Kind;
-use crate::node::app;
+use crate::node::callback_host;
 use crate::node::error::SendError;
 use crate::node::message::{Body, MessageBody};
 use crate::node::publisher::Publisher;
 use crate::node::receipt::Receipt;
-use crate::node::roster::Peer;
+use crate::node::send_window::{WaitPolicy, WindowTicket};
 use crate::node::sender::Recipient;
-use crate::node::window::{Patience, Ticket};
 use crate::protocol::delivery::Delivery;
 use crate::protocol::link::BLOCK_BYTES_MAX;
 
-/// Most bytes of one message: what a link carries in one block, less the heads.
+/// Maximum size of a message in bytes: the size of a link's largest block, minus space for headers.
 pub const MESSAGE_BYTES_MAX: usize = BLOCK_BYTES_MAX - (64 << 10);
 
-/// The way of a message to its receivers.
+/// The delivery and the target of a message.
 #[derive(Copy, Clone, Debug)]
-pub(in crate::node) struct Route {
+pub(in crate::node) struct SendRoute {
     pub(in crate::node) via: Delivery,
     pub(in crate::node) target: Target,
-    /// Whether the message is marked as private. Not for a node of an earlier version, which would drop it.
+    /// Whether the message is marked as private. False for nodes of earlier versions, which drop marked messages.
     pub(in crate::node) private: bool,
 }
 
-impl Route {
-    /// The way to all members.
+impl SendRoute {
+    /// Returns the route to all members.
     pub(in crate::node) fn to_all(via: Delivery) -> Self {
-        Route { via, target: Target::All, private: false }
+        SendRoute { via, target: Target::All, private: false }
     }
 }
 
-/// One message as a batch.
+/// Creates a batch with a single message.
 fn alone(content: Content<'_>, private: bool) -> Result<Batch, SendError> {
     let mut builder = BatchBuilder::default();
     append(&mut builder, content, private)?;
-    Ok(builder.take().unwrap_or_default()) // it holds the message just put
+    Ok(builder.take().unwrap_or_default()) // never empty: a message was just appended
 }
 
-/// Appends a message, if a link can carry it.
+/// Appends a message, unless it exceeds [`MESSAGE_BYTES_MAX`].
 #[inline]
 pub(in crate::node) fn append(
     builder: &mut BatchBuilder,
@@ -66,28 +65,30 @@ pub(in crate::node) fn encode<T: MessageBody>(value: &T) -> Result<(Envelope, Ve
     Ok((Envelope { kind: Kind::of(T::KIND), version: T::VERSION }, body))
 }
 
-impl Started {
+impl StartedNode {
     /// Hands a batch to a delivery once its window has room.
     pub(in crate::node) fn submit(
         &self,
         via: Delivery,
         target: Target,
         batch: Batch,
-        patience: Patience,
-    ) -> Result<Ticket, SendError> {
+        patience: WaitPolicy,
+    ) -> Result<WindowTicket, SendError> {
         self.composed(via)?;
         let windows = &self.shared.windows;
         let reserved = windows.reserve(via, target, &batch, patience)?;
-        let numbered =
-            self.handle.request(via.kind(), Kind::of(app::NAME), target, batch, |life| windows.number(reserved, life));
+        let numbered = self.handle.request(via.kind(), Kind::of(callback_host::NAME), target, batch, |incarnation| {
+            windows.number(reserved, incarnation)
+        });
         numbered.map_err(|_| SendError::Stopping)
     }
 
-    /// Says of each connected voter without the delivery `via` how to add it there.
+    /// Returns a hint for each connected voter that lacks the delivery `via`. The hint shows how to add the delivery.
     pub(in crate::node) fn lacks_delivery(&self, via: Kind) -> Vec<String> {
         let (Some(links), Some(delivery)) = (self.handle.links(), Delivery::of_kind(via)) else { return Vec::new() };
-        let peers = self.shared.roster.list().into_iter().filter(|peer| peer.alive && peer.role == PeerRole::Voter);
-        let lacking = peers.filter(|peer| links.provides(peer.life, via) == Some(false));
+        let peers =
+            self.shared.peer_directory.list().into_iter().filter(|peer| peer.alive && peer.role == PeerRole::Voter);
+        let lacking = peers.filter(|peer| links.provides(peer.incarnation, via) == Some(false));
         let say = |peer: Peer| {
             format!("{} has no delivery {delivery}: add .has_delivery(Delivery::{delivery:?}) there", peer.name)
         };
@@ -100,7 +101,7 @@ impl Started {
 }
 
 impl Running {
-    fn submit(&self, to: Route, content: Content<'_>, patience: Patience) -> Result<Receipt, SendError> {
+    fn submit(&self, to: SendRoute, content: Content<'_>, patience: WaitPolicy) -> Result<Receipt, SendError> {
         let ticket = self.node.submit(to.via, to.target, alone(content, to.private)?, patience)?;
         Ok(Receipt::new(self.node.clone(), ticket))
     }
@@ -108,29 +109,29 @@ impl Running {
     /// Sends a message for a callback, which has no use for a receipt.
     pub(in crate::node) fn submit_for_callback(&self, to: &Recipient, content: Content<'_>) -> Result<(), SendError> {
         let route = match to {
-            Recipient::All(via) => Route::to_all(*via),
+            Recipient::All(via) => SendRoute::to_all(*via),
             Recipient::Id(node) => self.route_to((*node).into())?,
             Recipient::Name(name) => self.route_to(name.as_str().into())?,
         };
-        self.submit(route, content, Patience::Forever).map(drop)
+        self.submit(route, content, WaitPolicy::Forever).map(drop)
     }
 
     /// Broadcasts to all members, this node included. Waits while the window
     /// of this delivery is full (see [`Node::window_bytes`](crate::node::Node::window_bytes)).
-    /// For many messages a second see [`Running::publisher`].
+    /// For high message rates, use [`Running::publisher`].
     ///
     /// # Errors
     /// Nothing was sent.
     pub fn broadcast<'b>(&self, delivery: Delivery, body: impl Into<Body<'b>>) -> Result<Receipt, SendError> {
-        self.submit(Route::to_all(delivery), Content::Bytes(&body.into().0), Patience::Forever)
+        self.submit(SendRoute::to_all(delivery), Content::Bytes(&body.into().0), WaitPolicy::Forever)
     }
 
-    /// Broadcasts, or is refused where it would wait.
+    /// Like [`Running::broadcast`], but returns an error instead of blocking.
     ///
     /// # Errors
-    /// Nothing was sent; [`SendError::WindowFull`] among others.
+    /// Nothing was sent, for example because of [`SendError::WindowFull`].
     pub fn try_broadcast<'b>(&self, delivery: Delivery, body: impl Into<Body<'b>>) -> Result<Receipt, SendError> {
-        self.submit(Route::to_all(delivery), Content::Bytes(&body.into().0), Patience::None)
+        self.submit(SendRoute::to_all(delivery), Content::Bytes(&body.into().0), WaitPolicy::None)
     }
 
     /// Broadcasts a typed message, for callbacks of [`Node::on`](crate::node::Node::on).
@@ -139,63 +140,64 @@ impl Running {
     /// Nothing was sent.
     pub fn broadcast_typed<T: MessageBody>(&self, delivery: Delivery, value: &T) -> Result<Receipt, SendError> {
         let (envelope, body) = encode(value)?;
-        self.submit(Route::to_all(delivery), Content::Typed(envelope, &body), Patience::Forever)
+        self.submit(SendRoute::to_all(delivery), Content::Typed(envelope, &body), WaitPolicy::Forever)
     }
 
     /// Sends a private message to one node. Its callbacks for
     /// [`MessageType::PrivateMessage`](crate::node::MessageType::PrivateMessage) receive the message. The message is lost
-    /// if this node fails before it has left. Both nodes need a best-effort delivery.
+    /// if this node fails before transmitting it. Both nodes need a best-effort delivery.
     ///
     /// Blocks while the window for this node is full.
     ///
+    /// A callback for [`PrivateMessage`](crate::MessageType::PrivateMessage) adds the best-effort delivery to its node.
+    ///
     /// # Errors
     /// Nothing was sent.
-    pub fn send<'w, 'b>(&self, to: impl Into<Whom<'w>>, body: impl Into<Body<'b>>) -> Result<Receipt, SendError> {
+    pub fn send<'w, 'b>(&self, to: impl Into<NodeRef<'w>>, body: impl Into<Body<'b>>) -> Result<Receipt, SendError> {
         let route = self.route_to(to.into())?;
-        self.submit(route, Content::Bytes(&body.into().0), Patience::Forever)
+        self.submit(route, Content::Bytes(&body.into().0), WaitPolicy::Forever)
     }
 
     /// Sends a typed message to one node, as [`Running::send`].
     ///
     /// # Errors
     /// Nothing was sent.
-    pub fn send_typed<'w, T: MessageBody>(&self, to: impl Into<Whom<'w>>, value: &T) -> Result<Receipt, SendError> {
+    pub fn send_typed<'w, T: MessageBody>(&self, to: impl Into<NodeRef<'w>>, value: &T) -> Result<Receipt, SendError> {
         let route = self.route_to(to.into())?;
         let (envelope, body) = encode(value)?;
-        self.submit(route, Content::Typed(envelope, &body), Patience::Forever)
+        self.submit(route, Content::Typed(envelope, &body), WaitPolicy::Forever)
     }
 
-    /// The way to one node by best effort. Refused if the target has no such delivery.
-    fn route_to(&self, to: Whom<'_>) -> Result<Route, SendError> {
+    /// Returns the best-effort route to one node. Fails if the target lacks that delivery.
+    fn route_to(&self, to: NodeRef<'_>) -> Result<SendRoute, SendError> {
         let fifo = self.node.plan.component(Delivery::BestEffortFifo.name()).is_some();
         let via = if fifo { Delivery::BestEffortFifo } else { Delivery::BestEffort };
         let node = self.whom(to)?;
         let mut private = true;
-        let peer = self.peers().into_iter().find(|peer| peer.life.node == node);
+        let peer = self.peers().into_iter().find(|peer| peer.incarnation.node == node);
         if let (Some(peer), Some(links)) = (peer, self.node.handle.links()) {
-            if links.provides(peer.life, via.kind()) == Some(false) {
+            if links.provides(peer.incarnation, via.kind()) == Some(false) {
                 return Err(SendError::NotProvided { node: peer.name.to_string(), via });
             }
-            private = links.provides(peer.life, Kind::of(PRIVATE_MESSAGES)) != Some(false);
+            private = links.provides(peer.incarnation, Kind::of(PRIVATE_MESSAGES)) != Some(false);
         }
-        Ok(Route { via, target: Target::Node(node), private })
+        Ok(SendRoute { via, target: Target::Node(node), private })
     }
 
-    /// The fast way for many messages: joins them to batches on this thread
-    /// and hands over a batch at a time.
+    /// Returns a [`Publisher`], which batches broadcasts on the calling thread. Use it for high message rates.
     ///
     /// # Errors
     /// The node has no such delivery.
     pub fn publisher(&self, delivery: Delivery) -> Result<Publisher, SendError> {
         self.node.composed(delivery)?;
-        Ok(Publisher::new(self.node.clone(), Route::to_all(delivery)))
+        Ok(Publisher::new(self.node.clone(), SendRoute::to_all(delivery)))
     }
 
-    /// For many messages to one node, as [`Running::send`].
+    /// Returns a [`Publisher`] that batches private messages to one node. See also [`Running::send`].
     ///
     /// # Errors
     /// The node is not known, or there is no best-effort delivery.
-    pub fn publisher_to<'w>(&self, to: impl Into<Whom<'w>>) -> Result<Publisher, SendError> {
+    pub fn publisher_to<'w>(&self, to: impl Into<NodeRef<'w>>) -> Result<Publisher, SendError> {
         let route = self.route_to(to.into())?;
         self.node.composed(route.via)?;
         Ok(Publisher::new(self.node.clone(), route))

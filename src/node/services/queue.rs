@@ -1,28 +1,27 @@
-//! The order in which requests run: at most so many at once, and those of one caller to one service
-//! one after the other.
+//! Schedules requests: limits their concurrency, and runs the requests from one caller to one service in order.
 
-use super::Caller;
-use crate::id::{Kind, Life};
+use super::ServiceCaller;
+use crate::id::{Incarnation, Kind};
 use crate::protocol::request::Request;
 use crate::time::Time;
 use std::collections::{BTreeSet, VecDeque};
 
-/// A caller and the service that it calls.
+/// A pair of caller and service. Requests of the same pair run in order.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Pair {
-    caller: Life,
+    caller: Incarnation,
     pub(super) service: Kind,
 }
 
 /// A request that waits for a thread.
-pub(super) struct Waiting {
+pub(super) struct QueuedRequest {
     pub(super) request: Request,
-    pub(super) caller: Caller,
+    pub(super) caller: ServiceCaller,
     /// The caller gives up at this time.
     deadline: Time,
 }
 
-impl Waiting {
+impl QueuedRequest {
     pub(super) fn pair(&self) -> Pair {
         Pair { caller: self.request.from, service: self.request.kind }
     }
@@ -35,7 +34,7 @@ impl Waiting {
 pub(super) struct Queue {
     threads: usize,
     running: BTreeSet<Pair>,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedRequest>,
 }
 
 impl Queue {
@@ -44,14 +43,14 @@ impl Queue {
         Queue { threads, running: BTreeSet::new(), waiting: VecDeque::new() }
     }
 
-    pub(super) fn push(&mut self, request: Request, caller: Caller, now: Time) {
+    pub(super) fn push(&mut self, request: Request, caller: ServiceCaller, now: Time) {
         self.waiting.retain(|waiting| waiting.deadline > now);
-        let deadline = now + request.within;
-        self.waiting.push_back(Waiting { request, caller, deadline });
+        let deadline = now + request.timeout;
+        self.waiting.push_back(QueuedRequest { request, caller, deadline });
     }
 
     /// Takes the first request that may run now. The request's pair counts as running until [`Queue::ended`].
-    pub(super) fn next(&mut self, now: Time) -> Option<Waiting> {
+    pub(super) fn next(&mut self, now: Time) -> Option<QueuedRequest> {
         if self.running.len() >= self.threads {
             return None;
         }
@@ -86,8 +85,8 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn push(queue: &mut Queue, caller: u64, service: &str, number: u64, now: Time) {
-        let (from, kind) = (Life::new(NodeId(caller), 1), Kind::of(service));
-        let request = Request { from, kind, version: 1, params: Vec::new(), body: Bytes::new(), within: SECOND };
+        let (from, kind) = (Incarnation::new(NodeId(caller), 1), Kind::of(service));
+        let request = Request { from, kind, version: 1, params: Vec::new(), body: Bytes::new(), timeout: SECOND };
         let caller = Reply::new(ReplyTo { component: ReplyTo::USER, token: Token(number) }, now + SECOND);
         queue.push(request, caller, now);
     }

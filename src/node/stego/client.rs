@@ -1,29 +1,31 @@
-//! A client of the steganography service: no member, one task at a time. Make
-//! several for several threads.
+//! A client of the steganography service. The client is not a cluster member and runs one task at a time, so
+//! create one client for each thread.
 
-use super::connection::Connection;
+use super::connection::ServerConnection;
 use crate::error::Effect;
-use crate::service::stego::service::errand::Pace;
-use crate::service::stego::service::{Answer, Errand, OwnerKey, Request, Stats, Step, TaskId, Told, Work};
-use crate::service::stego::{Reading, extract};
+use crate::service::stego::service::task_client::RetryIntervals;
+use crate::service::stego::service::{
+    ClientAction, ClientEvent, OwnerKey, StegoStats, TaskClient, TaskId, TaskInput, TaskReply, TaskRequest,
+};
+use crate::service::stego::{ExtractOptions, extract};
 use crate::transport::keys;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant};
 
-/// How long a decision, a place or an acknowledgement is awaited.
-const ANSWER_WITHIN: Duration = Duration::from_secs(6);
+/// Timeout for all requests except the submission of a task.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// A client with its connections, which it keeps.
+/// A blocking client of the steganography service. Keeps its connections open between tasks.
 ///
 /// ```no_run
-/// use nodewright::stego::{Format, StegoClient, Work};
+/// use nodewright::stego::{Format, StegoClient, TaskInput};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let mut client = StegoClient::new("Client1", ["127.0.0.1:8001", "127.0.0.1:8002"]);
 /// let cover = Some(std::fs::read("cover.png")?.into());
-/// let work = Work { cover, payload: "meet at dawn".into(), is_text: true, format: Format::Boxed };
+/// let work = TaskInput { cover, payload: "meet at dawn".into(), is_text: true, format: Format::Boxed };
 /// let done = client.embed(1, work, None)?;
 /// std::fs::write("hidden.png", &done.image)?;
 /// # Ok(())
@@ -32,42 +34,41 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(6);
 pub struct StegoClient {
     name: String,
     servers: Vec<String>,
-    connections: BTreeMap<String, Connection>,
+    connections: BTreeMap<String, ServerConnection>,
     token: Option<String>,
     /// Chosen at random for the first task, unless it was given.
     key: Option<OwnerKey>,
     /// The server that answered last.
     first: usize,
     /// How long a server may take for a task.
-    task_within: Duration,
-    pace: Pace,
+    task_timeout: Duration,
+    pace: RetryIntervals,
 }
 
-/// A result.
+/// The result of a task.
 #[derive(Clone, Debug)]
 pub struct TaskImage {
-    /// A whole PNG; what is hidden in it was extracted and compared.
+    /// A complete PNG file. The client has extracted and verified its payload.
     pub image: Bytes,
-    /// Which server made it.
+    /// The server that created the image.
     pub server: String,
-    /// From the first question to the acknowledgement.
+    /// Time from the first request to the acknowledgement.
     pub took: Duration,
-    /// What went otherwise than straight: servers that did not answer, were full, had
-    /// no leader.
+    /// Number of retries because a server was unreachable, was full, or had no leader.
     pub retries: u32,
-    /// Results that hid something else, and were made again.
+    /// Number of results that contained a wrong payload and were requested again.
     pub wrong: u32,
 }
 
-/// The reason why a task has no result. [`TaskError::effect`] says what became of the task.
+/// The reason why a task has no result. [`TaskError::effect`] returns whether the task may still complete.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TaskError {
-    /// No server can do it; the task is over.
+    /// The task failed permanently: no server can complete it.
     #[error("{0}")]
     Failed(String),
-    /// The time is up. It may still be done: the same request id asks for it again.
-    #[error("no result within {0:?} (outcome unknown): the same request id asks for it again")]
+    /// The deadline has passed, but the task may still complete. Retry with the same request id to get the result.
+    #[error("no result within {0:?} (outcome unknown): retry with the same request id")]
     TimedOut(Duration),
 }
 
@@ -82,8 +83,8 @@ impl TaskError {
 }
 
 impl StegoClient {
-    /// A client by this name, of servers at these addresses (`host:port`); at least
-    /// one. Nothing is connected yet.
+    /// Creates a client named `name` for the servers at these addresses (`host:port`, at least one). Connections are
+    /// opened on first use.
     pub fn new<A: Into<String>>(name: impl Into<String>, servers: impl IntoIterator<Item = A>) -> Self {
         StegoClient {
             name: name.into(),
@@ -92,27 +93,27 @@ impl StegoClient {
             token: None,
             key: None,
             first: 0,
-            task_within: Duration::from_secs(30),
-            pace: Pace::default(),
+            task_timeout: Duration::from_secs(30),
+            pace: RetryIntervals::default(),
         }
     }
 
-    /// How long one server may take for one task before another is asked: 30 s.
+    /// Sets how long a server may work on a task before the client tries another server. Default: 30 s.
     #[must_use]
-    pub fn task_within(mut self, time: Duration) -> Self {
-        self.task_within = time;
+    pub fn task_timeout(mut self, time: Duration) -> Self {
+        self.task_timeout = time;
         self
     }
 
     /// Sends this token to each server. Servers on other machines need it; see
-    /// [`Config::access`](crate::service::stego::service::Config::access).
+    /// [`Steganography::token_file`](super::Steganography::token_file).
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.token = Some(token.into());
         self
     }
 
-    /// Uses this key as proof that tasks belong to this client, instead of a random one. A program that
+    /// Sets the key that proves this client's ownership of its tasks. Default: a random key. A program that
     /// continues its tasks after a restart needs the same name, request ids and key.
     #[must_use]
     pub fn owner_key(mut self, key: [u8; 32]) -> Self {
@@ -120,74 +121,82 @@ impl StegoClient {
         self
     }
 
-    /// Which server is asked first.
+    /// Sets the server to contact first, as an index into the list of servers.
     #[must_use]
-    pub fn starting_at(mut self, server: usize) -> Self {
+    pub fn prefer_server(mut self, server: usize) -> Self {
         self.first = server;
         self
     }
 
-    /// Asks one server one thing.
+    /// Sends one request to one server and blocks until the reply arrives.
     ///
     /// # Errors
-    /// It was not reached, or did not answer in time.
-    pub fn ask(&mut self, server: &str, request: &Request) -> io::Result<Answer> {
-        let within = if matches!(request, Request::Submit { .. }) { self.task_within } else { ANSWER_WITHIN };
-        // A connection that was kept may have ended meanwhile: a second try is on a new one.
+    /// The server was unreachable, or the request timed out.
+    fn exchange(&mut self, server: &str, request: &TaskRequest) -> io::Result<TaskReply> {
+        let timeout = if matches!(request, TaskRequest::Submit { .. }) { self.task_timeout } else { ANSWER_TIMEOUT };
+        // A cached connection may have been closed in the meantime, so retry once on a new connection.
         if let Some(mut kept) = self.connections.remove(server)
-            && let Ok(answer) = kept.exchange(request, within)
+            && let Ok(answer) = kept.exchange(request, timeout)
         {
             self.connections.insert(server.to_string(), kept);
             return Ok(answer);
         }
-        let mut new = match Connection::open(server, self.token.as_deref(), ANSWER_WITHIN)? {
+        let mut new = match ServerConnection::open(server, self.token.as_deref(), ANSWER_TIMEOUT)? {
             Ok(new) => new,
-            Err(why) => return Ok(Answer::Refused(why)),
+            Err(why) => return Ok(TaskReply::Refused(why)),
         };
-        let answer = new.exchange(request, within)?;
+        let answer = new.exchange(request, timeout)?;
         self.connections.insert(server.to_string(), new);
         Ok(answer)
     }
 
-    /// Has a payload embedded, verifies the result by extraction and acknowledges it.
-    /// Goes on over all servers, as long as it takes, or until `until`.
+    /// Sends any request to one server, for tests.
+    #[cfg(feature = "lab")]
+    pub fn ask(&mut self, server: &str, request: &TaskRequest) -> io::Result<TaskReply> {
+        self.exchange(server, request)
+    }
+
+    /// Submits a task that embeds a payload, verifies the result by extraction, and acknowledges the result.
+    /// Blocks and retries on all servers until the task ends or the optional deadline `until` has passed.
     ///
     /// # Errors
     /// [`TaskError`].
-    pub fn embed(&mut self, request: u64, work: Work, until: Option<Instant>) -> Result<TaskImage, TaskError> {
+    pub fn embed(&mut self, request: u64, work: TaskInput, until: Option<Instant>) -> Result<TaskImage, TaskError> {
         let (begun, payload, format) = (Instant::now(), work.payload.clone(), work.format);
         let task = TaskId { client: self.name.clone(), request };
         let key = self.own_key().map_err(|error| TaskError::Failed(error.to_string()))?;
-        let mut errand = Errand::new(task, key, work, self.servers.clone(), self.first, self.pace);
+        let mut errand = TaskClient::new(task, key, work, self.servers.clone(), self.first, self.pace);
         let (mut step, mut result, mut wrong) = (errand.begin(), Bytes::new(), 0);
         loop {
             if until.is_some_and(|until| Instant::now() > until) {
                 return Err(TaskError::TimedOut(begun.elapsed()));
             }
             let told = match step {
-                Step::Ask { server, request } => self.ask(&server, &request).map_or(Told::Broken, Told::Answer),
-                Step::Wait(time) => {
-                    std::thread::sleep(time); // a poll's pace: nobody tells of the next leader
-                    Told::Waited
+                ClientAction::Ask { server, request } => {
+                    self.exchange(&server, &request).map_or(ClientEvent::Broken, ClientEvent::Answer)
                 }
-                Step::Look(image) => {
-                    if hides_exactly(&image, &payload, format) {
+                ClientAction::Wait(time) => {
+                    std::thread::sleep(time); // the client must poll: servers do not announce a new leader
+                    ClientEvent::Waited
+                }
+                ClientAction::Look(image) => {
+                    if verify_payload(&image, &payload, format) {
                         result = image;
-                        Told::Good
+                        ClientEvent::Good
                     } else {
                         wrong += 1;
-                        Told::Bad
+                        ClientEvent::Bad
                     }
                 }
-                Step::Failed(why) => return Err(TaskError::Failed(why)),
-                Step::Done => {
-                    self.first = errand.first();
+                ClientAction::Failed(why) => return Err(TaskError::Failed(why)),
+                ClientAction::Done => {
+                    self.first = errand.first_server();
                     let server = errand.server.unwrap_or_default();
                     let (took, retries) = (begun.elapsed(), errand.retries);
                     return Ok(TaskImage { image: result, server, took, retries, wrong });
                 }
             };
-            step = errand.told(told);
+            step = errand.handle(told);
         }
     }
 
@@ -200,14 +209,14 @@ impl StegoClient {
         Ok(key)
     }
 
-    /// How each server does, as it says itself.
-    pub fn stats(&mut self) -> Vec<(String, io::Result<Stats>)> {
+    /// Requests the statistics of each server.
+    pub fn stats(&mut self) -> Vec<(String, io::Result<StegoStats>)> {
         let servers = self.servers.clone();
         let ask = |server: String| {
-            let stats = match self.ask(&server, &Request::Stats) {
-                Ok(Answer::Stats(stats)) => Ok(*stats),
-                Ok(Answer::Refused(why)) => Err(io::Error::other(why)),
-                Ok(other) => Err(io::Error::other(format!("an answer to something else: {other:?}"))),
+            let stats = match self.exchange(&server, &TaskRequest::Stats) {
+                Ok(TaskReply::Stats(stats)) => Ok(*stats),
+                Ok(TaskReply::Refused(why)) => Err(io::Error::other(why)),
+                Ok(other) => Err(io::Error::other(format!("unexpected answer: {other:?}"))),
                 Err(error) => Err(error),
             };
             (server, stats)
@@ -216,8 +225,8 @@ impl StegoClient {
     }
 }
 
-/// Whether an image hides exactly this.
-pub fn hides_exactly(image: &[u8], payload: &[u8], format: crate::service::stego::Format) -> bool {
-    let reading = Reading { format: Some(format), ..Reading::default() };
+/// Returns whether `image` contains exactly this payload.
+pub fn verify_payload(image: &[u8], payload: &[u8], format: crate::service::stego::Format) -> bool {
+    let reading = ExtractOptions { format: Some(format), ..ExtractOptions::default() };
     extract(image, &reading, None).is_ok_and(|found| found.payload.bytes() == payload)
 }

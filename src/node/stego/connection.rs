@@ -1,36 +1,40 @@
 //! A client's connection to one server.
 
 use crate::service::stego::service::frame::{HEAD_BYTES, LIMIT_BYTES_MAX, head};
-use crate::service::stego::service::{Answer, Refused, RemoteClock, Request, binary};
+use crate::service::stego::service::{RemoteClock, TaskRejection, TaskReply, TaskRequest, binary};
 use crate::time::Time;
 use bytes::Bytes;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
-/// How long one server may take to be reached.
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+/// Timeout for connecting to one server.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An open connection, and the clock of its server.
-pub(super) struct Connection {
+pub(super) struct ServerConnection {
     socket: TcpStream,
     clock: RemoteClock,
     opened: Instant,
 }
 
-impl Connection {
+impl ServerConnection {
     /// Connects and sends the token. The inner error is the server's reason to reject this client.
-    pub(super) fn open(server: &str, token: Option<&str>, within: Duration) -> io::Result<Result<Connection, Refused>> {
+    pub(super) fn open(
+        server: &str,
+        token: Option<&str>,
+        timeout: Duration,
+    ) -> io::Result<Result<ServerConnection, TaskRejection>> {
         let socket = connect(server)?;
         let opened = Instant::now();
         let clock = RemoteClock::new(Time::ZERO, Time::ZERO); // not known yet, and not needed for the first request
-        let mut connection = Connection { socket, clock, opened };
-        match connection.exchange(&Request::Hello { token: token.map(str::to_owned) }, within)? {
-            Answer::Welcome(reading) => {
+        let mut connection = ServerConnection { socket, clock, opened };
+        match connection.exchange(&TaskRequest::Hello { token: token.map(str::to_owned) }, timeout)? {
+            TaskReply::Welcome(reading) => {
                 connection.clock = RemoteClock::new(reading, connection.now());
                 Ok(Ok(connection))
             }
-            Answer::Refused(why) => Ok(Err(why)),
+            TaskReply::Refused(why) => Ok(Err(why)),
             other => Err(io::Error::other(format!("unexpected answer to a greeting: {other:?}"))),
         }
     }
@@ -40,11 +44,11 @@ impl Connection {
         Time::ZERO + self.opened.elapsed()
     }
 
-    /// Sends a request and waits for the answer. The server ignores the request if it arrives later.
-    pub(super) fn exchange(&mut self, request: &Request, within: Duration) -> io::Result<Answer> {
-        let until = Instant::now() + within;
-        self.socket.set_write_timeout(Some(within))?;
-        let (first, parts) = binary::encode(request, self.clock.deadline(self.now(), within));
+    /// Sends a request and waits for the answer. The server ignores a request that arrives after the timeout.
+    pub(super) fn exchange(&mut self, request: &TaskRequest, timeout: Duration) -> io::Result<TaskReply> {
+        let until = Instant::now() + timeout;
+        self.socket.set_write_timeout(Some(timeout))?;
+        let (first, parts) = binary::encode(request, self.clock.deadline(self.now(), timeout));
         let length = first.len() + parts.iter().map(Bytes::len).sum::<usize>();
         self.socket.write_all(&[&head(length)[..], &first].concat())?;
         for part in parts {
@@ -53,13 +57,13 @@ impl Connection {
         let length = self.read_until(until, HEAD_BYTES)?;
         let length = length.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
         if length > LIMIT_BYTES_MAX {
-            return Err(io::Error::other(format!("a frame of {length} bytes")));
+            return Err(io::Error::other(format!("the answer is too large: {length} bytes")));
         }
         let body = Bytes::from(self.read_until(until, length)?);
-        binary::decode_answer(&body).ok_or_else(|| io::Error::other("an answer that does not decode"))
+        binary::decode_answer(&body).ok_or_else(|| io::Error::other("cannot decode the answer"))
     }
 
-    /// Reads so many bytes. Allocates memory only for bytes that have arrived.
+    /// Reads exactly `wanted` bytes. Allocates memory only for bytes that have arrived.
     fn read_until(&mut self, until: Instant, wanted: usize) -> io::Result<Vec<u8>> {
         let (mut got, mut buffer) = (Vec::new(), [0; 64 << 10]);
         while got.len() < wanted {
@@ -81,9 +85,9 @@ impl Connection {
 }
 
 fn connect(server: &str) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, format!("{server} is no address"));
+    let mut last = io::Error::new(io::ErrorKind::NotFound, format!("cannot resolve {server}"));
     for address in server.to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, CONNECT_WITHIN) {
+        match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
             Ok(connection) => {
                 connection.set_nodelay(true)?;
                 return Ok(connection);

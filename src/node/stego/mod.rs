@@ -1,43 +1,48 @@
-//! The steganography service on a node, and a client of it.
+//! The steganography service: its settings, the call that adds it to a node, and a client.
 
 mod client;
 mod connection;
+mod settings;
 
-pub use client::{StegoClient, TaskError, TaskImage, hides_exactly};
+pub use client::{StegoClient, TaskError, TaskImage, verify_payload};
+pub use settings::Steganography;
 
 use super::Node;
-use crate::component::Part;
-use crate::protocol::election::By;
-use crate::service::stego::service::{Config, factory};
-use std::path::PathBuf;
+use crate::component::{Factory, RequestedComponent};
+use crate::protocol::election::RankBy;
+use crate::service::stego::service::{Config, StegoService};
 
 impl Node {
-    /// The steganography service: clients reach it on the node's port. It stands on the
-    /// replicated log, which comes with it, in the directory `dir` as
-    /// [`Node::has_replicated_log`] says, and on a leader elected by load. The same on
-    /// all voters. `config.address` is where clients reach this node. Needs the crate's
-    /// feature `stego_service`, which is on by default.
+    /// Adds the steganography service. A [`StegoClient`] reaches the service on the node's port.
+    ///
+    /// The call also adds the replicated log ([`Node::has_replicated_log`]) and an election by load. Use the same
+    /// settings on all voters. Needs the feature `stego_service`, which is on by default.
     ///
     /// ```
     /// use nodewright::Node;
-    /// use nodewright::stego::Config;
+    /// use nodewright::stego::Steganography;
     ///
-    /// let config = Config { address: "127.0.0.1:8001".into(), ..Config::default() };
-    /// assert!(Node::new("alpha", 8001, 5).has_steganography("data/alpha", config).plan().is_ok());
+    /// assert!(Node::new("alpha", 8001, 5).has_steganography("data/alpha").plan().is_ok());
+    /// let no_worker = Steganography::from("data/beta").workers(0);
+    /// assert!(Node::new("beta", 8002, 5).has_steganography(no_worker).plan().is_err());
     /// ```
-    pub fn has_steganography(&mut self, dir: impl Into<PathBuf>, config: Config) -> &mut Self {
-        let dir = dir.into();
-        let call = format!(".has_steganography({dir:?}, ..)");
-        if let Some(problem) = config.fault() {
-            self.bad(&call, problem, ".has_steganography(dir, Config { address, ..Config::default() })");
+    pub fn has_steganography(&mut self, settings: impl Into<Steganography>) -> &mut Self {
+        let settings = settings.into();
+        let call = format!(".has_steganography({:?})", settings.dir);
+        match settings.config() {
+            Err(wrong) => self.bad(&wrong.call, wrong.problem, &wrong.fix),
+            Ok(config) => {
+                self.limits.workers = self.limits.workers.max(settings.workers);
+                // The node's own address is known only after its port is bound.
+                let (address, bound) = (settings.address, self.reached_at.clone());
+                let service = Factory::new(move || {
+                    let address = address.as_ref().or(bound.get()).cloned().unwrap_or_default();
+                    StegoService::new(Config { address, ..config.clone() })
+                });
+                self.own.push(RequestedComponent::new(service, &call));
+            }
         }
-        if config.address.is_empty() {
-            let problem = "clients are told addresses, and this node has none for them";
-            self.bad(&call, problem, "Config { address: \"10.0.0.1:8001\".into(), ..Config::default() }");
-        }
-        self.limits.workers = self.limits.workers.max(config.workers as usize);
-        self.own.push(Part::new(factory(config), &call));
-        self.has_replicated_log(dir);
-        if self.election.is_none() { self.has_election(By::Load) } else { self }
+        self.log_at(settings.dir, call);
+        if self.election.is_none() { self.has_election(RankBy::Load) } else { self }
     }
 }

@@ -1,7 +1,9 @@
-//! The clock components: what users name in the builder and read by calls.
+//! The clock components. Users add them in the builder and read them with calls.
 
 use super::{Clocks, Lamport, VectorClock};
-use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, Role, Run};
+use crate::component::{
+    Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
+};
 use crate::error::{CallError, Fault};
 
 /// Counts this many local events, then returns the Lamport time. `TickLamport(0)` only reads.
@@ -51,7 +53,13 @@ impl VectorTime {
 }
 
 fn clock_manifest(name: &'static str, provides: &'static str, guarantee: &'static str) -> Manifest {
-    Manifest { provides: vec![provides], run: Run::InPlace, role: Role::Leaf, guarantee, ..Manifest::new(name) }
+    Manifest {
+        provides: vec![provides],
+        run_mode: RunMode::Inline,
+        restart_policy: RestartPolicy::RestartComponent,
+        guarantee,
+        ..Manifest::new(name)
+    }
 }
 
 impl Answers<TickLamport> for LamportClock {
@@ -66,10 +74,7 @@ impl Answers<TickLamport> for LamportClock {
 impl NetComponent for LamportClock {
     const NAME: &'static str = "lamport_clock";
     type Message = ();
-    type Signal = std::convert::Infallible;
-    type Timer = ();
-    type Job = std::convert::Infallible;
-    type Done = std::convert::Infallible;
+    type Signal = ();
 
     fn manifest(&self) -> Manifest {
         clock_manifest(Self::NAME, "clock.lamport", "what happened before has a smaller time; no failure assumption")
@@ -99,10 +104,7 @@ impl Answers<TickVector> for VectorTime {
 impl NetComponent for VectorTime {
     const NAME: &'static str = "vector_clock";
     type Message = ();
-    type Signal = std::convert::Infallible;
-    type Timer = ();
-    type Job = std::convert::Infallible;
-    type Done = std::convert::Infallible;
+    type Signal = ();
 
     fn manifest(&self) -> Manifest {
         clock_manifest(Self::NAME, "clock.vector", "times compare exactly as events happened; no failure assumption")
@@ -116,8 +118,8 @@ impl NetComponent for VectorTime {
     }
 
     fn inspect(&self, into: &mut Inspection) {
-        for (life, count) in self.clocks.vector().unwrap_or_default().entries() {
-            into.row(life.to_string(), count);
+        for (incarnation, count) in self.clocks.vector().unwrap_or_default().entries() {
+            into.row(incarnation.to_string(), count);
         }
     }
 }
@@ -125,20 +127,22 @@ impl NetComponent for VectorTime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::component::{Adapter, AnyCall, AnyComponent, Boot, Effect, Effects, Item, ReplyTo, Token};
-    use crate::id::{Life, NodeId};
+    use crate::component::{
+        Adapter, AnyCall, AnyComponent, ComponentEffect, Effects, ErasedInput, ReplyTo, StartInfo, Token,
+    };
+    use crate::id::{Incarnation, NodeId};
     use crate::time::Time;
 
     #[test]
     fn users_read_and_tick() {
         let mut clock = Adapter::new(LamportClock::new(Clocks::new(true, true)), 1);
         let mut out = Effects::default();
-        let boot = Boot { me: Life::new(NodeId(1), 1), name: "a".into(), voters: 1, voter: true };
+        let boot = StartInfo { me: Incarnation::new(NodeId(1), 1), name: "a".into(), voters: 1, voter: true };
         let reply_to = ReplyTo { component: ReplyTo::USER, token: Token(1) };
-        clock.step(Item::Started(boot), Time::ZERO, &mut out).expect("no fault");
-        let call = Item::Call { call: AnyCall::new(TickLamport(3)), reply_to, deadline: Time::ZERO };
+        clock.step(ErasedInput::Started(boot), Time::ZERO, &mut out).expect("no fault");
+        let call = ErasedInput::Call { call: AnyCall::new(TickLamport(3)), reply_to, deadline: Time::ZERO };
         clock.step(call, Time::ZERO, &mut out).expect("no fault");
-        let Some(Effect::Reply(_, value)) = out.list.pop() else { panic!("no answer") };
+        let Some(ComponentEffect::Reply(_, value)) = out.list.pop() else { panic!("no answer") };
         assert_eq!(value.downcast_ref::<Result<Lamport, CallError>>(), Some(&Ok(Lamport(3))));
     }
 }

@@ -3,21 +3,19 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A Lamport clock's reading: the number of events that it knows of at least.
+/// A Lamport time: a lower bound on the number of events known to the node.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
 pub struct Lamport(pub u64);
 
 impl Lamport {
-    /// Counts `events` own events and returns the first one's time; event `i`
-    /// of them has that plus `i`.
+    /// Counts `events` local events and returns the time of the first event. The others have consecutive times.
     pub fn tick(&mut self, events: u32) -> u64 {
         let first = self.0.saturating_add(1);
         self.0 = self.0.saturating_add(u64::from(events));
         first
     }
 
-    /// Counts the arrival of something stamped `stamp`: the clock becomes
-    /// greater than both.
+    /// Counts a received message. The new time is greater than both the old time and `stamp`.
     pub fn observe(&mut self, stamp: u64) {
         self.0 = self.0.max(stamp).saturating_add(1);
     }

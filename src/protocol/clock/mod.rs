@@ -1,15 +1,13 @@
-//! Logical clocks: when, without a common time.
+//! Logical clocks, which relate events without a shared physical clock.
 //!
 //! - [`Lamport`]: one counter per node; if one event happened before another,
 //!   its reading is smaller. The reverse does not hold.
-//! - [`VectorClock`]: one counter per life; exactly the happened-before order,
-//!   hence only a partial one.
-//! - [`Clocks`]: the readings of one node, shared by everything that stamps.
-//! - [`LamportClock`], [`VectorTime`]: the components through which users read
-//!   them.
+//! - [`VectorClock`]: one counter per incarnation. Captures exactly the happened-before relation, a partial order.
+//! - [`Clocks`]: the clocks of one node, shared by all components that create timestamps.
+//! - [`LamportClock`], [`VectorTime`]: the components through which users read the clocks.
 //!
-//! Clocks order nothing by themselves. Causal delivery counts broadcasts
-//! ([`super::ordering::causal`]) and does not look at these.
+//! Clocks do not affect the delivery order. Causal delivery uses its own broadcast counters
+//! ([`super::ordering::causal`]).
 
 mod component;
 mod lamport;

@@ -5,7 +5,7 @@ mod lists;
 
 use super::cluster::Cluster;
 use super::{Delivery, Guarantee, Mutant, Order};
-use crate::id::{Life, MessageId, NodeId};
+use crate::id::{Incarnation, MessageId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::time::Duration;
@@ -23,7 +23,7 @@ fn run(delivery: Delivery, mutant: Option<Mutant>, seed: u64) -> Result<(), Stri
         Guarantee::Uniform => (voters - 1) / 2,
         _ => voters - 1,
     };
-    let mut accurate: Vec<Life> = Vec::new();
+    let mut accurate: Vec<Incarnation> = Vec::new();
     for _ in 0..cluster.rng.usize(50..400) {
         let node = cluster.rng.u64(..voters);
         let up = cluster.up.contains_key(&NodeId(node));
@@ -50,13 +50,13 @@ fn run(delivery: Delivery, mutant: Option<Mutant>, seed: u64) -> Result<(), Stri
                 if let Some(peer) =
                     cluster.up.get(&NodeId(other)).filter(|_| delivery.guarantee() == Guarantee::Reliable)
                 {
-                    let (life, suspected) = (peer.life, cluster.rng.bool());
-                    cluster.suspect(node, life, suspected);
+                    let (incarnation, suspected) = (peer.incarnation, cluster.rng.bool());
+                    cluster.suspect(node, incarnation, suspected);
                 }
             }
             95..97 if up => {
-                if let Some(life) = accurate.get(cluster.rng.usize(..accurate.len().max(1))).copied() {
-                    cluster.end_at(node, life);
+                if let Some(incarnation) = accurate.get(cluster.rng.usize(..accurate.len().max(1))).copied() {
+                    cluster.end_at(node, incarnation);
                 }
             }
             97..99 => _ = cluster.tick(Duration::from_millis(300)),
@@ -64,16 +64,16 @@ fn run(delivery: Delivery, mutant: Option<Mutant>, seed: u64) -> Result<(), Stri
         }
     }
     // Healing: some of those that are down come back, the others are ended.
-    let up: BTreeSet<Life> = cluster.up.values().map(|peer| peer.life).collect();
+    let up: BTreeSet<Incarnation> = cluster.up.values().map(|peer| peer.incarnation).collect();
     cluster.cut.clear();
     for node in 0..voters {
         if !cluster.up.contains_key(&NodeId(node)) && cluster.rng.bool() {
             cluster.start(node);
         }
     }
-    for life in &accurate {
+    for incarnation in &accurate {
         for node in 0..voters {
-            cluster.end_at(node, *life);
+            cluster.end_at(node, *incarnation);
         }
     }
     cluster.heal();
@@ -84,80 +84,85 @@ fn counted_on(cluster: &Cluster, node: u64) -> bool {
     cluster.up.get(&NodeId(node)).is_some_and(|peer| peer.adapter.component().joining.joined)
 }
 
-fn judge(cluster: &Cluster, throughout: &BTreeSet<Life>) -> Result<(), String> {
-    judge_by(cluster, throughout, |_| true, |life| life.incarnation.0 > 1)
+fn judge(cluster: &Cluster, throughout: &BTreeSet<Incarnation>) -> Result<(), String> {
+    judge_by(cluster, throughout, |_| true, |incarnation| incarnation.number.0 > 1)
 }
 
-/// `votes` says which lives are owed something at all, `late` which may have missed
-/// what was stable before them.
+/// `votes` selects the incarnations that must deliver. `late` selects the incarnations that may miss
+/// batches which were stable before they started.
 fn judge_by(
     cluster: &Cluster,
-    throughout: &BTreeSet<Life>,
-    votes: impl Fn(Life) -> bool,
-    late: impl Fn(Life) -> bool,
+    throughout: &BTreeSet<Incarnation>,
+    votes: impl Fn(Incarnation) -> bool,
+    late: impl Fn(Incarnation) -> bool,
 ) -> Result<(), String> {
     let delivery = cluster.config.delivery;
     if cluster.restless {
         return Err("does not come to rest".into());
     }
-    let mut delivered = BTreeMap::<MessageId, Life>::new();
-    for (life, history) in &cluster.history {
+    let mut delivered = BTreeMap::<MessageId, Incarnation>::new();
+    for (incarnation, history) in &cluster.history {
         let set: BTreeSet<MessageId> = history.delivered.iter().copied().collect();
         if set.len() != history.delivered.len() {
-            return Err(format!("duplication at {life}"));
+            return Err(format!("duplication at {incarnation}"));
         }
-        ordered(cluster, *life, delivery.order())?;
+        ordered(cluster, *incarnation, delivery.order())?;
         let matters = match delivery.guarantee() {
             Guarantee::BestEffort => false,
-            Guarantee::Reliable => throughout.contains(life),
+            Guarantee::Reliable => throughout.contains(incarnation),
             _ => true,
         };
         for id in set.iter().filter(|_| matters) {
-            delivered.insert(*id, *life);
+            delivered.insert(*id, *incarnation);
         }
         if let Some(invented) = set.iter().find(|id| !cluster.causes.contains_key(&(id.origin, id.batch))) {
-            return Err(format!("creation: {invented} at {life}"));
+            return Err(format!("creation: {invented} at {incarnation}"));
         }
     }
-    let up = |life: Life| cluster.up.values().any(|peer| peer.life == life) && votes(life);
+    let up = |incarnation: Incarnation| {
+        cluster.up.values().any(|peer| peer.incarnation == incarnation) && votes(incarnation)
+    };
     for (origin, n) in cluster.causes.keys().filter(|(origin, _)| up(*origin)) {
         let id = MessageId { origin: *origin, delivery: delivery.kind(), batch: *n, index: 0 };
         delivered.entry(id).or_insert(*origin); // validity: a correct sender's
     }
-    for peer in cluster.up.values().filter(|peer| votes(peer.life)) {
-        let history = &cluster.history[&peer.life];
-        let first = !late(peer.life);
+    for peer in cluster.up.values().filter(|peer| votes(peer.incarnation)) {
+        let history = &cluster.history[&peer.incarnation];
+        let first = !late(peer.incarnation);
         let mine: BTreeSet<MessageId> = history.delivered.iter().copied().collect();
         for (id, by) in delivered.iter().filter(|_| first || delivery.guarantee() != Guarantee::BestEffort) {
             let told =
                 history.gaps.iter().any(|gap| gap.origin == id.origin && (gap.from..=gap.to).contains(&id.batch));
-            let before = !first && !cluster.core_of(peer.life).origins.contains_key(&id.origin);
+            let before = !first && !cluster.core_of(peer.incarnation).origins.contains_key(&id.origin);
             if !mine.contains(id) && (first || !(told || before)) {
-                let account = cluster.core_of(peer.life).account_of(*id);
+                let account = cluster.core_of(peer.incarnation).explain_message(*id);
                 let state = cluster.state();
-                return Err(format!("agreement: {id}, delivered by {by}, not by {}: {account}\n{state}", peer.life));
+                return Err(format!(
+                    "agreement: {id}, delivered by {by}, not by {}: {account}\n{state}",
+                    peer.incarnation
+                ));
             }
         }
-        let core = cluster.core_of(peer.life);
+        let core = cluster.core_of(peer.incarnation);
         let left = core.held_bytes() + core.window.bytes();
         if left > 0 || core.origins.len() > core.voters.configured {
-            return Err(format!("memory at {}: {left} B\n{}", peer.life, cluster.state()));
+            return Err(format!("memory at {}: {left} B\n{}", peer.incarnation, cluster.state()));
         }
         if core.causal.as_ref().is_some_and(|causal| causal.held_back() > 0) {
-            return Err(format!("held back at {}", peer.life));
+            return Err(format!("held back at {}", peer.incarnation));
         }
     }
     Ok(())
 }
 
-fn ordered(cluster: &Cluster, life: Life, order: Order) -> Result<(), String> {
-    let history = &cluster.history[&life];
-    let mut last = BTreeMap::<Life, u64>::new();
+fn ordered(cluster: &Cluster, incarnation: Incarnation, order: Order) -> Result<(), String> {
+    let history = &cluster.history[&incarnation];
+    let mut last = BTreeMap::<Incarnation, u64>::new();
     let mut seen = BTreeSet::new();
     for id in &history.delivered {
         let before = last.insert(id.origin, id.batch).unwrap_or(0);
         if order != Order::None && id.batch <= before {
-            return Err(format!("order at {life}: {id} after {before}"));
+            return Err(format!("order at {incarnation}: {id} after {before}"));
         }
         if order == Order::Causal {
             let owed = |cause: &&MessageId| {
@@ -166,7 +171,7 @@ fn ordered(cluster: &Cluster, life: Life, order: Order) -> Result<(), String> {
             };
             if let Some(cause) = cluster.causes.get(&(id.origin, id.batch)).and_then(|causes| causes.iter().find(owed))
             {
-                return Err(format!("causality at {life}: {id} before {cause}\n{}", cluster.state()));
+                return Err(format!("causality at {incarnation}: {id} before {cause}\n{}", cluster.state()));
             }
         }
         seen.insert(*id);
@@ -182,21 +187,21 @@ impl Cluster {
             let _ = writeln!(
                 text,
                 "{} knows {:?}, closed {:?}",
-                peer.life,
-                core.voters.lives().collect::<Vec<_>>(),
+                peer.incarnation,
+                core.voters.incarnations().collect::<Vec<_>>(),
                 core.closed
             );
             for origin in core.origins.values() {
                 let _ =
                     writeln!(text, "  {:?} acked {:?} reported {:?}", origin.holding(), origin.acked, origin.reported);
             }
-            let _ = writeln!(text, "  gaps {:?}", self.history[&peer.life].gaps);
+            let _ = writeln!(text, "  gaps {:?}", self.history[&peer.incarnation].gaps);
         }
         text
     }
 
-    fn core_of(&self, life: Life) -> &super::Broadcast {
-        self.up[&life.node].adapter.component()
+    fn core_of(&self, incarnation: Incarnation) -> &super::Broadcast {
+        self.up[&incarnation.node].adapter.component()
     }
 }
 
@@ -237,7 +242,7 @@ fn planted_bugs_are_caught() {
     }
 }
 
-/// All rungs, or the one that `NODEWRIGHT_RUNG` names, to look for a seed.
+/// Returns all delivery guarantees, or only the guarantee in `NODEWRIGHT_RUNG`, to search for a seed.
 fn rungs() -> Vec<Delivery> {
     let chosen = std::env::var("NODEWRIGHT_RUNG").ok().and_then(|rung| rung.parse().ok());
     chosen.map_or_else(|| Delivery::ALL.to_vec(), |rung| vec![rung])

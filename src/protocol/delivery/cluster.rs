@@ -1,16 +1,17 @@
 //! A small deterministic cluster of delivery components, for the tests here:
-//! perfect links between lives, a seeded scheduler, crashes and restarts. The
+//! perfect links between incarnations, a seeded scheduler, crashes and restarts. The
 //! public simulator runs whole stacks; this one looks inside.
 
 use super::{Broadcast, Config, Delivery, Gap, Mutant};
 use crate::codec::{BatchBuilder, put_item};
 use crate::component::{
-    Adapter, AnyComponent, Boot, Effect, Effects, EndedWhy, Item, PeerChange, PeerRole, Progress, Target, TimerId, To,
+    Adapter, AnyComponent, ComponentEffect, Effects, EndReason, ErasedInput, PeerChange, PeerRole, Progress, StartInfo,
+    Target, TimerId, To,
 };
 use crate::error::Fault;
-use crate::id::{Kind, Life, MessageId, NodeId};
+use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::failure_detector::Suspicion;
-use crate::protocol::membership::{HoldingBack, Seat, VoterList};
+use crate::protocol::membership::{AckStalled, VoterEntry, VoterSet};
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,23 +19,23 @@ use std::time::Duration;
 
 pub(super) const CHANNEL: Kind = Kind(77);
 
-/// What one life did and saw.
+/// The recorded deliveries and events of one incarnation.
 #[derive(Default)]
 pub(super) struct History {
     pub(super) delivered: Vec<MessageId>,
     pub(super) bodies: BTreeMap<MessageId, Vec<u8>>,
     pub(super) gaps: Vec<Gap>,
-    pub(super) holding: Vec<HoldingBack>,
+    pub(super) holding: Vec<AckStalled>,
     pub(super) progress: Option<Progress>,
 }
 
 pub(super) struct Peer {
     pub(super) adapter: Adapter<Broadcast>,
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     timers: BTreeMap<TimerId, Time>,
-    /// Which life of each other node it is linked with.
-    linked: BTreeMap<NodeId, Life>,
-    /// What it sent to all before it first met a node.
+    /// The connected incarnation of each other node.
+    linked: BTreeMap<NodeId, Incarnation>,
+    /// Broadcasts that are queued until a node connects.
     waiting: BTreeMap<NodeId, VecDeque<(u8, Bytes)>>,
     pub(super) consumes: bool,
 }
@@ -44,19 +45,19 @@ pub(super) struct Cluster {
     pub(super) mutant: Option<Mutant>,
     pub(super) voters: u64,
     pub(super) up: BTreeMap<NodeId, Peer>,
-    pub(super) lives: BTreeMap<NodeId, u64>,
+    pub(super) incarnations: BTreeMap<NodeId, u64>,
     /// In flight, per sender, receiver and lane.
-    links: BTreeMap<(Life, Life, u8), VecDeque<Bytes>>,
+    links: BTreeMap<(Incarnation, Incarnation, u8), VecDeque<Bytes>>,
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
-    pub(super) history: BTreeMap<Life, History>,
-    /// What the sender had delivered when it broadcast: the checker's own.
-    pub(super) causes: BTreeMap<(Life, u64), BTreeSet<MessageId>>,
-    sent: BTreeMap<Life, u64>,
-    /// Where the voters are a log's: what it has said, the newest last.
-    pub(super) lists: Vec<VoterList>,
-    /// Whose lives ended themselves, to begin anew.
+    pub(super) history: BTreeMap<Incarnation, History>,
+    /// For the checker: the messages that the sender had delivered before each broadcast.
+    pub(super) causes: BTreeMap<(Incarnation, u64), BTreeSet<MessageId>>,
+    sent: BTreeMap<Incarnation, u64>,
+    /// The voter sets that the log has produced, oldest first.
+    pub(super) lists: Vec<VoterSet>,
+    /// Nodes that have ended their own incarnation and must be restarted.
     pub(super) reborn: BTreeSet<NodeId>,
-    /// Did not come to rest.
+    /// Whether the cluster was still busy at the step limit.
     pub(super) restless: bool,
     pub(super) now: Time,
     pub(super) rng: fastrand::Rng,
@@ -70,7 +71,7 @@ impl Cluster {
             mutant: None,
             voters,
             up: BTreeMap::new(),
-            lives: BTreeMap::new(),
+            incarnations: BTreeMap::new(),
             links: BTreeMap::new(),
             cut: BTreeSet::new(),
             history: BTreeMap::new(),
@@ -94,17 +95,17 @@ impl Cluster {
         cluster
     }
 
-    pub(super) fn start(&mut self, node: u64) -> Life {
+    pub(super) fn start(&mut self, node: u64) -> Incarnation {
         self.start_as(node, PeerRole::Voter)
     }
 
-    pub(super) fn start_as(&mut self, node: u64, role: PeerRole) -> Life {
+    pub(super) fn start_as(&mut self, node: u64, role: PeerRole) -> Incarnation {
         let node = NodeId(node);
         assert!(!self.up.contains_key(&node));
         self.role.insert(node, role);
-        let incarnation = self.lives.entry(node).or_insert(0);
-        *incarnation += 1;
-        let life = Life::new(node, *incarnation);
+        let incarnation_number = self.incarnations.entry(node).or_insert(0);
+        *incarnation_number += 1;
+        let incarnation = Incarnation::new(node, *incarnation_number);
         let config = self.config.clone();
         let component = match self.mutant {
             Some(mutant) => Broadcast::mutant(config, mutant),
@@ -112,42 +113,45 @@ impl Cluster {
         };
         let peer = Peer {
             adapter: Adapter::new(component, self.rng.u64(..)),
-            life,
+            incarnation,
             timers: BTreeMap::new(),
             linked: BTreeMap::new(),
             waiting: BTreeMap::new(),
             consumes: true,
         };
         self.up.insert(node, peer);
-        self.history.insert(life, History::default());
+        self.history.insert(incarnation, History::default());
         let name = format!("n{}", node.0).into();
         let voter = role == PeerRole::Voter;
-        self.step(node, vec![Item::Started(Boot { me: life, name, voters: self.voters as usize, voter })]);
-        life
+        self.step(
+            node,
+            vec![ErasedInput::Started(StartInfo { me: incarnation, name, voters: self.voters as usize, voter })],
+        );
+        incarnation
     }
 
-    /// The log's next list: these nodes vote from there on. Nobody is told yet.
-    pub(super) fn list(&mut self, nodes: &[u64]) -> VoterList {
+    /// Appends a voter set with these nodes to the log, without applying it on any node.
+    pub(super) fn list(&mut self, nodes: &[u64]) -> VoterSet {
         let before = self.lists.last().cloned();
         let version = before.as_ref().map_or(1, |list| list.version + 5);
         let since = |node| before.as_ref().and_then(|list| list.seat(node)).map_or(version, |seat| seat.since);
-        let seats = nodes.iter().map(|node| Seat { node: NodeId(*node), since: since(NodeId(*node)) }).collect();
-        let list = VoterList { version, previous: before.as_ref().map_or(0, |list| list.version), seats };
+        let seats = nodes.iter().map(|node| VoterEntry { node: NodeId(*node), since: since(NodeId(*node)) }).collect();
+        let list = VoterSet { version, previous: before.as_ref().map_or(0, |list| list.version), seats };
         self.lists.push(list.clone());
         list
     }
 
-    /// The log of `node` has come to this list.
-    pub(super) fn applies(&mut self, node: u64, list: &VoterList) {
-        self.step(NodeId(node), vec![Item::Event(crate::event::AnyEvent::new(list.clone()))]);
+    /// Applies a voter set on `node`.
+    pub(super) fn applies(&mut self, node: u64, list: &VoterSet) {
+        self.step(NodeId(node), vec![ErasedInput::Event(crate::event::AnyEvent::new(list.clone()))]);
     }
 
-    pub(super) fn crash(&mut self, node: u64) -> Life {
-        self.up.remove(&NodeId(node)).expect("is up").life
+    pub(super) fn crash(&mut self, node: u64) -> Incarnation {
+        self.up.remove(&NodeId(node)).expect("is up").incarnation
     }
 
-    pub(super) fn life(&self, node: u64) -> Life {
-        self.up[&NodeId(node)].life
+    pub(super) fn incarnation(&self, node: u64) -> Incarnation {
+        self.up[&NodeId(node)].incarnation
     }
 
     pub(super) fn core(&self, node: u64) -> &Broadcast {
@@ -155,16 +159,16 @@ impl Cluster {
     }
 
     pub(super) fn of(&self, node: u64) -> &History {
-        &self.history[&self.life(node)]
+        &self.history[&self.incarnation(node)]
     }
 
     /// One message, broadcast in a run of its own.
     pub(super) fn broadcast(&mut self, node: u64, bytes: usize) {
-        let life = self.life(node);
-        let n = self.sent.entry(life).or_insert(0);
+        let incarnation = self.incarnation(node);
+        let n = self.sent.entry(incarnation).or_insert(0);
         *n += 1;
         let n = *n;
-        self.causes.insert((life, n), self.history[&life].delivered.iter().copied().collect());
+        self.causes.insert((incarnation, n), self.history[&incarnation].delivered.iter().copied().collect());
         self.request(node, Target::All, bytes, n);
     }
 
@@ -175,28 +179,28 @@ impl Cluster {
             out.resize(out.len() + bytes, 0);
         });
         let batch = batch.take().expect("one message");
-        self.step(NodeId(node), vec![Item::Request { from: CHANNEL, target, batch }]);
+        self.step(NodeId(node), vec![ErasedInput::Request { from: CHANNEL, target, batch }]);
     }
 
-    pub(super) fn suspect(&mut self, at: u64, life: Life, suspected: bool) {
-        let event = crate::event::AnyEvent::new(Suspicion { life, name: "x".into(), suspected });
-        self.step(NodeId(at), vec![Item::Event(event)]);
+    pub(super) fn suspect(&mut self, at: u64, incarnation: Incarnation, suspected: bool) {
+        let event = crate::event::AnyEvent::new(Suspicion { incarnation, name: "x".into(), suspected });
+        self.step(NodeId(at), vec![ErasedInput::Event(event)]);
     }
 
-    /// Tells `at` that `life` is over.
-    pub(super) fn end_at(&mut self, at: u64, life: Life) {
+    /// Reports to node `at` that `incarnation` has ended.
+    pub(super) fn end_at(&mut self, at: u64, incarnation: Incarnation) {
         let Some(peer) = self.up.get_mut(&NodeId(at)) else { return };
-        if peer.linked.get(&life.node) == Some(&life) {
-            peer.linked.remove(&life.node);
+        if peer.linked.get(&incarnation.node) == Some(&incarnation) {
+            peer.linked.remove(&incarnation.node);
         }
-        let me = peer.life;
-        self.links.retain(|(from, to, _), _| (*from, *to) != (life, me) && (*from, *to) != (me, life));
-        self.step(NodeId(at), vec![Item::Peer(PeerChange::Ended { life, why: EndedWhy::Decided })]);
+        let me = peer.incarnation;
+        self.links.retain(|(from, to, _), _| (*from, *to) != (incarnation, me) && (*from, *to) != (me, incarnation));
+        self.step(NodeId(at), vec![ErasedInput::Peer(PeerChange::Ended { incarnation, why: EndReason::Excluded })]);
     }
 
-    /// What this life sent and has not arrived, never does.
-    pub(super) fn lose_from(&mut self, life: Life) {
-        self.links.retain(|(from, _, _), _| *from != life);
+    /// Drops all messages in flight from `incarnation`.
+    pub(super) fn lose_from(&mut self, incarnation: Incarnation) {
+        self.links.retain(|(from, _, _), _| *from != incarnation);
     }
 
     fn pairs(&self) -> Vec<(NodeId, NodeId)> {
@@ -205,34 +209,34 @@ impl Cluster {
         all.filter(|(a, b)| a < b && !self.cut.contains(&(*a, *b))).collect()
     }
 
-    /// Links two nodes' lives where they are not; tells both.
+    /// Connects two nodes if necessary, and notifies both.
     pub(super) fn link(&mut self, a: NodeId, b: NodeId) -> bool {
-        let (life_a, life_b) = (self.up[&a].life, self.up[&b].life);
-        if self.up[&a].linked.get(&b) == Some(&life_b) && self.up[&b].linked.get(&a) == Some(&life_a) {
+        let (incarnation_a, incarnation_b) = (self.up[&a].incarnation, self.up[&b].incarnation);
+        if self.up[&a].linked.get(&b) == Some(&incarnation_b) && self.up[&b].linked.get(&a) == Some(&incarnation_a) {
             return false;
         }
-        for (me, other, life) in [(a, b, life_b), (b, a, life_a)] {
-            let mine = self.up[&me].life;
-            let before = self.up.get_mut(&me).and_then(|peer| peer.linked.insert(other, life));
-            if before == Some(life) {
+        for (me, other, incarnation) in [(a, b, incarnation_b), (b, a, incarnation_a)] {
+            let mine = self.up[&me].incarnation;
+            let before = self.up.get_mut(&me).and_then(|peer| peer.linked.insert(other, incarnation));
+            if before == Some(incarnation) {
                 continue;
             }
             if let Some(before) = before {
                 self.links.retain(|(from, to, _), _| (*from, *to) != (before, mine) && (*from, *to) != (mine, before));
-                let why = EndedWhy::Succeeded;
-                self.step(me, vec![Item::Peer(PeerChange::Ended { life: before, why })]);
+                let why = EndReason::Restarted;
+                self.step(me, vec![ErasedInput::Peer(PeerChange::Ended { incarnation: before, why })]);
             }
             for (lane, message) in self.up.get_mut(&me).and_then(|peer| peer.waiting.remove(&other)).unwrap_or_default()
             {
-                self.links.entry((mine, life, lane)).or_default().push_back(message);
+                self.links.entry((mine, incarnation, lane)).or_default().push_back(message);
             }
             let name = format!("n{}", other.0).into();
-            self.step(me, vec![Item::Peer(PeerChange::Joined { life, role: self.role[&other], name })]);
+            self.step(me, vec![ErasedInput::Peer(PeerChange::Known { incarnation, role: self.role[&other], name })]);
         }
         true
     }
 
-    pub(super) fn step(&mut self, node: NodeId, items: Vec<Item>) {
+    pub(super) fn step(&mut self, node: NodeId, items: Vec<ErasedInput>) {
         let Some(peer) = self.up.get_mut(&node) else { return };
         let mut out = Effects::default();
         for item in items {
@@ -240,63 +244,63 @@ impl Cluster {
         }
         match peer.adapter.flush(self.now, &mut out) {
             Ok(()) => {}
-            Err(Fault::LifeEnded(_)) => {
+            Err(Fault::Excluded(_)) => {
                 self.reborn.insert(node);
                 self.up.remove(&node);
                 return;
             }
             Err(fault) => panic!("{fault}"),
         }
-        let life = peer.life;
+        let incarnation = peer.incarnation;
         let mut consumed = 0;
         for effect in out.list {
             match effect {
-                Effect::Send { to, lane, message } => self.send(life, to, lane as u8, message),
-                Effect::Deliver(_, batch) => {
+                ComponentEffect::Send { to, lane, message } => self.send(incarnation, to, lane as u8, message),
+                ComponentEffect::Deliver(_, batch) => {
                     consumed += batch.batch.run().len() as u64;
-                    let history = self.history.get_mut(&life).expect("a life");
+                    let history = self.history.get_mut(&incarnation).expect("was started");
                     for (index, body) in batch.batch.iter().enumerate() {
                         let id = MessageId { index: index as u32, ..batch.id };
                         history.delivered.push(id);
                         history.bodies.insert(id, body.to_vec());
                     }
                 }
-                Effect::Timer(id, at) => {
+                ComponentEffect::Timer(id, at) => {
                     let timers = &mut self.up.get_mut(&node).expect("is up").timers;
                     match at {
                         Some(at) => timers.insert(id, at),
                         None => timers.remove(&id),
                     };
                 }
-                Effect::Progress(_, progress) => {
-                    self.history.get_mut(&life).expect("a life").progress = Some(progress);
+                ComponentEffect::Progress(_, progress) => {
+                    self.history.get_mut(&incarnation).expect("was started").progress = Some(progress);
                 }
-                Effect::Publish(event) => {
-                    let history = self.history.get_mut(&life).expect("a life");
+                ComponentEffect::Publish(event) => {
+                    let history = self.history.get_mut(&incarnation).expect("was started");
                     history.gaps.extend(event.get::<Gap>());
-                    history.holding.extend(event.get::<HoldingBack>());
+                    history.holding.extend(event.get::<AckStalled>());
                 }
                 _ => {}
             }
         }
         if consumed > 0 && self.up[&node].consumes {
-            self.step(node, vec![Item::Consumed { channel: CHANNEL, bytes: consumed }]);
+            self.step(node, vec![ErasedInput::Consumed { channel: CHANNEL, bytes: consumed }]);
         }
     }
 
-    fn send(&mut self, from: Life, to: To, lane: u8, message: Bytes) {
+    fn send(&mut self, from: Incarnation, to: To, lane: u8, message: Bytes) {
         let nodes: Vec<NodeId> = match to {
-            To::Life(life) => vec![life.node],
+            To::Incarnation(incarnation) => vec![incarnation.node],
             To::All => (0..self.voters).map(NodeId).filter(|node| *node != from.node).collect(),
         };
         let peer = self.up.get_mut(&from.node).expect("is up");
         for node in nodes {
             match (peer.linked.get(&node), to) {
-                (Some(life), To::All) => {
-                    self.links.entry((from, *life, lane)).or_default().push_back(message.clone());
+                (Some(incarnation), To::All) => {
+                    self.links.entry((from, *incarnation, lane)).or_default().push_back(message.clone());
                 }
-                (Some(life), To::Life(wanted)) if *life == wanted => {
-                    self.links.entry((from, *life, lane)).or_default().push_back(message.clone());
+                (Some(incarnation), To::Incarnation(wanted)) if *incarnation == wanted => {
+                    self.links.entry((from, *incarnation, lane)).or_default().push_back(message.clone());
                 }
                 (None, To::All) => peer.waiting.entry(node).or_default().push_back((lane, message.clone())),
                 _ => {}
@@ -304,11 +308,11 @@ impl Cluster {
         }
     }
 
-    /// What can arrive now.
-    fn ready(&self) -> Vec<(Life, Life, u8)> {
-        let passes = |(from, to, _): &(Life, Life, u8)| {
+    /// Returns the links on which a message can arrive now.
+    fn ready(&self) -> Vec<(Incarnation, Incarnation, u8)> {
+        let passes = |(from, to, _): &(Incarnation, Incarnation, u8)| {
             let (a, b) = (from.node.min(to.node), from.node.max(to.node));
-            let receives = self.up.get(&to.node).is_some_and(|peer| peer.life == *to);
+            let receives = self.up.get(&to.node).is_some_and(|peer| peer.incarnation == *to);
             receives && !self.cut.contains(&(a, b)) && self.up[&to.node].linked.get(&from.node) == Some(from)
         };
         let busy = self.links.iter().filter(|(_, queue)| !queue.is_empty());
@@ -327,7 +331,7 @@ impl Cluster {
         true
     }
 
-    pub(super) fn arrive_on(&mut self, link: (Life, Life, u8), some: usize) {
+    pub(super) fn arrive_on(&mut self, link: (Incarnation, Incarnation, u8), some: usize) {
         let queue = self.links.get_mut(&link).expect("a link");
         let mut block = Vec::new();
         let mut bytes = 0;
@@ -336,9 +340,9 @@ impl Cluster {
             put_item(&mut block, |out| out.extend_from_slice(&message));
         }
         let (from, to, _) = link;
-        self.step(to.node, vec![Item::Messages { from, block: Bytes::from(block) }]);
-        if self.up.get(&from.node).is_some_and(|peer| peer.life == from) {
-            self.step(from.node, vec![Item::Credit { life: to, bytes }]);
+        self.step(to.node, vec![ErasedInput::Messages { from, block: Bytes::from(block) }]);
+        if self.up.get(&from.node).is_some_and(|peer| peer.incarnation == from) {
+            self.step(from.node, vec![ErasedInput::Credit { incarnation: to, bytes }]);
         }
     }
 
@@ -347,10 +351,10 @@ impl Cluster {
             .pairs()
             .into_iter()
             .filter(|(a, b)| {
-                let listener = |node: &NodeId| self.role[node] == PeerRole::Listener;
-                !(listener(a) && listener(b))
-                    && (self.up[a].linked.get(b) != Some(&self.up[b].life)
-                        || self.up[b].linked.get(a) != Some(&self.up[a].life))
+                let observer = |node: &NodeId| self.role[node] == PeerRole::Observer;
+                !(observer(a) && observer(b))
+                    && (self.up[a].linked.get(b) != Some(&self.up[b].incarnation)
+                        || self.up[b].linked.get(a) != Some(&self.up[a].incarnation))
             })
             .collect();
         if unlinked.is_empty() {
@@ -369,7 +373,7 @@ impl Cluster {
         }
         self.now = self.now.max(at);
         self.up.get_mut(&node).expect("is up").timers.remove(&id);
-        self.step(node, vec![Item::Timer(id)]);
+        self.step(node, vec![ErasedInput::Timer(id)]);
         true
     }
 
@@ -393,13 +397,13 @@ impl Cluster {
         self.now = self.now.max(end);
     }
 
-    /// No faults any more: comes to rest.
+    /// Removes all partitions and runs until the cluster is idle.
     pub(super) fn heal(&mut self) {
         self.cut.clear();
         self.run_for(Duration::from_secs(60));
     }
 
-    pub(super) fn links_between(&self, from: Life, to: Life) -> Vec<(Life, Life, u8)> {
+    pub(super) fn links_between(&self, from: Incarnation, to: Incarnation) -> Vec<(Incarnation, Incarnation, u8)> {
         self.ready().into_iter().filter(|(a, b, _)| (*a, *b) == (from, to)).collect()
     }
 }

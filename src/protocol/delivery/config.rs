@@ -1,52 +1,46 @@
-//! What can be set on a delivery component.
+//! Settings of a delivery component.
 
 use super::Delivery;
 use crate::protocol::clock::Clocks;
 use std::time::Duration;
 
-/// Settings of one delivery component. [`Config::new`] has sane values for
-/// all but the rung.
+/// Settings of one delivery component. [`Config::new`] provides the defaults.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The rung of the ladder.
+    /// The delivery guarantee and order.
     pub delivery: Delivery,
-    /// The voters are those of the node's replicated log, not the configured ones.
-    pub voters_by_log: bool,
-    /// The node's clocks; deliveries are stamped with those that it has.
+    /// Whether the replicated log defines the voters, instead of the configuration.
+    pub voters_from_log: bool,
+    /// The node's logical clocks, which provide the timestamps of deliveries.
     pub clocks: Clocks,
-    /// Bytes of batches that one component may have broadcast and not yet seen
-    /// released, before the user's call waits. The unit of all memory here:
-    /// larger is faster over long links, and everything else is a multiple.
+    /// Bytes that one component may have broadcast but not yet released, before the user's call blocks.
+    /// A larger window is faster on links with high latency. The other memory limits are sized relative to it.
     pub window_bytes: u64,
     /// Bytes up to which requests of one channel are joined into one batch.
     pub batch_bytes: usize,
-    /// How long something that others hold may be missing here before it is
-    /// asked for. Acknowledgements often overtake payloads, so several round
-    /// trips; repair after a crash takes at least this long.
+    /// Delay before this node requests a missing batch that other nodes store. Choose several round trips,
+    /// because acknowledgements often overtake payloads. Repair after a crash takes at least this long.
     pub pull_after: Duration,
     /// Bytes of payload in one answer to a pull, and in one relay to one peer.
     pub pull_bytes_max: usize,
-    /// Bytes kept for one origin beyond which its batches are dropped and asked
-    /// for again later. At least `window_bytes` per broadcasting channel.
+    /// Maximum bytes stored for one origin. Further batches are dropped and requested again later.
+    /// Choose at least `window_bytes` per broadcasting channel.
     pub origin_bytes_max: u64,
-    /// Bytes held because some life does not acknowledge, beyond which that
-    /// life is accused of holding back.
+    /// Bytes of unstable batches above which a peer that does not acknowledge is reported as stalled.
     pub unstable_bytes_max: u64,
-    /// How long a life must have acknowledged nothing, while too much is held,
-    /// before it is accused.
+    /// How long a peer may make no progress above `unstable_bytes_max` before it is reported as stalled.
     pub hold_patience: Duration,
-    /// How long stability waits for voters that were never seen.
-    /// One that comes later begins where the others are and is told the gap.
+    /// How long stability waits for voters that have never connected.
+    /// A voter that connects later skips the stable batches and reports a gap.
     pub absent_after: Duration,
-    /// How long a new life waits for voters that have not reported, when a
-    /// majority has said that it is new too (cold start).
+    /// Cold start: how long a new incarnation waits for the state of the remaining voters,
+    /// once a majority is known to be new.
     pub cold_start_after: Duration,
-    /// Bytes delivered to one channel and not yet handled, beyond which this
-    /// node stops acknowledging (best effort: asks senders to pause) until half
-    /// of it is handled.
+    /// Maximum bytes delivered to one channel but not yet consumed. Above this limit, the node stops
+    /// acknowledging until the backlog falls to half of the limit. Best effort asks the senders to pause instead.
     pub consumed_backlog_bytes_max: u64,
-    /// Bytes on their way to one listener, and ten times as much queued for it;
-    /// beyond that the oldest are dropped and the listener is told the gap.
+    /// Maximum bytes in flight to one observer. Ten times as many bytes may be queued.
+    /// Above that, the oldest batches are dropped and the observer reports a gap.
     pub feed_window_bytes: u64,
 }
 
@@ -55,7 +49,7 @@ impl Config {
     pub fn new(delivery: Delivery) -> Self {
         Config {
             delivery,
-            voters_by_log: false,
+            voters_from_log: false,
             clocks: Clocks::default(),
             window_bytes: 4 << 20,
             batch_bytes: 64 << 10,
@@ -71,21 +65,20 @@ impl Config {
         }
     }
 
-    /// The same with the node's clocks.
+    /// Sets the node's clocks.
     pub fn clocks(mut self, clocks: Clocks) -> Self {
         self.clocks = clocks;
         self
     }
 
-    /// Bytes that a component with these settings keeps at the most, beside
-    /// `peers` other nodes.
+    /// Returns the maximum bytes that the component stores in a cluster with `peers` other nodes.
     pub fn memory_ceiling(&self, peers: usize) -> u64 {
         self.origin_bytes_max * (peers as u64 + 1)
     }
 }
 
 /// A planted bug, for the tests that must catch it.
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Mutant {
     /// Neither relays nor asks for what is missing (= best effort).
@@ -94,9 +87,9 @@ pub enum Mutant {
     DeliverFirstCopy,
     /// Every copy is delivered.
     DropDedupe,
-    /// A new life is taken for the old one.
+    /// A new incarnation is taken for the old one.
     ForgetIncarnation,
-    /// A new life acknowledges at once, and earlier lives' acks still count.
+    /// A new incarnation acknowledges at once, and earlier incarnations' acks still count.
     CountAmnesiacAcks,
     /// What arrives is delivered, in whatever order.
     DeliverOnArrival,

@@ -1,58 +1,55 @@
-//! When to deliver, when to release, what to acknowledge.
+//! Delivers, releases and acknowledges batches.
 //!
-//! The rungs differ in one line, the limit up to which an origin's prefix may
-//! be delivered:
+//! The delivery guarantees differ only in the limit up to which an origin's batches may be delivered:
 //!
-//! - reliable: what is held. Guarantee: if any life that stays up delivers, all
-//!   that stay up do, for any number of failures.
-//! - uniform: what a majority of the voters' current lives holds,
-//!   this one included. Guarantee: what any life delivered, also one that
-//!   crashed, all that stay up deliver, as long as `f < n/2`; no detector is
-//!   needed for safety.
-//! - all-ack: what every life not suspected holds. The same guarantee for any
-//!   `f`, if the detector never suspects a life that is up.
+//! - reliable: all stored batches. Guarantee: if one correct node (a node that stays up) delivers a batch,
+//!   all correct nodes deliver it, for any number of failures.
+//! - uniform: batches stored by a majority of the voters' current incarnations, including this node.
+//!   Guarantee: if any node delivers a batch, even a node that then crashes, all correct nodes deliver it.
+//!   This requires `f < n/2`; safety needs no failure detector.
+//! - all-ack: batches stored by every unsuspected voter. The same guarantee holds for any
+//!   `f`, if the detector never suspects a running node.
 //!
-//! An acknowledgement means "held until stable", stable "held by every life
-//! that is not over". Sources: Cachin, Guerraoui, Rodrigues, Algorithms 3.2 to
-//! 3.5; Birman and Joseph 1987 for stability.
+//! An acknowledgement promises to store a batch until it is stable. A batch is stable when every live
+//! voter stores it. Sources: Cachin, Guerraoui, Rodrigues, Algorithms 3.2 to 3.5; Birman and Joseph 1987
+//! for stability.
 
 use super::Guarantee;
 use super::broadcast::{Broadcast, Cx};
-use super::config::Mutant;
-use super::held::Held;
 use super::message::Message;
-use super::origin::Origin;
-use super::voters::{all_hold, majority_holds, unsuspected_hold};
+use super::origin_log::OriginLog;
+use super::stored_batch::StoredBatch;
+use super::voters::{stored_by_all, stored_by_majority, stored_by_unsuspected};
 use crate::component::{DeliveredBatch, Target};
-use crate::id::{Life, MessageId};
+use crate::id::{Incarnation, MessageId};
 
 impl Broadcast {
-    /// Looks at every origin that something happened to: delivers, releases,
-    /// closes; then acknowledges all in one message.
-    pub(super) fn settle(&mut self, cx: Cx<'_, '_>) {
+    /// Delivers and releases the batches of each changed origin, and retires finished origins.
+    /// Then sends all acknowledgements in one message.
+    pub(super) fn process_changed_origins(&mut self, cx: Cx<'_, '_>) {
         if !self.voter {
-            return self.dirty.clear(); // a listener, or one that was removed
+            return self.dirty.clear(); // this node is an observer or a removed voter
         }
         let mut entries = Vec::new();
         let mut ready = Vec::new();
         let mut at = 0;
-        // Delivering one origin's batches may free another's: the list grows.
-        while let Some(life) = self.dirty.get(at).copied() {
+        // A delivery may unblock the batches of another origin, so the list grows during the loop.
+        while let Some(incarnation) = self.dirty.get(at).copied() {
             at += 1;
-            self.offer(life, &mut ready);
+            self.release_by_guarantee(incarnation, &mut ready);
             for (origin, seq) in ready.drain(..) {
-                self.deliver(origin, seq, life, cx);
+                self.deliver(origin, seq, incarnation, cx);
             }
-            self.release(life);
-            let Some(origin) = self.origins.get_mut(&life) else { continue };
+            self.release(incarnation);
+            let Some(origin) = self.origins.get_mut(&incarnation) else { continue };
             origin.dirty = false;
-            let silent = self.pressure.withheld || !self.joining.joined || life == self.me;
-            if !silent && origin.have() > origin.told {
-                origin.told = origin.have();
-                entries.push((life, origin.told));
+            let silent = self.pressure.withheld || !self.joining.joined || incarnation == self.me;
+            if !silent && origin.have() > origin.last_ack_sent {
+                origin.last_ack_sent = origin.have();
+                entries.push((incarnation, origin.last_ack_sent));
             }
             if origin.over.is_some() {
-                self.close_if_settled(life, cx);
+                self.close_if_settled(incarnation, cx);
             }
         }
         self.dirty.clear();
@@ -60,28 +57,30 @@ impl Broadcast {
             self.watch_repair(cx);
         }
         if !entries.is_empty() {
-            self.tell(&Message::Ack(entries), cx);
+            self.send_to_voters(&Message::Ack(entries), cx);
         }
     }
 
-    /// Causal order: what a peer broadcasts may follow from something that it
-    /// has closed, which is open here. It says so when it is linked, on another
-    /// lane: that is waited for.
-    fn awaits_state(&self, life: Life) -> bool {
-        let voter = self.voters.slot(life).map(|slot| &self.voters.slots[slot]);
+    /// In causal order, a broadcast may depend on an origin that its sender has already retired but this node
+    /// has not. The sender's `State` lists retired origins. That message travels on another lane and may arrive
+    /// later, so delivery waits for it.
+    fn awaits_state(&self, incarnation: Incarnation) -> bool {
+        let voter = self.voters.index_of(incarnation).map(|slot| &self.voters.slots[slot]);
         self.causal.is_some() && voter.is_some_and(|voter| voter.linked && voter.report.is_none())
     }
 
-    /// Hands what the guarantee allows to the order.
-    fn offer(&mut self, life: Life, ready: &mut Vec<(Life, u64)>) {
-        if !self.joining.joined || self.awaits_state(life) {
+    /// Passes the batches that meet the guarantee to the ordering layer.
+    fn release_by_guarantee(&mut self, incarnation: Incarnation, ready: &mut Vec<(Incarnation, u64)>) {
+        if !self.joining.joined || self.awaits_state(incarnation) {
             return;
         }
-        let first_copy = self.is(Mutant::DeliverFirstCopy);
-        let Some(origin) = self.origins.get_mut(&life) else { return };
+        let first_copy = planted!(self.mutant, DeliverFirstCopy);
+        let Some(origin) = self.origins.get_mut(&incarnation) else { return };
         let agreed = match self.guarantee {
-            Guarantee::Uniform if !first_copy => majority_holds(&self.voters, life, &origin.acked, &mut self.scratch),
-            Guarantee::UniformAllAck => unsuspected_hold(&self.voters, life, &origin.acked),
+            Guarantee::Uniform if !first_copy => {
+                stored_by_majority(&self.voters, incarnation, &origin.acked, &mut self.scratch)
+            }
+            Guarantee::UniformAllAck => stored_by_unsuspected(&self.voters, incarnation, &origin.acked),
             _ => u64::MAX,
         };
         let limit = agreed.min(origin.have());
@@ -90,56 +89,56 @@ impl Broadcast {
             let seq = origin.offered;
             match &mut self.causal {
                 Some(causal) => {
-                    let deps = origin.get(seq).map(Held::deps).unwrap_or_default();
-                    causal.offer(life, seq, &deps, ready);
+                    let deps = origin.get(seq).map(StoredBatch::deps).unwrap_or_default();
+                    causal.offer(incarnation, seq, &deps, ready);
                 }
-                None => ready.push((life, seq)),
+                None => ready.push((incarnation, seq)),
             }
         }
     }
 
-    /// Delivers what the order made ready; `current` is being looked at anyway.
-    pub(super) fn deliver(&mut self, life: Life, seq: u64, current: Life, cx: Cx<'_, '_>) {
-        let Some(origin) = self.origins.get_mut(&life) else { return };
-        origin.delivered = seq; // raised before anyone is told
+    /// Delivers a batch that the ordering layer has released. The caller is processing the origin `current`.
+    pub(super) fn deliver(&mut self, incarnation: Incarnation, seq: u64, current: Incarnation, cx: Cx<'_, '_>) {
+        let Some(origin) = self.origins.get_mut(&incarnation) else { return };
+        origin.delivered = seq; // updated before the delivery is reported
         self.deliveries += 1;
         let order = self.deliveries;
         let Some(held) = origin.get_mut(seq) else { return };
         *held.delivered_as = order;
         let held = held.clone();
-        if life == self.me {
+        if incarnation == self.me {
             self.receipts.delivered(held.channel, Target::All, held.count());
         }
-        if !self.already.remove(&(life, seq)) {
-            self.hand_up(life, seq, held, cx);
+        if !self.already.remove(&(incarnation, seq)) {
+            self.deliver_to_channel(incarnation, seq, held, cx);
         }
-        if life != current {
-            self.touch(life);
+        if incarnation != current {
+            self.mark_changed(incarnation);
         }
     }
 
-    /// Gives a batch to its channel, and to the listeners that hear from here.
-    pub(super) fn hand_up(&mut self, life: Life, seq: u64, held: Held, cx: Cx<'_, '_>) {
+    /// Passes a batch to its channel and to this node's observers.
+    pub(super) fn deliver_to_channel(&mut self, incarnation: Incarnation, seq: u64, held: StoredBatch, cx: Cx<'_, '_>) {
         self.config.clocks.observe(&held.stamp, held.count());
         self.pressure.delivered(held.channel, held.run_bytes() as u64);
-        self.feeds.push(life, seq, &held);
-        let id = MessageId { origin: life, delivery: self.kind, batch: seq, index: 0 };
+        self.feeds.push(incarnation, seq, &held);
+        let id = MessageId { origin: incarnation, delivery: self.kind, batch: seq, index: 0 };
         let batch = held.batch();
         cx.deliver(held.channel, DeliveredBatch { id, via: self.kind, stamp: held.stamp, batch });
     }
 
-    /// Lets go of what is stable; an own batch's room is given back, unless the
-    /// consumer here is the one that is slow.
-    fn release(&mut self, life: Life) {
-        let own = life == self.me;
+    /// Releases stable batches. Releasing this node's own batches frees window space,
+    /// so these are kept while a local consumer is slow.
+    fn release(&mut self, incarnation: Incarnation) {
+        let own = incarnation == self.me;
         if own && self.pressure.withheld {
             return;
         }
-        let Some(origin) = self.origins.get_mut(&life) else { return };
+        let Some(origin) = self.origins.get_mut(&incarnation) else { return };
         if origin.released >= origin.delivered {
-            return; // nothing is held: nobody is asked
+            return; // all delivered batches are already released
         }
-        let stable = all_hold(&self.voters, life, &origin.acked);
+        let stable = stored_by_all(&self.voters, incarnation, &origin.acked);
         while let Some(held) = origin.release(stable) {
             if own {
                 let bytes = held.run_bytes() as u64;
@@ -148,52 +147,53 @@ impl Broadcast {
         }
     }
 
-    /// Nothing of `life` up to `base` is owed to this one: begins after it.
-    pub(super) fn begin_after(&mut self, life: Life, base: u64, cx: Cx<'_, '_>) {
-        let Some(origin) = self.origins.get_mut(&life) else { return };
+    /// Skips the batches of `incarnation` up to `base`, which this node need not deliver, and reports the gap.
+    pub(super) fn begin_after(&mut self, incarnation: Incarnation, base: u64, cx: Cx<'_, '_>) {
+        let Some(origin) = self.origins.get_mut(&incarnation) else { return };
         let from = origin.delivered + 1;
-        let absurd = base > u64::MAX / 2; // no life counts so far: junk
-        if life == self.me || absurd || !origin.begin_after(base) {
+        let absurd = base > u64::MAX / 2; // no real origin reaches this number
+        if incarnation == self.me || absurd || !origin.skip_to(base) {
             return;
         }
-        self.gap(life, from, base, super::GapWhy::BeforeThisLife, cx);
-        self.feeds.skip(life, base);
+        self.gap(incarnation, from, base, super::GapReason::BeforeThisIncarnation, cx);
+        self.feeds.skip(incarnation, base);
         let mut ready = Vec::new();
         if let Some(causal) = &mut self.causal {
-            causal.skip(life, base, &mut ready);
+            causal.skip(incarnation, base, &mut ready);
         }
         for (origin, seq) in ready {
-            self.deliver(origin, seq, life, cx);
+            self.deliver(origin, seq, incarnation, cx);
         }
-        self.touch(life);
+        self.mark_changed(incarnation);
     }
 
-    pub(super) fn gap(&self, origin: Life, from: u64, to: u64, why: super::GapWhy, cx: Cx<'_, '_>) {
+    pub(super) fn gap(&self, origin: Incarnation, from: u64, to: u64, why: super::GapReason, cx: Cx<'_, '_>) {
         let delivery = self.config.delivery;
         cx.publish(super::Gap { delivery, origin, from, to, why });
     }
 
-    /// Forgets an origin of which nothing is left anywhere.
-    pub(super) fn close(&mut self, life: Life, cx: Cx<'_, '_>) {
-        let Some(origin) = self.origins.remove(&life) else { return };
-        self.remember_closed(life, origin.delivered);
-        self.config.clocks.forget(life);
+    /// Retires an origin whose batches are all stable, and deletes its state.
+    pub(super) fn close(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
+        let Some(origin) = self.origins.remove(&incarnation) else { return };
+        self.remember_closed(incarnation, origin.delivered);
+        self.config.clocks.forget(incarnation);
         let mut ready = Vec::new();
         if let Some(causal) = &mut self.causal {
-            causal.close(life, origin.delivered, &mut ready);
+            causal.close(incarnation, origin.delivered, &mut ready);
         }
         for (origin, seq) in ready {
-            self.deliver(origin, seq, life, cx);
+            self.deliver(origin, seq, incarnation, cx);
         }
-        // A node's lives are closed in their order: the next one may be due.
-        let next: Vec<Life> = self.origins.keys().filter(|other| other.node == life.node).copied().collect();
-        for life in next {
-            self.touch(life);
+        // A node's incarnations are retired in order, so the next incarnation may be ready now.
+        let next: Vec<Incarnation> =
+            self.origins.keys().filter(|other| other.node == incarnation.node).copied().collect();
+        for incarnation in next {
+            self.mark_changed(incarnation);
         }
     }
 
-    /// The greatest number that any life is known to hold of an origin.
-    pub(super) fn known(origin: &Origin) -> u64 {
+    /// Returns the highest batch number of `origin` that any node is known to store.
+    pub(super) fn known(origin: &OriginLog) -> u64 {
         origin.acked.iter().copied().max().unwrap_or(0).max(origin.have())
     }
 }

@@ -1,36 +1,35 @@
-//! What delivery components publish, beside
-//! [`HoldingBack`](crate::protocol::membership::HoldingBack).
+//! Events of the delivery components, in addition to
+//! [`AckStalled`](crate::protocol::membership::AckStalled).
 
 use super::Delivery;
 use crate::event::Event;
-use crate::id::Life;
+use crate::id::Incarnation;
 
-/// Batches that this life will never deliver. Not retained.
+/// A range of batches that this incarnation will never deliver. The event is not retained.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct Gap {
     /// The delivery component.
     pub delivery: Delivery,
-    /// Whose batches.
-    pub origin: Life,
-    /// The first that is missing.
+    /// The incarnation that broadcast the batches.
+    pub origin: Incarnation,
+    /// Number of the first missing batch.
     pub from: u64,
-    /// The last that is missing.
+    /// Number of the last missing batch.
     pub to: u64,
-    /// Why.
-    pub why: GapWhy,
+    /// Why the batches are missing.
+    pub why: GapReason,
 }
 
 /// Why batches are missing.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum GapWhy {
-    /// They were stable among the others before this life was known to them: a
-    /// new life, one that was ended and came back, a voter seen for the first
-    /// time, a listener at its sponsor.
-    BeforeThisLife,
-    /// Their sender's life ended and no life that is left holds them, but
-    /// something delivered since had seen them.
+#[non_exhaustive]
+pub enum GapReason {
+    /// The batches were stable before the other nodes knew this incarnation. This happens after a restart
+    /// or an exclusion, when a voter first connects, and when an observer connects to a sync source.
+    BeforeThisIncarnation,
+    /// The origin has ended and no remaining node stores the batches, but a later batch depends on them.
     NobodyHolds,
-    /// A listener did not keep up with its sponsor.
+    /// An observer did not keep up with its sync source.
     TooSlow,
 }
 

@@ -1,29 +1,30 @@
-//! What a delivery component says to people: of itself, and of one message.
+//! Texts for `inspect` and `explain`: the state of the component and of a single message.
 
 use super::Guarantee;
 use super::broadcast::Broadcast;
-use super::origin::Origin;
-use super::voters::{Voters, all_hold};
+use super::origin_log::OriginLog;
+use super::voters::{VoterTable, stored_by_all};
 use crate::component::{Inspection, RequestNumber, RequestState};
-use crate::id::{Life, MessageId};
+use crate::id::{Incarnation, MessageId};
 use std::fmt::Write;
 
 impl Broadcast {
     pub(super) fn describe(&self, into: &mut Inspection) {
-        if self.config.voters_by_log && !self.voter {
-            let why = if self.awaits_list() { "the log has not said who votes" } else { "this node does not vote" };
+        if self.config.voters_from_log && !self.voter {
+            let why = if self.awaits_list() { "waiting for the log's voter set" } else { "this node does not vote" };
             into.row("joined", format!("no: {why}"));
         } else if !self.voter {
-            let sponsor = self.listening.sponsor.map_or_else(|| "none".into(), |life| self.name(life));
-            into.row("listener, fed by", sponsor);
+            let sync_source =
+                self.listening.sync_source.map_or_else(|| "none".into(), |incarnation| self.name(incarnation));
+            into.row("observer, sync source", sync_source);
             for (origin, mark) in &self.listening.marks {
-                into.row(format!("heard from {}", self.name(*origin)), mark);
+                into.row(format!("received from {}", self.name(*origin)), mark);
             }
-        } else if self.holds() {
+        } else if self.stores_batches() {
             let joined = match (self.joining.joined, self.joining.under) {
                 (true, _) => "yes",
-                (false, 0) => "no: a new life that has not heard enough voters",
-                (false, _) => "no: too few voters of the list before have gone on to this one",
+                (false, 0) => "no: restarted; waiting for state from more voters",
+                (false, _) => "no: waiting for voters of the previous set to switch",
             };
             into.row("joined", joined);
             into.row("voters seen", format!("{} of {}", self.voters.seen(), self.voters.configured));
@@ -32,10 +33,10 @@ impl Broadcast {
             }
             into.row("held unstable", format!("{} B", self.held_bytes()));
         } else {
-            into.row("on the way", format!("{} B", self.window.bytes()));
+            into.row("in flight", format!("{} B", self.window.bytes()));
         }
         for origin in self.origins.values() {
-            let over = if origin.over.is_some() { ", its life is over" } else { "" };
+            let over = if origin.over.is_some() { ", ended" } else { "" };
             let row = format!(
                 "stable {}, delivered {}, held {}, early {}, {} B{over}",
                 origin.released,
@@ -44,21 +45,21 @@ impl Broadcast {
                 origin.early(),
                 origin.bytes
             );
-            into.row(format!("origin {}", self.name(origin.life)), row);
+            into.row(format!("origin {}", self.name(origin.incarnation)), row);
         }
         if let Some(causal) = &self.causal {
-            into.row("held back for causes", causal.held_back());
+            into.row("waiting for causal predecessors", causal.held_back());
         }
-        into.row("handed up, not handled", format!("{} B", self.pressure.backlog()));
+        into.row("delivered, not consumed", format!("{} B", self.pressure.backlog()));
         if self.pressure.withheld {
             into.row("acknowledging", "no: a consumer here is slow");
         }
         if self.feeds.len() > 0 {
-            into.row("listeners fed", self.feeds.len());
+            into.row("observers served", self.feeds.len());
         }
         let dropped = &self.dropped;
         let counts = [
-            ("dropped: unknown or earlier life", dropped.unknown),
+            ("dropped: unknown or earlier incarnation", dropped.unknown),
             ("dropped: malformed", dropped.malformed),
             ("dropped: duplicate", dropped.duplicates),
             ("dropped: no room, asked for again", dropped.no_room),
@@ -68,34 +69,30 @@ impl Broadcast {
         }
     }
 
-    pub(super) fn account_of(&self, message: MessageId) -> String {
-        let (life, seq) = (message.origin, message.batch);
+    pub(super) fn explain_message(&self, message: MessageId) -> String {
+        let (incarnation, seq) = (message.origin, message.batch);
         if !self.voter {
-            let heard = self.listening.marks.get(&life).is_some_and(|mark| seq <= *mark);
+            let heard = self.listening.marks.get(&incarnation).is_some_and(|mark| seq <= *mark);
             return if heard { "delivered, or reported as a gap" } else { "never seen" }.into();
         }
-        if !self.holds() {
-            let sent = life == self.me && seq < self.next_seq;
-            let seen = sent || self.seen.get(&life).is_some_and(|seen| seq <= *seen);
+        if !self.stores_batches() {
+            let sent = incarnation == self.me && seq < self.next_seq;
+            let seen = sent || self.seen.get(&incarnation).is_some_and(|seen| seq <= *seen);
             return if seen { "delivered here; best effort keeps nothing" } else { "never seen" }.into();
         }
-        let Some(origin) = self.origins.get(&life) else {
-            let closed = self.closed_at(life).is_some();
-            return if closed {
-                "its sender's life is over and nothing of it is left to deliver"
-            } else {
-                "never seen"
-            }
-            .into();
+        let Some(origin) = self.origins.get(&incarnation) else {
+            let closed = self.closed_at(incarnation).is_some();
+            return if closed { "its sender has ended and has no batches left to deliver" } else { "never seen" }
+                .into();
         };
         if seq <= origin.released {
-            "stable in all lives".into()
+            "stable on all voters".into()
         } else if seq <= origin.delivered {
             format!("delivered here; not stable: {} lacks it", self.lacking(origin, seq))
         } else if seq <= origin.have() {
             self.waiting_in_prefix(origin, seq)
         } else if origin.knows(seq) {
-            format!("waiting for {} from {}", origin.have() + 1, self.name(life))
+            format!("waiting for {} from {}", origin.have() + 1, self.name(incarnation))
         } else if seq <= Broadcast::known(origin) {
             format!("not here yet; held by {}", self.holders(origin, seq).join(", "))
         } else {
@@ -103,15 +100,15 @@ impl Broadcast {
         }
     }
 
-    fn waiting_in_prefix(&self, origin: &Origin, seq: u64) -> String {
+    fn waiting_in_prefix(&self, origin: &OriginLog, seq: u64) -> String {
         if !self.joining.joined {
             let account = self.majority_account(origin, seq);
             return format!("{account}; this node has not received the state of enough voters since its start");
         }
         if seq <= origin.offered {
-            let cause = self.causal.as_ref().and_then(|causal| causal.waits_for(origin.life));
+            let cause = self.causal.as_ref().and_then(|causal| causal.missing_dependency(origin.incarnation));
             return match cause {
-                Some((life, count)) => format!("waiting for {count} from {}", self.name(life)),
+                Some((incarnation, count)) => format!("waiting for {count} from {}", self.name(incarnation)),
                 None => "about to be delivered".into(),
             };
         }
@@ -122,10 +119,10 @@ impl Broadcast {
     }
 
     /// Says how many voters store a batch, and which voters are missing for a majority.
-    fn majority_account(&self, origin: &Origin, seq: u64) -> String {
+    fn majority_account(&self, origin: &OriginLog, seq: u64) -> String {
         let mut holders = self.holders(origin, seq);
         holders.push(self.name(self.me));
-        let Voters { configured, .. } = self.voters;
+        let VoterTable { configured, .. } = self.voters;
         let (majority, never_seen) = (self.voters.majority(), configured.saturating_sub(self.voters.seen()));
         let away: Vec<&str> =
             self.voters.listed().filter(|(_, it)| it.seen && !it.linked).map(|(_, it)| &*it.name).collect();
@@ -145,17 +142,17 @@ impl Broadcast {
 
     /// The state of a broadcast that is not stable yet.
     pub(super) fn request_state(&self, request: &RequestNumber) -> Option<RequestState> {
-        let place = if self.holds() { self.find_stored(request) } else { self.window.find(request) };
+        let place = if self.stores_batches() { self.find_stored(request) } else { self.window.find(request) };
         let Some((batch, index)) = place else {
             let waits = self.requests.iter().any(|it| (it.channel, it.target) == (request.channel, request.target));
             let waits_for = "the replicated log has not said yet which nodes vote".to_string();
             return waits.then_some(RequestState { id: None, waits_for });
         };
         let id = MessageId { origin: self.me, delivery: self.kind, batch, index };
-        let waits_for = if self.holds() {
-            self.account_of(id)
+        let waits_for = if self.stores_batches() {
+            self.explain_message(id)
         } else {
-            let lacking: Vec<String> = self.window.lacking(batch).map(|life| self.name(life)).collect();
+            let lacking: Vec<String> = self.window.lacking(batch).map(|incarnation| self.name(incarnation)).collect();
             format!("not acknowledged by {}", lacking.join(", "))
         };
         Some(RequestState { id: Some(id), waits_for })
@@ -176,23 +173,25 @@ impl Broadcast {
         None
     }
 
-    fn holders(&self, origin: &Origin, seq: u64) -> Vec<String> {
-        let holds = |slot: usize, life: Life| life == origin.life || origin.acked_by(slot) >= seq;
-        let lives = self.voters.lives().filter(|(slot, life)| holds(*slot, *life));
-        lives.map(|(_, life)| self.name(life)).collect()
+    fn holders(&self, origin: &OriginLog, seq: u64) -> Vec<String> {
+        let holds =
+            |slot: usize, incarnation: Incarnation| incarnation == origin.incarnation || origin.acked_by(slot) >= seq;
+        let incarnations = self.voters.incarnations().filter(|(slot, incarnation)| holds(*slot, *incarnation));
+        incarnations.map(|(_, incarnation)| self.name(incarnation)).collect()
     }
 
-    fn lacking(&self, origin: &Origin, seq: u64) -> String {
-        if self.voters.awaits_absent() && all_hold(&self.voters, origin.life, &origin.acked) < seq {
+    fn lacking(&self, origin: &OriginLog, seq: u64) -> String {
+        if self.voters.awaits_absent() && stored_by_all(&self.voters, origin.incarnation, &origin.acked) < seq {
             return "a voter that was never seen".into();
         }
-        let lacks = |slot: usize, life: Life| life != origin.life && origin.acked_by(slot) < seq;
-        let lives = self.voters.lives().filter(|(slot, life)| lacks(*slot, *life));
-        let names: Vec<String> = lives.map(|(_, life)| self.name(life)).collect();
+        let lacks =
+            |slot: usize, incarnation: Incarnation| incarnation != origin.incarnation && origin.acked_by(slot) < seq;
+        let incarnations = self.voters.incarnations().filter(|(slot, incarnation)| lacks(*slot, *incarnation));
+        let names: Vec<String> = incarnations.map(|(_, incarnation)| self.name(incarnation)).collect();
         if names.is_empty() { "nobody".into() } else { names.join(", ") }
     }
 
-    fn name(&self, life: Life) -> String {
-        if life == self.me { "this node".into() } else { self.voters.name(life.node) }
+    fn name(&self, incarnation: Incarnation) -> String {
+        if incarnation == self.me { "this node".into() } else { self.voters.name(incarnation.node) }
     }
 }

@@ -1,19 +1,19 @@
-//! The body of the fuzz targets in `tests/lab/fuzz` for what delivery components say.
+//! The body of the fuzz targets in `tests/lab/fuzz` for the messages of delivery components.
 
-use super::held::Held;
-use super::message::{Head, Message};
+use super::message::{BatchHeader, Message};
+use super::stored_batch::StoredBatch;
 use crate::codec::fuzzing::stays_itself;
 use crate::codec::{Batch, take_head};
-use crate::id::Life;
+use crate::id::Incarnation;
 use crate::protocol::ordering::dependencies::Dependencies;
 use bytes::Bytes;
 
 pub fn messages(input: &[u8]) {
-    messages_by(input, Held::arrived);
+    messages_by(input, StoredBatch::arrived);
 }
 
-/// Judges how `arrived` takes batches.
-pub(super) fn messages_by(input: &[u8], arrived: impl Fn(&Head, Bytes) -> Option<Held>) {
+/// Checks how `arrived` parses batches.
+pub(super) fn messages_by(input: &[u8], arrived: impl Fn(&BatchHeader, Bytes) -> Option<StoredBatch>) {
     stays_itself::<Message>(input);
     if let Some((Message::Data(head) | Message::Relay { head, .. } | Message::Feed { head, .. }, at)) = take_head(input)
         && let Some(held) = arrived(&head, Bytes::copy_from_slice(&input[at..]))
@@ -29,30 +29,34 @@ pub(super) fn messages_by(input: &[u8], arrived: impl Fn(&Head, Bytes) -> Option
     }
 }
 
-/// Dependencies: junk is refused or read, and whatever is packed is read.
+/// Checks that parsing dependencies is safe for any input, and that packed dependencies can be read back.
 fn packed(input: &[u8]) {
     if let Some(deps) = Dependencies::checked(Bytes::copy_from_slice(input)) {
-        let entries: Vec<(Life, u64)> = deps.iter().collect();
-        assert!(entries.is_sorted_by(|(one, _), (next, _)| one < next), "each life once");
+        let entries: Vec<(Incarnation, u64)> = deps.iter().collect();
+        assert!(entries.is_sorted_by(|(one, _), (next, _)| one < next), "each incarnation once");
         assert_eq!(Dependencies::of(entries.iter().copied()).iter().collect::<Vec<_>>(), entries);
     }
-    // Few nodes and lives, so that some come twice.
-    let named = input.as_chunks::<3>().0.iter().map(|[node, life, count]| {
-        (Life::new(crate::id::NodeId(u64::from(node % 4)), u64::from(life % 8)), u64::from(*count))
+    // Use few nodes and incarnations, so that duplicates occur.
+    let named = input.as_chunks::<3>().0.iter().map(|[node, incarnation, count]| {
+        (Incarnation::new(crate::id::NodeId(u64::from(node % 4)), u64::from(incarnation % 8)), u64::from(*count))
     });
     let deps = Dependencies::of(named.clone());
     assert_eq!(Dependencies::checked(deps.packed().clone()).as_ref(), Some(&deps), "others take it");
-    assert!(named.clone().all(|(life, count)| deps.iter().any(|(known, most)| known == life && most >= count)));
+    assert!(
+        named
+            .clone()
+            .all(|(incarnation, count)| deps.iter().any(|(known, most)| known == incarnation && most >= count))
+    );
 }
 
-/// A batch that is taken at its word: what `messages` must notice.
+/// Accepts batches without validation. The checks in `messages` must detect this.
 pub fn believed(input: &[u8]) {
     messages_by(input, |head, body| {
-        let held = Held::arrived(head, body.clone());
+        let held = StoredBatch::arrived(head, body.clone());
         held.or_else(|| {
             let deps_bytes = (head.deps_bytes as usize).min(body.len());
             let batch = Batch::known(body.slice(deps_bytes..), head.count);
-            let held = Held::new(head.channel, batch, head.stamp());
+            let held = StoredBatch::new(head.channel, batch, head.stamp());
             Some(held.after(&Dependencies::known(body.slice(..deps_bytes))))
         })
     });

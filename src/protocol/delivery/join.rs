@@ -1,21 +1,18 @@
-//! How a life without memory comes to be counted on (uniform).
+//! Uniform delivery: how a restarted node collects state until its acknowledgements count.
 //!
-//! An acknowledgement is a promise, and a restart without disk forgets it. So a
-//! new life acknowledges and delivers nothing until it is *joined*: until
-//! ceil(n/2) of the other voters, themselves joined, have told it what they hold
-//! unstable, and it holds all of that too. Any majority that acknowledged
-//! something has floor(n/2) members beside the restarted one; ceil(n/2) of the
-//! n - 1 others meet them in at least one. Until it is joined, the node counts
-//! in f. It begins each origin where somebody can still give it all that
-//! follows: what was stable before is owed to nobody.
+//! An acknowledgement promises to store a batch, but a restart loses all batches. So a new incarnation
+//! acknowledges and delivers only after it has *joined*. To join, it must receive the state of ceil(n/2)
+//! other joined voters, and store all their unstable batches. Any majority that acknowledged a batch has
+//! floor(n/2) members besides the restarted node. At least one of these members is among any ceil(n/2) of
+//! the n - 1 other voters. Until it has joined, the node counts as one of the f failed nodes. The node starts
+//! each origin at a batch that is still available, and skips batches that were stable before.
 //!
-//! Cold start: if a majority, this life included, is new *at the same moment*,
-//! more than a minority had failed and there is nothing to wait for. "At the
-//! same moment" takes two rounds, because a life that said "new" may have
-//! joined since: those that say it again, asked after all had said it once, were
-//! all new when they were asked. Who finds that out first tells the others, for
-//! it is joined from then on and no more new. What the survivors of such a catastrophe hold
-//! is still taken in, if they report within `cold_start_after`.
+//! Cold start: if a majority, including this node, is new *at the same moment*, the failure assumption is
+//! already broken and waiting is useless. Detecting this takes two rounds, because a voter that reported
+//! "new" may have joined since. The second round starts after the answers of the first round. So all voters
+//! that answer "new" twice were new at the start of the second round. The first node to detect a cold start
+//! informs the other new voters, because it joins and stops answering "new". The batches of surviving voters
+//! are still collected, if these voters report within `cold_start_after`.
 //!
 //! Source: the idea of a recovering replica counting as failed until a quorum
 //! has answered it is Liskov's and Cowling's (*Viewstamped Replication
@@ -23,100 +20,103 @@
 
 use super::Guarantee;
 use super::broadcast::{Broadcast, Cx, Timer};
-use super::ended::CLOSED_KEPT;
-use super::message::{Holding, Message, State};
-use super::voters::{CONFIGURED, Report};
+use super::ended_origins::CLOSED_KEPT;
+use super::message::{DeliveryState, Message, StoredRange};
+use super::voters::{CONFIGURED, VoterReport};
 use crate::component::{Lane, To};
-use crate::id::Life;
+use crate::id::Incarnation;
 use std::collections::BTreeSet;
 
-/// How far this life has come.
+/// This incarnation's progress in joining.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Joining {
-    /// Under the list that is in force.
+pub(super) struct JoinState {
+    /// Whether this node has joined under the current voter set.
     pub(super) joined: bool,
-    /// The last list under which it was; 0 for a new life.
+    /// Version of the last voter set under which this node joined; 0 for a new incarnation.
     pub(super) under: u64,
-    /// Voters that have not reported are no longer waited for.
+    /// Whether the cold start timeout for missing reports has expired.
     pub(super) waited: bool,
-    /// The round of the cold start, and who had said "new" before it began.
+    /// The round of the cold start. `asked` lists the voters that reported "new" before this round.
     round: u32,
-    asked: BTreeSet<Life>,
-    /// A majority, this life included, was new at the same moment; and who was,
-    /// as far as this life found out itself.
+    asked: BTreeSet<Incarnation>,
+    /// Whether a majority, including this node, was new at the same moment.
+    /// `together` lists the other new voters, if this node detected the cold start itself.
     pub(super) cold: bool,
-    together: Vec<Life>,
+    together: Vec<Incarnation>,
 }
 
-impl Joining {
-    /// Under another list: by going on to it, or as a new life.
+impl JoinState {
+    /// Resets the state for another voter set. `step` is true for a switch, and false for a start without state.
     pub(super) fn anew(&mut self, step: bool) {
-        *self = Joining { under: if step { self.under } else { 0 }, round: self.round, ..Joining::default() };
+        *self = JoinState { under: if step { self.under } else { 0 }, round: self.round, ..JoinState::default() };
     }
 }
 
 impl Broadcast {
-    /// Tells `to` what this life holds, and whether it may be counted on.
-    pub(super) fn send_state(&self, to: Life, round: u32, cx: Cx<'_, '_>) {
-        cx.send(To::Life(to), Lane::Control, &self.state(round));
+    /// Sends this node's stored ranges and join status to the peer `to`.
+    pub(super) fn send_state(&self, to: Incarnation, round: u32, cx: Cx<'_, '_>) {
+        cx.send(To::Incarnation(to), Lane::Control, &self.state(round));
     }
 
     fn state(&self, round: u32) -> Message {
         let named = self.voters.list.is_some();
-        Message::State(State {
+        Message::State(DeliveryState {
             round,
             under: self.under(),
             joined: self.joining.under,
             cold: self.joining.together.clone(),
-            lives: self.voters.lives().filter(|_| named).map(|(_, life)| life).collect(),
-            closed: self.closed.iter().map(|(life, end)| (*life, *end)).collect(),
+            incarnations: self.voters.incarnations().filter(|_| named).map(|(_, incarnation)| incarnation).collect(),
+            closed: self.closed.iter().map(|(incarnation, end)| (*incarnation, *end)).collect(),
             holdings: self.origins.values().map(|origin| origin.holding()).collect(),
         })
     }
 
-    pub(super) fn state_arrived(&mut self, from: Life, slot: usize, state: State, cx: Cx<'_, '_>) {
-        let State { round, under, joined, cold, lives, closed, holdings } = state;
+    pub(super) fn state_arrived(&mut self, from: Incarnation, slot: usize, state: DeliveryState, cx: Cx<'_, '_>) {
+        let DeliveryState { round, under, joined, cold, incarnations, closed, holdings } = state;
         let list = under.list;
         self.joining.cold |= cold.contains(&self.me);
-        // One that has gone on to this list may not have heard what was said to it before.
+        // A peer that has just switched sets may have dropped this node's earlier state, so send it again.
         let first = if self.voters.list.is_some() { 0 } else { CONFIGURED };
         let last = self.voters.slots[slot].report.as_ref().map_or(first, |report| report.list);
         if list > last && list <= self.voters.version {
             self.send_state(from, 0, cx);
         }
-        for life in lives.into_iter().filter(|life| self.voters.slot_of_node(life.node).is_some()).collect::<Vec<_>>() {
-            self.heard_of(life, cx);
+        for incarnation in incarnations
+            .into_iter()
+            .filter(|incarnation| self.voters.index_of_node(incarnation.node).is_some())
+            .collect::<Vec<_>>()
+        {
+            self.incarnation_seen(incarnation, cx);
         }
         let (ahead, promises) = (list > self.voters.version, joined > 0);
         if !ahead {
             self.adopt_forgotten(&closed, cx);
         }
-        for (life, end) in closed {
-            self.adopt_closed(life, end, cx);
-            self.closed_elsewhere(slot, life, Some(end), cx);
+        for (incarnation, end) in closed {
+            self.adopt_closed(incarnation, end, cx);
+            self.closed_elsewhere(slot, incarnation, Some(end), cx);
         }
         for holding in &holdings {
-            // What a life holds that was never joined counts for nothing, except
-            // that it has what it broadcast itself.
+            // Until a peer has joined, only its own broadcasts count as stored there.
             if promises || holding.origin == from {
                 self.held_elsewhere(from, slot, *holding, cx);
             }
             if let Some(origin) = self.origins.get_mut(&holding.origin).filter(|_| promises && holding.over) {
                 origin.report(slot);
-                self.touch(holding.origin);
+                self.mark_changed(holding.origin);
             }
         }
         let holdings = if self.joining.joined && !ahead { Vec::new() } else { holdings };
         let voter = &mut self.voters.slots[slot];
         let round = voter.report.as_ref().map_or(0, |report| report.round).max(round);
-        voter.report = Some(Report { list, joined, round, holdings });
-        self.touch(from);
+        voter.report = Some(VoterReport { list, joined, round, holdings });
+        self.mark_changed(from);
     }
 
-    /// `slot`'s life holds this; what is missing here is asked for at once,
-    /// since nobody will send it unasked.
-    fn held_elsewhere(&mut self, from: Life, slot: usize, holding: Holding, cx: Cx<'_, '_>) {
-        let Holding { origin, base, have, over } = holding;
+    /// Records a range that the voter `slot` stores. Requests missing batches immediately,
+    /// because peers send them only on request.
+    fn held_elsewhere(&mut self, from: Incarnation, slot: usize, holding: StoredRange, cx: Cx<'_, '_>) {
+        let StoredRange { origin, base, have, over } = holding;
         if self.record_of_holder(origin, have, cx).is_none() {
             if over {
                 self.tell_closed(from, origin, cx);
@@ -135,66 +135,74 @@ impl Broadcast {
         }
     }
 
-    /// What others have closed was held by every life that they knew; a life
-    /// that they did not know is not owed it, and must not deliver it after
-    /// something that came later.
-    fn adopt_closed(&mut self, life: Life, end: u64, cx: Cx<'_, '_>) {
-        let mine = life.node == self.me.node && life.incarnation >= self.me.incarnation;
-        if mine || self.closed_at(life).is_some() {
+    /// Skips an origin that a peer has retired. All voters known to the peer stored its batches.
+    /// Any other incarnation must skip the batches, or it could deliver them after their causal successors.
+    fn adopt_closed(&mut self, incarnation: Incarnation, end: u64, cx: Cx<'_, '_>) {
+        let mine = incarnation.node == self.me.node && incarnation.number >= self.me.number;
+        if mine || self.closed_at(incarnation).is_some() {
             return;
         }
-        if self.origins.contains_key(&life) {
-            return self.begin_after(life, end, cx);
+        if self.origins.contains_key(&incarnation) {
+            return self.begin_after(incarnation, end, cx);
         }
-        self.remember_closed(life, end);
+        self.remember_closed(incarnation, end);
         let mut ready = Vec::new();
         if let Some(causal) = &mut self.causal {
-            causal.close(life, end, &mut ready);
+            causal.close(incarnation, end, &mut ready);
         }
         for (origin, seq) in ready {
             self.deliver(origin, seq, origin, cx);
-            self.touch(origin);
+            self.mark_changed(origin);
         }
     }
 
-    /// Lives are closed in their order and only the last ones of a node
-    /// remembered: whoever names as many as that has closed all before, and may
-    /// have broadcast what follows from them without naming them.
-    fn adopt_forgotten(&mut self, closed: &[(Life, u64)], cx: Cx<'_, '_>) {
-        let full =
-            closed.chunk_by(|(one, _), (next, _)| one.node == next.node).filter(|lives| lives.len() >= CLOSED_KEPT);
-        for (oldest, _) in full.filter_map(|lives| lives.iter().min()) {
-            let before = self.origins.range(Life::new(oldest.node, 0)..*oldest);
-            let forgotten: Vec<(Life, u64)> = before.map(|(life, origin)| (*life, Broadcast::known(origin))).collect();
-            for (life, end) in forgotten {
-                self.begin_after(life, end, cx);
+    /// Skips origins that a peer has retired and forgotten. Origins are retired in order, and only the last
+    /// `CLOSED_KEPT` per node are remembered. So a full list implies that all earlier origins are retired.
+    /// The peer's broadcasts may depend on these origins without naming them.
+    fn adopt_forgotten(&mut self, closed: &[(Incarnation, u64)], cx: Cx<'_, '_>) {
+        let full = closed
+            .chunk_by(|(one, _), (next, _)| one.node == next.node)
+            .filter(|incarnations| incarnations.len() >= CLOSED_KEPT);
+        for (oldest, _) in full.filter_map(|incarnations| incarnations.iter().min()) {
+            let before = self.origins.range(Incarnation::new(oldest.node, 0)..*oldest);
+            let forgotten: Vec<(Incarnation, u64)> =
+                before.map(|(incarnation, origin)| (*incarnation, Broadcast::known(origin))).collect();
+            for (incarnation, end) in forgotten {
+                self.begin_after(incarnation, end, cx);
             }
         }
     }
 
     /// Joins as soon as the rule allows.
-    pub(super) fn try_join(&mut self, cx: Cx<'_, '_>) {
+    pub(super) fn join_if_ready(&mut self, cx: Cx<'_, '_>) {
         if self.joining.joined || !self.voter {
             return;
         }
-        if self.has_gone_on() || self.is_taken_in() {
+        if self.has_enough_old_voters() || self.has_enough_new_voters() {
             return self.join(cx);
         }
         if self.joining.under > 0 {
-            return; // others count on what it holds: it is not new
+            return; // only new incarnations use the cold start; peers rely on this node's batches
         }
-        let reports =
-            || self.voters.lives().filter_map(|(slot, life)| Some((life, self.voters.slots[slot].report.as_ref()?)));
+        let reports = || {
+            self.voters
+                .incarnations()
+                .filter_map(|(slot, incarnation)| Some((incarnation, self.voters.slots[slot].report.as_ref()?)))
+        };
         let told = reports().filter(|(_, report)| report.joined > 0);
         let (told, taken_in) = told.fold((0, 0), |(told, taken_in), (_, report)| {
             (told + 1, taken_in + usize::from(self.has_taken_in(&report.holdings)))
         });
-        let new: BTreeSet<Life> = reports().filter(|(_, report)| report.joined == 0).map(|(life, _)| life).collect();
+        let new: BTreeSet<Incarnation> =
+            reports().filter(|(_, report)| report.joined == 0).map(|(incarnation, _)| incarnation).collect();
         let joining = &self.joining;
-        let again = reports().filter(|(life, report)| {
-            report.joined == 0 && joining.round > 0 && report.round >= joining.round && joining.asked.contains(life)
+        let again = reports().filter(|(incarnation, report)| {
+            report.joined == 0
+                && joining.round > 0
+                && report.round >= joining.round
+                && joining.asked.contains(incarnation)
         });
-        let again: Vec<Life> = again.map(|(life, _)| life).collect();
+        let again: Vec<Incarnation> = again.map(|(incarnation, _)| incarnation).collect();
         if !self.joining.cold && again.len() + 1 >= self.voters.majority() {
             self.joining.cold = true;
             self.joining.together = again;
@@ -214,26 +222,26 @@ impl Broadcast {
         let enough = new.len() + 1 >= self.voters.majority();
         if !self.joining.cold && enough && self.joining.asked != new {
             self.joining.round += 1;
-            for life in &new {
-                cx.send(To::Life(*life), Lane::Control, &Message::Join { round: self.joining.round });
+            for incarnation in &new {
+                cx.send(To::Incarnation(*incarnation), Lane::Control, &Message::Join { round: self.joining.round });
             }
             self.joining.asked = new;
         }
     }
 
-    /// The rule of new lives: enough of the others are joined under this list, and
-    /// all that they held is here.
-    fn is_taken_in(&self) -> bool {
+    /// Join rule for a new incarnation: enough other voters have joined under this voter set,
+    /// and this node stores all batches that they reported.
+    fn has_enough_new_voters(&self) -> bool {
         let version = self.voters.version;
-        let joined = |report: &&Report| report.list == version && report.joined >= version;
-        let reports = self.voters.lives().filter_map(|(slot, _)| self.voters.slots[slot].report.as_ref());
+        let joined = |report: &&VoterReport| report.list == version && report.joined >= version;
+        let reports = self.voters.incarnations().filter_map(|(slot, _)| self.voters.slots[slot].report.as_ref());
         let taken_in = reports.filter(joined).filter(|report| self.has_taken_in(&report.holdings));
         taken_in.count() >= self.voters.configured.div_ceil(2)
     }
 
-    /// The rule of those that go on to another list: enough voters of the one before,
-    /// this one included, have gone on as well, and all that they held is here.
-    fn has_gone_on(&self) -> bool {
+    /// Join rule for a switch: enough voters of the previous set, including this node, have switched.
+    /// This node must also store all batches that they reported.
+    fn has_enough_old_voters(&self) -> bool {
         let Some(before) = &self.voters.before else { return false };
         let version = self.voters.version;
         let told = before.slots.iter().filter_map(|slot| self.voters.slots[*slot].report.as_ref());
@@ -242,10 +250,10 @@ impl Broadcast {
         taken_in + 1 >= before.voters.div_ceil(2)
     }
 
-    fn has_taken_in(&self, holdings: &[Holding]) -> bool {
+    fn has_taken_in(&self, holdings: &[StoredRange]) -> bool {
         holdings.iter().all(|holding| match self.origins.get(&holding.origin) {
             Some(origin) => origin.have() >= holding.have,
-            None => true, // closed, or this life's own future: nothing to take
+            None => true, // a retired origin, or a later incarnation of this node
         })
     }
 
@@ -254,14 +262,14 @@ impl Broadcast {
         self.joining.joined = true;
         self.joining.under = self.voters.version;
         self.joining.asked.clear();
-        // One that was removed lets go of what it holds when it hears enough of this.
+        // A removed voter releases its batches after enough voters have sent this state.
         for voter in self.voters.slots.iter().filter(|it| it.linked && !it.listed && it.under.seat.is_some()) {
-            voter.life.into_iter().for_each(|life| self.send_state(life, 0, cx));
+            voter.incarnation.into_iter().for_each(|incarnation| self.send_state(incarnation, 0, cx));
         }
         self.voters.before = None;
         for slot in 0..self.voters.slots.len() {
             if self.voters.slots[slot].leaving.take().is_some() {
-                self.void(slot, cx);
+                self.reset_voter(slot, cx);
             }
         }
         for voter in &mut self.voters.slots {
@@ -270,7 +278,7 @@ impl Broadcast {
             }
         }
         debug_assert!(self.guarantee == Guarantee::Uniform);
-        self.tell(&self.state(0), cx);
+        self.send_to_voters(&self.state(0), cx);
         self.report_all(cx);
         self.touch_all();
     }

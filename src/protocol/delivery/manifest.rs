@@ -1,11 +1,11 @@
-//! What each rung says of itself to the resolver and the plan.
+//! The manifest of each delivery guarantee, for the resolver and the plan.
 
 use super::config::Config;
 use super::{Delivery, Guarantee};
-use crate::component::{Capability, Manifest, Role, Run};
+use crate::component::{Capability, Manifest, RestartPolicy, RunMode};
 use crate::event::EventType;
 use crate::protocol::failure_detector::Suspicion;
-use crate::protocol::membership::VoterList;
+use crate::protocol::membership::VoterSet;
 
 /// The manifest of `delivery`'s component.
 pub(super) fn of(delivery: Delivery) -> Manifest {
@@ -19,9 +19,9 @@ pub(super) fn of(delivery: Delivery) -> Manifest {
         provides: vec![delivery.capability()],
         requires,
         wants,
-        hears: vec![EventType::of::<Suspicion>(), EventType::of::<VoterList>()],
-        run: Run::InPlace,
-        role: Role::Protocol,
+        subscribes: vec![EventType::of::<Suspicion>(), EventType::of::<VoterSet>()],
+        run_mode: RunMode::Inline,
+        restart_policy: RestartPolicy::RestartNode,
         wants_credit: delivery.guarantee() == Guarantee::BestEffort,
         guarantee: guarantee(delivery),
         memory_ceiling: Some(|peers| Config::new(Delivery::Uniform).memory_ceiling(peers)),
@@ -41,7 +41,7 @@ fn guarantee(delivery: Delivery) -> &'static str {
         Delivery::Uniform => "what anyone delivered, all that stay up deliver; f < n/2, no detector needed for safety",
         Delivery::UniformFifo => "what anyone delivered, all that stay up deliver, each sender's in its order; f < n/2",
         Delivery::UniformCausal => "what anyone delivered, all that stay up deliver, causes first; f < n/2",
-        // the log says it of itself
+        // The replicated log has its own manifest.
         Delivery::Total => "",
         Delivery::UniformAllAck => {
             "delivered when every node not suspected holds it; any number of failures, but only under synchrony"

@@ -1,97 +1,97 @@
-//! What the delivery components of one cluster say to each other.
+//! Messages between the delivery components of a cluster.
 //!
 //! ```text
 //! origin   --Data-------------------> all      the payload, once
-//! each     --Ack--------------------> all      "I hold this much of each origin, until stable": ids
-//! lacking  --Pull--> who acknowledged --Relay*, Answer--> lacking      repair
-//! any      --Relay------------------> behind   reliable: the origin is suspected or over
-//! any      --NewLife----------------> all      before its own next Ack: earlier acks are void
-//! any      --State------------------> new life what it holds, and whether it may be counted on
-//! new life --Join(round)------------> all      "are you new too?": cold start
-//! any      --Report, Closed---------> all      what is left of an ended life
-//! listener --Listen, FeedAck--------> sponsor --FeedStart, Feed*, FeedEnd--> listener
-//! any      --Moved------------------> all      a list of voters: it speaks under that from here on
-//! any      --Pause------------------> all      best effort: a consumer here is slow
+//! each     --Ack--------------------> all      last stored batch of each origin; kept until stable
+//! lagging  --Pull--> a node that acknowledged --Relay*, Answer--> lagging      repair
+//! any      --Relay------------------> lagging  reliable: the origin is suspected or has ended
+//! any      --NodeRestarted----------> all      before the next Ack: the old incarnation's acks are void
+//! any      --State------------------> new node stored ranges and join status
+//! new node --Join(round)------------> all      "are you new too?": cold start
+//! any      --Report, Closed---------> all      last batch of an ended origin
+//! observer --Listen, FeedAck--------> sync source --FeedStart, Feed*, FeedEnd--> observer
+//! any      --Moved------------------> all      the sender has switched to this voter set
+//! any      --Pause------------------> all      best effort: a consumer on the sender is slow
 //! ```
 //!
-//! Payloads travel on the data lane, all else on the control lane, except what
-//! must stay in order with payloads (`Answer`, the feed).
+//! Payloads use the data lane. `Answer` and the observer stream use it too, to stay in order
+//! with the payloads. All other messages use the control lane.
 
-use crate::component::Stamp;
-use crate::id::{Kind, Life};
+use crate::component::Timestamps;
+use crate::id::{Incarnation, Kind};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The head of a batch. Its body follows: what it waits for, packed
+/// The header of a batch. The body follows: the packed causal dependencies
 /// ([`crate::protocol::ordering::dependencies`]), then its run of messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Head {
+pub struct BatchHeader {
     pub(super) seq: u64,
     pub(super) channel: Kind,
     pub(super) count: u32,
     pub(super) lamport: Option<u64>,
-    pub(super) vector: Option<Vec<(Life, u64)>>,
+    pub(super) vector: Option<Vec<(Incarnation, u64)>>,
     pub(super) deps_bytes: u32,
 }
 
-impl Head {
-    pub(super) fn stamp(&self) -> Stamp {
-        Stamp { lamport: self.lamport, vector: self.vector.as_deref().map(Arc::from) }
+impl BatchHeader {
+    pub(super) fn stamp(&self) -> Timestamps {
+        Timestamps { lamport: self.lamport, vector: self.vector.as_deref().map(Arc::from) }
     }
 }
 
-/// What a life holds of one origin: the batches `base + 1 ..= have`, and it
-/// does not owe those up to `base` to anyone.
+/// The batches of one origin that a node stores: `base + 1 ..= have`.
+/// The batches up to `base` are released or skipped.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Holding {
-    pub(super) origin: Life,
+pub struct StoredRange {
+    pub(super) origin: Incarnation,
     pub(super) base: u64,
     pub(super) have: u64,
-    /// The origin's life is over.
+    /// Whether the origin has ended.
     pub(super) over: bool,
 }
 
-/// Under which list of voters something is said.
+/// Identifies the voter set that the sender of a message uses.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Under {
-    /// Its version.
+pub struct VoterSetRef {
+    /// The version of the voter set.
     pub(super) list: u64,
-    /// The list with which the speaker's seat came, where a log says so.
+    /// The version of the set that added the sender, if a log defines the voters.
     pub(super) seat: Option<u64>,
 }
 
-/// What a life holds, and how far it may be counted on.
+/// A node's stored ranges and join status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct State {
+pub struct DeliveryState {
     pub(super) round: u32,
-    pub(super) under: Under,
-    /// The last one under which the life was joined; 0 for a new life.
+    pub(super) under: VoterSetRef,
+    /// Version of the last voter set under which the sender joined; 0 for a new incarnation.
     pub(super) joined: u64,
-    pub(super) cold: Vec<Life>,
-    /// The voters' lives that it knows, where the list is a log's.
-    pub(super) lives: Vec<Life>,
-    pub(super) closed: Vec<(Life, u64)>,
-    pub(super) holdings: Vec<Holding>,
+    pub(super) cold: Vec<Incarnation>,
+    /// The voters' incarnations that the sender knows, if a log defines the voters.
+    pub(super) incarnations: Vec<Incarnation>,
+    pub(super) closed: Vec<(Incarnation, u64)>,
+    pub(super) holdings: Vec<StoredRange>,
 }
 
 /// A message between the same delivery component of two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    Data(Head),
-    Relay { origin: Life, head: Head },
-    Ack(Vec<(Life, u64)>),
-    NewLife(Life),
+    Data(BatchHeader),
+    Relay { origin: Incarnation, head: BatchHeader },
+    Ack(Vec<(Incarnation, u64)>),
+    NodeRestarted(Incarnation),
     Join { round: u32 },
-    State(State),
-    Moved(Under),
-    Report { origin: Life, have: u64, again: bool },
-    Closed { origin: Life, end: Option<u64> },
-    Pull { origin: Life, from: u64, to: u64 },
-    Answer { origin: Life, base: u64, upto: u64 },
+    State(DeliveryState),
+    Moved(VoterSetRef),
+    Report { origin: Incarnation, have: u64, again: bool },
+    Closed { origin: Incarnation, end: Option<u64> },
+    Pull { origin: Incarnation, from: u64, to: u64 },
+    Answer { origin: Incarnation, base: u64, upto: u64 },
     Pause(bool),
     Listen,
-    FeedStart(Vec<(Life, u64)>),
-    Feed { origin: Life, head: Head },
-    FeedEnd { origin: Life, end: u64 },
+    FeedStart(Vec<(Incarnation, u64)>),
+    Feed { origin: Incarnation, head: BatchHeader },
+    FeedEnd { origin: Incarnation, end: u64 },
     FeedAck { bytes: u64 },
 }

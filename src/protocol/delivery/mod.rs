@@ -1,49 +1,49 @@
-//! The delivery ladder: one broadcast core, nine rungs.
+//! Broadcast: one implementation for nine delivery guarantees.
 //!
-//! A batch is the unit: what a component broadcasts between two flushes is
-//! numbered once per origin life, sent once to each, acknowledged by number and
-//! kept until it is stable. The rungs differ in *when* they deliver: on receipt
-//! (best effort, reliable), when a majority of the voters holds it
-//! (uniform), when every life that is not suspected does (all-ack). Orders are
-//! pure hold-back structures around that ([`crate::protocol::ordering`]). What
-//! a life holds of an origin is always a prefix, so unordered rungs deliver each
-//! sender's messages in its order too; the FIFO rungs promise it.
+//! The messages that a component broadcasts between two flushes form a batch. The origin numbers each batch
+//! and sends it once to each peer. Peers acknowledge batches by number and store them until they are stable.
 //!
-//! The voters are the configured list, or those of the node's replicated log: then
-//! they change while the cluster runs (`list`), and each list has its own `f < n/2`,
-//! until a majority of its voters has gone on to the next.
+//! The guarantees differ in *when* they deliver. Best effort and reliable deliver on receipt. Uniform waits
+//! until a majority of the voters stores the batch; all-ack waits for all unsuspected voters. Hold-back queues
+//! add the order ([`crate::protocol::ordering`]). A node always delivers a prefix of each origin's batches.
+//! So all variants keep each sender's order, but the unordered variants do not promise it.
 //!
-//! Where is the thing that does X:
+//! The configuration or the node's replicated log defines the voters. With a log, the voters can change while
+//! the cluster runs (`voter_changes`). Each voter set requires `f < n/2` until a majority of its voters has
+//! switched to the next set.
 //!
-//! | file | what |
+//! Files of this module:
+//!
+//! | file | content |
 //! |---|---|
-//! | `kinds` | the rungs by name: guarantee and order |
-//! | `config` | settings, planted bugs |
-//! | `manifest` | what each rung tells the resolver and the plan |
-//! | `message` | the dialogue |
+//! | `guarantees` | guarantees, orders and their names |
+//! | `config` | settings |
+//! | `manifest` | manifests for the resolver and the plan |
+//! | `message` | messages between nodes |
 //! | `broadcast` | the component: inputs in, one flush |
-//! | `requests` | what is asked for, joined into batches |
-//! | `receive` | arrivals: who may say what |
+//! | `requests` | combines broadcast requests into batches |
+//! | `receive` | validates and dispatches incoming messages |
 //! | `deliver` | when to deliver, release, acknowledge |
-//! | `best_effort`, `window` | the rung that keeps nothing, and its credit |
-//! | `held` | a batch as it is kept |
-//! | `origin` | what is held of one origin |
-//! | `voters` | who counts: majorities, minima |
-//! | `lives` | voters' lives come and go; earlier promises are void |
-//! | `list` | who votes changes, as a replicated log says |
-//! | `join` | when a life without memory may be counted on |
+//! | `best_effort`, `best_effort_window` | best-effort broadcast and its credit |
+//! | `stored_batch` | a batch in memory |
+//! | `origin_log` | the stored batches of one origin |
+//! | `voters` | the voter table; majorities and stability |
+//! | `voter_incarnations` | restarts and exclusions of voters |
+//! | `voter_changes` | switches between the log's voter sets |
+//! | `join` | collects state after a restart |
 //! | `repair` | pull and relay |
-//! | `ended` | leftovers of an ended life, until nothing is left |
-//! | `pressure` | flat memory: slow consumers, lives that hold back |
-//! | `feed` | listeners and their sponsors |
+//! | `ended_origins` | retires ended origins |
+//! | `flow_control` | bounded memory: slow consumers, stalled peers |
+//! | `observers` | observers and their sync sources |
 //! | `progress` | receipts |
 //! | `explain` | inspection and explanations |
 //!
 //! Source: Cachin, Guerraoui, Rodrigues, *Introduction to Reliable and Secure
 //! Distributed Programming*, chapter 3, for names, properties and the
-//! majority-ack and all-ack algorithms; each file says what it adds.
+//! majority-ack and all-ack algorithms. Each file describes its extensions.
 
 mod best_effort;
+mod best_effort_window;
 mod broadcast;
 #[cfg(test)]
 mod chaos;
@@ -51,33 +51,32 @@ mod chaos;
 mod cluster;
 mod config;
 mod deliver;
-mod ended;
+mod ended_origins;
 mod event;
 mod explain;
-mod feed;
+mod flow_control;
 #[cfg(feature = "lab")]
 pub mod fuzzing;
-mod held;
+mod guarantees;
 mod join;
-mod kinds;
-mod list;
-mod lives;
 mod manifest;
 mod message;
-mod origin;
-mod pressure;
+mod observers;
+mod origin_log;
 mod progress;
 mod receive;
 mod repair;
 mod requests;
 #[cfg(test)]
 mod schedules;
+mod stored_batch;
+mod voter_changes;
+mod voter_incarnations;
 mod voters;
-mod window;
 
 pub use broadcast::Broadcast;
 pub use config::Config;
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 pub use config::Mutant;
-pub use event::{Gap, GapWhy};
-pub use kinds::{Delivery, Guarantee, Order};
+pub use event::{Gap, GapReason};
+pub use guarantees::{Delivery, Guarantee, Order};

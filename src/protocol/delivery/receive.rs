@@ -1,85 +1,97 @@
-//! Arrivals: who may say what, and where it goes.
+//! Checks the sender of each incoming message, and dispatches the message.
 
 use super::broadcast::{Broadcast, Cx};
-use super::config::Mutant;
-use super::held::Held;
-use super::message::{Head, Message, State};
-use super::origin::{Arrival, EARLY_MAX, Origin, Over};
-use super::voters::Report;
+use super::message::{BatchHeader, DeliveryState, Message};
+use super::origin_log::{EARLY_MAX, Insertion, OriginEnd, OriginLog};
+use super::stored_batch::StoredBatch;
+use super::voters::VoterReport;
 use crate::component::PeerRole;
-use crate::id::Life;
+use crate::id::Incarnation;
 use bytes::Bytes;
 
-/// Origins of which records are kept, per voter: its current life, those that
-/// end, and some to spare. More can only be junk.
+/// Maximum number of origin records per voter: the current incarnation, ended incarnations, and a reserve.
+/// Further origins are treated as invalid.
 const ORIGINS_PER_VOTER: usize = 16;
 
 impl Broadcast {
-    pub(super) fn receive(&mut self, from: Life, message: Message, body: Bytes, cx: Cx<'_, '_>) {
-        if let Message::Moved(under) | Message::State(State { under, .. }) = &message
+    pub(super) fn receive(&mut self, from: Incarnation, message: Message, body: Bytes, cx: Cx<'_, '_>) {
+        if let Message::Moved(under) | Message::State(DeliveryState { under, .. }) = &message
             && let Some(slot) =
-                self.voters.slot_of_node(from.node).filter(|slot| self.voters.slots[*slot].life == Some(from))
+                self.voters.index_of_node(from.node).filter(|slot| self.voters.slots[*slot].incarnation == Some(from))
         {
-            self.moved(slot, *under); // before it is judged from which seat the rest is said
+            self.moved(slot, *under); // first, because the checks below use the sender's voter entry
         }
-        let linked = self.peers.get(&from.node).filter(|(life, _)| *life == from).map(|(_, role)| *role);
+        let linked = cx.members().current(from).map(|peer| peer.role);
         match (message, linked) {
             (_, None) => self.dropped.unknown += 1,
-            (Message::Data(head), Some(_)) if !self.holds() => self.best_effort_arrived(from, head, body, cx),
+            (Message::Data(head), Some(_)) if !self.stores_batches() => self.best_effort_arrived(from, head, body, cx),
             (Message::Pause(paused), Some(PeerRole::Voter | PeerRole::Joiner)) => {
                 let hold = self.pressure.withheld;
                 self.window.pause(from, paused, hold, &mut self.receipts);
             }
-            (Message::Listen, Some(PeerRole::Listener)) if self.voter => self.listener_asked(from),
-            (Message::FeedAck { bytes }, Some(PeerRole::Listener)) => self.feeds.acked(from, bytes),
+            (Message::Listen, Some(PeerRole::Observer)) if self.voter => self.observer_asked(from),
+            (Message::FeedAck { bytes }, Some(PeerRole::Observer)) => self.feeds.acked(from, bytes),
             (
                 message @ (Message::FeedStart(_) | Message::Feed { .. } | Message::FeedEnd { .. }),
                 Some(PeerRole::Voter),
-            ) if !self.voter => self.fed(from, message, body, cx),
-            (message, Some(PeerRole::Voter | PeerRole::Joiner)) if self.holds() => match self.voters.slot(from) {
-                Some(_) if self.lists.leaving => self.leaver_said(from, message, cx),
-                Some(slot) if self.voter => match self.known_part(slot, message) {
-                    Some(message) => self.voter_said(from, slot, message, body, cx),
-                    None => self.dropped.unknown += 1,
-                },
-                _ => self.outsider_said(from, message),
-            },
-            _ => self.dropped.unknown += 1,
-        }
-    }
-
-    /// One that does not vote by the list in force here may do so by another: that is
-    /// noted. What it holds is asked for when this life takes that list.
-    pub(super) fn outsider_said(&mut self, from: Life, message: Message) {
-        let slot = self.voters.slot_of_node(from.node).filter(|slot| self.voters.slots[*slot].life == Some(from));
-        match (slot, message) {
-            (Some(_), Message::Moved(_)) => {}
-            (Some(slot), Message::State(State { under, joined, round, .. })) => {
-                self.voters.slots[slot].report = Some(Report { list: under.list, joined, round, holdings: Vec::new() });
+            ) if !self.voter => self.receive_from_sync_source(from, message, body, cx),
+            (message, Some(PeerRole::Voter | PeerRole::Joiner)) if self.stores_batches() => {
+                match self.voters.index_of(from) {
+                    Some(_) if self.lists.leaving => self.receive_while_leaving(from, message, cx),
+                    Some(slot) if self.voter => match self.without_unknown_incarnations(slot, message) {
+                        Some(message) => self.receive_from_voter(from, slot, message, body, cx),
+                        None => self.dropped.unknown += 1,
+                    },
+                    _ => self.receive_from_non_voter(from, message),
+                }
             }
             _ => self.dropped.unknown += 1,
         }
     }
 
-    /// Without what one says that is ahead of lives whose seat may be of a list which
-    /// is still to come here; it is told again then.
-    fn known_part(&self, slot: usize, message: Message) -> Option<Message> {
+    /// Handles a message from a node outside of the current voter set. The node may vote in another set,
+    /// so the set in its `State` is recorded. Its stored ranges are requested when this node installs that set.
+    pub(super) fn receive_from_non_voter(&mut self, from: Incarnation, message: Message) {
+        let slot =
+            self.voters.index_of_node(from.node).filter(|slot| self.voters.slots[*slot].incarnation == Some(from));
+        match (slot, message) {
+            (Some(_), Message::Moved(_)) => {}
+            (Some(slot), Message::State(DeliveryState { under, joined, round, .. })) => {
+                self.voters.slots[slot].report =
+                    Some(VoterReport { list: under.list, joined, round, holdings: Vec::new() });
+            }
+            _ => self.dropped.unknown += 1,
+        }
+    }
+
+    /// Removes all references to unknown incarnations from `message`. A peer with a newer voter set may
+    /// mention its new members. The peer sends its state again when this node installs that set.
+    fn without_unknown_incarnations(&self, slot: usize, message: Message) -> Option<Message> {
         if !self.voters.is_ahead(slot) {
             return Some(message);
         }
-        let seated =
-            |life: &Life| self.voters.slot(*life).is_some_and(|slot| self.voters.slots[slot].under.seat.is_some());
-        let known = |life: &Life| {
-            life.node == self.me.node
-                || self.origins.contains_key(life)
-                || self.closed.contains_key(life)
-                || seated(life)
+        let seated = |incarnation: &Incarnation| {
+            self.voters.index_of(*incarnation).is_some_and(|slot| self.voters.slots[slot].under.seat.is_some())
         };
-        let lacks = |life: &Life, end: u64| self.origins.get(life).is_some_and(|origin| origin.have() < end);
+        let known = |incarnation: &Incarnation| {
+            incarnation.node == self.me.node
+                || self.origins.contains_key(incarnation)
+                || self.closed.contains_key(incarnation)
+                || seated(incarnation)
+        };
+        let lacks = |incarnation: &Incarnation, end: u64| {
+            self.origins.get(incarnation).is_some_and(|origin| origin.have() < end)
+        };
         Some(match message {
-            Message::Ack(entries) => Message::Ack(entries.into_iter().filter(|(life, _)| known(life)).collect()),
-            Message::State(state) => Message::State(State {
-                closed: state.closed.into_iter().filter(|(life, end)| known(life) && !lacks(life, *end)).collect(),
+            Message::Ack(entries) => {
+                Message::Ack(entries.into_iter().filter(|(incarnation, _)| known(incarnation)).collect())
+            }
+            Message::State(state) => Message::State(DeliveryState {
+                closed: state
+                    .closed
+                    .into_iter()
+                    .filter(|(incarnation, end)| known(incarnation) && !lacks(incarnation, *end))
+                    .collect(),
                 holdings: state.holdings.into_iter().filter(|holding| known(&holding.origin)).collect(),
                 ..state
             }),
@@ -96,15 +108,15 @@ impl Broadcast {
         })
     }
 
-    fn voter_said(&mut self, from: Life, slot: usize, message: Message, body: Bytes, cx: Cx<'_, '_>) {
+    fn receive_from_voter(&mut self, from: Incarnation, slot: usize, message: Message, body: Bytes, cx: Cx<'_, '_>) {
         match message {
             Message::Data(head) => {
-                // The origin holds what it sends: that much can be asked of it.
+                // An origin stores its own batches, so sending a batch counts as an acknowledgement.
                 match self.record(from, cx) {
                     Some(origin) if origin.over.is_none() => {
                         origin.ack(slot, head.seq.min(origin.have() + EARLY_MAX));
                     }
-                    // What was reported of it must not grow by itself.
+                    // A batch directly from an ended origin would make this node's report wrong.
                     _ => return self.dropped.unknown += 1,
                 }
                 self.arrived(from, head, body, cx);
@@ -115,7 +127,7 @@ impl Broadcast {
                     self.acked(slot, origin, upto, cx);
                 }
             }
-            Message::NewLife(life) => self.heard_of(life, cx),
+            Message::NodeRestarted(incarnation) => self.incarnation_seen(incarnation, cx),
             Message::Join { round } => self.send_state(from, round, cx),
             Message::State(state) => self.state_arrived(from, slot, state, cx),
             Message::Moved(_) => {}
@@ -127,96 +139,100 @@ impl Broadcast {
         }
     }
 
-    /// The record of `life`, made where there is none and its batches may still
-    /// matter.
-    pub(super) fn record(&mut self, life: Life, cx: Cx<'_, '_>) -> Option<&mut Origin> {
-        if !self.origins.contains_key(&life) {
-            let closed = self.closed_at(life).is_some();
-            let future_me = life.node == self.me.node && life.incarnation > self.me.incarnation;
+    /// Returns the record of `incarnation`. Creates a missing record if the origin's batches may still matter.
+    pub(super) fn record(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) -> Option<&mut OriginLog> {
+        if !self.origins.contains_key(&incarnation) {
+            let closed = self.closed_at(incarnation).is_some();
+            let future_me = incarnation.node == self.me.node && incarnation.number > self.me.number;
             let full = self.origins.len() >= ORIGINS_PER_VOTER * self.voters.configured.max(1);
-            if closed || future_me || full || life.node.is_client() {
+            if closed || future_me || full || incarnation.node.is_client() {
                 return None;
             }
-            self.origins.insert(life, Origin::new(life));
+            self.origins.insert(incarnation, OriginLog::new(incarnation));
             if let Some(causal) = &mut self.causal {
-                causal.open(life);
+                causal.open(incarnation);
             }
-            let gone = !self.voters.votes(life.node) || self.voters.over(life);
-            if life.node == self.me.node || gone {
-                self.end_origin(life, cx);
+            let gone = !self.voters.votes(incarnation.node) || self.voters.over(incarnation);
+            if incarnation.node == self.me.node || gone {
+                self.end_origin(incarnation, cx);
             }
         }
-        self.origins.get_mut(&life)
+        self.origins.get_mut(&incarnation)
     }
 
-    /// The record of an origin of which someone holds `have`: one that was
-    /// closed before that is opened again, behind its end.
-    pub(super) fn record_of_holder(&mut self, life: Life, have: u64, cx: Cx<'_, '_>) -> Option<&mut Origin> {
-        if let Some(Some(end)) = self.closed_at(life)
+    /// Returns the record of an origin that a peer stores up to `have`.
+    /// Reopens a retired origin if `have` exceeds its known last batch.
+    pub(super) fn record_of_holder(
+        &mut self,
+        incarnation: Incarnation,
+        have: u64,
+        cx: Cx<'_, '_>,
+    ) -> Option<&mut OriginLog> {
+        if let Some(Some(end)) = self.closed_at(incarnation)
             && have > end
-            && !self.origins.contains_key(&life)
+            && !self.origins.contains_key(&incarnation)
         {
-            let mut origin = Origin::new(life);
-            origin.begin_after(end);
-            origin.over = Some(Over { reopened: true, ..Over::default() });
-            self.origins.insert(life, origin);
+            let mut origin = OriginLog::new(incarnation);
+            origin.skip_to(end);
+            origin.over = Some(OriginEnd { reopened: true, ..OriginEnd::default() });
+            self.origins.insert(incarnation, origin);
             if let Some(causal) = &mut self.causal {
-                causal.skip(life, end, &mut Vec::new());
+                causal.skip(incarnation, end, &mut Vec::new());
             }
-            self.end_origin(life, cx);
+            self.end_origin(incarnation, cx);
         }
-        self.record(life, cx)
+        self.record(incarnation, cx)
     }
 
-    fn arrived(&mut self, life: Life, head: Head, body: Bytes, cx: Cx<'_, '_>) {
+    fn arrived(&mut self, incarnation: Incarnation, head: BatchHeader, body: Bytes, cx: Cx<'_, '_>) {
         if head.seq == 0 {
             self.dropped.malformed += 1;
             return;
         }
         let bytes_max = self.config.origin_bytes_max;
-        let Some(origin) = self.record(life, cx) else {
+        let Some(origin) = self.record(incarnation, cx) else {
             self.dropped.unknown += 1;
             return;
         };
         if origin.knows(head.seq) {
             self.dropped.duplicates += 1;
-            if self.is(Mutant::DropDedupe)
-                && let Some(held) = Held::arrived(&head, body)
+            if planted!(self.mutant, DropDedupe)
+                && let Some(held) = StoredBatch::arrived(&head, body)
             {
-                self.hand_up(life, head.seq, held, cx);
+                self.deliver_to_channel(incarnation, head.seq, held, cx);
             }
             return;
         }
-        let Some(held) = Held::arrived(&head, body) else {
+        let Some(held) = StoredBatch::arrived(&head, body) else {
             self.dropped.malformed += 1;
             return;
         };
-        let copy = self.mutant.is_some().then(|| held.clone());
-        let Some(origin) = self.origins.get_mut(&life) else { return };
+        let copy = planted!(self.mutant, DeliverOnArrival).then(|| held.clone());
+        let Some(origin) = self.origins.get_mut(&incarnation) else { return };
         match origin.arrive(head.seq, held, bytes_max) {
-            Arrival::Grown => {
-                self.relay_arrival(life, head.seq, cx);
-                self.touch(life);
+            Insertion::Grown => {
+                self.relay_arrival(incarnation, head.seq, cx);
+                self.mark_changed(incarnation);
             }
-            Arrival::Early => {
-                if let Some(copy) = copy.filter(|_| self.is(Mutant::DeliverOnArrival)) {
-                    self.already.insert((life, head.seq));
-                    self.hand_up(life, head.seq, copy, cx);
+            Insertion::Early => {
+                if let Some(copy) = copy {
+                    self.already.insert((incarnation, head.seq));
+                    self.deliver_to_channel(incarnation, head.seq, copy, cx);
                 }
                 self.watch_repair(cx);
             }
-            Arrival::Dropped => {
+            Insertion::Dropped => {
                 self.dropped.no_room += 1;
                 self.watch_repair(cx);
             }
-            Arrival::Duplicate => self.dropped.duplicates += 1,
+            Insertion::Duplicate => self.dropped.duplicates += 1,
         }
     }
 
-    /// Notes that the life in `slot` holds `origin`'s batches up to `upto`.
-    pub(super) fn acked(&mut self, slot: usize, origin: Life, upto: u64, cx: Cx<'_, '_>) {
+    /// Records that the voter `slot` stores the batches of `origin` up to `upto`.
+    pub(super) fn acked(&mut self, slot: usize, origin: Incarnation, upto: u64, cx: Cx<'_, '_>) {
         let Some(record) = self.record_of_holder(origin, upto, cx) else {
-            if let Some(from) = self.voters.slots[slot].life {
+            if let Some(from) = self.voters.slots[slot].incarnation {
                 self.tell_closed(from, origin, cx);
             }
             return;
@@ -224,18 +240,18 @@ impl Broadcast {
         let lacking = upto > record.have();
         if record.ack(slot, upto) {
             self.voters.slots[slot].progress.0 += 1;
-            self.touch(origin);
+            self.mark_changed(origin);
             if lacking {
                 self.watch_repair(cx);
             }
         }
     }
 
-    /// Takes this node's own batch by the path of all others.
-    pub(super) fn hold_own(&mut self, seq: u64, held: Held) {
+    /// Stores this node's own batch in the same way as a received batch.
+    pub(super) fn hold_own(&mut self, seq: u64, held: StoredBatch) {
         if let Some(origin) = self.origins.get_mut(&self.me) {
             origin.arrive(seq, held, u64::MAX);
         }
-        self.touch(self.me);
+        self.mark_changed(self.me);
     }
 }

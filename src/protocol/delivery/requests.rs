@@ -1,16 +1,16 @@
-//! What components above ask to be broadcast, joined into batches.
+//! Combines the broadcast requests of other components into batches.
 
 use super::Guarantee;
 use super::broadcast::{Broadcast, Cx};
-use super::held::Held;
 use super::message::Message;
+use super::stored_batch::StoredBatch;
 use crate::codec::{Batch, BatchBuilder};
-use crate::component::{FailedWhy, Lane, Target};
+use crate::component::{FailureReason, Lane, Members, Target};
 use crate::id::Kind;
 
-/// Requests joined into one batch to be.
+/// Requests that will be sent as one batch.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Request {
+pub(super) struct BroadcastRequest {
     pub(super) channel: Kind,
     pub(super) target: Target,
     pub(super) first: u64,
@@ -18,8 +18,8 @@ pub(super) struct Request {
     joined: BatchBuilder,
 }
 
-impl Request {
-    /// How many messages it has.
+impl BroadcastRequest {
+    /// Returns the number of messages.
     pub(super) fn count(&self) -> u32 {
         self.joined.count() + self.one.as_ref().map_or(0, Batch::count)
     }
@@ -30,8 +30,7 @@ impl Request {
 }
 
 impl Broadcast {
-    /// Once a flush: broadcasts what was asked for. What is for all waits while the
-    /// log has not said who that is.
+    /// Sends the requested batches, once per flush. Broadcasts to all nodes wait for the log's first voter set.
     pub(super) fn broadcast_requested(&mut self, cx: Cx<'_, '_>) {
         let waits = self.awaits_list();
         for request in std::mem::take(&mut self.requests) {
@@ -43,13 +42,13 @@ impl Broadcast {
         }
     }
 
-    pub(super) fn request(&mut self, channel: Kind, target: Target, batch: Batch) {
+    pub(super) fn request(&mut self, channel: Kind, target: Target, batch: Batch, members: &Members) {
         let first = self.receipts.requested(channel, target, batch.count());
         let refused = match (target, self.guarantee) {
-            (Target::All, _) if !self.voter && !self.awaits_list() => Some(FailedWhy::NotAVoter),
-            (Target::Node(_), guarantee) if guarantee != Guarantee::BestEffort => Some(FailedWhy::Target),
-            (Target::Node(node), _) if node != self.me.node && !self.peers.contains_key(&node) => {
-                Some(FailedWhy::Ended)
+            (Target::All, _) if !self.voter && !self.awaits_list() => Some(FailureReason::NotAVoter),
+            (Target::Node(_), guarantee) if guarantee != Guarantee::BestEffort => Some(FailureReason::Target),
+            (Target::Node(node), _) if node != self.me.node && members.get(node).is_none() => {
+                Some(FailureReason::Ended)
             }
             _ => None,
         };
@@ -58,7 +57,7 @@ impl Broadcast {
             self.receipts.failed((channel, target), first, batch.count(), bytes as u64, why);
             return;
         }
-        // Only the last one is joined with: requests keep their order.
+        // Merge only with the last request, to keep the order of requests.
         match self.requests.last_mut() {
             Some(last)
                 if last.channel == channel
@@ -71,7 +70,7 @@ impl Broadcast {
                 last.joined.append(&batch);
             }
             _ => {
-                self.requests.push(Request {
+                self.requests.push(BroadcastRequest {
                     channel,
                     target,
                     first,
@@ -82,13 +81,13 @@ impl Broadcast {
         }
     }
 
-    fn broadcast(&mut self, mut request: Request, cx: Cx<'_, '_>) {
+    fn broadcast(&mut self, mut request: BroadcastRequest, cx: Cx<'_, '_>) {
         let Some(batch) = request.one.take().or_else(|| request.joined.take()) else { return };
         let seq = self.next_seq;
         self.next_seq += 1;
         let stamp = self.config.clocks.stamp(batch.count());
-        let held = Held::new(request.channel, batch, stamp);
-        if self.holds() {
+        let held = StoredBatch::new(request.channel, batch, stamp);
+        if self.stores_batches() {
             let deps = self.causal.as_ref().map(|causal| causal.dependencies(self.me)).unwrap_or_default();
             let held = held.after(&deps);
             let message = Message::Data(held.head(seq));

@@ -1,16 +1,16 @@
-//! Schedules with a story: each opens with what went wrong, or would.
+//! Tests with fixed schedules. Each test describes the failure that it guards against.
 
-mod listeners;
 mod lists;
+mod observers;
 mod restarts;
 
 use super::cluster::{CHANNEL, Cluster, History};
-use super::{Delivery, GapWhy, Guarantee};
-use crate::component::{FailedWhy, Item, Target};
-use crate::id::{Life, MessageId, NodeId};
+use super::{Delivery, GapReason, Guarantee};
+use crate::component::{ErasedInput, FailureReason, Target};
+use crate::id::{Incarnation, MessageId, NodeId};
 use std::time::Duration;
 
-fn id(delivery: Delivery, origin: Life, batch: u64) -> MessageId {
+fn id(delivery: Delivery, origin: Incarnation, batch: u64) -> MessageId {
     MessageId { origin, delivery: delivery.kind(), batch, index: 0 }
 }
 
@@ -41,7 +41,7 @@ fn every_rung_delivers_to_all_and_reports_progress() {
     }
 }
 
-/// A peer is down for an hour; senders go on as far as their windows allow.
+/// A peer is down for an hour; senders continue as far as their windows allow.
 #[test]
 fn a_peer_down_for_long_holds_back_no_more_than_the_ceiling() {
     for delivery in [Delivery::Reliable, Delivery::UniformCausal] {
@@ -52,7 +52,7 @@ fn a_peer_down_for_long_holds_back_no_more_than_the_ceiling() {
         }
         cluster.heal();
         let gone = cluster.crash(2);
-        // The window that a user has: what is not released is not followed.
+        // Imitates the user's window: stop sending while too many bytes are unreleased.
         for _ in 0..100 {
             let released = cluster.of(0).progress.map_or(0, |progress| progress.released_bytes);
             let sent = cluster.core(0).held_bytes() + released;
@@ -62,8 +62,9 @@ fn a_peer_down_for_long_holds_back_no_more_than_the_ceiling() {
             cluster.run_for(Duration::from_secs(36));
             assert!(cluster.core(0).held_bytes() < 40_000 && cluster.core(1).held_bytes() < 40_000);
         }
-        let accusations = |node| cluster.of(node).holding.iter().any(|word| word.life == gone && word.holding);
-        assert!(accusations(0) && accusations(1), "both name the life that holds back");
+        let exclusion_votes =
+            |node| cluster.of(node).holding.iter().any(|word| word.incarnation == gone && word.holding);
+        assert!(exclusion_votes(0) && exclusion_votes(1), "both report the stalled peer");
         for node in [0, 1] {
             cluster.end_at(node, gone);
         }
@@ -73,7 +74,7 @@ fn a_peer_down_for_long_holds_back_no_more_than_the_ceiling() {
         cluster.heal();
         let gaps = &cluster.of(2).gaps;
         assert!(
-            gaps.iter().any(|gap| gap.origin == cluster.life(0) && gap.why == GapWhy::BeforeThisLife),
+            gaps.iter().any(|gap| gap.origin == cluster.incarnation(0) && gap.why == GapReason::BeforeThisIncarnation),
             "{delivery}"
         );
         cluster.broadcast(0, 10);
@@ -99,7 +100,7 @@ fn a_slow_consumer_slows_the_senders_and_nothing_is_lost() {
         let released = cluster.of(0).progress.map_or(0, |progress| progress.released_bytes);
         assert!(released < 10_000, "{delivery}: {released} released while one is slow");
         cluster.up.get_mut(&NodeId(2)).expect("is up").consumes = true;
-        cluster.step(NodeId(2), vec![Item::Consumed { channel: CHANNEL, bytes: 20 * 1100 }]);
+        cluster.step(NodeId(2), vec![ErasedInput::Consumed { channel: CHANNEL, bytes: 20 * 1100 }]);
         cluster.heal();
         assert_eq!(cluster.of(2).delivered.len(), 20, "{delivery}");
         let progress = cluster.of(0).progress.expect("reported");
@@ -107,57 +108,57 @@ fn a_slow_consumer_slows_the_senders_and_nothing_is_lost() {
     }
 }
 
-/// n0's question reaches only n1, whose answer reaches only n2; both crash. The
-/// question is gone with them, and the answer must not wait for it forever.
+/// The question from n0 reaches only n1. The answer from n1 reaches only n2. Then n0 and n1 crash.
+/// The question is lost, and the answer must not wait for it forever.
 #[test]
 fn a_cause_that_nobody_holds_is_a_gap() {
     let delivery = Delivery::ReliableCausal;
     let mut cluster = Cluster::started(delivery, 4, 2);
-    let (asker, answerer) = (cluster.life(0), cluster.life(1));
+    let (asker, answerer) = (cluster.incarnation(0), cluster.incarnation(1));
     cluster.cut.extend([(NodeId(0), NodeId(2)), (NodeId(0), NodeId(3))]);
     cluster.broadcast(0, 10);
     for link in cluster.links_between(asker, answerer) {
         cluster.arrive_on(link, 8);
     }
     cluster.broadcast(1, 10);
-    for link in cluster.links_between(answerer, cluster.life(2)) {
+    for link in cluster.links_between(answerer, cluster.incarnation(2)) {
         if link.2 == crate::component::Lane::Data as u8 {
             cluster.arrive_on(link, 8);
         }
     }
     let answer = id(delivery, answerer, 1);
     assert!(!has(cluster.of(2), answer));
-    let waits = cluster.core(2).account_of(answer);
+    let waits = cluster.core(2).explain_message(answer);
     assert_eq!(waits, "waiting for 1 from n0");
     cluster.crash(0);
     cluster.crash(1);
-    for life in [asker, answerer] {
+    for incarnation in [asker, answerer] {
         for node in [2, 3] {
-            cluster.end_at(node, life);
+            cluster.end_at(node, incarnation);
         }
     }
     cluster.heal();
     for node in [2, 3] {
         assert!(has(cluster.of(node), answer), "n{node}");
         let gap = cluster.of(node).gaps.iter().find(|gap| gap.origin == asker).expect("told");
-        assert_eq!((gap.from, gap.to, gap.why), (1, 1, GapWhy::NobodyHolds));
+        assert_eq!((gap.from, gap.to, gap.why), (1, 1, GapReason::NobodyHolds));
     }
 }
 
 #[test]
-fn best_effort_reaches_one_node_alone_and_fails_with_its_life() {
+fn best_effort_reaches_one_node_alone_and_fails_with_its_incarnation() {
     let mut cluster = Cluster::started(Delivery::BestEffort, 3, 1);
     let target = Target::Node(NodeId(2));
     cluster.request(0, target, 10, 1);
     cluster.heal();
     assert_eq!((cluster.of(1).delivered.len(), cluster.of(2).delivered.len()), (0, 1));
-    let gone = cluster.life(2);
+    let gone = cluster.incarnation(2);
     cluster.request(0, target, 10, 2);
     cluster.crash(2);
     cluster.end_at(0, gone);
     let progress = cluster.of(0).progress.expect("reported");
     assert_eq!((progress.target, progress.stable), (target, 2));
-    assert_eq!(progress.failed.map(|failed| (failed.first, failed.why)), Some((2, FailedWhy::Ended)));
+    assert_eq!(progress.failed.map(|failed| (failed.first, failed.why)), Some((2, FailureReason::Ended)));
     cluster.request(1, Target::Node(NodeId(77)), 10, 1);
     assert!(cluster.of(1).progress.and_then(|progress| progress.failed).is_some());
 }
@@ -166,43 +167,44 @@ fn best_effort_reaches_one_node_alone_and_fails_with_its_life() {
 fn a_message_is_explained() {
     let delivery = Delivery::Uniform;
     let mut cluster = Cluster::started(delivery, 3, 1);
-    let me = cluster.life(0);
+    let me = cluster.incarnation(0);
     let first = id(delivery, me, 1);
-    assert_eq!(cluster.core(0).account_of(first), "never seen");
+    assert_eq!(cluster.core(0).explain_message(first), "never seen");
     cluster.broadcast(0, 10);
-    assert_eq!(cluster.core(0).account_of(first), "1 of 3 voters store it (this node), 2 are needed");
+    assert_eq!(cluster.core(0).explain_message(first), "1 of 3 voters store it (this node), 2 are needed");
     cluster.heal();
-    assert_eq!(cluster.core(0).account_of(first), "stable in all lives");
-    assert_eq!(cluster.core(2).account_of(first), "stable in all lives");
+    assert_eq!(cluster.core(0).explain_message(first), "stable on all voters");
+    assert_eq!(cluster.core(2).explain_message(first), "stable on all voters");
 }
 
 #[test]
 fn junk_from_a_voter_is_counted_and_harmless() {
-    use super::message::{Head, Holding, Message, State, Under};
+    use super::message::{BatchHeader, DeliveryState, Message, StoredRange, VoterSetRef};
     use crate::codec::{put_head, put_item};
     for delivery in [Delivery::Reliable, Delivery::UniformCausal, Delivery::BestEffort] {
         let mut cluster = Cluster::started(delivery, 3, 1);
-        let from = cluster.life(1);
-        let stranger = Life::new(NodeId(50), u64::MAX);
-        let head = |seq| Head { seq, channel: CHANNEL, count: 7, lamport: Some(u64::MAX), vector: None, deps_bytes: 3 };
-        let holding = Holding { origin: from, base: u64::MAX, have: u64::MAX, over: true };
+        let from = cluster.incarnation(1);
+        let stranger = Incarnation::new(NodeId(50), u64::MAX);
+        let head =
+            |seq| BatchHeader { seq, channel: CHANNEL, count: 7, lamport: Some(u64::MAX), vector: None, deps_bytes: 3 };
+        let holding = StoredRange { origin: from, base: u64::MAX, have: u64::MAX, over: true };
         let junk = [
             Message::Data(head(0)),
             Message::Data(head(u64::MAX)),
             Message::Relay { origin: stranger, head: head(u64::MAX - 1) },
             Message::Ack(vec![(from, u64::MAX), (stranger, u64::MAX)]),
-            Message::State(State {
+            Message::State(DeliveryState {
                 round: u32::MAX,
-                under: Under { list: 1, seat: None },
+                under: VoterSetRef { list: 1, seat: None },
                 joined: 1,
                 cold: vec![],
-                lives: vec![stranger],
+                incarnations: vec![stranger],
                 closed: vec![(stranger, u64::MAX)],
                 holdings: vec![holding],
             }),
-            Message::Moved(Under { list: u64::MAX, seat: Some(7) }),
+            Message::Moved(VoterSetRef { list: u64::MAX, seat: Some(7) }),
             Message::Pull { origin: from, from: 0, to: u64::MAX },
-            Message::Pull { origin: cluster.life(0), from: u64::MAX, to: u64::MAX },
+            Message::Pull { origin: cluster.incarnation(0), from: u64::MAX, to: u64::MAX },
             Message::Answer { origin: from, base: u64::MAX, upto: u64::MAX },
             Message::Closed { origin: from, end: Some(u64::MAX) },
             Message::Report { origin: from, have: u64::MAX, again: true },
@@ -213,12 +215,12 @@ fn junk_from_a_voter_is_counted_and_harmless() {
         for message in &junk {
             put_item(&mut block, |out| put_head(out, message));
         }
-        cluster.step(NodeId(0), vec![Item::Messages { from, block: block.clone().into() }]);
-        cluster.step(NodeId(0), vec![Item::Messages { from: stranger, block: block.into() }]);
+        cluster.step(NodeId(0), vec![ErasedInput::Messages { from, block: block.clone().into() }]);
+        cluster.step(NodeId(0), vec![ErasedInput::Messages { from: stranger, block: block.into() }]);
         cluster.run_for(Duration::from_millis(500));
         cluster.broadcast(2, 10);
         cluster.run_for(Duration::from_secs(1));
-        assert!(has(cluster.of(0), id(delivery, cluster.life(2), 1)), "{delivery}");
+        assert!(has(cluster.of(0), id(delivery, cluster.incarnation(2), 1)), "{delivery}");
         if delivery.guarantee() != Guarantee::BestEffort {
             assert!(cluster.core(0).dropped.unknown >= junk.len() as u64, "{delivery}: the stranger's");
         }

@@ -1,25 +1,23 @@
-//! The component: who is there, who leads, and what is to be done about it.
+//! The election component: tracks the peers and the leader, and decides when to start an election.
 
-use super::bully::Phase;
-use super::config::{By, Config, Mode};
+use super::bully::ElectionPhase;
+use super::config::{Config, ElectionMode, RankBy};
 use super::epoch::Epoch;
 use super::event::{LeaderElected, LeaderLost};
 use super::leader::LeaderView;
-use super::message::{ActiveTasks, Message, ReadStatus, Status};
-use super::rank::{Candidate, Frozen};
+use super::message::{ActiveTasks, ElectionStatus, Message, ReadElectionStatus};
+use super::rank::FrozenScore;
 use super::score;
-use super::textbook::Disk;
+use super::textbook::EpochFile;
 use crate::component::{
-    Answers, Call, Context, Input, Inspection, Lane, LoadSample, Manifest, Modelled, NetComponent, PeerChange,
-    PeerRole, Reply, Role, Run, To, Uncompared,
+    Answers, Call, Context, Input, Inspection, Lane, LoadSample, Manifest, Members, ModelState, NetComponent,
+    NotCompared, PeerChange, PeerRole, Reply, RestartPolicy, RunMode, To,
 };
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
-use crate::id::{Life, NodeId};
+use crate::id::{Incarnation, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::time::Time;
-use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,47 +27,31 @@ pub const NAME: &str = "election";
 /// The component's timers.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Timer {
-    /// An election begins here.
+    /// Starts an election on this node.
     Begin,
-    /// Nobody better answered, or one that did fell silent.
+    /// Ends the wait for an answer, or for a better node to become the leader.
     Decide,
-    /// The leader shows itself.
+    /// The leader repeats its announcement.
     Beacon,
     /// The leader's lease ends.
     Lease,
-    /// The disk, or the map, is asked again.
+    /// Reads the epoch file or the map again.
     Again,
 }
 
 pub(super) type Cx<'a, 'b> = &'a mut Context<'b, Election>;
 
-/// A connected member.
-#[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Peer {
-    pub(super) life: Life,
-    pub(super) name: Arc<str>,
-    pub(super) voter: bool,
-    pub(super) suspected: bool,
-}
-
-impl Peer {
-    /// The peer in an election by id.
-    pub(super) fn candidate(&self) -> Candidate<'_> {
-        Candidate { id: self.life.node, name: &self.name }
-    }
-}
-
-/// A leadership and since when it is known here.
+/// A leader, its epoch, and the time at which this node began to follow it.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Leadership {
     pub(super) epoch: Epoch,
-    pub(super) life: Life,
+    pub(super) incarnation: Incarnation,
     pub(super) since: Time,
 }
 
-/// What was only counted.
+/// Counters for `inspect`.
 #[derive(Copy, Clone, Default, Debug)]
-pub(super) struct Counts {
+pub(super) struct ElectionCounts {
     pub(super) elections: u64,
     pub(super) led: u64,
     pub(super) refused: u64,
@@ -80,32 +62,31 @@ pub(super) struct Counts {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Election {
     pub(super) config: Config,
-    pub(super) me: Life,
+    pub(super) me: Incarnation,
     pub(super) name: Arc<str>,
     pub(super) voter: bool,
-    pub(super) peers: BTreeMap<NodeId, Peer>,
-    /// The highest epoch that is known, and durable where this mode asks for it.
+    /// The leadership with the highest known epoch. The epoch is durable if the mode requires that.
     pub(super) known: Option<Leadership>,
     /// The leader's name, from [`LeaderElected`] until [`LeaderLost`] is published.
     announced: Option<Arc<str>>,
-    pub(super) phase: Phase,
-    pub(super) frozen: Frozen,
+    pub(super) phase: ElectionPhase,
+    pub(super) frozen: FrozenScore,
     /// Elections in a row that brought no leader.
     pub(super) failed: u32,
     pub(super) score: Option<u16>,
-    /// Compared by the score that follows from it.
-    sample: Uncompared<Option<LoadSample>>,
+    /// The last load sample. State comparisons use the derived `score` instead.
+    sample: NotCompared<Option<LoadSample>>,
     active_tasks: u32,
-    /// Since when this node is better than the leader, and when it last tried.
+    /// Since when this node is better than the leader. `challenged` is the time of its last challenge.
     pub(super) advantage: Option<Time>,
     pub(super) challenged: Option<Time>,
-    pub(super) disk: Disk,
+    pub(super) disk: EpochFile,
     #[cfg(feature = "replicated_log")]
-    pub(super) map: super::safe::Map,
-    /// Only counted.
-    pub(super) counts: Uncompared<Counts>,
+    pub(super) map: super::safe::LeaseState,
+    /// Statistics only.
+    pub(super) counts: NotCompared<ElectionCounts>,
     /// Written here and read by threads of the user: no step of the election depends on it.
-    view: Uncompared<LeaderView>,
+    view: NotCompared<LeaderView>,
 }
 
 impl Election {
@@ -113,36 +94,35 @@ impl Election {
     pub fn new(config: Config) -> Self {
         Election {
             config,
-            me: Life::new(NodeId(0), 0),
+            me: Incarnation::new(NodeId(0), 0),
             name: "".into(),
             voter: false,
-            peers: BTreeMap::new(),
             known: None,
             announced: None,
-            phase: Phase::Resting,
-            frozen: Frozen::default(),
+            phase: ElectionPhase::Resting,
+            frozen: FrozenScore::default(),
             failed: 0,
             score: None,
-            sample: Uncompared(None),
+            sample: NotCompared(None),
             active_tasks: 0,
             advantage: None,
             challenged: None,
-            disk: Disk::default(),
+            disk: EpochFile::default(),
             #[cfg(feature = "replicated_log")]
-            map: super::safe::Map::default(),
-            counts: Uncompared(Counts::default()),
-            view: Uncompared(LeaderView::default()),
+            map: super::safe::LeaseState::default(),
+            counts: NotCompared(ElectionCounts::default()),
+            view: NotCompared(LeaderView::default()),
         }
     }
 
     /// Shows the leader in `view`, too.
     #[must_use]
     pub fn shown_in(self, view: LeaderView) -> Self {
-        Election { view: Uncompared(view), ..self }
+        Election { view: NotCompared(view), ..self }
     }
 
     pub(super) fn is_safe(&self) -> bool {
-        self.config.mode == Mode::Safe && cfg!(feature = "replicated_log")
+        self.config.mode == ElectionMode::Safe && cfg!(feature = "replicated_log")
     }
 
     /// Returns whether this node has the state that it needs to take part in elections.
@@ -154,9 +134,9 @@ impl Election {
         self.disk.is_ready()
     }
 
-    /// Whether this life leads now.
+    /// Whether this incarnation leads now.
     pub(super) fn leads(&self, now: Time) -> bool {
-        self.known.is_some_and(|known| known.life == self.me) && self.lease_lasts(now)
+        self.known.is_some_and(|known| known.incarnation == self.me) && self.lease_lasts(now)
     }
 
     fn lease_lasts(&self, now: Time) -> bool {
@@ -168,21 +148,20 @@ impl Election {
         true
     }
 
-    /// Whether nobody need seek: the leader is up, for all that is known here.
-    pub(super) fn is_led(&self) -> bool {
+    /// Returns whether the known leader is this node, or a connected peer that is not suspected.
+    pub(super) fn is_led(&self, members: &Members) -> bool {
         self.known.is_some_and(|known| {
-            let peer = self.peers.get(&known.life.node);
-            known.life == self.me || peer.is_some_and(|peer| peer.life == known.life && !peer.suspected)
+            known.incarnation == self.me || members.current(known.incarnation).is_some_and(|peer| !peer.suspected)
         })
     }
 
     /// Follows the leader of a higher epoch, which is stored durably.
-    pub(super) fn follow(&mut self, epoch: Epoch, life: Life, cx: Cx<'_, '_>) {
-        self.known = Some(Leadership { epoch, life, since: cx.now() });
+    pub(super) fn follow(&mut self, epoch: Epoch, incarnation: Incarnation, cx: Cx<'_, '_>) {
+        self.known = Some(Leadership { epoch, incarnation, since: cx.now() });
         self.announced = None;
         self.advantage = None;
         self.rest(cx);
-        if life == self.me {
+        if incarnation == self.me {
             self.counts.led += 1;
             self.show_to_all(Lane::Control, cx);
             cx.set_timer(Timer::Beacon, self.config.repeat());
@@ -192,34 +171,34 @@ impl Election {
         self.review(cx);
     }
 
-    /// Nothing is sought any more.
+    /// Ends the election on this node.
     pub(super) fn rest(&mut self, cx: Cx<'_, '_>) {
-        self.phase = Phase::Resting;
+        self.phase = ElectionPhase::Resting;
         self.failed = 0;
         cx.cancel_timer(&Timer::Begin);
         cx.cancel_timer(&Timer::Decide);
     }
 
     /// The name of a node that is this node or a connected member; else its id as text.
-    fn name_of(&self, life: Life) -> Arc<str> {
-        match self.peers.get(&life.node) {
-            _ if life == self.me => self.name.clone(),
+    fn name_of(&self, incarnation: Incarnation, members: &Members) -> Arc<str> {
+        match members.get(incarnation.node) {
+            _ if incarnation == self.me => self.name.clone(),
             Some(peer) => peer.name.clone(),
-            None => life.node.to_string().into(),
+            None => incarnation.node.to_string().into(),
         }
     }
 
     /// Publishes changes of the leader, and plans an election if there is no leader.
     pub(super) fn review(&mut self, cx: Cx<'_, '_>) {
         self.publish_changes(cx);
-        let status = self.status(cx.now());
+        let status = self.status(cx.now(), cx.members());
         self.view.show(status.leader, self.lease_end());
     }
 
     /// The end of this node's lease, if the node leads and its mode has leases.
     fn lease_end(&self) -> Option<Time> {
         #[cfg(feature = "replicated_log")]
-        if self.is_safe() && self.known.is_some_and(|known| known.life == self.me) {
+        if self.is_safe() && self.known.is_some_and(|known| known.incarnation == self.me) {
             return self.map.lease();
         }
         None
@@ -227,16 +206,16 @@ impl Election {
 
     fn publish_changes(&mut self, cx: Cx<'_, '_>) {
         let Some(known) = self.known else {
-            if self.phase == Phase::Resting && !cx.has_timer(&Timer::Begin) {
+            if self.phase == ElectionPhase::Resting && !cx.has_timer(&Timer::Begin) {
                 self.begin_later(cx);
             }
             return;
         };
-        let Leadership { epoch, life: leader, .. } = known;
-        let leads = if leader == self.me { self.leads(cx.now()) } else { self.is_led() };
+        let Leadership { epoch, incarnation: leader, .. } = known;
+        let leads = if leader == self.me { self.leads(cx.now()) } else { self.is_led(cx.members()) };
         match self.announced.take() {
             None if leads => {
-                let name = self.name_of(leader);
+                let name = self.name_of(leader, cx.members());
                 self.announced = Some(name.clone());
                 let (number, mode) = (epoch.number, self.mode_text());
                 log::info!(target: "nodewright::election", "{name} leads in epoch {number} ({mode})");
@@ -248,17 +227,17 @@ impl Election {
             }
             unchanged => self.announced = unchanged,
         }
-        if self.is_led() {
-            if self.phase == Phase::Resting {
+        if self.is_led(cx.members()) {
+            if self.phase == ElectionPhase::Resting {
                 cx.cancel_timer(&Timer::Begin);
             }
-        } else if self.phase == Phase::Resting && !cx.has_timer(&Timer::Begin) {
+        } else if self.phase == ElectionPhase::Resting && !cx.has_timer(&Timer::Begin) {
             self.begin_later(cx);
         }
     }
 
     fn mode_text(&self) -> &'static str {
-        if self.is_safe() { "safe mode" } else { "textbook mode: one leader a side in a partition" }
+        if self.is_safe() { "safe mode" } else { "textbook mode: one leader per side of a partition" }
     }
 
     pub(super) fn show(&self, to: To, lane: Lane, cx: Cx<'_, '_>) {
@@ -268,61 +247,53 @@ impl Election {
     }
 
     fn show_to_all(&self, lane: Lane, cx: Cx<'_, '_>) {
-        for peer in self.peers.values() {
-            self.show(To::Life(peer.life), lane, cx);
+        for peer in cx.members().iter() {
+            self.show(To::Incarnation(peer.incarnation), lane, cx);
         }
     }
 
     fn peer(&mut self, change: &PeerChange, cx: Cx<'_, '_>) {
         match change {
-            PeerChange::Joined { role: PeerRole::Client, .. } => return,
-            PeerChange::Joined { life, role, name } => {
-                let voter = *role == PeerRole::Voter;
-                let peer = Peer { life: *life, name: name.clone(), voter, suspected: false };
-                self.peers.insert(life.node, peer);
-                self.show(To::Life(*life), Lane::Control, cx);
-            }
-            PeerChange::Ended { life, .. } => {
-                if self.peers.get(&life.node).is_some_and(|peer| peer.life == *life) {
-                    self.peers.remove(&life.node);
-                }
-            }
+            PeerChange::Known { role: PeerRole::Client, .. } => return,
+            PeerChange::Known { incarnation, .. } => self.show(To::Incarnation(*incarnation), Lane::Control, cx),
+            PeerChange::Connected(_) | PeerChange::Disconnected(_) => return,
+            PeerChange::Ended { .. } => {}
         }
         self.review(cx);
     }
 
     fn suspicion(&mut self, suspicion: &Suspicion, cx: Cx<'_, '_>) {
-        let Some(peer) = self.peers.get_mut(&suspicion.life.node).filter(|peer| peer.life == suspicion.life) else {
+        if cx.members().current(suspicion.incarnation).is_none() {
             return;
-        };
-        peer.suspected = suspicion.suspected;
+        }
         if !suspicion.suspected {
-            self.show(To::Life(suspicion.life), Lane::Control, cx); // it may follow another
+            // The peer may follow another leader by now.
+            self.show(To::Incarnation(suspicion.incarnation), Lane::Control, cx);
         }
         self.review(cx);
     }
 
     fn loaded(&mut self) {
-        let sample = self.sample.0.filter(|_| self.config.by == By::Load);
+        let sample = self.sample.0.filter(|_| self.config.by == RankBy::Load);
         self.score = sample.and_then(|sample| score::score(&sample, self.active_tasks)).map(score::tenths);
     }
 
-    fn status(&self, now: Time) -> Status {
+    fn status(&self, now: Time, members: &Members) -> ElectionStatus {
         let elected = |known: Leadership| {
-            let name = self.announced.clone().unwrap_or_else(|| self.name_of(known.life));
-            LeaderElected { epoch: known.epoch, leader: known.life, name }
+            let name = self.announced.clone().unwrap_or_else(|| self.name_of(known.incarnation, members));
+            LeaderElected { epoch: known.epoch, leader: known.incarnation, name }
         };
         let last = self.known.map(elected);
-        let mine = self.known.is_some_and(|known| known.life == self.me);
-        let leader = last.clone().filter(|_| if mine { self.leads(now) } else { self.is_led() });
-        Status { last, leader, leads: self.leads(now), score: self.score }
+        let mine = self.known.is_some_and(|known| known.incarnation == self.me);
+        let leader = last.clone().filter(|_| if mine { self.leads(now) } else { self.is_led(members) });
+        ElectionStatus { last, leader, leads: self.leads(now), score: self.score }
     }
 
-    fn message(&mut self, from: Life, head: Message, cx: Cx<'_, '_>) {
-        let Some(peer) = self.peers.get(&from.node).filter(|peer| peer.life == from) else { return };
-        let is_voter = peer.voter;
+    fn message(&mut self, from: Incarnation, head: Message, cx: Cx<'_, '_>) {
+        let Some(peer) = cx.members().current(from).filter(|peer| peer.role != PeerRole::Client) else { return };
+        let is_voter = peer.role == PeerRole::Voter;
         if !self.is_ready() {
-            return; // the leader repeats itself, and who seeks asks again
+            return; // leaders and candidates repeat their messages
         }
         match head {
             Message::Coordinator { epoch, score } => self.coordinator(from, epoch, score, cx),
@@ -331,7 +302,7 @@ impl Election {
             }
             Message::Answer { number } if is_voter => self.answer(number, cx),
             Message::Outdated { epoch } if is_voter => self.outdated(epoch, cx),
-            _ => self.counts.junk += 1, // a listener has no say
+            _ => self.counts.junk += 1, // observers do not vote
         }
     }
 
@@ -341,7 +312,7 @@ impl Election {
             Timer::Decide => self.decide(cx),
             Timer::Beacon => {
                 self.show_to_all(Lane::Probe, cx);
-                if self.known.is_some_and(|known| known.life == self.me) {
+                if self.known.is_some_and(|known| known.incarnation == self.me) {
                     cx.set_timer(Timer::Beacon, self.config.repeat());
                 }
             }
@@ -359,9 +330,9 @@ impl Election {
     }
 }
 
-impl Call for ReadStatus {
+impl Call for ReadElectionStatus {
     type To = Election;
-    type Reply = Status;
+    type Reply = ElectionStatus;
     type Error = CallError;
 }
 
@@ -371,9 +342,9 @@ impl Call for ActiveTasks {
     type Error = CallError;
 }
 
-impl Answers<ReadStatus> for Election {
-    fn answer(&mut self, ReadStatus: ReadStatus, reply: Reply<ReadStatus>, cx: Cx<'_, '_>) {
-        let status = self.status(cx.now());
+impl Answers<ReadElectionStatus> for Election {
+    fn answer(&mut self, ReadElectionStatus: ReadElectionStatus, reply: Reply<ReadElectionStatus>, cx: Cx<'_, '_>) {
+        let status = self.status(cx.now(), cx.members());
         reply.send(Ok(status), cx);
     }
 }
@@ -386,16 +357,26 @@ impl Answers<ActiveTasks> for Election {
     }
 }
 
+/// The component's own inputs.
+#[derive(PartialEq, Eq, Hash)]
+pub enum Signal {
+    /// A timer has fired.
+    Timer(Timer),
+    /// The replicated map has answered.
+    #[cfg(feature = "replicated_log")]
+    Answer(super::safe::MapAnswer),
+}
+
+impl From<Timer> for Signal {
+    fn from(timer: Timer) -> Self {
+        Signal::Timer(timer)
+    }
+}
+
 impl NetComponent for Election {
     const NAME: &'static str = NAME;
     type Message = Message;
-    #[cfg(feature = "replicated_log")]
-    type Signal = super::safe::Signal;
-    #[cfg(not(feature = "replicated_log"))]
-    type Signal = Infallible;
-    type Timer = Timer;
-    type Job = Infallible;
-    type Done = Infallible;
+    type Signal = Signal;
 
     fn manifest(&self) -> Manifest {
         let safe = self.is_safe();
@@ -404,16 +385,16 @@ impl NetComponent for Election {
         Manifest {
             provides: vec![NAME],
             requires,
-            hears: vec![EventType::of::<Suspicion>()],
-            wants_load: self.config.by == By::Load,
-            run: Run::InPlace,
-            role: Role::Protocol,
+            subscribes: vec![EventType::of::<Suspicion>()],
+            wants_load: self.config.by == RankBy::Load,
+            run_mode: RunMode::Inline,
+            restart_policy: RestartPolicy::RestartNode,
             guarantee: if safe {
-                "safe mode: at most one leader an epoch, under any fault; needs a majority up to elect one; receivers \
-                 refuse lower epochs by a fence, the leader's lease only shortens overlap"
+                "safe mode: at most one leader per epoch, under any fault; an election needs a majority; receivers \
+                reject lower epochs with a fence, the leader's lease only shortens the overlap"
             } else {
-                "textbook mode: whoever is left leads, so there is one leader a side in a partition, or while a \
-                 detector is mistaken; epochs tell them apart and only rise; one leader for all in calm"
+                "textbook mode: one leader per side of a partition, and several during a false suspicion; their \
+                epochs differ and only increase; a single leader while the network is stable"
             },
             memory_ceiling: Some(|peers| 256 * (peers as u64 + 1)),
             ..Manifest::new(NAME)
@@ -422,12 +403,12 @@ impl NetComponent for Election {
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
-            Input::Started(boot) => {
-                (self.me, self.name, self.voter) = (boot.me, boot.name.clone(), boot.voter);
+            Input::Started(start_info) => {
+                (self.me, self.name, self.voter) = (start_info.me, start_info.name.clone(), start_info.voter);
                 self.view.show(None, None);
                 self.ask_again(cx);
-                // those who lead show themselves before this
-                let delay = self.config.coordinator_within() + self.delay(cx);
+                // An existing leader announces itself before this delay ends.
+                let delay = self.config.coordinator_timeout() + self.delay(cx);
                 cx.set_timer(Timer::Begin, delay);
             }
             Input::Message { from, head, .. } => self.message(from, head, cx),
@@ -437,12 +418,12 @@ impl NetComponent for Election {
                     self.suspicion(suspicion, cx);
                 }
             }
-            Input::Timer(timer) => self.timer(timer, cx),
+            Input::Signal(Signal::Timer(timer)) => self.timer(timer, cx),
             Input::Disk { token, result } => self.disk_done(token, result, cx),
             #[cfg(feature = "replicated_log")]
-            Input::Signal(signal) => self.map_answered(signal, cx),
+            Input::Signal(Signal::Answer(signal)) => self.map_answered(signal, cx),
             Input::Load(sample) => {
-                self.sample = Uncompared(Some(sample));
+                self.sample = NotCompared(Some(sample));
                 self.loaded();
             }
             _ => {}
@@ -453,22 +434,29 @@ impl NetComponent for Election {
     fn inspect(&self, into: &mut Inspection) {
         let none = || "none".to_string();
         let leader = self.known.map_or_else(none, |known| match &self.announced {
-            Some(name) => format!("{name} ({}) in epoch {}", known.life, known.epoch.number),
-            None => format!("{} ({}) in epoch {}, lost", self.name_of(known.life), known.life, known.epoch.number),
+            Some(name) => format!("{name} ({}) in epoch {}", known.incarnation, known.epoch.number),
+            None => format!(
+                "{} ({}) in epoch {}, lost",
+                self.name_of(known.incarnation, &into.members()),
+                known.incarnation,
+                known.epoch.number
+            ),
         });
         into.row("leader", leader);
         into.row("mode", self.mode_text());
         into.row("election", format!("{:?}", self.phase));
-        if self.config.by == By::Load {
+        if self.config.by == RankBy::Load {
             let score = self.score.map_or("no candidate".to_string(), |it| format!("{:.1}", f64::from(it) / 10.0));
             into.row("load score", score);
         }
-        let Counts { elections, led, refused, junk } = self.counts.0;
+        let ElectionCounts { elections, led, refused, junk } = self.counts.0;
         into.row("elections begun", format!("{elections}, led {led}, lower epochs refused {refused}, junk {junk}"));
     }
 }
 
-impl Modelled for Election {}
+impl ModelState for Election {
+    type Timer = Timer;
+}
 
 impl Election {
     /// A random delay, longer after elections that brought no leader.

@@ -1,74 +1,70 @@
-//! What an election is told when it is composed; the same on all nodes.
+//! Settings of the election. They must be the same on all nodes.
 
 use std::time::Duration;
 
-/// By what nodes are ranked.
+/// The criterion for ranking nodes.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Hash)]
-pub enum By {
+pub enum RankBy {
     /// The highest name wins: `node-10` wins against `node-9`. Ids that were set in the builder
     /// win against names.
     #[default]
     Id,
-    /// The least loaded wins: see [`super::score`]. Needs load samples; a node
-    /// without one is no candidate.
+    /// The node with the lowest load of processor, memory and tasks wins.
+    /// Only nodes with a load sample are candidates.
     Load,
 }
 
-/// What makes a winner the leader.
+/// How the winner of an election becomes the leader.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Hash)]
-pub enum Mode {
-    /// That nobody better answered: whoever is left leads, one a side in a
-    /// partition.
+pub enum ElectionMode {
+    /// A candidate leads if no better node answers. Each side of a partition elects its own leader.
     #[default]
     Textbook,
-    /// A compare-and-set in the replicated map: one leader, or none.
+    /// The winner needs a compare-and-set in the replicated map, so there is at most one leader.
     Safe,
 }
 
 /// Settings of an [`Election`](super::Election).
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
 pub struct Config {
-    /// By what nodes are ranked.
-    pub by: By,
-    /// What makes a winner the leader.
-    pub mode: Mode,
-    /// The unit of an election: 2 s. A better node's answer is awaited for a
-    /// quarter of it, its leadership for half of it; a leader repeats itself four
-    /// times in it. Longer than a few round trips, and about as long as the
-    /// detector takes to suspect: shorter finds a leader sooner and has more
-    /// elections for nothing. At least 40 ms.
+    /// The criterion for ranking nodes.
+    pub by: RankBy,
+    /// How the winner of an election becomes the leader.
+    pub mode: ElectionMode,
+    /// Base timeout of an election. Default: 2 s; at least 40 ms.
+    ///
+    /// A candidate waits a quarter of the timeout for an answer, and half of it for the better node to lead.
+    /// The leader announces itself four times per timeout. Choose more than a few round trips, and about the
+    /// failure detector's timeout. A shorter value finds a leader sooner, but causes more needless elections.
     pub timeout: Duration,
-    /// A node that begins waits for a random part of this, so that not all begin
-    /// at once: 250 ms, below a quarter of the timeout. Doubled, up to sixteen
-    /// times, with each election that brought no leader.
+    /// Maximum random delay before an election, so that nodes start at different times. Default: 250 ms; must be
+    /// less than a quarter of the timeout. Doubles after each failed election, up to 16 times this value.
     pub start_delay: Duration,
-    /// Safe mode: how long the leader leads without confirming that it does:
-    /// 1.5 s. Less than what the detector takes to suspect, so that a leader that is
-    /// cut off has stopped before another begins; several round trips and a
-    /// disk's sync.
+    /// Safe mode: how long the leader may act after it has confirmed its leadership. Default: 1.5 s.
+    ///
+    /// Choose less than the failure detector's timeout, so that an isolated leader stops before a new leader
+    /// starts. Allow time for several round trips and a disk sync.
     pub lease: Duration,
-    /// Whether a better node may displace a leader that is up. By id: any higher
-    /// one. By load: one that is better by 15 points and 30 % for
-    /// [`Config::sustained`]. Off by default: every change of leader costs those
-    /// who work with it.
+    /// Whether a better node may replace a running leader. By id, any higher node may do so. By load, the node must
+    /// be better by 15 points and 30 % for [`Config::sustained`]. Off by default, because every leader change
+    /// disturbs the leader's clients.
     pub pre_emption: bool,
-    /// A leader is not displaced before it led this long: 60 s; nor does one node
-    /// try more often.
+    /// Minimum time as leader before pre-emption, and between two challenges by the same node. Default: 60 s.
     pub tenure: Duration,
     /// How long an advantage by load must last: 30 s.
     pub sustained: Duration,
     /// Publishes [`ElectionRank`](super::ElectionRank), for checkers.
     #[doc(hidden)]
     pub traced: bool,
-    #[doc(hidden)]
+    #[cfg(feature = "lab")]
     pub mutant: Option<Mutant>,
 }
 
 impl Default for Config {
     fn default() -> Self {
         Config {
-            by: By::Id,
-            mode: Mode::Textbook,
+            by: RankBy::Id,
+            mode: ElectionMode::Textbook,
             timeout: Duration::from_secs(2),
             start_delay: Duration::from_millis(250),
             lease: Duration::from_millis(1500),
@@ -76,46 +72,46 @@ impl Default for Config {
             tenure: Duration::from_secs(60),
             sustained: Duration::from_secs(30),
             traced: false,
+            #[cfg(feature = "lab")]
             mutant: None,
         }
     }
 }
 
 impl Config {
-    /// What is wrong with these values, and what would be right; `None` if nothing
-    /// is.
+    /// Describes the first invalid setting and its valid range. Returns `None` if all settings are valid.
     pub fn fault(&self) -> Option<String> {
         if self.timeout < Duration::from_millis(40) {
-            return Some(format!("the election's timeout is {:?}: take at least 40 ms, 2 s is sane", self.timeout));
+            return Some(format!("the election's timeout is {:?}: use at least 40 ms (default: 2 s)", self.timeout));
         }
         if self.start_delay >= self.timeout / 4 {
             let most = self.timeout / 4;
-            return Some(format!("the start delay is {:?}: take less than {most:?}", self.start_delay));
+            return Some(format!("the start delay is {:?}: use less than {most:?}", self.start_delay));
         }
         if self.lease < Duration::from_millis(30) {
-            return Some(format!("the lease is {:?}: take at least 30 ms, 1.5 s is sane", self.lease));
+            return Some(format!("the lease is {:?}: use at least 30 ms (default: 1.5 s)", self.lease));
         }
         None
     }
 
-    /// How long a better node's answer is awaited.
-    pub(super) fn answer_within(&self) -> Duration {
+    /// How long a candidate waits for an answer from a better node.
+    pub(super) fn answer_timeout(&self) -> Duration {
         self.timeout / 4
     }
 
-    /// How long the leadership of one that answered is awaited.
-    pub(super) fn coordinator_within(&self) -> Duration {
+    /// How long a candidate waits for the better node to announce its leadership.
+    pub(super) fn coordinator_timeout(&self) -> Duration {
         self.timeout / 2
     }
 
-    /// Time between two signs of the leader, and between two looks at the map.
+    /// Interval between the leader's announcements, and between attempts to read the map.
     pub(super) fn repeat(&self) -> Duration {
         self.timeout / 4
     }
 }
 
 /// Bugs for the tests to catch.
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
 pub enum Mutant {
     /// A winner leads in the last epoch's number.

@@ -1,12 +1,13 @@
-//! Whose turn it is: epochs, and the fence that refuses those that are over.
+//! Epochs, and the fence that rejects commands of earlier leaders.
 
+use crate::error::Effect;
 use crate::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use thiserror::Error;
 
-/// One leadership. Ordered by number, then by the leader's id: two leaders never
-/// share one. In safe mode the number alone is unique; it is a log index.
+/// Identifies a leadership. Ordered by number, then by the leader's id, so two leaders never
+/// share an epoch. In safe mode the number alone is unique, because it is a log index.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Epoch {
     /// Rises with every leadership.
@@ -15,7 +16,7 @@ pub struct Epoch {
     pub leader: NodeId,
 }
 
-/// Numbers from here on are junk: nothing could follow them.
+/// Epoch numbers at or above this limit are invalid: they leave no room for later epochs.
 pub(super) const NUMBER_MAX: u64 = 1 << 60;
 
 impl fmt::Display for Epoch {
@@ -30,11 +31,11 @@ impl fmt::Debug for Epoch {
     }
 }
 
-/// Refuses what a leader of an earlier epoch commands.
+/// Rejects commands from the leaders of earlier epochs.
 ///
-/// Each receiver of commands has one, every command carries its leader's epoch.
-/// As durable as what the commands change: a receiver that keeps its state on a
-/// disk keeps its fence there too.
+/// Each receiver of commands has a fence, and every command carries its leader's epoch.
+/// The fence must be as durable as the state that it protects: if that state is on disk,
+/// store the fence there too.
 ///
 /// ```
 /// use nodewright::{Epoch, Fence};
@@ -51,13 +52,13 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// Lets a command of `epoch` through, and from now on none of a lower one.
+    /// Accepts a command of `epoch`. Afterwards the fence rejects all lower epochs.
     ///
     /// # Errors
-    /// A higher epoch was admitted before; the command is not to be done.
-    pub fn admit(&mut self, epoch: Epoch) -> Result<(), Outdated> {
+    /// A higher epoch was admitted before. The caller must not execute the command.
+    pub fn admit(&mut self, epoch: Epoch) -> Result<(), StaleEpoch> {
         match self.greatest {
-            Some(greatest) if epoch < greatest => Err(Outdated { epoch, greatest }),
+            Some(greatest) if epoch < greatest => Err(StaleEpoch { epoch, greatest }),
             _ => {
                 self.greatest = Some(epoch);
                 Ok(())
@@ -71,14 +72,21 @@ impl Fence {
     }
 }
 
-/// A command of a leader whose time is over. It was not done.
+/// Error for a command from an earlier leader. The command was not executed.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Error)]
-#[error("refused (not done): its leader's epoch {epoch} is over, {greatest} has begun: ask the new leader")]
-pub struct Outdated {
-    /// The command's.
+#[error("refused (not done): the leader's epoch {epoch} has ended and {greatest} has begun; ask the new leader")]
+pub struct StaleEpoch {
+    /// The epoch of the rejected command.
     pub epoch: Epoch,
-    /// The highest that was seen.
+    /// The highest epoch that the fence has admitted.
     pub greatest: Epoch,
+}
+
+impl StaleEpoch {
+    /// Returns [`Effect::NotDone`]: this error never changes data.
+    pub fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::epoch::Epoch;
 use crate::event::Event;
-use crate::id::Life;
+use crate::id::Incarnation;
 use std::sync::Arc;
 
 /// A leader was elected. The last event is retained for late subscribers. The leader's
@@ -13,7 +13,7 @@ pub struct LeaderElected {
     /// The leader's epoch. Every command of the leader carries the epoch.
     pub epoch: Epoch,
     /// The leader.
-    pub leader: Life,
+    pub leader: Incarnation,
     /// The leader's name.
     pub name: Arc<str>,
 }
@@ -25,13 +25,13 @@ impl Event for LeaderElected {
 
 /// This node no longer sees the leader of this epoch: the leader is suspected, has ended,
 /// or (on the leader's own node) its lease has expired. If the leader is still active,
-/// [`LeaderElected`] follows again. Late subscribers can read the [`Status`](super::Status).
+/// [`LeaderElected`] follows again. [`Running::leader`](crate::Running::leader) returns the present state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LeaderLost {
     /// The former leader's epoch.
     pub epoch: Epoch,
     /// The former leader.
-    pub leader: Life,
+    pub leader: Incarnation,
     /// The former leader's name.
     pub name: Arc<str>,
 }
@@ -40,13 +40,12 @@ impl Event for LeaderLost {
     const NAME: &'static str = "leader_lost";
 }
 
-/// With which rank this life takes part in an election; only where a checker asked
-/// for it.
+/// The rank of this incarnation in an election. Published only if tracing for checkers is enabled.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct ElectionRank {
-    /// The election.
+    /// The number of the election.
     pub number: u64,
-    /// The bucket of its score.
+    /// The bucket of the node's load score.
     pub bucket: Option<u8>,
 }
 

@@ -40,7 +40,7 @@ impl LeaderView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{Life, NodeId};
+    use crate::id::{Incarnation, NodeId};
     use crate::protocol::election::Epoch;
     use std::time::Duration;
 
@@ -48,7 +48,7 @@ mod tests {
     fn a_leader_is_shown_until_its_lease_ends() {
         let (view, node) = (LeaderView::default(), NodeId(1));
         let epoch = Epoch { number: 7, leader: node };
-        let leader = LeaderElected { epoch, leader: Life::new(node, 1), name: "alpha".into() };
+        let leader = LeaderElected { epoch, leader: Incarnation::new(node, 1), name: "alpha".into() };
         let second = Time::ZERO + Duration::from_secs(1);
         view.show(Some(leader.clone()), Some(second));
         assert_eq!(view.at(Time::ZERO), Some(leader.clone()));

@@ -5,41 +5,41 @@ use super::event::LeaderElected;
 use super::rank::Rank;
 use serde::{Deserialize, Serialize};
 
-/// See [the module](super) for the dialogue. Each says for which epoch.
+/// Messages of the election; see [the module](super) for their sequence. Each message names an epoch.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum Message {
-    /// The sender seeks to lead: who is better?
+    /// The sender is a candidate and asks better nodes to answer.
     Election {
-        /// The number that its epoch would have, or exceed.
+        /// The lowest number that the sender's epoch would have.
         number: u64,
-        /// The sender's, frozen for this number.
+        /// The sender's rank, frozen for this election number.
         rank: Rank,
-        /// There is a leader that is up, and this is to displace it.
+        /// Whether the sender tries to replace a running leader.
         challenge: bool,
     },
-    /// The sender is better: let it.
+    /// The sender is better than the candidate, so the candidate must wait.
     Answer {
-        /// As in the question.
+        /// The number from the candidate's message.
         number: u64,
     },
     /// The sender leads.
     Coordinator {
-        /// Its epoch.
+        /// The sender's epoch.
         epoch: Epoch,
-        /// Its present load score in tenths of a point, if it has one.
+        /// The sender's current load score in tenths of a point, if available.
         score: Option<u16>,
     },
-    /// To one that leads in a lower epoch: the sender has followed this one, and
-    /// has no leader. It can only follow a higher one.
+    /// Reply to a leader whose epoch is too low. The sender has followed `epoch` and lost that leader.
+    /// A new leader needs a higher epoch.
     Outdated {
-        /// The highest that it has followed, in this life or an earlier one.
+        /// The highest epoch that the sender has followed, in any of its incarnations.
         epoch: Epoch,
     },
 }
 
-/// Reads the [`Status`] of the election.
+/// Reads the [`ElectionStatus`] of the election.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct ReadStatus;
+pub struct ReadElectionStatus;
 
 /// Reports the number of tasks that are active on this node. It is a part of the load score.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
@@ -47,12 +47,12 @@ pub struct ActiveTasks(pub u32);
 
 /// The state of the election, as one node sees it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Status {
-    /// The last leader that this node knows. It may be down.
+pub struct ElectionStatus {
+    /// The last leader that this node knows, even if that leader is down.
     pub last: Option<LeaderElected>,
     /// The leader now, as far as this node knows.
     pub leader: Option<LeaderElected>,
-    /// Whether that is this life, and its lease (in safe mode) lasts.
+    /// Whether this incarnation is the leader and, in safe mode, has a valid lease.
     pub leads: bool,
     /// The load score in tenths of a point; `None` if it is no candidate by load.
     pub score: Option<u16>,

@@ -1,44 +1,41 @@
 //! Election of one leader: Bully, by id or by load.
 //!
 //! ```text
-//!   seeker ---- Election(number, rank) ---> all who may be better
-//!   seeker <--- Answer(number) ------------ one that is better, and now seeks itself
-//!   winner ---- Coordinator(epoch) -------> all     nobody better answered in time
-//!   leader ---- Coordinator(epoch) -------> all     again and again: it still leads
-//!   leader <--- Outdated(epoch) ----------- one that followed a higher epoch, and lost
-//!                                           that leader: a higher one is begun
+//!   candidate -- Election(number, rank) --> all nodes that may be better
+//!   candidate <- Answer(number) ----------- a better node, which becomes a candidate
+//!   winner ----- Coordinator(epoch) ------> all nodes, if no better node answered in time
+//!   leader ----- Coordinator(epoch) ------> all nodes, periodically
+//!   leader <---- Outdated(epoch) ---------- a node that lost the leader of a higher epoch;
+//!                                           the receiver starts an even higher epoch
 //! ```
 //!
-//! Whoever suspects the leader, or knows none, seeks: after a random delay, so
-//! that not all do at once. If a better node answers and then falls silent, a
-//! second timeout begins anew. By id, the highest name wins; numbers in names count as
-//! numbers, so `node-10` wins against `node-9`. Ids that were set in the builder win against
-//! names, the highest one first. By load, the lowest bucket of the load score wins, ties by id
-//! (see [`score`]). A score is frozen with the
-//! first message of an election, so that two nodes never see each other as the
-//! better one. A leader that lives is not displaced for a better one, unless
-//! [`Config::pre_emption`] says so, and then late and seldom.
+//! A node becomes a candidate if it suspects the leader or knows no leader. A random delay keeps
+//! the nodes from starting at the same time. If a better node answers and then stays silent, a
+//! second timeout restarts the election.
 //!
-//! Every leadership has an [`Epoch`], and epochs only rise: a receiver's [`Fence`]
-//! refuses commands of a leader whose time is over. A lower epoch than one that was
-//! seen is refused, whoever announces it.
+//! By id, the highest name wins; numbers in names count as numbers, so `node-10` wins against `node-9`.
+//! Ids that were set in the builder win against names, the highest id first. By load, the lowest bucket
+//! of the load score wins, and the id breaks ties (see [`score`]). A score is frozen with the first message
+//! of an election, so that two nodes always agree on their order. A better node replaces a running leader
+//! only with [`Config::pre_emption`], and only after a minimum time.
 //!
-//! **Safe mode** (over the replicated log). Bully only picks the *candidate*. It
-//! leads if its compare-and-set of the key `leader` in the replicated map is done,
-//! and the log index of that is its epoch: so there is at most one leader an epoch,
-//! under any fault. A minority elects nobody. The leader confirms its key by
-//! linearizable reads and leads for a lease from when it asked, by its own
-//! monotonic clock: that *shortens* the time in which a deposed leader believes in
-//! itself, the fence *excludes* that it matters.
+//! Every leadership has an [`Epoch`], and epochs only increase. A receiver's [`Fence`] rejects
+//! commands of earlier leaders. A node rejects every announcement below the highest epoch that it has seen.
 //!
-//! **Textbook mode** (without a log, or by choice). Garcia-Molina's rules over the
-//! suspicions of the failure detector. Whoever is left leads: in a partition each
-//! side has its own leader, each with an epoch of its own, and when the sides meet
-//! the higher epoch stays. Epochs are on the disk before anyone acts on them; a
-//! node without a directory counts from its incarnation, which rises with time.
-//! One leader for all is a matter of calm: no partition, no mistaken suspicion.
+//! **Safe mode** (with the replicated log). Bully only picks the *candidate*. The candidate leads if its
+//! compare-and-set of the key `leader` in the replicated map succeeds. The log index of that write is
+//! the epoch, so there is at most one leader per epoch, under any fault. A minority cannot elect a leader.
+//! The leader confirms its key with linearizable reads. Each read renews the lease, measured from the
+//! request on the leader's monotonic clock. The lease only *shortens* the time in which a replaced leader
+//! still acts; the fence makes its commands harmless.
 //!
-//! In calm exactly one leader that is up is known to all within three times
+//! **Textbook mode** (without a log, or by choice). Applies Garcia-Molina's rules to the suspicions of the
+//! failure detector. In a partition, each side elects its own leader with its own epoch. When the partition
+//! heals, the higher epoch wins. A node writes an epoch to disk before it acts on the epoch. A node without
+//! a directory starts counting at its incarnation number, which increases with time.
+//! A single leader is guaranteed only while the network is stable: free of partitions and false suspicions.
+//!
+//! In a stable network, all nodes know the same running leader within three times
 //! [`Config::timeout`].
 //!
 //! H. Garcia-Molina, *Elections in a Distributed Computing System*, IEEE
@@ -46,14 +43,14 @@
 //! epochs for its coordinator numbers. The fence is that of leases: Gray and
 //! Cheriton, *Leases*, SOSP 1989.
 //!
-//! | file | what |
+//! | file | content |
 //! |---|---|
 //! | `epoch` `score` `rank` | plain values |
 //! | `leader` | the present leader, for the program's threads |
-//! | `message` `config` `event` | what travels, is set, is told |
-//! | `component` | a life: who is there, who leads |
-//! | `bully` | the election itself |
-//! | `textbook` | epochs on the own disk |
+//! | `message` `config` `event` | messages, settings, events |
+//! | `component` | tracks the peers and the leader |
+//! | `bully` | the election algorithm |
+//! | `textbook` | epochs on the local disk |
 //! | `safe` | epochs from the replicated map, and the lease |
 
 mod bully;
@@ -72,13 +69,13 @@ mod tests;
 mod textbook;
 
 pub use component::{Election, NAME, Timer};
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 pub use config::Mutant;
-pub use config::{By, Config, Mode};
-pub use epoch::{Epoch, Fence, Outdated};
+pub use config::{Config, ElectionMode, RankBy};
+pub use epoch::{Epoch, Fence, StaleEpoch};
 pub use event::{ElectionRank, LeaderElected, LeaderLost};
 pub use leader::LeaderView;
-pub use message::{ActiveTasks, Message, ReadStatus, Status};
+pub use message::{ActiveTasks, ElectionStatus, Message, ReadElectionStatus};
 pub use rank::Rank;
 #[cfg(feature = "replicated_log")]
 pub use safe::KEY;

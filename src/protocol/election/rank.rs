@@ -1,5 +1,6 @@
 //! Which of two nodes is the better candidate.
 
+use crate::component::Peer;
 use crate::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
@@ -25,7 +26,11 @@ pub(super) struct Candidate<'a> {
     pub(super) name: &'a str,
 }
 
-impl Candidate<'_> {
+impl<'a> Candidate<'a> {
+    pub(super) fn of(peer: &'a Peer) -> Self {
+        Candidate { id: peer.incarnation.node, name: &peer.name }
+    }
+
     /// Whether the id was set in the builder. Otherwise the id is a hash of the name, and its order
     /// has no meaning for people.
     fn has_chosen_id(&self) -> bool {
@@ -97,18 +102,18 @@ impl Rank {
 /// The load bucket with which a node takes part in an election: its bucket when it sent its first
 /// message of that election.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Hash)]
-pub(super) struct Frozen {
+pub(super) struct FrozenScore {
     number: u64,
     bucket: Option<u8>,
 }
 
-impl Frozen {
+impl FrozenScore {
     /// Returns the number of the election in which this node takes part, and the node's bucket there.
-    /// A new election gets the bucket `now`. Older elections than the last known one are ignored. A
+    /// A new election gets the bucket `now`. Elections before the newest known election are ignored. A
     /// node without a score has sent nothing yet, so its first score counts.
     pub(super) fn bucket(&mut self, number: u64, now: Option<u8>) -> (u64, Option<u8>) {
         if number > self.number || number == self.number && self.bucket.is_none() {
-            *self = Frozen { number, bucket: now };
+            *self = FrozenScore { number, bucket: now };
         }
         (self.number, self.bucket)
     }
@@ -162,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_score_is_frozen_for_its_election() {
-        let mut frozen = Frozen::default();
+        let mut frozen = FrozenScore::default();
         assert_eq!(frozen.bucket(3, Some(4)), (3, Some(4)));
         assert_eq!(frozen.bucket(3, Some(9)), (3, Some(4)));
         assert_eq!(frozen.bucket(2, Some(9)), (3, Some(4)), "an older one is not taken part in again");

@@ -1,59 +1,58 @@
 //! Leadership in the replicated map: a compare-and-set, a watch, and a lease.
 //!
 //! ```text
-//!   look (a linearizable read) -> watch, watch, ...     who leads, in which epoch
-//!   claim: if `leader` is as last seen, put me          the index is the epoch
-//!   confirm (a linearizable read), again and again      the lease, from when it was asked
+//!   look (a linearizable read) -> watch, watch, ...     finds the leader and its epoch
+//!   claim: if `leader` is unchanged, write this node    the log index is the epoch
+//!   confirm (a linearizable read), periodically         the lease starts at the request
 //! ```
 
-use super::component::{Cx, Election, Timer};
-use super::config::Mutant;
+use super::component::{Cx, Election, Signal, Timer};
 use super::epoch::Epoch;
 use crate::error::CallError;
-use crate::id::Life;
-use crate::protocol::replicated_log::Level;
-use crate::protocol::replicated_map::{self as map, Committed, Condition, Entry, Got, Transaction};
+use crate::id::Incarnation;
+use crate::protocol::replicated_log::Consistency;
+use crate::protocol::replicated_map::{self as map, Condition, KeyValue, ReadResult, Transaction, TxnOutcome};
 use crate::time::Time;
 use std::time::Duration;
 
-/// The key under which the leader's life stands.
+/// The map key that stores the leader's incarnation.
 pub const KEY: &str = "leader";
-/// How long one watch is left to wait.
+/// Timeout of one watch call.
 const WATCH: Duration = Duration::from_secs(10);
 
-/// What is known of the map.
+/// This node's knowledge of the leader key, and its lease.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Map {
-    /// A first look is under way.
+pub(super) struct LeaseState {
+    /// Whether the initial read is in progress.
     looks: bool,
-    /// A watch is under way.
+    /// Whether a watch call is in progress.
     watches: bool,
-    /// All through this index is known; `None` until the first look.
+    /// All changes up to this log index are known; `None` before the initial read.
     through: Option<u64>,
-    /// At which index the key was written, if it is there.
+    /// The log index at which the key was written, if the key exists.
     version: Option<u64>,
-    /// Until when this life leads, if the key is its own.
+    /// The end of the lease, if the key names this incarnation.
     lease: Option<Time>,
-    /// The key holds what no election wrote.
+    /// Whether the key has a value that was not written by an election.
     foreign: bool,
 }
 
 /// Answers of the map.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Signal {
-    /// Who leads, when this life knows nothing yet.
+pub enum MapAnswer {
+    /// Result of the initial read of the leader key.
     Looked(Result<Entries, CallError>),
-    /// Who leads after a change.
-    Watched(Result<Got<map::Watched>, CallError>),
-    /// Whether this life still leads; the question was sent at this time.
+    /// Changes of the leader key.
+    Watched(Result<ReadResult<map::MapChanges>, CallError>),
+    /// Result of a read that confirms the leadership, and the time of the request.
     Confirmed(Time, Result<Entries, CallError>),
-    /// Whether this life leads now; the claim was sent at this time.
-    Claimed(Time, Result<Committed, CallError>),
+    /// Result of a claim of the leadership, and the time of the request.
+    Claimed(Time, Result<TxnOutcome, CallError>),
 }
 
-type Entries = Got<Vec<Option<Entry>>>;
+type Entries = ReadResult<Vec<Option<KeyValue>>>;
 
-impl Map {
+impl LeaseState {
     pub(super) fn is_ready(&self) -> bool {
         self.through.is_some() && !self.foreign
     }
@@ -62,34 +61,38 @@ impl Map {
         self.lease.is_some_and(|until| now < until)
     }
 
-    /// The end of this node's lease, if it had one.
+    /// Returns the end of this node's latest lease, if any.
     pub(super) fn lease(&self) -> Option<Time> {
         self.lease
     }
 
-    /// The key was written at this index.
+    /// Records that the key was written at this index.
     pub(super) fn saw(&mut self, index: u64) {
         self.version = self.version.max(Some(index));
     }
 }
 
 impl Election {
-    fn get(&self, signal: impl FnOnce(Result<Entries, CallError>) -> Signal + Clone + Send + 'static, cx: Cx<'_, '_>) {
-        let get = map::Get { keys: vec![KEY.into()], level: Level::Linearizable };
-        cx.call(get, cx.now() + self.config.lease, signal);
+    fn get(
+        &self,
+        signal: impl FnOnce(Result<Entries, CallError>) -> MapAnswer + Clone + Send + 'static,
+        cx: Cx<'_, '_>,
+    ) {
+        let get = map::Get { keys: vec![KEY.into()], level: Consistency::Linearizable };
+        cx.call(get, cx.now() + self.config.lease, move |answer| Signal::Answer(signal(answer)));
     }
 
-    /// Reads who leads; on the leader's own node, confirms that it does.
+    /// Reads or watches the leader key. On the leader's own node, confirms the leadership.
     pub(super) fn look(&mut self, cx: Cx<'_, '_>) {
         if self.map.through.is_none() {
             if !self.map.looks {
                 self.map.looks = true;
-                self.get(Signal::Looked, cx);
+                self.get(MapAnswer::Looked, cx);
             }
-        } else if self.known.is_some_and(|known| known.life == self.me) {
-            // more than one may be under way: each is for its own moment
+        } else if self.known.is_some_and(|known| known.incarnation == self.me) {
+            // Several reads may be in progress, so each carries its own start time.
             let at = cx.now();
-            self.get(move |answer| Signal::Confirmed(at, answer), cx);
+            self.get(move |answer| MapAnswer::Confirmed(at, answer), cx);
             cx.set_timer(Timer::Again, self.config.lease / 3);
         } else if !self.map.watches {
             self.watch(cx);
@@ -99,7 +102,9 @@ impl Election {
     fn watch(&mut self, cx: Cx<'_, '_>) {
         let after = self.map.through.unwrap_or(0);
         self.map.watches = true;
-        cx.call(map::Watch { prefix: KEY.into(), after, limit: 16 }, cx.now() + WATCH, Signal::Watched);
+        cx.call(map::Watch { prefix: KEY.into(), after, limit: 16 }, cx.now() + WATCH, |answer| {
+            Signal::Answer(MapAnswer::Watched(answer))
+        });
     }
 
     pub(super) fn claim_in_map(&mut self, cx: Cx<'_, '_>) {
@@ -107,15 +112,17 @@ impl Election {
             Some(version) => Condition::Version(KEY.into(), version),
             None => Condition::Absent(KEY.into()),
         };
-        let value = postcard::to_stdvec(&self.me).unwrap_or_default(); // of two numbers: cannot fail
+        let value = postcard::to_stdvec(&self.me).unwrap_or_default(); // encoding two numbers cannot fail
         let transaction = Transaction::default().when(condition).put(KEY, value);
         let (at, deadline) = (cx.now(), cx.now() + self.config.timeout);
-        cx.call(map::Commit { transaction, key: None }, deadline, move |answer| Signal::Claimed(at, answer));
+        cx.call(map::Commit { transaction, key: None }, deadline, move |answer| {
+            Signal::Answer(MapAnswer::Claimed(at, answer))
+        });
     }
 
-    pub(super) fn map_answered(&mut self, signal: Signal, cx: Cx<'_, '_>) {
+    pub(super) fn map_answered(&mut self, signal: MapAnswer, cx: Cx<'_, '_>) {
         match signal {
-            Signal::Looked(answer) => {
+            MapAnswer::Looked(answer) => {
                 self.map.looks = false;
                 match answer {
                     Ok(got) => {
@@ -127,35 +134,35 @@ impl Election {
                     Err(_) => cx.set_timer(Timer::Again, self.config.repeat()),
                 }
             }
-            Signal::Confirmed(at, Ok(got)) => {
+            MapAnswer::Confirmed(at, Ok(got)) => {
                 let entry = got.value.into_iter().next().flatten();
                 let version = entry.as_ref().map(|entry| entry.version);
                 self.entry(entry, cx);
-                if self.known.is_some_and(|known| known.life == self.me && Some(known.epoch.number) == version) {
+                if self.known.is_some_and(|known| known.incarnation == self.me && Some(known.epoch.number) == version) {
                     self.renew(at, cx);
                     self.review(cx);
                 }
             }
-            Signal::Confirmed(_, Err(_)) => {}
-            Signal::Watched(answer) => {
+            MapAnswer::Confirmed(_, Err(_)) => {}
+            MapAnswer::Watched(answer) => {
                 self.map.watches = false;
                 self.watched(answer, cx);
             }
-            Signal::Claimed(at, answer) => self.claimed(at, answer, cx),
+            MapAnswer::Claimed(at, answer) => self.claimed(at, answer, cx),
         }
     }
 
-    fn watched(&mut self, answer: Result<Got<map::Watched>, CallError>, cx: Cx<'_, '_>) {
+    fn watched(&mut self, answer: Result<ReadResult<map::MapChanges>, CallError>, cx: Cx<'_, '_>) {
         match answer {
-            Ok(Got { value: map::Watched::Changes { changes, through }, .. }) => {
+            Ok(ReadResult { value: map::MapChanges::Changes { changes, through }, .. }) => {
                 for change in changes.into_iter().filter(|change| change.key == KEY.as_bytes()) {
-                    let entry = change.value.map(|value| Entry { key: change.key, value, version: change.index });
+                    let entry = change.value.map(|value| KeyValue { key: change.key, value, version: change.index });
                     self.entry(entry, cx);
                 }
                 self.map.through = self.map.through.max(Some(through));
                 self.watch(cx);
             }
-            Ok(Got { value: map::Watched::Gone { .. }, .. }) => {
+            Ok(ReadResult { value: map::MapChanges::Gone { .. }, .. }) => {
                 self.map.through = None;
                 self.look(cx);
             }
@@ -165,48 +172,51 @@ impl Election {
         }
     }
 
-    /// What stands under the key.
-    fn entry(&mut self, entry: Option<Entry>, cx: Cx<'_, '_>) {
+    /// Handles the current value of the leader key.
+    fn entry(&mut self, entry: Option<KeyValue>, cx: Cx<'_, '_>) {
         let Some(entry) = entry else {
             self.map.version = None;
             return;
         };
         self.map.version = Some(entry.version);
-        let life = postcard::from_bytes::<Life>(&entry.value).ok();
-        if life.is_none() && !self.map.foreign {
-            log::error!(target: "nodewright::election", "the key '{KEY}' of the replicated map holds what no election wrote: nobody is elected until it is deleted");
+        let incarnation = postcard::from_bytes::<Incarnation>(&entry.value).ok();
+        if incarnation.is_none() && !self.map.foreign {
+            log::error!(
+            target: "nodewright::election",
+            "the key '{KEY}' of the replicated map was not written by an election: delete it to allow elections"
+                    );
         }
-        self.map.foreign = life.is_none();
-        let Some(life) = life else { return };
-        let epoch = Epoch { number: entry.version, leader: life.node };
+        self.map.foreign = incarnation.is_none();
+        let Some(incarnation) = incarnation else { return };
+        let epoch = Epoch { number: entry.version, leader: incarnation.node };
         let lower = self.known.is_some_and(|known| epoch.number <= known.epoch.number);
         if !lower {
-            self.follow(epoch, life, cx);
-            if life == self.me {
-                self.look(cx); // an outcome that was unknown: it leads once this is confirmed
+            self.follow(epoch, incarnation, cx);
+            if incarnation == self.me {
+                self.look(cx); // a claim with an unknown outcome succeeded: confirm it to get a lease
             }
         }
     }
 
-    fn claimed(&mut self, at: Time, answer: Result<Committed, CallError>, cx: Cx<'_, '_>) {
+    fn claimed(&mut self, at: Time, answer: Result<TxnOutcome, CallError>, cx: Cx<'_, '_>) {
         match answer {
-            Ok(Committed::Done { version }) => {
-                let reused = self.config.mutant == Some(Mutant::EpochReused);
+            Ok(TxnOutcome::Done { version }) => {
+                let reused = planted!(self.config.mutant, EpochReused);
                 let before = self.map.version.filter(|_| reused);
                 self.map.saw(version);
                 let number = before.unwrap_or(version);
                 self.renew(at, cx);
                 if self.known.is_some_and(|known| number <= known.epoch.number) && !reused {
-                    return self.review(cx); // told by the watch before, or another leads since
+                    return self.review(cx); // the watch has already reported this epoch or a later epoch
                 }
                 self.follow(Epoch { number, leader: self.me.node }, self.me, cx);
                 cx.set_timer(Timer::Again, self.config.lease / 3);
             }
-            Ok(Committed::Failed { found, .. }) => {
+            Ok(TxnOutcome::Failed { found, .. }) => {
                 self.entry(found, cx);
                 self.claim_failed(cx);
             }
-            Ok(Committed::Refused(why)) => {
+            Ok(TxnOutcome::Refused(why)) => {
                 log::warn!(target: "nodewright::election", "the map refuses the key '{KEY}' ({why:?}): nobody is elected");
                 self.claim_failed(cx);
             }
@@ -217,7 +227,7 @@ impl Election {
         }
     }
 
-    /// The key was this life's at some moment after `at`.
+    /// Extends the lease. The key named this incarnation at some moment after `at`.
     fn renew(&mut self, at: Time, cx: Cx<'_, '_>) {
         let until = at + self.config.lease;
         if self.map.lease.is_none_or(|lease| lease < until) {

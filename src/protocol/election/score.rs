@@ -4,12 +4,11 @@
 
 use crate::component::LoadSample;
 
-/// A score's steps in an election: two nodes nearer than this are alike, and the
-/// id decides.
+/// Width of a score bucket, in points. Among nodes in the same bucket, the id decides the election.
 pub const BUCKET_POINTS: u16 = 5;
 
-/// The score, from 0 to 100; `None` for a node that is no candidate: a value is
-/// not a number, or is no percentage.
+/// Returns the score, from 0 to 100. Returns `None` if a value is NaN or outside of 0 to 100 %.
+/// Only nodes with a score are candidates.
 ///
 /// ```
 /// use nodewright::component::LoadSample;
@@ -20,12 +19,12 @@ pub const BUCKET_POINTS: u16 = 5;
 /// ```
 pub fn score(sample: &LoadSample, active_tasks: u32) -> Option<f64> {
     let LoadSample { cpu_percent: cpu, memory_percent: memory } = *sample;
-    let percentage = |value: f64| (0.0..=100.0).contains(&value); // not so for NaN
+    let percentage = |value: f64| (0.0..=100.0).contains(&value); // false for NaN
     let tasks = (f64::from(active_tasks) / 10.0).min(1.0) * 100.0;
     (percentage(cpu) && percentage(memory)).then_some(0.5 * cpu + 0.3 * tasks + 0.2 * memory)
 }
 
-/// A score in tenths of a point: what is kept and travels.
+/// Converts a score to tenths of a point, the unit that is stored and sent.
 pub fn tenths(score: f64) -> u16 {
     (score * 10.0).round() as u16
 }
@@ -35,10 +34,10 @@ pub(super) fn bucket(tenths: u16) -> u8 {
     u8::try_from(tenths / (10 * BUCKET_POINTS)).unwrap_or(u8::MAX)
 }
 
-/// Whether a score is so much better than another that it is worth a change of
-/// leader, if that lasts: by 15 points and by 30 %.
+/// Returns whether `mine` is better than `other` by 15 points and by 30 %.
+/// A lasting advantage of this size justifies a leader change.
 pub fn has_advantage(mine: u16, other: u16) -> bool {
-    mine + 150 <= other && u32::from(mine) * 10 <= u32::from(other) * 7
+    other.saturating_sub(mine) >= 150 && u32::from(mine) * 10 <= u32::from(other) * 7
 }
 
 #[cfg(test)]

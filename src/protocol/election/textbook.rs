@@ -1,39 +1,37 @@
-//! Epochs without a log: on the own disk, before anyone acts on them.
+//! Textbook mode: a node writes each epoch to its local disk before it acts on the epoch.
 //!
-//! One small file, replaced whole: the highest epoch that this node has followed or
-//! led in. A later life follows none that is lower, and leads in none that is not
-//! higher.
+//! A small file, always replaced as a whole, stores the highest epoch in which this node followed or led.
+//! After a restart, the node rejects lower epochs and leads only in higher epochs.
 
 use super::component::{Cx, Election, Timer};
-use super::config::Mutant;
 use super::epoch::{Epoch, NUMBER_MAX};
 use crate::component::{DiskDone, DiskOp, Token};
-use crate::id::{Life, NodeId};
+use crate::id::{Incarnation, NodeId};
 use std::io;
 
 const FILE: &str = "epoch";
-/// Number and leader, and their complements to tell junk from them.
+/// Size of the file: number and leader, followed by their bitwise complements to detect corruption.
 const FILE_BYTES: usize = 32;
 
-/// Lower than any.
+/// Lower than every real epoch.
 const NONE: Epoch = Epoch { number: 0, leader: NodeId(0) };
 
-/// What the disk knows.
+/// State of the epoch file and of its pending reads and writes.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Disk {
+pub(super) struct EpochFile {
     reading: Option<Token>,
     /// `None` until the file is read.
     written: Option<Epoch>,
     writing: Option<Token>,
-    /// The highest number whose write failed: it may stand there or not.
+    /// The highest number whose write failed. The file may contain this number anyway.
     used: u64,
-    /// What is being written, to be followed then.
-    adopting: Option<(Epoch, Life)>,
-    /// A higher one that came meanwhile.
-    next: Option<(Epoch, Life)>,
+    /// The epoch that is being written. The node follows its leader after the write.
+    adopting: Option<(Epoch, Incarnation)>,
+    /// A higher epoch that arrived during the write.
+    next: Option<(Epoch, Incarnation)>,
 }
 
-impl Disk {
+impl EpochFile {
     pub(super) fn is_ready(&self) -> bool {
         self.written.is_some()
     }
@@ -43,7 +41,7 @@ impl Disk {
         self.written.max(self.adopting()).map_or(0, |epoch| epoch.number).max(self.used)
     }
 
-    /// What a lower epoch is lower than.
+    /// Returns the epoch in the file. Lower epochs are rejected.
     pub(super) fn written(&self) -> Option<Epoch> {
         self.written
     }
@@ -56,7 +54,7 @@ impl Disk {
 
 impl Election {
     pub(super) fn read_disk(&mut self, cx: Cx<'_, '_>) {
-        if self.config.mutant == Some(Mutant::EpochNotPersisted) {
+        if planted!(self.config.mutant, EpochNotPersisted) {
             self.disk.written = Some(NONE);
             return;
         }
@@ -64,16 +62,16 @@ impl Election {
         self.disk.reading = Some(cx.disk(read));
     }
 
-    pub(super) fn write_epoch(&mut self, epoch: Epoch, life: Life, cx: Cx<'_, '_>) {
+    pub(super) fn write_epoch(&mut self, epoch: Epoch, incarnation: Incarnation, cx: Cx<'_, '_>) {
         if self.disk.writing.is_some() {
-            self.disk.next = Some((epoch, life));
+            self.disk.next = Some((epoch, incarnation));
             return;
         }
-        let durable = self.disk.written == Some(epoch) && life != self.me;
-        if durable || self.config.mutant == Some(Mutant::EpochNotPersisted) {
-            return self.follow(epoch, life, cx);
+        let durable = self.disk.written == Some(epoch) && incarnation != self.me;
+        if durable || planted!(self.config.mutant, EpochNotPersisted) {
+            return self.follow(epoch, incarnation, cx);
         }
-        self.disk.adopting = Some((epoch, life));
+        self.disk.adopting = Some((epoch, incarnation));
         let bytes = encoded(epoch).into();
         self.disk.writing = Some(cx.disk(DiskOp::Replace { name: FILE.into(), bytes }));
     }
@@ -89,21 +87,27 @@ impl Election {
     }
 
     fn read_done(&mut self, result: io::Result<DiskDone>, cx: Cx<'_, '_>) {
-        // without a memory of its own a node's numbers rise with its incarnation
-        let incarnation = Epoch { number: self.me.incarnation.0.min(NUMBER_MAX - 1), ..NONE };
+        // Without a usable file, epoch numbers start at the incarnation number, which only increases.
+        let incarnation_number = Epoch { number: self.me.number.0.min(NUMBER_MAX - 1), ..NONE };
         let written = match result {
             Ok(DiskDone::Read(bytes)) => decoded(&bytes).unwrap_or_else(|| {
                 if !bytes.is_empty() {
-                    log::error!(target: "nodewright::election", "the file '{FILE}' is damaged: epochs go on from the incarnation, as in a node without a directory");
+                    log::error!(
+                    target: "nodewright::election",
+                    "the file '{FILE}' is damaged: epochs continue from the incarnation number"
+                                    );
                 }
-                if bytes.is_empty() { NONE } else { incarnation }
+                if bytes.is_empty() { NONE } else { incarnation_number }
             }),
             Ok(_) => NONE,
             Err(error) => match error.kind() {
                 io::ErrorKind::NotFound => NONE,
-                io::ErrorKind::Unsupported => incarnation,
+                io::ErrorKind::Unsupported => incarnation_number,
                 _ => {
-                    log::warn!(target: "nodewright::election", "the file '{FILE}' cannot be read ({error}): takes no part until it can");
+                    log::warn!(
+                    target: "nodewright::election",
+                    "the file '{FILE}' cannot be read ({error}): this node skips elections until a retry succeeds"
+                                    );
                     return cx.set_timer(Timer::Again, self.config.repeat());
                 }
             },
@@ -114,7 +118,7 @@ impl Election {
 
     fn write_done(&mut self, result: io::Result<DiskDone>, cx: Cx<'_, '_>) {
         let (adopted, next) = (self.disk.adopting.take(), self.disk.next.take());
-        let Some((epoch, life)) = adopted else { return };
+        let Some((epoch, incarnation)) = adopted else { return };
         match result {
             Err(error) if error.kind() != io::ErrorKind::Unsupported => {
                 log::warn!(target: "nodewright::election", "epoch {epoch} cannot be written ({error}): not followed");
@@ -126,12 +130,13 @@ impl Election {
             _ => {
                 self.disk.written = self.disk.written.max(Some(epoch));
                 if next.is_none_or(|(next, _)| next < epoch) {
-                    self.follow(epoch, life, cx);
+                    self.follow(epoch, incarnation, cx);
                 }
             }
         }
-        if let Some((epoch, life)) = next.filter(|(next, _)| self.known.is_none_or(|known| known.epoch < *next)) {
-            self.write_epoch(epoch, life, cx);
+        if let Some((epoch, incarnation)) = next.filter(|(next, _)| self.known.is_none_or(|known| known.epoch < *next))
+        {
+            self.write_epoch(epoch, incarnation, cx);
         }
     }
 }

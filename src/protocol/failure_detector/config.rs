@@ -1,12 +1,12 @@
-//! What a detector is told when it is composed.
+//! Configuration of the failure detector.
 
-use super::estimator::Estimator;
+use super::estimator::SilenceEstimator;
 use super::fixed::Fixed;
-use super::growing::Growing;
+use super::growing::GrowingTimeout;
 use super::phi::Phi;
 use std::time::Duration;
 
-/// How silence becomes suspicion.
+/// The algorithm that decides when a silent peer is suspected.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Algorithm {
     /// A silence longer than `timeout` is a crash: see [`super::fixed`].
@@ -14,45 +14,41 @@ pub enum Algorithm {
         /// Longest silence of a correct peer, several periods.
         timeout: Duration,
     },
-    /// The timeout grows with every mistake: see [`super::growing`].
+    /// The timeout grows with every false suspicion: see [`super::growing`].
     GrowingTimeout {
         /// First timeout, a few periods.
         initial: Duration,
-        /// Added after every mistake about that peer.
+        /// Added to a peer's timeout after every false suspicion of that peer.
         step: Duration,
     },
     /// The silence is judged by the intervals seen so far: see [`super::phi`].
     PhiAccrual {
-        /// Suspect from here on; 8 means that one silence in 10^8 is mistaken
-        /// if the intervals are normally distributed. Higher is slower and
-        /// surer.
+        /// Value of phi at which a peer is suspected. With normally distributed intervals, 8 means one false
+        /// suspicion in 10^8. Higher values detect crashes later but more reliably.
         threshold: f64,
         /// How many intervals are remembered, 1 to 256.
         window: usize,
-        /// The deviation is never taken to be less than this: regular intervals
-        /// in a quiet hour must not make the first delay a suspicion.
+        /// Lower bound for the standard deviation. Otherwise the first delay after a period of very regular
+        /// heartbeats would cause a suspicion.
         deviation_min: Duration,
-        /// Added to the mean: a pause of this length (scheduling, a slow disk)
-        /// is no surprise.
+        /// Added to the mean interval, so that pauses of this length (scheduling, a slow disk) are tolerated.
         acceptable_pause: Duration,
     },
 }
 
-/// More remembered intervals make phi no wiser, only larger.
+/// A larger window would use more memory without improving the estimate.
 const WINDOW_MAX: usize = 256;
 
 /// Configuration of the [`Detector`](super::Detector).
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Config {
-    /// How silence becomes suspicion.
+    /// Decides when a silent peer is suspected.
     pub algorithm: Algorithm,
-    /// Time between two heartbeats, and between two looks at the silences.
-    /// Shorter notices sooner and costs more: two small datagram-like frames a
-    /// pair of nodes and period. At least 1 ms.
+    /// Interval between heartbeats, and between checks of the peers; at least 1 ms. A shorter period detects
+    /// crashes sooner. Each period costs two small frames per pair of nodes.
     pub period: Duration,
-    /// The user warrants that no correct node or link is ever slower than the
-    /// fixed timeout. Makes that detector provide `failure_detector.accurate`;
-    /// without effect on the others.
+    /// Declares that every correct node and link responds within the fixed timeout. The detector then provides
+    /// `failure_detector.accurate`. Ignored by the other algorithms.
     pub assume_synchrony: bool,
 }
 
@@ -62,7 +58,7 @@ impl Config {
         Config { algorithm: Algorithm::FixedTimeout { timeout }, period, assume_synchrony: false }
     }
 
-    /// A timeout that starts at `initial` and grows by `step` with every mistake.
+    /// A timeout that starts at `initial` and grows by `step` with every false suspicion.
     pub fn growing(initial: Duration, step: Duration, period: Duration) -> Self {
         Config { algorithm: Algorithm::GrowingTimeout { initial, step }, period, assume_synchrony: false }
     }
@@ -78,7 +74,7 @@ impl Config {
         Config { algorithm, period, assume_synchrony: false }
     }
 
-    /// The user warrants synchrony: see [`Config::assume_synchrony`].
+    /// Sets [`Config::assume_synchrony`].
     pub fn assuming_synchrony(self) -> Self {
         Config { assume_synchrony: true, ..self }
     }
@@ -88,8 +84,7 @@ impl Config {
         self.assume_synchrony && matches!(self.algorithm, Algorithm::FixedTimeout { .. })
     }
 
-    /// What is wrong with these values, and what would be right; `None` if
-    /// nothing is.
+    /// Returns a description of an invalid setting and its valid range; `None` if the configuration is valid.
     pub fn fault(&self) -> Option<String> {
         if self.period < Duration::from_millis(1) {
             return Some(format!("the detector's period is {:?}: take at least 1 ms", self.period));
@@ -99,7 +94,8 @@ impl Config {
                 Some(format!("the timeout {timeout:?} is shorter than the period {:?}: raise it", self.period))
             }
             Algorithm::GrowingTimeout { initial, step } if initial < self.period || step.is_zero() => Some(format!(
-                "the growing timeout starts at {initial:?} and grows by {step:?}: start at a period of {:?} or more and grow by more than nothing",
+                "the growing timeout starts at {initial:?} and grows by {step:?}: start at a period of {:?} or more \
+                 and grow by more than zero",
                 self.period
             )),
             Algorithm::PhiAccrual { threshold, window, .. }
@@ -113,12 +109,12 @@ impl Config {
         }
     }
 
-    /// A fresh estimator for a life that has just joined.
-    pub(super) fn estimator(&self) -> Box<dyn Estimator> {
+    /// Creates an estimator for an incarnation that has just joined.
+    pub(super) fn estimator(&self) -> Box<dyn SilenceEstimator> {
         match self.algorithm {
             // One heartbeat may be late, so a single missing one proves nothing.
             Algorithm::FixedTimeout { timeout } => Box::new(Fixed::new(timeout.max(2 * self.period))),
-            Algorithm::GrowingTimeout { initial, step } => Box::new(Growing::new(initial, step)),
+            Algorithm::GrowingTimeout { initial, step } => Box::new(GrowingTimeout::new(initial, step)),
             Algorithm::PhiAccrual { threshold, window, deviation_min, acceptable_pause } => {
                 Box::new(Phi::new(threshold, window, deviation_min, acceptable_pause, self.period))
             }

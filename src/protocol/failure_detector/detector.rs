@@ -1,21 +1,22 @@
-//! The component: heartbeats out, silences judged, opinions published.
+//! The detector component: sends heartbeats, monitors the peers and publishes suspicions.
 
-use super::estimator::Estimator;
+use super::estimator::SilenceEstimator;
 use super::{Config, SelfPaused, Suspicion};
-use crate::component::{Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, PeerRole, Role, To};
+use crate::component::{
+    Context, Input, Inspection, Lane, Manifest, Members, NetComponent, Peer, PeerChange, PeerRole, RestartPolicy, To,
+};
 use crate::error::Fault;
-use crate::id::{Life, MessageId, NodeId};
+use crate::id::{Incarnation, MessageId, NodeId};
 use crate::time::Time;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// "I am alive." Unsequenced, never resent; a lost one is a silence.
+/// Shows that the sender is alive. Heartbeats are unsequenced and are not resent when lost.
 ///
 /// ```text
-/// alpha ---- Heartbeat ----> beta      every period, to every linked member
+/// alpha ---- Heartbeat ----> beta      every period, to every connected member
 /// alpha <--- Heartbeat ----- beta      on its own period, no answer to the above
 /// ```
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -23,44 +24,42 @@ pub struct Heartbeat;
 
 /// The detector's one timer.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct Tick;
+pub struct HeartbeatTimer;
 
-/// A tick that is this many periods late was a pause of this node.
+/// A tick that is more than this many periods late indicates a pause of this node.
 const LATE_PERIODS: u32 = 3;
 
-/// Nodes that were suspected when their life ended: remembered so that their
-/// next life can be announced. Bounded; the least id is forgotten first.
+/// Maximum number of remembered nodes whose incarnation ended while suspected. Their next incarnation is announced
+/// as not suspected. On overflow the lowest id is forgotten.
 const FALLEN_MAX: usize = 1024;
 
 /// The failure detector of a node: see [`super`].
 pub struct Detector {
     config: Config,
-    watched: BTreeMap<NodeId, Watched>,
+    watched: BTreeMap<Incarnation, MonitoredPeer>,
     fallen: BTreeSet<NodeId>,
     voters: usize,
     voters_seen: BTreeSet<NodeId>,
     me: Option<NodeId>,
     /// When the next tick is due; `None` before the start.
     due: Option<Time>,
-    /// When this node last found that it had been paused.
+    /// Time at which the detector last noticed a pause of this node.
     resumed: Option<Time>,
     /// A pause was noticed since the last tick.
     paused: bool,
-    /// And before the last tick too: not a pause but a slow node.
+    /// A pause was noticed before the last tick. Another pause now means that the node is constantly slow.
     slow: bool,
     pauses: u64,
 }
 
-/// What is known of one linked member's life.
-struct Watched {
-    life: Life,
-    name: Arc<str>,
-    estimator: Box<dyn Estimator>,
-    /// When it was last heard of, or joined.
+/// Monitoring state of a connected member.
+struct MonitoredPeer {
+    estimator: Box<dyn SilenceEstimator>,
+    /// When data was last received from the peer, or when it joined.
     heard: Time,
-    /// Silence before this says nothing: this node was paused.
+    /// Silence before this time is ignored, because this node was paused.
     grace: Time,
-    /// Its silence at the last look.
+    /// Length of the peer's silence at the last check.
     silence: Duration,
     suspected: Option<Time>,
     mistakes: u64,
@@ -84,8 +83,8 @@ impl Detector {
         }
     }
 
-    /// Checked before any input is judged: after a pause the mailbox holds old
-    /// heartbeats and the tick alike, in any order.
+    /// Detects a pause of this node. Runs before every input, because after a pause the mailbox holds old
+    /// heartbeats and the tick in any order.
     fn notice_pause(&mut self, cx: &mut Context<'_, Self>) {
         let Some(due) = self.due else { return };
         let now = cx.now();
@@ -94,9 +93,8 @@ impl Detector {
             return;
         }
         for watched in self.watched.values_mut() {
-            // One pause: fresh grace for everybody. A node that is always late
-            // must still suspect in the end, so from the second time on it
-            // excuses its own lateness only.
+            // After a single pause, every peer's silence restarts at zero. A node that is always late must
+            // still detect crashes, so further pauses only subtract their own length.
             let since = watched.silent_since();
             watched.grace = if self.slow { (since + late).min(now) } else { now };
             watched.estimator.interrupted();
@@ -111,16 +109,14 @@ impl Detector {
         self.due = Some(now);
     }
 
-    fn joined(&mut self, life: Life, role: PeerRole, name: &Arc<str>, cx: &mut Context<'_, Self>) {
-        if role == PeerRole::Client || self.me == Some(life.node) {
+    fn joined(&mut self, incarnation: Incarnation, role: PeerRole, name: &Arc<str>, cx: &mut Context<'_, Self>) {
+        if role == PeerRole::Client || self.me == Some(incarnation.node) {
             return;
         }
         if role == PeerRole::Voter {
-            self.voters_seen.insert(life.node);
+            self.voters_seen.insert(incarnation.node);
         }
-        let watched = Watched {
-            life,
-            name: name.clone(),
+        let watched = MonitoredPeer {
             estimator: self.config.estimator(),
             heard: cx.now(),
             grace: Time::ZERO,
@@ -128,84 +124,84 @@ impl Detector {
             suspected: None,
             mistakes: 0,
         };
-        self.watched.insert(life.node, watched);
-        if self.fallen.remove(&life.node) {
-            log::info!(target: "nodewright::failure_detector", "{name} is back as {life}");
-            cx.publish(Suspicion { life, name: name.clone(), suspected: false });
+        self.watched.insert(incarnation, watched);
+        if self.fallen.remove(&incarnation.node) {
+            log::info!(target: "nodewright::failure_detector", "{name} is back as {incarnation}");
+            cx.publish(Suspicion { incarnation, name: name.clone(), suspected: false });
         }
     }
 
-    fn ended(&mut self, life: Life) {
-        if self.watched.get(&life.node).is_some_and(|watched| watched.life == life)
-            && let Some(watched) = self.watched.remove(&life.node)
+    fn ended(&mut self, incarnation: Incarnation) {
+        if let Some(watched) = self.watched.remove(&incarnation)
             && watched.suspected.is_some()
         {
             if self.fallen.len() == FALLEN_MAX {
                 self.fallen.pop_first();
             }
-            self.fallen.insert(life.node);
+            self.fallen.insert(incarnation.node);
         }
     }
 
-    fn heartbeat(&mut self, from: Life, cx: &mut Context<'_, Self>) {
+    fn heartbeat(&mut self, from: Incarnation, cx: &mut Context<'_, Self>) {
         let now = cx.now();
-        // What queued up during a pause arrives at once, and is no rhythm.
+        // Heartbeats queued during a pause arrive in a burst, so their intervals are not valid samples.
         let settled = self.resumed.is_none_or(|resumed| now.since(resumed) >= self.config.period);
         let accurate = self.config.accurate();
-        let Some(watched) = self.watched.get_mut(&from.node).filter(|watched| watched.life == from) else {
-            return; // a client's, or of a life that is over
+        let (Some(peer), Some(watched)) = (cx.members().current(from), self.watched.get_mut(&from)) else {
+            return; // from a client or an ended incarnation
         };
         watched.heard = watched.heard.max(now);
         if settled {
             watched.estimator.heartbeat(now);
         }
-        watched.restore(accurate, cx);
+        watched.restore(peer, accurate, cx);
     }
 
     fn tick(&mut self, cx: &mut Context<'_, Self>) {
         let now = cx.now();
         let accurate = self.config.accurate();
-        for watched in self.watched.values_mut() {
-            cx.send(To::Life(watched.life), Lane::Probe, &Heartbeat);
-            if let Some(heard) = cx.last_heard(watched.life) {
+        for peer in cx.members().iter() {
+            let Some(watched) = self.watched.get_mut(&peer.incarnation) else { continue };
+            cx.send(To::Incarnation(peer.incarnation), Lane::Probe, &Heartbeat);
+            if let Some(heard) = cx.last_heard(peer.incarnation) {
                 watched.heard = watched.heard.max(heard);
             }
             watched.silence = now.since(watched.silent_since());
             match watched.suspected {
-                None if watched.estimator.suspects(watched.silence) => watched.suspect(cx),
-                Some(since) if watched.heard > since => watched.restore(accurate, cx),
+                None if watched.estimator.suspects(watched.silence) => watched.suspect(peer, cx),
+                Some(since) if watched.heard > since => watched.restore(peer, accurate, cx),
                 _ => {}
             }
         }
         self.slow = std::mem::take(&mut self.paused);
         self.due = Some(now + self.config.period);
-        cx.set_timer(Tick, self.config.period);
+        cx.set_timer(HeartbeatTimer, self.config.period);
     }
 }
 
-impl Watched {
+impl MonitoredPeer {
     fn silent_since(&self) -> Time {
         self.heard.max(self.grace)
     }
 
-    fn suspect(&mut self, cx: &mut Context<'_, Detector>) {
+    fn suspect(&mut self, peer: &Peer, cx: &mut Context<'_, Detector>) {
         self.suspected = Some(cx.now());
         let judgement = self.estimator.explain(self.silence);
-        log::info!(target: "nodewright::failure_detector", "suspects {} ({}): silent for {:?}, {judgement}", self.name, self.life, self.silence);
-        cx.publish(Suspicion { life: self.life, name: self.name.clone(), suspected: true });
+        log::info!(target: "nodewright::failure_detector", "suspects {} ({}): silent for {:?}, {judgement}", peer.name, peer.incarnation, self.silence);
+        cx.publish(Suspicion { incarnation: peer.incarnation, name: peer.name.clone(), suspected: true });
     }
 
-    /// Takes a suspicion back, if there is one.
-    fn restore(&mut self, accurate: bool, cx: &mut Context<'_, Detector>) {
+    /// Withdraws the suspicion, if the peer is suspected.
+    fn restore(&mut self, peer: &Peer, accurate: bool, cx: &mut Context<'_, Detector>) {
         let Some(since) = self.suspected.take() else { return };
         self.mistakes += 1;
         self.estimator.mistaken();
         let after = cx.now().since(since);
         if accurate {
-            log::warn!(target: "nodewright::failure_detector", "{} ({}) was suspected and is alive: the assumed synchrony does not hold, raise the timeout", self.name, self.life);
+            log::warn!(target: "nodewright::failure_detector", "{} ({}) was suspected and is alive: the assumed synchrony does not hold, raise the timeout", peer.name, peer.incarnation);
         }
-        log::info!(target: "nodewright::failure_detector", "restores {} ({}) after {after:?}, mistake {}", self.name, self.life, self.mistakes);
-        cx.publish(Suspicion { life: self.life, name: self.name.clone(), suspected: false });
+        log::info!(target: "nodewright::failure_detector", "{} ({}) is alive after {after:?} of suspicion; false suspicions: {}", peer.name, peer.incarnation, self.mistakes);
+        cx.publish(Suspicion { incarnation: peer.incarnation, name: peer.name.clone(), suspected: false });
     }
 
     fn describe(&self) -> String {
@@ -216,33 +212,33 @@ impl Watched {
 }
 
 impl NetComponent for Detector {
+    const NAME: &'static str = "failure_detector";
     type Message = Heartbeat;
-    type Signal = std::convert::Infallible;
-    type Timer = Tick;
-    type Job = Infallible;
-    type Done = Infallible;
+    type Signal = HeartbeatTimer;
 
     fn manifest(&self) -> Manifest {
         use super::Algorithm;
         let mut manifest = Manifest {
             provides: vec!["failure_detector"],
-            role: Role::Protocol,
+            restart_policy: RestartPolicy::RestartNode,
             guarantee: match self.config.algorithm {
                 Algorithm::FixedTimeout { .. } if self.config.accurate() => {
                     "perfect (complete and accurate), because synchrony is assumed: no correct node or link is slower than the timeout"
                 }
                 Algorithm::FixedTimeout { .. } => {
-                    "complete: who crashed is in the end suspected; accurate only while no node or link is slower than the timeout"
+                    "complete: a crashed peer is eventually suspected; \
+                     accurate only while no node or link is slower than the timeout"
                 }
                 Algorithm::GrowingTimeout { .. } => {
                     "eventually perfect under partial synchrony: complete, and every mistake makes the next one rarer"
                 }
                 Algorithm::PhiAccrual { .. } => {
-                    "complete; eventually accurate where delays become stable; a suspicion is taken back when the peer is heard of"
+                    "complete; eventually accurate where delays become stable; \
+                     a suspicion is withdrawn when the peer sends data"
                 }
             },
             memory_ceiling: Some(|peers| peers as u64 * 4096),
-            ..Manifest::new("failure_detector")
+            ..Manifest::new(Self::NAME)
         };
         if self.config.accurate() {
             manifest.provides.push("failure_detector.accurate");
@@ -253,15 +249,15 @@ impl NetComponent for Detector {
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         self.notice_pause(cx);
         match input {
-            Input::Started(boot) => {
-                self.me = Some(boot.me.node);
-                self.voters = boot.voters - usize::from(boot.voter);
+            Input::Started(start_info) => {
+                self.me = Some(start_info.me.node);
+                self.voters = start_info.voters - usize::from(start_info.voter);
                 self.tick(cx);
             }
             Input::Message { from, .. } => self.heartbeat(from, cx),
-            Input::Timer(Tick) => self.tick(cx),
-            Input::Peer(PeerChange::Joined { life, role, name }) => self.joined(*life, *role, name, cx),
-            Input::Peer(PeerChange::Ended { life, .. }) => self.ended(*life),
+            Input::Signal(HeartbeatTimer) => self.tick(cx),
+            Input::Peer(PeerChange::Known { incarnation, role, name }) => self.joined(*incarnation, *role, name, cx),
+            Input::Peer(PeerChange::Ended { incarnation, .. }) => self.ended(*incarnation),
             _ => {}
         }
         Ok(())
@@ -269,8 +265,9 @@ impl NetComponent for Detector {
 
     fn inspect(&self, into: &mut Inspection) {
         into.row("heartbeat every", format!("{:?}", self.config.period));
-        for watched in self.watched.values() {
-            into.row(format!("{} {}", watched.name, watched.life), watched.describe());
+        for peer in into.members().iter() {
+            let Some(watched) = self.watched.get(&peer.incarnation) else { continue };
+            into.row(format!("{} {}", peer.name, peer.incarnation), watched.describe());
         }
         let unseen = self.voters.saturating_sub(self.voters_seen.len());
         if unseen > 0 {
@@ -281,8 +278,8 @@ impl NetComponent for Detector {
         }
     }
 
-    fn explain(&self, message: MessageId) -> Option<String> {
-        let origin = self.watched.get(&message.origin.node).filter(|watched| watched.life == message.origin)?;
-        origin.suspected.is_some().then(|| format!("its origin {} is {}", origin.name, origin.describe()))
+    fn explain(&self, message: MessageId, members: &Members) -> Option<String> {
+        let (peer, origin) = (members.current(message.origin)?, self.watched.get(&message.origin)?);
+        origin.suspected.is_some().then(|| format!("its origin {} is {}", peer.name, origin.describe()))
     }
 }

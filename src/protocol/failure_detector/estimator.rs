@@ -1,19 +1,18 @@
-//! What the detectors have in common: from silence to suspicion, about one life.
+//! The common interface of the detection algorithms.
 
 use crate::time::Time;
 use std::time::Duration;
 
-/// Judges the silence of one life. Pure: time is handed in.
-pub(super) trait Estimator: Send {
+/// Decides whether to suspect one incarnation. Reads no clock: the caller passes the time.
+pub(super) trait SilenceEstimator: Send {
     /// A heartbeat arrived.
     fn heartbeat(&mut self, at: Time);
-    /// What follows is not comparable with what was: after a pause of this
-    /// node, or of the peer, the interval across it says nothing.
+    /// Discards the current interval, because it includes a pause of this node or of the peer.
     fn interrupted(&mut self);
-    /// The life was suspected, and was heard of again.
+    /// Records a false suspicion: data arrived from the suspected peer.
     fn mistaken(&mut self);
     /// Whether a silence of this length is suspicious.
     fn suspects(&self, silence: Duration) -> bool;
-    /// The judgement in a few words, for people.
+    /// Returns a short description of the estimate, for logs and inspection.
     fn explain(&self, silence: Duration) -> String;
 }

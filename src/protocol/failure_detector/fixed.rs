@@ -1,12 +1,12 @@
-//! Fixed timeout: who is silent for longer has crashed.
+//! Fixed timeout: a peer that is silent for longer than the timeout is suspected.
 //!
 //! The *perfect* detector P (strong completeness, strong accuracy) if, and
 //! only if, no correct node or link is ever slower than the timeout: the
-//! synchronous model. Elsewhere it is complete but errs as often as the
-//! network does. Cachin, Guerraoui, Rodrigues, *Introduction to Reliable and
+//! synchronous model. Otherwise it is still complete, but every longer delay causes a
+//! false suspicion. Cachin, Guerraoui, Rodrigues, *Introduction to Reliable and
 //! Secure Distributed Programming*, 2.6.2, algorithm 2.5.
 
-use super::estimator::Estimator;
+use super::estimator::SilenceEstimator;
 use crate::time::Time;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ impl Fixed {
     }
 }
 
-impl Estimator for Fixed {
+impl SilenceEstimator for Fixed {
     fn heartbeat(&mut self, _at: Time) {}
 
     fn interrupted(&mut self) {}

@@ -1,4 +1,4 @@
-//! Growing timeout: every mistake about a peer makes it more patient with it.
+//! Growing timeout: every false suspicion of a peer increases that peer's timeout.
 //!
 //! The *eventually perfect* detector <>P in a partially synchronous system: a
 //! delay bound exists but is unknown, so after finitely many mistakes the
@@ -6,23 +6,23 @@
 //! Toueg, *Unreliable Failure Detectors for Reliable Distributed Systems*, JACM
 //! 43(2), 1996, section 10.
 
-use super::estimator::Estimator;
+use super::estimator::SilenceEstimator;
 use crate::time::Time;
 use std::time::Duration;
 
 #[derive(Debug)]
-pub(super) struct Growing {
+pub(super) struct GrowingTimeout {
     timeout: Duration,
     step: Duration,
 }
 
-impl Growing {
+impl GrowingTimeout {
     pub(super) fn new(initial: Duration, step: Duration) -> Self {
-        Growing { timeout: initial, step }
+        GrowingTimeout { timeout: initial, step }
     }
 }
 
-impl Estimator for Growing {
+impl SilenceEstimator for GrowingTimeout {
     fn heartbeat(&mut self, _at: Time) {}
 
     fn interrupted(&mut self) {}
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn every_mistake_adds_a_step() {
-        let mut growing = Growing::new(Duration::from_secs(1), Duration::from_millis(500));
+        let mut growing = GrowingTimeout::new(Duration::from_secs(1), Duration::from_millis(500));
         assert!(growing.suspects(Duration::from_millis(1400)));
         growing.mistaken();
         assert!(!growing.suspects(Duration::from_millis(1400)));

@@ -1,17 +1,17 @@
 //! Phi accrual: how improbable is this silence, given the intervals seen?
 //!
 //! `phi(t) = -log10(P(a heartbeat comes later than t))`, with the intervals
-//! taken as normally distributed. A scale instead of a yes or no; suspicion is
-//! a threshold on it. Adapts to each peer's own rhythm and is eventually
+//! taken as normally distributed. Phi is a continuous level, and a peer is suspected when it
+//! reaches a threshold. The detector adapts to each peer's intervals and is eventually
 //! perfect where delays are eventually stable. Hayashibara, Defago, Yared,
 //! Katayama, *The phi Accrual Failure Detector*, SRDS 2004.
 //!
-//! Two additions from practice: a floor under the deviation, and a pause that
+//! Two additions from practice: a minimum deviation, and a pause that
 //! is always acceptable. The normal distribution's tail is taken from a
 //! logistic curve (absolute error of the distribution below 2e-4), which stays
 //! finite and rises without end where the exact tail underflows.
 
-use super::estimator::Estimator;
+use super::estimator::SilenceEstimator;
 use crate::time::Time;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl Phi {
         Phi {
             threshold,
             window: window.max(1),
-            // The first guess is a quarter of a period wide at the least.
+            // The deviation is at least a quarter of the period.
             deviation_min: deviation_min.as_secs_f64().max(period.as_secs_f64() / 4.0),
             acceptable_pause: acceptable_pause.as_secs_f64(),
             intervals: VecDeque::from([period.as_secs_f64()]),
@@ -65,7 +65,7 @@ impl Phi {
     }
 }
 
-impl Estimator for Phi {
+impl SilenceEstimator for Phi {
     fn heartbeat(&mut self, at: Time) {
         if let Some(last) = self.last.replace(at) {
             if self.intervals.len() == self.window {
@@ -80,8 +80,8 @@ impl Estimator for Phi {
     }
 
     fn mistaken(&mut self) {
-        // The long silence is over, and is no sample: one cut cable would make
-        // this detector blind for a whole window.
+        // Do not use the long silence as a sample: a single network outage would make the detector
+        // insensitive for a whole window.
         self.last = None;
     }
 

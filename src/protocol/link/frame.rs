@@ -15,29 +15,28 @@ use crate::id::Kind;
 /// allocated for it.
 pub const BLOCK_BYTES_MAX: usize = 16 << 20;
 
-/// What a frame is.
+/// The type of a frame.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
 #[repr(u8)]
-pub enum What {
-    /// Carries a block; on sequenced lanes numbered.
+pub enum FrameKind {
+    /// Carries a block, which is numbered on sequenced lanes.
     Block = 0,
     /// Carries only an acknowledgement.
     Ack = 1,
-    /// The peer leaves: no block follows, its life is over.
+    /// The peer leaves and its incarnation ends. No block follows.
     Leave = 2,
 }
 
 /// A frame's fixed part.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
 pub struct FrameHeader {
-    /// What the frame is.
-    pub what: What,
+    /// The type of the frame.
+    pub what: FrameKind,
     /// The lane.
     pub lane: Lane,
     /// The block's number on its lane, from 1; 0 where it has none.
     pub seq: u64,
-    /// The greatest number such that it and all before it were received on
-    /// this lane from the other side.
+    /// Cumulative acknowledgement: the sender has received all blocks up to this number on this lane.
     pub ack: u64,
     /// The component that the block is for.
     pub component: Kind,
@@ -45,7 +44,7 @@ pub struct FrameHeader {
     pub block_bytes: u32,
 }
 
-/// Why bytes are no frame.
+/// The reason why a frame header is invalid.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash, thiserror::Error)]
 pub enum Malformed {
     /// The first byte names no kind of frame.
@@ -70,12 +69,12 @@ impl FrameHeader {
 
     /// The header that only acknowledges.
     pub fn ack(lane: Lane, ack: u64) -> Self {
-        FrameHeader { what: What::Ack, lane, seq: 0, ack, component: Kind(0), block_bytes: 0 }
+        FrameHeader { what: FrameKind::Ack, lane, seq: 0, ack, component: Kind(0), block_bytes: 0 }
     }
 
-    /// The header that says goodbye.
+    /// Returns the header of a `Leave` frame.
     pub fn leave() -> Self {
-        FrameHeader { what: What::Leave, lane: Lane::Control, seq: 0, ack: 0, component: Kind(0), block_bytes: 0 }
+        FrameHeader { what: FrameKind::Leave, lane: Lane::Control, seq: 0, ack: 0, component: Kind(0), block_bytes: 0 }
     }
 
     /// The header's bytes.
@@ -93,7 +92,7 @@ impl FrameHeader {
     /// Reads a header; blocks longer than `bytes_max` are refused here.
     ///
     /// # Errors
-    /// Says what is wrong with it.
+    /// [`Malformed`] if the frame type, the lane or the length is invalid.
     pub fn decode(bytes: &[u8; Self::BYTES], bytes_max: usize) -> Result<Self, Malformed> {
         let long = |at: usize| {
             let mut field = [0; 8];
@@ -106,17 +105,17 @@ impl FrameHeader {
             u32::from_le_bytes(field)
         };
         let what = match bytes[0] {
-            0 => What::Block,
-            1 => What::Ack,
-            2 => What::Leave,
+            0 => FrameKind::Block,
+            1 => FrameKind::Ack,
+            2 => FrameKind::Leave,
             other => return Err(Malformed::What(other)),
         };
         let lane = Lane::from_u8(bytes[1]).ok_or(Malformed::Lane(bytes[1]))?;
         let block_bytes = short(22);
-        if block_bytes as usize > bytes_max || (what != What::Block && block_bytes != 0) {
+        if block_bytes as usize > bytes_max || (what != FrameKind::Block && block_bytes != 0) {
             return Err(Malformed::TooLong {
                 bytes: block_bytes,
-                max: if what == What::Block { bytes_max } else { 0 },
+                max: if what == FrameKind::Block { bytes_max } else { 0 },
             });
         }
         Ok(FrameHeader { what, lane, seq: long(2), ack: long(10), component: Kind(short(18)), block_bytes })
@@ -135,7 +134,7 @@ mod tests {
             block_bytes in 0u32..=1000, lane in 0u8..4,
         ) {
             let lane = Lane::from_u8(lane).expect("in range");
-            let header = FrameHeader { what: What::Block, lane, seq, ack, component: Kind(component), block_bytes };
+            let header = FrameHeader { what: FrameKind::Block, lane, seq, ack, component: Kind(component), block_bytes };
             prop_assert_eq!(FrameHeader::decode(&header.encode(), 1000), Ok(header));
         }
 
@@ -149,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_length_of_4_gib_is_refused() {
-        let header = FrameHeader { what: What::Block, block_bytes: u32::MAX, ..FrameHeader::leave() };
+        let header = FrameHeader { what: FrameKind::Block, block_bytes: u32::MAX, ..FrameHeader::leave() };
         let refused = FrameHeader::decode(&header.encode(), BLOCK_BYTES_MAX);
         assert_eq!(refused, Err(Malformed::TooLong { bytes: u32::MAX, max: BLOCK_BYTES_MAX }));
     }

@@ -1,16 +1,16 @@
-//! One side of a link: what the module's head tells, lane by lane.
+//! One side of a link. Implements the protocol of the parent module for all lanes.
 
-use super::frame::{BLOCK_BYTES_MAX, FrameHeader, What};
-use super::incoming::{Accept, Incoming};
-use super::outgoing::Outgoing;
-use super::{Config, Counters, Mutant, Opened};
-use crate::component::{Lane, Uncompared};
-use crate::id::{Kind, Life};
+use super::frame::{BLOCK_BYTES_MAX, FrameHeader, FrameKind};
+use super::incoming::{FrameVerdict, ReceiveLane};
+use super::outgoing::SendLane;
+use super::{Config, LinkCounters, SessionKind};
+use crate::component::{Lane, NotCompared};
+use crate::id::{Incarnation, Kind};
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::VecDeque;
 
-/// Probes that wait for a writer; a new one pushes the oldest out.
+/// Maximum number of queued probes. On overflow the oldest is dropped.
 const PROBES_MAX: usize = 64;
 /// Bytes that a lane may write before the next less urgent one has its turn:
 /// control, data, bulk.
@@ -22,23 +22,24 @@ pub(super) const SEQUENCED: [Lane; 3] = [Lane::Control, Lane::Data, Lane::Bulk];
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Link {
     config: Config,
-    peer: Option<Life>,
+    peer: Option<Incarnation>,
     epoch: Option<u64>,
-    /// The known life was ended: pushes are dropped until a later one appears.
+    /// Whether the peer's incarnation was ended. Pushed blocks are then dropped until a newer incarnation connects.
     ended: bool,
-    outgoing: [Outgoing; 3],
-    incoming: [Incoming; 3],
-    /// Not compared: says which lane writes first, never what is written.
-    turns: Uncompared<[usize; 3]>,
+    outgoing: [SendLane; 3],
+    incoming: [ReceiveLane; 3],
+    /// Not compared, because it only affects the order in which the lanes write.
+    turns: NotCompared<[usize; 3]>,
     probes: VecDeque<(Kind, Bytes)>,
-    /// Not compared: for people.
-    counters: Uncompared<Counters>,
+    /// Not compared, because the counters are only for monitoring.
+    counters: NotCompared<LinkCounters>,
     /// Looked at only where something is not as it usually is.
-    mutant: Option<Mutant>,
+    #[cfg(feature = "lab")]
+    mutant: Option<super::Mutant>,
 }
 
 impl Link {
-    /// A link to a peer that was never met.
+    /// Creates a link to a peer that has not connected yet.
     pub fn new(config: Config) -> Self {
         Link {
             config,
@@ -46,37 +47,38 @@ impl Link {
             epoch: None,
             ended: false,
             outgoing: Default::default(),
-            incoming: std::array::from_fn(|_| Incoming::new()),
-            turns: Uncompared(TURN_BYTES),
+            incoming: std::array::from_fn(|_| ReceiveLane::new()),
+            turns: NotCompared(TURN_BYTES),
             probes: VecDeque::new(),
-            counters: Uncompared::default(),
+            counters: NotCompared::default(),
+            #[cfg(feature = "lab")]
             mutant: None,
         }
     }
 
     /// The same with a planted bug.
-    #[doc(hidden)]
-    pub fn mutant(config: Config, mutant: Mutant) -> Self {
+    #[cfg(feature = "lab")]
+    pub fn mutant(config: Config, mutant: super::Mutant) -> Self {
         Link { mutant: Some(mutant), ..Link::new(config) }
     }
 
-    /// The peer's life that the link is to, once one was met.
-    pub fn peer(&self) -> Option<Life> {
+    /// Returns the peer's incarnation; `None` before the first session.
+    pub fn peer(&self) -> Option<Incarnation> {
         self.peer
     }
 
-    /// Whether that life was ended.
+    /// Returns whether the peer's incarnation was ended.
     pub fn ended(&self) -> bool {
         self.ended
     }
 
-    /// The session, while there is one.
+    /// Returns the number of the current session, if any.
     pub fn epoch(&self) -> Option<u64> {
         self.epoch
     }
 
-    /// What it has seen.
-    pub fn counters(&self) -> Counters {
+    /// Returns the link's counters.
+    pub fn counters(&self) -> LinkCounters {
         *self.counters
     }
 
@@ -90,23 +92,23 @@ impl Link {
 
     /// Bytes that wait to be written in this session, on all lanes.
     pub fn unsent_bytes(&self) -> usize {
-        self.outgoing.iter().map(Outgoing::unsent_bytes).sum::<usize>() + self.queued_bytes(Lane::Probe)
+        self.outgoing.iter().map(SendLane::unsent_bytes).sum::<usize>() + self.queued_bytes(Lane::Probe)
     }
 
-    /// A session with the life `peer` began; it replaces an earlier one.
+    /// Starts a session with `peer`, replacing any earlier session.
     /// Epochs are this side's own numbers for sessions and must rise.
-    pub fn session(&mut self, now: Time, peer: Life, epoch: u64) -> Opened {
+    pub fn session(&mut self, now: Time, peer: Incarnation, epoch: u64) -> SessionKind {
         let opened = match self.peer {
-            None => Opened::First,
-            Some(old) if old == peer && !self.ended => Opened::Resumed,
-            Some(old) if old.node == peer.node && self.ended && old.incarnation < peer.incarnation => Opened::First,
-            Some(old) if old == peer => return Opened::Outlived { by: old },
-            Some(old) if old.node == peer.node && old.incarnation > peer.incarnation => {
-                return Opened::Outlived { by: old };
+            None => SessionKind::First,
+            Some(old) if old == peer && !self.ended => SessionKind::Resumed,
+            Some(old) if old.node == peer.node && self.ended && old.number < peer.number => SessionKind::First,
+            Some(old) if old == peer => return SessionKind::Superseded { by: old },
+            Some(old) if old.node == peer.node && old.number > peer.number => {
+                return SessionKind::Superseded { by: old };
             }
-            Some(old) => Opened::NewLife { old },
+            Some(old) => SessionKind::NodeRestarted { old },
         };
-        if matches!(opened, Opened::NewLife { .. }) && self.mutant != Some(Mutant::IncarnationForgotten) {
+        if matches!(opened, SessionKind::NodeRestarted { .. }) && !planted!(self.mutant, IncarnationForgotten) {
             self.forget();
         }
         self.ended = false;
@@ -122,7 +124,7 @@ impl Link {
         opened
     }
 
-    /// The session is over, if it still is the current one.
+    /// Ends the session `epoch`, unless a newer session has replaced it.
     pub fn closed(&mut self, epoch: u64) {
         if self.epoch == Some(epoch) {
             self.epoch = None;
@@ -133,9 +135,8 @@ impl Link {
         }
     }
 
-    /// The peer's known life is over by decision: its queue is dropped, so is
-    /// whatever is pushed from now on, until a later life appears (which is
-    /// then a [`Opened::First`]). Nothing happens if no life was met.
+    /// Ends the peer's incarnation. Drops the queued blocks and all further pushes, until a newer incarnation
+    /// starts a session of kind [`SessionKind::First`]. Has no effect before the first session.
     pub fn end(&mut self) {
         if self.peer.is_some() {
             self.ended = true;
@@ -190,7 +191,8 @@ impl Link {
             && let Some((component, block)) = self.probes.pop_front()
         {
             let block_bytes = block.len() as u32;
-            let header = FrameHeader { what: What::Block, lane: Lane::Probe, seq: 0, ack: 0, component, block_bytes };
+            let header =
+                FrameHeader { what: FrameKind::Block, lane: Lane::Probe, seq: 0, ack: 0, component, block_bytes };
             written += emit(header, &block);
         }
         while written < budget_bytes
@@ -203,7 +205,7 @@ impl Link {
             self.turns[at] = self.turns[at].saturating_sub(block.len() + FrameHeader::BYTES);
             let ack = self.incoming[at].acknowledge();
             let block_bytes = block.len() as u32;
-            let header = FrameHeader { what: What::Block, lane: SEQUENCED[at], seq, ack, component, block_bytes };
+            let header = FrameHeader { what: FrameKind::Block, lane: SEQUENCED[at], seq, ack, component, block_bytes };
             written += emit(header, &block);
         }
         for (at, lane) in self.incoming.iter_mut().enumerate() {
@@ -214,42 +216,46 @@ impl Link {
         written
     }
 
-    /// Takes a frame of session `epoch`. Bytes that it acknowledges are added
-    /// to `credits`, summed per component. Frames that say goodbye are the
-    /// driver's.
-    pub fn receive(&mut self, epoch: u64, header: &FrameHeader, now: Time, credits: &mut Vec<(Kind, u64)>) -> Accept {
-        if self.epoch != Some(epoch) && !(self.mutant == Some(Mutant::EarlierLifeHeard) && self.epoch.is_some()) {
+    /// Processes a frame of session `epoch`. Adds the acknowledged bytes to `credits`, per component.
+    /// The driver must handle `Leave` frames itself.
+    pub fn receive(
+        &mut self,
+        epoch: u64,
+        header: &FrameHeader,
+        now: Time,
+        credits: &mut Vec<(Kind, u64)>,
+    ) -> FrameVerdict {
+        if self.epoch != Some(epoch) && !(planted!(self.mutant, EarlierIncarnationHeard) && self.epoch.is_some()) {
             self.counters.stale += 1;
-            return Accept::Stale;
+            return FrameVerdict::Stale;
         }
         let Some(at) = sequenced(header.lane) else {
-            return if header.what == What::Block { Accept::Deliver } else { Accept::NoBlock };
+            return if header.what == FrameKind::Block { FrameVerdict::Deliver } else { FrameVerdict::NoBlock };
         };
         if !self.outgoing[at].acknowledged(header.ack, now, self.config.resend_after, credits) {
             self.counters.impossible_acks += 1;
         }
-        if header.what != What::Block {
-            return Accept::NoBlock;
+        if header.what != FrameKind::Block {
+            return FrameVerdict::NoBlock;
         }
         let ack_bytes = self.config.window_bytes / 8;
         let accept =
             self.incoming[at].take(header.seq, header.block_bytes as usize, now, self.config.ack_after, ack_bytes);
         match accept {
-            Accept::Duplicate if self.mutant == Some(Mutant::DedupeDropped) => return Accept::Deliver,
-            Accept::Early if self.mutant == Some(Mutant::EarlyTaken) => return Accept::Deliver,
-            Accept::Duplicate => self.counters.duplicates += 1,
-            Accept::Early => self.counters.early += 1,
-            Accept::Deliver | Accept::NoBlock | Accept::Stale => {}
+            FrameVerdict::Duplicate if planted!(self.mutant, DedupeDropped) => return FrameVerdict::Deliver,
+            FrameVerdict::Early if planted!(self.mutant, EarlyTaken) => return FrameVerdict::Deliver,
+            FrameVerdict::Duplicate => self.counters.duplicates += 1,
+            FrameVerdict::Early => self.counters.early += 1,
+            FrameVerdict::Deliver | FrameVerdict::NoBlock | FrameVerdict::Stale => {}
         }
         accept
     }
 
-    /// When [`Link::tick`] and [`Link::transmit`] have something to do that
-    /// nothing else announces: an acknowledgement or a resend that comes due.
+    /// Returns when the next acknowledgement or resend is due. Call [`Link::tick`] and [`Link::transmit`] then.
     pub fn deadline(&self) -> Option<Time> {
         self.epoch?;
-        let acks = self.incoming.iter().filter_map(Incoming::ack_due);
-        acks.chain(self.outgoing.iter().filter_map(Outgoing::resend_at)).min()
+        let acks = self.incoming.iter().filter_map(ReceiveLane::ack_due);
+        acks.chain(self.outgoing.iter().filter_map(SendLane::resend_at)).min()
     }
 
     /// Lets time pass: lanes that were not acknowledged in time go back to
@@ -264,10 +270,10 @@ impl Link {
         self.ready(now)
     }
 
-    /// Both directions begin again at 1.
+    /// Drops the queues and restarts the numbering at 1 in both directions.
     fn forget(&mut self) {
         self.outgoing = Default::default();
-        self.incoming = std::array::from_fn(|_| Incoming::new());
+        self.incoming = std::array::from_fn(|_| ReceiveLane::new());
     }
 
     /// The most urgent lane that may write and has not used up its turn.
@@ -281,7 +287,7 @@ impl Link {
     }
 }
 
-/// The place of a lane among those that are sequenced.
+/// Returns the index of a lane in `SEQUENCED`.
 fn sequenced(lane: Lane) -> Option<usize> {
     (lane as usize).checked_sub(1)
 }

@@ -1,48 +1,53 @@
-//! The receiving half of one lane: the next number, and what is owed to the
-//! sender.
+//! The receiving half of one lane: the next expected number and the pending acknowledgement.
 
 use crate::time::Time;
 use std::time::Duration;
 
-/// What became of a received frame.
+/// The result of receiving a frame.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
-pub enum Accept {
-    /// The block is the next one: hand it to its component.
+pub enum FrameVerdict {
+    /// The block is next in sequence and must be delivered to its component.
     Deliver,
     /// Received before.
     Duplicate,
-    /// It carried no block, only an acknowledgement.
+    /// The frame carried only an acknowledgement.
     NoBlock,
-    /// Blocks before it are missing; it will be sent again.
+    /// Earlier blocks are missing. The block is dropped and will be sent again.
     Early,
-    /// It is from a session that is over.
+    /// The frame belongs to a session that has ended.
     Stale,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Incoming {
+pub(super) struct ReceiveLane {
     /// The number up to which everything was received.
     received: u64,
     unacked_bytes: usize,
     ack_due: Option<Time>,
 }
 
-impl Incoming {
+impl ReceiveLane {
     pub(super) fn new() -> Self {
-        Incoming { received: 0, unacked_bytes: 0, ack_due: None }
+        ReceiveLane { received: 0, unacked_bytes: 0, ack_due: None }
     }
 
     pub(super) fn ack_due(&self) -> Option<Time> {
         self.ack_due
     }
 
-    /// Takes the block numbered `seq`. An acknowledgement is owed after
-    /// `ack_after`, or at once when `ack_bytes` have come together or when the
-    /// sender shows that it missed the last one.
-    pub(super) fn take(&mut self, seq: u64, bytes: usize, now: Time, ack_after: Duration, ack_bytes: usize) -> Accept {
+    /// Receives the block numbered `seq` and schedules an acknowledgement after `ack_after`. The acknowledgement
+    /// is due immediately if `ack_bytes` have accumulated or the block is out of sequence.
+    pub(super) fn take(
+        &mut self,
+        seq: u64,
+        bytes: usize,
+        now: Time,
+        ack_after: Duration,
+        ack_bytes: usize,
+    ) -> FrameVerdict {
         if seq != self.received + 1 {
             self.ack_due = Some(now);
-            return if seq <= self.received { Accept::Duplicate } else { Accept::Early };
+            return if seq <= self.received { FrameVerdict::Duplicate } else { FrameVerdict::Early };
         }
         self.received = seq;
         self.unacked_bytes += bytes;
@@ -51,17 +56,17 @@ impl Incoming {
         } else if self.ack_due.is_none() {
             self.ack_due = Some(now + ack_after);
         }
-        Accept::Deliver
+        FrameVerdict::Deliver
     }
 
-    /// The acknowledgement, which now is on its way.
+    /// Returns the number to acknowledge and marks the acknowledgement as sent.
     pub(super) fn acknowledge(&mut self) -> u64 {
         self.unacked_bytes = 0;
         self.ack_due = None;
         self.received
     }
 
-    /// A session began: what was acknowledged may not have arrived.
+    /// Repeats the acknowledgement in a new session, because the last one may have been lost.
     pub(super) fn reopened(&mut self, now: Time) {
         self.ack_due = (self.received > 0).then_some(now);
     }

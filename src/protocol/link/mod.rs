@@ -1,25 +1,22 @@
-//! Perfect point-to-point links between two lives, over connections that come
-//! and go.
+//! Perfect point-to-point links between two incarnations, over connections that may break.
 //!
-//! **Idea.** Each lane numbers its blocks from 1 for every pair of lives. The
-//! sender keeps a block until the receiver has acknowledged it, and writes all
-//! unacknowledged blocks again in order after a reconnect and when nothing was
-//! acknowledged for a while (go-back-N). The receiver takes only the next
-//! number, so a repeated block is dropped and an early one waits for its turn.
+//! **Idea.** Each lane numbers its blocks from 1 for every pair of incarnations. The sender keeps a block until
+//! the receiver has acknowledged it. After a reconnect or a timeout, the sender repeats all unacknowledged blocks
+//! in order (go-back-N). The receiver accepts only the next number, and drops duplicate and early blocks.
 //!
-//! **Guarantee** (perfect links; Cachin, Guerraoui, Rodrigues, *Introduction
-//! to Reliable and Secure Distributed Programming*, section 2.4), on the lanes
-//! control, data and bulk, between two lives while both are correct:
-//! *reliable delivery* (what is pushed is delivered once sessions last long
-//! enough), *no duplication*, *no creation*, and first-in first-out order
-//! within a lane. It holds whatever a session loses, repeats or reorders.
-//! Between lanes there is no order. The lane probe promises nothing: not
-//! numbered, not repeated, dropped while there is no session.
+//! **Guarantee.** The control, data and bulk lanes are perfect links (Cachin, Guerraoui, Rodrigues, *Introduction
+//! to Reliable and Secure Distributed Programming*, section 2.4). While both incarnations are correct, they provide:
 //!
-//! A **new life** of the peer is the crash of the old one: what was queued for
-//! the old life is dropped, never handed to the new one, and numbers start
-//! again. What was pushed before the first contact goes to the first life that
-//! appears.
+//! - *Reliable delivery*: every pushed block is delivered once sessions last long enough.
+//! - *No duplication* and *no creation* of blocks.
+//! - First-in first-out order within a lane, but not between lanes.
+//!
+//! This holds even if a session loses, repeats or reorders frames. The probe lane is best effort: probes are
+//! unnumbered, sent only once, and dropped while there is no session.
+//!
+//! A **new incarnation** of the peer means that the old one has crashed. Blocks queued for the old incarnation are
+//! dropped, and the numbering restarts. Blocks pushed before the first contact go to the first incarnation that
+//! connects.
 //!
 //! ```text
 //!   component           link of a to b                     link of b to a        component
@@ -30,15 +27,13 @@
 //!     credit      <- queue drops all up to ack
 //! ```
 //!
-//! State, for each lane: the queue, how much of it is in flight, the number
-//! received up to, whether an acknowledgement is owed. No thread, no socket,
-//! no clock: the threads ([`crate::transport`]) and the simulator
+//! Each lane stores its queue, the amount in flight, the last received number and any pending acknowledgement.
+//! The link uses no threads, sockets or clocks, so the transport ([`crate::transport`]) and the simulator
 //! ([`crate::sim`]) drive the same link.
 //!
-//! **Bound.** [`Link::push`] never blocks and never refuses, because a
-//! component must never wait for a peer. What bounds the queue is what
-//! components keep: a delivery keeps a bounded number of unstable bytes and
-//! learns by credit what was acknowledged. [`Link::queued_bytes`] shows it.
+//! **Bound.** [`Link::push`] always returns immediately, because a component must not wait for a peer. The
+//! components must bound the queue. For example, a delivery component limits its unstable bytes and receives
+//! credit for acknowledged bytes. [`Link::queued_bytes`] returns the queue size.
 
 mod frame;
 mod half;
@@ -47,25 +42,23 @@ mod outgoing;
 #[cfg(test)]
 mod property;
 
-pub use frame::{BLOCK_BYTES_MAX, FrameHeader, Malformed, What};
+pub use frame::{BLOCK_BYTES_MAX, FrameHeader, FrameKind, Malformed};
 pub use half::Link;
-pub use incoming::Accept;
+pub use incoming::FrameVerdict;
 
-use crate::id::Life;
+use crate::id::Incarnation;
 use std::time::Duration;
 
 /// A link's settings.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Config {
-    /// Most bytes in flight on each lane. Below about 1 MiB a fast link waits
+    /// Maximum bytes in flight on each lane. Below about 1 MiB a fast link waits
     /// for acknowledgements; above 4 MiB only memory grows.
     pub window_bytes: usize,
-    /// Blocks are written again when nothing was acknowledged for this long,
-    /// then after twice that, up to sixteen times. Must be well above a round
-    /// trip.
+    /// Time without an acknowledgement after which blocks are sent again. Doubles with each resend, up to 16 times
+    /// this value. Must be well above the round-trip time.
     pub resend_after: Duration,
-    /// How long an acknowledgement may wait for a block that carries it. Less
-    /// than `resend_after` by far.
+    /// How long an acknowledgement may wait for a block that carries it. Must be far below `resend_after`.
     pub ack_after: Duration,
 }
 
@@ -75,50 +68,49 @@ impl Default for Config {
     }
 }
 
-/// What a new session is to the link.
+/// How a new session relates to the link's previous sessions.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
-pub enum Opened {
-    /// The first life of this peer: it gets what was queued so far.
+pub enum SessionKind {
+    /// The peer's first incarnation, which receives the blocks queued so far.
     First,
-    /// The same life again: all that is unacknowledged is written again.
+    /// The same incarnation reconnected. All unacknowledged blocks are sent again.
     Resumed,
-    /// Another life: what was queued for the old one is gone.
-    NewLife {
-        /// The life that is over.
-        old: Life,
+    /// A new incarnation connected. The blocks queued for the old incarnation are dropped.
+    NodeRestarted {
+        /// The incarnation that has ended.
+        old: Incarnation,
     },
-    /// An earlier life than the one known, or one that was ended: no session
-    /// was opened.
-    Outlived {
-        /// The life that is known.
-        by: Life,
+    /// The incarnation is outdated or was ended, so no session was opened.
+    Superseded {
+        /// The newest known incarnation.
+        by: Incarnation,
     },
 }
 
 /// A planted bug, for the tests that must catch it.
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Hash)]
 pub enum Mutant {
     /// A repeated block is delivered again.
     DedupeDropped,
-    /// A new life goes on with the old one's numbers and queue.
+    /// A new incarnation goes on with the old one's numbers and queue.
     IncarnationForgotten,
     /// A block is delivered before its predecessors.
     EarlyTaken,
-    /// Frames of sessions that are over are taken, also of an earlier life.
-    EarlierLifeHeard,
+    /// Frames of sessions that are over are taken, also of an earlier incarnation.
+    EarlierIncarnationHeard,
 }
 
-/// What a link has seen, for people.
+/// Counters of a link, for monitoring.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Hash)]
-pub struct Counters {
+pub struct LinkCounters {
     /// Blocks written again.
     pub resent: u64,
     /// Blocks received again.
     pub duplicates: u64,
     /// Blocks received before their predecessors.
     pub early: u64,
-    /// Frames of sessions that were over.
+    /// Frames of sessions that had already ended.
     pub stale: u64,
     /// Probes dropped: no session, or too many.
     pub probes_dropped: u64,

@@ -1,8 +1,7 @@
-//! The sending half of one lane: what is not acknowledged is kept, and sent
-//! again in order (go-back-N).
+//! The sending half of one lane. Keeps unacknowledged blocks and resends them in order (go-back-N).
 
 use crate::id::Kind;
-use crate::protocol::backlog::Backlog;
+use crate::protocol::chunked_queue::ChunkedQueue;
 use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
@@ -11,16 +10,16 @@ use std::time::Duration;
 const BACKOFF_DOUBLINGS_MAX: u32 = 4;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Queued {
+struct QueuedBlock {
     component: Kind,
     block: Bytes,
 }
 
-/// Blocks on their way out. `queue[0]` has the number `acked + 1`; the first
+/// Outgoing blocks. `queue[0]` has the number `acked + 1`; the first
 /// `in_flight` of them were written in this session.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Outgoing {
-    queue: Backlog<Queued>,
+pub(super) struct SendLane {
+    queue: ChunkedQueue<QueuedBlock>,
     queued_bytes: usize,
     acked: u64,
     in_flight: usize,
@@ -28,14 +27,14 @@ pub(super) struct Outgoing {
     /// Greatest number ever written; no acknowledgement may exceed it.
     written: u64,
     resend_at: Option<Time>,
-    /// Up to [`BACKOFF_DOUBLINGS_MAX`].
+    /// Resends since the last acknowledgement, at most [`BACKOFF_DOUBLINGS_MAX`].
     silent_resends: u32,
 }
 
-impl Outgoing {
+impl SendLane {
     pub(super) fn push(&mut self, component: Kind, block: Bytes) {
         self.queued_bytes += block.len();
-        self.queue.push_back(Queued { component, block });
+        self.queue.push_back(QueuedBlock { component, block });
     }
 
     pub(super) fn queued_bytes(&self) -> usize {
@@ -50,8 +49,7 @@ impl Outgoing {
         self.resend_at
     }
 
-    /// Whether a block may be written now. One is always let through an empty
-    /// window, however long it is.
+    /// Returns whether the next block fits into the window. An empty window admits a block of any size.
     pub(super) fn sendable(&self, window_bytes: usize) -> bool {
         match self.queue.get(self.in_flight) {
             Some(next) => self.in_flight == 0 || self.in_flight_bytes + next.block.len() <= window_bytes,
@@ -74,8 +72,8 @@ impl Outgoing {
         Some((seq, next.component, next.block.clone(), again))
     }
 
-    /// Takes a cumulative acknowledgement; false if it is for what was never
-    /// written. The bytes that it frees are added up per component.
+    /// Processes a cumulative acknowledgement and adds the freed bytes to `credits`, per component.
+    /// Returns false if it acknowledges a block that was never sent.
     pub(super) fn acknowledged(
         &mut self,
         ack: u64,
@@ -108,7 +106,7 @@ impl Outgoing {
         true
     }
 
-    /// Goes back to the first unacknowledged block, if its time has come.
+    /// Goes back to the first unacknowledged block if the resend timer has expired.
     pub(super) fn tick(&mut self, now: Time) -> bool {
         let due = self.resend_at.is_some_and(|at| at <= now);
         if due {
@@ -118,7 +116,7 @@ impl Outgoing {
         due
     }
 
-    /// Everything unacknowledged is to be written again.
+    /// Schedules all unacknowledged blocks for resending.
     pub(super) fn go_back(&mut self) {
         self.in_flight = 0;
         self.in_flight_bytes = 0;

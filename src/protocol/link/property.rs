@@ -1,5 +1,5 @@
 //! The guarantee as a property: two nodes, a network that loses, repeats and
-//! reorders, sessions that are cut, lives that end. The same property must
+//! reorders, sessions that break, nodes that restart. The same property must
 //! catch the planted bugs.
 
 use super::half::SEQUENCED;
@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 const CONFIG: Config =
     Config { window_bytes: 64, resend_after: Duration::from_millis(100), ack_after: Duration::from_millis(5) };
 
-/// Who, to whom (none before the first contact), on which lane.
-type Flow = (Life, Option<Life>, Lane);
+/// Sender, receiver (`None` before the first contact) and lane.
+type Flow = (Incarnation, Option<Incarnation>, Lane);
 
 struct Flight {
     to: usize,
@@ -26,14 +26,14 @@ struct Flight {
 struct World {
     rng: fastrand::Rng,
     now: Time,
-    lives: [Life; 2],
+    incarnations: [Incarnation; 2],
     links: [Link; 2],
     epoch: u64,
     network: Vec<Flight>,
     pushed: BTreeMap<Flow, Vec<Bytes>>,
     delivered: BTreeMap<Flow, Vec<Bytes>>,
-    pushed_bytes: BTreeMap<(Life, Option<Life>), u64>,
-    credited_bytes: BTreeMap<(Life, Option<Life>), u64>,
+    pushed_bytes: BTreeMap<(Incarnation, Option<Incarnation>), u64>,
+    credited_bytes: BTreeMap<(Incarnation, Option<Incarnation>), u64>,
     next: u64,
     mutant: Option<Mutant>,
 }
@@ -47,7 +47,7 @@ impl World {
         World {
             rng: fastrand::Rng::with_seed(seed),
             now: Time::ZERO,
-            lives: [Life::new(NodeId(1), 1), Life::new(NodeId(2), 1)],
+            incarnations: [Incarnation::new(NodeId(1), 1), Incarnation::new(NodeId(2), 1)],
             links: [link(mutant), link(mutant)],
             epoch: 0,
             network: Vec::new(),
@@ -66,7 +66,7 @@ impl World {
         let mut bytes = self.next.to_le_bytes().to_vec();
         bytes.resize(8 + self.rng.usize(0..40), 0);
         let block = Bytes::from(bytes);
-        let pair = (self.lives[at], self.links[at].peer());
+        let pair = (self.incarnations[at], self.links[at].peer());
         self.pushed.entry((pair.0, pair.1, lane)).or_default().push(block.clone());
         *self.pushed_bytes.entry(pair).or_default() += block.len() as u64;
         self.links[at].push(lane, Kind(7), block);
@@ -77,16 +77,16 @@ impl World {
         if self.links[at].epoch() == Some(self.epoch) {
             return;
         }
-        let peer = self.lives[1 - at];
-        if self.links[at].session(self.now, peer, self.epoch) == Opened::First {
-            // what waited for the first contact now is this life's
+        let peer = self.incarnations[1 - at];
+        if self.links[at].session(self.now, peer, self.epoch) == SessionKind::First {
+            // Blocks pushed before the first contact now belong to this incarnation.
             for lane in SEQUENCED {
-                if let Some(waited) = self.pushed.remove(&(self.lives[at], None, lane)) {
-                    self.pushed.insert((self.lives[at], Some(peer), lane), waited);
+                if let Some(waited) = self.pushed.remove(&(self.incarnations[at], None, lane)) {
+                    self.pushed.insert((self.incarnations[at], Some(peer), lane), waited);
                 }
             }
-            if let Some(waited) = self.pushed_bytes.remove(&(self.lives[at], None)) {
-                self.pushed_bytes.insert((self.lives[at], Some(peer)), waited);
+            if let Some(waited) = self.pushed_bytes.remove(&(self.incarnations[at], None)) {
+                self.pushed_bytes.insert((self.incarnations[at], Some(peer)), waited);
             }
         }
     }
@@ -105,13 +105,13 @@ impl World {
         let from = self.links[at].peer();
         let accept = self.links[at].receive(flight.epoch, &flight.header, self.now, &mut credits);
         for (_, bytes) in credits {
-            *self.credited_bytes.entry((self.lives[at], from)).or_default() += bytes;
+            *self.credited_bytes.entry((self.incarnations[at], from)).or_default() += bytes;
         }
-        if accept != Accept::Deliver {
+        if accept != FrameVerdict::Deliver {
             return Ok(());
         }
         let Some(from) = from else { return Err("delivered without a session".into()) };
-        let flow = (from, Some(self.lives[at]), flight.header.lane);
+        let flow = (from, Some(self.incarnations[at]), flight.header.lane);
         let delivered = self.delivered.entry(flow).or_default();
         let place = delivered.len();
         let pushed = self.pushed.get(&flow).and_then(|pushed| pushed.get(place));
@@ -123,7 +123,7 @@ impl World {
     }
 
     fn restart(&mut self, at: usize) {
-        self.lives[at].incarnation.0 += 1;
+        self.incarnations[at].number.0 += 1;
         self.links[at] = link(self.mutant);
         self.epoch += 1;
     }
@@ -164,7 +164,7 @@ impl World {
         Ok(())
     }
 
-    /// Faults stop; time runs until nothing is owed.
+    /// Stops the faults and advances time until all blocks are acknowledged.
     fn heal(&mut self) -> Result<(), String> {
         self.epoch += 1;
         self.open(0);
@@ -186,7 +186,7 @@ impl World {
             self.links[1].tick(self.now);
         }
         for at in 0..2 {
-            let pair = (self.lives[at], Some(self.lives[1 - at]));
+            let pair = (self.incarnations[at], Some(self.incarnations[1 - at]));
             for lane in SEQUENCED {
                 let flow = (pair.0, pair.1, lane);
                 let count = |all: &BTreeMap<Flow, Vec<Bytes>>| all.get(&flow).map_or(0, Vec::len);
@@ -210,15 +210,15 @@ impl World {
     }
 }
 
-/// The property for one seed: what it found, and what the links saw.
-fn check(seed: u64, mutant: Option<Mutant>) -> Result<Counters, String> {
+/// Checks the property for one seed. Returns the links' counters, or the violation.
+fn check(seed: u64, mutant: Option<Mutant>) -> Result<LinkCounters, String> {
     let mut world = World::new(seed, mutant);
     for _ in 0..400 {
         world.chaos()?;
     }
     world.heal()?;
     let [a, b] = [world.links[0].counters(), world.links[1].counters()];
-    Ok(Counters {
+    Ok(LinkCounters {
         resent: a.resent + b.resent,
         duplicates: a.duplicates + b.duplicates,
         early: a.early + b.early,
@@ -229,8 +229,8 @@ fn check(seed: u64, mutant: Option<Mutant>) -> Result<Counters, String> {
 }
 
 #[test]
-fn a_link_neither_loses_nor_repeats_nor_reorders_between_lives() {
-    let mut seen = Counters::default();
+fn a_link_neither_loses_nor_repeats_nor_reorders_between_incarnations() {
+    let mut seen = LinkCounters::default();
     for seed in 0..3000 {
         let one = check(seed, None).unwrap_or_else(|found| panic!("seed {seed}: {found}"));
         seen.resent += one.resent;
@@ -245,7 +245,9 @@ fn a_link_neither_loses_nor_repeats_nor_reorders_between_lives() {
 
 #[test]
 fn the_property_catches_the_planted_bugs() {
-    for mutant in [Mutant::DedupeDropped, Mutant::IncarnationForgotten, Mutant::EarlyTaken, Mutant::EarlierLifeHeard] {
+    for mutant in
+        [Mutant::DedupeDropped, Mutant::IncarnationForgotten, Mutant::EarlyTaken, Mutant::EarlierIncarnationHeard]
+    {
         let caught = (0..300).filter(|seed| check(*seed, Some(mutant)).is_err()).count();
         assert!(caught > 30, "{mutant:?} was caught by {caught} of 300 seeds");
     }
@@ -253,8 +255,8 @@ fn the_property_catches_the_planted_bugs() {
 
 fn open_pair() -> (Link, Link) {
     let (mut a, mut b) = (Link::new(CONFIG), Link::new(CONFIG));
-    a.session(Time::ZERO, Life::new(NodeId(2), 1), 1);
-    b.session(Time::ZERO, Life::new(NodeId(1), 1), 1);
+    a.session(Time::ZERO, Incarnation::new(NodeId(2), 1), 1);
+    b.session(Time::ZERO, Incarnation::new(NodeId(1), 1), 1);
     (a, b)
 }
 
@@ -272,7 +274,7 @@ fn the_window_bounds_what_is_in_flight_and_lets_one_long_block_through() {
 #[test]
 fn no_lane_is_starved_and_control_comes_first() {
     let mut a = Link::new(Config { window_bytes: 64 << 20, ..CONFIG });
-    a.session(Time::ZERO, Life::new(NodeId(2), 1), 1);
+    a.session(Time::ZERO, Incarnation::new(NodeId(2), 1), 1);
     for _ in 0..200 {
         for lane in [Lane::Bulk, Lane::Data, Lane::Control] {
             a.push(lane, Kind(1), Bytes::from(vec![0; 16 << 10]));
@@ -295,7 +297,7 @@ fn an_acknowledgement_waits_for_a_block_but_not_for_long() {
     let mut sent = Vec::new();
     a.transmit(Time::ZERO, 1 << 16, &mut |header, _| sent.push(*header));
     let mut credits = Vec::new();
-    assert_eq!(b.receive(1, &sent[0], Time::ZERO, &mut credits), Accept::Deliver);
+    assert_eq!(b.receive(1, &sent[0], Time::ZERO, &mut credits), FrameVerdict::Deliver);
     assert!(!b.ready(Time::ZERO));
     let due = b.deadline().expect("an acknowledgement is owed");
     assert_eq!(due, Time::ZERO + CONFIG.ack_after);
@@ -308,23 +310,23 @@ fn an_acknowledgement_waits_for_a_block_but_not_for_long() {
 }
 
 #[test]
-fn an_ended_life_stays_ended_and_nothing_gathers_for_it() {
+fn an_ended_incarnation_stays_ended_and_nothing_gathers_for_it() {
     let (mut a, _) = open_pair();
-    let old = Life::new(NodeId(2), 1);
+    let old = Incarnation::new(NodeId(2), 1);
     a.push(Lane::Data, Kind(1), Bytes::from_static(b"x"));
     a.end();
     a.push(Lane::Data, Kind(1), Bytes::from_static(b"y"));
     assert_eq!(a.queued_bytes(Lane::Data), 0);
-    assert_eq!(a.session(Time::ZERO, old, 2), Opened::Outlived { by: old });
-    assert_eq!(a.session(Time::ZERO, Life::new(NodeId(2), 2), 3), Opened::First);
-    assert_eq!(a.session(Time::ZERO, old, 4), Opened::Outlived { by: Life::new(NodeId(2), 2) });
+    assert_eq!(a.session(Time::ZERO, old, 2), SessionKind::Superseded { by: old });
+    assert_eq!(a.session(Time::ZERO, Incarnation::new(NodeId(2), 2), 3), SessionKind::First);
+    assert_eq!(a.session(Time::ZERO, old, 4), SessionKind::Superseded { by: Incarnation::new(NodeId(2), 2) });
 }
 
 #[test]
 fn probes_are_not_kept_for_a_session_to_come() {
     let mut a = Link::new(CONFIG);
     a.push(Lane::Probe, Kind(1), Bytes::from_static(b"lost"));
-    a.session(Time::ZERO, Life::new(NodeId(2), 1), 1);
+    a.session(Time::ZERO, Incarnation::new(NodeId(2), 1), 1);
     assert!(!a.ready(Time::ZERO));
     assert_eq!(a.counters().probes_dropped, 1);
 }

@@ -1,60 +1,58 @@
-//! The component: grievances become accusations, accusations decisions.
+//! The membership component: turns peer faults into votes, and a majority of votes into an exclusion.
 
-mod accusing;
 mod describe;
-mod listeners;
+mod observers;
+mod voting;
 
-use super::accusations::Accusations;
-use super::ended::{Added, Ended};
-use super::grievances::Grievances;
-use super::view::{Peer, view};
-use super::{Claims, Config, HoldingBack, LifeEndedEvent, View, VoterList};
+use super::excluded::{AddOutcome, ExcludedSet};
+use super::exclusion_votes::ExclusionVotes;
+use super::peer_faults::PeerFaults;
+use super::view::{role_by, view};
+use super::{AckStalled, Config, MembershipMessage, PeerEnded, View, VoterSet};
 use crate::component::{
-    Boot, Context, EndedWhy, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, PeerRole, Role, To,
+    Context, EndReason, Input, Inspection, Lane, Manifest, Members, NetComponent, Peer, PeerChange, PeerRole,
+    RestartPolicy, StartInfo, To,
 };
 use crate::error::Fault;
 use crate::event::{AnyEvent, EventType};
-use crate::id::{Life, MessageId, NodeId};
+use crate::id::{Incarnation, MessageId, NodeId};
 use crate::protocol::failure_detector::{SelfPaused, Suspicion};
 use crate::time::Time;
-use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
-/// Membership's one timer, four times in `exclude_after`.
+/// The only timer of the component; fires four times per `exclude_after`.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct Tick;
+pub struct MembershipTimer;
 
-/// Ticks in an `exclude_after`: how often an accusation is repeated before it
-/// counts no more.
+/// Ticks per `exclude_after`. A vote is repeated at every tick and expires after this many ticks.
 const TICKS: u32 = 4;
 
-/// Voters and ended lives: see [`super`].
+/// Tracks the voters and the excluded incarnations: see [`super`].
 pub struct Membership {
     config: Config,
-    boot: Option<Boot>,
-    /// Who votes, where a log says so.
-    list: Option<VoterList>,
-    peers: BTreeMap<NodeId, Peer>,
-    grievances: Grievances,
-    accusations: Accusations,
-    /// What this node accuses, as it said last.
-    said: BTreeSet<Life>,
+    start_info: Option<StartInfo>,
+    /// The voter set, if a replicated log defines the voters.
+    list: Option<VoterSet>,
+    peer_faults: PeerFaults,
+    exclusion_votes: ExclusionVotes,
+    /// The incarnations that this node voted to exclude in its latest message.
+    said: BTreeSet<Incarnation>,
     version: u64,
     /// Ticks for which a withdrawal is still repeated.
     withdrawing: u32,
-    ended: Ended,
+    ended: ExcludedSet,
     ended_untold: bool,
     ended_count: u64,
     view: Option<View>,
     /// When the next tick is due; `None` before the start.
     due: Option<Time>,
-    /// A listener: it had a sponsor in this life.
-    sponsored: bool,
-    /// A listener: since when it is linked with no sponsor.
+    /// For an observer: whether this incarnation has had a sync source.
+    had_sync_source: bool,
+    /// For an observer: the time since which no sync source is connected.
     alone: Option<Time>,
     junk: u64,
     /// The planted bug: one accusation is enough.
+    #[cfg(feature = "lab")]
     one_is_enough: bool,
 }
 
@@ -63,185 +61,199 @@ impl Membership {
     pub fn new(config: Config) -> Self {
         Membership {
             config,
-            boot: None,
+            start_info: None,
             list: None,
-            peers: BTreeMap::new(),
-            grievances: Grievances::default(),
-            accusations: Accusations::default(),
+            peer_faults: PeerFaults::default(),
+            exclusion_votes: ExclusionVotes::default(),
             said: BTreeSet::new(),
             version: 0,
             withdrawing: 0,
-            ended: Ended::default(),
+            ended: ExcludedSet::default(),
             ended_untold: false,
             ended_count: 0,
             view: None,
             due: None,
-            sponsored: false,
+            had_sync_source: false,
             alone: None,
             junk: 0,
+            #[cfg(feature = "lab")]
             one_is_enough: false,
         }
     }
 
-    /// The same with a planted bug: one voter's opinion ends a life.
-    #[doc(hidden)]
+    /// The same with a planted bug: one voter's vote excludes a peer.
+    #[cfg(feature = "lab")]
     pub fn one_opinion_ends(config: Config) -> Self {
         Membership { one_is_enough: true, ..Membership::new(config) }
     }
 
-    /// Whether this node has a say. Where a log names the voters, not before it did.
+    /// Returns whether this node votes. If a log defines the voters, this is false until the first voter set arrives.
     fn is_voter(&self) -> bool {
-        self.boot.as_ref().is_some_and(|boot| match &self.list {
-            Some(list) => list.seat(boot.me.node).is_some(),
-            None => boot.voter && !self.config.voters_by_log,
+        self.start_info.as_ref().is_some_and(|start_info| match &self.list {
+            Some(list) => list.seat(start_info.me.node).is_some(),
+            None => start_info.voter && !self.config.voters_from_log,
         })
     }
 
-    /// How many voters there are.
+    /// Returns the number of voters.
     fn configured(&self) -> usize {
         let listed = self.list.as_ref().map(|list| list.seats.len());
-        listed.or(self.boot.as_ref().map(|boot| boot.voters)).unwrap_or(0)
+        listed.or(self.start_info.as_ref().map(|start_info| start_info.voters)).unwrap_or(0)
     }
 
-    /// How many of them are a majority.
+    /// Returns the number of voters that form a majority.
     fn majority(&self) -> usize {
         self.configured() / 2 + 1
     }
 
-    fn linked_voters(&self) -> impl Iterator<Item = &Peer> {
-        self.peers.values().filter(|peer| peer.role_by(self.list.as_ref()) == PeerRole::Voter)
+    fn linked_voters<'a>(&self, members: &'a Members) -> impl Iterator<Item = &'a Peer> {
+        members.iter().filter(|peer| role_by(peer, self.list.as_ref()) == PeerRole::Voter)
     }
 
-    fn has_role(&self, life: Life, role: PeerRole) -> bool {
-        let peer = self.peers.get(&life.node).filter(|peer| peer.life == life);
-        peer.is_some_and(|peer| peer.role_by(self.list.as_ref()) == role)
+    fn has_role(&self, incarnation: Incarnation, role: PeerRole, members: &Members) -> bool {
+        members.current(incarnation).is_some_and(|peer| role_by(peer, self.list.as_ref()) == role)
     }
 
-    /// The log says who votes: who does not any more accuses nobody, and is accused by
-    /// none.
-    fn listed(&mut self, list: &VoterList) {
+    /// Installs a voter set from the log. Discards the votes by and against removed nodes.
+    fn listed(&mut self, list: &VoterSet, members: &Members) {
         self.ended.retain(|node| list.seat(node).is_some());
-        for peer in self.peers.values().filter(|peer| list.seat(peer.life.node).is_none()) {
-            self.accusations.forget(peer.life);
+        for peer in members.iter().filter(|peer| list.seat(peer.incarnation.node).is_none()) {
+            self.exclusion_votes.forget(peer.incarnation);
         }
         self.list = Some(list.clone());
     }
 
-    fn name(&self, node: NodeId) -> &str {
-        let me = self.boot.as_ref().filter(|boot| boot.me.node == node).map(|boot| &*boot.name);
-        me.or_else(|| self.peers.get(&node).map(|peer| &*peer.name)).unwrap_or("?")
+    fn name<'a>(&'a self, node: NodeId, members: &'a Members) -> &'a str {
+        let me = self
+            .start_info
+            .as_ref()
+            .filter(|start_info| start_info.me.node == node)
+            .map(|start_info| &*start_info.name);
+        me.or_else(|| members.get(node).map(|peer| &*peer.name)).unwrap_or("?")
     }
 
-    fn joined(&mut self, life: Life, role: PeerRole, name: &Arc<str>, cx: &mut Context<'_, Self>) {
+    fn joined(&mut self, incarnation: Incarnation, role: PeerRole, cx: &mut Context<'_, Self>) {
         if role == PeerRole::Client {
             return;
         }
-        self.sponsored |= role == PeerRole::Voter;
-        self.peers.insert(life.node, Peer { life, role, name: name.clone() });
-        let ended = self.ended.lives();
+        self.had_sync_source |= role == PeerRole::Voter;
+        let ended = self.ended.incarnations();
         if !ended.is_empty() {
-            cx.send(To::Life(life), Lane::Control, &Claims::Ended(ended));
+            cx.send(To::Incarnation(incarnation), Lane::Control, &MembershipMessage::Ended(ended));
         }
     }
 
-    fn peer_ended(&mut self, life: Life, why: EndedWhy, cx: &mut Context<'_, Self>) {
-        let Some(peer) = self.peers.get(&life.node).filter(|peer| peer.life == life) else { return };
-        let (role, name) = (peer.role_by(self.list.as_ref()), peer.name.clone());
-        self.peers.remove(&life.node);
+    fn peer_ended(&mut self, incarnation: Incarnation, why: EndReason, cx: &mut Context<'_, Self>) {
+        let Some(peer) = cx.ended_peer().filter(|peer| peer.role != PeerRole::Client) else {
+            return;
+        };
+        let (role, name) = (role_by(peer, self.list.as_ref()), peer.name.clone());
         self.ended_count += 1;
-        log::info!(target: "nodewright::membership", "the life {life} of {name} is over: {}", why_text(why));
-        cx.publish(LifeEndedEvent { life, name, why });
-        self.forget(life);
-        // That a voter left is told to those who accuse it, lest others hear of
-        // it before its last messages. That it began anew is told to nobody:
-        // for a life that is over by decision nobody waits, but for a place
-        // that only changed its life all do, until they meet the new one.
-        if role == PeerRole::Voter && why != EndedWhy::Succeeded {
-            self.ended_untold |= self.record(life) && why == EndedWhy::Decided;
+        log::info!(target: "nodewright::membership", "{name} ({incarnation}) ended: {}", why_text(why));
+        cx.publish(PeerEnded { incarnation, name, why });
+        self.forget(incarnation);
+        // A voter that left is reported to the nodes that vote against it. An earlier report could
+        // overtake its last messages. A restart is never reported: nodes stop waiting for an excluded
+        // voter, but must keep waiting for a restarted voter until they meet its new incarnation.
+        if role == PeerRole::Voter && why != EndReason::Restarted {
+            self.ended_untold |= self.record(incarnation) && why == EndReason::Excluded;
         }
     }
 
-    /// Adds to the ended set; whether it grew.
-    fn record(&mut self, life: Life) -> bool {
-        let added = self.ended.add(life, self.configured());
-        self.junk += u64::from(added == Added::TooMany);
-        added == Added::New
+    /// Adds `incarnation` to the ended set. Returns whether the set grew.
+    fn record(&mut self, incarnation: Incarnation) -> bool {
+        let added = self.ended.add(incarnation, self.configured());
+        self.junk += u64::from(added == AddOutcome::TooMany);
+        added == AddOutcome::New
     }
 
-    fn forget(&mut self, life: Life) {
-        self.accusations.forget(life);
-        self.grievances.forget(life);
-        self.said.retain(|said| said.node != life.node || said.incarnation > life.incarnation);
+    fn forget(&mut self, incarnation: Incarnation) {
+        self.exclusion_votes.forget(incarnation);
+        self.peer_faults.forget(incarnation);
+        self.said.retain(|said| said.node != incarnation.node || said.number > incarnation.number);
     }
 
-    /// A majority ended `life`, or a voter says that it is over.
-    fn end(&mut self, life: Life, how: &str, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        if !self.record(life) {
+    /// Excludes `incarnation`, after a majority vote or after a voter has reported its end.
+    fn end(&mut self, incarnation: Incarnation, how: &str, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        if !self.record(incarnation) {
             return Ok(());
         }
         self.ended_untold = true;
-        self.tell_ended(cx); // before the session to it is closed
+        self.tell_ended(cx); // before the session to the excluded peer is closed
         let me = cx.me();
-        if life.node == me.node {
-            let own = life.incarnation >= me.incarnation;
-            return if own { Err(Fault::LifeEnded(how.to_owned())) } else { Ok(()) };
+        if incarnation.node == me.node {
+            let own = incarnation.number >= me.number;
+            return if own { Err(Fault::Excluded(how.to_owned())) } else { Ok(()) };
         }
-        self.forget(life);
-        log::info!(target: "nodewright::membership", "ends the life {life} of {}: {how}", self.name(life.node));
-        cx.end_life(life);
-        if let Some(peer) = self.peers.get(&life.node)
-            && peer.life.incarnation < life.incarnation
+        self.forget(incarnation);
+        log::info!(target: "nodewright::membership", "excludes {} ({incarnation}): {how}", self.name(incarnation.node, cx.members()));
+        cx.exclude(incarnation);
+        if let Some(peer) = cx.members().get(incarnation.node)
+            && peer.incarnation.number < incarnation.number
         {
-            cx.end_life(peer.life);
+            cx.exclude(peer.incarnation);
         }
         Ok(())
     }
 
     fn tell_ended(&mut self, cx: &mut Context<'_, Self>) {
         if std::mem::take(&mut self.ended_untold) {
-            let claims = Claims::Ended(self.ended.lives());
-            for peer in self.peers.values() {
-                cx.send(To::Life(peer.life), Lane::Control, &claims);
+            let claims = MembershipMessage::Ended(self.ended.incarnations());
+            for peer in cx.members().iter() {
+                cx.send(To::Incarnation(peer.incarnation), Lane::Control, &claims);
             }
         }
     }
 
-    fn message(&mut self, from: Life, claims: Claims, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        if !self.has_role(from, PeerRole::Voter) {
-            self.junk += 1; // only voters have a say
+    fn message(
+        &mut self,
+        from: Incarnation,
+        claims: MembershipMessage,
+        cx: &mut Context<'_, Self>,
+    ) -> Result<(), Fault> {
+        if !self.has_role(from, PeerRole::Voter, cx.members()) {
+            self.junk += 1; // only messages from voters count
             return Ok(());
         }
         let configured = self.configured();
         match claims {
-            Claims::Accuses { version, lives } => {
-                if lives.iter().any(|life| self.ended.covers(*life)) {
-                    cx.send(To::Life(from), Lane::Control, &Claims::Ended(self.ended.lives()));
+            MembershipMessage::VotesToExclude { version, incarnations } => {
+                if incarnations.iter().any(|incarnation| self.ended.covers(*incarnation)) {
+                    cx.send(To::Incarnation(from), Lane::Control, &MembershipMessage::Ended(self.ended.incarnations()));
                 }
-                self.accusations.hear(from, version, lives.into_iter().take(configured).collect(), cx.now());
+                self.exclusion_votes.record_vote(
+                    from,
+                    version,
+                    incarnations.into_iter().take(configured).collect(),
+                    cx.now(),
+                );
             }
-            Claims::Ended(lives) => {
-                for life in lives.into_iter().take(configured) {
-                    self.end(life, "a voter says that it is over", cx)?;
+            MembershipMessage::Ended(incarnations) => {
+                for incarnation in incarnations.into_iter().take(configured) {
+                    self.end(incarnation, "a voter reported that it has ended", cx)?;
                 }
             }
         }
         Ok(())
     }
 
-    fn event(&mut self, event: &AnyEvent, now: Time) {
-        if let Some(suspicion) = event.get::<Suspicion>().filter(|suspicion| !self.ended.covers(suspicion.life)) {
-            self.grievances.suspected(suspicion.life, suspicion.suspected, now);
-        } else if let Some(holding) = event.get::<HoldingBack>().filter(|holding| !self.ended.covers(holding.life)) {
-            self.grievances.holding_back(holding.life, holding.holding, now);
+    fn event(&mut self, event: &AnyEvent, now: Time, members: &Members) {
+        if let Some(suspicion) = event.get::<Suspicion>().filter(|suspicion| !self.ended.covers(suspicion.incarnation))
+        {
+            self.peer_faults.suspected(suspicion.incarnation, suspicion.suspected, now);
+        } else if let Some(holding) =
+            event.get::<AckStalled>().filter(|holding| !self.ended.covers(holding.incarnation))
+        {
+            self.peer_faults.holding_back(holding.incarnation, holding.holding, now);
         } else if event.get::<SelfPaused>().is_some() {
-            self.forgive(now);
-        } else if let Some(list) = event.get::<VoterList>().filter(|_| self.config.voters_by_log) {
-            self.listed(list);
+            self.restart_fault_timers(now);
+        } else if let Some(list) = event.get::<VoterSet>().filter(|_| self.config.voters_from_log) {
+            self.listed(list, members);
         }
     }
 
-    fn forgive(&mut self, now: Time) {
-        self.grievances.forgive(now);
+    fn restart_fault_timers(&mut self, now: Time) {
+        self.peer_faults.restart_fault_timers(now);
         self.alone = self.alone.map(|_| now);
     }
 
@@ -249,76 +261,74 @@ impl Membership {
         let now = cx.now();
         let every = self.config.exclude_after / TICKS;
         if self.due.is_some_and(|due| now.since(due) > 2 * every) {
-            self.forgive(now); // this node was paused
+            self.restart_fault_timers(now); // this node was paused
         }
         self.due = Some(now + every);
-        cx.set_timer(Tick, every);
-        if !self.accuse(cx) && (!self.said.is_empty() || self.withdrawing > 0) {
+        cx.set_timer(MembershipTimer, every);
+        if !self.update_votes(cx) && (!self.said.is_empty() || self.withdrawing > 0) {
             self.withdrawing = self.withdrawing.saturating_sub(1);
-            self.say(cx);
+            self.send_votes(cx);
         }
-        let configured = self.boot.as_ref().is_some_and(|boot| boot.voter);
+        let configured = self.start_info.as_ref().is_some_and(|start_info| start_info.voter);
         match (self.is_voter(), configured) {
-            (true, _) => self.end_listeners(cx),
-            (false, true) => {} // the log has not said who votes, or that this node does not
-            (false, false) => return self.find_sponsor(now),
+            (true, _) => self.end_observers(cx),
+            (false, true) => {} // no voter set has arrived yet, or this node was removed
+            (false, false) => return self.check_sync_source(now, cx.members()),
         }
         Ok(())
     }
 }
 
-fn why_text(why: EndedWhy) -> &'static str {
+fn why_text(why: EndReason) -> &'static str {
     match why {
-        EndedWhy::Succeeded => "a newer life took its place",
-        EndedWhy::Decided => "a majority of the voters, or its sponsor, ended it",
-        EndedWhy::Left => "it left",
+        EndReason::Restarted => "it restarted",
+        EndReason::Excluded => "it was excluded by a majority of the voters or by its sync source",
+        EndReason::Left => "it left",
     }
 }
 
 impl NetComponent for Membership {
-    type Message = Claims;
-    type Signal = std::convert::Infallible;
-    type Timer = Tick;
-    type Job = Infallible;
-    type Done = Infallible;
+    const NAME: &'static str = "membership";
+    type Message = MembershipMessage;
+    type Signal = MembershipTimer;
 
     fn manifest(&self) -> Manifest {
         Manifest {
             provides: vec!["membership"],
             requires: vec!["failure_detector"],
-            hears: vec![
+            subscribes: vec![
                 EventType::of::<Suspicion>(),
-                EventType::of::<HoldingBack>(),
+                EventType::of::<AckStalled>(),
                 EventType::of::<SelfPaused>(),
-                EventType::of::<VoterList>(),
+                EventType::of::<VoterSet>(),
             ],
-            role: Role::Protocol,
-            guarantee: "a life is ended only while a majority of the voters accuse it, and then by all; \
-                        in a minority nothing is ever ended, and what waits for a crashed life waits until a \
-                        majority is linked again",
+            restart_policy: RestartPolicy::RestartNode,
+            guarantee: "an incarnation is excluded only by a majority of the voters, and then on all nodes; \
+            a minority excludes nobody, so work that waits for a crashed node waits until a \
+            majority is connected again",
             memory_ceiling: Some(|peers| 1024 + peers as u64 * (512 + 64 * peers as u64)),
-            ..Manifest::new("membership")
+            ..Manifest::new(Self::NAME)
         }
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
-            Input::Started(boot) => {
-                self.boot = Some(boot.clone());
+            Input::Started(start_info) => {
+                self.start_info = Some(start_info.clone());
                 self.tick(cx)
             }
             Input::Message { from, head, .. } => self.message(from, head, cx),
-            Input::Timer(Tick) => self.tick(cx),
+            Input::Signal(MembershipTimer) => self.tick(cx),
             Input::Event(event) => {
-                self.event(event, cx.now());
+                self.event(event, cx.now(), cx.members());
                 Ok(())
             }
-            Input::Peer(PeerChange::Joined { life, role, name }) => {
-                self.joined(*life, *role, name, cx);
+            Input::Peer(PeerChange::Known { incarnation, role, .. }) => {
+                self.joined(*incarnation, *role, cx);
                 Ok(())
             }
-            Input::Peer(PeerChange::Ended { life, why }) => {
-                self.peer_ended(*life, *why, cx);
+            Input::Peer(PeerChange::Ended { incarnation, why }) => {
+                self.peer_ended(*incarnation, *why, cx);
                 Ok(())
             }
             _ => Ok(()),
@@ -326,21 +336,24 @@ impl NetComponent for Membership {
     }
 
     fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        if self.boot.is_none() {
+        if self.start_info.is_none() {
             return Ok(());
         }
-        let majority = match (self.one_is_enough, self.is_voter()) {
+        let majority = match (planted!(self.one_is_enough), self.is_voter()) {
             (true, _) => 1,
             (_, true) => self.majority(),
-            // it may not know how many there are, and is told what they end
+            // Other nodes may not know the number of voters, so they rely on the voters' reports.
             (_, false) => usize::MAX,
         };
-        self.accuse(cx);
-        for life in self.accusations.convicted(majority, cx.now(), self.config.exclude_after) {
-            self.end(life, "a majority of the voters accuse it", cx)?;
+        self.update_votes(cx);
+        for incarnation in self.exclusion_votes.excluded_by_majority(majority, cx.now(), self.config.exclude_after) {
+            self.end(incarnation, "a majority of the voters voted to exclude it", cx)?;
         }
         self.tell_ended(cx);
-        let view = self.boot.as_ref().map(|boot| view(boot, self.list.as_ref(), &self.peers, self.ended_count));
+        let view = self
+            .start_info
+            .as_ref()
+            .map(|start_info| view(start_info, self.list.as_ref(), cx.members(), self.ended_count));
         if let Some(view) = view.filter(|view| self.view.as_ref() != Some(view)) {
             self.view = Some(view.clone());
             cx.publish(view);
@@ -352,7 +365,7 @@ impl NetComponent for Membership {
         self.describe(into);
     }
 
-    fn explain(&self, message: MessageId) -> Option<String> {
-        self.describe_origin(message.origin)
+    fn explain(&self, message: MessageId, members: &Members) -> Option<String> {
+        self.describe_origin(message.origin, members)
     }
 }

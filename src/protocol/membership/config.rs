@@ -1,34 +1,33 @@
-//! What membership is told when it is composed.
+//! Settings of the membership component.
 
 use std::time::Duration;
 
 /// Configuration of [`Membership`](super::Membership).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Config {
-    /// A life that this node suspected, or that held back a delivery, for this
-    /// long is accused; a majority of accusations ends it. Longer forgives
-    /// longer pauses and cut cables; shorter frees the memory kept for a
-    /// crashed life sooner. Many times the detector's timeout; at least 100 ms.
+    /// How long a peer may be suspected, or stall a broadcast, before this node votes to exclude it.
+    /// A majority of votes excludes the peer. A longer time tolerates longer pauses and network outages.
+    /// A shorter time frees the memory kept for a crashed peer sooner.
+    /// Choose many times the failure detector's timeout, and at least 100 ms.
     pub exclude_after: Duration,
-    /// The voters are those of the node's replicated log, not the configured ones.
-    pub voters_by_log: bool,
+    /// Whether the replicated log defines the voters, instead of the configuration.
+    pub voters_from_log: bool,
 }
 
 impl Config {
-    /// Lives are accused after this time.
+    /// Creates a configuration with the given [`Config::exclude_after`].
     pub fn new(exclude_after: Duration) -> Self {
-        Config { exclude_after, voters_by_log: false }
+        Config { exclude_after, voters_from_log: false }
     }
 
-    /// What is wrong with these values, and what would be right; `None` if
-    /// nothing is.
+    /// Describes an invalid setting and its valid range. Returns `None` if all settings are valid.
     pub fn fault(&self) -> Option<String> {
         (self.exclude_after < Duration::from_millis(100))
-            .then(|| format!("exclude_after is {:?}: take at least 100 ms (30 s is sane)", self.exclude_after))
+            .then(|| format!("exclude_after is {:?}: use at least 100 ms (default: 30 s)", self.exclude_after))
     }
 }
 
-/// Half a minute.
+/// Sets `exclude_after` to 30 s.
 impl Default for Config {
     fn default() -> Self {
         Config::new(Duration::from_secs(30))

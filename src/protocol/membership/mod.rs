@@ -1,79 +1,73 @@
-//! Membership before consensus: voters, and lives that a majority of them ends.
+//! Membership without consensus: a majority of the voters excludes failed incarnations.
 //!
-//! Who votes is not decided here: it is the configured list, or what the node's
-//! replicated log says ([`VoterList`]). What is decided is which *life* of each
-//! counts. Every voter whose detector suspected a life for
-//! `exclude_after` (or whose delivery was held back by it that long) *accuses*
-//! it to all voters; the accusation is withdrawn when the life is heard of
-//! again. When a majority of the voters accuse one life at the same
-//! time, that life is *ended*, for good: the set of ended lives only grows, so
-//! nodes may learn it in any order. An ended life comes back as a new one.
+//! The configuration or the node's replicated log ([`VoterSet`]) defines the voters. This module only
+//! decides which *incarnation* of each voter counts. A voter *votes to exclude* a peer that has been
+//! suspected, or has stalled a broadcast, for `exclude_after`. The vote goes to all voters and is withdrawn
+//! when the peer responds again. When a majority votes against an incarnation at the same time, the
+//! incarnation is *excluded* permanently. The set of excluded incarnations only grows, so nodes may learn
+//! it in any order. An excluded node returns as a new incarnation.
 //!
-//! - *Agreement*: what one node ended, every linked node ends.
-//! - *No opinion of one, no minority*: without a majority of voters that accuse
-//!   it, a life is never ended. In a minority partition nothing ever is.
-//! - *A majority stays*: an ended life's accusations are void, so at most a
-//!   minority of the voters' places is without a life by decision.
+//! - *Agreement*: if one node excludes an incarnation, all connected nodes exclude it.
+//! - *Majority decision*: every exclusion needs the votes of a majority.
+//!   A minority partition cannot exclude a voter.
+//! - *A majority remains*: the votes of an excluded incarnation are discarded, so at most a
+//!   minority of the voters is excluded at a time.
 //!
-//! A decision counts only accusations that were repeated within the last
-//! `exclude_after`: what a voter said before it was cut off cannot be added to
-//! what a minority concludes from the cut.
+//! Only votes that were repeated within the last `exclude_after` count. Otherwise a minority could
+//! add votes from before a partition to the votes that the partition causes.
 //!
-//! A listener has no vote and nobody waits for it, so its sponsor alone ends
-//! it, on that sponsor only. A listener whose last sponsor is gone for
-//! `exclude_after` goes on as a new life, and joins anew.
+//! An observer has no vote, and the other nodes do not wait for it. Its sync source therefore excludes it
+//! alone, and only locally. An observer that has had no sync source for `exclude_after` restarts and
+//! joins again.
 //!
-//! A *joiner* is to membership what a listener is: without a vote. It links with
-//! all voters, each of which ends it for itself alone when it does not answer; it
-//! comes back as a new life.
+//! A *joining node* has no vote either, but connects to all voters. Each voter excludes it locally
+//! if it stops answering. The node then returns as a new incarnation.
 //!
-//! Where a log names the voters, each node judges by the last list that its log has
-//! come to, and has no say before the first. Lists that follow one another differ in
-//! one node, so majorities of them meet; what nodes decide that lag by more, they
-//! decide for themselves. Who is removed accuses nobody any more, and is accused by
-//! none: it is to membership what a joiner is.
+//! If a log defines the voters, each node uses the latest voter set that it has applied. A node votes
+//! only after it has received a voter set. Consecutive sets differ by one node, so their majorities overlap.
+//! This guarantee does not cover decisions by nodes that are further behind. A removed voter is treated
+//! like a joining node: votes by and against it are discarded.
 //!
 //! The failure assumption is that of primary-partition membership (Ricciardi
 //! and Birman, *Using Process Groups to Implement Failure Detection in
 //! Asynchronous Environments*, PODC 1991), without its agreed order of views:
 //! a set that only grows needs none.
 
-mod accusations;
-mod claims;
 mod component;
 mod config;
-mod ended;
-mod grievances;
-mod list;
+mod excluded;
+mod exclusion_votes;
+mod message;
+mod peer_faults;
 #[cfg(test)]
 mod tests;
 mod view;
+mod voter_set;
 
-pub use claims::Claims;
-pub use component::{Membership, Tick};
+pub use component::{Membership, MembershipTimer};
 pub use config::Config;
-pub use list::{Seat, VoterList};
-pub use view::{LifeEndedEvent, Member, View};
+pub use message::MembershipMessage;
+pub use view::{Member, PeerEnded, View};
+pub use voter_set::{VoterEntry, VoterSet};
 
 use crate::event::Event;
-use crate::id::Life;
+use crate::id::Incarnation;
 
-/// A delivery component holds back more than its bound because `life` does not
-/// acknowledge. Counts as an accusation while `holding` is true. Retained per
-/// life.
+/// A delivery component stores more than its limit, because `incarnation` does not acknowledge.
+/// Counts as a peer fault while `holding` is true. The latest event for each node is retained.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct HoldingBack {
-    /// The life that others wait for.
-    pub life: Life,
-    /// Whether it still holds back.
+pub struct AckStalled {
+    /// The peer whose acknowledgements are missing.
+    pub incarnation: Incarnation,
+    /// Whether the acknowledgements are still stalled.
     pub holding: bool,
 }
 
-impl Event for HoldingBack {
+impl Event for AckStalled {
     const NAME: &'static str = "holding_back";
     const RETAINED: bool = true;
 
     fn retained_key(&self) -> u64 {
-        self.life.node.0
+        self.incarnation.node.0
     }
 }

@@ -1,34 +1,31 @@
-//! Who is linked with this node: the published events.
+//! Events that report the members connected to this node.
 
-use super::VoterList;
-use crate::component::{Boot, EndedWhy, PeerRole};
+use super::VoterSet;
+use crate::component::{EndReason, Members, Peer, PeerRole, StartInfo};
 use crate::event::Event;
-use crate::id::{Life, NodeId};
-use std::collections::BTreeMap;
+use crate::id::Incarnation;
 use std::sync::Arc;
 
-/// One linked life and its node's name.
+/// A connected member.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// The life.
-    pub life: Life,
+    /// The member's current incarnation.
+    pub incarnation: Incarnation,
     /// Its node's name.
     pub name: Arc<str>,
 }
 
-/// Who is linked with this node, and how many lives are over. Retained. A local
-/// view: two nodes' views may differ at any time.
+/// The members connected to this node, and the number of ended incarnations. The last event is retained.
+/// A view is local: the views of two nodes may differ at any time.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct View {
     /// How many voters are configured, or listed by a replicated log.
     pub configured: usize,
-    /// The voters with a life known to this node, itself included where it is
-    /// one, by node id.
+    /// The connected voters, sorted by node id. Includes this node if it is a voter.
     pub voters: Vec<Member>,
-    /// The others linked with this node, which have no vote, itself included where
-    /// it has none, by node id.
-    pub listeners: Vec<Member>,
-    /// How many peers' lives have ended since this life started.
+    /// The connected members without a vote, sorted by node id. Includes this node unless it is a voter.
+    pub observers: Vec<Member>,
+    /// Number of peer incarnations that have ended since this incarnation started.
     pub ended: u64,
 }
 
@@ -37,52 +34,45 @@ impl Event for View {
     const RETAINED: bool = true;
 }
 
-/// A member's life is over for this node.
+/// This node has learned that a member's incarnation has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct LifeEndedEvent {
-    /// The life.
-    pub life: Life,
+pub struct PeerEnded {
+    /// The incarnation that has ended.
+    pub incarnation: Incarnation,
     /// Its node's name.
     pub name: Arc<str>,
-    /// Why.
-    pub why: EndedWhy,
+    /// Why the incarnation has ended.
+    pub why: EndReason,
 }
 
-impl Event for LifeEndedEvent {
+impl Event for PeerEnded {
     const NAME: &'static str = "life_ended";
 }
 
-/// A linked member.
-pub(super) struct Peer {
-    pub(super) life: Life,
-    pub(super) role: PeerRole,
-    pub(super) name: Arc<str>,
-}
-
-impl Peer {
-    /// What it is by a log's list of the voters, or else by its link.
-    pub(super) fn role_by(&self, list: Option<&VoterList>) -> PeerRole {
-        match (self.role, list) {
-            (PeerRole::Voter | PeerRole::Joiner, Some(list)) if list.seat(self.life.node).is_some() => PeerRole::Voter,
-            (PeerRole::Voter | PeerRole::Joiner, Some(_)) => PeerRole::Joiner,
-            (role, _) => role,
+/// Returns a peer's role by the log's voter set, or by the handshake if there is no log.
+pub(super) fn role_by(peer: &Peer, list: Option<&VoterSet>) -> PeerRole {
+    match (peer.role, list) {
+        (PeerRole::Voter | PeerRole::Joiner, Some(list)) if list.seat(peer.incarnation.node).is_some() => {
+            PeerRole::Voter
         }
+        (PeerRole::Voter | PeerRole::Joiner, Some(_)) => PeerRole::Joiner,
+        (role, _) => role,
     }
 }
 
-/// The view of the node `boot`, linked with `peers`.
-pub(super) fn view(boot: &Boot, list: Option<&VoterList>, peers: &BTreeMap<NodeId, Peer>, ended: u64) -> View {
-    let votes = list.map_or(boot.voter, |list| list.seat(boot.me.node).is_some());
-    let my_role = if votes { PeerRole::Voter } else { PeerRole::Listener };
+/// Builds the view of the node `start_info`, which is connected to `peers`.
+pub(super) fn view(start_info: &StartInfo, list: Option<&VoterSet>, peers: &Members, ended: u64) -> View {
+    let votes = list.map_or(start_info.voter, |list| list.seat(start_info.me.node).is_some());
+    let my_role = if votes { PeerRole::Voter } else { PeerRole::Observer };
     let members = |role: PeerRole| {
-        let shown = |of: PeerRole| if of == PeerRole::Joiner { PeerRole::Listener } else { of };
-        let linked = peers.values().filter(|peer| shown(peer.role_by(list)) == role);
-        let linked = linked.map(|peer| Member { life: peer.life, name: peer.name.clone() });
-        let me = (role == my_role).then(|| Member { life: boot.me, name: boot.name.clone() });
+        let shown = |of: PeerRole| if of == PeerRole::Joiner { PeerRole::Observer } else { of };
+        let linked = peers.iter().filter(|peer| shown(role_by(peer, list)) == role);
+        let linked = linked.map(|peer| Member { incarnation: peer.incarnation, name: peer.name.clone() });
+        let me = (role == my_role).then(|| Member { incarnation: start_info.me, name: start_info.name.clone() });
         let mut members: Vec<Member> = linked.chain(me).collect();
-        members.sort_by_key(|member| member.life);
+        members.sort_by_key(|member| member.incarnation);
         members
     };
-    let configured = list.map_or(boot.voters, |list| list.seats.len());
-    View { configured, voters: members(PeerRole::Voter), listeners: members(PeerRole::Listener), ended }
+    let configured = list.map_or(start_info.voters, |list| list.seats.len());
+    View { configured, voters: members(PeerRole::Voter), observers: members(PeerRole::Observer), ended }
 }

@@ -1,50 +1,48 @@
 //! Causal order: a batch waits until everything that its sender had delivered
 //! before broadcasting it is delivered here.
 //!
-//! The vector counts *broadcasts delivered* per life, not events. Each batch
-//! carries all of it. Only what changed since the sender's previous batch would
-//! do as long as every receiver delivers that one first; a new life that begins
-//! in the middle does not, and would miss what the skipped ones had waited for.
+//! The vector counts *delivered broadcasts* per incarnation, not events. Each batch carries the full vector.
+//! Sending only the changes would require every receiver to deliver the sender's previous batch first.
+//! A restarted node skips earlier batches, so it would miss their dependencies.
+//!
 //! Guarantee: given a core that offers each sender's batches in its order and
 //! withholds none forever, deliveries respect happened-before and the hold-back
 //! queue empties. Source: Cachin, Guerraoui, Rodrigues, Algorithm 3.15 (waiting
 //! causal broadcast); Birman, Schiper, Stephenson, 1991.
 
 use super::dependencies::Dependencies;
-use crate::id::{Incarnation, Life, NodeId};
+use crate::id::{Incarnation, IncarnationNumber, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Closed lives remembered per node; constants, so memory and batches stay
-/// small under any number of lives.
+/// Retired incarnations remembered per node. The limit keeps memory and batches small after many restarts.
 const CLOSED_KEPT: usize = 8;
 
-/// Closed lives that had broadcast, named in dependencies, per node.
+/// Maximum number of retired incarnations per node in the dependencies. Only incarnations with broadcasts count.
 const CLOSED_NAMED: usize = 2;
 
 /// The hold-back queue of one node.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Causal {
-    delivered: BTreeMap<Life, u64>,
-    held: BTreeMap<Life, VecDeque<(u64, Dependencies)>>,
-    /// The last lives of each node of which nothing more can come, and their
-    /// counts, in their order.
-    closed: BTreeMap<NodeId, VecDeque<(Incarnation, u64)>>,
+    delivered: BTreeMap<Incarnation, u64>,
+    held: BTreeMap<Incarnation, VecDeque<(u64, Dependencies)>>,
+    /// The most recent retired incarnations of each node with their final counts, in ascending order.
+    closed: BTreeMap<NodeId, VecDeque<(IncarnationNumber, u64)>>,
     /// The planted bug: only the sum of a vector counts.
+    #[cfg(feature = "lab")]
     one_number: bool,
 }
 
 impl Causal {
     /// A queue with a planted bug: it compares how much was delivered of
     /// whomever, as a Lamport clock would.
-    #[doc(hidden)]
+    #[cfg(feature = "lab")]
     pub fn by_one_number() -> Self {
         Causal { one_number: true, ..Causal::default() }
     }
 
-    /// Takes batch `seq` of `origin`; appends to `ready` what may be delivered
-    /// now, in order. Counters are raised here, so before anything is handed to
-    /// a user.
-    pub fn offer(&mut self, origin: Life, seq: u64, deps: &Dependencies, ready: &mut Vec<(Life, u64)>) {
+    /// Adds batch `seq` of `origin` and appends all deliverable batches to `ready`, in order. The counters are
+    /// updated here, before the user receives the batches.
+    pub fn offer(&mut self, origin: Incarnation, seq: u64, deps: &Dependencies, ready: &mut Vec<(Incarnation, u64)>) {
         let first_in_line = self.held.get(&origin).is_none_or(VecDeque::is_empty);
         if first_in_line && self.missing(origin, seq, deps).is_none() {
             self.deliver(origin, seq, ready);
@@ -54,15 +52,14 @@ impl Causal {
         }
     }
 
-    /// Batches of `life` may come: it is waited for, even if a later life of
-    /// its node is closed.
-    pub fn open(&mut self, life: Life) {
-        self.delivered.entry(life).or_insert(0);
+    /// Marks `incarnation` as an active origin. Dependencies on it are awaited even if a newer incarnation of its
+    /// node is retired.
+    pub fn open(&mut self, incarnation: Incarnation) {
+        self.delivered.entry(incarnation).or_insert(0);
     }
 
-    /// Counts everything of `origin` up to `seq` as delivered: it never will be
-    /// here. Appends what that frees.
-    pub fn skip(&mut self, origin: Life, seq: u64, ready: &mut Vec<(Life, u64)>) {
+    /// Skips the batches of `origin` up to `seq` and counts them as delivered. Appends unblocked batches to `ready`.
+    pub fn skip(&mut self, origin: Incarnation, seq: u64, ready: &mut Vec<(Incarnation, u64)>) {
         let count = self.delivered.entry(origin).or_insert(0);
         *count = seq.max(*count);
         if let Some(queue) = self.held.get_mut(&origin) {
@@ -71,38 +68,38 @@ impl Causal {
         self.release(ready);
     }
 
-    /// Nothing more of `life` or its node's earlier lives can come after
-    /// `count`: nobody here waits for it. Others may have it still open, so the
-    /// last such lives of each node stay in the dependencies; the others'
-    /// entries go. Appends what that frees.
-    pub fn close(&mut self, life: Life, count: u64, ready: &mut Vec<(Life, u64)>) {
-        let closed = self.closed.entry(life.node).or_default();
-        match closed.binary_search_by_key(&life.incarnation, |(closed, _)| *closed) {
+    /// Retires `incarnation` with the final `count`: no more batches are expected from it or its predecessors.
+    /// Other nodes may retire it later, so each node's most recent retired incarnations stay in the dependencies.
+    /// Older entries are dropped. Appends unblocked batches to `ready`.
+    pub fn close(&mut self, incarnation: Incarnation, count: u64, ready: &mut Vec<(Incarnation, u64)>) {
+        let closed = self.closed.entry(incarnation.node).or_default();
+        match closed.binary_search_by_key(&incarnation.number, |(closed, _)| *closed) {
             Ok(at) => closed[at].1 = count.max(closed[at].1),
-            Err(at) => closed.insert(at, (life.incarnation, count)),
+            Err(at) => closed.insert(at, (incarnation.number, count)),
         }
         if closed.len() > CLOSED_KEPT {
             closed.pop_front();
         }
-        self.delivered.remove(&life);
-        self.held.remove(&life);
+        self.delivered.remove(&incarnation);
+        self.held.remove(&incarnation);
         self.release(ready);
     }
 
-    /// What a broadcast of this node, whose life is `me`, waits for elsewhere:
-    /// all that is delivered here. Its own earlier ones go without saying.
-    pub fn dependencies(&self, me: Life) -> Dependencies {
-        let closed = self.closed.iter().flat_map(|(node, lives)| {
-            let last = lives.iter().rev().filter(|(_, count)| *count > 0).take(CLOSED_NAMED);
-            last.map(|(incarnation, count)| (Life { node: *node, incarnation: *incarnation }, *count))
+    /// Returns the dependencies of a new broadcast by `me`: all batches delivered on this node.
+    /// Earlier broadcasts of `me` are implied by the batch number.
+    pub fn dependencies(&self, me: Incarnation) -> Dependencies {
+        let closed = self.closed.iter().flat_map(|(node, incarnations)| {
+            let last = incarnations.iter().rev().filter(|(_, count)| *count > 0).take(CLOSED_NAMED);
+            last.map(|(incarnation_number, count)| (Incarnation { node: *node, number: *incarnation_number }, *count))
         });
-        let open = self.delivered.iter().map(|(life, count)| (*life, *count)).filter(|(_, count)| *count > 0);
-        Dependencies::of(closed.chain(open).filter(|(life, _)| *life != me))
+        let open =
+            self.delivered.iter().map(|(incarnation, count)| (*incarnation, *count)).filter(|(_, count)| *count > 0);
+        Dependencies::of(closed.chain(open).filter(|(incarnation, _)| *incarnation != me))
     }
 
-    /// Broadcasts of `life` delivered here.
-    pub fn count(&self, life: Life) -> u64 {
-        self.delivered.get(&life).copied().unwrap_or(0)
+    /// Broadcasts of `incarnation` delivered here.
+    pub fn count(&self, incarnation: Incarnation) -> u64 {
+        self.delivered.get(&incarnation).copied().unwrap_or(0)
     }
 
     /// How many batches are held back.
@@ -110,47 +107,51 @@ impl Causal {
         self.held.values().map(VecDeque::len).sum()
     }
 
-    /// What the next batch of `origin` waits for, if one is held back.
-    pub fn waits_for(&self, origin: Life) -> Option<(Life, u64)> {
+    /// Returns a missing dependency of the first held-back batch of `origin`.
+    pub fn missing_dependency(&self, origin: Incarnation) -> Option<(Incarnation, u64)> {
         let (seq, deps) = self.held.get(&origin)?.front()?;
         self.missing(origin, *seq, deps)
     }
 
-    /// What is waited for of lives that are not open and `gone`, or closed: more than
-    /// they had when they were closed. If nobody opens them again soon, nobody holds it.
-    pub fn waits_for_closed(&self, gone: impl Fn(Life) -> bool) -> Vec<(Life, u64)> {
-        let heads = self.held.keys().filter_map(|origin| self.waits_for(*origin));
-        let closed = |life: &Life| {
-            let last = self.closed.get(&life.node).and_then(VecDeque::back);
-            last.is_some_and(|(closed, _)| *closed >= life.incarnation)
+    /// Returns the missing dependencies on inactive origins that are retired or `gone`. For a retired origin, the
+    /// dependency exceeds its final count. If the origin is not reopened soon, these batches are lost on all nodes.
+    pub fn waits_for_closed(&self, gone: impl Fn(Incarnation) -> bool) -> Vec<(Incarnation, u64)> {
+        let heads = self.held.keys().filter_map(|origin| self.missing_dependency(*origin));
+        let closed = |incarnation: &Incarnation| {
+            let last = self.closed.get(&incarnation.node).and_then(VecDeque::back);
+            last.is_some_and(|(closed, _)| *closed >= incarnation.number)
         };
-        heads.filter(|(life, _)| !self.delivered.contains_key(life) && (closed(life) || gone(*life))).collect()
+        heads
+            .filter(|(incarnation, _)| {
+                !self.delivered.contains_key(incarnation) && (closed(incarnation) || gone(*incarnation))
+            })
+            .collect()
     }
 
-    fn missing(&self, origin: Life, seq: u64, deps: &Dependencies) -> Option<(Life, u64)> {
+    fn missing(&self, origin: Incarnation, seq: u64, deps: &Dependencies) -> Option<(Incarnation, u64)> {
         if self.count(origin) + 1 < seq {
             return Some((origin, seq - 1));
         }
-        if self.one_number {
+        if planted!(self.one_number) {
             let delivered: u64 = self.delivered.values().sum();
             let wanted = deps.iter().map(|(_, count)| count).sum();
             return (delivered < wanted).then_some((origin, wanted));
         }
-        deps.iter().find(|(life, count)| match self.delivered.get(life) {
+        deps.iter().find(|(incarnation, count)| match self.delivered.get(incarnation) {
             Some(delivered) => delivered < count,
-            None => !self.closed.get(&life.node).is_some_and(|closed| {
-                let forgotten = closed.len() == CLOSED_KEPT && closed[0].0 > life.incarnation;
-                forgotten || closed.iter().any(|(closed, end)| *closed == life.incarnation && end >= count)
+            None => !self.closed.get(&incarnation.node).is_some_and(|closed| {
+                let forgotten = closed.len() == CLOSED_KEPT && closed[0].0 > incarnation.number;
+                forgotten || closed.iter().any(|(closed, end)| *closed == incarnation.number && end >= count)
             }),
         })
     }
 
-    fn deliver(&mut self, origin: Life, seq: u64, ready: &mut Vec<(Life, u64)>) {
+    fn deliver(&mut self, origin: Incarnation, seq: u64, ready: &mut Vec<(Incarnation, u64)>) {
         self.delivered.insert(origin, seq);
         ready.push((origin, seq));
     }
 
-    fn release(&mut self, ready: &mut Vec<(Life, u64)>) {
+    fn release(&mut self, ready: &mut Vec<(Incarnation, u64)>) {
         loop {
             self.held.retain(|_, queue| !queue.is_empty());
             let free = self.held.iter().find_map(|(origin, queue)| {
@@ -170,52 +171,52 @@ impl Causal {
 mod tests {
     use super::*;
 
-    fn life(n: u64) -> Life {
-        Life::new(NodeId(n), 1)
+    fn incarnation(n: u64) -> Incarnation {
+        Incarnation::new(NodeId(n), 1)
     }
 
     #[test]
     fn an_answer_waits_for_its_question() {
         let (mut b, mut c) = (Causal::default(), Causal::default());
         let (mut at_b, mut at_c) = (Vec::new(), Vec::new());
-        b.offer(life(1), 1, &Dependencies::default(), &mut at_b); // a's question reaches b
-        let deps = b.dependencies(life(2));
-        assert_eq!(deps, Dependencies::of([(life(1), 1)]));
-        c.offer(life(2), 1, &deps, &mut at_c); // b's answer overtakes it
+        b.offer(incarnation(1), 1, &Dependencies::default(), &mut at_b); // a's question reaches b
+        let deps = b.dependencies(incarnation(2));
+        assert_eq!(deps, Dependencies::of([(incarnation(1), 1)]));
+        c.offer(incarnation(2), 1, &deps, &mut at_c); // b's answer overtakes it
         assert!(at_c.is_empty());
-        assert_eq!(c.waits_for(life(2)), Some((life(1), 1)));
-        c.offer(life(1), 1, &Dependencies::default(), &mut at_c);
-        assert_eq!(at_c, vec![(life(1), 1), (life(2), 1)]);
+        assert_eq!(c.missing_dependency(incarnation(2)), Some((incarnation(1), 1)));
+        c.offer(incarnation(1), 1, &Dependencies::default(), &mut at_c);
+        assert_eq!(at_c, vec![(incarnation(1), 1), (incarnation(2), 1)]);
         assert_eq!(c.held_back(), 0);
     }
 
-    /// The second answer says again what the first one waited for: a new life
-    /// skipped that one, and still must not deliver before the question.
+    /// The second answer repeats the dependencies of the first. A restarted node that skipped the first answer must
+    /// still deliver the question before the second.
     #[test]
     fn a_skipped_batch_does_not_hide_a_cause() {
         let (mut b, mut c) = (Causal::default(), Causal::default());
         let (mut ready, mut at_c) = (Vec::new(), Vec::new());
-        b.offer(life(1), 1, &Dependencies::default(), &mut ready);
-        let first = b.dependencies(life(2));
-        b.offer(life(2), 1, &first, &mut ready);
-        let second = b.dependencies(life(2));
-        c.skip(life(2), 1, &mut at_c);
-        c.offer(life(2), 2, &second, &mut at_c);
+        b.offer(incarnation(1), 1, &Dependencies::default(), &mut ready);
+        let first = b.dependencies(incarnation(2));
+        b.offer(incarnation(2), 1, &first, &mut ready);
+        let second = b.dependencies(incarnation(2));
+        c.skip(incarnation(2), 1, &mut at_c);
+        c.offer(incarnation(2), 2, &second, &mut at_c);
         assert!(at_c.is_empty());
-        c.offer(life(1), 1, &Dependencies::default(), &mut at_c);
-        assert_eq!(at_c, vec![(life(1), 1), (life(2), 2)]);
+        c.offer(incarnation(1), 1, &Dependencies::default(), &mut at_c);
+        assert_eq!(at_c, vec![(incarnation(1), 1), (incarnation(2), 2)]);
     }
 
     #[test]
     fn what_nobody_holds_is_not_waited_for() {
         let mut c = Causal::default();
         let mut ready = Vec::new();
-        c.offer(life(2), 1, &Dependencies::of([(life(1), 3)]), &mut ready);
+        c.offer(incarnation(2), 1, &Dependencies::of([(incarnation(1), 3)]), &mut ready);
         assert!(ready.is_empty());
-        c.close(life(1), 2, &mut ready);
+        c.close(incarnation(1), 2, &mut ready);
         assert!(ready.is_empty(), "somebody may hold the third");
-        assert_eq!(c.waits_for_closed(|_| false), vec![(life(1), 3)]);
-        c.close(life(1), 3, &mut ready);
-        assert_eq!(ready, vec![(life(2), 1)]);
+        assert_eq!(c.waits_for_closed(|_| false), vec![(incarnation(1), 3)]);
+        c.close(incarnation(1), 3, &mut ready);
+        assert_eq!(ready, vec![(incarnation(2), 1)]);
     }
 }

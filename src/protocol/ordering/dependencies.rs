@@ -1,32 +1,31 @@
-//! What a batch waits for, packed.
+//! Compact encoding of a batch's causal dependencies.
 //!
-//! Every causal batch carries a count for each life that its sender knows, and
-//! is kept with it until it is stable: while a peer is away, thousands of them.
-//! So they stay as they travel, one run of bytes, a few for each life:
+//! Every causal batch carries a count for each incarnation that its sender knows. Batches are stored until they
+//! are stable, which can mean thousands of batches while a peer is unreachable. The dependencies therefore stay
+//! in their wire format, with a few bytes per incarnation:
 //!
 //! ```text
-//!   [node, 8 bytes][lives of it][incarnation][count] [later by][count] ...   numbers are varints
+//!   [node, 8 bytes][entries][incarnation number][count] [number delta][count] ...   numbers are varints
 //! ```
 //!
-//! Nodes ascend, and so do a node's lives. Packed, the lives that died lately
-//! cost 6 bytes each instead of 24; as part of the body that is kept anyway,
-//! they cost no allocation.
+//! Entries are sorted by node, then by incarnation number. A recently ended incarnation takes 6 bytes instead of 24.
+//! The bytes are part of the stored message body, so they need no extra allocation.
 
 use crate::codec::{put_varint, take_varint};
-use crate::id::{Life, NodeId};
+use crate::id::{Incarnation, NodeId};
 use bytes::Bytes;
 
-/// So many broadcasts of these lives.
+/// For each incarnation, the number of its broadcasts that must be delivered before a batch.
 #[derive(Clone, PartialEq, Eq, Hash, Default)]
 pub struct Dependencies {
     packed: Bytes,
 }
 
 impl Dependencies {
-    /// Packs counts of lives, in any order. Of a life that is named twice, as
-    /// closed and as opened again, the greater count is what was delivered.
-    pub fn of(entries: impl IntoIterator<Item = (Life, u64)>) -> Self {
-        let mut entries: Vec<(Life, u64)> = entries.into_iter().collect();
+    /// Encodes counts given in any order. If an incarnation appears twice (retired and reopened), the greater
+    /// count is used.
+    pub fn of(entries: impl IntoIterator<Item = (Incarnation, u64)>) -> Self {
+        let mut entries: Vec<(Incarnation, u64)> = entries.into_iter().collect();
         entries.sort_unstable();
         entries.dedup_by(|later, before| {
             let twice = later.0 == before.0;
@@ -36,43 +35,43 @@ impl Dependencies {
             twice
         });
         let mut packed = Vec::with_capacity(20 * entries.len());
-        for lives in entries.chunk_by(|(one, _), (next, _)| one.node == next.node) {
-            packed.extend_from_slice(&lives[0].0.node.0.to_le_bytes());
-            put_varint(&mut packed, lives.len() as u64);
+        for incarnations in entries.chunk_by(|(one, _), (next, _)| one.node == next.node) {
+            packed.extend_from_slice(&incarnations[0].0.node.0.to_le_bytes());
+            put_varint(&mut packed, incarnations.len() as u64);
             let mut before = 0;
-            for (life, count) in lives {
-                put_varint(&mut packed, life.incarnation.0 - before);
+            for (incarnation, count) in incarnations {
+                put_varint(&mut packed, incarnation.number.0 - before);
                 put_varint(&mut packed, *count);
-                before = life.incarnation.0;
+                before = incarnation.number.0;
             }
         }
         Dependencies { packed: packed.into() }
     }
 
-    /// Takes what a peer packed; `None` unless it is well-formed.
+    /// Validates dependencies received from a peer. Returns `None` if they are malformed.
     pub fn checked(packed: Bytes) -> Option<Self> {
-        let mut entries = Entries { rest: &packed, node: NodeId(0), lives_left: 0, before: None };
+        let mut entries = EntryReader { rest: &packed, node: NodeId(0), incarnations_left: 0, before: None };
         let mut last = None;
-        for (life, _) in entries.by_ref() {
-            if last.is_some_and(|last| last >= life) {
+        for (incarnation, _) in entries.by_ref() {
+            if last.is_some_and(|last| last >= incarnation) {
                 return None;
             }
-            last = Some(life);
+            last = Some(incarnation);
         }
         entries.rest.is_empty().then_some(Dependencies { packed })
     }
 
-    /// What was checked before.
+    /// Wraps bytes that were validated earlier.
     pub(crate) fn known(packed: Bytes) -> Self {
         Dependencies { packed }
     }
 
-    /// The counts, in the order of lives.
-    pub fn iter(&self) -> impl Iterator<Item = (Life, u64)> {
-        Entries { rest: &self.packed, node: NodeId(0), lives_left: 0, before: None }
+    /// Returns the counts, ordered by incarnation.
+    pub fn iter(&self) -> impl Iterator<Item = (Incarnation, u64)> {
+        EntryReader { rest: &self.packed, node: NodeId(0), incarnations_left: 0, before: None }
     }
 
-    /// As it travels.
+    /// Returns the wire format.
     pub fn packed(&self) -> &Bytes {
         &self.packed
     }
@@ -84,46 +83,46 @@ impl std::fmt::Debug for Dependencies {
     }
 }
 
-/// Reads entries off the front; what does not parse stays in `rest`.
-struct Entries<'a> {
+/// Parses entries from the front. Malformed bytes remain in `rest`.
+struct EntryReader<'a> {
     rest: &'a [u8],
     node: NodeId,
-    lives_left: u64,
+    incarnations_left: u64,
     before: Option<u64>,
 }
 
-impl Entries<'_> {
-    fn parsed(&mut self) -> Option<(Life, u64)> {
+impl EntryReader<'_> {
+    fn parsed(&mut self) -> Option<(Incarnation, u64)> {
         let mut rest = self.rest;
-        if self.lives_left == 0 {
+        if self.incarnations_left == 0 {
             let (node, after) = rest.split_first_chunk()?;
-            let (lives, length) = take_varint(after)?;
-            if lives == 0 {
+            let (incarnations, length) = take_varint(after)?;
+            if incarnations == 0 {
                 return None;
             }
-            (self.node, self.lives_left, self.before) = (NodeId(u64::from_le_bytes(*node)), lives, None);
+            (self.node, self.incarnations_left, self.before) = (NodeId(u64::from_le_bytes(*node)), incarnations, None);
             rest = &after[length..];
         }
         let (later_by, length) = take_varint(rest)?;
         let (count, more) = take_varint(&rest[length..])?;
-        let incarnation = self.before.unwrap_or(0).checked_add(later_by)?;
+        let incarnation_number = self.before.unwrap_or(0).checked_add(later_by)?;
         self.rest = &rest[length + more..];
-        self.lives_left -= 1;
-        self.before = Some(incarnation);
-        Some((Life::new(self.node, incarnation), count))
+        self.incarnations_left -= 1;
+        self.before = Some(incarnation_number);
+        Some((Incarnation::new(self.node, incarnation_number), count))
     }
 }
 
-impl Iterator for Entries<'_> {
-    type Item = (Life, u64);
+impl Iterator for EntryReader<'_> {
+    type Item = (Incarnation, u64);
 
-    fn next(&mut self) -> Option<(Life, u64)> {
-        if self.rest.is_empty() && self.lives_left == 0 {
+    fn next(&mut self) -> Option<(Incarnation, u64)> {
+        if self.rest.is_empty() && self.incarnations_left == 0 {
             return None;
         }
         let entry = self.parsed();
         if entry.is_none() && self.rest.is_empty() {
-            self.rest = &[0]; // lives were announced that do not follow
+            self.rest = &[0]; // Announced entries are missing: mark the input as malformed.
         }
         entry
     }
@@ -138,8 +137,8 @@ mod tests {
     proptest! {
         #[test]
         fn reads_what_was_packed(entries in prop::collection::btree_map((0..4u64, any::<u64>()), any::<u64>(), 0..12)) {
-            let entries: BTreeMap<Life, u64> =
-                entries.into_iter().map(|((node, run), count)| (Life::new(NodeId(node), run), count)).collect();
+            let entries: BTreeMap<Incarnation, u64> =
+                entries.into_iter().map(|((node, run), count)| (Incarnation::new(NodeId(node), run), count)).collect();
             let deps = Dependencies::of(entries.clone().into_iter().rev());
             let read = Dependencies::checked(deps.packed().clone());
             prop_assert_eq!(read.as_ref(), Some(&deps));
@@ -151,7 +150,7 @@ mod tests {
             if let Some(deps) = Dependencies::checked(junk.into()) {
                 prop_assert_eq!(&Dependencies::of(deps.iter()).iter().collect::<Vec<_>>(), &deps.iter().collect::<Vec<_>>());
             }
-            let whole = Dependencies::of((0..5).map(|n| (Life::new(NodeId(n / 2), 1 << 40 | n), 1000 + n)));
+            let whole = Dependencies::of((0..5).map(|n| (Incarnation::new(NodeId(n / 2), 1 << 40 | n), 1000 + n)));
             let cut = cut.min(whole.packed().len() - 1);
             if let Some(part) = Dependencies::checked(whole.packed().slice(..cut)) {
                 prop_assert!(whole.iter().zip(part.iter()).all(|(a, b)| a == b), "only at the end of a node");
@@ -160,28 +159,34 @@ mod tests {
     }
 
     #[test]
-    fn lives_that_do_not_follow_are_refused() {
+    fn incarnations_that_do_not_follow_are_refused() {
         let mut packed = 7u64.to_le_bytes().to_vec();
         packed.extend_from_slice(&[2, 1, 1]);
         assert_eq!(Dependencies::checked(packed.clone().into()), None, "one of two is missing");
         packed.extend_from_slice(&[0, 1]);
-        assert_eq!(Dependencies::checked(packed.into()), None, "one life twice");
+        assert_eq!(Dependencies::checked(packed.into()), None, "one incarnation twice");
         let none = [7u64.to_le_bytes().as_slice(), &[0]].concat();
-        assert_eq!(Dependencies::checked(none.into()), None, "a node without lives");
+        assert_eq!(Dependencies::checked(none.into()), None, "a node without incarnations");
     }
 
-    /// Else it would be refused wherever it goes, and its sender be mute.
+    /// Otherwise every receiver would reject the batch, which would silence its sender.
     #[test]
-    fn a_life_that_is_named_twice_is_packed_once() {
-        let life = Life::new(NodeId(7), 3);
-        let deps = Dependencies::of([(life, 2), (Life::new(NodeId(1), 1), 9), (life, 5), (life, 1)]);
-        assert_eq!(deps, Dependencies::of([(Life::new(NodeId(1), 1), 9), (life, 5)]));
+    fn an_incarnation_that_is_named_twice_is_packed_once() {
+        let incarnation = Incarnation::new(NodeId(7), 3);
+        let deps = Dependencies::of([
+            (incarnation, 2),
+            (Incarnation::new(NodeId(1), 1), 9),
+            (incarnation, 5),
+            (incarnation, 1),
+        ]);
+        assert_eq!(deps, Dependencies::of([(Incarnation::new(NodeId(1), 1), 9), (incarnation, 5)]));
         assert_eq!(Dependencies::checked(deps.packed().clone()), Some(deps));
     }
 
     #[test]
     fn a_node_that_died_twice_costs_little() {
-        let lives = (0..3).map(|n| (Life::new(NodeId::from_name("delta"), 1_795_647_470_567 + 40_000 * n), 90_000));
-        assert!(Dependencies::of(lives).packed().len() <= 8 + 1 + 9 + 6 + 6);
+        let incarnations =
+            (0..3).map(|n| (Incarnation::new(NodeId::from_name("delta"), 1_795_647_470_567 + 40_000 * n), 90_000));
+        assert!(Dependencies::of(incarnations).packed().len() <= 8 + 1 + 9 + 6 + 6);
     }
 }

@@ -1,8 +1,8 @@
 //! First in, first out, for one sender: a counter and a hold-back queue.
 //!
-//! Guarantee: what [`Fifo::offer`] and [`Fifo::next`] hand on is 1, 2, 3, ...
-//! without a hole and without a repetition, whatever the order and number of
-//! copies in which it arrives. Source: Cachin, Guerraoui, Rodrigues, *Reliable
+//! Guarantee: [`Fifo::offer`] and [`Fifo::next`] return the items 1, 2, 3, ...
+//! without gaps or duplicates, even if the items arrive out of order or more
+//! than once. Source: Cachin, Guerraoui, Rodrigues, *Reliable
 //! and Secure Distributed Programming*, Algorithm 3.12.
 
 use std::collections::BTreeMap;
@@ -14,14 +14,14 @@ pub struct Fifo<T> {
     early: BTreeMap<u64, T>,
 }
 
-/// What became of an arrival.
+/// The result of offering an item.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Offer<T> {
-    /// It is the next one.
+pub enum FifoOutcome<T> {
+    /// The item is next in sequence.
     Next(T),
-    /// Others before it are missing; it is held back.
+    /// The item is held back, because earlier items are missing.
     Early,
-    /// It was here before.
+    /// The item was already received.
     Duplicate,
 }
 
@@ -32,31 +32,31 @@ impl<T> Default for Fifo<T> {
 }
 
 impl<T> Fifo<T> {
-    /// The number that is waited for.
-    pub fn waiting_for(&self) -> u64 {
+    /// Returns the next expected sequence number.
+    pub fn next_number(&self) -> u64 {
         self.next
     }
 
-    /// Whether `seq` has arrived, handed on or held back.
+    /// Returns whether `seq` was already delivered or is held back.
     pub fn knows(&self, seq: u64) -> bool {
         seq < self.next || self.early.contains_key(&seq)
     }
 
-    /// Takes an arrival. After `Next`, ask [`Fifo::next`] for what it freed.
-    pub fn offer(&mut self, seq: u64, item: T) -> Offer<T> {
+    /// Adds an item. After `Next`, call [`Fifo::next`] to get the items that are now unblocked.
+    pub fn offer(&mut self, seq: u64, item: T) -> FifoOutcome<T> {
         if self.knows(seq) {
-            return Offer::Duplicate;
+            return FifoOutcome::Duplicate;
         }
         if seq == self.next {
             self.next += 1;
-            return Offer::Next(item);
+            return FifoOutcome::Next(item);
         }
         self.early.insert(seq, item);
-        Offer::Early
+        FifoOutcome::Early
     }
 
-    /// The next one, if it was held back.
-    #[expect(clippy::should_implement_trait, reason = "more may come after a None")]
+    /// Returns the next item in sequence, if it was held back.
+    #[allow(clippy::should_implement_trait, reason = "more may come after a None")]
     pub fn next(&mut self) -> Option<T> {
         let (&seq, _) = self.early.first_key_value()?;
         if seq != self.next {
@@ -66,8 +66,7 @@ impl<T> Fifo<T> {
         self.early.remove(&seq)
     }
 
-    /// Waits for nothing up to `seq` any more; what was held back of it is
-    /// returned, not handed on.
+    /// Skips all numbers up to `seq`. Returns the held-back items in that range, which will not be delivered.
     pub fn skip(&mut self, seq: u64) -> BTreeMap<u64, T> {
         if seq < self.next {
             return BTreeMap::new();
@@ -77,7 +76,7 @@ impl<T> Fifo<T> {
         std::mem::replace(&mut self.early, later)
     }
 
-    /// How many are held back.
+    /// Returns the number of held-back items.
     pub fn held_back(&self) -> usize {
         self.early.len()
     }
@@ -99,7 +98,7 @@ mod tests {
             let mut fifo = Fifo::default();
             let mut out = Vec::new();
             for seq in &arrivals {
-                if let Offer::Next(item) = fifo.offer(*seq, *seq) {
+                if let FifoOutcome::Next(item) = fifo.offer(*seq, *seq) {
                     out.push(item);
                     while let Some(item) = fifo.next() {
                         out.push(item);
@@ -114,11 +113,11 @@ mod tests {
     #[test]
     fn a_skip_frees_what_follows() {
         let mut fifo = Fifo::default();
-        assert_eq!(fifo.offer(3, 'c'), Offer::Early);
-        assert_eq!(fifo.offer(5, 'e'), Offer::Early);
+        assert_eq!(fifo.offer(3, 'c'), FifoOutcome::Early);
+        assert_eq!(fifo.offer(5, 'e'), FifoOutcome::Early);
         assert_eq!(fifo.skip(4).into_iter().collect::<Vec<_>>(), vec![(3, 'c')]);
         assert_eq!(fifo.next(), Some('e'));
-        assert_eq!(fifo.waiting_for(), 6);
-        assert_eq!(fifo.offer(2, 'b'), Offer::Duplicate);
+        assert_eq!(fifo.next_number(), 6);
+        assert_eq!(fifo.offer(2, 'b'), FifoOutcome::Duplicate);
     }
 }

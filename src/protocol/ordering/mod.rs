@@ -2,8 +2,8 @@
 //! wraps around its core.
 //!
 //! - [`fifo`]: one sender's batches in the sender's order.
-//! - [`causal`]: what happened before is delivered before;
-//!   [`dependencies`]: what a batch waits for.
+//! - [`causal`]: batches in happened-before order.
+//! - [`dependencies`]: the encoding of a batch's causal dependencies.
 
 pub mod causal;
 pub mod dependencies;

@@ -3,12 +3,12 @@
 //! Proposals and reads that arrive before the log is loaded wait for it. [`ReadStatus`] is
 //! always answered at once.
 
-use super::component::{Phase, ReplicatedLog, disabled};
-use super::message::{Answered, Done, Status};
-use super::proposals::{Asker, Proposal};
-use super::questions::{Level, Propose, Query, ReadOutcome, ReadStatus, Remove, Transfer};
-use super::reads::What;
-use super::wishes::{Asked, Wish};
+use super::calls::{Consistency, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TransferLeadership};
+use super::component::{ReplicaPhase, ReplicatedLog, disabled};
+use super::message::{ProposalReply, QueryReply, ReplicaStatus};
+use super::proposals::{Proposal, Proposer};
+use super::reads::ReadRequest;
+use super::reconfiguration::{PendingReconfig, ReconfigRequest};
 use crate::component::{Answers, Call, Context, Reply};
 use crate::error::CallError;
 use std::time::Duration;
@@ -18,29 +18,29 @@ const COMMAND_BYTES_MAX: usize = 1 << 20;
 
 impl Call for Propose {
     type To = ReplicatedLog;
-    type Reply = Done;
+    type Reply = ProposalReply;
     type Error = CallError;
 }
 
 impl Call for ReadOutcome {
     type To = ReplicatedLog;
-    type Reply = Answered;
+    type Reply = QueryReply;
     type Error = CallError;
 }
 
 impl Call for Query {
     type To = ReplicatedLog;
-    type Reply = Answered;
+    type Reply = QueryReply;
     type Error = CallError;
 }
 
-impl Call for Remove {
+impl Call for RemoveMember {
     type To = ReplicatedLog;
     type Reply = ();
     type Error = CallError;
 }
 
-impl Call for Transfer {
+impl Call for TransferLeadership {
     type To = ReplicatedLog;
     type Reply = ();
     type Error = CallError;
@@ -48,7 +48,7 @@ impl Call for Transfer {
 
 impl Call for ReadStatus {
     type To = ReplicatedLog;
-    type Reply = Status;
+    type Reply = ReplicaStatus;
     type Error = CallError;
 }
 
@@ -63,27 +63,27 @@ impl ReplicatedLog {
     /// Returns the error for all calls of a disabled replica.
     fn disabled(&self) -> Option<CallError> {
         match &self.phase {
-            Phase::Unusable(why) => Some(disabled(why)),
+            ReplicaPhase::Unusable(why) => Some(disabled(why)),
             _ => None,
         }
     }
 
     /// Answers when the replica has applied the entries that `level` asks for. A read that arrives before
     /// the log is loaded waits as well.
-    fn read(&mut self, what: What, level: Level, reply: Reply<Query>, cx: Cx<'_, '_>) {
+    fn read(&mut self, what: ReadRequest, level: Consistency, reply: Reply<Query>, cx: Cx<'_, '_>) {
         if let Some(error) = self.disabled() {
             return reply.send(Err(error), cx);
         }
-        let within = left(&reply, cx);
-        if let Err(reply) = self.reads().add(what, level, reply, within) {
+        let timeout = left(&reply, cx);
+        if let Err(reply) = self.reads().add(what, level, reply, timeout) {
             reply.send(Err(CallError::NotReady), cx); // too many reads wait
         }
     }
 
-    fn wish(&mut self, wish: Wish, reply: Reply<Remove>, cx: Cx<'_, '_>) {
-        let within = left(&reply, cx);
-        self.wishes.push(Asked { wish, reply, within });
-        self.ask_again(cx);
+    fn request_reconfiguration(&mut self, wish: ReconfigRequest, reply: Reply<RemoveMember>, cx: Cx<'_, '_>) {
+        let timeout = left(&reply, cx);
+        self.wishes.push(PendingReconfig { wish, reply, timeout });
+        self.resend_requests(cx);
     }
 }
 
@@ -93,11 +93,11 @@ impl Answers<Propose> for ReplicatedLog {
             return reply.send(Err(error), cx);
         }
         let refused = if !self.config.machines.contains_key(&channel) {
-            "no machine of this log has that channel".to_string()
+            "no state machine of this log has that channel".to_string()
         } else if command.len() > COMMAND_BYTES_MAX {
-            format!("the command has {} bytes, at most {COMMAND_BYTES_MAX} are taken", command.len())
+            format!("the command has {} bytes, the limit is {COMMAND_BYTES_MAX}", command.len())
         } else {
-            let asker = Asker::Call(reply.clone(), left(&reply, cx));
+            let asker = Proposer::Call(reply.clone(), left(&reply, cx));
             let proposal = Proposal { asker, key, channel, messages: 0, body: command };
             if self.proposals.add(proposal, self.config.proposed_bytes_max).is_ok() {
                 return;
@@ -110,35 +110,40 @@ impl Answers<Propose> for ReplicatedLog {
 
 impl Answers<ReadOutcome> for ReplicatedLog {
     fn answer(&mut self, ReadOutcome { key }: ReadOutcome, reply: Reply<ReadOutcome>, cx: Cx<'_, '_>) {
-        self.read(What::Outcome(key), Level::Linearizable, reply.cast(), cx);
+        self.read(ReadRequest::Outcome(key), Consistency::Linearizable, reply.cast(), cx);
     }
 }
 
 impl Answers<Query> for ReplicatedLog {
     fn answer(&mut self, Query { channel, query, level }: Query, reply: Reply<Query>, cx: Cx<'_, '_>) {
-        self.read(What::Query(channel, query), level, reply, cx);
+        self.read(ReadRequest::Query(channel, query), level, reply, cx);
     }
 }
 
-impl Answers<Remove> for ReplicatedLog {
-    fn answer(&mut self, Remove { node }: Remove, reply: Reply<Remove>, cx: Cx<'_, '_>) {
+impl Answers<RemoveMember> for ReplicatedLog {
+    fn answer(&mut self, RemoveMember { node }: RemoveMember, reply: Reply<RemoveMember>, cx: Cx<'_, '_>) {
         if let Some(error) = self.disabled() {
             return reply.send(Err(error), cx);
         }
         match self.replica_of(node) {
-            Some(Some(replica)) => self.wish(Wish::Remove(replica), reply, cx),
+            Some(Some(replica)) => self.request_reconfiguration(ReconfigRequest::Remove(replica), reply, cx),
             Some(None) => reply.send(Ok(()), cx),
             None => reply.send(Err(CallError::NotReady), cx),
         }
     }
 }
 
-impl Answers<Transfer> for ReplicatedLog {
-    fn answer(&mut self, Transfer { to }: Transfer, reply: Reply<Transfer>, cx: Cx<'_, '_>) {
+impl Answers<TransferLeadership> for ReplicatedLog {
+    fn answer(
+        &mut self,
+        TransferLeadership { to }: TransferLeadership,
+        reply: Reply<TransferLeadership>,
+        cx: Cx<'_, '_>,
+    ) {
         if let Some(error) = self.disabled() {
             return reply.send(Err(error), cx);
         }
-        self.wish(Wish::Lead(to), reply.cast(), cx);
+        self.request_reconfiguration(ReconfigRequest::Lead(to), reply.cast(), cx);
     }
 }
 

@@ -1,58 +1,54 @@
-//! The component: inputs come in here, and each goes to the file that knows.
+//! The component: dispatches each input to its handler.
 
-use super::asked::Broadcasts;
-use super::boot::Loader;
-use super::config::{Config, Mutant};
-use super::elsewhere::Job;
-use super::event::Unusable;
-use super::members::Hello;
+use super::config::Config;
+use super::event::ReplicaDisabled;
+use super::load_directory::DirectoryLoader;
+use super::local_calls::BroadcastProgress;
+use super::members::ReplicaHello;
 use super::message::Message;
 use super::proposals::Proposals;
 use super::reads::Reads;
+use super::reconfiguration::PendingReconfig;
 use super::replica::Replica;
 use super::wire::WireMessage;
-use super::wishes::Asked;
 use crate::component::{
-    Boot, Context, Input, Inspection, Manifest, NetComponent, RequestNumber, RequestState, Role, Run, Token,
+    Context, Input, Inspection, Manifest, NetComponent, RequestNumber, RequestState, RestartPolicy, RunMode, StartInfo,
+    Token,
 };
 use crate::error::{CallError, Fault};
-use crate::id::{Kind, Life, NodeId};
+use crate::id::{Incarnation, Kind, NodeId};
 use bytes::Bytes;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The component's name.
 pub const NAME: &str = "replicated_log";
 /// Version of the messages.
 pub(super) const VERSION: u8 = 2;
-/// Why a replica that was removed does not serve.
-pub(super) const REMOVED: &str = "it was removed from the group: empty its directory, and it asks to be taken in again";
+/// The reason why a removed replica is disabled.
+pub(super) const REMOVED: &str = "it was removed from the group: empty its directory to rejoin";
 
 /// The component's timers.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Timer {
-    /// The engine's unit of time is over.
+    /// Advances the engine's clock by one tick.
     Tick,
-    /// A batch has waited for others.
+    /// A proposal batch has waited long enough for more proposals.
     Gather,
 }
 
 /// See [the module](super).
 pub struct ReplicatedLog {
     pub(super) config: Config,
-    pub(super) boot: Option<Boot>,
-    /// The lives of linked voters and joiners.
-    pub(super) peers: BTreeMap<NodeId, Life>,
-    /// Those that were linked and are in the configured list: only they found a group.
-    pub(super) configured: BTreeSet<NodeId>,
-    pub(super) hellos: BTreeMap<NodeId, Hello>,
-    /// The lives that run replicas, by what they said of themselves.
-    pub(super) lives: BTreeMap<u64, Life>,
-    pub(super) phase: Phase,
+    pub(super) boot: Option<StartInfo>,
+    pub(super) hellos: BTreeMap<NodeId, ReplicaHello>,
+    /// The incarnation that runs each replica, according to its hello.
+    pub(super) incarnations: BTreeMap<u64, Incarnation>,
+    pub(super) phase: ReplicaPhase,
     /// Reads that arrived before the log was loaded.
     pub(super) early: Reads,
     pub(super) proposals: Proposals,
-    pub(super) broadcasts: BTreeMap<Kind, Broadcasts>,
-    pub(super) wishes: Vec<Asked>,
+    pub(super) broadcasts: BTreeMap<Kind, BroadcastProgress>,
+    pub(super) wishes: Vec<PendingReconfig>,
     /// Messages of the engine that leave at the end of the flush.
     pub(super) outgoing: Vec<WireMessage>,
     pub(super) unhandled: u64,
@@ -60,16 +56,16 @@ pub struct ReplicatedLog {
     pub(super) junk: u64,
 }
 
-/// Where a life stands.
-pub(super) enum Phase {
+/// The phase of the replica in this incarnation.
+pub(super) enum ReplicaPhase {
     /// Before the first input.
     Idle,
     /// Reading the directory.
-    Loading(Box<Loader>),
+    Loading(Box<DirectoryLoader>),
     /// A new directory's identity is on its way to the disk.
     Making(u64, Token),
     Running(Box<Replica>),
-    /// Does not vote, does not serve, says so.
+    /// The replica is disabled for this reason: it neither votes nor answers.
     Unusable(String),
 }
 
@@ -79,11 +75,9 @@ impl ReplicatedLog {
         ReplicatedLog {
             config,
             boot: None,
-            peers: BTreeMap::new(),
-            configured: BTreeSet::new(),
             hellos: BTreeMap::new(),
-            lives: BTreeMap::new(),
-            phase: Phase::Idle,
+            incarnations: BTreeMap::new(),
+            phase: ReplicaPhase::Idle,
             early: Reads::default(),
             proposals: Proposals::default(),
             broadcasts: BTreeMap::new(),
@@ -95,55 +89,62 @@ impl ReplicatedLog {
         }
     }
 
-    pub(super) fn has(&self, mutant: Mutant) -> bool {
-        self.config.mutant == Some(mutant)
-    }
-
     pub(super) fn running(&mut self) -> Option<&mut Replica> {
         match &mut self.phase {
-            Phase::Running(replica) => Some(replica),
+            ReplicaPhase::Running(replica) => Some(replica),
             _ => None,
         }
     }
 
     pub(super) fn reads(&mut self) -> &mut Reads {
         match &mut self.phase {
-            Phase::Running(replica) => &mut replica.reads,
+            ReplicaPhase::Running(replica) => &mut replica.reads,
             _ => &mut self.early,
         }
     }
 
     pub(super) fn unusable(&mut self, why: String, cx: &mut Context<'_, Self>) {
-        log::error!(target: "nodewright::replicated_log", "{}: this replica does not serve: {why}", cx.me());
-        cx.publish(Unusable { why: why.clone() });
+        log::error!(target: "nodewright::replicated_log", "{}: this replica is disabled: {why}", cx.me());
+        cx.publish(ReplicaDisabled { why: why.clone() });
         for reply in self.reads().take_all() {
             reply.send(Err(disabled(&why)), cx);
         }
-        self.phase = Phase::Unusable(why);
+        self.phase = ReplicaPhase::Unusable(why);
     }
 }
 
 /// Returns the error for all calls of a replica that is disabled because of `why`.
 pub(super) fn disabled(why: &str) -> CallError {
-    CallError::Refused(format!("this replica does not serve: {why}"))
+    CallError::Refused(format!("this replica is disabled: {why}"))
+}
+
+/// The component's own inputs.
+pub enum Signal {
+    /// A timer has fired.
+    Timer(Timer),
+    /// A background job is done.
+    Done(Token, Option<Bytes>),
+}
+
+impl From<Timer> for Signal {
+    fn from(timer: Timer) -> Self {
+        Signal::Timer(timer)
+    }
 }
 
 impl NetComponent for ReplicatedLog {
     const NAME: &'static str = NAME;
     type Message = Message;
-    type Signal = std::convert::Infallible;
-    type Timer = Timer;
-    type Job = Job;
-    type Done = Bytes;
+    type Signal = Signal;
 
     fn manifest(&self) -> Manifest {
         Manifest {
             provides: vec!["replicated_log", "delivery.total"],
-            run: Run::InPlace,
-            role: Role::Protocol,
-            guarantee: "what is acknowledged is synced on a majority and stands in one order that all deliver; never \
-                        lost while a majority of the disks keeps what it synced; writes need a majority up, so two \
-                        voters stop when one is down",
+            run_mode: RunMode::Inline,
+            restart_policy: RestartPolicy::RestartNode,
+            guarantee: "acknowledged entries are synced on a majority, and all nodes deliver them in one order; never \
+            lost while a majority of the disks keeps its synced data; writes need a majority up, so two \
+            voters stop when one is down",
             memory_ceiling: Some(|peers| {
                 let config = Config::default();
                 super::outcomes::MEMORY_MAX
@@ -159,20 +160,20 @@ impl NetComponent for ReplicatedLog {
         match input {
             Input::Started(boot) => {
                 self.boot = Some(boot.clone());
-                let (loader, first) = Loader::new(boot.me.node);
+                let (loader, first) = DirectoryLoader::new(boot.me.node);
                 cx.disk(first);
-                self.phase = Phase::Loading(Box::new(loader));
+                self.phase = ReplicaPhase::Loading(Box::new(loader));
                 cx.set_timer(Timer::Tick, self.config.tick);
             }
             Input::Disk { token, result } => self.disk(token, result, cx)?,
             Input::Message { from, head, body } => self.message(from, head.0, body, cx)?,
-            Input::Done { token, done } => self.worked(token, done, cx)?,
+            Input::Signal(Signal::Done(token, done)) => self.worked(token, done, cx)?,
             Input::Stream { id, input } => self.stream(id, input, cx)?,
             Input::Request { from, target, batch } => self.request(from, target, batch, cx),
             Input::Consumed { bytes, .. } => self.unhandled = self.unhandled.saturating_sub(bytes),
             Input::Peer(change) => self.peer(change, cx),
-            Input::Timer(Timer::Tick) => self.tick(cx),
-            Input::Timer(Timer::Gather) => {
+            Input::Signal(Signal::Timer(Timer::Tick)) => self.tick(cx),
+            Input::Signal(Signal::Timer(Timer::Gather)) => {
                 if let Some(replica) = self.running() {
                     replica.gathered.waited();
                 }
@@ -182,22 +183,18 @@ impl NetComponent for ReplicatedLog {
         Ok(())
     }
 
-    fn run(Job(work): Job) -> Bytes {
-        work()
-    }
-
     /// All inputs of a run share one round of the engine, one write, one sync.
     fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        self.pump(cx)
+        self.run_until_idle(cx)
     }
 
     fn inspect(&self, into: &mut Inspection) {
         let status = self.status();
         match &self.phase {
-            Phase::Running(replica) => {
+            ReplicaPhase::Running(replica) => {
                 into.row("replica", format!("{:016x}", replica.id));
                 let role = match (&replica.state, status.leads) {
-                    (None, _) => "outside: waits for the other voters or to be taken in",
+                    (None, _) => "outside: waits for the other voters or to be added",
                     (_, true) => "leads",
                     _ => "follows",
                 };
@@ -207,7 +204,7 @@ impl NetComponent for ReplicatedLog {
                 into.row("newest snapshot", replica.following.newest());
                 into.row("reads waiting, on the pool", format!("{}, {}", replica.reads.len(), replica.elsewhere.len()));
             }
-            Phase::Unusable(why) => into.row("does not serve", why),
+            ReplicaPhase::Unusable(why) => into.row("disabled", why),
             _ => into.row("role", "reads its log"),
         }
         into.row("leader", status.leader.map_or("none".to_string(), |node| node.to_string()));

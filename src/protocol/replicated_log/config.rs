@@ -1,29 +1,26 @@
-//! Settings of a replica, the same on all of a group where it says so.
+//! Settings of a replica.
 
-use super::machine::Machine;
+use super::state_machine::StateMachine;
 use crate::id::Kind;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The machines of a group, by the channel of their commands; the same on all
-/// replicas.
-pub type Machines = BTreeMap<Kind, Arc<dyn Fn() -> Box<dyn Machine> + Send + Sync>>;
+/// The state machines of a group, by the channel of their commands. Must be the same on all replicas.
+pub type Machines = BTreeMap<Kind, Arc<dyn Fn() -> Box<dyn StateMachine> + Send + Sync>>;
 
-/// How a replica runs.
+/// Settings of a replica.
 #[derive(Clone)]
 pub struct Config {
-    /// What is replicated.
+    /// The replicated state machines.
     pub machines: Machines,
-    /// Length of a segment of the log: 16 MiB. Longer ones are made and removed
-    /// less often.
+    /// Size of a log segment in bytes. Default: 16 MiB. Larger segments are created and deleted less often.
     pub segment_bytes: u64,
-    /// Bytes of applied entries after which a snapshot is made: 32 MiB. Twice as
-    /// much is held in memory, for followers that lag; those that lag more get a
-    /// snapshot.
+    /// Bytes of applied entries between two snapshots. Default: 32 MiB. Up to twice this amount
+    /// stays in memory for lagging followers. Followers that lag further receive a snapshot.
     pub snapshot_bytes: u64,
-    /// Unit of the engine's time: 25 ms. An election begins after 20 to 60 of
-    /// them without a leader, and the leader is heard every 4.
+    /// Duration of an engine tick. Default: 25 ms. An election starts after 20 to 60 ticks
+    /// without a leader. The leader sends a heartbeat every 4 ticks.
     pub tick: Duration,
     /// Bytes of proposals that wait here before more are refused: 16 MiB.
     pub proposed_bytes_max: u64,
@@ -32,7 +29,7 @@ pub struct Config {
     /// Publishes [`LogApplied`](super::LogApplied) for every entry, for checkers.
     #[doc(hidden)]
     pub traced: bool,
-    #[doc(hidden)]
+    #[cfg(feature = "lab")]
     pub mutant: Option<Mutant>,
 }
 
@@ -46,22 +43,23 @@ impl Default for Config {
             proposed_bytes_max: 16 << 20,
             unhandled_bytes_max: 8 << 20,
             traced: false,
+            #[cfg(feature = "lab")]
             mutant: None,
         }
     }
 }
 
 impl Config {
-    /// With a machine for commands on `channel`.
+    /// Adds a state machine for the commands on `channel`.
     #[must_use]
-    pub fn machine(mut self, channel: Kind, make: impl Fn() -> Box<dyn Machine> + Send + Sync + 'static) -> Self {
+    pub fn machine(mut self, channel: Kind, make: impl Fn() -> Box<dyn StateMachine> + Send + Sync + 'static) -> Self {
         self.machines.insert(channel, Arc::new(make));
         self
     }
 }
 
 /// Bugs for the tests to catch.
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Mutant {
     /// What rests on a sync leaves before it.
@@ -78,7 +76,7 @@ pub enum Mutant {
     SnapshotUnsynced,
     /// A disk operation that failed counts as done.
     FailedSyncIgnored,
-    /// The term is forgotten with every life.
+    /// The term is forgotten with every incarnation.
     TermForgotten,
     /// Every hello that a replica sends in its first second is lost.
     FirstHellosLost,

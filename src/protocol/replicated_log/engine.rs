@@ -1,42 +1,41 @@
-//! The consensus engine, behind what this module needs of it: nothing outside
-//! knows that it is `raft` (tikv/raft-rs). Raft: Ongaro and Ousterhout, *In
-//! Search of an Understandable Consensus Algorithm*, USENIX ATC 2014; the
-//! leader's sync beside its sends: Ongaro's thesis, 10.2.1.
+//! Wraps the consensus engine, so that other modules are independent of `raft` (tikv/raft-rs).
+//! Raft: Ongaro and Ousterhout, *In Search of an Understandable Consensus Algorithm*, USENIX ATC 2014.
+//! The leader syncs in parallel with sending: Ongaro's thesis, 10.2.1.
 //!
-//! The engine draws its election timeouts from its thread's generator; after
-//! every call into it the timeout is set anew to a function of seed, replica
-//! and term, so that two runs with one seed are the same.
+//! The engine draws election timeouts from a thread-local random generator. After each call, this wrapper
+//! replaces the timeout with a function of seed, replica and term. So runs with the same seed are identical.
 
-use super::members::Change;
-use super::snapshot::{Conf, Meta};
-use super::store::Store;
-use super::wire::{Here, WireEntry, WireMessage};
+use super::entry_cache::EntryCache;
+use super::members::ConfChange;
+use super::snapshot::{GroupConfig, SnapshotMeta};
+use super::wire::{LocalPosition, WireEntry, WireMessage};
 use crate::error::Fault;
-use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
-use raft::eraftpb::{Entry, HardState, Message, MessageType};
+use raft::eraftpb::{
+    ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry, HardState, Message, MessageType,
+};
 use raft::{Config, RawNode, SnapshotStatus, StateRole};
 
-/// Ticks without a leader before an election, at least and less than.
+/// Ticks without a leader before an election: minimum (inclusive) and maximum (exclusive).
 const ELECTION_TICKS: (usize, usize) = (20, 60);
 const HEARTBEAT_TICKS: usize = 4;
-/// Most bytes of entries in one message.
+/// Maximum bytes of entries in one message.
 const MESSAGE_BYTES: u64 = 256 << 10;
-/// Bytes of entries that a leader takes before the first of them is committed.
+/// Maximum bytes of uncommitted entries that a leader accepts.
 const UNCOMMITTED_BYTES: u64 = 64 << 20;
-/// Messages with entries on their way to one follower.
+/// Maximum number of messages with entries in flight to one follower.
 const INFLIGHT: usize = 64;
 
-/// Term, vote and commit index: what a replica must not forget.
+/// Term, vote and commit index, which a replica stores on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Hard {
+pub(super) struct DurableState {
     pub(super) term: u64,
     pub(super) vote: u64,
     pub(super) commit: u64,
 }
 
-impl Hard {
+impl DurableState {
     fn of(hard: &HardState) -> Self {
-        Hard { term: hard.term, vote: hard.vote, commit: hard.commit }
+        DurableState { term: hard.term, vote: hard.vote, commit: hard.commit }
     }
 
     fn to_raft(self) -> HardState {
@@ -44,22 +43,22 @@ impl Hard {
     }
 }
 
-/// What one round of the engine asks for.
-pub(super) struct Work {
+/// The writes, messages and committed entries that one round of the engine produces.
+pub(super) struct EngineReady {
     /// Its number: see [`Engine::persisted`].
     pub(super) number: u64,
-    /// To be sent at once.
+    /// Messages to send immediately.
     pub(super) messages: Vec<WireMessage>,
-    /// To be sent once this round is durable.
+    /// Messages to send once this round is durable.
     pub(super) messages_after_sync: Vec<WireMessage>,
-    /// To be made durable.
+    /// Entries to write to the log.
     pub(super) entries: Vec<WireEntry>,
-    pub(super) hard: Option<Hard>,
-    /// A leader's snapshot that takes the place of all state.
-    pub(super) install: Option<Meta>,
-    /// Whether anything waits for its durability.
+    pub(super) hard: Option<DurableState>,
+    /// A leader's snapshot that replaces all state.
+    pub(super) install: Option<SnapshotMeta>,
+    /// Whether this round must be synced to disk.
     pub(super) must_sync: bool,
-    /// To be applied, in order.
+    /// Entries to apply, in order.
     pub(super) committed: Vec<WireEntry>,
     /// Contexts of reads, and the index at which each may be answered.
     pub(super) reads: Vec<(Vec<u8>, u64)>,
@@ -67,17 +66,23 @@ pub(super) struct Work {
 
 /// A replica's engine.
 pub(super) struct Engine {
-    raw: RawNode<Store>,
+    raw: RawNode<EntryCache>,
     seed: u64,
 }
 
 impl Engine {
-    /// An engine with this id over what was recovered.
-    pub(super) fn new(id: u64, seed: u64, hard: Hard, newest: Meta, entries: &[WireEntry]) -> Result<Self, Fault> {
+    /// Creates the engine of replica `id` from the recovered state.
+    pub(super) fn new(
+        id: u64,
+        seed: u64,
+        hard: DurableState,
+        newest: SnapshotMeta,
+        entries: &[WireEntry],
+    ) -> Result<Self, Fault> {
         let applied = newest.index;
         let base = (newest.index, newest.term);
         let entries = entries.iter().map(WireEntry::to_raft).collect();
-        let store = Store::new(hard.to_raft(), newest, base, entries);
+        let store = EntryCache::new(hard.to_raft(), newest, base, entries);
         let config = Config {
             id,
             applied,
@@ -102,7 +107,7 @@ impl Engine {
         Ok(engine)
     }
 
-    /// Draws the election timeout as the seed has it.
+    /// Derives the election timeout from the seed.
     fn settle(&mut self) {
         let raft = &mut self.raw.raft;
         let drawn = mix(self.seed ^ mix(raft.id) ^ mix(raft.term).rotate_left(17)) as usize;
@@ -125,11 +130,11 @@ impl Engine {
         self.raw.raft.raft_log.applied + 1 < first
     }
 
-    /// Takes a peer's message; false if it is junk. What does not fit the
-    /// engine's state is dropped, as it asks.
+    /// Passes a peer's message to the engine. Returns false if the message is invalid.
+    /// Messages that the engine rejects in its current state are dropped.
     pub(super) fn step(&mut self, message: &WireMessage) -> bool {
         let log = &self.raw.raft.raft_log;
-        let here = Here { id: self.raw.raft.id, last: log.last_index(), commit: log.committed };
+        let here = LocalPosition { id: self.raw.raft.id, last: log.last_index(), commit: log.committed };
         let Some(message) = message.to_raft(&here) else { return false };
         if message.get_msg_type() == MessageType::MsgTimeoutNow && self.is_installing() {
             return true; // the leader keeps its role after a while
@@ -139,14 +144,13 @@ impl Engine {
         true
     }
 
-    /// Proposes entries, which travel together; false if there is no leader here or
-    /// it cannot take them now. Empty ones, on which the engine panics, are not
-    /// proposed.
+    /// Proposes entries as one batch. Returns false unless this replica leads and can accept them now.
+    /// Rejects empty entries, because the engine panics on them.
     pub(super) fn propose(&mut self, payloads: &[Vec<u8>]) -> bool {
         if !self.leads() || payloads.is_empty() || payloads.iter().any(Vec::is_empty) {
             return false;
         }
-        // one by one, each would be a message of its own to every follower
+        // Separate proposals would cause one message per entry to every follower.
         let entries = payloads.iter().map(|payload| Entry { data: payload.clone().into(), ..Entry::default() });
         let mut proposal = Message { from: self.raw.raft.id, ..Message::default() };
         proposal.set_msg_type(MessageType::MsgPropose);
@@ -159,19 +163,19 @@ impl Engine {
         self.raw.read_index(context);
     }
 
-    /// Proposes a change of the membership, at the leader; false if not now.
-    pub(super) fn propose_change(&mut self, change: &Change) -> bool {
+    /// Proposes a membership change on the leader. Returns false if that is impossible now.
+    pub(super) fn propose_change(&mut self, change: &ConfChange) -> bool {
         let context = postcard::to_stdvec(change).unwrap_or_default();
         self.leads() && !context.is_empty() && self.raw.propose_conf_change(context, change.to_raft()).is_ok()
     }
 
-    /// A change is applied: the membership from now on.
-    pub(super) fn apply_change(&mut self, change: Option<&Change>) -> Result<Conf, Fault> {
+    /// Applies a membership change and returns the new configuration.
+    pub(super) fn apply_change(&mut self, change: Option<&ConfChange>) -> Result<GroupConfig, Fault> {
         // the engine itself leaves a joint membership by an empty change
-        let change = change.map(Change::to_raft).unwrap_or_default();
+        let change = change.map(ConfChange::to_raft).unwrap_or_default();
         let conf = self.raw.apply_conf_change(&change).map_err(broken)?;
         self.settle();
-        Ok(Conf::of(&conf))
+        Ok(GroupConfig::of(&conf))
     }
 
     /// Whether a change of the membership is under way.
@@ -179,7 +183,7 @@ impl Engine {
         self.raw.raft.has_pending_conf() || self.raw.raft.lead_transferee.is_some()
     }
 
-    /// Hands leadership over, if here; may come to nothing.
+    /// Starts a leadership transfer if this replica leads. The transfer may fail silently.
     pub(super) fn transfer(&mut self, to: u64) {
         if self.leads() {
             self.raw.transfer_leader(to);
@@ -187,13 +191,13 @@ impl Engine {
         }
     }
 
-    /// What became of a snapshot sent to this replica: always answered.
+    /// Reports whether a snapshot has reached the replica `to`. The engine needs a report for every snapshot.
     pub(super) fn report_snapshot(&mut self, to: u64, arrived: bool) {
         self.raw.report_snapshot(to, if arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
     }
 
     /// The next round, if there is something to do.
-    pub(super) fn work(&mut self) -> Result<Option<Work>, Fault> {
+    pub(super) fn work(&mut self) -> Result<Option<EngineReady>, Fault> {
         if !self.raw.has_ready() {
             return Ok(None);
         }
@@ -204,7 +208,7 @@ impl Engine {
             .into_iter()
             .partition::<Vec<_>, _>(|message| message.get_msg_type() == MessageType::MsgReadIndex);
         let travels = |messages: Vec<raft::eraftpb::Message>| messages.iter().filter_map(WireMessage::of).collect();
-        let install = (!ready.snapshot().is_empty()).then(|| Meta::of(ready.snapshot()));
+        let install = (!ready.snapshot().is_empty()).then(|| SnapshotMeta::of(ready.snapshot()));
         let entries = ready.take_entries();
         if let Some(meta) = &install {
             self.raw.mut_store().install(meta);
@@ -214,12 +218,12 @@ impl Engine {
         if let Some(hard) = &hard {
             self.raw.mut_store().set_hard(hard.clone());
         }
-        let work = Work {
+        let work = EngineReady {
             number: ready.number(),
             messages: travels([ready.take_messages(), requests].concat()),
             messages_after_sync: travels(persisted),
             entries: entries.iter().map(WireEntry::of).collect(),
-            hard: hard.as_ref().map(Hard::of),
+            hard: hard.as_ref().map(DurableState::of),
             install,
             must_sync: ready.must_sync(),
             committed: ready.take_committed_entries().iter().map(WireEntry::of).collect(),
@@ -241,8 +245,8 @@ impl Engine {
         self.settle();
     }
 
-    /// A snapshot is durable: what stands up to `index` is not needed.
-    pub(super) fn compact(&mut self, newest: Meta, index: u64) {
+    /// Drops the cached entries up to `index`, after a snapshot has become durable.
+    pub(super) fn compact(&mut self, newest: SnapshotMeta, index: u64) {
         self.raw.mut_store().compact(newest, index);
     }
 
@@ -251,7 +255,7 @@ impl Engine {
         raft::Storage::term(self.raw.store(), index).ok()
     }
 
-    pub(super) fn store(&self) -> &Store {
+    pub(super) fn store(&self) -> &EntryCache {
         self.raw.store()
     }
 
@@ -259,7 +263,7 @@ impl Engine {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// The leader that it knows of, zero for none.
+    /// Returns the replica id of the known leader, or zero.
     pub(super) fn leader(&self) -> u64 {
         self.raw.raft.leader_id
     }
@@ -281,13 +285,13 @@ impl Engine {
         self.raw.raft.prs().get(id).map(|progress| progress.matched)
     }
 
-    /// Whether a replica was heard of since the last check of the quorum.
+    /// Returns whether a replica has responded since the last quorum check.
     pub(super) fn is_active(&self, id: u64) -> bool {
         self.raw.raft.prs().get(id).is_some_and(|progress| progress.recent_active)
     }
 }
 
-impl Change {
+impl ConfChange {
     fn to_raft(&self) -> ConfChangeV2 {
         let mut change = ConfChangeV2::default();
         let singles = self.steps().into_iter().map(|(id, place)| {
@@ -328,9 +332,15 @@ mod tests {
     use super::*;
 
     fn engine(seed: u64) -> Engine {
-        let conf = Conf { voters: vec![1, 2, 3], ..Conf::default() };
-        Engine::new(1, seed, Hard { term: 1, vote: 0, commit: 1 }, Meta { index: 1, term: 1, conf }, &[])
-            .expect("sound")
+        let conf = GroupConfig { voters: vec![1, 2, 3], ..GroupConfig::default() };
+        Engine::new(
+            1,
+            seed,
+            DurableState { term: 1, vote: 0, commit: 1 },
+            SnapshotMeta { index: 1, term: 1, conf },
+            &[],
+        )
+        .expect("sound")
     }
 
     /// Ticks until it asks for votes.
@@ -356,14 +366,14 @@ mod tests {
     #[test]
     fn a_replica_starts_no_election_before_a_snapshot_is_durable() {
         let mut engine = engine(0);
-        let conf = Conf { voters: vec![1, 2, 3], ..Conf::default() };
+        let conf = GroupConfig { voters: vec![1, 2, 3], ..GroupConfig::default() };
         let message = |kind| {
             let mut message = Message { from: 2, to: 1, term: 2, ..Message::default() };
             message.set_msg_type(kind);
             message
         };
         let mut snapshot = message(MessageType::MsgSnapshot);
-        snapshot.set_snapshot(Meta { index: 40, term: 2, conf }.to_raft());
+        snapshot.set_snapshot(SnapshotMeta { index: 40, term: 2, conf }.to_raft());
         assert!(engine.step(&WireMessage::of(&snapshot).expect("it travels")));
         let work = engine.work().expect("sound").expect("a snapshot to install");
         assert_eq!(work.install.map(|meta| meta.index), Some(40));
@@ -376,9 +386,15 @@ mod tests {
 
     #[test]
     fn trap_10_an_empty_proposal_is_refused_before_the_engine() {
-        let conf = Conf { voters: vec![1], ..Conf::default() };
-        let mut alone = Engine::new(1, 0, Hard { term: 1, vote: 0, commit: 1 }, Meta { index: 1, term: 1, conf }, &[])
-            .expect("sound");
+        let conf = GroupConfig { voters: vec![1], ..GroupConfig::default() };
+        let mut alone = Engine::new(
+            1,
+            0,
+            DurableState { term: 1, vote: 0, commit: 1 },
+            SnapshotMeta { index: 1, term: 1, conf },
+            &[],
+        )
+        .expect("sound");
         while !alone.leads() {
             alone.tick();
             while let Some(work) = alone.work().expect("sound") {

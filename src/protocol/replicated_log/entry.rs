@@ -1,19 +1,19 @@
-//! What an entry of the log carries: who asked for what, so that it is done
-//! once.
+//! The header of a log entry. The header identifies the proposal, so that it is applied only once.
 
 use super::engine::mix;
 use crate::codec::{put_head, take_head};
-use crate::id::{Kind, Life};
+use crate::id::{Incarnation, Kind};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// An idempotency key: a request that is repeated with the same key is done once.
-pub type Key = u128;
+pub type IdempotencyKey = u128;
 
 /// An idempotency key, and which request it was made for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(unnameable_types, reason = "appears only in a conversion that users never call")]
 pub struct RequestKey {
-    pub(super) key: Key,
+    pub(super) key: IdempotencyKey,
     /// Hash of the request; `None` only in entries of earlier versions of the program.
     pub(super) request: Option<u64>,
 }
@@ -21,7 +21,7 @@ pub struct RequestKey {
 impl RequestKey {
     /// The key of this request. A repeated request must have the same bytes: another
     /// request with the same key is refused.
-    pub fn new(key: Key, request: &[u8]) -> Self {
+    pub fn new(key: IdempotencyKey, request: &[u8]) -> Self {
         let hash = request.chunks(8).fold(request.len() as u64, |hash, chunk| {
             let mut word = [0; 8];
             word[..chunk.len()].copy_from_slice(chunk);
@@ -35,8 +35,8 @@ impl RequestKey {
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum StoredKey {
     None,
-    Key(Key),
-    Request(Key, u64),
+    Key(IdempotencyKey),
+    Request(IdempotencyKey, u64),
 }
 
 impl From<Option<RequestKey>> for StoredKey {
@@ -67,23 +67,23 @@ const PERIOD: Kind = Kind::of("replicated_log.period");
 
 /// An entry's head; the body follows.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub(super) struct Head {
-    /// The life that proposed it.
-    pub(super) origin: Life,
-    /// Its proposals, counted from 1.
+pub(super) struct EntryHeader {
+    /// The incarnation that proposed the entry.
+    pub(super) origin: Incarnation,
+    /// The number of the proposal within its origin, counted from 1.
     pub(super) number: u64,
     /// Its idempotency key.
     pub(super) key: StoredKey,
-    /// The machine that it is for, or the component that it is delivered to.
+    /// The state machine of a command, or the receiving component of a broadcast.
     pub(super) channel: Kind,
     /// How many messages a broadcast holds; 0 for a command.
     pub(super) messages: u32,
 }
 
-impl Head {
+impl EntryHeader {
     /// The entry of a leader that says that a period has ended.
-    pub(super) fn period(leader: Life) -> Self {
-        Head { origin: leader, number: 0, key: StoredKey::None, channel: PERIOD, messages: 0 }
+    pub(super) fn period(leader: Incarnation) -> Self {
+        EntryHeader { origin: leader, number: 0, key: StoredKey::None, channel: PERIOD, messages: 0 }
     }
 
     /// Whether this is the entry of a leader that says that a period has ended.
@@ -99,7 +99,7 @@ impl Head {
     }
 
     /// The head and the body of an entry.
-    pub(super) fn decode(entry: &Bytes) -> Option<(Head, Bytes)> {
+    pub(super) fn decode(entry: &Bytes) -> Option<(EntryHeader, Bytes)> {
         let (head, at) = take_head(entry)?;
         Some((head, entry.slice(at..)))
     }

@@ -1,9 +1,9 @@
-//! What a replica tells its node.
+//! Events of the replicated log.
 
 use crate::event::Event;
 use crate::id::NodeId;
 
-/// Who leads, as far as this replica knows. Retained.
+/// The leader that this replica knows. The last event is retained.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogLeader {
     /// The leader's node; `None` while there is none.
@@ -17,22 +17,21 @@ impl Event for LogLeader {
     const RETAINED: bool = true;
 }
 
-/// This life does not deliver what stands up to this index: a snapshot took its
-/// place.
+/// This incarnation skips the entries up to an index, because a snapshot has replaced them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Skipped {
+pub struct EntriesSkipped {
     /// Last index that is not delivered.
     pub through: u64,
 }
 
-impl Event for Skipped {
+impl Event for EntriesSkipped {
     const NAME: &'static str = "log_skipped";
 }
 
-/// A leader's snapshot took the place of this replica's state.
+/// A leader's snapshot has replaced this replica's state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotInstalled {
-    /// Where it stands.
+    /// The last log index that the snapshot includes.
     pub index: u64,
 }
 
@@ -40,7 +39,7 @@ impl Event for SnapshotInstalled {
     const NAME: &'static str = "log_snapshot_installed";
 }
 
-/// The last life's last batch was torn, and cut off.
+/// The last write of the previous incarnation was incomplete and has been discarded.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TornTail;
 
@@ -48,30 +47,30 @@ impl Event for TornTail {
     const NAME: &'static str = "log_torn_tail";
 }
 
-/// This replica does not vote and does not serve. Retained.
+/// This replica is disabled: it neither votes nor answers. The event is retained.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Unusable {
-    /// Why, and what to do.
+pub struct ReplicaDisabled {
+    /// The cause and the remedy.
     pub why: String,
 }
 
-impl Event for Unusable {
+impl Event for ReplicaDisabled {
     const NAME: &'static str = "log_unusable";
     const RETAINED: bool = true;
 }
 
-/// This replica's state differs from the others' at one index: it stopped.
+/// This replica is disabled, because its state differs from the other replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Diverged {
-    /// The index.
+pub struct StateDiverged {
+    /// The log index at which the states differ.
     pub index: u64,
 }
 
-impl Event for Diverged {
+impl Event for StateDiverged {
     const NAME: &'static str = "log_diverged";
 }
 
-/// Term and vote are durable here; only where a checker asked for it.
+/// This replica has stored its term and vote durably. Published only if tracing for checkers is enabled.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogVote {
     /// The term.
@@ -84,7 +83,7 @@ impl Event for LogVote {
     const NAME: &'static str = "log_vote";
 }
 
-/// An entry was applied here; only where a checker asked for it.
+/// This replica has applied an entry. Published only if tracing for checkers is enabled.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogApplied {
     /// Its index.

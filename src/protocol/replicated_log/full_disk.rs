@@ -5,10 +5,9 @@
 //! All other errors of the disk end the node's incarnation, as does a failed sync for
 //! lack of room: the content of the file is unknown after it.
 
-use super::component::{Phase, ReplicatedLog};
-use super::config::Mutant;
+use super::component::{ReplicaPhase, ReplicatedLog};
 use super::replica::Replica;
-use super::wal::Disk;
+use super::wal::DiskSubmit;
 use crate::component::{Context, DiskOp, Token};
 use std::io::{self, ErrorKind};
 
@@ -33,7 +32,7 @@ pub(super) struct LastWrite {
 
 impl LastWrite {
     /// Hands the disk to `write` and remembers the batch that it writes, if any.
-    pub(super) fn perform(&mut self, cx: &mut Context<'_, ReplicatedLog>, write: impl FnOnce(Disk<'_>)) {
+    pub(super) fn perform(&mut self, cx: &mut Context<'_, ReplicatedLog>, write: impl FnOnce(DiskSubmit<'_>)) {
         let mut operations = Vec::new();
         write(&mut |operation| {
             let token = cx.disk(operation.clone());
@@ -68,7 +67,7 @@ impl LastWrite {
         Ok(if is_last && !self.refused { self.awaited } else { None })
     }
 
-    /// Another log takes the place of the one that was written.
+    /// Discards the pending write, because the log is being replaced.
     pub(super) fn forget(&mut self) {
         *self = LastWrite::default();
     }
@@ -90,7 +89,7 @@ impl LastWrite {
 }
 
 impl Replica {
-    /// The voter that has most of the log, apart from this one.
+    /// On the leader: returns the most up-to-date of the other active voters.
     fn successor(&self) -> Option<u64> {
         let (engine, state) = (self.engine.as_ref().filter(|engine| engine.leads())?, self.state.as_ref()?);
         let others = state.conf.voters.iter().filter(|id| **id != self.id && engine.is_active(**id));
@@ -101,8 +100,9 @@ impl Replica {
 impl ReplicatedLog {
     /// Tries the writes again for which the disk had no room.
     pub(super) fn write_again(&mut self, cx: &mut Context<'_, Self>) {
-        let (snapshots, unsynced) = (self.ticks.is_multiple_of(SNAPSHOT_TICKS), self.has(Mutant::SnapshotUnsynced));
-        let Phase::Running(replica) = &mut self.phase else { return };
+        let (snapshots, unsynced) =
+            (self.ticks.is_multiple_of(SNAPSHOT_TICKS), planted!(self.config.mutant, SnapshotUnsynced));
+        let ReplicaPhase::Running(replica) = &mut self.phase else { return };
         if snapshots {
             replica.following.keep_again(unsynced, cx);
         }

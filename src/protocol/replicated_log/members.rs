@@ -1,36 +1,36 @@
-//! Who replicates: replicas by their data directory, nodes by their replica.
+//! The members of a group. A replica is identified by its data directory and runs on one node.
 //!
 //! A replica's id is drawn once for its data directory and recorded in the
 //! membership. So a directory that was wiped or exchanged is another replica:
 //! it has no vote until the members give it one, under its new id.
 
 use super::engine::mix;
-use super::snapshot::{Conf, Meta};
+use super::snapshot::{GroupConfig, SnapshotMeta};
 use crate::id::NodeId;
-use crate::protocol::membership::{Seat, VoterList};
+use crate::protocol::membership::{VoterEntry, VoterSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A replica and the node that runs it.
+/// A replica and its node.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Member {
+pub struct GroupMember {
     /// The id of its data directory.
     pub replica: u64,
     /// The node.
     pub node: NodeId,
 }
 
-/// The replicas that began a group together: the same on each of them.
+/// The replicas that created the group. The list is the same on all replicas.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub(super) struct Founders(Vec<Member>);
+pub(super) struct InitialMembers(Vec<GroupMember>);
 
-impl Founders {
-    pub(super) fn new(mut members: Vec<Member>) -> Self {
+impl InitialMembers {
+    pub(super) fn new(mut members: Vec<GroupMember>) -> Self {
         members.sort_unstable();
-        Founders(members)
+        InitialMembers(members)
     }
 
-    pub(super) fn members(&self) -> &[Member] {
+    pub(super) fn members(&self) -> &[GroupMember] {
         &self.0
     }
 
@@ -38,18 +38,18 @@ impl Founders {
         self.0.iter().any(|member| member.replica == replica)
     }
 
-    /// The group's id: replicas of two groups never talk.
+    /// Returns the group's id. Replicas ignore messages from other groups.
     pub(super) fn group(&self) -> u64 {
         self.0.iter().fold(0, |hash, member| mix(hash ^ member.replica))
     }
 
-    /// Where a group begins: a snapshot of nothing, the same for all founders.
-    pub(super) fn meta(&self) -> Meta {
+    /// Returns the metadata of the group's empty first snapshot, which all initial members share.
+    pub(super) fn meta(&self) -> SnapshotMeta {
         let voters = self.0.iter().map(|member| member.replica).collect();
-        Meta { index: 1, term: 1, conf: Conf { voters, ..Conf::default() } }
+        SnapshotMeta { index: 1, term: 1, conf: GroupConfig { voters, ..GroupConfig::default() } }
     }
 
-    /// Whether a peer's list is one.
+    /// Returns whether a list received from a peer is valid.
     pub(super) fn is_sound(&self) -> bool {
         self.meta().is_sound() && self.0.is_sorted()
     }
@@ -57,14 +57,14 @@ impl Founders {
 
 /// A change of the membership, an entry of the log.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Change {
-    pub(super) voters: Vec<Member>,
-    pub(super) learners: Vec<Member>,
+pub(super) struct ConfChange {
+    pub(super) voters: Vec<GroupMember>,
+    pub(super) learners: Vec<GroupMember>,
     pub(super) removed: Vec<u64>,
 }
 
-impl Change {
-    /// Replica ids, each to vote (true), to learn (false) or to go.
+impl ConfChange {
+    /// Returns each replica id with its new role: voter (`true`), learner (`false`) or removed (`None`).
     pub(super) fn steps(&self) -> Vec<(u64, Option<bool>)> {
         let voters = self.voters.iter().map(|member| (member.replica, Some(true)));
         let learners = self.learners.iter().map(|member| (member.replica, Some(false)));
@@ -72,28 +72,28 @@ impl Change {
     }
 }
 
-/// Who votes, by node, and since which entry: what the delivery ladder counts by.
+/// The voting nodes, each with the log index that added it. Broadcasts count majorities with this set.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub(super) struct Seats {
+pub(super) struct VoterEntries {
     pub(super) version: u64,
     previous: u64,
     since: BTreeMap<NodeId, u64>,
 }
 
-impl Seats {
-    /// Those with which a group begins.
-    pub(super) fn founded(founders: &Founders) -> Self {
+impl VoterEntries {
+    /// Returns the voters of a new group.
+    pub(super) fn founded(founders: &InitialMembers) -> Self {
         let version = founders.meta().index;
         let since = founders.members().iter().map(|member| (member.node, version)).collect();
-        Seats { version, previous: 0, since }
+        VoterEntries { version, previous: 0, since }
     }
 
-    /// Those of a snapshot that does not tell since when: the same on all replicas.
+    /// Returns default entries for an old snapshot without this data. They are the same on all replicas.
     pub(super) fn unknown(nodes: BTreeSet<NodeId>) -> Self {
-        Seats { version: 1, previous: 0, since: nodes.into_iter().map(|node| (node, 1)).collect() }
+        VoterEntries { version: 1, previous: 0, since: nodes.into_iter().map(|node| (node, 1)).collect() }
     }
 
-    /// From the entry at `index` on these nodes vote.
+    /// Makes `nodes` the voters, starting at `index`.
     pub(super) fn change(&mut self, index: u64, nodes: &BTreeSet<NodeId>) {
         if nodes.iter().eq(self.since.keys()) {
             return;
@@ -105,27 +105,27 @@ impl Seats {
         }
     }
 
-    /// The same, as it is published.
-    pub(super) fn list(&self) -> VoterList {
-        let seats = self.since.iter().map(|(node, since)| Seat { node: *node, since: *since }).collect();
-        VoterList { version: self.version, previous: self.previous, seats }
+    /// Converts the entries to the published event.
+    pub(super) fn list(&self) -> VoterSet {
+        let seats = self.since.iter().map(|(node, since)| VoterEntry { node: *node, since: *since }).collect();
+        VoterSet { version: self.version, previous: self.previous, seats }
     }
 }
 
-/// This node's answer to a peer that it meets.
+/// The message that introduces a replica to a peer.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub(super) struct Hello {
+pub(super) struct ReplicaHello {
     /// Version of the messages.
     pub(super) version: u8,
     pub(super) replica: u64,
-    /// The group that it is of, by its founders.
-    pub(super) founders: Option<Founders>,
+    /// The initial members of the sender's group, if it has a group.
+    pub(super) founders: Option<InitialMembers>,
 }
 
-impl Hello {
-    /// The group that the sender is of.
+impl ReplicaHello {
+    /// Returns the id of the sender's group.
     pub(super) fn group(&self) -> Option<u64> {
-        self.founders.as_ref().map(Founders::group)
+        self.founders.as_ref().map(InitialMembers::group)
     }
 }
 
@@ -135,9 +135,11 @@ mod tests {
 
     #[test]
     fn who_comes_back_has_another_seat() {
-        let founders =
-            Founders::new(vec![Member { replica: 21, node: NodeId(1) }, Member { replica: 13, node: NodeId(3) }]);
-        let mut seats = Seats::founded(&founders);
+        let founders = InitialMembers::new(vec![
+            GroupMember { replica: 21, node: NodeId(1) },
+            GroupMember { replica: 13, node: NodeId(3) },
+        ]);
+        let mut seats = VoterEntries::founded(&founders);
         let nodes = |nodes: &[u64]| nodes.iter().map(|node| NodeId(*node)).collect::<BTreeSet<_>>();
         seats.change(5, &nodes(&[1, 3]));
         assert_eq!((seats.version, seats.list().previous), (1, 0), "the same nodes, by other replicas");
@@ -150,12 +152,12 @@ mod tests {
 
     #[test]
     fn a_group_is_known_by_its_founders_in_whatever_order() {
-        let member = |replica| Member { replica, node: NodeId(replica % 10) };
-        let founders = Founders::new(vec![member(21), member(13)]);
-        assert_eq!(founders, Founders::new(vec![member(13), member(21)]));
-        assert_ne!(founders.group(), Founders::new(vec![member(13), member(22)]).group());
+        let member = |replica| GroupMember { replica, node: NodeId(replica % 10) };
+        let founders = InitialMembers::new(vec![member(21), member(13)]);
+        assert_eq!(founders, InitialMembers::new(vec![member(13), member(21)]));
+        assert_ne!(founders.group(), InitialMembers::new(vec![member(13), member(22)]).group());
         assert!(founders.is_sound() && founders.has(13) && !founders.has(3));
-        assert!(!Founders::new(vec![]).is_sound() && !Founders::new(vec![member(5), member(5)]).is_sound());
-        assert!(!Founders(vec![member(21), member(13)]).is_sound(), "two orders would be two groups");
+        assert!(!InitialMembers::new(vec![]).is_sound() && !InitialMembers::new(vec![member(5), member(5)]).is_sound());
+        assert!(!InitialMembers(vec![member(21), member(13)]).is_sound(), "two orders would be two groups");
     }
 }

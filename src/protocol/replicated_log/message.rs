@@ -1,37 +1,37 @@
 //! Messages between replicas, and the answers of a replica.
 
-use super::members::{Hello, Member};
+use super::members::{GroupMember, ReplicaHello};
+use super::reconfiguration::ReconfigRequest;
 use super::wire::WireMessage;
-use super::wishes::Wish;
 use crate::id::NodeId;
 use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Between two replicas.
+/// A message between two replicas.
 ///
 /// ```text
 ///   Hello(replica, group)  ->  <-  Hello      on every new link
 ///   HelloRequest           ->  <-  Hello      again and again while the hello of a peer is missing
 ///   Propose(entry)         ->                 to the leader, until it is applied
 ///   Clock(time)            <-                 from the leader, for deadlines of proposals
-///   Wish(join, remove ..)  ->                 to the leader, until it is so
+///   Wish(join, remove ..)  ->                 reconfiguration request, repeated until it takes effect
 ///   Engine(..)             -><-               consensus
-///   Hash(index, hash)      -><-               the same everywhere, or one stops
+///   Hash(index, hash)      -><-               a replica with a different hash is disabled
 /// ```
 #[derive(Serialize, Deserialize)]
-pub struct Message(pub(super) Body);
+pub struct Message(pub(super) LogMessage);
 
 #[derive(Serialize, Deserialize)]
 #[expect(clippy::large_enum_variant, reason = "most of them are the large one, and each lives for one step")]
-pub(super) enum Body {
-    Hello(Hello),
+pub(super) enum LogMessage {
+    Hello(ReplicaHello),
     /// A message of the group's engine.
     Engine(u64, WireMessage),
     /// An entry for the group's leader; it is the body. The leader appends the entry only
     /// before the deadline, which is in the leader's time.
     Propose(u64, Option<Time>),
-    Wish(u64, Wish),
+    Wish(u64, ReconfigRequest),
     Hash {
         group: u64,
         index: u64,
@@ -45,32 +45,32 @@ pub(super) enum Body {
 
 /// A command that is done: durable on a majority, applied here.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Done {
-    /// Term of the leader that took it.
+pub struct ProposalReply {
+    /// Term of the leader that appended the command.
     pub term: u64,
-    /// Its place in the log; with a key that came again, the first one's.
+    /// The command's log index. For a repeated idempotency key, the index of the first request.
     pub index: u64,
-    /// On how many replicas it is synced at the least.
+    /// The minimum number of replicas that have synced the command.
     pub synced: usize,
-    /// The machine's reply.
+    /// The state machine's reply.
     pub reply: Bytes,
 }
 
 /// A query's answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Answered {
+pub struct QueryReply {
     /// The index of the state that answered.
     pub applied: u64,
-    /// The machine's reply.
+    /// The state machine's reply.
     pub reply: Bytes,
 }
 
 /// A replica's own view.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Status {
+pub struct ReplicaStatus {
     /// The id of its data directory.
     pub replica: u64,
-    /// The id of its group, and so of the log: a group that begins anew has another one. 0: not known yet.
+    /// The id of the group and its log; 0 if still unknown. A recreated group has a new id.
     pub group: u64,
     /// Whether it leads.
     pub leads: bool,
@@ -78,16 +78,16 @@ pub struct Status {
     pub leader: Option<NodeId>,
     /// Its term.
     pub term: u64,
-    /// What it knows to be committed.
+    /// The highest index that the replica knows to be committed.
     pub commit: u64,
-    /// What it has applied.
+    /// The highest applied index.
     pub applied: u64,
-    /// Those that vote.
-    pub voters: Vec<Member>,
-    /// Those that learn.
-    pub learners: Vec<Member>,
+    /// The voting members.
+    pub voters: Vec<GroupMember>,
+    /// The members that replicate the log without a vote.
+    pub learners: Vec<GroupMember>,
     /// A hash of the state at `applied`.
     pub hash: u64,
-    /// Why it does not serve, if it does not.
+    /// The reason why the replica is disabled, if any.
     pub unusable: Option<String>,
 }

@@ -1,11 +1,10 @@
 //! One log for a group of voters: total-order, uniform, durable broadcast, and
-//! machines that apply its commands.
+//! state machines that apply its commands.
 //!
-//! **Guarantee.** What is acknowledged is synced on a majority of the voters and
-//! stands in one order that all replicas apply; it is never lost while a
-//! majority of the disks keeps what it synced, whatever crashes, and however
-//! often. No detector and no clock is needed for that; for progress a majority
-//! must be up and in touch. Two voters stop writing when one of them is down.
+//! **Guarantee.** An acknowledged entry is synced on a majority of the voters, and all replicas apply entries
+//! in the same order. The entry survives any number of crashes, as long as a majority of the disks keeps its
+//! synced data. Safety is independent of failure detectors and clocks. Progress needs a majority that is up
+//! and connected, so two voters stop writing when either voter is down.
 //!
 //! ```text
 //!   propose -> proposals -> [leader] engine -> log on disk, peers -> committed
@@ -13,11 +12,9 @@
 //!                  +--- outcome, at the proposer's own replica <- state +-> deliver
 //! ```
 //!
-//! *Who calls whom.* A component (or the user) calls its own node's log. What it
-//! proposes is numbered and sent to the leader, again and again until it comes
-//! back in the log; the number makes that harmless. The outcome is computed where
-//! it is wanted: by the proposer's own replica when it applies the entry. So there
-//! is no answer that could be lost, and no forwarded call to wait for.
+//! *Proposals.* A component or the user calls the log on its own node. The log numbers each proposal and
+//! resends it to the leader until it appears in the log. The number makes duplicates harmless. The proposer's
+//! own replica computes the outcome when it applies the entry, so replies never cross the network.
 //!
 //! *Done, not done, unknown.* A proposal that was not sent before its deadline is
 //! refused: not done. The outcome of a proposal that was sent and is not applied here
@@ -27,100 +24,100 @@
 //! With an idempotency key, [`ReadOutcome`] returns the outcome later, and
 //! repeating the proposal does it once; keys are valid for at least 10 minutes.
 //!
-//! *Broadcast.* An entry for a channel that has no machine is a broadcast
-//! ([`Delivery::Total`](crate::protocol::delivery::Delivery)): each replica hands
-//! it to the component with that number. Within a life each is delivered once and
-//! in the log's order; a life begins with the oldest entry that its disk holds
-//! behind its newest snapshot, so what the last life delivered comes again, and
-//! [`Skipped`] tells what is no longer held.
+//! *Broadcast.* An entry for a channel without a state machine is a broadcast
+//! ([`Delivery::Total`](crate::protocol::delivery::Delivery)). Each replica delivers it to the component of that
+//! channel. An incarnation delivers each entry once, in log order. After a restart, delivery begins after the
+//! newest snapshot, so some entries are delivered again. [`EntriesSkipped`] reports entries that a snapshot
+//! has replaced.
 //!
-//! *Members.* A group begins with the configured voters, all of them. Another node
-//! joins it at run time: it links with all members
-//! ([`PeerRole::Joiner`](crate::component::PeerRole), `transport/joiner` says how),
-//! tells them its replica's id again and again, and the leader makes it a learner. A
-//! snapshot and the log behind it bring it up to date, and then it votes, by joint
-//! consensus, while fewer than [`VOTERS_MAX`] do; further ones learn, and one of
-//! them votes when a voter is removed. Where members are is no part of the log: an
-//! address may change without a majority, and has to be known before the log can
-//! be read. Direct links to all rather than a relay: no joiner hangs on one sponsor.
+//! *Members.* A group starts with all configured voters. To join at run time, a node connects to all members
+//! ([`PeerRole::Joiner`](crate::component::PeerRole)) and repeatedly sends its replica id. The leader adds the
+//! replica as a learner, which catches up from a snapshot and the following log entries. Joint consensus then
+//! makes it a voter, if there are fewer than [`VOTERS_MAX`] voters. Further replicas stay learners until a
+//! voter is removed.
 //!
-//! *Who votes in deliveries.* The nodes of the voters are published as each change of
-//! them is applied ([`VoterList`](crate::protocol::membership::VoterList)), with the
-//! entry's index as the list's version: the delivery ladder, membership and whoever
-//! else counts majorities follow it. It is part of the state, and of snapshots.
+//! The log does not store addresses. An address may change without a majority, and must be known before the log
+//! can be read. Direct links to all members keep a joining node independent of its seed node.
 //!
-//! | file | what |
+//! *Voter sets.* Each applied change of the voters publishes a
+//! [`VoterSet`](crate::protocol::membership::VoterSet), with the entry's index as its version. Broadcast,
+//! membership and other components count majorities with this set. The set is part of the state and of snapshots.
+//!
+//! | file | content |
 //! |---|---|
-//! | `engine` `store` | consensus, behind what is needed of it |
-//! | `wire` `members` `entry` | what travels |
-//! | `record` `wal` `recovery` `snapshot` `full_disk` | what is on the disk |
-//! | `machine` `state` `outcomes` | what is replicated |
-//! | `component` `boot` `life` | a life of a replica |
-//! | `peers` `asked` `replica` | what it hears |
-//! | `pump` `rounds` `apply` `following` `elsewhere` | what it does |
-//! | `questions` `answers` `proposals` `leader_clock` `gathered` `reads` `transfer` `wishes` | what is asked of it |
+//! | `engine` `entry_cache` | wrapper of the consensus engine |
+//! | `wire` `members` `entry` | wire formats |
+//! | `record` `wal` `recovery` `snapshot` `full_disk` | storage on disk |
+//! | `state_machine` `state` `outcomes` | the replicated state |
+//! | `component` `load_directory` `startup` | start and phases of a replica |
+//! | `peer_messages` `local_calls` `replica` | input handlers |
+//! | `ready_loop` `persist_queue` `apply` `apply_state` `background` | writing, sending and applying |
+//! | `calls` `answers` `proposals` `leader_clock` `proposal_batcher` `reads` | writes and reads of callers |
+//! | `snapshot_transfer` `reconfiguration` | catching up, and changes of members or leader |
 //!
-//! The traps of the engine, by number, are in the names of the tests.
+//! Tests named `trap_N` cover known pitfalls of the consensus engine.
 
 mod answers;
 mod apply;
-mod asked;
-mod boot;
+mod apply_state;
+mod background;
+mod calls;
 mod component;
 mod config;
-mod elsewhere;
 mod engine;
 mod entry;
+mod entry_cache;
 mod event;
-mod following;
 mod full_disk;
-mod gathered;
 mod leader_clock;
-mod life;
-mod machine;
+mod load_directory;
+mod local_calls;
 mod members;
 mod message;
 mod outcomes;
-mod peers;
+mod peer_messages;
+mod persist_queue;
+mod proposal_batcher;
 mod proposals;
-mod pump;
-mod questions;
 mod reads;
+mod ready_loop;
+mod reconfiguration;
 mod record;
 mod recovery;
 mod replica;
-mod rounds;
 mod snapshot;
+mod snapshot_transfer;
+mod startup;
 mod state;
-mod store;
-mod transfer;
+mod state_machine;
 mod wal;
 mod wire;
-mod wishes;
 
-pub use boot::{IDENTITY, SNAPSHOTS, read_identity};
+pub use calls::{Consistency, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TransferLeadership};
 pub use component::{NAME, ReplicatedLog, Timer};
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 pub use config::Mutant;
 pub use config::{Config, Machines};
-pub use entry::{Key, RequestKey};
-pub use event::{Diverged, LogApplied, LogLeader, LogVote, Skipped, SnapshotInstalled, TornTail, Unusable};
-pub use machine::{At, Machine, Queried, SnapshotWork};
-pub use members::Member;
-pub use message::{Answered, Done, Message, Status};
+pub use entry::{IdempotencyKey, RequestKey};
+pub use event::{
+    EntriesSkipped, LogApplied, LogLeader, LogVote, ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
+};
+pub use load_directory::{IDENTITY, SNAPSHOTS, read_identity};
+pub use members::GroupMember;
+pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
 pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX};
-pub use questions::{Level, Propose, Query, ReadOutcome, ReadStatus, Remove, Transfer};
+pub use state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
 
-/// What [`CallError::Failed`](crate::error::CallError) says of a proposal that was
-/// done, by a snapshot that took the place of its entry.
-pub const DONE_UNSEEN: &str = "it was done, and its reply is not here: ask by its key, or read";
-/// What [`CallError::Refused`](crate::error::CallError) says of a request whose idempotency
+/// The text of [`CallError::Failed`](crate::error::CallError) for a proposal that took effect,
+/// but whose reply is unavailable because a snapshot replaced its entry.
+pub const REPLY_LOST: &str = "it was done, and its reply is not here: ask by its key, or read";
+/// The text of [`CallError::Refused`](crate::error::CallError) for a request whose idempotency
 /// key was used for another request.
 pub const KEY_REUSED: &str = "the idempotency key was used for another request in the last minutes (nothing was \
                               changed): use a new random key for each new request";
-/// Most replicas of a group.
+/// Maximum number of replicas in a group.
 const MEMBERS_MAX: usize = 64;
-/// Most voters of a group; further replicas learn.
+/// Maximum number of voters in a group. Further replicas are learners.
 pub const VOTERS_MAX: usize = 5;
-/// Indexes and terms from here on are junk.
+/// Indexes and terms at or above this limit are invalid.
 const INDEX_MAX: u64 = 1 << 60;

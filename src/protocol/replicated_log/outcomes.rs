@@ -12,8 +12,8 @@
 //! leaders change often; keys then live longer.
 
 use super::engine::mix;
-use super::entry::{Key, RequestKey};
-use super::machine::At;
+use super::entry::{IdempotencyKey, RequestKey};
+use super::state_machine::LogId;
 use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub(super) const MEMORY_MAX: u64 = (KEYS_MAX * 160 + KEY_BYTES_MAX) as u64;
 
 /// Length of a period.
 const PERIOD: Duration = Duration::from_secs(30);
-/// Periods that are remembered, with the current one. A key may arrive at the very end
+/// Number of stored periods, including the current period. A key may arrive at the very end
 /// of its period, so 20 whole periods must follow.
 const PERIODS: usize = 21;
 
@@ -68,7 +68,7 @@ struct Outcome {
 /// Outcomes of one period.
 #[derive(Serialize, Deserialize, Clone, Default)]
 struct Period {
-    outcomes: BTreeMap<Key, Outcome>,
+    outcomes: BTreeMap<IdempotencyKey, Outcome>,
     reply_bytes: usize,
     hash: u64,
 }
@@ -87,21 +87,21 @@ impl Default for Outcomes {
 }
 
 impl Outcomes {
-    fn find(&self, key: Key) -> Option<&Outcome> {
+    fn find(&self, key: IdempotencyKey) -> Option<&Outcome> {
         self.periods.iter().rev().find_map(|period| period.outcomes.get(&key))
     }
 
     /// The outcome of the request with this key, if it is remembered.
-    pub(super) fn get(&self, key: Key) -> Option<(At, Bytes)> {
+    pub(super) fn get(&self, key: IdempotencyKey) -> Option<(LogId, Bytes)> {
         let Outcome { index, term, reply, .. } = self.find(key)?;
-        Some((At { index: *index, term: *term }, reply.clone()))
+        Some((LogId { index: *index, term: *term }, reply.clone()))
     }
 
     /// The first outcome of a repeated request, or `None` for a new one.
     ///
     /// # Errors
     /// The request must not be applied.
-    pub(super) fn repeated(&self, request: &RequestKey) -> Result<Option<(At, Bytes)>, KeyRefusal> {
+    pub(super) fn repeated(&self, request: &RequestKey) -> Result<Option<(LogId, Bytes)>, KeyRefusal> {
         match self.find(request.key) {
             Some(first) if first.request.zip(request.request).is_some_and(|(first, this)| first != this) => {
                 Err(KeyRefusal::OtherRequest)
@@ -118,7 +118,7 @@ impl Outcomes {
     }
 
     /// Remembers the outcome of a new request.
-    pub(super) fn insert(&mut self, request: &RequestKey, at: At, reply: Bytes) {
+    pub(super) fn insert(&mut self, request: &RequestKey, at: LogId, reply: Bytes) {
         let Some(current) = self.periods.back_mut().map(Arc::make_mut) else { return };
         current.reply_bytes += reply.len();
         current.hash = mix(current.hash ^ request.key as u64 ^ at.index);
@@ -184,11 +184,11 @@ impl PeriodClock {
 mod tests {
     use super::*;
 
-    fn request(key: Key, request: &[u8]) -> RequestKey {
+    fn request(key: IdempotencyKey, request: &[u8]) -> RequestKey {
         RequestKey::new(key, request)
     }
 
-    const AT: At = At { index: 7, term: 2 };
+    const AT: LogId = LogId { index: 7, term: 2 };
 
     #[test]
     fn a_key_is_remembered_for_ten_minutes_however_many_newer_ones_follow() {

@@ -1,44 +1,43 @@
-//! What this life proposed, from the call to the outcome.
+//! Tracks this incarnation's proposals, from the call to the outcome.
 //!
-//! A proposal waits without a number while there is no leader, and can then be
-//! given up as not done. With its number it is sent, in order, again from the
-//! first open one whenever the leader changes or nothing moves; it leaves only
-//! when it is applied here.
+//! While there is no leader, a proposal waits unnumbered. At this stage it can still fail as "not done".
+//! Numbered proposals are sent in order. All open proposals are resent when the leader changes or progress
+//! stalls. A numbered proposal stays open until this replica applies it.
 //!
 //! Nobody waits for a proposal after its deadline, and the leader refuses to append it
 //! then ([`super::leader_clock`]). Its number is still needed, because proposals are
 //! applied in the order of their numbers: an entry without an effect takes the number.
 
-use super::entry::{Head, NO_EFFECT, RequestKey};
-use super::questions::Propose;
+use super::calls::Propose;
+use super::entry::{EntryHeader, NO_EFFECT, RequestKey};
 use crate::component::Reply;
-use crate::id::{Kind, Life};
+use crate::id::{Incarnation, Kind};
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// After so long without an outcome everything open is sent again.
+/// Time without an outcome after which all open proposals are resent.
 const AGAIN_AFTER: Duration = Duration::from_millis(1000);
-/// Bytes that are sent and not yet back.
+/// Maximum bytes of proposals that are sent but not yet applied.
 const SENT_BYTES_MAX: u64 = 4 << 20;
 
-/// Who waits for a proposal.
+/// The receiver of a proposal's outcome.
 #[derive(Debug)]
-pub(super) enum Asker {
-    /// The caller, and how long it waits.
+pub(super) enum Proposer {
+    /// A caller and its timeout.
     Call(Reply<Propose>, Duration),
     /// A component's broadcast.
     Broadcast,
-    /// Nobody any more.
+    /// The caller has stopped waiting.
     Gone,
 }
 
 pub(super) struct Proposal {
-    pub(super) asker: Asker,
+    pub(super) asker: Proposer,
     pub(super) key: Option<RequestKey>,
     pub(super) channel: Kind,
-    /// See [`Head::messages`].
+    /// See [`EntryHeader::messages`].
     pub(super) messages: u32,
     pub(super) body: Bytes,
 }
@@ -47,13 +46,13 @@ impl Proposal {
     /// Until when the leader may append it; `None`: at any time.
     fn deadline(&self) -> Option<Time> {
         match &self.asker {
-            Asker::Call(reply, _) => Some(reply.deadline()),
-            Asker::Broadcast | Asker::Gone => None,
+            Proposer::Call(reply, _) => Some(reply.deadline()),
+            Proposer::Broadcast | Proposer::Gone => None,
         }
     }
 }
 
-/// All that is open.
+/// All proposals that wait for their outcome.
 #[derive(Default)]
 pub(super) struct Proposals {
     waiting: VecDeque<Proposal>,
@@ -69,7 +68,7 @@ pub(super) struct Proposals {
 }
 
 impl Proposals {
-    /// Takes one; gives it back where there is no room.
+    /// Queues a proposal. Returns the proposal as an error if the queue is full.
     pub(super) fn add(&mut self, proposal: Proposal, bytes_max: u64) -> Result<(), Proposal> {
         if self.bytes + proposal.body.len() as u64 > bytes_max && self.bytes > 0 {
             return Err(proposal);
@@ -91,7 +90,7 @@ impl Proposals {
     /// deadline, and returns whether the entry was sent.
     pub(super) fn send(
         &mut self,
-        me: Life,
+        me: Incarnation,
         leader: (u64, u64),
         now: Time,
         mut send: impl FnMut(Vec<u8>, Option<Time>) -> bool,
@@ -115,7 +114,7 @@ impl Proposals {
             }
             let Some(proposal) = self.open.get(self.sent) else { return };
             let Proposal { key, channel, messages, body, .. } = proposal;
-            let head = Head {
+            let head = EntryHeader {
                 origin: me,
                 number: self.first + self.sent as u64,
                 key: (*key).into(),
@@ -132,16 +131,16 @@ impl Proposals {
     /// A planted bug: the calls of what was sent, as if it were done.
     pub(super) fn believe(&mut self) -> Vec<Reply<Propose>> {
         let sent = self.open.iter_mut().take(self.sent);
-        let calls = sent.filter(|it| matches!(it.asker, Asker::Call(..)));
+        let calls = sent.filter(|it| matches!(it.asker, Proposer::Call(..)));
         calls
-            .filter_map(|it| match std::mem::replace(&mut it.asker, Asker::Gone) {
-                Asker::Call(reply, _) => Some(reply),
+            .filter_map(|it| match std::mem::replace(&mut it.asker, Proposer::Gone) {
+                Proposer::Call(reply, _) => Some(reply),
                 _ => None,
             })
             .collect()
     }
 
-    /// The proposal with this number is applied here.
+    /// Removes and returns the proposal `number`, which this replica has applied.
     pub(super) fn settle(&mut self, number: u64, now: Time) -> Option<Proposal> {
         if number != self.first {
             return None;
@@ -155,7 +154,7 @@ impl Proposals {
         Some(done)
     }
 
-    /// Up to here all is done, of which this replica did not see the outcomes.
+    /// Removes the proposals up to `number`. They took effect, but this replica did not see their outcomes.
     pub(super) fn settle_through(&mut self, number: u64, now: Time) -> Vec<Proposal> {
         let mut done = Vec::new();
         while self.first <= number {
@@ -167,20 +166,20 @@ impl Proposals {
         done
     }
 
-    /// One came before its turn: all are to be sent again.
+    /// Schedules all open proposals for resending, after a proposal has overtaken its predecessor.
     pub(super) fn again(&mut self) {
         self.sent = 0;
     }
 
     /// Calls whose deadline has passed: proposals that were never sent (`true`), and
-    /// proposals that the leader may have appended. If the leader did not, an entry
+    /// proposals that the leader may have appended. When such a proposal is resent, an entry
     /// without an effect takes the place of the proposal.
     pub(super) fn overdue(&mut self, now: Time) -> Vec<(Reply<Propose>, Duration, bool)> {
         let mut overdue = Vec::new();
         let is_over = |proposal: &Proposal| proposal.deadline().is_some_and(|deadline| deadline <= now);
         for proposal in self.open.iter_mut().filter(|proposal| is_over(proposal)) {
-            if let Asker::Call(reply, within) = std::mem::replace(&mut proposal.asker, Asker::Gone) {
-                overdue.push((reply, within, false));
+            if let Proposer::Call(reply, timeout) = std::mem::replace(&mut proposal.asker, Proposer::Gone) {
+                overdue.push((reply, timeout, false));
                 let length = proposal.body.len() as u64;
                 (self.bytes, self.open_bytes) = (self.bytes - length, self.open_bytes - length);
                 (proposal.key, proposal.channel, proposal.body) = (None, NO_EFFECT, Bytes::new());
@@ -189,9 +188,9 @@ impl Proposals {
         let bytes = &mut self.bytes;
         self.waiting.retain(|proposal| {
             let over = is_over(proposal);
-            if let (true, Asker::Call(reply, within)) = (over, &proposal.asker) {
+            if let (true, Proposer::Call(reply, timeout)) = (over, &proposal.asker) {
                 *bytes -= proposal.body.len() as u64;
-                overdue.push((reply.clone(), *within, true));
+                overdue.push((reply.clone(), *timeout, true));
             }
             !over
         });
@@ -205,11 +204,11 @@ mod tests {
     use crate::component::{ReplyTo, Token};
     use crate::id::NodeId;
 
-    const ME: Life = Life { node: NodeId(1), incarnation: crate::id::Incarnation(1) };
+    const ME: Incarnation = Incarnation { node: NodeId(1), number: crate::id::IncarnationNumber(1) };
 
     fn call(token: u64, deadline: u64) -> Proposal {
         let reply_to = ReplyTo { component: ReplyTo::USER, token: Token(token) };
-        let asker = Asker::Call(Reply::new(reply_to, Time(deadline)), Duration::from_nanos(deadline));
+        let asker = Proposer::Call(Reply::new(reply_to, Time(deadline)), Duration::from_nanos(deadline));
         Proposal { asker, key: None, channel: Kind(1), messages: 0, body: Bytes::from_static(b"ten bytes!") }
     }
 
@@ -218,7 +217,7 @@ mod tests {
         proposals.send(ME, leader, Time(now), |entry, _| {
             let room = sent.len() < room;
             if room {
-                sent.push(Head::decode(&entry.into()).expect("a head").0.number);
+                sent.push(EntryHeader::decode(&entry.into()).expect("a head").0.number);
             }
             room
         });
@@ -254,7 +253,7 @@ mod tests {
         let overdue: Vec<_> =
             proposals.overdue(Time(10)).into_iter().map(|(reply, _, not_done)| (reply, not_done)).collect();
         let reply = |token| match call(token, 10).asker {
-            Asker::Call(reply, _) => reply,
+            Proposer::Call(reply, _) => reply,
             _ => unreachable!("it is a call"),
         };
         assert_eq!(overdue, [(reply(0), false), (reply(1), false), (reply(2), true)]);
@@ -266,7 +265,7 @@ mod tests {
         let sent = |proposals: &mut Proposals, leader, now| {
             let mut sent = Vec::new();
             proposals.send(ME, leader, Time(now), |entry, deadline| {
-                let (head, body) = Head::decode(&entry.into()).expect("a head");
+                let (head, body) = EntryHeader::decode(&entry.into()).expect("a head");
                 sent.push((head.number, head.channel, body.len(), deadline));
                 true
             });

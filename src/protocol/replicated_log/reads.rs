@@ -1,32 +1,31 @@
-//! Reads: each waits for an index, and then for an answer.
+//! Pending reads. Each read waits for a read index, and then until that index is applied.
 //!
-//! A linearizable read asks the engine for an index: the leader answers once a
-//! majority has told it, after it was asked, that it still leads. Each attempt
-//! has a context that nobody used before (replica, nonce of the life, counter):
-//! one that is used twice would be answered with the older index.
+//! A linearizable read requests an index from the engine. The leader answers once a majority has confirmed
+//! its leadership after the request. Each attempt has a unique context: replica, nonce of the incarnation,
+//! and counter. A reused context could receive an outdated index.
 
-use super::entry::Key;
-use super::questions::{Level, Query};
+use super::calls::{Consistency, Query};
+use super::entry::IdempotencyKey;
 use crate::component::Reply;
 use crate::id::Kind;
 use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
 
-/// Most reads that wait.
+/// Maximum number of pending reads.
 const READS_MAX: usize = 4096;
-/// An attempt without an answer is given up after so long, and a new one made.
+/// Time after which a new attempt replaces an unanswered attempt.
 const AGAIN_AFTER: Duration = Duration::from_millis(400);
 
-/// What is read.
+/// A query of a state machine, or a lookup of an idempotency key.
 #[derive(Clone)]
-pub(super) enum What {
+pub(super) enum ReadRequest {
     Query(Kind, Bytes),
-    Outcome(Key),
+    Outcome(IdempotencyKey),
 }
 
 #[derive(Copy, Clone, PartialEq, Eq)]
-enum Stage {
+enum ReadStage {
     Unasked,
     Asked(u64, Time),
     At(u64),
@@ -37,24 +36,24 @@ pub(super) enum Attempt {
     Answered,
     /// There is no answer in the present state.
     NotYet,
-    /// The query is long, and too many long queries wait already.
+    /// The query needs the worker pool, whose queue is full.
     NoRoom,
 }
 
-struct Read {
-    what: What,
+struct PendingRead {
+    what: ReadRequest,
     /// An attempt to answer has returned [`Attempt::NoRoom`].
     is_long: bool,
     reply: Reply<Query>,
     /// How long the caller waits.
-    within: Duration,
-    stage: Stage,
+    timeout: Duration,
+    stage: ReadStage,
 }
 
-/// All that wait.
+/// All pending reads.
 #[derive(Default)]
 pub(super) struct Reads {
-    waiting: Vec<Read>,
+    waiting: Vec<PendingRead>,
     replica: u64,
     nonce: u64,
     counter: u64,
@@ -69,23 +68,23 @@ impl Reads {
     /// Adds a read.
     ///
     /// # Errors
-    /// The way back to the caller: too many reads wait.
+    /// Returns `reply` if too many reads are pending.
     pub(super) fn add(
         &mut self,
-        what: What,
-        level: Level,
+        what: ReadRequest,
+        level: Consistency,
         reply: Reply<Query>,
-        within: Duration,
+        timeout: Duration,
     ) -> Result<(), Reply<Query>> {
         if self.waiting.len() >= READS_MAX {
             return Err(reply);
         }
         let stage = match level {
-            Level::Linearizable => Stage::Unasked,
-            Level::Stale => Stage::At(0),
-            Level::AtLeast(index) => Stage::At(index),
+            Consistency::Linearizable => ReadStage::Unasked,
+            Consistency::Stale => ReadStage::At(0),
+            Consistency::AtLeast(index) => ReadStage::At(index),
         };
-        self.waiting.push(Read { what, is_long: false, reply, within, stage });
+        self.waiting.push(PendingRead { what, is_long: false, reply, timeout, stage });
         Ok(())
     }
 
@@ -93,16 +92,16 @@ impl Reads {
         self.waiting.len()
     }
 
-    /// The context of a new attempt for all that have none, or whose is lost.
+    /// Starts an attempt for all new reads and all reads whose attempt has timed out. Returns its context.
     pub(super) fn attempt(&mut self, now: Time) -> Option<Vec<u8>> {
         let lost = |stage| match stage {
-            Stage::Unasked => true,
-            Stage::Asked(_, at) => now.since(at) > AGAIN_AFTER,
-            Stage::At(_) => false,
+            ReadStage::Unasked => true,
+            ReadStage::Asked(_, at) => now.since(at) > AGAIN_AFTER,
+            ReadStage::At(_) => false,
         };
         let mut any = false;
         for read in self.waiting.iter_mut().filter(|read| lost(read.stage)) {
-            read.stage = Stage::Asked(self.counter + 1, now);
+            read.stage = ReadStage::Asked(self.counter + 1, now);
             any = true;
         }
         any.then(|| {
@@ -119,22 +118,21 @@ impl Reads {
     fn outstanding(&self, context: &[u8]) -> Option<u64> {
         let counter = u64::from_le_bytes(*context.last_chunk()?);
         let ours = self.context(counter) == context;
-        let waits = |read: &Read| matches!(read.stage, Stage::Asked(asked, _) if asked == counter);
+        let waits = |read: &PendingRead| matches!(read.stage, ReadStage::Asked(asked, _) if asked == counter);
         (ours && self.waiting.iter().any(waits)).then_some(counter)
     }
 
-    /// Whether a read waits for this context: an answer to any other goes no
-    /// further.
+    /// Returns whether a read waits for this context. Answers with other contexts are dropped.
     pub(super) fn expects(&self, context: &[u8]) -> bool {
         self.outstanding(context).is_some()
     }
 
-    /// The engine's answer.
+    /// Records the read index that the engine has returned for `context`.
     pub(super) fn indexed(&mut self, context: &[u8], index: u64) {
         if let Some(counter) = self.outstanding(context) {
             for read in &mut self.waiting {
-                if matches!(read.stage, Stage::Asked(asked, _) if asked == counter) {
-                    read.stage = Stage::At(index);
+                if matches!(read.stage, ReadStage::Asked(asked, _) if asked == counter) {
+                    read.stage = ReadStage::At(index);
                 }
             }
         }
@@ -143,17 +141,21 @@ impl Reads {
     /// A planted bug: what waits for an index is answered at once.
     pub(super) fn believe(&mut self, index: u64) {
         for read in &mut self.waiting {
-            if read.stage == Stage::Unasked {
-                read.stage = Stage::At(index);
+            if read.stage == ReadStage::Unasked {
+                read.stage = ReadStage::At(index);
             }
         }
     }
 
     /// Calls `answer` for each read whose index is applied, with whether the query is known to be
     /// long. Removes the reads that are answered.
-    pub(super) fn answer(&mut self, applied: u64, mut answer: impl FnMut(&What, bool, &Reply<Query>) -> Attempt) {
+    pub(super) fn answer(
+        &mut self,
+        applied: u64,
+        mut answer: impl FnMut(&ReadRequest, bool, &Reply<Query>) -> Attempt,
+    ) {
         self.waiting.retain_mut(|read| match read.stage {
-            Stage::At(index) if index <= applied => match answer(&read.what, read.is_long, &read.reply) {
+            ReadStage::At(index) if index <= applied => match answer(&read.what, read.is_long, &read.reply) {
                 Attempt::Answered => false,
                 Attempt::NotYet => true,
                 Attempt::NoRoom => {
@@ -169,7 +171,7 @@ impl Reads {
     /// them waited.
     pub(super) fn overdue(&mut self, now: Time) -> Vec<(Reply<Query>, Duration)> {
         let over = self.waiting.extract_if(.., |read| read.reply.deadline() <= now);
-        over.map(|read| (read.reply, read.within)).collect()
+        over.map(|read| (read.reply, read.timeout)).collect()
     }
 
     /// Removes all reads and returns their callers.
@@ -183,10 +185,10 @@ mod tests {
     use super::*;
     use crate::component::{ReplyTo, Token};
 
-    fn add(reads: &mut Reads, level: Level) {
-        let within = Duration::from_secs(9);
-        let reply = Reply::new(ReplyTo { component: ReplyTo::USER, token: Token(1) }, Time(0) + within);
-        assert!(reads.add(What::Outcome(1), level, reply, within).is_ok());
+    fn add(reads: &mut Reads, level: Consistency) {
+        let timeout = Duration::from_secs(9);
+        let reply = Reply::new(ReplyTo { component: ReplyTo::USER, token: Token(1) }, Time(0) + timeout);
+        assert!(reads.add(ReadRequest::Outcome(1), level, reply, timeout).is_ok());
     }
 
     fn answered(reads: &mut Reads, applied: u64) -> usize {
@@ -201,7 +203,7 @@ mod tests {
     #[test]
     fn a_long_query_waits_while_there_is_no_room_and_shorter_ones_are_answered() {
         let mut reads = Reads::default().of(5, 77);
-        (0..2).for_each(|_| add(&mut reads, Level::Stale));
+        (0..2).for_each(|_| add(&mut reads, Consistency::Stale));
         let mut asked = Vec::new();
         reads.answer(1, |_, is_long, _| {
             asked.push(is_long);
@@ -215,10 +217,10 @@ mod tests {
     #[test]
     fn trap_1_every_attempt_has_its_own_context_and_no_other_answer_counts() {
         let mut reads = Reads::default().of(5, 77);
-        add(&mut reads, Level::Linearizable);
+        add(&mut reads, Consistency::Linearizable);
         let first = reads.attempt(Time(0)).expect("one");
         assert!(reads.expects(&first) && reads.attempt(Time(1)).is_none());
-        add(&mut reads, Level::Linearizable);
+        add(&mut reads, Consistency::Linearizable);
         let second = reads.attempt(Time(1)).expect("a later read never joins an older attempt");
         assert_ne!(first, second);
         let third = reads.attempt(Time(2_000_000_000)).expect("both are lost");
@@ -226,7 +228,7 @@ mod tests {
         reads.indexed(&first, 9);
         assert_eq!(answered(&mut reads, 100), 0, "an answer to an old attempt");
         let foreign = Reads::default().of(5, 78).context(3);
-        assert!(!reads.expects(&foreign), "another life's");
+        assert!(!reads.expects(&foreign), "from another incarnation");
         reads.indexed(&third, 9);
         assert_eq!((answered(&mut reads, 8), answered(&mut reads, 9)), (0, 2));
     }
@@ -234,8 +236,8 @@ mod tests {
     #[test]
     fn other_levels_ask_nobody() {
         let mut reads = Reads::default().of(5, 77);
-        add(&mut reads, Level::Stale);
-        add(&mut reads, Level::AtLeast(4));
+        add(&mut reads, Consistency::Stale);
+        add(&mut reads, Consistency::AtLeast(4));
         assert!(reads.attempt(Time(0)).is_none());
         assert_eq!((answered(&mut reads, 3), answered(&mut reads, 4)), (1, 1));
     }

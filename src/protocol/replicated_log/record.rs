@@ -4,11 +4,11 @@
 //!   [length 4][crc32c 4][kind 1][term 8][index 8][payload]
 //! ```
 //!
-//! The checksum covers the replica's id (a foreign file's records are none), the
+//! The checksum covers the replica's id (so another replica's records are invalid), the
 //! segment, kind, term, index, length and payload. A length of zero is the end:
 //! segments are zeroed when they are made and never used again.
 
-use super::engine::Hard;
+use super::engine::DurableState;
 use super::wire::{EntryKind, WireEntry};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -16,35 +16,35 @@ use serde::{Deserialize, Serialize};
 const HEAD_BYTES: usize = 25;
 /// Longest payload.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 64 << 20;
-/// Marks are looked for byte by byte, so they begin with what nothing else does.
+/// Recovery searches for marks byte by byte, so they contain this distinctive pattern.
 const MARK: &[u8; 8] = b"\xF5NWMARK\xA9";
 
 /// A place in the log: segment and offset.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(super) struct Place {
+pub(super) struct WalPosition {
     pub(super) segment: u64,
     pub(super) offset: u64,
 }
 
-/// What the log holds.
+/// A record of the write-ahead log.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Record {
+pub(super) enum WalRecord {
     /// First record of a segment.
-    Header(Header),
-    /// All before this place is known to be durable.
-    Mark(Place),
+    Header(SegmentHeader),
+    /// All records before this position are known to be durable.
+    Mark(WalPosition),
     /// Term, vote and commit index.
-    Hard(Hard),
-    /// An entry; what stood at its index and behind it is gone.
+    Hard(DurableState),
+    /// A log entry. Replaces all earlier records with the same or a higher index.
     Entry(WireEntry),
 }
 
-/// How a segment goes on from the ones before it.
+/// Links a segment to its predecessor.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Header {
-    /// Where the log goes on here: what stands behind that in the segment named
-    /// is not of the log. `None` if it begins here.
-    pub(super) after: Option<Place>,
+pub(super) struct SegmentHeader {
+    /// The end of the log in the previous segment; later bytes in that segment are ignored.
+    /// `None` if the log starts in this segment.
+    pub(super) after: Option<WalPosition>,
     /// The entry before the first of the log, if it begins here.
     pub(super) base: u64,
 }
@@ -55,13 +55,13 @@ const KIND_HARD: u8 = 3;
 const KIND_ENTRY: u8 = 4;
 const KIND_CHANGE: u8 = 5;
 
-/// Appends records of one segment of one replica.
-pub(super) fn put(out: &mut Vec<u8>, replica: u64, segment: u64, record: &Record) {
+/// Encodes a record for the given replica and segment, and appends it to `out`.
+pub(super) fn put(out: &mut Vec<u8>, replica: u64, segment: u64, record: &WalRecord) {
     let (kind, term, index, payload): (u8, u64, u64, Bytes) = match record {
-        Record::Header(header) => (KIND_HEADER, 0, 0, postcard::to_stdvec(header).unwrap_or_default().into()),
-        Record::Mark(place) => (KIND_MARK, place.segment, place.offset, Bytes::from_static(MARK)),
-        Record::Hard(hard) => (KIND_HARD, hard.term, hard.commit, Bytes::copy_from_slice(&hard.vote.to_le_bytes())),
-        Record::Entry(entry) => {
+        WalRecord::Header(header) => (KIND_HEADER, 0, 0, postcard::to_stdvec(header).unwrap_or_default().into()),
+        WalRecord::Mark(place) => (KIND_MARK, place.segment, place.offset, Bytes::from_static(MARK)),
+        WalRecord::Hard(hard) => (KIND_HARD, hard.term, hard.commit, Bytes::copy_from_slice(&hard.vote.to_le_bytes())),
+        WalRecord::Entry(entry) => {
             let kind = if entry.kind == EntryKind::Normal { KIND_ENTRY } else { KIND_CHANGE };
             (kind, entry.term, entry.index, entry.payload.clone())
         }
@@ -70,7 +70,7 @@ pub(super) fn put(out: &mut Vec<u8>, replica: u64, segment: u64, record: &Record
     head[0] = kind;
     head[1..9].copy_from_slice(&term.to_le_bytes());
     head[9..].copy_from_slice(&index.to_le_bytes());
-    // a length of zero is the end, so the head counts
+    // The length includes the header, because a length of zero marks the end.
     let length = (17 + payload.len()) as u32;
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(&checksum(replica, segment, length, &head, &payload).to_le_bytes());
@@ -86,7 +86,7 @@ fn checksum(replica: u64, segment: u64, length: u32, head: &[u8], payload: &[u8]
 }
 
 /// The record at the front of `bytes` and its length, if there is a whole one.
-pub(super) fn take(bytes: &Bytes, at: usize, replica: u64, segment: u64) -> Option<(Record, usize)> {
+pub(super) fn take(bytes: &Bytes, at: usize, replica: u64, segment: u64) -> Option<(WalRecord, usize)> {
     let front = bytes.get(at..)?;
     let head = front.get(..HEAD_BYTES)?;
     let number = |range: std::ops::Range<usize>| {
@@ -101,11 +101,13 @@ pub(super) fn take(bytes: &Bytes, at: usize, replica: u64, segment: u64) -> Opti
     }
     let (term, index) = (number(9..17), number(17..25));
     let shared = || bytes.slice(at + HEAD_BYTES..at + HEAD_BYTES + payload_bytes);
-    let entry = |kind| Record::Entry(WireEntry { kind, term, index, payload: shared() });
+    let entry = |kind| WalRecord::Entry(WireEntry { kind, term, index, payload: shared() });
     let record = match head[8] {
-        KIND_HEADER => Record::Header(postcard::from_bytes(payload).ok()?),
-        KIND_MARK if payload == MARK => Record::Mark(Place { segment: term, offset: index }),
-        KIND_HARD => Record::Hard(Hard { term, commit: index, vote: u64::from_le_bytes(payload.try_into().ok()?) }),
+        KIND_HEADER => WalRecord::Header(postcard::from_bytes(payload).ok()?),
+        KIND_MARK if payload == MARK => WalRecord::Mark(WalPosition { segment: term, offset: index }),
+        KIND_HARD => {
+            WalRecord::Hard(DurableState { term, commit: index, vote: u64::from_le_bytes(payload.try_into().ok()?) })
+        }
         KIND_ENTRY => entry(EntryKind::Normal),
         KIND_CHANGE => entry(EntryKind::Change),
         _ => return None,
@@ -113,15 +115,15 @@ pub(super) fn take(bytes: &Bytes, at: usize, replica: u64, segment: u64) -> Opti
     Some((record, HEAD_BYTES + payload_bytes))
 }
 
-/// The farthest place that any whole mark in `bytes`, from `at` on, says to be
-/// durable: also marks behind damage count.
-pub(super) fn farthest_mark(bytes: &Bytes, at: usize, replica: u64, segment: u64) -> Option<Place> {
+/// Returns the highest durable position named by an intact mark in `bytes`, starting at `at`.
+/// Also finds marks that follow damaged data.
+pub(super) fn farthest_mark(bytes: &Bytes, at: usize, replica: u64, segment: u64) -> Option<WalPosition> {
     let mut farthest = None;
     let mut from = at;
     while let Some(found) = bytes.get(from..).and_then(|rest| find(rest, MARK)) {
         let payload_at = from + found;
         if let Some(start) = payload_at.checked_sub(HEAD_BYTES)
-            && let Some((Record::Mark(place), _)) = take(bytes, start, replica, segment)
+            && let Some((WalRecord::Mark(place), _)) = take(bytes, start, replica, segment)
         {
             farthest = farthest.max(Some(place));
         }
@@ -147,13 +149,13 @@ mod tests {
     use crate::protocol::replicated_log::engine::normal;
     use proptest::prelude::*;
 
-    fn all() -> Vec<Record> {
+    fn all() -> Vec<WalRecord> {
         vec![
-            Record::Header(Header { after: Some(Place { segment: 3, offset: 99 }), base: 0 }),
-            Record::Mark(Place { segment: 3, offset: 17 }),
-            Record::Hard(Hard { term: 5, vote: u64::MAX - 1, commit: 4 }),
-            Record::Entry(normal(5, 12, b"payload")),
-            Record::Entry(WireEntry { kind: EntryKind::Change, ..normal(5, 13, b"") }),
+            WalRecord::Header(SegmentHeader { after: Some(WalPosition { segment: 3, offset: 99 }), base: 0 }),
+            WalRecord::Mark(WalPosition { segment: 3, offset: 17 }),
+            WalRecord::Hard(DurableState { term: 5, vote: u64::MAX - 1, commit: 4 }),
+            WalRecord::Entry(normal(5, 12, b"payload")),
+            WalRecord::Entry(WireEntry { kind: EntryKind::Change, ..normal(5, 13, b"") }),
         ]
     }
 
@@ -172,7 +174,7 @@ mod tests {
         assert_eq!((read, at), (all(), bytes.len()));
         assert_eq!(take(&bytes, 0, 8, 4), None, "another replica's");
         assert_eq!(take(&bytes, 0, 7, 5), None, "another segment's");
-        assert_eq!(farthest_mark(&bytes, 0, 7, 4), Some(Place { segment: 3, offset: 17 }));
+        assert_eq!(farthest_mark(&bytes, 0, 7, 4), Some(WalPosition { segment: 3, offset: 17 }));
         assert_eq!(take(&Bytes::from(vec![0; 64]), 0, 7, 4), None, "zeros are the end");
     }
 

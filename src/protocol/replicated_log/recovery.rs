@@ -1,53 +1,52 @@
-//! What a life finds of its log, and what it may rest on.
+//! Recovers the log from disk at startup.
 //!
-//! Segments form a chain: each says in its header where it goes on from. What
-//! is no record at or behind the farthest known mark is a torn tail, whatever
-//! follows it; before that it is corruption. (Assumption: a bit that flips in
-//! the very last batch looks torn.) The records behind the mark may be in the
-//! machine's memory alone, so the next start writes them again, at the same place.
+//! Segments form a chain: each header names the end of the previous segment. Invalid data at or after the
+//! highest known durable position is a torn tail, even if valid records follow. Invalid data before that
+//! position is corruption. So a flipped bit in the very last batch is treated as a torn write. Records after
+//! that position may exist only in the page cache, so the next start writes them again, at the same offset.
 
-use super::engine::Hard;
-use super::record::{Header, Place, Record, farthest_mark, take};
-use super::snapshot::Meta;
-use super::wal::{File, Start};
+use super::engine::DurableState;
+use super::record::{SegmentHeader, WalPosition, WalRecord, farthest_mark, take};
+use super::snapshot::SnapshotMeta;
+use super::wal::{SegmentBytes, Start};
 use super::wire::WireEntry;
 use std::collections::BTreeMap;
 
-/// A replica's state as its disk has it.
+/// A replica's state as recovered from disk.
 #[derive(Debug, PartialEq)]
-pub(super) struct Recovered {
-    pub(super) hard: Hard,
+pub(super) struct RecoveredLog {
+    pub(super) hard: DurableState,
     /// The newest whole snapshot that the log connects with.
-    pub(super) snapshot: Option<(Meta, Vec<u8>)>,
-    /// Entries behind it.
+    pub(super) snapshot: Option<(SnapshotMeta, Vec<u8>)>,
+    /// The entries after the snapshot.
     pub(super) entries: Vec<WireEntry>,
     /// Where the log continues.
     pub(super) start: Start,
     /// Segments of the chain, and the highest index in each.
     pub(super) live: Vec<(u64, u64)>,
-    /// Segments that are no more of the log.
+    /// Segments that no longer belong to the log.
     pub(super) dead: Vec<u64>,
-    /// Whether something was no record behind the mark.
+    /// Whether the log ended with an incomplete write.
     pub(super) torn: bool,
 }
 
-/// What is left of one segment, as it is read.
-struct Reader<'a> {
+/// Reads the valid records of a replica's segments.
+struct SegmentReader<'a> {
     replica: u64,
-    segments: &'a BTreeMap<u64, File>,
+    segments: &'a BTreeMap<u64, SegmentBytes>,
 }
 
-impl Reader<'_> {
-    fn header(&self, segment: u64) -> Option<Header> {
+impl SegmentReader<'_> {
+    fn header(&self, segment: u64) -> Option<SegmentHeader> {
         match take(self.segments.get(&segment)?, 0, self.replica, segment)? {
-            (Record::Header(header), _) => Some(header),
+            (WalRecord::Header(header), _) => Some(header),
             _ => None,
         }
     }
 
-    /// The records of a segment up to `end` or to the first that is none, each
-    /// with its offset; and where that is.
-    fn records(&self, segment: u64, end: Option<u64>) -> (Vec<(u64, Record)>, u64) {
+    /// Returns the records of a segment with their offsets, up to `end` or to the first invalid record.
+    /// Also returns the offset at which reading stopped.
+    fn records(&self, segment: u64, end: Option<u64>) -> (Vec<(u64, WalRecord)>, u64) {
         let (mut records, mut at) = (Vec::new(), 0usize);
         if let Some(bytes) = self.segments.get(&segment) {
             while end.is_none_or(|end| (at as u64) < end)
@@ -67,7 +66,7 @@ impl Reader<'_> {
     }
 
     /// Continues the segment of `from`, whose last record ends at `end`.
-    fn resume(&self, from: Place, end: u64) -> Start {
+    fn resume(&self, from: WalPosition, end: u64) -> Start {
         let records = self.segments.get(&from.segment).and_then(|bytes| bytes.get(from.offset as usize..end as usize));
         let mut again = records.unwrap_or_default().to_vec();
         again.resize((end.max(self.used(from.segment)) - from.offset) as usize, 0);
@@ -78,27 +77,27 @@ impl Reader<'_> {
 /// Reads a replica's segments and snapshots (the newest first, whole ones only).
 ///
 /// # Errors
-/// What is corrupt, for people.
+/// Returns a description of the corruption.
 pub(super) fn recover(
     replica: u64,
-    segments: &BTreeMap<u64, File>,
-    snapshots: Vec<(Meta, Vec<u8>)>,
-) -> Result<Option<Recovered>, String> {
-    let reader = Reader { replica, segments };
+    segments: &BTreeMap<u64, SegmentBytes>,
+    snapshots: Vec<(SnapshotMeta, Vec<u8>)>,
+) -> Result<Option<RecoveredLog>, String> {
+    let reader = SegmentReader { replica, segments };
     let Some(tail) = segments.keys().rev().copied().find(|segment| reader.header(*segment).is_some()) else {
-        // A first segment whose making was cut off is none; a mark or a snapshot says that there was more.
+        // An incomplete first segment counts as an empty log. A mark or a snapshot proves that data was lost.
         let lost = segments.iter().any(|(segment, bytes)| farthest_mark(bytes, 0, replica, *segment).is_some());
-        return if lost || !snapshots.is_empty() { Err("the log is lost or its headers are".into()) } else { Ok(None) };
+        return if lost || !snapshots.is_empty() { Err("the log is lost or has no header".into()) } else { Ok(None) };
     };
     let chain = chain(&reader, tail);
     let mut known = segments.iter().filter_map(|(number, bytes)| farthest_mark(bytes, 0, replica, *number)).max();
     known = known.max(chain.last().and_then(|(_, header)| header.after));
-    let mut log = Log::default();
+    let mut log = ReplayedLog::default();
     let (mut live, mut rewrite, mut torn, mut end_of_tail) = (Vec::new(), Vec::new(), false, 0);
     for (at, (segment, header)) in chain.iter().enumerate() {
         let end = chain.get(at + 1).and_then(|(_, next)| next.after).map(|place| place.offset);
         let (records, whole) = reader.records(*segment, end);
-        let here = Place { segment: *segment, offset: whole };
+        let here = WalPosition { segment: *segment, offset: whole };
         if end.is_some_and(|end| end != whole) || (end.is_none() && known > Some(here)) {
             return Err(format!("segment {segment:016x} is damaged at byte {whole}, which was durable"));
         }
@@ -108,11 +107,11 @@ pub(super) fn recover(
             end_of_tail = whole;
         }
         for (_, record) in records {
-            if let Record::Entry(entry) = &record {
+            if let WalRecord::Entry(entry) = &record {
                 highest = highest.max(entry.index);
             }
             log.take(&record, header)?;
-            if last && matches!(record, Record::Entry(_) | Record::Hard(_)) {
+            if last && matches!(record, WalRecord::Entry(_) | WalRecord::Hard(_)) {
                 rewrite.push(record);
             }
         }
@@ -132,7 +131,7 @@ pub(super) fn recover(
     let (index, term) = snapshot.as_ref().map_or((0, 0), |(meta, _)| (meta.index, meta.term));
     if !log.follows(index, term) {
         // the leader's snapshot took the place of this log
-        let header = Header { after: None, base: index };
+        let header = SegmentHeader { after: None, base: index };
         start = Start::Begin { segment: next, header, records: Vec::new() };
         log.entries.clear();
         live.clear();
@@ -141,15 +140,15 @@ pub(super) fn recover(
     let last = log.entries.last().map_or(index, |entry| entry.index);
     let mut hard = log.hard;
     if hard.term < term {
-        hard = Hard { term, vote: 0, commit: index };
+        hard = DurableState { term, vote: 0, commit: index };
     }
     hard.commit = hard.commit.max(index).min(last);
     let dead = segments.keys().copied().filter(|segment| live.iter().all(|(alive, _)| alive != segment)).collect();
-    Ok(Some(Recovered { hard, snapshot, entries: log.entries, start, live, dead, torn }))
+    Ok(Some(RecoveredLog { hard, snapshot, entries: log.entries, start, live, dead, torn }))
 }
 
-/// The segments of the log, the first one first.
-fn chain(reader: &Reader<'_>, tail: u64) -> Vec<(u64, Header)> {
+/// Returns the segments of the log, oldest first.
+fn chain(reader: &SegmentReader<'_>, tail: u64) -> Vec<(u64, SegmentHeader)> {
     let (mut chain, mut at) = (Vec::new(), Some(tail));
     while let Some(segment) = at
         && let Some(header) = reader.header(segment)
@@ -161,40 +160,43 @@ fn chain(reader: &Reader<'_>, tail: u64) -> Vec<(u64, Header)> {
     chain
 }
 
-/// The newest snapshot behind which the log goes on without a gap.
-fn connect(snapshots: Vec<(Meta, Vec<u8>)>, log: &Log) -> Result<Option<(Meta, Vec<u8>)>, String> {
+/// Returns the newest snapshot after which the log continues without a gap.
+fn connect(
+    snapshots: Vec<(SnapshotMeta, Vec<u8>)>,
+    log: &ReplayedLog,
+) -> Result<Option<(SnapshotMeta, Vec<u8>)>, String> {
     if snapshots.is_empty() && log.entries.is_empty() && log.base.unwrap_or(0) == 0 {
         return Ok(None);
     }
     let first = log.entries.first().map(|entry| entry.index).or(log.base.map(|base| base + 1));
-    let connects = |meta: &Meta| first.is_none_or(|first| meta.index + 1 >= first);
+    let connects = |meta: &SnapshotMeta| first.is_none_or(|first| meta.index + 1 >= first);
     snapshots
         .into_iter()
         .find(|(meta, _)| connects(meta))
         .map(Some)
-        .ok_or_else(|| "no whole snapshot stands before the log".to_string())
+        .ok_or_else(|| "no intact snapshot precedes the log".to_string())
 }
 
-/// The log as records change it.
+/// The log that results from replaying the records.
 #[derive(Default)]
-struct Log {
-    hard: Hard,
+struct ReplayedLog {
+    hard: DurableState,
     base: Option<u64>,
     entries: Vec<WireEntry>,
 }
 
-impl Log {
-    fn take(&mut self, record: &Record, header: &Header) -> Result<(), String> {
+impl ReplayedLog {
+    fn take(&mut self, record: &WalRecord, header: &SegmentHeader) -> Result<(), String> {
         match record {
-            Record::Header(_) => {
+            WalRecord::Header(_) => {
                 if header.after.is_none() {
                     self.base = Some(header.base);
                     self.entries.clear();
                 }
             }
-            Record::Mark(_) => {}
-            Record::Hard(hard) => self.hard = *hard,
-            Record::Entry(entry) => {
+            WalRecord::Mark(_) => {}
+            WalRecord::Hard(hard) => self.hard = *hard,
+            WalRecord::Entry(entry) => {
                 if let Some(first) = self.entries.first().map(|entry| entry.index) {
                     let keep = entry.index.checked_sub(first).map_or(0, |keep| keep as usize);
                     if keep > self.entries.len() {
@@ -208,7 +210,7 @@ impl Log {
         Ok(())
     }
 
-    /// Whether its entries are of one history with a snapshot's place.
+    /// Returns whether the entries are consistent with a snapshot at `index` and `term`.
     fn follows(&self, index: u64, term: u64) -> bool {
         match self.entries.first() {
             None => self.base.is_none_or(|base| base == index),

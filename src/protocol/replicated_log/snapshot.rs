@@ -1,12 +1,12 @@
-//! Snapshots: where one stands ([`Meta`]) and its bytes in a file or a stream.
+//! Snapshots: their metadata ([`SnapshotMeta`]) and their encoding in a file or a stream.
 //!
 //! ```text
 //!   magic 8   [length 4][crc32c 4][bytes] ...   [0 4][crc32c of all bytes 4]
 //! ```
 //!
-//! The content is the meta in postcard, length-prefixed, and the state's own
-//! bytes. A file is written beside its name, synced, renamed, and its directory
-//! synced; the one before it is kept until the next.
+//! The content is the length-prefixed metadata in postcard, followed by the state.
+//! A file is written under a temporary name, synced and renamed; then its directory is synced.
+//! The previous snapshot is kept until the next snapshot is written.
 
 use crate::codec::{put_item, take_varint};
 use bytes::Bytes;
@@ -17,9 +17,9 @@ use std::collections::BTreeSet;
 const MAGIC: &[u8; 8] = b"NWSNAP1\n";
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// Who votes and who only follows, by replica id.
+/// The voters and learners of a group, by replica id.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Conf {
+pub(super) struct GroupConfig {
     pub(super) voters: Vec<u64>,
     pub(super) learners: Vec<u64>,
     pub(super) voters_outgoing: Vec<u64>,
@@ -27,9 +27,9 @@ pub(super) struct Conf {
     pub(super) auto_leave: bool,
 }
 
-impl Conf {
+impl GroupConfig {
     pub(super) fn of(conf: &ConfState) -> Self {
-        Conf {
+        GroupConfig {
             voters: conf.voters.clone(),
             learners: conf.learners.clone(),
             voters_outgoing: conf.voters_outgoing.clone(),
@@ -49,7 +49,7 @@ impl Conf {
         }
     }
 
-    /// Whether the engine can hold it: it panics where it cannot.
+    /// Returns whether the configuration is valid. The engine panics on an invalid configuration.
     pub(super) fn is_sound(&self) -> bool {
         let lists = [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next];
         let distinct = |list: &Vec<u64>| list.iter().collect::<BTreeSet<_>>().len() == list.len();
@@ -62,7 +62,7 @@ impl Conf {
             && (joint || (self.learners_next.is_empty() && !self.auto_leave))
     }
 
-    /// Whether this replica is one of them, in whatever place.
+    /// Returns whether the replica `id` is a member, in any role.
     pub(super) fn has(&self, id: u64) -> bool {
         [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next].iter().any(|it| it.contains(&id))
     }
@@ -72,15 +72,15 @@ impl Conf {
     }
 }
 
-/// Where a snapshot stands in the log.
+/// The log position and the group configuration of a snapshot.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct Meta {
+pub(super) struct SnapshotMeta {
     pub(super) index: u64,
     pub(super) term: u64,
-    pub(super) conf: Conf,
+    pub(super) conf: GroupConfig,
 }
 
-impl Meta {
+impl SnapshotMeta {
     pub(super) fn to_raft(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();
@@ -92,7 +92,7 @@ impl Meta {
 
     pub(super) fn of(snapshot: &Snapshot) -> Self {
         let metadata = snapshot.get_metadata();
-        Meta { index: metadata.index, term: metadata.term, conf: Conf::of(metadata.get_conf_state()) }
+        SnapshotMeta { index: metadata.index, term: metadata.term, conf: GroupConfig::of(metadata.get_conf_state()) }
     }
 
     pub(super) fn is_sound(&self) -> bool {
@@ -101,7 +101,7 @@ impl Meta {
 }
 
 /// The bytes of a snapshot, checksummed.
-pub(super) fn encode(meta: &Meta, state: &[u8]) -> Bytes {
+pub(super) fn encode(meta: &SnapshotMeta, state: &[u8]) -> Bytes {
     let mut content = Vec::with_capacity(state.len() + 256);
     put_item(&mut content, |out| crate::codec::put_head(out, meta));
     content.extend_from_slice(state);
@@ -116,8 +116,8 @@ pub(super) fn encode(meta: &Meta, state: &[u8]) -> Bytes {
     bytes.into()
 }
 
-/// The snapshot that these bytes are, if they are a whole one.
-pub(super) fn decode(bytes: &[u8]) -> Option<(Meta, Vec<u8>)> {
+/// Decodes a snapshot. Returns `None` if the bytes are incomplete or damaged.
+pub(super) fn decode(bytes: &[u8]) -> Option<(SnapshotMeta, Vec<u8>)> {
     let mut rest = bytes.strip_prefix(MAGIC)?;
     let mut content = Vec::new();
     loop {
@@ -139,7 +139,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<(Meta, Vec<u8>)> {
     }
     let (length, prefix) = take_varint(&content)?;
     let end = prefix.checked_add(usize::try_from(length).ok()?)?;
-    let meta: Meta = postcard::from_bytes(content.get(prefix..end)?).ok()?;
+    let meta: SnapshotMeta = postcard::from_bytes(content.get(prefix..end)?).ok()?;
     Some((meta, content.split_off(end))).filter(|(meta, _)| meta.is_sound())
 }
 
@@ -147,8 +147,12 @@ pub(super) fn decode(bytes: &[u8]) -> Option<(Meta, Vec<u8>)> {
 mod tests {
     use super::*;
 
-    fn meta() -> Meta {
-        Meta { index: 7, term: 3, conf: Conf { voters: vec![1, 2, 3], learners: vec![4], ..Conf::default() } }
+    fn meta() -> SnapshotMeta {
+        SnapshotMeta {
+            index: 7,
+            term: 3,
+            conf: GroupConfig { voters: vec![1, 2, 3], learners: vec![4], ..GroupConfig::default() },
+        }
     }
 
     #[test]
@@ -169,15 +173,15 @@ mod tests {
         let sound = meta().conf;
         assert!(sound.is_sound() && sound.has(4) && !sound.votes(4));
         for unsound in [
-            Conf { voters: vec![], ..sound.clone() },
-            Conf { voters: vec![1, 1], ..sound.clone() },
-            Conf { voters: vec![0], ..sound.clone() },
-            Conf { learners: vec![1], ..sound.clone() },
-            Conf { learners_next: vec![9], ..sound.clone() },
-            Conf { auto_leave: true, ..sound },
+            GroupConfig { voters: vec![], ..sound.clone() },
+            GroupConfig { voters: vec![1, 1], ..sound.clone() },
+            GroupConfig { voters: vec![0], ..sound.clone() },
+            GroupConfig { learners: vec![1], ..sound.clone() },
+            GroupConfig { learners_next: vec![9], ..sound.clone() },
+            GroupConfig { auto_leave: true, ..sound },
         ] {
             assert!(!unsound.is_sound(), "{unsound:?}");
         }
-        assert!(!Meta { index: 0, ..meta() }.is_sound(), "trap 10: a snapshot at index zero");
+        assert!(!SnapshotMeta { index: 0, ..meta() }.is_sound(), "trap 10: a snapshot at index zero");
     }
 }

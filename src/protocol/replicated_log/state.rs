@@ -1,120 +1,127 @@
-//! The replicated state: machines, who proposed what, outcomes by key, members.
-//! All of it is a function of the log, so it is equal on all replicas.
+//! The replicated state: state machines, proposal numbers, outcomes by key, and members.
+//! The log determines this state, so it is equal on all replicas.
 //!
-//! **Once.** A life's proposals are counted, and applied in that order: one that
-//! comes twice is skipped, one that comes before its predecessor as well (its
-//! proposer sends all from there again). An entry of an earlier life of a node
-//! whose later one has spoken is skipped. So one number a node is all that is
-//! kept: after Lee et al., *Implementing Linearizability at Large Scale and Low
-//! Latency* (RIFL), SOSP 2015, with a window that is in order.
+//! **Once.** Each incarnation numbers its proposals, and they are applied in that order. Duplicates are
+//! skipped. A proposal that overtakes its predecessor is skipped too, and the proposer resends both. Once an
+//! entry of a newer incarnation is applied, entries of older incarnations are skipped. So one number per node
+//! is enough. Source: Lee et al., *Implementing Linearizability at Large Scale and Low Latency* (RIFL),
+//! SOSP 2015, with an ordered window.
 //!
 //! **Keys.** A request that is repeated with its idempotency key is answered with its
 //! first outcome: see [`super::outcomes`].
 
 use super::engine::mix;
-use super::entry::{Head, Key, RequestKey};
-use super::machine::{At, Machine, Queried, SnapshotWork};
-use super::members::{Change, Founders, Member, Seats};
+use super::entry::{EntryHeader, IdempotencyKey, RequestKey};
+use super::members::{ConfChange, GroupMember, InitialMembers, VoterEntries};
 use super::outcomes::{KeyRefusal, Outcomes};
-use super::snapshot::Conf;
+use super::snapshot::GroupConfig;
+use super::state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
 use super::{MEMBERS_MAX, Machines};
 use crate::codec::{Batch, Items, put_head, put_item, take_head};
-use crate::id::{Incarnation, Kind, Life, NodeId};
+use crate::id::{Incarnation, IncarnationNumber, Kind, NodeId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Where a snapshot has the seats, among its machines: an older one lacks them.
+/// Tag of the snapshot section with the voter entries. Older snapshots lack this section.
 const SEATS: Kind = Kind::of("replicated_log.seats");
-/// Where a snapshot has the outcomes, among its machines.
+/// Tag of the snapshot section with the outcomes.
 const OUTCOMES: Kind = Kind::of("replicated_log.outcomes");
 /// A snapshot with more outcomes is encoded on the worker pool.
 const OUTCOMES_FEW: usize = 10_000;
 
-/// What an entry came to.
+/// The result of applying an entry.
 #[derive(Debug, PartialEq)]
-pub(super) enum Applied {
+pub(super) enum ApplyOutcome {
     /// A command's reply: of this entry, or the first with its key.
-    Replied(At, Bytes),
+    Replied(LogId, Bytes),
     /// A broadcast, to be delivered.
-    Deliver(Head, Batch),
-    /// Nothing was done, and nothing will be.
+    Deliver(EntryHeader, Batch),
+    /// The request was rejected and had no effect.
     Refused(KeyRefusal),
-    /// Done before, or its turn has not come.
+    /// The entry is a duplicate, is out of order, or comes from a superseded incarnation.
     Skipped,
     /// The log's own entry: nobody waits for it.
     Own,
-    /// No entry of ours.
+    /// The entry cannot be decoded.
     Junk,
 }
 
 /// See the module.
-pub(super) struct State {
+pub(super) struct ReplicatedState {
     pub(super) applied: u64,
-    pub(super) founders: Founders,
+    pub(super) founders: InitialMembers,
     pub(super) members: BTreeMap<u64, NodeId>,
-    pub(super) conf: Conf,
-    pub(super) seats: Seats,
-    sessions: BTreeMap<NodeId, (Incarnation, u64)>,
+    pub(super) conf: GroupConfig,
+    pub(super) seats: VoterEntries,
+    sessions: BTreeMap<NodeId, (IncarnationNumber, u64)>,
     outcomes: Outcomes,
     delivered: u64,
-    machines: BTreeMap<Kind, Box<dyn Machine>>,
+    machines: BTreeMap<Kind, Box<dyn StateMachine>>,
     /// Planted: what comes twice is done twice.
-    pub(super) twice: bool,
+    #[cfg(feature = "lab")]
+    twice: bool,
 }
 
-/// All but the machines, as a snapshot has it.
+/// The first part of a snapshot, before the sections of the state machines.
 #[derive(Serialize, Deserialize)]
-struct Frame {
-    founders: Founders,
+struct SnapshotHead {
+    founders: InitialMembers,
     members: BTreeMap<u64, NodeId>,
-    sessions: BTreeMap<NodeId, (Incarnation, u64)>,
+    sessions: BTreeMap<NodeId, (IncarnationNumber, u64)>,
     /// Outcomes as earlier versions of the program wrote them; empty now.
-    keys: VecDeque<(Key, (u64, u64), Bytes)>,
+    keys: VecDeque<(IdempotencyKey, (u64, u64), Bytes)>,
     delivered: u64,
 }
 
-impl State {
-    /// The state in which a group of these founders begins.
-    pub(super) fn founded(founders: Founders, machines: &Machines) -> Self {
+impl ReplicatedState {
+    /// Switches the mutant that applies duplicates.
+    #[cfg(feature = "lab")]
+    pub(super) fn apply_twice(self, twice: bool) -> Self {
+        ReplicatedState { twice, ..self }
+    }
+
+    /// Returns the initial state of a group with these members.
+    pub(super) fn founded(founders: InitialMembers, machines: &Machines) -> Self {
         let members = founders.members().iter().map(|member| (member.replica, member.node)).collect();
-        State {
+        ReplicatedState {
             applied: founders.meta().index,
             conf: founders.meta().conf,
-            seats: Seats::founded(&founders),
+            seats: VoterEntries::founded(&founders),
             founders,
             members,
             sessions: BTreeMap::new(),
             outcomes: Outcomes::default(),
             delivered: 0,
             machines: machines.iter().map(|(kind, make)| (*kind, make())).collect(),
+            #[cfg(feature = "lab")]
             twice: false,
         }
     }
 
     /// Applies an entry.
-    pub(super) fn apply(&mut self, at: At, entry: &Bytes) -> Applied {
+    pub(super) fn apply(&mut self, at: LogId, entry: &Bytes) -> ApplyOutcome {
         self.applied = at.index;
-        let Some((head, body)) = Head::decode(entry) else { return Applied::Junk };
+        let Some((head, body)) = EntryHeader::decode(entry) else { return ApplyOutcome::Junk };
         if head.ends_period() {
             self.outcomes.end_period();
-            return Applied::Own;
+            return ApplyOutcome::Own;
         }
         if !self.is_next(head.origin, head.number) {
-            return Applied::Skipped;
+            return ApplyOutcome::Skipped;
         }
         let key: Option<RequestKey> = head.key.into();
         if let Some(key) = &key {
             match self.outcomes.repeated(key) {
                 Ok(None) => {}
-                Ok(Some((at, reply))) => return Applied::Replied(at, reply),
-                Err(why) => return Applied::Refused(why),
+                Ok(Some((at, reply))) => return ApplyOutcome::Replied(at, reply),
+                Err(why) => return ApplyOutcome::Refused(why),
             }
         }
         if head.messages > 0 {
-            let Some(batch) = Batch::checked(body, head.messages) else { return Applied::Junk };
+            let Some(batch) = Batch::checked(body, head.messages) else { return ApplyOutcome::Junk };
             self.delivered = mix(self.delivered ^ mix(head.origin.node.0 ^ head.number).rotate_left(9));
-            return Applied::Deliver(head, batch);
+            return ApplyOutcome::Deliver(head, batch);
         }
         let reply = match self.machines.get_mut(&head.channel) {
             Some(machine) => machine.apply(at, &body),
@@ -123,28 +130,27 @@ impl State {
         if let Some(key) = &key {
             self.outcomes.insert(key, at, reply.clone());
         }
-        Applied::Replied(at, reply)
+        ApplyOutcome::Replied(at, reply)
     }
 
-    /// Whether it is this life's turn to have its proposal `number` done; if so
-    /// it is counted.
-    fn is_next(&mut self, origin: Life, number: u64) -> bool {
-        let (incarnation, last) = self.sessions.get(&origin.node).copied().unwrap_or_default();
-        let done = if incarnation == origin.incarnation { last } else { 0 };
-        let turn = origin.incarnation >= incarnation && number == done + 1;
+    /// Returns whether `number` is the next proposal of `origin`, and records it in that case.
+    fn is_next(&mut self, origin: Incarnation, number: u64) -> bool {
+        let (incarnation_number, last) = self.sessions.get(&origin.node).copied().unwrap_or_default();
+        let done = if incarnation_number == origin.number { last } else { 0 };
+        let turn = origin.number >= incarnation_number && number == done + 1;
         if turn {
-            self.sessions.insert(origin.node, (origin.incarnation, number));
+            self.sessions.insert(origin.node, (origin.number, number));
         }
-        turn || self.twice && origin.incarnation == incarnation && number <= done
+        turn || planted!(self.twice) && origin.number == incarnation_number && number <= done
     }
 
-    /// How many proposals of this life are done.
-    pub(super) fn done(&self, origin: Life) -> u64 {
-        self.sessions.get(&origin.node).filter(|(it, _)| *it == origin.incarnation).map_or(0, |(_, last)| *last)
+    /// Returns the number of applied proposals of `origin`.
+    pub(super) fn done(&self, origin: Incarnation) -> u64 {
+        self.sessions.get(&origin.node).filter(|(it, _)| *it == origin.number).map_or(0, |(_, last)| *last)
     }
 
     /// The outcome of the request with this key, if it is remembered.
-    pub(super) fn outcome(&self, key: Key) -> Option<(At, Bytes)> {
+    pub(super) fn outcome(&self, key: IdempotencyKey) -> Option<(LogId, Bytes)> {
         self.outcomes.get(key)
     }
 
@@ -153,10 +159,10 @@ impl State {
         self.outcomes.len() > 0
     }
 
-    /// A change of the membership is done; `conf` is what it came to.
-    pub(super) fn change(&mut self, index: u64, change: Option<&Change>, conf: Conf) {
+    /// Applies a membership change that results in the configuration `conf`.
+    pub(super) fn change(&mut self, index: u64, change: Option<&ConfChange>, conf: GroupConfig) {
         self.applied = index;
-        for Member { replica, node } in change.into_iter().flat_map(|it| it.voters.iter().chain(&it.learners)) {
+        for GroupMember { replica, node } in change.into_iter().flat_map(|it| it.voters.iter().chain(&it.learners)) {
             self.members.insert(*replica, *node);
         }
         self.members.retain(|replica, _| conf.has(*replica));
@@ -168,23 +174,23 @@ impl State {
         self.conf.voters.iter().filter_map(|replica| self.members.get(replica)).copied().collect()
     }
 
-    pub(super) fn query(&self, channel: Kind, query: &[u8]) -> Option<Queried> {
+    pub(super) fn query(&self, channel: Kind, query: &[u8]) -> Option<QueryOutcome> {
         self.machines.get(&channel).map(|machine| machine.query(self.applied, query))
     }
 
     /// A hash of everything that the log determines.
     pub(super) fn hash(&self) -> u64 {
-        let sessions = self.sessions.iter().fold(self.applied, |hash, (node, (incarnation, last))| {
-            mix(hash ^ mix(node.0 ^ mix(incarnation.0)) ^ last)
+        let sessions = self.sessions.iter().fold(self.applied, |hash, (node, (incarnation_number, last))| {
+            mix(hash ^ mix(node.0 ^ mix(incarnation_number.0)) ^ last)
         });
         let machines = self.machines.values().fold(self.delivered, |hash, machine| mix(hash ^ machine.hash()));
         mix(sessions ^ self.outcomes.hash().rotate_left(20)) ^ machines
     }
 
-    /// What gives the whole state's bytes as it is now, at any later time; the
-    /// second says whether that may take long, and should be done elsewhere.
+    /// Captures the current state in a closure that can encode it later.
+    /// The flag is true if encoding may take long and should run on the worker pool.
     pub(super) fn snapshot(&self) -> (impl FnOnce() -> Vec<u8> + Send + use<>, bool) {
-        let frame = Frame {
+        let frame = SnapshotHead {
             founders: self.founders.clone(),
             members: self.members.clone(),
             sessions: self.sessions.clone(),
@@ -192,8 +198,8 @@ impl State {
             delivered: self.delivered,
         };
         let mut long = self.outcomes.len() > OUTCOMES_FEW;
-        let mut part = |machine: &dyn Machine| -> SnapshotWork {
-            if let Some(work) = machine.snapshot_later() {
+        let mut part = |machine: &dyn StateMachine| -> SnapshotWork {
+            if let Some(work) = machine.background_snapshot() {
                 long = true;
                 return work;
             }
@@ -231,24 +237,30 @@ impl State {
     /// The state of a snapshot.
     ///
     /// # Errors
-    /// The bytes are none of these machines'.
-    pub(super) fn restored(index: u64, conf: Conf, bytes: &[u8], machines: &Machines) -> Result<Self, String> {
-        let (frame, at) = take_head::<Frame>(bytes).ok_or("a snapshot's frame does not decode")?;
-        let Frame { founders, members, sessions, keys, delivered } = frame;
+    /// The bytes are not a valid snapshot of these state machines.
+    pub(super) fn restored(index: u64, conf: GroupConfig, bytes: &[u8], machines: &Machines) -> Result<Self, String> {
+        let (frame, at) = take_head::<SnapshotHead>(bytes).ok_or("a snapshot's frame does not decode")?;
+        let SnapshotHead { founders, members, sessions, keys, delivered } = frame;
         if !founders.is_sound() || members.len() > MEMBERS_MAX {
-            return Err("a snapshot's members are none".into());
+            return Err("a snapshot's member list is invalid".into());
         }
-        let mut state =
-            State { members, sessions, delivered, conf, applied: index, ..State::founded(founders, machines) };
-        state.seats = Seats::unknown(state.voting()); // an older snapshot does not tell
+        let mut state = ReplicatedState {
+            members,
+            sessions,
+            delivered,
+            conf,
+            applied: index,
+            ..ReplicatedState::founded(founders, machines)
+        };
+        state.seats = VoterEntries::unknown(state.voting()); // default for older snapshots
         for (key, (index, term), reply) in keys {
-            state.outcomes.insert(&RequestKey { key, request: None }, At { index, term }, reply);
+            state.outcomes.insert(&RequestKey { key, request: None }, LogId { index, term }, reply);
         }
         let mut items = Items::new(&bytes[at..]);
         for (_, item) in items.by_ref() {
             let (kind, body) = take_head::<Kind>(item).ok_or("a snapshot's machine has no name")?;
             if kind == SEATS {
-                (state.seats, _) = take_head(&item[body..]).ok_or("a snapshot's seats do not decode")?;
+                (state.seats, _) = take_head(&item[body..]).ok_or("a snapshot's voter entries do not decode")?;
             } else if kind == OUTCOMES {
                 state.outcomes = Outcomes::decode(&item[body..]).ok_or("a snapshot's outcomes do not decode")?;
             } else if let Some(machine) = state.machines.get_mut(&kind) {

@@ -5,28 +5,25 @@
 //!          push, push (during that sync) -> the next one
 //! ```
 //!
-//! - What arrives during a sync joins the next; there is no timer, and a batch
-//!   is capped by bytes.
-//! - A batch begins with a mark: all before this place is known to be durable.
-//!   It never crosses a segment's end.
-//! - A segment is allocated in zeros, and its directory synced with it. It begins
-//!   with where it goes on from and with the hard state, so that older ones can be
-//!   removed.
-//! - A sync that fails ends the node's incarnation. What a failed sync left in the
-//!   machine's memory is not durable, and no later sync makes it so. So each start
-//!   writes the records behind the last mark once more ([`Start`]).
+//! - Records that arrive during a sync form the next batch. A batch has a size limit and needs no timer.
+//! - A batch starts with a mark, which states that all earlier records are durable.
+//!   A batch never crosses the end of a segment.
+//! - A new segment is filled with zeros and synced with its directory. The segment starts with the end
+//!   position of its predecessor and with the hard state, so that older segments can be deleted.
+//! - A failed sync ends the node's incarnation. The affected data may stay in the page cache only, even after
+//!   a later successful sync. So each start rewrites the records after the last mark ([`Start`]).
 
-use super::engine::Hard;
-use super::record::{Header, Place, Record, put};
+use super::engine::DurableState;
+use super::record::{SegmentHeader, WalPosition, WalRecord, put};
 use crate::component::{DiskOp, Token};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
 /// The directory of the segments.
 pub(super) const DIR: &str = "log";
-/// Most bytes of one batch, more only for one long record.
+/// Maximum bytes of a batch. Only a single large record may exceed this limit.
 const BATCH_BYTES_MAX: u64 = 4 << 20;
-/// What a record takes beside its payload, at most.
+/// Maximum overhead of a record, in bytes.
 const RECORD_BYTES: u64 = 40;
 
 /// The file of a segment.
@@ -34,22 +31,22 @@ pub(super) fn name(segment: u64) -> String {
     format!("{DIR}/{segment:016x}")
 }
 
-/// The segment that a file of the directory is.
+/// Parses the segment number from a file name.
 pub(super) fn number(name: &str) -> Option<u64> {
     u64::from_str_radix(name, 16).ok().filter(|_| name.len() == 16)
 }
 
-/// Where disk operations go.
-pub(super) type Disk<'a> = &'a mut dyn FnMut(DiskOp) -> Token;
+/// Submits a disk operation and returns its token.
+pub(super) type DiskSubmit<'a> = &'a mut dyn FnMut(DiskOp) -> Token;
 
 /// Where the log continues after a start.
 #[derive(PartialEq, Debug)]
 pub(super) enum Start {
     /// In the last segment, so that starts do not add segments.
     Resume {
-        /// The place up to which the log is known to be durable.
-        from: Place,
-        /// What is written there once more: the records that follow that place, and
+        /// The last position that is known to be durable.
+        from: WalPosition,
+        /// The bytes to rewrite at `from`: the records after that position, and
         /// zeros over the rest of a torn write. Without the zeros, a whole record of the
         /// torn write could later follow a new one and be read as part of the log.
         again: Vec<u8>,
@@ -57,7 +54,7 @@ pub(super) enum Start {
         end: u64,
     },
     /// In a new segment that begins with these records.
-    Begin { segment: u64, header: Header, records: Vec<Record> },
+    Begin { segment: u64, header: SegmentHeader, records: Vec<WalRecord> },
 }
 
 /// The log's writing end.
@@ -65,33 +62,33 @@ pub(super) struct Wal {
     replica: u64,
     segment_bytes: u64,
     /// Where the next batch goes.
-    end: Place,
+    end: WalPosition,
     /// Segments that are there, and the highest index in each.
     live: Vec<(u64, u64)>,
-    hard: Hard,
-    waiting: VecDeque<Record>,
-    /// Records pushed; of these, up to which one somebody waits for; and durable.
+    hard: DurableState,
+    waiting: VecDeque<WalRecord>,
+    /// Number of records pushed. `wanted` counts the records that need a sync, `durable` the synced records.
     pushed: u64,
     wanted: u64,
     durable: u64,
-    syncing: Option<Batch>,
+    syncing: Option<SyncBatch>,
     /// Segments to be removed once the present batch is durable.
     obsolete: Vec<u64>,
     held: bool,
 }
 
-struct Batch {
+struct SyncBatch {
     token: Token,
     records: u64,
 }
 
 impl Wal {
     /// A log that writes nothing before [`Wal::start`] or [`Wal::begin`].
-    pub(super) fn new(replica: u64, segment_bytes: u64, live: Vec<(u64, u64)>, hard: Hard) -> Self {
+    pub(super) fn new(replica: u64, segment_bytes: u64, live: Vec<(u64, u64)>, hard: DurableState) -> Self {
         Wal {
             replica,
             segment_bytes,
-            end: Place::default(),
+            end: WalPosition::default(),
             live,
             hard,
             waiting: VecDeque::new(),
@@ -106,31 +103,30 @@ impl Wal {
 
     /// Continues the log after a start. The obsolete segments are removed once the
     /// first write is durable.
-    pub(super) fn start(&mut self, start: Start, obsolete: Vec<u64>, disk: Disk<'_>) {
+    pub(super) fn start(&mut self, start: Start, obsolete: Vec<u64>, disk: DiskSubmit<'_>) {
         match start {
             Start::Resume { from, again, end } => {
-                self.end = Place { offset: end, ..from };
+                self.end = WalPosition { offset: end, ..from };
                 self.obsolete = obsolete;
                 // counts as one record: whatever depends on the log waits for this write
                 (self.pushed, self.wanted) = (1, 1);
                 let file = name(from.segment);
                 disk(DiskOp::WriteAt { name: file.clone(), offset: from.offset, bytes: again.into() });
-                self.syncing = Some(Batch { token: disk(DiskOp::Sync { name: file }), records: 1 });
+                self.syncing = Some(SyncBatch { token: disk(DiskOp::Sync { name: file }), records: 1 });
             }
             Start::Begin { segment, header, records } => self.begin(segment, header, records, obsolete, disk),
         }
     }
 
-    /// Begins a segment with these records, in place of all that waits; when it
-    /// is durable the obsolete segments are removed, not before: its sync may
-    /// fail.
+    /// Starts a segment with `records`, which replace all waiting records. The obsolete segments are
+    /// deleted only after the new segment is durable, because its sync may fail.
     pub(super) fn begin(
         &mut self,
         segment: u64,
-        header: Header,
-        records: Vec<Record>,
+        header: SegmentHeader,
+        records: Vec<WalRecord>,
         obsolete: Vec<u64>,
-        disk: Disk<'_>,
+        disk: DiskSubmit<'_>,
     ) {
         self.pushed += records.len() as u64;
         self.wanted = self.pushed;
@@ -142,10 +138,9 @@ impl Wal {
         }
     }
 
-    /// Appends a record. Where nobody waits for it, it goes with the next that
-    /// somebody waits for.
-    pub(super) fn push(&mut self, record: Record, wanted: bool) {
-        if let Record::Hard(hard) = &record {
+    /// Appends a record. If `wanted` is false, the record waits for the next record that needs a sync.
+    pub(super) fn push(&mut self, record: WalRecord, wanted: bool) {
+        if let WalRecord::Hard(hard) = &record {
             self.hard = *hard;
         }
         self.waiting.push_back(record);
@@ -155,8 +150,7 @@ impl Wal {
         }
     }
 
-    /// What must be durable before anything that rests on what was pushed so far
-    /// may leave.
+    /// Returns how many records must be durable before messages that depend on the pushed records are sent.
     pub(super) fn wanted(&self) -> u64 {
         self.wanted
     }
@@ -167,11 +161,11 @@ impl Wal {
     }
 
     /// Writes and syncs the next batch, if none is under way.
-    pub(super) fn write(&mut self, disk: Disk<'_>) {
+    pub(super) fn write(&mut self, disk: DiskSubmit<'_>) {
         if self.held || self.syncing.is_some() || self.wanted <= self.durable {
             return;
         }
-        let known = Record::Mark(self.end);
+        let known = WalRecord::Mark(self.end);
         let (mut bytes, mut count) = (RECORD_BYTES + size(&known), 0u64);
         for record in &self.waiting {
             if count > 0 && bytes + size(record) > BATCH_BYTES_MAX {
@@ -181,7 +175,7 @@ impl Wal {
             count += 1;
         }
         if self.end.offset + bytes > self.segment_bytes {
-            let header = Header { after: Some(self.end), base: 0 };
+            let header = SegmentHeader { after: Some(self.end), base: 0 };
             return self.roll(self.end.segment + 1, header, count, disk);
         }
         let mut out = Vec::with_capacity(bytes as usize);
@@ -191,16 +185,16 @@ impl Wal {
         let offset = self.end.offset;
         self.end.offset += out.len() as u64;
         disk(DiskOp::WriteAt { name: file.clone(), offset, bytes: out.into() });
-        self.syncing = Some(Batch { token: disk(DiskOp::Sync { name: file }), records: count });
+        self.syncing = Some(SyncBatch { token: disk(DiskOp::Sync { name: file }), records: count });
     }
 
     /// Begins the next segment with the next batch.
-    fn roll(&mut self, segment: u64, header: Header, count: u64, disk: Disk<'_>) {
-        self.end = Place { segment, offset: 0 };
+    fn roll(&mut self, segment: u64, header: SegmentHeader, count: u64, disk: DiskSubmit<'_>) {
+        self.end = WalPosition { segment, offset: 0 };
         self.live.push((segment, 0));
         let mut out = Vec::new();
-        put(&mut out, self.replica, segment, &Record::Header(header));
-        put(&mut out, self.replica, segment, &Record::Hard(self.hard));
+        put(&mut out, self.replica, segment, &WalRecord::Header(header));
+        put(&mut out, self.replica, segment, &WalRecord::Hard(self.hard));
         let count = count.min(self.waiting.len() as u64);
         self.take(count, &mut out);
         self.end.offset = out.len() as u64;
@@ -209,20 +203,20 @@ impl Wal {
         disk(DiskOp::WriteAt { name: file.clone(), offset: 0, bytes: out.into() });
         disk(DiskOp::Sync { name: file });
         let token = disk(DiskOp::SyncDir { name: DIR.into() });
-        self.syncing = Some(Batch { token, records: count });
+        self.syncing = Some(SyncBatch { token, records: count });
     }
 
     fn take(&mut self, count: u64, out: &mut Vec<u8>) {
         for record in self.waiting.drain(..count as usize) {
             put(out, self.replica, self.end.segment, &record);
-            if let (Record::Entry(entry), Some((_, highest))) = (&record, self.live.last_mut()) {
+            if let (WalRecord::Entry(entry), Some((_, highest))) = (&record, self.live.last_mut()) {
                 *highest = entry.index.max(*highest);
             }
         }
     }
 
-    /// A disk operation succeeded. Says whether it made a batch durable.
-    pub(super) fn done(&mut self, token: Token, disk: Disk<'_>) -> bool {
+    /// Handles a successful disk operation. Returns whether it made a batch durable.
+    pub(super) fn done(&mut self, token: Token, disk: DiskSubmit<'_>) -> bool {
         let Some(batch) = self.syncing.take_if(|batch| batch.token == token) else { return false };
         self.durable += batch.records;
         for segment in self.obsolete.drain(..) {
@@ -231,8 +225,8 @@ impl Wal {
         true
     }
 
-    /// Removes segments that hold nothing behind `index`, the present one never.
-    pub(super) fn remove_through(&mut self, index: u64, disk: Disk<'_>) {
+    /// Deletes the segments that have no entries after `index`. Always keeps the current segment.
+    pub(super) fn remove_through(&mut self, index: u64, disk: DiskSubmit<'_>) {
         let removable = self.live.iter().take_while(|(_, highest)| *highest <= index).count();
         let removable = removable.min(self.live.len().saturating_sub(1));
         if removable > 0 {
@@ -243,29 +237,29 @@ impl Wal {
         }
     }
 
-    /// Writes nothing until a snapshot is durable that it is to rest on: a disk
-    /// that refuses that may still take what comes after it.
+    /// Pauses writing until a snapshot is durable. Otherwise the disk might reject the snapshot
+    /// and still accept the records that depend on it.
     pub(super) fn hold(&mut self) {
         self.held = true;
     }
 
-    /// What waits is of no use: a snapshot is to take its place.
+    /// Discards the waiting records, because a snapshot replaces them.
     pub(super) fn forget(&mut self) {
         self.waiting.clear();
     }
 
-    /// The snapshot is durable.
+    /// Resumes writing after the snapshot has become durable.
     pub(super) fn release(&mut self) {
         self.held = false;
     }
 
-    /// A leader's snapshot took the place of the whole log up to `base`: it
-    /// begins anew behind it, with what was pushed since.
-    pub(super) fn restart(&mut self, base: u64, disk: Disk<'_>) {
+    /// Starts a new log after `base`, because a leader's snapshot has replaced the old log.
+    /// Keeps the records that were pushed since then.
+    pub(super) fn restart(&mut self, base: u64, disk: DiskSubmit<'_>) {
         self.held = false;
         let records = std::mem::take(&mut self.waiting).into();
         let obsolete = self.live.drain(..).map(|(segment, _)| segment).collect();
-        self.begin(self.end.segment + 1, Header { after: None, base }, records, obsolete, disk);
+        self.begin(self.end.segment + 1, SegmentHeader { after: None, base }, records, obsolete, disk);
     }
 
     pub(super) fn segments(&self) -> usize {
@@ -273,13 +267,13 @@ impl Wal {
     }
 }
 
-fn size(record: &Record) -> u64 {
+fn size(record: &WalRecord) -> u64 {
     let payload = match record {
-        Record::Entry(entry) => entry.payload.len() as u64,
+        WalRecord::Entry(entry) => entry.payload.len() as u64,
         _ => 16,
     };
     RECORD_BYTES + payload
 }
 
 /// The bytes of a file, shared.
-pub(super) type File = Bytes;
+pub(super) type SegmentBytes = Bytes;

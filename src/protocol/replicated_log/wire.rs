@@ -3,7 +3,7 @@
 //! (RUSTSEC-2024-0437), and what would make the engine panic is dropped.
 
 use super::INDEX_MAX;
-use super::snapshot::Meta;
+use super::snapshot::SnapshotMeta;
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use serde::{Deserialize, Serialize};
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum EntryKind {
     Normal,
-    /// Its payload is a [`super::members::Change`] in our encoding; the engine's
-    /// own stays on the leader that proposed it.
+    /// The payload is a [`super::members::ConfChange`] in our encoding. The engine's
+    /// own encoding stays on the leader that proposed the change.
     Change,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct WireMessage {
     reject_hint: u64,
     context: Bytes,
     entries: Vec<WireEntry>,
-    snapshot: Option<Meta>,
+    snapshot: Option<SnapshotMeta>,
 }
 
 const KINDS: [MessageType; 12] = [
@@ -82,15 +82,15 @@ const KINDS: [MessageType; 12] = [
     MessageType::MsgSnapshot,
 ];
 
-/// What of the receiver's state a message is checked against.
-pub(super) struct Here {
+/// The receiver's id and log position, used to validate a message.
+pub(super) struct LocalPosition {
     pub(super) id: u64,
     pub(super) last: u64,
     pub(super) commit: u64,
 }
 
 impl WireMessage {
-    /// `None` for kinds that do not travel.
+    /// Converts an engine message. Returns `None` for kinds that are only used locally.
     pub(super) fn of(message: &Message) -> Option<Self> {
         let kind = KINDS.iter().position(|kind| *kind == message.get_msg_type())? as u8;
         Some(WireMessage {
@@ -106,7 +106,7 @@ impl WireMessage {
             reject_hint: message.reject_hint,
             context: Bytes::copy_from_slice(&message.context),
             entries: message.entries.iter().map(WireEntry::of).collect(),
-            snapshot: message.has_snapshot().then(|| Meta::of(message.get_snapshot())),
+            snapshot: message.has_snapshot().then(|| SnapshotMeta::of(message.get_snapshot())),
         })
     }
 
@@ -115,8 +115,8 @@ impl WireMessage {
         self.kind == 0 && !self.entries.is_empty()
     }
 
-    /// Whether it says nothing that `later`, to the same replica, does not: it
-    /// brings the commit index, and `later` entries as well.
+    /// Returns whether `later` makes this message redundant. That is the case if this message carries only
+    /// a commit index, and `later` carries entries and at least that index to the same replica.
     pub(super) fn is_covered_by(&self, later: &WireMessage) -> bool {
         let empty = self.kind() == Some(MessageType::MsgAppend) && self.entries.is_empty() && !self.reject;
         empty
@@ -126,12 +126,12 @@ impl WireMessage {
             && later.commit >= self.commit
     }
 
-    /// The place of the snapshot that it announces.
-    pub(super) fn snapshot(&self) -> Option<&Meta> {
+    /// Returns the metadata of the announced snapshot.
+    pub(super) fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.snapshot.as_ref()
     }
 
-    /// The context of a read that it answers.
+    /// Returns the read context, if this message is a read index response.
     pub(super) fn answers_read(&self) -> Option<&[u8]> {
         let answers = self.kind() == Some(MessageType::MsgReadIndexResp);
         self.entries.first().filter(|_| answers).map(|entry| &entry.payload[..])
@@ -141,8 +141,8 @@ impl WireMessage {
         KINDS.get(usize::from(self.kind)).copied()
     }
 
-    /// The engine's message, if the engine bears it.
-    pub(super) fn to_raft(&self, here: &Here) -> Option<Message> {
+    /// Converts to an engine message. Returns `None` if validation fails.
+    pub(super) fn to_raft(&self, here: &LocalPosition) -> Option<Message> {
         self.is_sound(here).then_some(())?;
         let mut message = Message::default();
         message.set_msg_type(self.kind()?);
@@ -158,12 +158,12 @@ impl WireMessage {
         Some(message)
     }
 
-    fn is_sound(&self, here: &Here) -> bool {
+    fn is_sound(&self, here: &LocalPosition) -> bool {
         let Some(kind) = self.kind() else { return false };
         let asks_read = kind == MessageType::MsgReadIndex;
         let is_read = asks_read || kind == MessageType::MsgReadIndexResp;
         let numbers = [self.term, self.log_term, self.index, self.commit, self.commit_term, self.reject_hint];
-        // Term zero marks a message of the engine to itself; only reads are asked without one.
+        // Term zero marks a local message in the engine. Only read index requests are sent without a term.
         self.to == here.id
             && self.from != 0
             && self.from != here.id
@@ -171,21 +171,20 @@ impl WireMessage {
             && numbers.iter().all(|number| *number < INDEX_MAX)
             && self.context.len() <= 64
             && (kind == MessageType::MsgSnapshot) == self.snapshot.is_some()
-            && self.snapshot.as_ref().is_none_or(Meta::is_sound)
+            && self.snapshot.as_ref().is_none_or(SnapshotMeta::is_sound)
             && (!is_read || self.entries.len() == 1 && self.entries[0].payload.len() <= 64)
             && (is_read || kind == MessageType::MsgAppend || self.entries.is_empty())
             && match kind {
                 MessageType::MsgAppend => self.follows(here),
-                // its commit must be there: a replica that lost its log would panic
+                // The engine would panic on a commit index beyond its log, for example after data loss.
                 MessageType::MsgHeartbeat => self.commit <= here.last,
                 MessageType::MsgAppendResponse => self.reject || self.index <= here.last,
                 _ => true,
             }
     }
 
-    /// Entries stand in one row behind their predecessor, and contradict
-    /// nothing that is committed by their place alone.
-    fn follows(&self, here: &Here) -> bool {
+    /// Returns whether the entries are consecutive, follow their predecessor, and have plausible terms and indexes.
+    fn follows(&self, here: &LocalPosition) -> bool {
         let (mut index, mut term) = (self.index, self.log_term);
         let in_row = self.entries.iter().all(|entry| {
             let follows = entry.index == index + 1 && entry.term >= term && entry.term <= self.term && entry.term > 0;
@@ -201,7 +200,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    const HERE: Here = Here { id: 2, last: 10, commit: 5 };
+    const HERE: LocalPosition = LocalPosition { id: 2, last: 10, commit: 5 };
 
     fn sound(kind: MessageType) -> WireMessage {
         let mut message = Message { from: 1, to: 2, term: 4, ..Message::default() };
@@ -215,8 +214,8 @@ mod tests {
                 vec![WireEntry { kind: EntryKind::Normal, term: 0, index: 0, payload: Bytes::from_static(b"context") }];
         }
         if kind == MessageType::MsgSnapshot {
-            let conf = super::super::snapshot::Conf { voters: vec![1, 2], ..Default::default() };
-            wire.snapshot = Some(Meta { index: 9, term: 2, conf });
+            let conf = super::super::snapshot::GroupConfig { voters: vec![1, 2], ..Default::default() };
+            wire.snapshot = Some(SnapshotMeta { index: 9, term: 2, conf });
         }
         wire
     }
@@ -234,7 +233,7 @@ mod tests {
         }
     }
 
-    /// Trap 6: each of these makes the engine panic or takes it for its own.
+    /// Trap 6: the engine would panic on these messages, or mistake them for local messages.
     #[test]
     fn trap_6_a_malformed_field_never_reaches_the_engine() {
         let entry = |term, index| WireEntry { kind: EntryKind::Normal, term, index, payload: Bytes::new() };

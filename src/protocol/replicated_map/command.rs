@@ -1,76 +1,77 @@
-//! What is asked of the map and what it answers, as it stands in the log.
+//! Commands, queries and replies of the map, as they are encoded for the log.
 
+use crate::error::Effect;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Longest key, in bytes; none is empty.
+/// Maximum length of a key, in bytes. Keys must not be empty.
 pub const KEY_BYTES_MAX: usize = 512;
 /// Longest value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
-/// Most conditions, and most operations, of one transaction.
+/// Maximum number of conditions, and of operations, in one transaction.
 pub const OPERATIONS_MAX: usize = 128;
 
-/// What must hold for a transaction to be done.
+/// A precondition of a transaction.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub enum Condition {
-    /// The key is not there.
+    /// The key does not exist.
     Absent(Bytes),
-    /// The key is there, last written at this index.
+    /// The key exists and was last written at this index.
     Version(Bytes, u64),
-    /// The key is there with this value.
+    /// The key exists and has this value.
     Value(Bytes, Bytes),
-    /// No key begins so.
+    /// No key starts with this prefix.
     NoneWithPrefix(Bytes),
-    /// No key is in the range from the first to before the second.
+    /// No key exists between the first bound (inclusive) and the second bound (exclusive).
     NoneBetween(Bytes, Bytes),
 }
 
-/// What a transaction does.
+/// A write in a transaction.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub enum Operation {
-    /// The key has this value from now on.
+    /// Sets the key to this value.
     Put(Bytes, Bytes),
-    /// The key is not there from now on; one that is not is no error.
+    /// Deletes the key, if it exists.
     Delete(Bytes),
 }
 
-/// Conditions and operations, done at one index or not at all. Operations on
-/// one key are done in their order.
+/// Conditions and operations that are applied atomically, at one log index.
+/// Operations on the same key are applied in order.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub struct Transaction {
-    /// All must hold.
+    /// Conditions that must all hold.
     pub conditions: Vec<Condition>,
-    /// All are done.
+    /// Operations to apply if the conditions hold.
     pub operations: Vec<Operation>,
 }
 
 impl Transaction {
-    /// With one more condition.
+    /// Adds a condition.
     #[must_use]
     pub fn when(mut self, condition: Condition) -> Self {
         self.conditions.push(condition);
         self
     }
 
-    /// That also writes.
+    /// Adds an operation that sets `key` to `value`.
     #[must_use]
     pub fn put(mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         self.operations.push(Operation::Put(key.into(), value.into()));
         self
     }
 
-    /// That also deletes.
+    /// Adds an operation that deletes `key`.
     #[must_use]
     pub fn delete(mut self, key: impl Into<Bytes>) -> Self {
         self.operations.push(Operation::Delete(key.into()));
         self
     }
 
-    /// What is wrong with it by itself, whatever the map holds.
-    pub fn refusal(&self) -> Option<Refusal> {
+    /// Checks the size limits, which are independent of the map's content. Returns the error, if any.
+    pub fn refusal(&self) -> Option<TxnError> {
         let long = |bytes: &Bytes| bytes.is_empty() || bytes.len() > KEY_BYTES_MAX;
         if self.conditions.len() > OPERATIONS_MAX || self.operations.len() > OPERATIONS_MAX {
-            return Some(Refusal::TooMany);
+            return Some(TxnError::TooMany);
         }
         let keys = self.operations.iter().any(|operation| match operation {
             Operation::Put(key, _) | Operation::Delete(key) => long(key),
@@ -85,97 +86,105 @@ impl Transaction {
             Operation::Delete(_) => false,
         });
         match (keys || conditions, values) {
-            (true, _) => Some(Refusal::Key),
-            (_, true) => Some(Refusal::Value),
+            (true, _) => Some(TxnError::Key),
+            (_, true) => Some(TxnError::Value),
             _ => None,
         }
     }
 }
 
-/// Why a transaction was not even judged. Nothing changed.
+/// Why a transaction was rejected. The map is unchanged.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub enum Refusal {
-    /// A key is empty or longer than [`KEY_BYTES_MAX`].
+#[non_exhaustive]
+pub enum TxnError {
+    /// A key is empty or longer than 512 bytes.
     Key,
-    /// A value is longer than [`VALUE_BYTES_MAX`].
+    /// A value is longer than 64 KiB.
     Value,
-    /// More than [`OPERATIONS_MAX`] conditions or operations.
+    /// More than 128 conditions or operations.
     TooMany,
-    /// The map would be longer than its budget: delete something.
+    /// The map would exceed its memory limit: delete some keys.
     Full,
-    /// The command is of another program.
+    /// The command cannot be decoded; another program has written it.
     Unreadable,
 }
 
-/// What a transaction came to.
+impl TxnError {
+    /// Returns [`Effect::NotDone`]: this error never changes data.
+    pub fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
+}
+
+/// The result of a transaction.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Committed {
-    /// Done: all that it wrote has this version.
+pub enum TxnOutcome {
+    /// Done: all written keys have this version.
     Done {
-        /// The index.
+        /// The log index of the transaction.
         version: u64,
     },
     /// Not done: a condition did not hold.
     Failed {
-        /// At which index.
+        /// The log index at which the conditions were checked.
         at: u64,
-        /// The first that did not hold, counted from 0.
+        /// Position of the first failed condition, counted from 0.
         condition: usize,
-        /// What is there instead.
-        found: Option<Entry>,
+        /// The entry that made the condition fail, if an entry exists.
+        found: Option<KeyValue>,
     },
-    /// Not done.
-    Refused(Refusal),
+    /// Not done: the transaction was rejected.
+    Refused(TxnError),
 }
 
-/// A key and what it holds.
+/// A key with its value and version.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Entry {
+pub struct KeyValue {
     /// The key.
     pub key: Bytes,
     /// Its value.
     pub value: Bytes,
-    /// The index at which it was written.
+    /// The log index of the last write to the key.
     pub version: u64,
 }
 
-/// What is asked of the state.
+/// A read of the map.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub enum Query {
-    /// These keys, at one index.
+pub enum MapQuery {
+    /// Reads these keys at one index.
     Get(Vec<Bytes>),
-    /// Keys that begin so, in their order, behind a key.
+    /// Lists the keys with a prefix, in ascending order.
     List {
-        /// How they begin; empty for all.
+        /// Prefix of the keys; empty for all keys.
         prefix: Bytes,
-        /// Only those behind this one.
+        /// Returns only keys after this key.
         after: Option<Bytes>,
-        /// At most so many.
+        /// Maximum number of entries.
         limit: u32,
     },
-    /// Changes of keys that begin so.
+    /// Reads the changes of the keys with a prefix.
     Watch {
-        /// How they begin; empty for all.
+        /// Prefix of the keys; empty for all keys.
         prefix: Bytes,
-        /// Only those behind this index.
+        /// Returns only changes after this index.
         after: u64,
-        /// About so many at most; those of one index are never parted.
+        /// Approximate maximum number of changes. The changes of one transaction always stay together.
         limit: u32,
     },
 }
 
 /// A page of a list.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
-pub struct Page {
+pub struct KeyPage {
     /// In the order of keys.
-    pub entries: Vec<Entry>,
-    /// Whether more follow; the next page is behind the last key.
+    pub entries: Vec<KeyValue>,
+    /// Whether more entries exist. The next page starts after the last key.
     pub more: bool,
 }
 
 /// A key was written or deleted.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Change {
+pub struct KeyChange {
     /// The index of the transaction.
     pub index: u64,
     /// The key.
@@ -184,19 +193,19 @@ pub struct Change {
     pub value: Option<Bytes>,
 }
 
-/// What a watch hears.
+/// The result of a watch.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Hash, Debug)]
-pub enum Watched {
-    /// Every change through an index, from which the next watch goes on.
+pub enum MapChanges {
+    /// All changes up to an index, from which the next watch continues.
     Changes {
         /// In the log's order.
-        changes: Vec<Change>,
-        /// All through here is told.
+        changes: Vec<KeyChange>,
+        /// The list of changes is complete up to and including this index.
         through: u64,
     },
-    /// The changes behind the index are no longer held: list again.
+    /// The changes after the requested index are no longer stored: list the keys again.
     Gone {
-        /// The oldest index from which a watch may go on.
+        /// The oldest index from which a watch can continue.
         oldest: u64,
     },
 }

@@ -1,29 +1,30 @@
 //! The component: turns typed calls into proposals and queries for the log, and the log's
 //! bytes into answers.
 
-use super::command::{Committed, Entry, Page, Query, Transaction, Watched};
-use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, Role, Run};
+use super::command::{KeyPage, KeyValue, MapChanges, MapQuery, Transaction, TxnOutcome};
+use crate::component::{
+    Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
+};
 use crate::error::{CallError, Fault};
 use crate::id::Kind;
-use crate::protocol::replicated_log::{self as log, Answered, Done, Level};
+use crate::protocol::replicated_log::{self as log, Consistency, ProposalReply, QueryReply};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::convert::Infallible;
 
 /// The component's name.
 pub const NAME: &str = "replicated_map";
 /// The channel of its commands in the log.
 pub const CHANNEL: Kind = Kind::of(NAME);
 
-/// Does a transaction: all of it, or nothing.
+/// Applies a transaction atomically.
 #[derive(Clone, Debug)]
 pub struct Commit {
     /// Conditions and operations.
     pub transaction: Transaction,
     /// Idempotency key. Repeating the same transaction with the same key does it once. The key
     /// is valid for at least 10 minutes.
-    pub key: Option<log::Key>,
+    pub key: Option<log::IdempotencyKey>,
 }
 
 /// Reads the entries of several keys at one index.
@@ -32,7 +33,7 @@ pub struct Get {
     /// The keys.
     pub keys: Vec<Bytes>,
     /// How recent the state must be.
-    pub level: Level,
+    pub level: Consistency,
 }
 
 /// Reads a page of entries in the order of their keys.
@@ -45,7 +46,7 @@ pub struct List {
     /// Maximum number of entries, at most 1000.
     pub limit: u32,
     /// How recent the state must be.
-    pub level: Level,
+    pub level: Consistency,
 }
 
 /// Waits for a change. The error is [`CallError::TimedOut`] if there was none before the deadline.
@@ -61,31 +62,31 @@ pub struct Watch {
 
 impl Call for Commit {
     type To = ReplicatedMap;
-    type Reply = Committed;
+    type Reply = TxnOutcome;
     type Error = CallError;
 }
 
 impl Call for Get {
     type To = ReplicatedMap;
-    type Reply = Got<Vec<Option<Entry>>>;
+    type Reply = ReadResult<Vec<Option<KeyValue>>>;
     type Error = CallError;
 }
 
 impl Call for List {
     type To = ReplicatedMap;
-    type Reply = Got<Page>;
+    type Reply = ReadResult<KeyPage>;
     type Error = CallError;
 }
 
 impl Call for Watch {
     type To = ReplicatedMap;
-    type Reply = Got<Watched>;
+    type Reply = ReadResult<MapChanges>;
     type Error = CallError;
 }
 
 /// An answer, and the index of the state that gave it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-pub struct Got<T> {
+pub struct ReadResult<T> {
     /// The index.
     pub applied: u64,
     /// The answer.
@@ -95,13 +96,13 @@ pub struct Got<T> {
 /// Answers of the log, with the caller that waits for each of them.
 pub enum Signal {
     /// A proposal is done or failed.
-    Committed(Reply<Commit>, Result<Done, CallError>),
+    Committed(Reply<Commit>, Result<ProposalReply, CallError>),
     /// Answer to [`Get`].
-    Got(Reply<Get>, Result<Answered, CallError>),
+    Got(Reply<Get>, Result<QueryReply, CallError>),
     /// Answer to [`List`].
-    Listed(Reply<List>, Result<Answered, CallError>),
+    Listed(Reply<List>, Result<QueryReply, CallError>),
     /// Answer to [`Watch`].
-    Watched(Reply<Watch>, Result<Answered, CallError>),
+    Watched(Reply<Watch>, Result<QueryReply, CallError>),
 }
 
 /// See [the module](super).
@@ -117,10 +118,10 @@ impl ReplicatedMap {
     /// Sends a query to the log, which answers before the deadline of `reply`.
     fn query<Q: Call>(
         &mut self,
-        query: &Query,
-        level: Level,
+        query: &MapQuery,
+        level: Consistency,
         reply: Reply<Q>,
-        signal: fn(Reply<Q>, Result<Answered, CallError>) -> Signal,
+        signal: fn(Reply<Q>, Result<QueryReply, CallError>) -> Signal,
         cx: Cx<'_, '_>,
     ) {
         self.count();
@@ -137,7 +138,7 @@ impl ReplicatedMap {
 impl Answers<Commit> for ReplicatedMap {
     fn answer(&mut self, Commit { transaction, key }: Commit, reply: Reply<Commit>, cx: Cx<'_, '_>) {
         if let Some(refusal) = transaction.refusal() {
-            return reply.send(Ok(Committed::Refused(refusal)), cx);
+            return reply.send(Ok(TxnOutcome::Refused(refusal)), cx);
         }
         self.count();
         let command = encoded(&transaction);
@@ -149,35 +150,35 @@ impl Answers<Commit> for ReplicatedMap {
 
 impl Answers<Get> for ReplicatedMap {
     fn answer(&mut self, Get { keys, level }: Get, reply: Reply<Get>, cx: Cx<'_, '_>) {
-        self.query(&Query::Get(keys), level, reply, Signal::Got, cx);
+        self.query(&MapQuery::Get(keys), level, reply, Signal::Got, cx);
     }
 }
 
 impl Answers<List> for ReplicatedMap {
     fn answer(&mut self, List { prefix, after, limit, level }: List, reply: Reply<List>, cx: Cx<'_, '_>) {
-        self.query(&Query::List { prefix, after, limit }, level, reply, Signal::Listed, cx);
+        self.query(&MapQuery::List { prefix, after, limit }, level, reply, Signal::Listed, cx);
     }
 }
 
 impl Answers<Watch> for ReplicatedMap {
     fn answer(&mut self, Watch { prefix, after, limit }: Watch, reply: Reply<Watch>, cx: Cx<'_, '_>) {
         // All replicas report the same changes, so a majority is not needed.
-        self.query(&Query::Watch { prefix, after, limit }, Level::AtLeast(after), reply, Signal::Watched, cx);
+        self.query(&MapQuery::Watch { prefix, after, limit }, Consistency::AtLeast(after), reply, Signal::Watched, cx);
     }
 }
 
 fn decoded<T: DeserializeOwned>(reply: &[u8]) -> Result<T, CallError> {
-    let unreadable = "the log's answer does not decode: are all nodes of one version?";
+    let unreadable = "cannot decode the log's answer: check that all nodes run the same version";
     postcard::from_bytes(reply).map_err(|_| CallError::Failed(unreadable.into()))
 }
 
-fn got<T: DeserializeOwned>(answer: Result<Answered, CallError>) -> Result<Got<T>, CallError> {
-    let Answered { applied, reply } = answer?;
-    Ok(Got { applied, value: decoded(&reply)? })
+fn got<T: DeserializeOwned>(answer: Result<QueryReply, CallError>) -> Result<ReadResult<T>, CallError> {
+    let QueryReply { applied, reply } = answer?;
+    Ok(ReadResult { applied, value: decoded(&reply)? })
 }
 
 fn encoded<T: Serialize>(value: &T) -> Bytes {
-    // of plain values into memory: nothing in it can refuse
+    // Encoding plain values into memory cannot fail.
     postcard::to_stdvec(value).unwrap_or_default().into()
 }
 
@@ -185,16 +186,13 @@ impl NetComponent for ReplicatedMap {
     const NAME: &'static str = NAME;
     type Message = ();
     type Signal = Signal;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
 
     fn manifest(&self) -> Manifest {
         Manifest {
             provides: vec![NAME],
             requires: vec!["replicated_log"],
-            run: Run::InPlace,
-            role: Role::Leaf,
+            run_mode: RunMode::Inline,
+            restart_policy: RestartPolicy::RestartComponent,
             guarantee: "transactions of several keys are done at one index on all voters, or not at all; reads are \
                         linearizable, watches have no gap; as durable as the log",
             memory_ceiling: Some(|_| 2 * super::MEMORY_BYTES_MAX as u64),

@@ -1,22 +1,20 @@
-//! Keys to small values, on all voters, with multi-key compare-and-set: a machine
+//! A map from keys to small values, on all voters, with multi-key compare-and-set: a state machine
 //! of the [replicated log](super::replicated_log).
 //!
 //! ```text
 //!   commit(conditions, operations) -> one entry of the log -> all or nothing
 //!   get, list                      -> linearizable, at least an index, or stale
-//!   watch(prefix, after)           -> every change behind that index, without a gap
+//!   watch(prefix, after)           -> every change after that index, without a gap
 //! ```
 //!
-//! **Guarantee.** A transaction is one entry: its conditions are judged and its
-//! operations done at one index, which is the version of what it wrote, on every
-//! replica alike. Reads are linearizable unless less is asked for. What was
-//! acknowledged is as durable as the log.
+//! **Guarantee.** A transaction is one log entry. Every replica checks its conditions and applies its
+//! operations at the same index. This index becomes the version of the written keys. Reads are linearizable
+//! unless the caller requests weaker consistency. Acknowledged writes are as durable as the log.
 //!
-//! **Watching.** The state at index N and every change after it: list, and watch
-//! from the index of the first page. Each answer says through which index it tells
-//! all; the next watch goes on there, on whatever node, across leaders, restarts
-//! and snapshots. Where the changes are no longer held, [`Watched::Gone`] says so:
-//! list again.
+//! **Watching.** To get the state and every later change, list the keys, then watch from the index of
+//! the first page. Each answer names the index up to which it is complete. The next watch continues from
+//! that index on any node, even after leader changes, restarts and snapshots. If the changes are no longer
+//! stored, the answer is [`MapChanges::Gone`]: list the keys again.
 //!
 //! **Bounds.** [`KEY_BYTES_MAX`], [`VALUE_BYTES_MAX`], [`OPERATIONS_MAX`], and a
 //! memory budget, beyond which a transaction that would grow the map is refused and
@@ -27,8 +25,8 @@ mod component;
 mod table;
 
 pub use command::{
-    Change, Committed, Condition, Entry, KEY_BYTES_MAX, OPERATIONS_MAX, Operation, Page, Query, Refusal, Transaction,
-    VALUE_BYTES_MAX, Watched,
+    Condition, KEY_BYTES_MAX, KeyChange, KeyPage, KeyValue, MapChanges, MapQuery, OPERATIONS_MAX, Operation,
+    Transaction, TxnError, TxnOutcome, VALUE_BYTES_MAX,
 };
-pub use component::{CHANNEL, Commit, Get, Got, List, NAME, ReplicatedMap, Watch};
-pub use table::{HISTORY_MAX, MEMORY_BYTES_MAX, Table};
+pub use component::{CHANNEL, Commit, Get, List, NAME, ReadResult, ReplicatedMap, Watch};
+pub use table::{HISTORY_MAX, MEMORY_BYTES_MAX, MapState};

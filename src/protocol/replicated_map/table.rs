@@ -1,52 +1,53 @@
-//! The machine: an ordered table, its newest changes, a hash of it all.
+//! The map's state machine: an ordered table, its latest changes, and a hash of all entries.
 
-use super::command::{Change, Committed, Condition, Entry, Operation, Page, Query, Refusal, Transaction, Watched};
-use crate::protocol::replicated_log::{At, Machine, Queried};
+use super::command::{
+    Condition, KeyChange, KeyPage, KeyValue, MapChanges, MapQuery, Operation, Transaction, TxnError, TxnOutcome,
+};
+use crate::protocol::replicated_log::{LogId, QueryOutcome, StateMachine};
 use bytes::Bytes;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-/// Changes that are held for watches, at most; and bytes of them.
+/// Maximum number of changes that are stored for watches.
 pub const HISTORY_MAX: usize = 8192;
 const HISTORY_BYTES_MAX: usize = 8 << 20;
-/// Bytes of keys and values, with 96 more for each; the same on all
-/// replicas.
+/// Memory limit of the map: bytes of keys and values, plus 96 per entry. The same on all replicas.
 pub const MEMORY_BYTES_MAX: usize = 64 << 20;
-/// What an entry takes beside its bytes.
+/// Memory overhead of an entry, in bytes.
 const ENTRY_BYTES: usize = 96;
-/// Most entries or changes of one answer, and about as many bytes.
+/// Maximum number of entries or changes in one answer. `ANSWER_BYTES` is its approximate size limit.
 const ANSWER_MAX: usize = 1000;
 const ANSWER_BYTES: usize = 1 << 20;
 
 #[derive(Clone, PartialEq)]
-struct Held {
+struct StoredValue {
     value: Bytes,
     version: u64,
 }
 
 /// See the module.
-pub struct Table {
-    entries: BTreeMap<Bytes, Held>,
+pub struct MapState {
+    entries: BTreeMap<Bytes, StoredValue>,
     bytes: usize,
     bytes_max: usize,
     hash: u64,
-    history: VecDeque<Change>,
+    history: VecDeque<KeyChange>,
     history_bytes: usize,
-    /// All changes behind this index are in the history.
+    /// All changes after this index are in the history.
     told_from: u64,
 }
 
-impl Default for Table {
+impl Default for MapState {
     fn default() -> Self {
-        Table::with_budget(MEMORY_BYTES_MAX)
+        MapState::with_budget(MEMORY_BYTES_MAX)
     }
 }
 
-impl Table {
-    /// An empty table that holds so many bytes.
+impl MapState {
+    /// Creates an empty table with a memory limit of `bytes_max`.
     pub fn with_budget(bytes_max: usize) -> Self {
-        Table {
+        MapState {
             entries: BTreeMap::new(),
             bytes: 0,
             bytes_max,
@@ -57,39 +58,39 @@ impl Table {
         }
     }
 
-    fn commit(&mut self, index: u64, command: &[u8]) -> Committed {
+    fn commit(&mut self, index: u64, command: &[u8]) -> TxnOutcome {
         let Ok(transaction) = postcard::from_bytes::<Transaction>(command) else {
-            return Committed::Refused(Refusal::Unreadable);
+            return TxnOutcome::Refused(TxnError::Unreadable);
         };
         if let Some(refusal) = transaction.refusal() {
-            return Committed::Refused(refusal);
+            return TxnOutcome::Refused(refusal);
         }
         for (condition, wanted) in transaction.conditions.iter().enumerate() {
             if let Err(found) = self.holds(wanted) {
-                return Committed::Failed { at: index, condition, found };
+                return TxnOutcome::Failed { at: index, condition, found };
             }
         }
-        // Counted as if nothing were replaced: a transaction near the budget may
-        // be refused that would just fit, the same on all replicas.
+        // Replaced values are not subtracted. Near the limit, this may reject a transaction
+        // that would fit, but all replicas make the same decision.
         let grows = transaction.operations.iter().map(|operation| match operation {
             Operation::Put(key, value) => size(key, value),
             Operation::Delete(_) => 0,
         });
         let grows: usize = grows.sum();
         if grows > 0 && self.bytes + grows > self.bytes_max {
-            return Committed::Refused(Refusal::Full);
+            return TxnOutcome::Refused(TxnError::Full);
         }
         for operation in transaction.operations {
             match operation {
-                Operation::Put(key, value) => self.put(key, Some(Held { value, version: index }), index),
+                Operation::Put(key, value) => self.put(key, Some(StoredValue { value, version: index }), index),
                 Operation::Delete(key) => self.put(key, None, index),
             }
         }
-        Committed::Done { version: index }
+        TxnOutcome::Done { version: index }
     }
 
-    /// Whether a condition holds, else what is there.
-    fn holds(&self, condition: &Condition) -> Result<(), Option<Entry>> {
+    /// Checks a condition. The error contains the conflicting entry, if any.
+    fn holds(&self, condition: &Condition) -> Result<(), Option<KeyValue>> {
         let (found, holds) = match condition {
             Condition::Absent(key) => (self.get(key), !self.entries.contains_key(key)),
             Condition::Version(key, version) => {
@@ -111,12 +112,12 @@ impl Table {
         if holds { Ok(()) } else { Err(found) }
     }
 
-    fn get(&self, key: &Bytes) -> Option<Entry> {
+    fn get(&self, key: &Bytes) -> Option<KeyValue> {
         self.entries.get(key).map(|held| entry((key, held)))
     }
 
-    /// Entries with a prefix, behind a key.
-    fn behind<'a>(&'a self, prefix: &'a Bytes, after: Option<&Bytes>) -> impl Iterator<Item = Entry> + 'a {
+    /// Returns the entries with `prefix` whose keys follow `after`.
+    fn behind<'a>(&'a self, prefix: &'a Bytes, after: Option<&Bytes>) -> impl Iterator<Item = KeyValue> + 'a {
         let from = match after.filter(|after| *after >= prefix) {
             Some(after) => Bound::Excluded(after.clone()),
             None => Bound::Included(prefix.clone()),
@@ -124,7 +125,7 @@ impl Table {
         self.entries.range((from, Bound::Unbounded)).take_while(|(key, _)| key.starts_with(prefix)).map(entry)
     }
 
-    fn put(&mut self, key: Bytes, held: Option<Held>, index: u64) {
+    fn put(&mut self, key: Bytes, held: Option<StoredValue>, index: u64) {
         let value = held.as_ref().map(|held| held.value.clone());
         if let Some(held) = &held {
             self.bytes += size(&key, &held.value);
@@ -139,15 +140,15 @@ impl Table {
             self.hash = self.hash.wrapping_sub(hash(&key, before));
         }
         if value.is_some() || before.is_some() {
-            self.tell(Change { index, key, value });
+            self.tell(KeyChange { index, key, value });
         }
     }
 
-    fn tell(&mut self, change: Change) {
+    fn tell(&mut self, change: KeyChange) {
         self.history_bytes += told_bytes(&change);
         self.history.push_back(change);
         while self.history.len() > HISTORY_MAX || self.history_bytes > HISTORY_BYTES_MAX {
-            // those of one index go together: what is told is never a part of it
+            // Drop all changes of an index together, so that watches see only whole transactions.
             let Some(index) = self.history.front().map(|change| change.index) else { break };
             while let Some(gone) = self.history.pop_front_if(|change| change.index == index) {
                 self.history_bytes -= told_bytes(&gone);
@@ -156,9 +157,9 @@ impl Table {
         }
     }
 
-    fn list(&self, prefix: &Bytes, after: Option<&Bytes>, limit: u32) -> Page {
+    fn list(&self, prefix: &Bytes, after: Option<&Bytes>, limit: u32) -> KeyPage {
         let limit = (limit as usize).clamp(1, ANSWER_MAX);
-        let (mut page, mut bytes) = (Page::default(), 0);
+        let (mut page, mut bytes) = (KeyPage::default(), 0);
         for entry in self.behind(prefix, after) {
             if page.entries.len() == limit || bytes > ANSWER_BYTES {
                 page.more = true;
@@ -170,12 +171,12 @@ impl Table {
         page
     }
 
-    fn watch(&self, applied: u64, prefix: &Bytes, after: u64, limit: u32) -> Option<Watched> {
+    fn watch(&self, applied: u64, prefix: &Bytes, after: u64, limit: u32) -> Option<MapChanges> {
         if after < self.told_from {
-            return Some(Watched::Gone { oldest: applied });
+            return Some(MapChanges::Gone { oldest: applied });
         }
         let limit = (limit as usize).clamp(1, ANSWER_MAX);
-        let (mut changes, mut bytes, mut through) = (Vec::<Change>::new(), 0, applied);
+        let (mut changes, mut bytes, mut through) = (Vec::<KeyChange>::new(), 0, applied);
         let from = self.history.partition_point(|change| change.index <= after);
         for change in self.history.range(from..).filter(|change| change.key.starts_with(prefix)) {
             let last = changes.last().map_or(0, |last| last.index);
@@ -186,24 +187,24 @@ impl Table {
             bytes += told_bytes(change);
             changes.push(change.clone());
         }
-        (!changes.is_empty()).then_some(Watched::Changes { changes, through })
+        (!changes.is_empty()).then_some(MapChanges::Changes { changes, through })
     }
 }
 
-fn entry((key, held): (&Bytes, &Held)) -> Entry {
-    Entry { key: key.clone(), value: held.value.clone(), version: held.version }
+fn entry((key, held): (&Bytes, &StoredValue)) -> KeyValue {
+    KeyValue { key: key.clone(), value: held.value.clone(), version: held.version }
 }
 
 fn size(key: &Bytes, value: &Bytes) -> usize {
     key.len() + value.len() + ENTRY_BYTES
 }
 
-fn told_bytes(change: &Change) -> usize {
+fn told_bytes(change: &KeyChange) -> usize {
     size(&change.key, change.value.as_ref().unwrap_or(&Bytes::new()))
 }
 
-/// A hash of one entry; those of all are summed, so that each change costs one.
-fn hash(key: &[u8], held: &Held) -> u64 {
+/// Hashes one entry. The table's hash is the sum over all entries, so a change is cheap.
+fn hash(key: &[u8], held: &StoredValue) -> u64 {
     let lengths = (key.len() as u64) << 32 | held.value.len() as u64;
     let bytes = key.iter().chain(&held.value[..]).copied();
     let seed = 0xcbf2_9ce4_8422_2325 ^ lengths ^ held.version.rotate_left(40);
@@ -211,29 +212,29 @@ fn hash(key: &[u8], held: &Held) -> u64 {
 }
 
 fn encoded<T: Serialize>(value: &T) -> Bytes {
-    // of plain values into memory: nothing in it can refuse
+    // Encoding plain values into memory cannot fail.
     postcard::to_stdvec(value).unwrap_or_default().into()
 }
 
-impl Machine for Table {
-    fn apply(&mut self, at: At, command: &[u8]) -> Bytes {
+impl StateMachine for MapState {
+    fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
         encoded(&self.commit(at.index, command))
     }
 
-    fn query(&self, applied: u64, query: &[u8]) -> Queried {
-        match postcard::from_bytes::<Query>(query) {
-            Ok(Query::Get(keys)) => {
-                let got: Vec<Option<Entry>> = keys.iter().take(ANSWER_MAX).map(|key| self.get(key)).collect();
-                Queried::Now(encoded(&got))
+    fn query(&self, applied: u64, query: &[u8]) -> QueryOutcome {
+        match postcard::from_bytes::<MapQuery>(query) {
+            Ok(MapQuery::Get(keys)) => {
+                let got: Vec<Option<KeyValue>> = keys.iter().take(ANSWER_MAX).map(|key| self.get(key)).collect();
+                QueryOutcome::Now(encoded(&got))
             }
-            Ok(Query::List { prefix, after, limit }) => {
-                Queried::Now(encoded(&self.list(&prefix, after.as_ref(), limit)))
+            Ok(MapQuery::List { prefix, after, limit }) => {
+                QueryOutcome::Now(encoded(&self.list(&prefix, after.as_ref(), limit)))
             }
-            Ok(Query::Watch { prefix, after, limit }) => match self.watch(applied, &prefix, after, limit) {
-                Some(watched) => Queried::Now(encoded(&watched)),
-                None => Queried::NotYet,
+            Ok(MapQuery::Watch { prefix, after, limit }) => match self.watch(applied, &prefix, after, limit) {
+                Some(watched) => QueryOutcome::Now(encoded(&watched)),
+                None => QueryOutcome::NotYet,
             },
-            Err(_) => Queried::Now(Bytes::new()),
+            Err(_) => QueryOutcome::Now(Bytes::new()),
         }
     }
 
@@ -244,12 +245,12 @@ impl Machine for Table {
     }
 
     fn restore(&mut self, index: u64, snapshot: &[u8]) -> Result<(), String> {
-        *self = Table { told_from: index, ..Table::with_budget(self.bytes_max) };
+        *self = MapState { told_from: index, ..MapState::with_budget(self.bytes_max) };
         let mut items = crate::codec::Items::new(snapshot);
         for (_, item) in items.by_ref() {
             let (key, value, version) =
                 postcard::from_bytes::<(Bytes, Bytes, u64)>(item).map_err(|_| "an entry of the map does not decode")?;
-            let held = Held { value, version };
+            let held = StoredValue { value, version };
             self.bytes += size(&key, &held.value);
             self.hash = self.hash.wrapping_add(hash(&key, &held));
             self.entries.insert(key, held);

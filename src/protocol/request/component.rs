@@ -1,49 +1,46 @@
-//! The component: asks, gives up at the deadline, and lets answer.
+//! The request component: sends requests, enforces their deadlines and dispatches incoming requests to handlers.
 
-mod answering;
+mod serving;
 
-use super::asked::{Asked, Pending};
-use super::{Ask, Config, Message, Outcome, Peer, Register, Request, lane_for};
+use super::pending::{PendingRequest, PendingRequests};
+use super::{Config, Message, OutgoingRequest, Register, ReplyStatus, Request, RequestTarget, lane_for};
 use crate::component::{
-    Answers, Context, Input, Inspection, Manifest, NetComponent, PeerChange, PeerRole, Reply, Role, Run, To,
+    Answers, Context, Input, Inspection, Manifest, Members, NetComponent, PeerChange, PeerRole, Reply, RestartPolicy,
+    RunMode, To,
 };
 use crate::error::{CallError, Fault};
-use crate::id::{Kind, Life, NodeId};
+use crate::id::{Incarnation, Kind};
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
-/// The one timer: armed to the earliest deadline, and not disarmed when that
-/// request is answered. Requests that follow one another set it once a deadline,
-/// not once a request.
+/// The component's only timer, set to the earliest deadline. The timer stays set when that request is answered.
+/// So consecutive requests set it once per timeout period instead of once per request.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct Sweep;
+pub struct DeadlineTimer;
 
 /// Request and reply: see [`super`].
 pub struct Requests {
     config: Config,
-    peers: BTreeMap<NodeId, Linked>,
-    asked: Asked,
-    /// Requests that components of this node are answering.
+    usage: BTreeMap<Incarnation, PeerUsage>,
+    asked: PendingRequests,
+    /// Number of requests that local components are handling.
     serving: usize,
     armed: Option<Time>,
-    counts: Counts,
+    counts: RequestCounts,
 }
 
-struct Linked {
-    life: Life,
-    role: PeerRole,
-    name: Arc<str>,
+/// A peer's share of the limits.
+#[derive(Default)]
+struct PeerUsage {
     asked: usize,
     serving: usize,
     unacknowledged: u64,
 }
 
 #[derive(Default)]
-struct Counts {
+struct RequestCounts {
     asked: u64,
     answered: u64,
     timed_out: u64,
@@ -55,56 +52,56 @@ struct Counts {
 }
 
 impl Requests {
-    /// Requests with this configuration.
+    /// Creates the component with this configuration.
     pub fn new(config: Config) -> Self {
         Requests {
             config,
-            peers: BTreeMap::new(),
-            asked: Asked::default(),
+            usage: BTreeMap::new(),
+            asked: PendingRequests::default(),
             serving: 0,
             armed: None,
-            counts: Counts::default(),
+            counts: RequestCounts::default(),
         }
     }
 
-    /// The linked peer of this life.
-    fn linked(&mut self, life: Life) -> Option<&mut Linked> {
-        self.peers.get_mut(&life.node).filter(|linked| linked.life == life)
+    /// Returns the peer's state if `incarnation` is connected.
+    fn linked(&mut self, incarnation: Incarnation) -> Option<&mut PeerUsage> {
+        self.usage.get_mut(&incarnation)
     }
 
-    fn ask(&mut self, ask: Ask, reply: Reply<Ask>, cx: &mut Context<'_, Self>) {
-        let life = match self.askable(&ask, cx.me()) {
-            Ok(life) => life,
+    fn ask(&mut self, ask: OutgoingRequest, reply: Reply<OutgoingRequest>, cx: &mut Context<'_, Self>) {
+        let incarnation = match self.find_target(&ask, cx.me(), cx.members()) {
+            Ok(incarnation) => incarnation,
             Err(why) => {
                 self.counts.refused += 1;
                 return reply.send(Err(CallError::Refused(why)), cx);
             }
         };
         self.counts.asked += 1;
-        let Ask { name, version, params, body, .. } = ask;
+        let OutgoingRequest { name, version, params, body, .. } = ask;
         let kind = Kind::of(&name);
         let deadline = reply.deadline();
-        let within = deadline.since(cx.now());
-        let id = self.asked.add(Pending { to: life, name, reply, within });
+        let timeout = deadline.since(cx.now());
+        let id = self.asked.add(PendingRequest { to: incarnation, name, reply, timeout });
         if self.armed.is_none_or(|armed| deadline < armed) {
             self.arm(cx);
         }
-        if life == cx.me() {
-            self.serve(id, Request { from: life, kind, version, params, body, within }, cx);
+        if incarnation == cx.me() {
+            self.serve(id, Request { from: incarnation, kind, version, params, body, timeout }, cx);
             return;
         }
-        let within_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
+        let within_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let head = Message::Request { id, kind, version, within_ms, params };
-        let bytes = cx.send_with(To::Life(life), lane_for(body.len()), &head, &body);
-        if let Some(linked) = self.linked(life) {
+        let bytes = cx.send_with(To::Incarnation(incarnation), lane_for(body.len()), &head, &body);
+        if let Some(linked) = self.linked(incarnation) {
             linked.asked += 1;
             linked.unacknowledged += bytes;
         }
     }
 
-    /// The life to ask, or why it cannot be asked now.
-    fn askable(&self, ask: &Ask, me: Life) -> Result<Life, String> {
-        let Ask { to, name, params, body, .. } = ask;
+    /// Returns the incarnation to send the request to, or the reason for refusing the request.
+    fn find_target(&self, ask: &OutgoingRequest, me: Incarnation, members: &Members) -> Result<Incarnation, String> {
+        let OutgoingRequest { to, name, params, body, .. } = ask;
         let config = &self.config;
         let bytes = body.len() + params.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
         if bytes > config.body_bytes_max {
@@ -114,49 +111,50 @@ impl Requests {
             return Err(format!("busy: {} requests wait for an answer", config.asked_max));
         }
         let node = match *to {
-            Peer::Node(node) => node,
-            Peer::Life(life) => life.node,
+            RequestTarget::Node(node) => node,
+            RequestTarget::Incarnation(incarnation) => incarnation.node,
         };
-        let current = if node == me.node { Some(me) } else { self.peers.get(&node).map(|linked| linked.life) };
-        let Some(life) = current else {
-            return Err(format!("{node} is not linked with this node"));
+        let current = if node == me.node { Some(me) } else { members.get(node).map(|linked| linked.incarnation) };
+        let Some(incarnation) = current else {
+            return Err(format!("{node} is not connected to this node"));
         };
-        if let Peer::Life(wanted) = *to
-            && wanted != life
+        if let RequestTarget::Incarnation(wanted) = *to
+            && wanted != incarnation
         {
-            return Err(format!("the life {wanted} is not linked with this node; its node's life is {life}"));
+            return Err(format!("{wanted} is not connected to this node; its node now runs as {incarnation}"));
         }
-        let Some(linked) = self.peers.get(&node) else { return Ok(life) };
-        if linked.role == PeerRole::Client {
-            return Err(format!("{} is a client: clients answer no requests", linked.name));
+        let (Some(peer), Some(linked)) = (members.get(node), self.usage.get(&incarnation)) else {
+            return Ok(incarnation);
+        };
+        if peer.role == PeerRole::Client {
+            return Err(format!("{} is a client: clients answer no requests", peer.name));
         }
         if linked.asked >= config.asked_per_peer_max {
-            return Err(format!("busy: {} requests wait for {}", linked.asked, linked.name));
+            return Err(format!("busy: {} requests wait for {}", linked.asked, peer.name));
         }
         if linked.unacknowledged > config.unacknowledged_bytes_max {
-            return Err(format!("busy: {} bytes wait on the link to {}", linked.unacknowledged, linked.name));
+            return Err(format!("busy: {} bytes wait on the link to {}", linked.unacknowledged, peer.name));
         }
-        Ok(life)
+        Ok(incarnation)
     }
 
-    /// An answer to the request `id` came.
-    fn settle(&mut self, id: u64, from: Life, outcome: Outcome, body: Bytes, cx: &mut Context<'_, Self>) {
+    /// Handles the reply to the request `id`.
+    fn complete(&mut self, id: u64, from: Incarnation, outcome: ReplyStatus, body: Bytes, cx: &mut Context<'_, Self>) {
         let Some(pending) = self.asked.take(id, from) else {
             self.counts.late += 1;
             return;
         };
         self.counts.answered += 1;
-        let linked = self.linked(from).map(|linked| {
+        if let Some(linked) = self.linked(from) {
             linked.asked -= 1;
-            &*linked.name
-        });
-        let peer = linked.unwrap_or("this node");
+        }
+        let peer = cx.members().current(from).map_or("this node", |peer| &peer.name);
         let answer = match outcome {
-            Outcome::Done => Ok(body),
-            Outcome::NoHandler => Err(CallError::Refused(format!("{peer} has no handler for '{}'", pending.name))),
-            Outcome::Busy => Err(CallError::Refused(format!("{peer} is busy with other requests"))),
-            Outcome::Refused(why) => Err(CallError::Refused(format!("{peer} refused '{}': {why}", pending.name))),
-            Outcome::Failed(why) => Err(CallError::Failed(format!("'{}' at {peer}: {why}", pending.name))),
+            ReplyStatus::Done => Ok(body),
+            ReplyStatus::NoHandler => Err(CallError::Refused(format!("{peer} has no handler for '{}'", pending.name))),
+            ReplyStatus::Busy => Err(CallError::Refused(format!("{peer} is busy with other requests"))),
+            ReplyStatus::Refused(why) => Err(CallError::Refused(format!("{peer} refused '{}': {why}", pending.name))),
+            ReplyStatus::Failed(why) => Err(CallError::Failed(format!("'{}' at {peer}: {why}", pending.name))),
         };
         pending.reply.send(answer, cx);
     }
@@ -164,7 +162,7 @@ impl Requests {
     fn arm(&mut self, cx: &mut Context<'_, Self>) {
         self.armed = self.asked.next_deadline();
         if let Some(deadline) = self.armed {
-            cx.set_timer(Sweep, deadline.since(cx.now()));
+            cx.set_timer(DeadlineTimer, deadline.since(cx.now()));
         }
     }
 
@@ -174,43 +172,41 @@ impl Requests {
             if let Some(linked) = self.linked(pending.to) {
                 linked.asked -= 1;
             }
-            pending.reply.send(Err(CallError::TimedOut(pending.within)), cx);
+            pending.reply.send(Err(CallError::TimedOut(pending.timeout)), cx);
         }
         self.arm(cx);
     }
 
-    fn message(&mut self, from: Life, head: Message, body: Bytes, cx: &mut Context<'_, Self>) {
+    fn message(&mut self, from: Incarnation, head: Message, body: Bytes, cx: &mut Context<'_, Self>) {
         match head {
-            Message::Reply { id, outcome } => self.settle(id, from, outcome, body, cx),
+            Message::Reply { id, outcome } => self.complete(id, from, outcome, body, cx),
             Message::Request { id, kind, version, within_ms, params } => {
                 let max = self.config.unacknowledged_bytes_max;
                 let unacknowledged = self.linked(from).map_or(u64::MAX, |linked| linked.unacknowledged);
                 if unacknowledged > 2 * max {
-                    self.counts.dropped += 1; // it asks and asks and takes no answer
+                    self.counts.dropped += 1; // The peer keeps sending requests without reading the replies.
                 } else if unacknowledged > max {
-                    self.answer(from, id, Outcome::Busy, &[], cx);
+                    self.answer(from, id, ReplyStatus::Busy, &[], cx);
                 } else {
-                    let within = Duration::from_millis(u64::from(within_ms));
-                    self.serve(id, Request { from, kind, version, params, body, within }, cx);
+                    let timeout = Duration::from_millis(u64::from(within_ms));
+                    self.serve(id, Request { from, kind, version, params, body, timeout }, cx);
                 }
             }
         }
     }
 
-    fn ended(&mut self, life: Life, cx: &mut Context<'_, Self>) {
-        if self.linked(life).is_none() {
-            return;
+    fn ended(&mut self, incarnation: Incarnation, cx: &mut Context<'_, Self>) {
+        let Some(name) = cx.ended_peer().map(|peer| peer.name.clone()) else { return };
+        self.usage.remove(&incarnation);
+        for pending in self.asked.take_all(incarnation) {
+            pending.reply.send(Err(CallError::PeerGone(format!("{name} ({incarnation})"))), cx);
         }
-        let name = self.peers.remove(&life.node).map(|linked| linked.name).unwrap_or_default();
-        for pending in self.asked.take_all(life) {
-            pending.reply.send(Err(CallError::Ended(format!("{name} ({life})"))), cx);
-        }
-        // What components still answer for it is dropped when it comes.
+        // Replies that components are still preparing for this peer are dropped later.
     }
 }
 
-impl Answers<Ask> for Requests {
-    fn answer(&mut self, ask: Ask, reply: Reply<Ask>, cx: &mut Context<'_, Self>) {
+impl Answers<OutgoingRequest> for Requests {
+    fn answer(&mut self, ask: OutgoingRequest, reply: Reply<OutgoingRequest>, cx: &mut Context<'_, Self>) {
         self.ask(ask, reply, cx);
     }
 }
@@ -224,27 +220,38 @@ impl Answers<Register> for Requests {
 
 /// A component has answered a request.
 pub struct Served {
-    asker: Life,
+    asker: Incarnation,
     id: u64,
-    reply: Result<super::Reply, CallError>,
+    reply: Result<super::HandlerReply, CallError>,
+}
+
+/// The component's own inputs.
+pub enum Signal {
+    /// A timer has fired.
+    Timer(DeadlineTimer),
+    /// A component has answered a request.
+    Answer(Served),
+}
+
+impl From<DeadlineTimer> for Signal {
+    fn from(timer: DeadlineTimer) -> Self {
+        Signal::Timer(timer)
+    }
 }
 
 impl NetComponent for Requests {
     const NAME: &'static str = "request";
     type Message = Message;
-    type Signal = Served;
-    type Timer = Sweep;
-    type Job = Infallible;
-    type Done = Infallible;
+    type Signal = Signal;
 
     fn manifest(&self) -> Manifest {
         Manifest {
             provides: vec!["request"],
-            run: Run::InPlace,
-            role: Role::Protocol,
+            run_mode: RunMode::Inline,
+            restart_policy: RestartPolicy::RestartNode,
             wants_credit: true,
             guarantee: "a request is done at most once and its answer says whether it was: done, refused (not done), \
-                        or unknown (timed out, failed, the life ended); no detector and no majority needed",
+                        or unknown (timed out, failed, the peer ended); no detector and no majority needed",
             memory_ceiling: Some(|peers| {
                 let config = Config::default();
                 peers as u64 * 2 * config.unacknowledged_bytes_max + config.asked_max as u64 * 256
@@ -256,29 +263,27 @@ impl NetComponent for Requests {
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
             Input::Message { from, head, body } => self.message(from, head, body, cx),
-            Input::Signal(served) => self.served(served, cx),
-            Input::Timer(Sweep) => {
+            Input::Signal(Signal::Answer(served)) => self.served(served, cx),
+            Input::Signal(Signal::Timer(DeadlineTimer)) => {
                 self.armed = None;
                 self.sweep(cx);
             }
-            Input::Credit { life, bytes } => {
-                if let Some(linked) = self.linked(life) {
+            Input::Credit { incarnation, bytes } => {
+                if let Some(linked) = self.linked(incarnation) {
                     linked.unacknowledged = linked.unacknowledged.saturating_sub(bytes);
                 }
             }
-            Input::Peer(PeerChange::Joined { life, role, name }) => {
-                let (life, role, name) = (*life, *role, name.clone());
-                let linked = Linked { life, role, name, asked: 0, serving: 0, unacknowledged: 0 };
-                self.peers.insert(life.node, linked);
+            Input::Peer(PeerChange::Known { incarnation, .. }) => {
+                _ = self.usage.insert(*incarnation, PeerUsage::default())
             }
-            Input::Peer(PeerChange::Ended { life, .. }) => self.ended(*life, cx),
+            Input::Peer(PeerChange::Ended { incarnation, .. }) => self.ended(*incarnation, cx),
             _ => {}
         }
         Ok(())
     }
 
     fn inspect(&self, into: &mut Inspection) {
-        let Counts { asked, answered, timed_out, late, served, refused, dropped, panicked } = self.counts;
+        let RequestCounts { asked, answered, timed_out, late, served, refused, dropped, panicked } = self.counts;
         into.row("asked", format!("{asked}, answered {answered}, timed out {timed_out}, waiting {}", self.asked.len()));
         into.row("served", format!("{served}, refused {refused}, under way {}", self.serving));
         for (what, count) in

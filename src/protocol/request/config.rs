@@ -1,6 +1,6 @@
-//! What requests are told when they are composed.
+//! Configuration of the request component.
 
-use super::{Reply, Request};
+use super::{HandlerReply, Request};
 use crate::component::AnyCall;
 use crate::id::Kind;
 use std::collections::BTreeMap;
@@ -8,35 +8,35 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A handler run right where the request arrives, perhaps on the thread that
-/// read it: short, never blocking, its answer a function of the request and of
-/// what it only reads. One that panics has failed; the node goes on.
-pub type Respond = Arc<dyn Fn(&Request) -> Reply + Send + Sync>;
+/// A handler that runs inline, possibly on the thread that read the request. It must be short and must not block.
+/// Its reply may depend only on the request and on state that it does not change. A panic fails the request, and
+/// the node keeps running.
+pub type InlineHandler = Arc<dyn Fn(&Request) -> HandlerReply + Send + Sync>;
 
 /// A component that answers requests.
 #[derive(Copy, Clone, Debug)]
-pub struct Route {
+pub struct ComponentRoute {
     /// The component.
     pub component: Kind,
-    /// Makes a call of a request. The call's `Reply` is [`Reply`], and its `Error` is
+    /// Converts a request into a call. The call's `Reply` is [`HandlerReply`], and its `Error` is
     /// [`CallError`](crate::error::CallError).
     pub wrap: fn(Request) -> AnyCall,
 }
 
-/// Who answers requests of one name.
+/// The handler for requests with a given name.
 #[derive(Clone)]
-pub enum Responder {
-    /// A short function, in place.
-    InPlace(Respond),
+pub enum RequestHandler {
+    /// A short function that runs inline.
+    Inline(InlineHandler),
     /// A component.
-    Component(Route),
+    Component(ComponentRoute),
 }
 
-impl fmt::Debug for Responder {
+impl fmt::Debug for RequestHandler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Responder::InPlace(_) => f.write_str("in place"),
-            Responder::Component(route) => write!(f, "component {:?}", route.component),
+            RequestHandler::Inline(_) => f.write_str("in place"),
+            RequestHandler::Component(route) => write!(f, "component {:?}", route.component),
         }
     }
 }
@@ -44,28 +44,23 @@ impl fmt::Debug for Responder {
 /// Configuration of [`Requests`](super::Requests).
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Who answers what, by the hash of the request's name.
-    pub responders: BTreeMap<Kind, Responder>,
-    /// Requests that wait for an answer, to one peer. One more is refused.
+    /// The handlers, by the hash of the request name.
+    pub responders: BTreeMap<Kind, RequestHandler>,
+    /// Maximum number of pending requests to one peer. Further requests are refused.
     pub asked_per_peer_max: usize,
-    /// Requests that wait for an answer, in all. One more is refused.
+    /// Maximum number of pending requests to all peers. Further requests are refused.
     pub asked_max: usize,
-    /// Requests of one peer that components here are still answering. One more
-    /// is refused.
+    /// Maximum number of requests from one peer that local components handle at once. Further requests are refused.
     pub serving_per_peer_max: usize,
-    /// Requests that components here are still answering, in all. One more is
-    /// refused.
+    /// Maximum total number of requests that local components handle at once. Further requests are refused.
     pub serving_max: usize,
     /// Longest body of a request or a reply, at most 15 MiB. A longer one is
     /// refused before it is sent.
     pub body_bytes_max: usize,
-    /// Bytes on the way to one peer that its link did not acknowledge. A
-    /// request beyond is refused; a peer that asks on without taking replies
-    /// is refused too, and at twice this is no longer answered at all. At least
-    /// `body_bytes_max`.
+    /// Maximum unacknowledged bytes on the link to one peer; at least `body_bytes_max`. Above this limit, requests
+    /// to and from the peer are refused. Above twice the limit, the peer's requests are dropped without a reply.
     pub unacknowledged_bytes_max: u64,
-    /// A component is given up after this time even if the asker would wait
-    /// longer.
+    /// Maximum time for a component to handle a request, even if the requester would wait longer.
     pub serve_within_max: Duration,
 }
 
@@ -85,20 +80,24 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Answers requests named `name` in place.
-    pub fn respond(mut self, name: &str, respond: impl Fn(&Request) -> Reply + Send + Sync + 'static) -> Self {
-        self.responders.insert(Kind::of(name), Responder::InPlace(Arc::new(respond)));
+    /// Handles requests named `name` with an inline function.
+    pub fn handle_inline(
+        mut self,
+        name: &str,
+        respond: impl Fn(&Request) -> HandlerReply + Send + Sync + 'static,
+    ) -> Self {
+        self.responders.insert(Kind::of(name), RequestHandler::Inline(Arc::new(respond)));
         self
     }
 
     /// Hands requests named `name` to a component.
-    pub fn route(mut self, name: &str, route: Route) -> Self {
-        self.responders.insert(Kind::of(name), Responder::Component(route));
+    pub fn handle_by_component(mut self, name: &str, route: ComponentRoute) -> Self {
+        self.responders.insert(Kind::of(name), RequestHandler::Component(route));
         self
     }
 
-    /// What is wrong with these values, and what would be right; `None` if
-    /// nothing is.
+    /// Returns a description of an invalid setting and its valid range; `None` if the configuration is valid.
+    #[cfg(feature = "lab")]
     pub fn fault(&self) -> Option<String> {
         const BODY_BYTES_MAX: usize = 15 << 20;
         if self.body_bytes_max > BODY_BYTES_MAX {

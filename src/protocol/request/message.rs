@@ -1,4 +1,4 @@
-//! What travels. A client without a node sends and reads the same.
+//! The wire format of requests and replies, used by both nodes and clients.
 
 use super::Params;
 use crate::codec;
@@ -21,40 +21,40 @@ const SMALL_BYTES_MAX: usize = 16 * 1024;
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Message {
-    /// Asks.
+    /// A request.
     Request {
-        /// Named by the asker; unique in its life.
+        /// Chosen by the requester; unique within its incarnation.
         id: u64,
         /// Hash of the request's name.
         kind: Kind,
         /// Version of the body's encoding.
         version: u16,
-        /// How long the asker waits, in milliseconds.
+        /// How long the requester waits, in milliseconds.
         within_ms: u32,
-        /// Values beside the body.
+        /// Named parameters sent with the body.
         params: Params,
     },
-    /// Answers.
+    /// The reply to a request.
     Reply {
-        /// The request's.
+        /// The id of the request.
         id: u64,
-        /// What came of it.
-        outcome: Outcome,
+        /// The outcome of the request.
+        outcome: ReplyStatus,
     },
 }
 
-/// What came of a request.
+/// The outcome of a request.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Outcome {
+pub enum ReplyStatus {
     /// Done: the body is the answer.
     Done,
-    /// Not done: nobody here answers requests of that kind.
+    /// Not done: the node has no handler for this kind of request.
     NoHandler,
     /// Not done: too many requests are being answered.
     Busy,
-    /// Not done, and why.
+    /// Not done: the request was refused for the given reason.
     Refused(String),
-    /// It may or may not have been done, and why.
+    /// Unknown: the request failed for the given reason, but may have taken effect.
     Failed(String),
 }
 
@@ -95,7 +95,7 @@ mod tests {
             within_ms: 5000,
             params: vec![("key".into(), "value".into())],
         };
-        let reply = Message::Reply { id: 7, outcome: Outcome::Done };
+        let reply = Message::Reply { id: 7, outcome: ReplyStatus::Done };
         let mut block = Vec::new();
         request.put(b"ask", &mut block);
         codec::put_item(&mut block, |out| out.extend_from_slice(&[0xff; 20]));

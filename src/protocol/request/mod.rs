@@ -1,57 +1,57 @@
 //! Request and reply, point to point: one small frame each way.
 //!
-//! A member (or a client) asks one life for one thing and says until when it
-//! waits. The answer is one of four: done, with bytes; refused (not done);
-//! timed out, or failed (unknown); the life that was asked ended (unknown).
+//! A member or client sends a request with a deadline to one incarnation. A successful request (*done*) returns
+//! bytes. A refused request had no effect (*not done*). The effect is *unknown* if the request timed out or
+//! failed, or if the target incarnation ended.
 //!
-//! - *At most once*: links neither lose nor repeat within a pair of lives, and
-//!   a request is never asked again by itself.
-//! - *An answer always comes*: at the deadline at the latest, from this node's
-//!   own clock, whatever happens to the peer.
+//! - *At most once*: links deliver exactly once between two incarnations, and requests are not retried automatically.
+//! - *Always completes*: a request ends at its deadline at the latest. The deadline uses the local clock, so it
+//!   is independent of the peer.
 //! - *No order*: two requests to one peer may be answered in any order.
 //!
-//! Who answers: a [`Respond`] function, run right where the request arrives
-//! (short ones: health, counters), or a component, which is called and answers
-//! when it can (a [`Route`]). This is a remote procedure call with at-most-once
+//! Short requests (health, counters) are handled by an [`InlineHandler`] as soon as they arrive.
+//! Other requests go through a [`ComponentRoute`] to a component, which may reply later.
+//! This is a remote procedure call with at-most-once
 //! semantics: Birrell and Nelson, *Implementing Remote Procedure Calls*, TOCS
 //! 2(1), 1984, without its retries.
 
-mod asked;
 mod component;
 mod config;
 mod message;
+mod pending;
 #[cfg(test)]
 mod tests;
 
-pub use component::{Requests, Sweep};
-pub use config::{Config, Respond, Responder, Route};
-pub use message::{Message, Outcome, lane_for};
+pub use component::{DeadlineTimer, Requests};
+pub use config::{ComponentRoute, Config, InlineHandler, RequestHandler};
+pub use message::{Message, ReplyStatus, lane_for};
 
 use crate::component::Call;
 use crate::error::CallError;
-use crate::id::{Kind, Life, NodeId};
+use crate::id::{Incarnation, Kind, NodeId};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Named text values beside a request's bytes.
+/// Named text parameters sent with a request's body.
 pub type Params = Vec<(String, String)>;
 
-/// The outcome of an [`Ask`].
-pub type Answer = Result<Bytes, CallError>;
+/// The outcome of an [`OutgoingRequest`].
+#[cfg(feature = "lab")]
+pub type RequestResult = Result<Bytes, CallError>;
 
 /// The request name of a named service on bytes: `service:<service>`.
 pub fn service_name(service: &str) -> String {
     format!("service:{service}")
 }
 
-/// Whom to ask.
+/// The receiver of a request.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum Peer {
-    /// The life that the node has at the time of asking.
+pub enum RequestTarget {
+    /// The node's current incarnation at the time of the request.
     Node(NodeId),
-    /// This life and no other.
-    Life(Life),
+    /// Exactly this incarnation.
+    Incarnation(Incarnation),
 }
 
 /// Lets a component answer requests of one name from now on.
@@ -62,7 +62,7 @@ pub struct Register {
     /// Stable name of the requests.
     pub name: Arc<str>,
     /// The component that answers.
-    pub route: Route,
+    pub route: ComponentRoute,
 }
 
 impl Call for Register {
@@ -74,20 +74,20 @@ impl Call for Register {
 /// Sends a request to a peer, or to this node itself, and returns the answer. The deadline of
 /// the call is the deadline of the request.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Ask {
-    /// Whom.
-    pub to: Peer,
-    /// The request's stable name; its hash travels.
+pub struct OutgoingRequest {
+    /// The receiver of the request.
+    pub to: RequestTarget,
+    /// The request's stable name. Only its hash is sent.
     pub name: Arc<str>,
     /// Version of the body's encoding.
     pub version: u16,
-    /// Values beside the body.
+    /// Named parameters sent with the body.
     pub params: Params,
     /// The body.
     pub body: Bytes,
 }
 
-impl Call for Ask {
+impl Call for OutgoingRequest {
     type To = Requests;
     type Reply = Bytes;
     type Error = CallError;
@@ -96,18 +96,18 @@ impl Call for Ask {
 /// A request as its handler sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Request {
-    /// The asking life: a member's or a client's, or this node's own.
-    pub from: Life,
+    /// The requester: a member, a client or this node.
+    pub from: Incarnation,
     /// Hash of the request's name.
     pub kind: Kind,
     /// Version of the body's encoding.
     pub version: u16,
-    /// Values beside the body.
+    /// Named parameters sent with the body.
     pub params: Params,
     /// The body.
     pub body: Bytes,
-    /// How long the asker waits, counted from when it asked.
-    pub within: Duration,
+    /// How long the requester waits, measured from when it sent the request.
+    pub timeout: Duration,
 }
 
 impl Request {
@@ -117,13 +117,13 @@ impl Request {
     }
 }
 
-/// What a handler answers. A component replies to the call of a [`Route`] with one of these.
+/// The reply of a handler. Components use this type to answer the call of a [`ComponentRoute`].
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Reply {
-    /// Done.
+pub enum HandlerReply {
+    /// Done: contains the body of the reply.
     Done(Bytes),
-    /// Not done, and why.
+    /// Not done: the request was refused for the given reason.
     Refused(String),
-    /// Failed half-way: it may or may not have been done.
+    /// Unknown: the handler failed partway, so the request may have taken effect.
     Failed(String),
 }

@@ -1,15 +1,15 @@
-//! Files out, away and listed.
+//! Downloads, deletes and lists files.
 
-use super::super::ask::{Trouble, ask, ask_line};
-use super::super::reading::Reading;
-use super::super::server::Shared;
-use super::problem::Problem;
-use super::range::{Wanted, wanted};
-use super::{Answer, Body, json, whole};
-use crate::service::ring::name::{Name, unpercent};
-use crate::service::ring::text::answer::{Listed, NoAnswer, Row, Stat, version};
-use crate::service::ring::text::reply::Code;
-use crate::service::ring::text::{Listing, Request as Line};
+use super::super::failover_read::FailoverRead;
+use super::super::node_request::{GatewayError, ask, ask_line};
+use super::super::server::GatewayState;
+use super::problem::GatewayProblem;
+use super::range::{ByteRange, wanted};
+use super::{HttpResult, ResponseBody, json, whole};
+use crate::service::ring::name::{FileName, percent_decode};
+use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine, ReplyError, version};
+use crate::service::ring::text::reply::ErrorCode;
+use crate::service::ring::text::{ListRequest, RingRequest as Line};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use http_body_util::channel::{Channel, Sender};
@@ -19,22 +19,22 @@ use hyper::{Method, Request, Response, StatusCode};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// How often a file that is overwritten just then is looked at again.
+/// Maximum number of attempts to read a file that is being overwritten.
 const TRIES_MAX: u32 = 5;
-/// Rows of a page.
+/// Maximum number of rows per page.
 const PAGE_MAX: u32 = 1000;
 
-/// What stands under a name.
-pub(super) async fn stat(shared: &Shared, name: &Name) -> Result<Stat, Trouble> {
-    let stat = Stat::read(&ask_line(&shared.nodes, &Line::Stat(name.clone())).await?)?;
+/// Returns the metadata of a file. A deleted file counts as not found.
+pub(super) async fn stat(shared: &GatewayState, name: &FileName) -> Result<FileStat, GatewayError> {
+    let stat = FileStat::read(&ask_line(&shared.nodes, &Line::Stat(name.clone())).await?)?;
     if stat.deleted {
         let text = format!("NOT-FOUND {name}");
-        return Err(NoAnswer::Refused { code: Some(Code::NotFound), text }.into());
+        return Err(ReplyError::Refused { code: Some(ErrorCode::NotFound), text }.into());
     }
     Ok(stat)
 }
 
-/// The tag of a content: its root.
+/// Returns the `ETag` for a root hash.
 pub(super) fn tag(root: &str) -> String {
     format!("\"{root}\"")
 }
@@ -45,7 +45,7 @@ pub(super) fn names(header: Option<&HeaderValue>, tag: &str) -> bool {
     given.split(',').map(str::trim).any(|one| one == "*" || one.trim_start_matches("W/") == tag)
 }
 
-pub(super) async fn get(shared: &Arc<Shared>, name: Name, request: &Request<Incoming>) -> Answer {
+pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Request<Incoming>) -> HttpResult {
     let headers = request.headers();
     for _ in 0..TRIES_MAX {
         let stat = stat(shared, &name).await?;
@@ -56,26 +56,26 @@ pub(super) async fn get(shared: &Arc<Shared>, name: Name, request: &Request<Inco
         let same = headers.get(header::IF_RANGE).is_none_or(|given| given.as_bytes() == tag.as_bytes());
         let range = headers.get(header::RANGE).and_then(|value| value.to_str().ok()).filter(|_| same);
         let (status, offset, length) = match wanted(range, stat.size) {
-            Wanted::Whole => (StatusCode::OK, 0, stat.size),
-            Wanted::Part(offset, length) => (StatusCode::PARTIAL_CONTENT, offset, length),
-            Wanted::Beyond => return Err(Problem::range(stat.size)),
+            ByteRange::Whole => (StatusCode::OK, 0, stat.size),
+            ByteRange::Part(offset, length) => (StatusCode::PARTIAL_CONTENT, offset, length),
+            ByteRange::Beyond => return Err(GatewayProblem::range(stat.size)),
         };
         if request.method() == Method::HEAD || length == 0 {
             return Ok(headed(status, &stat, Some((offset, length)), whole(Bytes::new())));
         }
-        let reading = Reading::begin(shared.nodes.clone(), name.clone(), offset, length).await?;
-        // else it was overwritten between the two
+        let reading = FailoverRead::begin(shared.nodes.clone(), name.clone(), offset, length).await?;
+        // A mismatch means that the file was overwritten after `stat`: try again.
         if (reading.version(), reading.size()) == (stat.version, stat.size) {
             let (sender, body) = Channel::new(1);
             tokio::spawn(pass_on(reading, sender));
             return Ok(headed(status, &stat, Some((offset, length)), body.boxed_unsync()));
         }
     }
-    Err(Trouble::Changed.into())
+    Err(GatewayError::Changed.into())
 }
 
-/// A body that breaks off breaks the connection: it is shorter than its head says.
-async fn pass_on(mut reading: Reading, mut sender: Sender<Bytes, Trouble>) {
+/// Streams the file as the response body. A failure aborts the connection before `Content-Length` is reached.
+async fn pass_on(mut reading: FailoverRead, mut sender: Sender<Bytes, GatewayError>) {
     loop {
         match reading.next().await {
             Ok(Some(bytes)) => {
@@ -85,14 +85,19 @@ async fn pass_on(mut reading: Reading, mut sender: Sender<Bytes, Trouble>) {
             }
             Ok(None) => return,
             Err(trouble) => {
-                log::warn!(target: "nodewright::ring_gateway", "a client's answer breaks off: {trouble}");
+                log::warn!(target: "nodewright::ring_gateway", "aborting a response: {trouble}");
                 return sender.abort(trouble);
             }
         }
     }
 }
 
-fn headed(status: StatusCode, stat: &Stat, range: Option<(u64, u64)>, body: Body) -> Response<Body> {
+fn headed(
+    status: StatusCode,
+    stat: &FileStat,
+    range: Option<(u64, u64)>,
+    body: ResponseBody,
+) -> Response<ResponseBody> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
@@ -106,7 +111,7 @@ fn headed(status: StatusCode, stat: &Stat, range: Option<(u64, u64)>, body: Body
     insert(headers, header::HeaderName::from_static("x-version"), stat.version.to_string());
     if let Some((offset, length)) = range {
         insert(headers, header::CONTENT_TYPE, "application/octet-stream".into());
-        // what others stored is never a page of this host
+        // Browsers must never render an uploaded file as a page of this host.
         insert(headers, header::X_CONTENT_TYPE_OPTIONS, "nosniff".into());
         insert(headers, header::CONTENT_LENGTH, length.to_string());
         if status == StatusCode::PARTIAL_CONTENT {
@@ -117,42 +122,42 @@ fn headed(status: StatusCode, stat: &Stat, range: Option<(u64, u64)>, body: Body
     response
 }
 
-pub(super) async fn delete(shared: &Arc<Shared>, name: Name) -> Answer {
+pub(super) async fn delete(shared: &Arc<GatewayState>, name: FileName) -> HttpResult {
     match ask_line(&shared.nodes, &Line::Delete(name)).await {
         Ok(line) => Ok(json(StatusCode::OK, &json!({ "version": version(&line)? }))),
-        Err(trouble @ Trouble::Broken { .. }) => Err(Problem::unknown(&trouble)),
+        Err(trouble @ GatewayError::Broken { .. }) => Err(GatewayProblem::unknown(&trouble)),
         Err(trouble) => Err(trouble.into()),
     }
 }
 
-fn row(row: &Row) -> Value {
-    let Row { name, start, size, version, parts, copies, mtime_ms, root } = row;
+fn row(row: &FileRow) -> Value {
+    let FileRow { name, start, size, version, parts, copies, mtime_ms, root } = row;
     json!({ "name": name, "start": start, "size": size, "version": version, "parts": parts, "copies": copies,
         "mtime_ms": mtime_ms, "root": root })
 }
 
-/// A page, and behind which name the next begins.
-async fn page(shared: &Shared, listing: Listing) -> Result<(Vec<Row>, Option<Vec<u8>>), Trouble> {
-    let last = |line: &str| matches!(Listed::read(line), Ok(Listed::End(_)) | Err(_));
+/// Returns one page of files, and the name after which the next page begins.
+async fn page(shared: &GatewayState, listing: ListRequest) -> Result<(Vec<FileRow>, Option<Vec<u8>>), GatewayError> {
+    let last = |line: &str| matches!(ListLine::read(line), Ok(ListLine::End(_)) | Err(_));
     let lines = ask(&shared.nodes, &Line::ListPage(listing), last).await?;
     let (mut rows, mut after) = (Vec::new(), None);
     for line in &lines {
-        match Listed::read(line)? {
-            Listed::Header => {}
-            Listed::Row(row) => rows.push(row),
-            Listed::End(end) => after = end,
+        match ListLine::read(line)? {
+            ListLine::Header => {}
+            ListLine::Row(row) => rows.push(row),
+            ListLine::End(end) => after = end,
         }
     }
     Ok((rows, after))
 }
 
-pub(super) async fn list(shared: &Arc<Shared>, query: &str) -> Answer {
-    let wrong = |why: String| Problem::new(StatusCode::BAD_REQUEST, "query", why);
-    let mut listing = Listing { prefix: Vec::new(), after: Vec::new(), limit: PAGE_MAX };
+pub(super) async fn list(shared: &Arc<GatewayState>, query: &str) -> HttpResult {
+    let wrong = |why: String| GatewayProblem::new(StatusCode::BAD_REQUEST, "query", why);
+    let mut listing = ListRequest { prefix: Vec::new(), after: Vec::new(), limit: PAGE_MAX };
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let value = unpercent(value.replace('+', " ").as_bytes());
-        let value = value.ok_or_else(|| wrong(format!("{key}: a % without two hexadecimal digits behind it")))?;
+        let value = percent_decode(value.replace('+', " ").as_bytes());
+        let value = value.ok_or_else(|| wrong(format!("{key}: a % without two hexadecimal digits after it")))?;
         match key {
             "prefix" => listing.prefix = value,
             "after" => listing.after = value,
@@ -170,7 +175,7 @@ pub(super) async fn list(shared: &Arc<Shared>, query: &str) -> Answer {
 }
 
 /// A file as the dashboard of OuroborosFS reads it: `start` is a number.
-fn old_row(file: &Row) -> Value {
+fn old_row(file: &FileRow) -> Value {
     let mut row = row(file);
     if let Ok(port) = file.start.parse::<u16>() {
         row["start"] = port.into();
@@ -178,15 +183,15 @@ fn old_row(file: &Row) -> Value {
     row
 }
 
-/// All files as one array, page by page.
-pub(super) fn all(shared: &Arc<Shared>) -> Response<Body> {
-    let (mut sender, body) = Channel::<Bytes, Trouble>::new(1);
+/// Streams all files as one JSON array, page by page.
+pub(super) fn all(shared: &Arc<GatewayState>) -> Response<ResponseBody> {
+    let (mut sender, body) = Channel::<Bytes, GatewayError>::new(1);
     let shared = shared.clone();
     tokio::spawn(async move {
         let mut after = Vec::new();
         let mut before = "[";
         loop {
-            let (rows, next) = match page(&shared, Listing { prefix: Vec::new(), after, limit: PAGE_MAX }).await {
+            let (rows, next) = match page(&shared, ListRequest { prefix: Vec::new(), after, limit: PAGE_MAX }).await {
                 Ok(page) => page,
                 Err(trouble) => return sender.abort(trouble),
             };

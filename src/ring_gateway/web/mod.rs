@@ -1,4 +1,4 @@
-//! A client of HTTP.
+//! Serves HTTP clients.
 //!
 //! | request | does |
 //! |---|---|
@@ -10,15 +10,14 @@
 //! | `GET /health` | 200 while a node is alive |
 //! | `GET /api/nodes`, `/netmap/get`; `GET /api/files`, `/file/list`; `POST /api/upload`, `/file/push` with `X-Filename`; `GET /file/pull/<name>`; `POST /network/heal` | as the original's gateway has them |
 //!
-//! Names are percent-encoded in paths. A push has to begin with its size, and nothing is
-//! spooled: a body with `Content-Length` is streamed, a chunked one is streamed if
-//! `X-File-Size` says how long it will be, and else taken up to 256 KiB, with 411
-//! beyond. A body that is shorter or longer than what was said stores nothing.
+//! Names are percent-encoded in paths. A push must begin with its size, and nothing is spooled. A body is streamed if
+//! `Content-Length` or `X-File-Size` declares its length. Other bodies are buffered up to 256 KiB; larger ones get
+//! status 411. If a body differs from its declared length, nothing is stored.
 //!
 //! Requests of web pages are refused, except from the origins in
-//! [`Options::origins`](super::Options::origins) (CORS, with preflight requests).
+//! [`GatewayOptions::origins`](super::GatewayOptions::origins) (CORS, with preflight requests).
 //!
-//! What goes wrong is `{"code":..,"message":..,"state":"done"|"not_done"|"unknown"}`.
+//! Error responses have the body `{"code":..,"message":..,"state":"done"|"not_done"|"unknown"}`.
 
 mod files;
 mod problem;
@@ -26,11 +25,11 @@ mod range;
 mod routes;
 mod upload;
 
-use super::ask::Trouble;
+use super::node_request::GatewayError;
 use super::origins;
-use super::server::Shared;
-use crate::http::connections::Connection;
-use crate::http::patient::Patient;
+use super::server::GatewayState;
+use crate::http::connections::AcceptedConnection;
+use crate::http::write_timeout::WriteTimeout;
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
@@ -38,7 +37,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use problem::Problem;
+use problem::GatewayProblem;
 use serde::Serialize;
 use std::convert::Infallible;
 use std::io::{self, Cursor};
@@ -50,44 +49,44 @@ use tokio::net::TcpStream;
 /// Longest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
-pub(super) type Body = UnsyncBoxBody<Bytes, Trouble>;
-type Answer = Result<Response<Body>, Problem>;
+pub(super) type ResponseBody = UnsyncBoxBody<Bytes, GatewayError>;
+type HttpResult = Result<Response<ResponseBody>, GatewayProblem>;
 
-/// Returns whether a connection starts with an HTTP request line: one that ends in ` HTTP/1.` and a digit. The method does
-/// not matter, because a web page can choose any method for its own host name.
+/// Returns whether the first line is an HTTP request line, which ends in ` HTTP/1.` and a digit. The method does not
+/// matter, because a web page can choose any method for its own host name.
 pub(super) fn speaks_http(said: &[u8]) -> bool {
     let line = said.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let line = line.strip_suffix(b"\r").unwrap_or(line);
     line.split_last().is_some_and(|(minor, rest)| minor.is_ascii_digit() && rest.ends_with(b" HTTP/1."))
 }
 
-/// Serves a connection of which this much was read.
+/// Serves an HTTP connection. `said` contains the bytes that were already read.
 pub(super) async fn serve(
     stream: TcpStream,
     said: Bytes,
     from: SocketAddr,
-    connection: &Connection,
-    shared: &Arc<Shared>,
+    connection: &AcceptedConnection,
+    shared: &Arc<GatewayState>,
 ) -> io::Result<()> {
     let (read, write) = stream.into_split();
     let rewound = tokio::io::join(Cursor::new(said).chain(read), write);
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new())
-        .header_read_timeout(shared.limits.head_within)
+        .header_read_timeout(shared.limits.head_timeout)
         .max_buf_size(HEAD_BYTES_MAX)
-        // netcat ends what it says before it is answered
+        // netcat closes its write side before the response arrives.
         .half_close(true);
     let service = service_fn(|request: Request<Incoming>| async move {
         let Ok(in_progress) = connection.request() else {
             let why = "too many other requests are being answered: nothing was done, try again";
             return Ok::<_, Infallible>(
-                Problem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why).into_response(),
+                GatewayProblem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why).into_response(),
             );
         };
         let response = respond(request, from, shared).await;
         Ok(response.map(|body| in_progress.until_sent(body).boxed_unsync()))
     });
-    let io = TokioIo::new(Patient::new(rewound, connection.clone(), shared.limits.stall_within));
+    let io = TokioIo::new(WriteTimeout::new(rewound, connection.clone(), shared.limits.stall_timeout));
     let mut http = std::pin::pin!(http.serve_connection(io, service));
     let mut stopping = shared.stopping.clone();
     let ended = tokio::select! {
@@ -101,7 +100,11 @@ pub(super) async fn serve(
 }
 
 /// Answers a request. Pages of an allowed origin are treated as programs of this machine, and may read the answer.
-async fn respond(mut request: Request<Incoming>, from: SocketAddr, shared: &Arc<Shared>) -> Response<Body> {
+async fn respond(
+    mut request: Request<Incoming>,
+    from: SocketAddr,
+    shared: &Arc<GatewayState>,
+) -> Response<ResponseBody> {
     let page = shared.origins.allowed(request.headers());
     let mut response = match &page {
         Some(_) if origins::is_preflight(&request) => origins::preflight(request.headers()),
@@ -109,7 +112,7 @@ async fn respond(mut request: Request<Incoming>, from: SocketAddr, shared: &Arc<
             if page.is_some() {
                 origins::admit(request.headers_mut());
             }
-            answer(request, from, shared).await.unwrap_or_else(Problem::into_response)
+            answer(request, from, shared).await.unwrap_or_else(GatewayProblem::into_response)
         }
     };
     if let Some(page) = page {
@@ -118,22 +121,22 @@ async fn respond(mut request: Request<Incoming>, from: SocketAddr, shared: &Arc<
     response
 }
 
-async fn answer(request: Request<Incoming>, from: SocketAddr, shared: &Arc<Shared>) -> Answer {
+async fn answer(request: Request<Incoming>, from: SocketAddr, shared: &Arc<GatewayState>) -> HttpResult {
     if !shared.may(from) {
         let why = format!("more than {} requests a second", shared.limits.requests_per_second);
-        return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why));
+        return Err(GatewayProblem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why));
     }
-    crate::http::gate::admit(shared.token.as_ref(), request.headers()).map_err(Problem::from)?;
+    crate::http::auth::admit(shared.token.as_ref(), request.headers()).map_err(GatewayProblem::from)?;
     routes::answer(request, shared).await
 }
 
-/// A body that is there.
-fn whole(bytes: impl Into<Bytes>) -> Body {
+/// Creates a response body from bytes in memory.
+fn whole(bytes: impl Into<Bytes>) -> ResponseBody {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
 /// A JSON answer.
-fn json(status: StatusCode, value: &impl Serialize) -> Response<Body> {
+fn json(status: StatusCode, value: &impl Serialize) -> Response<ResponseBody> {
     let mut response = Response::new(whole(serde_json::to_vec(value).unwrap_or_default()));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));

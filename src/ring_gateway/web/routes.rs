@@ -1,18 +1,18 @@
-//! Paths.
+//! Routes HTTP requests by path.
 
-use super::super::ask::{ask, ask_line};
-use super::super::server::Shared;
-use super::problem::Problem;
-use super::{Answer, files, json, upload};
-use crate::service::ring::name::{Name, unpercent};
-use crate::service::ring::netmap::{Netmap, Status};
-use crate::service::ring::text::Request as Line;
+use super::super::node_request::{ask, ask_line};
+use super::super::server::GatewayState;
+use super::problem::GatewayProblem;
+use super::{HttpResult, files, json, upload};
+use crate::service::ring::name::{FileName, percent_decode};
+use crate::service::ring::netmap::{Netmap, NodeStatus};
+use crate::service::ring::text::RingRequest as Line;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode, header};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-pub(super) async fn answer(request: Request<Incoming>, shared: &Arc<Shared>) -> Answer {
+pub(super) async fn answer(request: Request<Incoming>, shared: &Arc<GatewayState>) -> HttpResult {
     let path = request.uri().path().to_owned();
     let method = request.method().clone();
     let read = method == Method::GET || method == Method::HEAD;
@@ -36,7 +36,7 @@ pub(super) async fn answer(request: Request<Incoming>, shared: &Arc<Shared>) -> 
         "/api/files" | "/file/list" if read => Ok(files::all(shared)),
         "/api/upload" | "/file/push" if method == Method::POST || method == Method::PUT => {
             let given = request.headers().get("x-filename").map(|value| value.as_bytes().to_vec());
-            let missing = || Problem::new(StatusCode::BAD_REQUEST, "name", "the header X-Filename is missing");
+            let missing = || GatewayProblem::new(StatusCode::BAD_REQUEST, "name", "the header X-Filename is missing");
             upload::put(shared, of_bytes(&given.ok_or_else(missing)?)?, request).await
         }
         "/network/heal" if method == Method::POST => {
@@ -49,25 +49,25 @@ pub(super) async fn answer(request: Request<Incoming>, shared: &Arc<Shared>) -> 
         "/api/upload" | "/file/push" | "/network/heal" => Err(not_allowed("POST")),
         _ => {
             let why = "there is no such path: /files, /files/<name>, /netmap, /health, /network/heal";
-            Err(Problem::new(StatusCode::NOT_FOUND, "path", why))
+            Err(GatewayProblem::new(StatusCode::NOT_FOUND, "path", why))
         }
     }
 }
 
-fn not_allowed(methods: &str) -> Problem {
-    Problem::new(StatusCode::METHOD_NOT_ALLOWED, "method", format!("this path takes {methods}"))
+fn not_allowed(methods: &str) -> GatewayProblem {
+    GatewayProblem::new(StatusCode::METHOD_NOT_ALLOWED, "method", format!("this path takes {methods}"))
 }
 
-fn name(text: &str) -> Result<Name, Problem> {
-    let wrong = || Problem::new(StatusCode::BAD_REQUEST, "name", "a % without two hexadecimal digits behind it");
-    of_bytes(&unpercent(text.as_bytes()).ok_or_else(wrong)?)
+fn name(text: &str) -> Result<FileName, GatewayProblem> {
+    let wrong = || GatewayProblem::new(StatusCode::BAD_REQUEST, "name", "a % without two hexadecimal digits after it");
+    of_bytes(&percent_decode(text.as_bytes()).ok_or_else(wrong)?)
 }
 
-fn of_bytes(bytes: &[u8]) -> Result<Name, Problem> {
-    Name::from_bytes(bytes).map_err(|error| Problem::new(StatusCode::BAD_REQUEST, "name", error.to_string()))
+fn of_bytes(bytes: &[u8]) -> Result<FileName, GatewayProblem> {
+    FileName::from_bytes(bytes).map_err(|error| GatewayProblem::new(StatusCode::BAD_REQUEST, "name", error.to_string()))
 }
 
-fn netmap(map: Netmap, shown: impl Fn(Status) -> Status) -> hyper::Response<super::Body> {
+fn netmap(map: Netmap, shown: impl Fn(NodeStatus) -> NodeStatus) -> hyper::Response<super::ResponseBody> {
     let states: Map<String, Value> =
         map.0.into_iter().map(|(port, status)| (port, Value::String(shown(status).to_string()))).collect();
     let mut response = json(StatusCode::OK, &states);
@@ -75,16 +75,16 @@ fn netmap(map: Netmap, shown: impl Fn(Status) -> Status) -> hyper::Response<supe
     response
 }
 
-/// The netmap as a node has it now, in two states.
-async fn fresh(shared: &Arc<Shared>) -> Answer {
+/// Fetches the current netmap from a node, reduced to the states `Alive` and `Dead`.
+async fn fresh(shared: &Arc<GatewayState>) -> HttpResult {
     let lines = ask(&shared.nodes, &Line::Netmap { all: false }, |line| line == "OK").await?;
     let map = Netmap::from_lines(lines.iter().map(String::as_str));
-    let map = map.map_err(|why| Problem::new(StatusCode::BAD_GATEWAY, "odd", why))?;
-    Ok(netmap(map, Status::plain))
+    let map = map.map_err(|why| GatewayProblem::new(StatusCode::BAD_GATEWAY, "odd", why))?;
+    Ok(netmap(map, NodeStatus::plain))
 }
 
-fn health(map: &Netmap) -> Answer {
-    let alive = map.0.values().filter(|status| status.plain() == Status::Alive).count();
+fn health(map: &Netmap) -> HttpResult {
+    let alive = map.0.values().filter(|status| status.plain() == NodeStatus::Alive).count();
     let told = json!({ "nodes": map.0.len(), "alive": alive });
     Ok(json(if alive > 0 { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, &told))
 }

@@ -1,15 +1,15 @@
-//! Files in.
+//! File uploads.
 
-use super::super::ask::Trouble;
-use super::super::link::Link;
-use super::super::server::Shared;
+use super::super::node_connection::NodeConnection;
+use super::super::node_request::GatewayError;
+use super::super::server::GatewayState;
 use super::files::{names, stat, tag};
-use super::problem::Problem;
-use super::{Answer, json};
-use crate::service::ring::name::Name;
-use crate::service::ring::text::answer::{OK, Pushed, accepted};
-use crate::service::ring::text::reply::Code;
-use crate::service::ring::text::{Expected, Request as Line, SIZE_MAX};
+use super::problem::GatewayProblem;
+use super::{HttpResult, json};
+use crate::service::ring::name::FileName;
+use crate::service::ring::text::client_replies::{OK, PushReceipt, accepted};
+use crate::service::ring::text::reply::ErrorCode;
+use crate::service::ring::text::{ExpectedVersion, RingRequest as Line, SIZE_MAX};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Incoming};
@@ -21,28 +21,28 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long what is left of a refused body is read: a connection that is closed while
-/// its client still speaks is reset, and takes the answer away with it.
-const DRAIN_WITHIN: Duration = Duration::from_secs(2);
+/// Time limit for reading the rest of a rejected body. Closing while the client still sends would reset the connection
+/// and discard the response.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Lines of the reply to a push.
 const PUSHED_LINES: usize = 3;
 
-pub(super) async fn put(shared: &Arc<Shared>, name: Name, request: Request<Incoming>) -> Answer {
+pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Request<Incoming>) -> HttpResult {
     let (head, mut body) = request.into_parts();
-    // one that waits to be told to go on has sent nothing, and is told nothing
+    // A client that waits for `100 Continue` has sent no body, and reading would make it send one.
     let waits = head.headers.contains_key(header::EXPECT);
     let answer = store(shared, name, &head.headers, &mut body).await;
     if answer.is_err() && !waits {
         let rest = async { while let Some(Ok(_)) = body.frame().await {} };
-        let _ = timeout(DRAIN_WITHIN, rest).await; // as much as there is time for
+        let _ = timeout(DRAIN_TIMEOUT, rest).await; // as much as there is time for
     }
     answer
 }
 
-async fn store(shared: &Arc<Shared>, name: Name, headers: &HeaderMap, body: &mut Incoming) -> Answer {
+async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, body: &mut Incoming) -> HttpResult {
     let expected = expected(shared, &name, headers).await?;
-    let stall = shared.limits.stall_within;
+    let stall = shared.limits.stall_timeout;
     let (size, early) = match declared(headers, body)? {
         Some(size) => (size, Bytes::new()),
         None => {
@@ -52,25 +52,25 @@ async fn store(shared: &Arc<Shared>, name: Name, headers: &HeaderMap, body: &mut
     };
     // A client that creates a file gets 201. Versions do not tell this: they are positions in the log.
     let is_new = match &expected {
-        Some(expected) => *expected == Expected::Nothing,
-        None => stat(shared, &name).await.is_err_and(|trouble| trouble.code() == Some(Code::NotFound)),
+        Some(expected) => *expected == ExpectedVersion::Nothing,
+        None => stat(shared, &name).await.is_err_and(|trouble| trouble.code() == Some(ErrorCode::NotFound)),
     };
     let line = match expected {
         Some(expected) => Line::PushIf { expected, size, name: name.clone() },
         None => Line::Push { size, name: name.clone() },
     };
     let order = shared.nodes.order(Some(name.as_str().as_bytes()));
-    let mut link = shared.nodes.open(order).await.map_err(Trouble::Nobody)?;
-    let mut sent = Sent { size, bytes: 0 };
-    let within = shared.limits.answer_within;
+    let mut link = shared.nodes.open(order).await.map_err(GatewayError::Nobody)?;
+    let mut sent = UploadRest { size, bytes: 0 };
+    let within = shared.limits.answer_timeout;
     let pushed = push(&mut link, &line, early, body, &mut sent, stall, within).await.map_err(|trouble| {
         match trouble {
-            // a push that is not whole is none
-            Trouble::Broken { .. } if sent.is_whole() => Problem::unknown(&trouble),
+            // Only a completely sent push can have taken effect.
+            GatewayError::Broken { .. } if sent.is_whole() => GatewayProblem::unknown(&trouble),
             trouble => trouble.into(),
         }
     })?;
-    let Pushed { size, root, version, copies, durability, .. } = pushed;
+    let PushReceipt { size, root, version, copies, durability, .. } = pushed;
     let told = json!({
         "name": name.as_str(), "size": size, "root": root, "version": version, "copies": copies,
         "durability": durability.name(),
@@ -82,49 +82,53 @@ async fn store(shared: &Arc<Shared>, name: Name, headers: &HeaderMap, body: &mut
     Ok(response)
 }
 
-/// What is to stand there before.
-async fn expected(shared: &Shared, name: &Name, headers: &HeaderMap) -> Result<Option<Expected>, Problem> {
+/// Returns the version that `If-Match` or `If-None-Match` requires.
+async fn expected(
+    shared: &GatewayState,
+    name: &FileName,
+    headers: &HeaderMap,
+) -> Result<Option<ExpectedVersion>, GatewayProblem> {
     if headers.get(header::IF_NONE_MATCH).is_some_and(|value| value == "*") {
-        return Ok(Some(Expected::Nothing));
+        return Ok(Some(ExpectedVersion::Nothing));
     }
     let Some(wanted) = headers.get(header::IF_MATCH) else { return Ok(None) };
-    let failed = |why: &str| Problem::new(StatusCode::PRECONDITION_FAILED, "conflict", why);
+    let failed = |why: &str| GatewayProblem::new(StatusCode::PRECONDITION_FAILED, "conflict", why);
     match stat(shared, name).await {
-        Ok(stat) if names(Some(wanted), &tag(&stat.root)) => Ok(Some(Expected::Version(stat.version))),
-        Ok(_) => Err(failed("another content stands there")),
-        Err(trouble) if trouble.code() == Some(Code::NotFound) => Err(failed("no file stands there")),
+        Ok(stat) if names(Some(wanted), &tag(&stat.root)) => Ok(Some(ExpectedVersion::Version(stat.version))),
+        Ok(_) => Err(failed("the file has different content")),
+        Err(trouble) if trouble.code() == Some(ErrorCode::NotFound) => Err(failed("the file does not exist")),
         Err(trouble) => Err(trouble.into()),
     }
 }
 
-/// How long the body will be, where the client says so.
-fn declared(headers: &HeaderMap, body: &Incoming) -> Result<Option<u64>, Problem> {
+/// Returns the body length, if the client declared it.
+fn declared(headers: &HeaderMap, body: &Incoming) -> Result<Option<u64>, GatewayProblem> {
     let told = headers.get("x-file-size").map(|value| {
         let number = value.to_str().ok().and_then(|text| text.parse::<u64>().ok());
-        number.ok_or_else(|| Problem::new(StatusCode::BAD_REQUEST, "size", "X-File-Size: a number of bytes"))
+        number.ok_or_else(|| GatewayProblem::new(StatusCode::BAD_REQUEST, "size", "X-File-Size: a number of bytes"))
     });
     let size = match (body.size_hint().exact(), told.transpose()?) {
         (Some(length), Some(told)) if length != told => {
             let why = format!("Content-Length is {length}, X-File-Size {told}");
-            return Err(Problem::new(StatusCode::BAD_REQUEST, "size", why));
+            return Err(GatewayProblem::new(StatusCode::BAD_REQUEST, "size", why));
         }
         (length, told) => length.or(told),
     };
     match size {
         Some(size) if size > SIZE_MAX => {
-            Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "size", format!("at most {SIZE_MAX} bytes")))
+            Err(GatewayProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "size", format!("at most {SIZE_MAX} bytes")))
         }
         size => Ok(size),
     }
 }
 
 /// The next bytes of a body.
-async fn next(body: &mut Incoming, within: Duration) -> Result<Option<Bytes>, Trouble> {
+async fn next(body: &mut Incoming, within: Duration) -> Result<Option<Bytes>, GatewayError> {
     loop {
         match timeout(within, body.frame()).await {
-            Err(_) => return Err(Trouble::Client(format!("nothing of the body came for {within:?}"))),
+            Err(_) => return Err(GatewayError::Client(format!("no body data arrived for {within:?}"))),
             Ok(None) => return Ok(None),
-            Ok(Some(Err(error))) => return Err(Trouble::Client(format!("the body breaks off: {error}"))),
+            Ok(Some(Err(error))) => return Err(GatewayError::Client(format!("cannot read the body: {error}"))),
             Ok(Some(Ok(frame))) => {
                 if let Ok(bytes) = frame.into_data() {
                     return Ok(Some(bytes));
@@ -134,61 +138,60 @@ async fn next(body: &mut Incoming, within: Duration) -> Result<Option<Bytes>, Tr
     }
 }
 
-/// A short body of which nobody said how long it is.
-async fn hold(body: &mut Incoming, most: usize, stall: Duration) -> Result<Bytes, Problem> {
+/// Buffers a body without a declared length, up to `most` bytes.
+async fn hold(body: &mut Incoming, most: usize, stall: Duration) -> Result<Bytes, GatewayProblem> {
     let mut held = BytesMut::new();
     while let Some(bytes) = next(body, stall).await? {
         if held.len() + bytes.len() > most {
             let why = format!(
                 "a body of more than {most} bytes needs its length beforehand: Content-Length, or X-File-Size with a chunked one"
             );
-            return Err(Problem::new(StatusCode::LENGTH_REQUIRED, "length", why));
+            return Err(GatewayProblem::new(StatusCode::LENGTH_REQUIRED, "length", why));
         }
         held.extend_from_slice(&bytes);
     }
     Ok(held.freeze())
 }
 
-/// How much of a push has left.
-struct Sent {
+/// Number of bytes of a push that were sent, and its total size.
+struct UploadRest {
     size: u64,
     bytes: u64,
 }
 
-impl Sent {
+impl UploadRest {
     fn is_whole(&self) -> bool {
         self.bytes == self.size
     }
 }
 
-/// Sends a push and reads its receipt. The last bytes are held back until it is sure
-/// that they are the last.
+/// Sends a push and reads its receipt. Holds back the last chunk until the body has ended with the declared length.
 async fn push(
-    link: &mut Link,
+    link: &mut NodeConnection,
     line: &Line,
     early: Bytes,
     body: &mut Incoming,
-    sent: &mut Sent,
+    sent: &mut UploadRest,
     stall: Duration,
     within: Duration,
-) -> Result<Pushed, Trouble> {
+) -> Result<PushReceipt, GatewayError> {
     let node = link.node.clone();
-    let broken = |error: io::Error| Trouble::Broken { node: node.clone(), error };
+    let broken = |error: io::Error| GatewayError::Broken { node: node.clone(), error };
     link.say(format!("{line}\n")).await.map_err(broken)?;
     let mut held = early;
     loop {
-        // a node that refuses says so before it has everything
+        // A node may reject the push before it has received the whole body.
         let more = tokio::select! {
             biased;
             more = next(body, stall) => more?,
             answer = link.line() => {
                 accepted(&answer.map_err(broken)?)?;
-                return Err(Trouble::Client("the node answered before it had all".into()));
+                return Err(GatewayError::Client("the node answered before the upload was complete".into()));
             }
         };
         let Some(more) = more else { break };
         if sent.bytes + held.len() as u64 + more.len() as u64 > sent.size {
-            return Err(Trouble::Client(format!("the body is longer than {} bytes", sent.size)));
+            return Err(GatewayError::Client(format!("the body is longer than {} bytes", sent.size)));
         }
         let before = std::mem::replace(&mut held, more);
         sent.bytes += before.len() as u64;
@@ -196,11 +199,14 @@ async fn push(
     }
     if sent.bytes + held.len() as u64 != sent.size {
         let got = sent.bytes + held.len() as u64;
-        return Err(Trouble::Client(format!("the body is shorter than it should be: {got} of {} bytes", sent.size)));
+        return Err(GatewayError::Client(format!(
+            "the body is shorter than it should be: {got} of {} bytes",
+            sent.size
+        )));
     }
     sent.bytes = sent.size;
     link.say(&held).await.map_err(broken)?;
     let lines = timeout(within, link.lines(PUSHED_LINES, |line| line == OK)).await;
     let lines = lines.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(broken)?;
-    Ok(Pushed::read(&lines)?)
+    Ok(PushReceipt::read(&lines)?)
 }

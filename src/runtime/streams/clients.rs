@@ -1,17 +1,16 @@
-//! Streams of clients that speak a dialect on the node's port: a reader and a
-//! writer thread each.
+//! Streams for connections that use a client protocol on the node's port. Each has a reader and a writer thread.
 //!
 //! A connection ends cleanly only after the component's `Finish`. In every other
 //! case the client gets a reset, also if this process is killed: the socket option
-//! `SO_LINGER` with a time of 0 makes the system send it. So a client never takes
-//! half of a file for the whole.
+//! `SO_LINGER` with a time of 0 makes the system send it. So a client never mistakes
+//! a partial file for a complete one.
 
-use super::{End, Key, Table};
+use super::{StreamEnd, StreamKey, StreamMap};
 use crate::component::{StreamInput, StreamOp};
 use crate::connection_limit::ConnectionId;
 use crate::id::Kind;
+use crate::runtime::active_incarnation::ActiveIncarnation;
 use crate::runtime::counters::count;
-use crate::runtime::live::Live;
 use bytes::{Bytes, BytesMut};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -23,15 +22,15 @@ use std::time::Duration;
 /// Connections of clients to all components. Components have lower limits and know which clients are idle. This limit
 /// matters when clients connect faster than a component closes idle connections.
 pub(super) const CLIENTS_MAX: usize = 512;
-/// Bytes that may be written before the client has taken earlier ones.
+/// Maximum bytes that a component may write before the socket has accepted them.
 const WRITABLE_BYTES: u64 = 256 << 10;
 /// After this time a blocked write checks whether the stream was reset.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
-/// Bytes that are read as one, where so many are granted.
+/// Maximum size of one read, in bytes. Also limited by the granted credit.
 const READ_BYTES: u64 = 256 << 10;
 
 pub(super) struct ClientEnd {
-    /// Its place among all clients.
+    /// The connection's id in the limit for all clients.
     pub(super) id: ConnectionId,
     connection: Arc<TcpStream>,
     credit: Arc<Credit>,
@@ -49,7 +48,7 @@ impl ClientEnd {
     /// ended, which takes at most [`WRITE_TIMEOUT`].
     fn reset(self) {
         self.credit.reset();
-        // Not the other direction: its shutdown would end the data cleanly.
+        // Shutting down the write direction would signal a clean end of the data.
         let _ = self.connection.shutdown(Shutdown::Read);
     }
 
@@ -65,14 +64,13 @@ impl ClientEnd {
     }
 }
 
-/// What the reader may read: the component grants, the reader waits.
+/// Read credit. The component grants bytes, and the reader thread waits for them.
 #[derive(Default)]
 struct Credit {
-    /// Granted bytes, and whether the stream is over. The reader sleeps on it,
-    /// which needs a mutex.
+    /// Granted bytes, and whether the stream has ended. The mutex is needed for the condition variable.
     granted: Mutex<(u64, bool)>,
     more: Condvar,
-    /// The writer is to end without a farewell.
+    /// If set, the writer ends without a clean shutdown.
     reset: AtomicBool,
 }
 
@@ -93,7 +91,7 @@ impl Credit {
         self.more.notify_one();
     }
 
-    /// Waits until something is granted; `None` when the stream is over.
+    /// Waits for credit. Returns `None` when the stream has ended.
     fn wait(&self) -> Option<u64> {
         let granted = self.granted.lock().unwrap_or_else(PoisonError::into_inner);
         let granted = self.more.wait_while(granted, |(bytes, over)| *bytes == 0 && !*over);
@@ -106,9 +104,9 @@ impl Credit {
     }
 }
 
-impl Live {
-    /// A connection that begins with the dialect of `component`; `first` was
-    /// read already. Its stream is named by the client's address.
+impl ActiveIncarnation {
+    /// Opens a stream for a connection that uses a client protocol of `component`. The bytes in `first` were
+    /// already read. The stream's name is the client's address.
     pub(in crate::runtime) fn dialect(&self, component: Kind, connection: TcpStream, first: Vec<u8>) {
         let Some(me) = self.index(component) else { return count(&self.counts().unknown_kind) };
         let mut table = self.streams.table();
@@ -121,7 +119,7 @@ impl Live {
         }
         match self.serve(key, id, connection, first) {
             Ok(end) => {
-                table.ends.insert(key, End::Client(end));
+                table.ends.insert(key, StreamEnd::Client(end));
                 self.stream_input(key, StreamInput::Opened { peer: None, name: address.to_string() });
                 self.stream_input(key, StreamInput::Writable(WRITABLE_BYTES));
             }
@@ -133,9 +131,8 @@ impl Live {
         }
     }
 
-    /// Starts a client's threads. They wait for the table before they do
-    /// anything, which the caller holds.
-    fn serve(&self, key: Key, id: ConnectionId, connection: TcpStream, first: Vec<u8>) -> io::Result<ClientEnd> {
+    /// Starts a client's threads. They can report nothing until the caller unlocks the stream table.
+    fn serve(&self, key: StreamKey, id: ConnectionId, connection: TcpStream, first: Vec<u8>) -> io::Result<ClientEnd> {
         connection.set_nonblocking(false)?;
         connection.set_read_timeout(None)?;
         connection.set_write_timeout(Some(WRITE_TIMEOUT))?;
@@ -162,11 +159,11 @@ impl Live {
             finished_there: false,
             written: false,
         };
-        let mut crew = self.streams.crew.lock().unwrap_or_else(PoisonError::into_inner);
-        crew.retain(|thread| !thread.is_finished());
-        crew.push(reading);
+        let mut thread_group = self.streams.thread_group.lock().unwrap_or_else(PoisonError::into_inner);
+        thread_group.retain(|thread| !thread.is_finished());
+        thread_group.push(reading);
         match writing {
-            Ok(writing) => crew.push(writing),
+            Ok(writing) => thread_group.push(writing),
             Err(error) => {
                 end.close();
                 return Err(error);
@@ -179,16 +176,16 @@ impl Live {
         Builder::new().name(format!("nw-{}-client", self.node.options.name)).spawn(run)
     }
 
-    pub(super) fn client_op(&self, table: &mut Table, key: Key, op: StreamOp) {
-        let Some(End::Client(end)) = table.ends.get_mut(&key) else { return };
+    pub(super) fn client_op(&self, table: &mut StreamMap, key: StreamKey, op: StreamOp) {
+        let Some(StreamEnd::Client(end)) = table.ends.get_mut(&key) else { return };
         match op {
             StreamOp::Write(bytes) if end.finished_here || bytes.len() as u64 > end.writable => {
-                self.cut_stream(table, key, "more was written than was said to be writable");
+                self.cut_stream(table, key, "the component wrote more than its write credit");
             }
             StreamOp::Write(bytes) => {
                 end.writable -= bytes.len() as u64;
                 if let Some(writer) = &end.writer {
-                    // A writer that is gone has cut the stream, or is about to.
+                    // If the writer has ended, it has reset the stream or is about to.
                     let _ = writer.send(bytes);
                 }
             }
@@ -198,7 +195,7 @@ impl Live {
                 end.writer = None;
             }
             StreamOp::Reset(_) => {
-                if let Some(End::Client(end)) = table.remove(key) {
+                if let Some(StreamEnd::Client(end)) = table.remove(key) {
                     end.reset();
                 }
             }
@@ -207,9 +204,9 @@ impl Live {
     }
 
     /// One direction of a client's stream has ended.
-    fn client_finished(&self, key: Key, there: bool) {
+    fn client_finished(&self, key: StreamKey, there: bool) {
         let mut table = self.streams.table();
-        let Some(End::Client(end)) = table.ends.get_mut(&key) else { return };
+        let Some(StreamEnd::Client(end)) = table.ends.get_mut(&key) else { return };
         if there {
             end.finished_there = true;
             self.stream_input(key, StreamInput::Finished);
@@ -221,10 +218,10 @@ impl Live {
         }
     }
 
-    fn client_input(&self, key: Key, input: StreamInput) -> bool {
+    fn client_input(&self, key: StreamKey, input: StreamInput) -> bool {
         let mut table = self.streams.table();
-        let Table { ends, clients, .. } = &mut *table;
-        let Some(End::Client(end)) = ends.get_mut(&key) else { return false };
+        let StreamMap { ends, clients, .. } = &mut *table;
+        let Some(StreamEnd::Client(end)) = ends.get_mut(&key) else { return false };
         clients.progress(end.id, self.now());
         if let StreamInput::Writable(bytes) = input {
             end.writable += bytes;
@@ -233,13 +230,19 @@ impl Live {
         true
     }
 
-    fn client_cut(&self, key: Key, error: &io::Error) {
+    fn client_cut(&self, key: StreamKey, error: &io::Error) {
         self.cut_stream(&mut self.streams.table(), key, &error.to_string());
     }
 }
 
-/// Reads as far as was granted.
-fn read_loop(live: &Weak<Live>, key: Key, mut connection: &TcpStream, credit: &Credit, mut first: Bytes) {
+/// Reads from the client, up to the granted credit.
+fn read_loop(
+    live: &Weak<ActiveIncarnation>,
+    key: StreamKey,
+    mut connection: &TcpStream,
+    credit: &Credit,
+    mut first: Bytes,
+) {
     while let Some(granted) = credit.wait() {
         let wanted = granted.min(READ_BYTES) as usize;
         let chunk = if first.is_empty() {
@@ -266,8 +269,8 @@ fn read_loop(live: &Weak<Live>, key: Key, mut connection: &TcpStream, credit: &C
 /// Writes all bytes, unless the stream is reset while the client does not read. The component learns of each part that
 /// the socket accepts, so that it does not take a slow client for one that has stopped reading.
 fn write_all(
-    live: &Weak<Live>,
-    key: Key,
+    live: &Weak<ActiveIncarnation>,
+    key: StreamKey,
     mut connection: &TcpStream,
     mut bytes: &[u8],
     credit: &Credit,
@@ -290,8 +293,14 @@ fn write_all(
     Ok(())
 }
 
-/// Writes what the component wrote, and gives room for as much.
-fn write_loop(live: &Weak<Live>, key: Key, connection: &TcpStream, credit: &Credit, written: &flume::Receiver<Bytes>) {
+/// Writes the component's data to the client, and returns write credit for the written bytes.
+fn write_loop(
+    live: &Weak<ActiveIncarnation>,
+    key: StreamKey,
+    connection: &TcpStream,
+    credit: &Credit,
+    written: &flume::Receiver<Bytes>,
+) {
     for bytes in written {
         if let Err(error) = write_all(live, key, connection, &bytes, credit) {
             return live.upgrade().iter().for_each(|live| live.client_cut(key, &error));

@@ -1,10 +1,10 @@
 //! Streams of files: read in blocks on a thread of their own, so that no sync
 //! waits for a long read.
 
-use super::{CHUNK_BYTES, End, Key, Table};
+use super::{CHUNK_BYTES, StreamEnd, StreamKey, StreamMap};
 use crate::component::{StreamInput, StreamOp};
+use crate::runtime::active_incarnation::ActiveIncarnation;
 use crate::runtime::disk;
-use crate::runtime::live::Live;
 use bytes::Bytes;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -12,50 +12,50 @@ use std::io::{self, Read, Seek, SeekFrom};
 #[derive(Default)]
 pub(super) struct FileEnd {
     granted: u64,
-    /// The open file, while nobody reads it.
-    resting: Option<Reading>,
+    /// The open file, while no read is in progress.
+    resting: Option<FileRead>,
 }
 
 /// An open file and how much of it is left.
-struct Reading {
+struct FileRead {
     file: File,
     left: u64,
 }
 
-impl Reading {
-    fn open(live: &Live, me: usize, name: &str, offset: u64) -> io::Result<Reading> {
+impl FileRead {
+    fn open(live: &ActiveIncarnation, me: usize, name: &str, offset: u64) -> io::Result<FileRead> {
         let dir = live.node.component_dir(live.manifest(me));
         let dir = dir.ok_or_else(|| io::Error::new(io::ErrorKind::Unsupported, "this node has no directory"))?;
         let mut file = disk::open(&dir, name)?;
         let left = file.metadata()?.len().saturating_sub(offset);
         if left > 0 {
-            file.seek(SeekFrom::Start(offset))?; // not where no file could be so long
+            file.seek(SeekFrom::Start(offset))?; // Only inside the file: a huge offset could fail.
         }
-        Ok(Reading { file, left })
+        Ok(FileRead { file, left })
     }
 
     fn read(&mut self, bytes: u64) -> io::Result<Bytes> {
-        // At most CHUNK_BYTES, whatever the file says of itself.
+        // `bytes` is at most CHUNK_BYTES, regardless of the file size.
         let mut chunk = Vec::with_capacity(bytes as usize);
         (&self.file).take(bytes).read_to_end(&mut chunk)?;
         self.left -= chunk.len() as u64;
         if (chunk.len() as u64) < bytes {
-            self.left = 0; // it was cut short meanwhile
+            self.left = 0; // The file was truncated meanwhile.
         }
         Ok(Bytes::from(chunk))
     }
 }
 
-impl Live {
-    pub(super) fn open_file(&self, table: &mut Table, key: Key, name: String, offset: u64) {
-        table.ends.insert(key, End::File(FileEnd::default()));
+impl ActiveIncarnation {
+    pub(super) fn open_file(&self, table: &mut StreamMap, key: StreamKey, name: String, offset: u64) {
+        table.ends.insert(key, StreamEnd::File(FileEnd::default()));
         let live = self.weak();
         self.node.files.run(Box::new(move || {
             let Some(live) = live.upgrade() else { return };
-            let opened = Reading::open(&live, key.0, &name, offset);
+            let opened = FileRead::open(&live, key.0, &name, offset);
             let mut table = live.streams.table();
             if !table.ends.contains_key(&key) {
-                return; // given up meanwhile
+                return; // The stream was closed meanwhile.
             }
             match opened {
                 Ok(reading) => {
@@ -67,10 +67,10 @@ impl Live {
         }));
     }
 
-    pub(super) fn file_op(&self, table: &mut Table, key: Key, op: StreamOp) {
+    pub(super) fn file_op(&self, table: &mut StreamMap, key: StreamKey, op: StreamOp) {
         match op {
             StreamOp::Grant(bytes) => {
-                let Some(End::File(end)) = table.ends.get_mut(&key) else { return };
+                let Some(StreamEnd::File(end)) = table.ends.get_mut(&key) else { return };
                 end.granted = end.granted.saturating_add(bytes);
                 if let Some(reading) = end.resting.take() {
                     self.file_rests(table, key, reading);
@@ -83,10 +83,10 @@ impl Live {
         }
     }
 
-    /// Nobody reads the file: it is at its end, or is read on as far as was
-    /// granted, or rests.
-    fn file_rests(&self, table: &mut Table, key: Key, mut reading: Reading) {
-        let Some(End::File(end)) = table.ends.get_mut(&key) else { return };
+    /// Continues a file stream between two reads: finishes at the end of the file, reads the next chunk, or waits
+    /// for credit.
+    fn file_rests(&self, table: &mut StreamMap, key: StreamKey, mut reading: FileRead) {
+        let Some(StreamEnd::File(end)) = table.ends.get_mut(&key) else { return };
         if reading.left == 0 {
             table.remove(key);
             return self.stream_input(key, StreamInput::Finished);

@@ -1,5 +1,4 @@
-//! Streams: the one way in which many bytes flow, to and from files, peers and
-//! clients.
+//! Streams transfer bulk data between components and files, peers or clients.
 //!
 //! ```text
 //!   component          table of ends            other side
@@ -10,13 +9,12 @@
 //!   Write(bytes) ------> writable -= len ------> bytes
 //! ```
 //!
-//! **Bound.** Nothing is read, sent or kept beyond what the consumer granted:
-//! a stream holds at most its credit. Streams opened by a peer are limited in number;
-//! a further one is reset at once. Clients' connections are limited too; a further one
-//! takes the place of one that is idle.
+//! **Bound.** A stream reads, sends and stores at most the credit that its consumer granted. The number of streams
+//! opened by peers is limited, and further streams are reset immediately. Client connections are limited too:
+//! at the limit, a new connection replaces an idle connection.
 //!
-//! **Guarantee.** The bytes of a stream arrive in order, whole and once, or the
-//! stream ends in `Reset`, after which it is unknown what the other side got.
+//! **Guarantee.** The bytes of a stream arrive completely, in order and exactly once, or the stream ends with
+//! `Reset`. After a reset, the amount of data that the other side received is unknown.
 
 mod clients;
 mod files;
@@ -24,11 +22,11 @@ mod peers;
 
 pub(super) use peers::STREAM;
 
-use super::live::Live;
-use super::out::tag;
-use crate::component::{Item, StreamId, StreamInput, StreamOp};
+use super::active_incarnation::ActiveIncarnation;
+use super::outbox::tag;
+use crate::component::{ErasedInput, StreamId, StreamInput, StreamOp};
 use crate::connection_limit::ConnectionLimit;
-use crate::id::{Kind, Life};
+use crate::id::{Incarnation, Kind};
 use clients::ClientEnd;
 use files::FileEnd;
 use peers::PeerEnd;
@@ -37,90 +35,92 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// Bytes that are read or sent as one.
+/// Maximum size of one chunk that is read or sent, in bytes.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// An end of a stream: the component, and the stream's id with the component's
 /// restarts in its upper bits.
-type Key = (usize, StreamId);
+type StreamKey = (usize, StreamId);
 
-enum End {
+enum StreamEnd {
     File(FileEnd),
     Peer(PeerEnd),
     Client(ClientEnd),
 }
 
-struct Table {
-    ends: BTreeMap<Key, End>,
-    /// The connections of clients among them.
-    clients: ConnectionLimit<Key>,
+struct StreamMap {
+    ends: BTreeMap<StreamKey, StreamEnd>,
+    /// The client connections among `ends`.
+    clients: ConnectionLimit<StreamKey>,
     /// Streams opened by peers, by the name that the peer has for them.
-    incoming: BTreeMap<(Life, Kind, u64), Key>,
-    /// Ids of streams that were opened towards components are even.
+    incoming: BTreeMap<(Incarnation, Kind, u64), StreamKey>,
+    /// Id of the next incoming stream. Incoming streams have even ids.
     next: u64,
-    /// How often each component began anew.
+    /// Restart count of each component.
     eras: Vec<u64>,
     closed: bool,
 }
 
-/// All streams of one life. One lock: operations come from components'
-/// threads, bytes from readers, workers and clients' threads, and each step
-/// changes an end and queues an item in one. No component runs under it.
-pub(super) struct Streams {
-    table: Mutex<Table>,
-    /// Clients' threads; locked when a client comes or the life ends.
-    crew: Mutex<Vec<JoinHandle<()>>>,
+/// All streams of one incarnation. Component, reader, worker and client threads share one lock, because each step
+/// must change a stream end and queue an item atomically. No component runs under the lock.
+pub(super) struct StreamTable {
+    table: Mutex<StreamMap>,
+    /// The clients' threads. Locked when a client connects or the incarnation ends.
+    thread_group: Mutex<Vec<JoinHandle<()>>>,
 }
 
-impl Streams {
+impl StreamTable {
     pub(super) fn new(components: usize) -> Self {
         let eras = vec![0; components];
         let clients = ConnectionLimit::new(clients::CLIENTS_MAX, Duration::MAX);
-        let table = Table { ends: BTreeMap::new(), clients, incoming: BTreeMap::new(), next: 2, eras, closed: false };
-        Streams { table: Mutex::new(table), crew: Mutex::default() }
+        let table =
+            StreamMap { ends: BTreeMap::new(), clients, incoming: BTreeMap::new(), next: 2, eras, closed: false };
+        StreamTable { table: Mutex::new(table), thread_group: Mutex::default() }
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, StreamMap> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Table {
-    /// A name for a stream that is opened towards the component `me`.
-    fn name(&mut self, me: usize) -> Key {
+impl StreamMap {
+    /// Allocates the key for an incoming stream of the component `me`.
+    fn name(&mut self, me: usize) -> StreamKey {
         let id = StreamId(tag(self.next, self.eras[me]));
         self.next += 2;
         (me, id)
     }
 
-    /// Takes an end away; nothing is told to anyone.
-    fn remove(&mut self, key: Key) -> Option<End> {
+    /// Removes a stream end without notifying either side.
+    fn remove(&mut self, key: StreamKey) -> Option<StreamEnd> {
         let end = self.ends.remove(&key)?;
         match &end {
-            End::Peer(peer) => _ = self.incoming.remove(&(peer.life, peer.component, peer.name)),
-            End::Client(client) => _ = self.clients.closed(client.id),
-            End::File(_) => {}
+            // Both nodes number their own streams, so an incoming stream can have the same number.
+            StreamEnd::Peer(peer) if peer.mine => {}
+            StreamEnd::Peer(peer) => _ = self.incoming.remove(&(peer.incarnation, peer.component, peer.name)),
+            StreamEnd::Client(client) => _ = self.clients.closed(client.id),
+            StreamEnd::File(_) => {}
         }
         Some(end)
     }
 }
 
-impl Live {
-    /// Performs a component's operation. On a stream that is over it does
-    /// nothing: its component was told, or will be.
+impl ActiveIncarnation {
+    /// Performs a component's stream operation. Operations on an ended stream are ignored; the component is
+    /// notified of the end separately.
     pub(super) fn stream(&self, me: usize, id: StreamId, op: StreamOp) {
         let mut table = self.streams.table();
         let key = (me, id);
         if table.closed || tag(id.0, table.eras[me]) != id.0 {
-            return; // of a life or of a component that is over
+            return; // The incarnation has ended, or the component has restarted.
         }
         match op {
             StreamOp::OpenFile { name, offset } => self.open_file(&mut table, key, name, offset),
-            StreamOp::OpenPeer { life, name } => self.open_peer(&mut table, key, life, name),
+            StreamOp::OpenPeer { incarnation, name } => self.open_peer(&mut table, key, incarnation, name),
             other => match table.ends.get_mut(&key) {
-                Some(End::File(_)) => self.file_op(&mut table, key, other),
-                Some(End::Peer(_)) => self.peer_op(&mut table, key, other),
-                Some(End::Client(_)) => self.client_op(&mut table, key, other),
+                Some(StreamEnd::File(_)) => self.file_op(&mut table, key, other),
+                Some(StreamEnd::Peer(_)) => self.peer_op(&mut table, key, other),
+                Some(StreamEnd::Client(_)) => self.client_op(&mut table, key, other),
                 None => {}
             },
         }
@@ -128,63 +128,62 @@ impl Live {
 
     /// Queues an input for an end's component. Called under the table's lock,
     /// which keeps a stream's inputs in order.
-    fn stream_input(&self, (me, id): Key, input: StreamInput) {
-        self.mailboxes[me].queue(Item::Stream { id, input });
+    fn stream_input(&self, (me, id): StreamKey, input: StreamInput) {
+        self.mailboxes[me].queue(ErasedInput::Stream { id, input });
     }
 
-    /// Cuts a stream from this side, telling its component too.
-    fn cut_stream(&self, table: &mut Table, key: Key, why: &str) {
+    /// Resets a stream and notifies both the other side and the local component.
+    fn cut_stream(&self, table: &mut StreamMap, key: StreamKey, why: &str) {
         if let Some(end) = table.remove(key) {
             self.farewell(end, why);
             self.stream_input(key, StreamInput::Reset(why.to_owned()));
         }
     }
 
-    /// Tells the other side of an end that it was cut.
-    fn farewell(&self, end: End, why: &str) {
+    /// Notifies the other side that the stream was reset.
+    fn farewell(&self, end: StreamEnd, why: &str) {
         match end {
-            End::File(_) => {}
-            End::Peer(peer) => self.reset_peer(&peer, why),
-            End::Client(client) => client.close(),
+            StreamEnd::File(_) => {}
+            StreamEnd::Peer(peer) => self.reset_peer(&peer, why),
+            StreamEnd::Client(client) => client.close(),
         }
     }
 
-    /// The component `me` begins anew for the `era`-th time: its streams are
-    /// cut.
+    /// Resets the streams of the failed component `me`. `era` is its new restart count.
     pub(super) fn abandon_streams(&self, me: usize, era: u64) {
         let mut table = self.streams.table();
         table.eras[me] = era;
-        let keys: Vec<Key> = table.ends.keys().copied().filter(|(owner, _)| *owner == me).collect();
+        let keys: Vec<StreamKey> = table.ends.keys().copied().filter(|(owner, _)| *owner == me).collect();
         for key in keys {
             if let Some(end) = table.remove(key) {
-                self.farewell(end, "the component fell");
+                self.farewell(end, "the component failed");
             }
         }
     }
 
-    /// A peer's life is over, and with it all streams to it.
-    pub(super) fn streams_ended(&self, life: Life) {
+    /// Resets all streams to a peer whose incarnation has ended.
+    pub(super) fn streams_ended(&self, incarnation: Incarnation) {
         let mut table = self.streams.table();
-        let with = |end: &End| matches!(end, End::Peer(peer) if peer.life == life);
-        let keys: Vec<Key> = table.ends.iter().filter(|(_, end)| with(end)).map(|(key, _)| *key).collect();
+        let with = |end: &StreamEnd| matches!(end, StreamEnd::Peer(peer) if peer.incarnation == incarnation);
+        let keys: Vec<StreamKey> = table.ends.iter().filter(|(_, end)| with(end)).map(|(key, _)| *key).collect();
         for key in keys {
             table.remove(key);
-            self.stream_input(key, StreamInput::Reset(format!("the life {life} is over")));
+            self.stream_input(key, StreamInput::Reset(format!("the incarnation {incarnation} has ended")));
         }
     }
 
-    /// The life is over: clients are let go and their threads ended.
+    /// Closes all client connections and joins their threads at the end of the incarnation.
     pub(super) fn close_streams(&self) {
         let mut table = self.streams.table();
         table.closed = true;
         for (_, end) in std::mem::take(&mut table.ends) {
-            if let End::Client(client) = end {
+            if let StreamEnd::Client(client) = end {
                 client.close();
             }
         }
         drop(table);
-        for thread in std::mem::take(&mut *self.streams.crew.lock().unwrap_or_else(PoisonError::into_inner)) {
-            // Reads and writes only; its panics would be the system's.
+        for thread in std::mem::take(&mut *self.streams.thread_group.lock().unwrap_or_else(PoisonError::into_inner)) {
+            // The thread only reads and writes, so no panic is expected.
             let _ = thread.join();
         }
     }

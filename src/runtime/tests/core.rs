@@ -7,7 +7,7 @@ use crate::error::CallError;
 use crate::event::{AnyEvent, Event, EventType};
 use std::sync::{Arc, Mutex};
 
-/// What components saw, in order.
+/// Values that components observed, in order.
 type Seen<T> = Arc<Mutex<Vec<T>>>;
 
 fn seen<T>() -> Seen<T> {
@@ -34,7 +34,7 @@ fn a_call_is_answered_or_ends_at_its_deadline() {
     assert!(matches!(ask(&handle, "nobody", 1), Err(CallError::Refused(_))));
     handle.stop();
     assert_eq!(ask(&handle, "adder", 41), Err(CallError::Stopping));
-    assert_eq!(handle.post(Kind::of("adder"), Item::Stop), Err(Stopped));
+    assert_eq!(handle.send_input(Kind::of("adder"), ErasedInput::Stop), Err(Stopped));
 }
 
 #[test]
@@ -94,10 +94,10 @@ fn timers_fire_in_order_and_cancelled_ones_never() {
                     cx.set_timer(1, Duration::from_millis(50));
                     cx.set_timer(2, Duration::from_millis(20));
                     cx.set_timer(4, Duration::from_millis(5));
-                    cx.set_timer(1, Duration::from_millis(10)); // instead
+                    cx.set_timer(1, Duration::from_millis(10)); // replaces the earlier timer 1
                     cx.cancel_timer(&4);
                 }
-                Input::Timer(n) => told.lock().expect("not poisoned").push(n),
+                Input::Signal(Signal::Timer(n)) => told.lock().expect("not poisoned").push(n),
                 _ => {}
             }
             Ok(())
@@ -112,7 +112,7 @@ fn timers_fire_in_order_and_cancelled_ones_never() {
 fn a_timer_set_in_place_wakes_the_thread() {
     let fired: Seen<u64> = seen();
     let told = fired.clone();
-    let manifest = Manifest { run: Run::InPlace, ..named("clock") };
+    let manifest = Manifest { run_mode: RunMode::Inline, ..named("clock") };
     let handle = started(vec![little(manifest, move || {
         let told = told.clone();
         move |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
@@ -121,7 +121,7 @@ fn a_timer_set_in_place_wakes_the_thread() {
                     cx.set_timer(call, Duration::from_millis(call));
                     reply.send(Ok(call), cx);
                 }
-                Input::Timer(n) => told.lock().expect("not poisoned").push(n),
+                Input::Signal(Signal::Timer(n)) => told.lock().expect("not poisoned").push(n),
                 _ => {}
             }
             Ok(())
@@ -137,11 +137,11 @@ fn a_timer_set_in_place_wakes_the_thread() {
     handle.stop();
 }
 
-/// The answer comes while the asking component still runs further up the
-/// stack: it is laid beside that run. Before, it woke the asker's thread.
+/// The answer arrives while the calling component still runs further up the stack. That inline run must handle the
+/// answer without waking the caller's thread.
 #[test]
 fn an_answer_to_a_run_in_place_wakes_no_thread() {
-    let in_place = |name| Manifest { run: Run::InPlace, ..named(name) };
+    let in_place = |name| Manifest { run_mode: RunMode::Inline, ..named(name) };
     let asker = little(in_place("asker"), || {
         |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
             match input {
@@ -165,7 +165,7 @@ fn an_answer_to_a_run_in_place_wakes_no_thread() {
         }
     });
     let handle = started(vec![answerer, asker]);
-    // Threads that start, and the first deadline, wake each component some times.
+    // The thread start and the first deadline wake each component a few times.
     until("the components to come to rest", || {
         let wakes = handle.counters().wakes;
         (0..50).for_each(|n| assert_eq!(ask(&handle, "asker", n), Ok(n + 1)));
@@ -201,7 +201,7 @@ fn publisher() -> Factory {
 fn events_reach_hearers_and_retained_ones_late_subscribers() {
     let heard: Seen<u64> = seen();
     let told = heard.clone();
-    let hearer = Manifest { hears: vec![EventType::of::<Level>()], ..named("hearer") };
+    let hearer = Manifest { subscribes: vec![EventType::of::<Level>()], ..named("hearer") };
     let hearer = little(hearer, move || {
         let told = told.clone();
         move |input: Input<'_, Little>, _: &mut Context<'_, Little>| {
@@ -221,8 +221,11 @@ fn events_reach_hearers_and_retained_ones_late_subscribers() {
         (0..3).map(|_| late.recv_timeout(DEADLINE).expect("told").get::<Level>().expect("a level").0).collect();
     assert_eq!(levels, [3, 100, 4], "the newest of each key, then what follows");
     until("all heard", || *heard.lock().expect("not poisoned") == [1, 2, 100, 3, 4]);
-    let life = handle.subscribe(EventType::of::<NewLife>());
-    assert_eq!(life.recv_timeout(DEADLINE).expect("retained").get::<NewLife>().expect("a life").new, handle.life());
+    let incarnation = handle.subscribe(EventType::of::<NodeRestarted>());
+    assert_eq!(
+        incarnation.recv_timeout(DEADLINE).expect("retained").get::<NodeRestarted>().expect("a start event").new,
+        handle.incarnation()
+    );
     handle.stop();
     assert!(late.recv_timeout(DEADLINE).is_err(), "closed at the end");
 }
@@ -249,10 +252,10 @@ fn jobs_bring_their_result_and_a_panic_brings_none() {
         move |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
             match input {
                 Input::Started(_) => {
-                    cx.job(21);
-                    cx.job(13);
+                    cx.job(|| 42, |_, done| Signal::Done(done));
+                    cx.job(|| panic!("a planted panic"), |_, done| Signal::Done(done));
                 }
-                Input::Done { done, .. } => told.lock().expect("not poisoned").push(done),
+                Input::Signal(Signal::Done(done)) => told.lock().expect("not poisoned").push(done),
                 _ => {}
             }
             Ok(())
@@ -296,8 +299,8 @@ fn requests_between_two_flushes_are_one_batch() {
     let mut batch = BatchBuilder::default();
     batch.push(|out| out.push(1));
     let batch = batch.take().expect("one message");
-    let asked = handle.request(Kind::of("below"), Kind::of("above"), Target::All, batch, |life| life);
-    assert_eq!(asked, Ok(handle.life()));
+    let asked = handle.request(Kind::of("below"), Kind::of("above"), Target::All, batch, |incarnation| incarnation);
+    assert_eq!(asked, Ok(handle.incarnation()));
     until("the user's batch", || *batches.lock().expect("not poisoned") == [100, 1]);
     handle.stop();
 }
@@ -306,10 +309,10 @@ fn requests_between_two_flushes_are_one_batch() {
 fn the_order_of_each_producer_is_kept_in_place_and_not() {
     const PRODUCERS: u64 = 4;
     const EACH: u64 = 3_000;
-    for run in [Run::Thread, Run::InPlace] {
+    for run in [RunMode::Thread, RunMode::Inline] {
         let last: Arc<Mutex<[u64; PRODUCERS as usize]>> = Arc::default();
         let told = last.clone();
-        let manifest = Manifest { run, ..named("counter") };
+        let manifest = Manifest { run_mode: run, ..named("counter") };
         let handle = started(vec![little(manifest, move || {
             let told = told.clone();
             move |input: Input<'_, Little>, _: &mut Context<'_, Little>| {
@@ -339,7 +342,7 @@ fn the_order_of_each_producer_is_kept_in_place_and_not() {
         });
         until("all handled", || *last.lock().expect("not poisoned") == [EACH; PRODUCERS as usize]);
         let counters = handle.counters();
-        assert_eq!(counters.in_place > 0, run == Run::InPlace, "{counters:?}");
+        assert_eq!(counters.in_place > 0, run == RunMode::Inline, "{counters:?}");
         handle.stop();
         assert_eq!(handle.join(), Ok(()));
     }
@@ -351,7 +354,7 @@ fn the_order_of_each_producer_is_kept_in_place_and_not() {
 fn components_in_place_on_many_threads_keep_the_order_between_them() {
     const PRODUCERS: u64 = 4;
     const EACH: u64 = 2_000;
-    let in_place = |name| Manifest { run: Run::InPlace, ..named(name) };
+    let in_place = |name| Manifest { run_mode: RunMode::Inline, ..named(name) };
     let echo = little(in_place("echo"), || {
         let mut last = 0;
         move |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
@@ -408,16 +411,16 @@ fn components_in_place_on_many_threads_keep_the_order_between_them() {
     assert_eq!(handle.join(), Ok(()));
 }
 
-/// An item that is sent while its component is being run on another thread,
-/// after that has emptied the mailbox, must not lie there.
+/// An item must be handled even if it arrives just after another thread has drained the mailbox, while that thread
+/// still runs the component.
 #[test]
 fn an_item_sent_at_the_end_of_a_run_in_place_is_not_forgotten() {
     const ROUNDS: usize = 100;
-    let in_place = |name| Manifest { run: Run::InPlace, ..named(name) };
+    let in_place = |name| Manifest { run_mode: RunMode::Inline, ..named(name) };
     let slow = little(in_place("slow"), || {
         |input: Input<'_, Little>, _: &mut Context<'_, Little>| {
             if let Input::Signal(Signal::Asked(..)) = input {
-                // Work of some length: the caller's cell is held meanwhile.
+                // Spin for a while, so that the caller's cell stays locked.
                 let begun = Instant::now();
                 while begun.elapsed() < Duration::from_micros(300) {
                     std::hint::spin_loop();
@@ -432,7 +435,7 @@ fn an_item_sent_at_the_end_of_a_run_in_place_is_not_forgotten() {
         let told = told.clone();
         move |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
             if let Input::Signal(Signal::Asked(..)) = input {
-                // A deadline that comes after the test's: its timer must not help.
+                // The deadline is later than the test's, so its timer cannot wake the thread and hide the bug.
                 ask_another(cx, "slow", 1, DEADLINE * 10);
                 told.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
             }
@@ -493,7 +496,7 @@ fn inspect_and_explain_ask_all_components() {
     let handle = started(vec![little(named("one"), quiet), little(named("two"), quiet)]);
     let names: Vec<_> = handle.inspect().into_iter().map(|(name, _)| name).collect();
     assert_eq!(names, ["one", "two"]);
-    let message = crate::id::MessageId { origin: handle.life(), delivery: Kind::of("one"), batch: 1, index: 0 };
+    let message = crate::id::MessageId { origin: handle.incarnation(), delivery: Kind::of("one"), batch: 1, index: 0 };
     assert!(handle.explain(message).is_empty());
     handle.stop();
     assert!(handle.inspect().is_empty());

@@ -1,4 +1,4 @@
-//! A directory that a node reads and leaves as it is.
+//! Tests for a read-only directory with an in-memory overlay.
 
 use super::disk::Directory;
 use crate::component::{DiskDone, DiskOp};

@@ -39,7 +39,7 @@ impl Drop for Directory {
 type Results = Arc<Mutex<Vec<Result<String, ErrorKind>>>>;
 
 /// Performs the operations in order at its start.
-fn clerk(ops: Vec<DiskOp>, results: Results) -> Stack {
+fn clerk(ops: Vec<DiskOp>, results: Results) -> ComponentStack {
     let clerk = little(named("clerk"), move || {
         let (ops, results) = (ops.clone(), results.clone());
         move |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
@@ -62,7 +62,7 @@ fn clerk(ops: Vec<DiskOp>, results: Results) -> Stack {
             Ok(())
         }
     });
-    Stack { factories: vec![clerk] }
+    ComponentStack { factories: vec![clerk] }
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn disk_operations_are_performed_in_order_inside_the_component_s_directory() {
     ];
     let (ops, wanted): (Vec<_>, Vec<_>) = ops.into_iter().unzip();
     let (results, dir) = (Results::default(), Directory::new("disk"));
-    let options = Options { dir: Some(dir.path()), ..Options::new("disk") };
+    let options = RuntimeOptions { dir: Some(dir.path()), ..RuntimeOptions::new("disk") };
     let handle = start(clerk(ops, results.clone()), options).expect("starts");
     until("all operations", || results.lock().expect("not poisoned").len() == wanted.len());
     for (n, (got, wanted)) in results.lock().expect("not poisoned").iter().zip(&wanted).enumerate() {
@@ -116,34 +116,35 @@ fn disk_operations_are_performed_in_order_inside_the_component_s_directory() {
 fn without_a_directory_disk_operations_fail() {
     let results = Results::default();
     let ops = vec![DiskOp::List { name: String::new() }];
-    let handle = start(clerk(ops, results.clone()), Options::new("diskless")).expect("starts");
+    let handle = start(clerk(ops, results.clone()), RuntimeOptions::new("diskless")).expect("starts");
     until("an answer", || *results.lock().expect("not poisoned") == [Err(ErrorKind::Unsupported)]);
     handle.stop();
 }
 
 #[test]
-fn every_start_is_a_later_life_and_two_nodes_do_not_share_a_directory() {
+fn every_start_is_a_later_incarnation_and_two_nodes_do_not_share_a_directory() {
     let dir = Directory::new("lives");
-    let options = || Options { dir: Some(dir.path()), ..Options::new("lives") };
-    let first = start(Stack::default(), options()).expect("starts");
-    let life = first.life();
-    let shared = start(Stack::default(), options());
-    assert!(matches!(&shared, Err(StartError::Dir(DirError::InUse(_)))), "{shared:?}");
+    let options = || RuntimeOptions { dir: Some(dir.path()), ..RuntimeOptions::new("lives") };
+    let first = start(ComponentStack::default(), options()).expect("starts");
+    let incarnation = first.incarnation();
+    let shared = start(ComponentStack::default(), options());
+    assert!(matches!(&shared, Err(RuntimeStartError::Dir(DirError::InUse(_)))), "{shared:?}");
     first.stop();
     let kept = fs::read_to_string(dir.path().join("incarnation")).expect("kept");
-    assert_eq!(kept.trim(), life.incarnation.0.to_string());
-    let second = start(Stack::default(), options()).expect("starts again");
-    assert_eq!(second.life().incarnation.0, life.incarnation.0 + 1);
+    assert_eq!(kept.trim(), incarnation.number.0.to_string());
+    let second = start(ComponentStack::default(), options()).expect("starts again");
+    assert_eq!(second.incarnation().number.0, incarnation.number.0 + 1);
     second.stop();
     fs::write(dir.path().join("incarnation"), "many").expect("written");
-    let broken = start(Stack::default(), options());
-    assert!(matches!(&broken, Err(StartError::Dir(DirError::NoNumber(_)))), "{broken:?}");
+    let broken = start(ComponentStack::default(), options());
+    assert!(matches!(&broken, Err(RuntimeStartError::Dir(DirError::NoNumber(_)))), "{broken:?}");
 }
 
 #[test]
-fn no_life_follows_the_greatest_that_can_be_counted() {
+fn no_incarnation_follows_the_greatest_that_can_be_counted() {
     let dir = Directory::new("greatest");
     fs::write(dir.path().join("incarnation"), u64::MAX.to_string()).expect("written");
-    let none = start(Stack::default(), Options { dir: Some(dir.path()), ..Options::new("greatest") });
-    assert!(matches!(&none, Err(StartError::Dir(DirError::NoneLeft(_)))), "{none:?}");
+    let none =
+        start(ComponentStack::default(), RuntimeOptions { dir: Some(dir.path()), ..RuntimeOptions::new("greatest") });
+    assert!(matches!(&none, Err(RuntimeStartError::Dir(DirError::NoneLeft(_)))), "{none:?}");
 }

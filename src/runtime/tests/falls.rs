@@ -2,15 +2,15 @@
 
 use super::*;
 use crate::codec::BatchBuilder;
-use crate::component::{DeliveredBatch, Progress, Stamp, Target};
+use crate::component::{DeliveredBatch, Progress, Target, Timestamps};
 use crate::error::CallError;
 use crate::event::EventType;
 use crate::id::MessageId;
 use std::sync::{Arc, Mutex};
 
-/// Counts calls; falls under 13, 0 means "how many".
-fn fragile(role: Role) -> Factory {
-    little(Manifest { role, ..named("fragile") }, || {
+/// Adds up the numbers in its calls and replies with the sum. Panics on 13.
+fn fragile(role: RestartPolicy) -> Factory {
+    little(Manifest { restart_policy: role, ..named("fragile") }, || {
         let mut count = 0u64;
         move |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
             if let Input::Signal(Signal::Asked(call, reply)) = input {
@@ -25,50 +25,50 @@ fn fragile(role: Role) -> Factory {
 
 #[test]
 fn a_leaf_begins_anew_and_its_caller_is_told() {
-    let handle = started(vec![fragile(Role::Leaf)]);
-    let life = handle.life();
-    let restarted = handle.subscribe(EventType::of::<Restarted>());
+    let handle = started(vec![fragile(RestartPolicy::RestartComponent)]);
+    let incarnation = handle.incarnation();
+    let restarted = handle.subscribe(EventType::of::<ComponentRestarted>());
     assert_eq!(ask(&handle, "fragile", 1), Ok(1));
-    assert!(matches!(ask(&handle, "fragile", 13), Err(CallError::Ended(_))));
+    assert!(matches!(ask(&handle, "fragile", 13), Err(CallError::PeerGone(_))));
     assert_eq!(ask(&handle, "fragile", 5), Ok(5), "its state is gone");
     let event = restarted.recv_timeout(DEADLINE).expect("told");
-    assert!(event.get::<Restarted>().expect("a restart").why.contains("planted panic"));
-    assert_eq!(handle.life(), life);
+    assert!(event.get::<ComponentRestarted>().expect("a restart").why.contains("planted panic"));
+    assert_eq!(handle.incarnation(), incarnation);
     assert_eq!((handle.counters().restarts, handle.counters().panics), (1, 1));
     handle.stop();
 }
 
 #[test]
-fn a_protocol_component_that_falls_ends_the_life() {
-    let handle = started(vec![fragile(Role::Protocol)]);
-    let old = handle.life();
-    let lives = handle.lives();
+fn a_protocol_component_that_falls_ends_the_incarnation() {
+    let handle = started(vec![fragile(RestartPolicy::RestartNode)]);
+    let old = handle.incarnation();
+    let incarnations = handle.incarnations();
     assert_eq!(ask(&handle, "fragile", 1), Ok(1));
-    assert!(matches!(ask(&handle, "fragile", 13), Err(CallError::Ended(_))));
-    let new = lives.recv_timeout(DEADLINE).expect("a new life");
-    assert!(new.incarnation > old.incarnation && new.node == old.node);
+    assert!(matches!(ask(&handle, "fragile", 13), Err(CallError::PeerGone(_))));
+    let new = incarnations.recv_timeout(DEADLINE).expect("a restart");
+    assert!(new.number > old.number && new.node == old.node);
     assert_eq!(ask(&handle, "fragile", 2), Ok(2));
-    assert_eq!((handle.counters().lives, handle.counters().restarts), (2, 0));
+    assert_eq!((handle.counters().incarnations, handle.counters().restarts), (2, 0));
     handle.stop();
 }
 
 #[test]
 fn a_leaf_that_falls_too_often_takes_the_node_along_and_that_ends_too() {
-    let handle = started(vec![fragile(Role::Leaf)]);
+    let handle = started(vec![fragile(RestartPolicy::RestartComponent)]);
     for _ in 0..6 {
-        assert!(matches!(ask(&handle, "fragile", 13), Err(CallError::Ended(_))));
+        assert!(matches!(ask(&handle, "fragile", 13), Err(CallError::PeerGone(_))));
     }
-    until("a new life", || handle.counters().lives == 2);
+    until("a restart", || handle.counters().incarnations == 2);
     assert_eq!(handle.counters().restarts, 5);
     let fell = std::thread::scope(|scope| {
         scope.spawn(|| while !matches!(ask(&handle, "fragile", 13), Err(CallError::Stopping)) {});
         handle.join()
     });
-    let Err(Ended::FellTooOften { why, .. }) = fell else { panic!("{fell:?}") };
+    let Err(ExitReason::FailedTooOften { why, .. }) = fell else { panic!("{fell:?}") };
     assert!(why.contains("fragile") && why.contains("planted panic"), "{why}");
 }
 
-/// Delivers the numbers up to the call's as one batch to "eater", and counts
+/// On a call with n, delivers the numbers 1 to n as one batch to "eater". Counts
 /// the bytes that were consumed; reports progress on its requests.
 fn feeder(fed: Arc<Mutex<(u64, u64)>>) -> Factory {
     little(named("feeder"), move || {
@@ -82,7 +82,7 @@ fn feeder(fed: Arc<Mutex<(u64, u64)>>) -> Factory {
                     let batch = batch.take().expect("a call of at least one");
                     fed.lock().expect("not poisoned").0 += batch.run().len() as u64;
                     let id = MessageId { origin: cx.me(), delivery: Kind::of("feeder"), batch: 1, index: 0 };
-                    let batch = DeliveredBatch { id, via: Kind::of("feeder"), stamp: Stamp::default(), batch };
+                    let batch = DeliveredBatch { id, via: Kind::of("feeder"), stamp: Timestamps::default(), batch };
                     cx.deliver(Kind::of("eater"), batch);
                 }
                 Input::Consumed { bytes, .. } => fed.lock().expect("not poisoned").1 += bytes,
@@ -124,7 +124,7 @@ fn a_message_that_kills_twice_is_a_dead_letter_and_no_other_is_lost_or_doubled()
     until("the last of the batch", || eaten.lock().expect("not poisoned").last() == Some(&(32, 33)));
     let all: Vec<(u32, u64)> = (1..=33).filter(|n| *n != 13).map(|n| (n as u32 - 1, n)).collect();
     assert_eq!(*eaten.lock().expect("not poisoned"), all);
-    // Twice under 13, and once of a full state, which the next life of it eats.
+    // Two failures on 13, and one caused by the component's state. The retry of that message succeeds.
     assert_eq!((handle.counters().restarts, handle.counters().dead_letters), (3, 1));
     let dead = handle.dead_letters();
     assert_eq!((dead.len(), dead[0].component), (1, "eater"));
@@ -174,25 +174,25 @@ fn a_component_that_falls_at_its_start_ends_the_node_with_the_reason() {
         |_: Input<'_, Little>, _: &mut Context<'_, Little>| Err(Fault::Broken("born broken".into()))
     })]);
     let fell = handle.join();
-    assert!(matches!(&fell, Err(Ended::FellTooOften { why, .. }) if why.contains("born broken")), "{fell:?}");
+    assert!(matches!(&fell, Err(ExitReason::FailedTooOften { why, .. }) if why.contains("born broken")), "{fell:?}");
     assert_eq!(handle.join(), fell, "whoever asks is told");
 }
 
 #[test]
-fn a_component_can_ask_for_the_stop_or_for_a_new_life() {
+fn a_component_can_ask_for_the_stop_or_for_a_new_incarnation() {
     let asker = || {
         little(named("asker"), || {
             |input: Input<'_, Little>, _: &mut Context<'_, Little>| match input {
                 Input::Signal(Signal::Asked(1, _)) => Err(Fault::Stop("enough".into())),
-                Input::Signal(Signal::Asked(..)) => Err(Fault::LifeEnded("voted out".into())),
+                Input::Signal(Signal::Asked(..)) => Err(Fault::Excluded("voted out".into())),
                 _ => Ok(()),
             }
         })
     };
     let handle = started(vec![asker()]);
-    let (old, lives) = (handle.life(), handle.lives());
-    assert!(matches!(ask(&handle, "asker", 2), Err(CallError::Ended(_))));
-    assert!(lives.recv_timeout(DEADLINE).expect("a new life") > old);
+    let (old, incarnations) = (handle.incarnation(), handle.incarnations());
+    assert!(matches!(ask(&handle, "asker", 2), Err(CallError::PeerGone(_))));
+    assert!(incarnations.recv_timeout(DEADLINE).expect("a restart") > old);
     post(&handle, "asker", 1);
-    assert_eq!(handle.join(), Err(Ended::Asked { component: "asker", why: "enough".into() }));
+    assert_eq!(handle.join(), Err(ExitReason::Asked { component: "asker", why: "enough".into() }));
 }

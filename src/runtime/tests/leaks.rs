@@ -1,5 +1,4 @@
-//! What a stopped node leaves behind: nothing. Counted in a process of its
-//! own, where no other test runs.
+//! Checks that a stopped node leaks no threads or file descriptors. Runs in a separate process, without other tests.
 
 use super::links::mesh_of;
 use super::*;
@@ -28,10 +27,10 @@ fn descriptors() -> usize {
 fn alone() {
     let quiet = || |_: Input<'_, Little>, _: &mut Context<'_, Little>| Ok(());
     let round = |round: u64| {
-        let fragile = |_: &str| Stack {
+        let fragile = |_: &str| ComponentStack {
             factories: vec![
                 little(named("quiet"), quiet),
-                little(Manifest { role: Role::Protocol, ..named("fragile") }, || {
+                little(Manifest { restart_policy: RestartPolicy::RestartNode, ..named("fragile") }, || {
                     |input: Input<'_, Little>, _: &mut Context<'_, Little>| {
                         assert!(!matches!(input, Input::Signal(Signal::Asked(..))), "a planted panic");
                         Ok(())
@@ -42,7 +41,7 @@ fn alone() {
         let nodes = mesh_of(&["one", "two", "three"], fragile);
         if round.is_multiple_of(2) {
             assert!(ask(&nodes[0], "fragile", 1).is_err());
-            until("a new life", || nodes[0].counters().lives == 2);
+            until("a restart", || nodes[0].counters().incarnations == 2);
         }
         nodes.iter().for_each(Handle::stop);
     };

@@ -1,4 +1,4 @@
-//! The runtime with little components.
+//! Tests of the runtime with small components.
 
 mod core;
 mod directory;
@@ -10,13 +10,13 @@ mod streams;
 
 use super::*;
 use crate::component::{
-    Answers, AnyCall, Call, Context, Factory, Input, Item, Manifest, NetComponent, Reply, Role, Run,
+    Answers, AnyCall, Call, Context, ErasedInput, Factory, Input, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
 };
 use crate::error::{CallError, Fault};
 use crate::id::Kind;
 use std::time::{Duration, Instant};
 
-/// Longest wait for what must happen.
+/// Timeout for events that a test expects.
 pub(super) const DEADLINE: Duration = Duration::from_secs(30);
 
 type Step = Box<dyn FnMut(Input<'_, Little>, &mut Context<'_, Little>) -> Result<(), Fault> + Send>;
@@ -39,10 +39,18 @@ impl Call for Ask {
 }
 
 pub(super) enum Signal {
+    Timer(u64),
+    Done(Option<u64>),
     /// A call for this component.
     Asked(u64, Reply<Ask>),
     /// The answer to a call of this component: the number in the call, the caller to answer, the answer.
     Answered(u64, Option<Reply<Ask>>, Result<u64, CallError>),
+}
+
+impl From<u64> for Signal {
+    fn from(timer: u64) -> Self {
+        Signal::Timer(timer)
+    }
 }
 
 impl Answers<Ask> for Little {
@@ -57,9 +65,6 @@ impl NetComponent for Little {
     const NAME: &'static str = "little";
     type Message = u64;
     type Signal = Signal;
-    type Timer = u64;
-    type Job = u64;
-    type Done = u64;
 
     fn manifest(&self) -> Manifest {
         self.manifest.clone()
@@ -72,14 +77,9 @@ impl NetComponent for Little {
     fn flush(&mut self, _: &mut Context<'_, Self>) -> Result<(), Fault> {
         self.fault.take().map_or(Ok(()), Err)
     }
-
-    fn run(job: u64) -> u64 {
-        assert_ne!(job, 13, "a planted panic");
-        job * 2
-    }
 }
 
-/// A factory of little components; `make` makes the closure anew each time.
+/// Returns a factory of little components. `make` creates a new closure for each instance.
 pub(super) fn little<S>(manifest: Manifest, make: impl Fn() -> S + Send + Sync + 'static) -> Factory
 where
     S: FnMut(Input<'_, Little>, &mut Context<'_, Little>) -> Result<(), Fault> + Send + 'static,
@@ -92,7 +92,7 @@ pub(super) fn named(name: &'static str) -> Manifest {
 }
 
 pub(super) fn started(factories: Vec<Factory>) -> Handle {
-    start(Stack { factories }, Options::new("test")).expect("starts")
+    start(ComponentStack { factories }, RuntimeOptions::new("test")).expect("starts")
 }
 
 /// Returns the question `call` to the little component `to`.
@@ -101,8 +101,8 @@ pub(super) fn question(to: &str, call: u64) -> AnyCall {
 }
 
 /// Calls another little component of the same node.
-pub(super) fn ask_another(cx: &mut Context<'_, Little>, to: &str, call: u64, within: Duration) {
-    let deadline = cx.now() + within;
+pub(super) fn ask_another(cx: &mut Context<'_, Little>, to: &str, call: u64, timeout: Duration) {
+    let deadline = cx.now() + timeout;
     cx.call_any(question(to, call), deadline, move |answer| Signal::Answered(call, None, answer));
 }
 
@@ -111,8 +111,8 @@ pub(super) fn ask(handle: &Handle, to: &str, call: u64) -> Result<u64, CallError
     ask_within(handle, to, call, DEADLINE)
 }
 
-pub(super) fn ask_within(handle: &Handle, to: &str, call: u64, within: Duration) -> Result<u64, CallError> {
-    Pending::<Ask>::new(handle.send(question(to, call), within)).wait()
+pub(super) fn ask_within(handle: &Handle, to: &str, call: u64, timeout: Duration) -> Result<u64, CallError> {
+    Pending::<Ask>::new(handle.send(question(to, call), timeout)).wait()
 }
 
 /// Calls a component and drops the answer.

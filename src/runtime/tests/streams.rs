@@ -4,7 +4,7 @@ use super::disk::Directory;
 use super::links::mesh_of;
 use super::*;
 use crate::component::{PeerChange, StreamId, StreamInput, StreamOp};
-use crate::id::Life;
+use crate::id::Incarnation;
 use crate::transport;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 /// Bytes that are granted ahead.
 const WINDOW: u64 = 4 << 20;
 
-/// What a stream's consumer saw.
+/// Observations of a stream's consumer.
 #[derive(Default, Clone)]
 struct Saw {
     bytes: u64,
@@ -29,9 +29,8 @@ fn look(saw: &Shared) -> Saw {
     saw.lock().expect("not poisoned").clone()
 }
 
-/// Opens "big" on a call and grants as many bytes as the call says, and more
-/// for every chunk if that is a whole window.
-fn reader(saw: Shared) -> Stack {
+/// On a call with n, opens "big" and grants n bytes. If n is `WINDOW`, renews the credit after every chunk.
+fn reader(saw: Shared) -> ComponentStack {
     let reader = little(named("reader"), move || {
         let saw = saw.clone();
         let (mut file, mut window) = (StreamId(0), 0);
@@ -63,7 +62,7 @@ fn reader(saw: Shared) -> Stack {
             Ok(())
         }
     });
-    Stack { factories: vec![reader] }
+    ComponentStack { factories: vec![reader] }
 }
 
 fn resident_bytes() -> u64 {
@@ -78,7 +77,8 @@ fn a_long_file_is_read_in_flat_memory() {
     let file = dir.file("reader/big");
     file.set_len(BYTES + 3).expect("sparse");
     let before = resident_bytes();
-    let handle = start(reader(saw.clone()), Options { dir: Some(dir.path()), ..Options::new("long") }).expect("starts");
+    let handle = start(reader(saw.clone()), RuntimeOptions { dir: Some(dir.path()), ..RuntimeOptions::new("long") })
+        .expect("starts");
     post(&handle, "reader", WINDOW);
     let mut most = 0;
     until("the file's end", || {
@@ -94,7 +94,7 @@ fn a_long_file_is_read_in_flat_memory() {
 fn nothing_is_read_beyond_what_was_granted() {
     let (saw, dir) = (Shared::default(), Directory::new("granted"));
     dir.file("reader/big").set_len(100_003).expect("sparse");
-    let handle = start(reader(saw.clone()), Options { dir: Some(dir.path()), ..Options::new("granted") });
+    let handle = start(reader(saw.clone()), RuntimeOptions { dir: Some(dir.path()), ..RuntimeOptions::new("granted") });
     let handle = handle.expect("starts");
     for granted in [10u64, 1000, 70_000] {
         let before = look(&saw).bytes;
@@ -111,28 +111,27 @@ fn nothing_is_read_beyond_what_was_granted() {
 #[test]
 fn a_file_that_is_not_there_or_outside_is_a_reset() {
     let saw = Shared::default();
-    let handle = start(reader(saw.clone()), Options::new("none")).expect("starts");
+    let handle = start(reader(saw.clone()), RuntimeOptions::new("none")).expect("starts");
     post(&handle, "reader", 1);
     until("a reset", || look(&saw).reset.is_some_and(|why| why.contains("no directory")));
     handle.stop();
 }
 
-/// Sends a pattern of as many bytes as the call says to the peer; counts and
-/// sums what comes. 13 is a planted panic.
-fn shipper(saw: Shared) -> Stack {
+/// On a call with n, sends a pattern of n bytes to the peer. Counts and checksums received bytes. Panics on 13.
+fn shipper(saw: Shared) -> ComponentStack {
     let shipper = little(named("shipper"), move || {
         let saw = saw.clone();
         let mut peer = None;
         let (mut left, mut writable, mut at) = (0u64, 0u64, 0u64);
         move |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
             match input {
-                Input::Peer(PeerChange::Joined { life, .. }) => peer = Some(*life),
+                Input::Peer(PeerChange::Known { incarnation, .. }) => peer = Some(*incarnation),
                 Input::Signal(Signal::Asked(0, reply)) => reply.send(Ok(u64::from(peer.is_some())), cx),
                 Input::Signal(Signal::Asked(13, _)) => panic!("a planted panic"),
                 Input::Signal(Signal::Asked(call, _)) => {
                     left = call;
-                    let life = peer.expect("asked after it joined");
-                    cx.open_stream(StreamOp::OpenPeer { life, name: "cargo".into() });
+                    let incarnation = peer.expect("asked after it joined");
+                    cx.open_stream(StreamOp::OpenPeer { incarnation, name: "cargo".into() });
                 }
                 Input::Stream { id, input } => {
                     let incoming = id.0 & 1 == 0;
@@ -173,7 +172,7 @@ fn shipper(saw: Shared) -> Stack {
             Ok(())
         }
     });
-    Stack { factories: vec![shipper] }
+    ComponentStack { factories: vec![shipper] }
 }
 
 fn pattern(at: u64, bytes: u64) -> bytes::Bytes {
@@ -197,7 +196,7 @@ fn a_stream_reaches_a_peer_whole_though_connections_are_cut() {
     until("the stream's end", || {
         if cuts < 5 && look(&saw[1]).bytes > cuts * BYTES / 6 {
             cuts += 1;
-            nodes[1].links().expect("linked").cut(crate::transport::Cut::All);
+            nodes[1].links().expect("linked").disconnect(crate::transport::Disconnect::All);
         }
         look(&saw[1]).finished
     });
@@ -210,24 +209,24 @@ fn a_stream_reaches_a_peer_whole_though_connections_are_cut() {
 }
 
 #[test]
-fn a_stream_is_reset_when_the_other_component_falls_or_the_other_life_ends() {
-    for end_life in [false, true] {
+fn a_stream_is_reset_when_the_other_component_falls_or_the_other_incarnation_ends() {
+    for exclude in [false, true] {
         let (nodes, saw) = ship(1 << 40);
         until("some of it", || look(&saw[1]).bytes > 1 << 20);
-        if end_life {
+        if exclude {
             nodes[1].stop();
         } else {
             assert!(ask(&nodes[1], "shipper", 13).is_err());
         }
-        let why = if end_life { "is over" } else { "the component fell" };
+        let why = if exclude { "has ended" } else { "the component failed" };
         until("a reset", || look(&saw[0]).reset.is_some_and(|reset| reset.contains(why)));
         nodes.iter().for_each(Handle::stop);
     }
 }
 
-/// Echoes what clients that begin with "ECHO" write.
-fn echo() -> Stack {
-    let manifest = Manifest { dialects: vec![b"ECHO"], ..named("echo") };
+/// Echoes the data of clients whose first bytes are "ECHO".
+fn echo() -> ComponentStack {
+    let manifest = Manifest { client_protocols: vec![b"ECHO"], ..named("echo") };
     let echo = little(manifest, || {
         |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
             if let Input::Stream { id, input } = input {
@@ -242,7 +241,7 @@ fn echo() -> Stack {
             Ok(())
         }
     });
-    Stack { factories: vec![echo] }
+    ComponentStack { factories: vec![echo] }
 }
 
 #[test]
@@ -269,8 +268,8 @@ fn a_client_of_a_dialect_is_a_stream() {
 }
 
 /// Sends this many bytes to its client, then ends.
-fn sender(bytes: u64) -> Stack {
-    let manifest = Manifest { dialects: vec![b"SEND"], ..named("sender") };
+fn sender(bytes: u64) -> ComponentStack {
+    let manifest = Manifest { client_protocols: vec![b"SEND"], ..named("sender") };
     let sender = little(manifest, move || {
         let mut left = bytes;
         move |input: Input<'_, Little>, cx: &mut Context<'_, Little>| {
@@ -287,14 +286,14 @@ fn sender(bytes: u64) -> Stack {
             Ok(())
         }
     });
-    Stack { factories: vec![sender] }
+    ComponentStack { factories: vec![sender] }
 }
 
 #[test]
 fn a_client_that_pauses_reading_for_longer_than_nodes_may_gets_the_rest() {
     const BYTES: u64 = 32 << 20; // more than the buffers of both sockets
-    let mut options = Options::new("sender");
-    let mut links = transport::Config::new(Life::new(options.id, 1), "sender", ([127, 0, 0, 1], 0).into());
+    let mut options = RuntimeOptions::new("sender");
+    let mut links = transport::Config::new(Incarnation::new(options.id, 1), "sender", ([127, 0, 0, 1], 0).into());
     links.limits.unanswered_max = Duration::from_millis(300);
     options.links = Some(links);
     let node = start(sender(BYTES), options).expect("starts");
@@ -317,4 +316,14 @@ fn clients_that_send_nothing_more_keep_no_new_one_out() {
     let crowd: Vec<TcpStream> = (0..520).map(|_| connect().expect("an answer")).collect();
     drop(crowd);
     nodes[0].stop();
+}
+
+#[test]
+fn the_end_of_an_own_stream_leaves_an_incoming_stream_with_the_same_number_open() {
+    const BYTES: u64 = 24 << 20;
+    let (nodes, saw) = ship(BYTES);
+    until("the first bytes", || look(&saw[1]).bytes > 0);
+    post(&nodes[1], "shipper", 1);
+    until("all bytes in both directions", || look(&saw[0]).bytes == 1 && look(&saw[1]).bytes == BYTES);
+    nodes.iter().for_each(Handle::stop);
 }

@@ -1,35 +1,35 @@
-//! The questions that the document store answers on a node.
+//! The calls that the document store answers on a node.
 
-use super::command::Command;
-use super::question::Question;
-use crate::protocol::replicated_log::{Key, Level};
+use super::command::StoreCommand;
+use super::store_query::StoreQuery;
+use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
 
-/// Runs a command: all of it at one index, or nothing.
+/// Runs a command atomically, at one log index.
 #[derive(Clone, Debug)]
 pub struct RunCommand {
     /// The command.
-    pub command: Command,
-    /// Idempotency key. Repeating the same command with the same key, through any node, does it
+    pub command: StoreCommand,
+    /// Idempotency key. A command that is repeated with the same key, through any node, takes effect only
     /// once. The key is valid for at least 10 minutes.
-    pub key: Option<Key>,
+    pub key: Option<IdempotencyKey>,
 }
 
 /// Reads the outcome of the command with an idempotency key. The reply is `None` if no outcome
 /// is stored.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadCommandOutcome {
-    /// The key.
-    pub key: Key,
+    /// The idempotency key of the command.
+    pub key: IdempotencyKey,
 }
 
 /// Runs a query on the state at one index.
 ///
-/// The reply is never [`Answer::Refused`](super::Answer::Refused), which is an error. A [`Question::Watch`] waits for
-/// changes; the error is [`DocumentError::Unknown`](super::DocumentError::Unknown) if there were none before the deadline.
+/// [`QueryAnswer::Refused`](super::QueryAnswer::Refused) is returned as an error. A [`StoreQuery::Watch`] waits for
+/// changes. It fails with [`DocumentError::Unknown`](super::DocumentError::Unknown) if the deadline passes first.
 #[derive(Clone, Debug)]
 pub struct RunQuery {
     /// The query.
-    pub query: Question,
+    pub query: StoreQuery,
     /// How recent the state must be. A watch accepts the state of any replica.
-    pub level: Level,
+    pub level: Consistency,
 }

@@ -1,60 +1,59 @@
-//! A collection: documents by id, their indexes, a hash of it all. A clone shares
-//! what it has in common with the original.
+//! A collection: documents by id, their indexes, and a hash of the contents. A clone shares unchanged data with
+//! the original.
 
 use super::command::CollectionOptions;
 use super::document::Document;
-use super::index::{Index, Key, Progress};
+use super::error::StoreError;
+use super::index::{BuildProgress, Index, IndexKey};
 use super::lifetime::MARGIN;
-use super::question::CollectionStats;
-use super::refusal::Refusal;
-use super::tree::Tree;
+use super::store_query::CollectionStats;
+use super::tree::SharedTree;
 use super::work::BUILD_BYTES;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// What a document takes beside its text and its id: the tree's place, two counters
-/// and handles, and what the allocator rounds up.
+/// Memory overhead of a document, in bytes: the tree slot, two counters and handles, and allocator padding.
 const DOCUMENT_BYTES: u64 = 144;
 
-/// A document as it is held.
+/// A document with its revision and write time.
 #[derive(Clone, Debug)]
-pub(super) struct Held {
+pub(super) struct StoredDocument {
     pub(super) revision: u64,
-    /// The group's time, in milliseconds, when it was written.
+    /// Time of the last write on the store's clock, in milliseconds.
     pub(super) written: u64,
     pub(super) document: Document,
 }
 
-/// See the module.
+/// The documents and indexes of one collection.
 #[derive(Clone)]
 pub(super) struct Collection {
     pub(super) name: Arc<str>,
     pub(super) options: CollectionOptions,
-    /// The index of the entry that made it.
+    /// Index of the log entry that created the collection.
     pub(super) created: u64,
-    /// The index of the last entry that changed documents, or what indexes serve.
+    /// Index of the last log entry that changed documents or the set of usable indexes.
     pub(super) changed: u64,
-    pub(super) documents: Tree<Arc<str>, Held>,
-    /// By name.
+    pub(super) documents: SharedTree<Arc<str>, StoredDocument>,
+    /// Sorted by name.
     pub(super) indexes: Vec<Index>,
-    /// Documents by the time at which they were written, where they expire.
-    by_age: Tree<(u64, Arc<str>), ()>,
+    /// Documents ordered by write time. Used only if documents expire.
+    by_age: SharedTree<(u64, Arc<str>), ()>,
     pub(super) bytes: u64,
     hash: u64,
 }
 
-/// A change of one document, judged and not yet done.
-pub(super) struct Prepared {
+/// A change of one document that is validated but not yet applied.
+pub(super) struct PreparedChange {
     id: Arc<str>,
     document: Option<Document>,
-    /// For each index, by its place: what goes and what comes.
-    keys: Vec<(usize, Option<Key>, Option<Key>)>,
-    /// Bytes that it takes, and those that it gives back.
+    /// For each affected index: its position, the key to remove and the key to insert.
+    keys: Vec<(usize, Option<IndexKey>, Option<IndexKey>)>,
+    /// Bytes that the change allocates (`takes`) and frees (`gives`).
     pub(super) takes: u64,
     pub(super) gives: u64,
 }
 
-impl Prepared {
+impl PreparedChange {
     pub(super) fn id(&self) -> Arc<str> {
         self.id.clone()
     }
@@ -72,15 +71,15 @@ impl Collection {
             options,
             created: at,
             changed: at,
-            documents: Tree::default(),
+            documents: SharedTree::default(),
             indexes: Vec::new(),
-            by_age: Tree::default(),
+            by_age: SharedTree::default(),
             bytes: 0,
             hash: 0,
         }
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<&Held> {
+    pub(super) fn get(&self, id: &str) -> Option<&StoredDocument> {
         self.documents.get(|it| (**it).cmp(id)).map(|(_, held)| held)
     }
 
@@ -88,11 +87,16 @@ impl Collection {
         self.documents.get(|it| (**it).cmp(id)).map_or_else(|| id.into(), |(it, _)| it.clone())
     }
 
-    /// Judges a change of one document: `None` deletes it. (`blind` is planted: what
-    /// others hold is not looked at.)
-    pub(super) fn prepare(&self, id: &str, document: Option<Document>, blind: bool) -> Result<Prepared, Refusal> {
+    /// Validates a change of one document; `None` deletes the document. (`blind` is a mutant: unique indexes are
+    /// not checked.)
+    pub(super) fn prepare(
+        &self,
+        id: &str,
+        document: Option<Document>,
+        blind: bool,
+    ) -> Result<PreparedChange, StoreError> {
         let before = self.get(id);
-        let mut prepared = Prepared {
+        let mut prepared = PreparedChange {
             id: self.shared_id(id),
             takes: document.as_ref().map_or(0, |document| size(id, document)),
             gives: before.map_or(0, |held| size(id, &held.document)),
@@ -116,8 +120,8 @@ impl Collection {
                 {
                     return Err(index.violation(holder, new));
                 }
-                prepared.takes += comes.as_ref().map_or(0, Key::size);
-                prepared.gives += goes.as_ref().map_or(0, Key::size);
+                prepared.takes += comes.as_ref().map_or(0, IndexKey::size);
+                prepared.gives += goes.as_ref().map_or(0, IndexKey::size);
                 prepared.keys.push((at, goes, comes));
             }
         }
@@ -125,9 +129,9 @@ impl Collection {
         Ok(prepared)
     }
 
-    /// Does what was judged.
-    pub(super) fn perform(&mut self, prepared: Prepared, at: u64, clock: u64) {
-        let Prepared { id, document, keys, takes, gives } = prepared;
+    /// Applies a prepared change.
+    pub(super) fn perform(&mut self, prepared: PreparedChange, at: u64, clock: u64) {
+        let PreparedChange { id, document, keys, takes, gives } = prepared;
         for (place, goes, comes) in keys {
             let Some(index) = self.indexes.get_mut(place) else { continue };
             if let Some(goes) = &goes {
@@ -137,20 +141,20 @@ impl Collection {
                 index.insert(&id, comes);
             }
         }
-        self.set(&id, document.map(|document| Held { revision: at, written: clock, document }));
+        self.set(&id, document.map(|document| StoredDocument { revision: at, written: clock, document }));
         self.bytes = (self.bytes + takes).saturating_sub(gives);
         self.changed = at;
     }
 
-    /// Begins the lifetime of a document again, which was written without a change.
+    /// Restarts the lifetime of a document after a write that left it unchanged.
     pub(super) fn renew(&mut self, id: &str, clock: u64) {
         if let Some(held) = self.get(id).filter(|held| held.written != clock).cloned() {
-            self.set(&self.shared_id(id), Some(Held { written: clock, ..held }));
+            self.set(&self.shared_id(id), Some(StoredDocument { written: clock, ..held }));
         }
     }
 
-    /// Replaces or removes a document, and what depends on it except for indexes.
-    fn set(&mut self, id: &Arc<str>, held: Option<Held>) {
+    /// Replaces or removes a document, and updates the hash and the expiry order. The caller updates the indexes.
+    fn set(&mut self, id: &Arc<str>, held: Option<StoredDocument>) {
         let written = held.as_ref().map(|held| held.written);
         let before = match held {
             Some(held) => self.put(id, held),
@@ -163,7 +167,7 @@ impl Collection {
         }
     }
 
-    fn put(&mut self, id: &Arc<str>, held: Held) -> Option<Held> {
+    fn put(&mut self, id: &Arc<str>, held: StoredDocument) -> Option<StoredDocument> {
         self.hash = self.hash.wrapping_add(hash(id, &held));
         if self.options.expire_after_ms.is_some() {
             self.by_age.insert((held.written, id.clone()), ());
@@ -171,14 +175,14 @@ impl Collection {
         self.documents.insert(id.clone(), held)
     }
 
-    /// Takes a document in from a snapshot.
-    pub(super) fn restore(&mut self, id: Arc<str>, held: Held) {
+    /// Adds a document from a snapshot.
+    pub(super) fn restore(&mut self, id: Arc<str>, held: StoredDocument) {
         self.bytes += size(&id, &held.document);
         self.put(&id, held);
     }
 
     /// Returns the ids of documents that have expired when the store's clock shows
-    /// `clock`, at most so many.
+    /// `clock`, up to `most` ids.
     pub(super) fn due(&self, clock: u64, most: usize) -> Vec<Arc<str>> {
         let Some(after) = self.options.expire_after_ms else { return Vec::new() };
         let after = after.saturating_add(MARGIN);
@@ -191,26 +195,26 @@ impl Collection {
     pub(super) fn build(&mut self, at: u64, step: usize) -> bool {
         let Collection { indexes, documents, bytes, changed, .. } = self;
         for index in indexes {
-            let Progress::Building(through) = index.progress.clone() else { continue };
+            let BuildProgress::Building(through) = index.progress.clone() else { continue };
             let is_done = |id: &Arc<str>| through.as_ref().is_some_and(|through| id <= through);
             let mut next = documents.from(is_done);
             let mut read = 0;
             for (id, held) in next.by_ref().take(step) {
                 *bytes += index.take(id, &held.document.value());
                 read += held.document.len() as u64;
-                if matches!(index.progress, Progress::Failed { .. }) || read >= BUILD_BYTES {
+                if matches!(index.progress, BuildProgress::Failed { .. }) || read >= BUILD_BYTES {
                     break;
                 }
             }
             match index.progress {
-                Progress::Failed { .. } => {
+                BuildProgress::Failed { .. } => {
                     *bytes = bytes.saturating_sub(index.bytes());
-                    index.entries = Tree::default();
+                    index.entries = SharedTree::default();
                     *changed = at;
                 }
                 _ if next.next().is_none() => {
-                    index.progress = Progress::Ready;
-                    *changed = at; // what is planned may differ from here on
+                    index.progress = BuildProgress::Ready;
+                    *changed = at; // query plans may differ from now on
                 }
                 _ => {}
             }
@@ -220,7 +224,7 @@ impl Collection {
     }
 
     pub(super) fn is_building(&self) -> bool {
-        self.indexes.iter().any(|index| matches!(index.progress, Progress::Building(_)))
+        self.indexes.iter().any(|index| matches!(index.progress, BuildProgress::Building(_)))
     }
 
     pub(super) fn stats(&self) -> CollectionStats {
@@ -235,14 +239,14 @@ impl Collection {
         }
     }
 
-    /// A hash of what it holds.
+    /// Returns a hash of the collection's contents.
     pub(super) fn hash(&self) -> u64 {
         let mut all = mix(self.hash ^ u64::from(crc32c::crc32c(self.name.as_bytes())) ^ self.created.rotate_left(32));
         for index in &self.indexes {
             let state = match &index.progress {
-                Progress::Ready => 1,
-                Progress::Building(_) => 2,
-                Progress::Failed { .. } => 3,
+                BuildProgress::Ready => 1,
+                BuildProgress::Building(_) => 2,
+                BuildProgress::Failed { .. } => 3,
             };
             let name = u64::from(crc32c::crc32c(index.spec.name.as_bytes()));
             all = mix(all ^ name ^ (index.entries.len() as u64).rotate_left(34) ^ (state << 60));
@@ -255,8 +259,8 @@ fn size(id: &str, document: &Document) -> u64 {
     (id.len() + document.len()) as u64 + DOCUMENT_BYTES
 }
 
-/// A hash of one document; those of all are summed, so that each change costs one.
-fn hash(id: &str, held: &Held) -> u64 {
+/// Hashes one document. The collection sums these hashes, so a change needs to hash only the changed document.
+fn hash(id: &str, held: &StoredDocument) -> u64 {
     let name = crc32c::crc32c(id.as_bytes());
     let text = crc32c::crc32c_append(name, held.document.as_bytes());
     mix(u64::from(name) << 32 ^ u64::from(text) ^ mix(held.revision))

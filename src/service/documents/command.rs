@@ -1,34 +1,34 @@
-//! What is done to the store, as it stands in the log, and what comes of it.
+//! The store's commands as they are stored in the log, and their results.
 
 use super::document::{Document, id_fault};
+use super::error::StoreError;
 use super::query::{Filter, Patch};
-use super::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 
-/// Most writes of a batch.
+/// Maximum number of writes in a batch.
 pub const STEPS_MAX: usize = 10_000;
 /// Longest name of a collection or an index, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
-/// Most collections.
+/// Maximum number of collections.
 pub const COLLECTIONS_MAX: usize = 1_000;
-/// Most indexes of a collection.
+/// Maximum number of indexes per collection.
 pub const INDEXES_MAX: usize = 32;
-/// Most fields of an index.
+/// Maximum number of fields per index.
 pub const INDEX_FIELDS_MAX: usize = 8;
 
-/// An entry of the log: done as a whole at one index, or not at all.
+/// A log entry. Each command is applied atomically at one index.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub enum Command {
-    /// Writes, in their order, each seeing those before it.
-    Write(Vec<Step>),
-    /// Makes a collection; one with the same options that is there is no error.
+pub enum StoreCommand {
+    /// Applies writes in order. Each write sees the effects of the earlier writes.
+    Write(Vec<BatchWrite>),
+    /// Creates a collection. Also succeeds if the collection exists with the same options.
     CreateCollection(String, CollectionOptions),
-    /// Drops a collection with all it holds; one that is not there is no error.
+    /// Drops a collection with its documents and indexes. Also succeeds if the collection does not exist.
     DropCollection(String),
-    /// Creates an index. An equal index is no error; one that could not be built is
+    /// Creates an index. Also succeeds if an equal index exists; an index whose build failed is
     /// built again. The index is built while the following entries are applied.
     CreateIndex(String, IndexSpec),
-    /// Drops an index; one that is not there is no error.
+    /// Drops an index. Also succeeds if the index does not exist.
     DropIndex(String, String),
     /// Deletes expired documents and continues to build indexes.
     Pass {
@@ -38,9 +38,9 @@ pub enum Command {
         /// clock still shows `clock`.
         passed: u64,
     },
-    /// [`Command::Write`] as it is stored in the log if some of the writes have a filter:
+    /// [`StoreCommand::Write`] as it is stored in the log if some of the writes have a filter:
     /// with the documents that matched, for each of these writes in their order.
-    WriteMatched(Vec<Step>, Vec<Matched>),
+    WriteMatched(Vec<BatchWrite>, Vec<Matched>),
 }
 
 /// The documents that matched the filter of a write when the proposing node evaluated it.
@@ -49,48 +49,48 @@ pub struct Matched {
     /// The index of the state in which the filter was evaluated.
     pub at: u64,
     /// The ids, or why the write is refused.
-    pub ids: Result<Vec<String>, Refusal>,
+    pub ids: Result<Vec<String>, StoreError>,
 }
 
 /// A write of a batch.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Step {
-    /// Where.
+pub struct BatchWrite {
+    /// Name of the collection to write to.
     pub collection: String,
-    /// What.
+    /// The operation to apply.
     pub write: Write,
 }
 
-/// What is done to documents.
+/// A write operation on documents.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub enum Write {
-    /// A new document. One without an id gets one at the node that is asked.
+    /// Inserts a new document. If the id is missing, the node that receives the write generates an id.
     Insert(Document),
-    /// Takes the place of the document with its id, at this revision if one is given.
+    /// Replaces the document with the same id. If a revision is given, the stored document must have this revision.
     Replace(Document, Option<u64>),
-    /// Takes the place of the document with its id, or is new.
+    /// Replaces the document with the same id, or inserts a new document.
     Upsert(Document),
     /// Changes the document with this id.
     Patch {
-        /// The id.
+        /// Id of the document.
         id: String,
-        /// How.
+        /// The changes to apply.
         patch: Patch,
-        /// Only at this revision.
+        /// If set, the document must have this revision.
         revision: Option<u64>,
-        /// Where it is not there: patches a new document that has only the id.
+        /// If the document is missing, patches a new document that has only the id.
         upsert: bool,
     },
     /// Changes all documents that match the filter at the index of the write.
     PatchWhere(Filter, Patch),
-    /// Deletes the document with this id, at this revision if one is given; one that
-    /// is not there is no error unless a revision is given.
+    /// Deletes the document with this id. If a revision is given, the document must exist with this revision.
+    /// Otherwise, deleting a missing document succeeds.
     Delete(String, Option<u64>),
     /// Deletes all documents that match the filter at the index of the write.
     DeleteWhere(Filter),
 }
 
-/// How a collection is.
+/// Settings of a collection.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub struct CollectionOptions {
     /// Deletes documents that were not written for this time, in milliseconds. A write
@@ -103,116 +103,115 @@ pub struct CollectionOptions {
 /// An index over one or several fields.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct IndexSpec {
-    /// Its name, unique in the collection.
+    /// Name of the index, unique in the collection.
     pub name: String,
-    /// Paths of fields, the first orders first.
+    /// Paths of the indexed fields, most significant first.
     pub fields: Vec<String>,
-    /// No two documents have the same values. A field that is missing is a value
+    /// Whether all documents must have different values. A missing field counts as a value
     /// too, unless the index is sparse.
     #[serde(default)]
     pub unique: bool,
-    /// Documents without the first field are not in it.
+    /// Whether the index skips documents that lack the first field.
     #[serde(default)]
     pub sparse: bool,
 }
 
 impl IndexSpec {
-    /// An index over these fields, named by them: `age`, `city_age`.
+    /// Describes an index over `fields`. The name is derived from the fields: `age`, `city_age`.
     pub fn over<S: Into<String>>(fields: impl IntoIterator<Item = S>) -> Self {
         let fields: Vec<String> = fields.into_iter().map(Into::into).collect();
         IndexSpec { name: fields.join("_"), fields, unique: false, sparse: false }
     }
 
-    /// With this name.
+    /// Sets the name of the index.
     #[must_use]
     pub fn named(self, name: impl Into<String>) -> Self {
         IndexSpec { name: name.into(), ..self }
     }
 
-    /// Of which no two documents have the same values.
+    /// Requires all documents to have different values in the indexed fields.
     #[must_use]
     pub fn unique(self) -> Self {
         IndexSpec { unique: true, ..self }
     }
 
-    /// Without those that lack the first field.
+    /// Skips documents that lack the first field.
     #[must_use]
     pub fn sparse(self) -> Self {
         IndexSpec { sparse: true, ..self }
     }
 }
 
-/// What became of a command.
+/// The outcome of applying a command.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub enum Committed {
-    /// Done.
-    Done(Done),
-    /// Not done: nothing changed.
+pub enum CommandOutcome {
+    /// The command took effect.
+    Done(CommandResult),
+    /// The command was rejected and changed nothing.
     Refused {
-        /// Which write of a batch, counted from 0.
+        /// Position of the rejected write in the batch, counted from 0.
         step: usize,
-        /// Why.
-        why: Refusal,
+        /// The reason for the rejection.
+        why: StoreError,
     },
 }
 
-/// What was done.
+/// The result of a successful command.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub enum Done {
-    /// For each write of the batch.
+pub enum CommandResult {
+    /// One result for each write of the batch.
     Written(Vec<Written>),
-    /// Whether that made or dropped something, or it was so already.
+    /// Whether the command changed the store; `false` if the store was already in the requested state.
     Changed(bool),
 }
 
-/// What a write came to.
+/// The result of one write.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub struct Written {
-    /// The document's id, where the write is about one.
+    /// The document's id, if the write targets a single document.
     pub id: Option<String>,
-    /// The document's revision now: the index at which it was last changed; 0 where
-    /// the write is not about one, or it is gone.
+    /// The document's current revision: the log index of its last change. The value is 0 for a write by filter
+    /// and for a deleted document.
     pub revision: u64,
-    /// Documents that were there and meant.
+    /// Number of existing documents that the write selected.
     pub matched: u64,
-    /// New ones.
+    /// Number of inserted documents.
     pub inserted: u64,
-    /// Those that are different now. A write that changes nothing leaves the revision.
+    /// Number of modified documents. A write that changes nothing keeps the revision.
     pub changed: u64,
-    /// Those that are gone.
+    /// Number of deleted documents.
     pub deleted: u64,
 }
 
-impl Command {
-    /// What is wrong with it by itself, whatever the store holds, and with which
-    /// write.
+impl StoreCommand {
+    /// Runs the checks that are independent of the store's contents.
     ///
     /// # Errors
-    /// The number of the write, and why.
-    pub fn check(&self) -> Result<(), (usize, Refusal)> {
-        let first = |result: Result<(), Refusal>| result.map_err(|why| (0, why));
+    /// Returns the position of the invalid write, and the reason.
+    pub fn check(&self) -> Result<(), (usize, StoreError)> {
+        let first = |result: Result<(), StoreError>| result.map_err(|why| (0, why));
         match self {
-            Command::Write(steps) | Command::WriteMatched(steps, _) if steps.len() > STEPS_MAX => {
+            StoreCommand::Write(steps) | StoreCommand::WriteMatched(steps, _) if steps.len() > STEPS_MAX => {
                 let (what, asked, max) = ("writes in a batch".into(), steps.len() as u64, STEPS_MAX as u64);
-                Err((STEPS_MAX, Refusal::TooMany { what, asked, max }))
+                Err((STEPS_MAX, StoreError::TooMany { what, asked, max }))
             }
-            Command::Write(steps) | Command::WriteMatched(steps, _) => {
+            StoreCommand::Write(steps) | StoreCommand::WriteMatched(steps, _) => {
                 steps.iter().enumerate().try_for_each(|(at, step)| step.check().map_err(|why| (at, why)))
             }
-            Command::CreateCollection(name, _) => first(check_name(name)),
-            Command::CreateIndex(collection, spec) => {
+            StoreCommand::CreateCollection(name, _) => first(check_name(name)),
+            StoreCommand::CreateIndex(collection, spec) => {
                 first(check_name(collection).and_then(|()| check_name(&spec.name)).and_then(|()| spec.check()))
             }
-            Command::DropCollection(_) | Command::DropIndex(..) | Command::Pass { .. } => Ok(()),
+            StoreCommand::DropCollection(_) | StoreCommand::DropIndex(..) | StoreCommand::Pass { .. } => Ok(()),
         }
     }
 }
 
-impl Step {
-    fn check(&self) -> Result<(), Refusal> {
+impl BatchWrite {
+    fn check(&self) -> Result<(), StoreError> {
         match &self.write {
             Write::Patch { id, .. } | Write::Delete(id, _) => match id_fault(id) {
-                Some(why) => Err(Refusal::Document(format!("the id {why}"))),
+                Some(why) => Err(StoreError::Document(format!("the id {why}"))),
                 None => Ok(()),
             },
             _ => Ok(()),
@@ -221,28 +220,28 @@ impl Step {
 }
 
 impl IndexSpec {
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self) -> Result<(), StoreError> {
         let (asked, max) = (self.fields.len() as u64, INDEX_FIELDS_MAX as u64);
         if asked > max {
-            return Err(Refusal::TooMany { what: "fields of an index".into(), asked, max });
+            return Err(StoreError::TooMany { what: "fields of an index".into(), asked, max });
         }
         if self.fields.is_empty() {
-            return Err(Refusal::Query("an index has at least one field".into()));
+            return Err(StoreError::Query("an index needs at least one field".into()));
         }
         self.paths().map(|_| ())
     }
 
-    pub(super) fn paths(&self) -> Result<Vec<super::query::Path>, Refusal> {
-        self.fields.iter().map(|field| field.parse().map_err(Refusal::from)).collect()
+    pub(super) fn paths(&self) -> Result<Vec<super::query::Path>, StoreError> {
+        self.fields.iter().map(|field| field.parse().map_err(StoreError::from)).collect()
     }
 }
 
-/// Whether a collection or an index can have this name: letters, digits, and `_-.`
-/// behind the first; at most [`NAME_BYTES_MAX`] bytes.
+/// Validates the name of a collection or an index. A name has at most [`NAME_BYTES_MAX`] bytes: letters, digits,
+/// and, after the first character, `_-.`.
 ///
 /// # Errors
-/// Why not.
-pub fn check_name(name: &str) -> Result<(), Refusal> {
+/// Returns [`StoreError::Name`] if the name is invalid.
+pub fn check_name(name: &str) -> Result<(), StoreError> {
     let why = if name.is_empty() {
         "it is empty"
     } else if name.len() > NAME_BYTES_MAX {
@@ -254,5 +253,5 @@ pub fn check_name(name: &str) -> Result<(), Refusal> {
     } else {
         return Ok(());
     };
-    Err(Refusal::Name { name: name.chars().take(80).collect(), why: why.into() })
+    Err(StoreError::Name { name: name.chars().take(80).collect(), why: why.into() })
 }

@@ -1,123 +1,128 @@
-//! The component: sends commands and queries to the replicated log, and returns the
-//! answers with their types. It creates the collections that the builder names. While
-//! this node leads, it lets documents expire and indexes be built.
+//! The component: sends commands and queries to the replicated log, and decodes the replies. It creates the
+//! collections that are configured in the builder. While this node leads, the component drives document expiry
+//! and index builds.
 
 use super::by_filter;
 use super::calls::{ReadCommandOutcome, RunCommand, RunQuery};
-use super::command::{Command, Committed, Done, Step, Write};
+use super::command::{BatchWrite, CommandOutcome, CommandResult, StoreCommand, Write};
+use super::error::{DocumentError, StoreError};
 use super::lifetime::{Measured, Stopwatch};
-use super::limits::Mutant;
 use super::named::{HeldCall, Named, NextStep};
-use super::question::{Answer, Chores, IndexState, Question};
-use super::refusal::{DocumentError, Refusal};
-use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, Role, Run};
+use super::store_query::{IndexState, MaintenanceNeeded, QueryAnswer, StoreQuery};
+use crate::component::{
+    Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
+};
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
-use crate::id::{Kind, Life};
-use crate::protocol::replicated_log::{self as log, Level, LogLeader, RequestKey};
+use crate::id::{Incarnation, Kind};
+use crate::protocol::replicated_log::{self as log, Consistency, LogLeader, RequestKey};
 use crate::time::Time;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::convert::Infallible;
 use std::time::Duration;
 
 /// The component's name.
 pub const NAME: &str = "documents";
 /// The channel of its commands in the log.
 pub const CHANNEL: Kind = Kind::of(NAME);
-/// Longest batch, in bytes of its entry: the log takes 1 MiB with its own head.
+/// Maximum encoded size of a batch, in bytes. A log entry is limited to 1 MiB, including its header.
 pub const BATCH_BYTES_MAX: usize = (1 << 20) - 128;
 /// How often the leader checks whether documents expire or indexes are being built.
 const CHORES_EVERY: Duration = Duration::from_millis(250);
-/// How long what it does of itself is tried, before it is asked for again.
-const CHORES_WITHIN: Duration = Duration::from_secs(5);
+/// Timeout of the component's own requests to the log. They are retried afterwards.
+const CHORES_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Call for RunCommand {
     type To = DocumentStore;
-    type Reply = Receipt<Done>;
+    type Reply = WriteReceipt<CommandResult>;
     type Error = DocumentError;
 }
 
 impl Call for ReadCommandOutcome {
     type To = DocumentStore;
-    type Reply = Option<Receipt<Done>>;
+    type Reply = Option<WriteReceipt<CommandResult>>;
     type Error = DocumentError;
 }
 
 impl Call for RunQuery {
     type To = DocumentStore;
-    type Reply = Got<Answer>;
+    type Reply = StoreReadResult<QueryAnswer>;
     type Error = DocumentError;
 }
 
-/// Something that is done: synced on a majority of the voters, applied here.
+/// Confirms that a write is synced on a majority of the voters and applied on this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-pub struct Receipt<T> {
-    /// Term of the leader that took it.
+pub struct WriteReceipt<T> {
+    /// Term of the leader that accepted the write.
     pub term: u64,
-    /// Its place in the log: the revision of what it wrote, and what
-    /// [`Level::AtLeast`] takes.
+    /// Log index of the write, and the revision of the documents that it changed. Pass the index to
+    /// [`Consistency::AtLeast`] to read this write.
     pub index: u64,
-    /// On how many nodes it is synced at the least; 0 where that is not known (an
-    /// outcome asked for later), which is a majority all the same.
+    /// Minimum number of nodes that have synced the write. The value is 0 (unknown) for an outcome that is read
+    /// later; a majority has synced the write in that case, too.
     pub synced: usize,
-    /// What it came to.
+    /// The result of the write.
     pub value: T,
 }
 
-impl<T> Receipt<T> {
-    /// The same about something else.
-    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Receipt<U> {
-        let Receipt { term, index, synced, value } = self;
-        Receipt { term, index, synced, value: change(value) }
+impl<T> WriteReceipt<T> {
+    /// Converts the value and keeps the other fields.
+    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> WriteReceipt<U> {
+        let WriteReceipt { term, index, synced, value } = self;
+        WriteReceipt { term, index, synced, value: change(value) }
     }
 }
 
-/// An answer, the index of the state that gave it, and how new that had to be.
+/// The result of a read, with the log index and the consistency at which it was served.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-pub struct Got<T> {
-    /// The index.
+pub struct StoreReadResult<T> {
+    /// Log index of the state that was read.
     pub applied: u64,
-    /// The level that was asked for.
-    pub level: Level,
+    /// The requested consistency.
+    pub level: Consistency,
     /// The answer.
     pub value: T,
 }
 
-impl<T> Got<T> {
-    /// The same with another answer.
-    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> Got<U> {
-        let Got { applied, level, value } = self;
-        Got { applied, level, value: change(value) }
+impl<T> StoreReadResult<T> {
+    /// Converts the value and keeps the other fields.
+    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> StoreReadResult<U> {
+        let StoreReadResult { applied, level, value } = self;
+        StoreReadResult { applied, level, value: change(value) }
     }
 }
 
 /// The log's answer to a query.
-type Read = Result<log::Answered, CallError>;
+type StoreRead = Result<log::QueryReply, CallError>;
 
 /// Answers of the replicated log, with the callers that wait for them.
-pub enum Signal {
+pub enum LogAnswer {
     /// A command is done or failed.
-    Done(Reply<RunCommand>, Result<log::Done, CallError>),
+    Done(Reply<RunCommand>, Result<log::ProposalReply, CallError>),
     /// The documents for the filters of a command, which is then proposed.
-    Matched { command: Command, key: Option<RequestKey>, reply: Reply<RunCommand>, found: Read },
+    Matched { command: StoreCommand, key: Option<RequestKey>, reply: Reply<RunCommand>, found: StoreRead },
     /// The log has created a unique index. The caller gets an answer after the index is built.
-    IndexCreated { collection: String, name: String, reply: Reply<RunCommand>, done: Result<log::Done, CallError> },
+    IndexCreated {
+        collection: String,
+        name: String,
+        reply: Reply<RunCommand>,
+        done: Result<log::ProposalReply, CallError>,
+    },
     /// Whether a unique index could be built. The receipt is that of the entry that created the index.
-    IndexBuilt { name: String, receipt: Receipt<Done>, reply: Reply<RunCommand>, state: Read },
+    IndexBuilt { name: String, receipt: WriteReceipt<CommandResult>, reply: Reply<RunCommand>, state: StoreRead },
     /// The stored outcome of a command.
-    Outcome(Reply<ReadCommandOutcome>, Read),
-    /// The answer to a query, which asked for this level.
-    Read(Reply<RunQuery>, Level, Read),
-    /// The collections of this replica, to find those that the builder names and that are missing.
-    Existing(Read),
-    /// The outcome of creating a collection that the builder names.
-    Named(Result<log::Done, CallError>),
+    Outcome(Reply<ReadCommandOutcome>, StoreRead),
+    /// The answer to a query, with the requested consistency.
+    Read(Reply<RunQuery>, Consistency, StoreRead),
+    /// The collections of this replica; used to find configured collections that are missing.
+    Existing(StoreRead),
+    /// The outcome of creating a configured collection.
+    Named(Result<log::ProposalReply, CallError>),
     /// Whether documents expire or indexes are being built.
-    Chores(Read),
-    /// The outcome of a [`Command::Pass`] with this measurement, and whether an index is being built.
-    Passed(Measured, bool, Result<log::Done, CallError>),
+    Chores(StoreRead),
+    /// The outcome of a [`StoreCommand::Pass`] with this measurement, and whether an index is being built.
+    Passed(Measured, bool, Result<log::ProposalReply, CallError>),
 }
 
 /// See [the module](super).
@@ -127,18 +132,19 @@ pub struct DocumentStore {
     asked: u64,
     /// Number of calls that the log has not answered yet.
     waiting: u64,
-    /// Ids that this life has given.
+    /// Number of document ids that this incarnation has generated.
     given: u64,
     leads: bool,
     busy: bool,
     stopwatch: Stopwatch,
-    mutant: Option<Mutant>,
+    #[cfg(feature = "lab")]
+    mutant: Option<super::Mutant>,
 }
 
 type Cx<'a, 'b> = &'a mut Context<'b, DocumentStore>;
 
 impl DocumentStore {
-    /// With these collections, which are created if they are missing.
+    /// Creates the component, which creates any missing `collections` at startup.
     pub fn new(collections: Vec<String>) -> Self {
         DocumentStore {
             named: Named::new(collections),
@@ -148,37 +154,38 @@ impl DocumentStore {
             leads: false,
             busy: false,
             stopwatch: Stopwatch::default(),
+            #[cfg(feature = "lab")]
             mutant: None,
         }
     }
 
     /// With a bug, for the tests to catch.
-    #[doc(hidden)]
-    pub fn planted(self, mutant: Option<Mutant>) -> Self {
+    #[cfg(feature = "lab")]
+    pub fn planted(self, mutant: Option<super::Mutant>) -> Self {
         DocumentStore { mutant, ..self }
     }
 
     /// Proposes a command, after its filters were evaluated.
-    fn commit(&mut self, command: Command, key: Option<RequestKey>, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
+    fn commit(&mut self, command: StoreCommand, key: Option<RequestKey>, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
         if let Some(query) = by_filter::question(&command) {
             let deadline = reply.deadline();
-            let matched = move |found| Signal::Matched { command, key, reply, found };
-            return self.query(&query, Level::Linearizable, deadline, matched, cx);
+            let matched = move |found| LogAnswer::Matched { command, key, reply, found };
+            return self.query(&query, Consistency::Linearizable, deadline, matched, cx);
         }
         let bytes = encoded(&command);
         if bytes.len() > BATCH_BYTES_MAX {
             let (what, asked) = ("bytes in a batch".to_string(), bytes.len() as u64);
-            let why = Refusal::TooMany { what, asked, max: BATCH_BYTES_MAX as u64 };
+            let why = StoreError::TooMany { what, asked, max: BATCH_BYTES_MAX as u64 };
             return reply.send(Err(DocumentError::refused(why)), cx);
         }
         let deadline = reply.deadline();
         match command {
-            Command::CreateIndex(collection, spec) if spec.unique => {
+            StoreCommand::CreateIndex(collection, spec) if spec.unique => {
                 let name = spec.name;
-                let created = |done| Signal::IndexCreated { collection, name, reply, done };
+                let created = |done| LogAnswer::IndexCreated { collection, name, reply, done };
                 self.propose(bytes, key, deadline, created, cx);
             }
-            _ => self.propose(bytes, key, deadline, |done| Signal::Done(reply, done), cx),
+            _ => self.propose(bytes, key, deadline, |done| LogAnswer::Done(reply, done), cx),
         }
     }
 
@@ -187,31 +194,35 @@ impl DocumentStore {
         command: Bytes,
         key: Option<RequestKey>,
         deadline: Time,
-        signal: impl FnOnce(Result<log::Done, CallError>) -> Signal + Clone + Send + 'static,
+        signal: impl FnOnce(Result<log::ProposalReply, CallError>) -> LogAnswer + Clone + Send + 'static,
         cx: Cx<'_, '_>,
     ) {
         self.waiting += 1;
-        cx.call(log::Propose { channel: CHANNEL, command, key }, deadline, signal);
+        cx.call(log::Propose { channel: CHANNEL, command, key }, deadline, move |answer| {
+            Signal::Answer(signal(answer))
+        });
     }
 
     fn query(
         &mut self,
-        query: &Question,
-        level: Level,
+        query: &StoreQuery,
+        level: Consistency,
         deadline: Time,
-        signal: impl FnOnce(Read) -> Signal + Clone + Send + 'static,
+        signal: impl FnOnce(StoreRead) -> LogAnswer + Clone + Send + 'static,
         cx: Cx<'_, '_>,
     ) {
         self.waiting += 1;
-        cx.call(log::Query { channel: CHANNEL, query: encoded(query), level }, deadline, signal);
+        cx.call(log::Query { channel: CHANNEL, query: encoded(query), level }, deadline, move |answer| {
+            Signal::Answer(signal(answer))
+        });
     }
 
     /// Checks a command as far as this is possible without the store, and gives ids to
     /// new documents.
-    fn completed(&mut self, mut command: Command, me: Life) -> Result<Command, (usize, Refusal)> {
+    fn completed(&mut self, mut command: StoreCommand, me: Incarnation) -> Result<StoreCommand, (usize, StoreError)> {
         command.check()?;
-        if let Command::Write(steps) = &mut command {
-            for (at, Step { write, .. }) in steps.iter_mut().enumerate() {
+        if let StoreCommand::Write(steps) = &mut command {
+            for (at, BatchWrite { write, .. }) in steps.iter_mut().enumerate() {
                 let given = &mut self.given;
                 write.give_id(|| next_id(me, given)).map_err(|why| (at, why))?;
             }
@@ -219,47 +230,50 @@ impl DocumentStore {
         Ok(command)
     }
 
-    fn log_answered(&mut self, signal: Signal, cx: Cx<'_, '_>) {
+    fn log_answered(&mut self, signal: LogAnswer, cx: Cx<'_, '_>) {
         self.waiting -= 1;
         match signal {
-            Signal::Done(reply, done) => reply.send(committed(done), cx),
-            Signal::Outcome(reply, answer) => reply.send(remembered(answer), cx),
-            Signal::IndexCreated { collection, name, reply, done } => match committed(done) {
+            LogAnswer::Done(reply, done) => reply.send(committed(done), cx),
+            LogAnswer::Outcome(reply, answer) => reply.send(remembered(answer), cx),
+            LogAnswer::IndexCreated { collection, name, reply, done } => match committed(done) {
                 Ok(receipt) => {
-                    let (query, level) = (Question::Built(collection, name.clone()), Level::AtLeast(receipt.index));
+                    let (query, level) =
+                        (StoreQuery::Built(collection, name.clone()), Consistency::AtLeast(receipt.index));
                     let deadline = reply.deadline();
-                    let built = move |state| Signal::IndexBuilt { name, receipt, reply, state };
+                    let built = move |state| LogAnswer::IndexBuilt { name, receipt, reply, state };
                     self.query(&query, level, deadline, built, cx);
                 }
                 error => reply.send(error, cx),
             },
-            Signal::IndexBuilt { name, receipt, reply, state } => reply.send(built(name, receipt, answer(state)), cx),
-            Signal::Matched { command, key, reply, found } => match by_filter::resolved(command, answer(found)) {
+            LogAnswer::IndexBuilt { name, receipt, reply, state } => {
+                reply.send(built(name, receipt, answer(state)), cx)
+            }
+            LogAnswer::Matched { command, key, reply, found } => match by_filter::resolved(command, answer(found)) {
                 Ok(command) => self.commit(command, key, reply, cx),
                 Err(error) => reply.send(Err(error), cx),
             },
-            Signal::Read(reply, level, answer) => {
-                let answer = indexed(answer).map(|(applied, value)| Got { applied, level, value });
+            LogAnswer::Read(reply, level, answer) => {
+                let answer = indexed(answer).map(|(applied, value)| StoreReadResult { applied, level, value });
                 reply.send(answer, cx);
             }
-            Signal::Existing(answer) => match indexed(answer) {
-                Ok((_, Answer::Collections(stats))) => {
+            LogAnswer::Existing(answer) => match indexed(answer) {
+                Ok((_, QueryAnswer::Collections(stats))) => {
                     self.named.found(&stats);
                     self.create_named(cx);
                 }
                 _ => self.named.repeat_later(),
             },
-            Signal::Named(done) => {
+            LogAnswer::Named(done) => {
                 self.named.created(committed(done).map(drop));
                 self.create_named(cx);
             }
-            Signal::Chores(due) => match answer(due) {
-                Ok(Answer::Chores(chores)) => self.chores(chores, cx),
+            LogAnswer::Chores(due) => match answer(due) {
+                Ok(QueryAnswer::Chores(chores)) => self.chores(chores, cx),
                 _ => self.busy = false,
             },
-            Signal::Passed(measured, building, done) => {
+            LogAnswer::Passed(measured, building, done) => {
                 self.busy = false;
-                let counted = committed(done).map(|receipt| receipt.value == Done::Changed(true));
+                let counted = committed(done).map(|receipt| receipt.value == CommandResult::Changed(true));
                 match counted {
                     Ok(true) => self.stopwatch.counted(measured),
                     _ => self.stopwatch.restart(),
@@ -272,16 +286,16 @@ impl DocumentStore {
         }
     }
 
-    // --- of its own accord ---
+    // --- background work ---
 
-    /// Continues to create the collections that the builder names. Then answers the calls that waited for them.
+    /// Continues to create the configured collections. Then answers the waiting calls.
     fn create_named(&mut self, cx: Cx<'_, '_>) {
-        let deadline = cx.now() + CHORES_WITHIN;
+        let deadline = cx.now() + CHORES_TIMEOUT;
         match self.named.next_step() {
             NextStep::ReadCollections => {
-                self.query(&Question::Collections, Level::Stale, deadline, Signal::Existing, cx);
+                self.query(&StoreQuery::Collections, Consistency::Stale, deadline, LogAnswer::Existing, cx);
             }
-            NextStep::Create(command) => self.propose(encoded(&command), None, deadline, Signal::Named, cx),
+            NextStep::Create(command) => self.propose(encoded(&command), None, deadline, LogAnswer::Named, cx),
             NextStep::Answer(calls) => {
                 for call in calls {
                     match call {
@@ -309,16 +323,16 @@ impl DocumentStore {
         }
     }
 
-    /// Asks this replica whether anything is due.
+    /// Queries the local replica for pending maintenance.
     fn look(&mut self, cx: Cx<'_, '_>) {
         if self.leads && !self.busy {
             self.busy = true;
-            self.query(&Question::Chores, Level::Stale, cx.now() + CHORES_WITHIN, Signal::Chores, cx);
+            self.query(&StoreQuery::Chores, Consistency::Stale, cx.now() + CHORES_TIMEOUT, LogAnswer::Chores, cx);
         }
     }
 
-    /// Proposes [`Command::Pass`] if documents expire or indexes are being built.
-    fn chores(&mut self, chores: Chores, cx: Cx<'_, '_>) {
+    /// Proposes [`StoreCommand::Pass`] if documents expire or indexes are being built.
+    fn chores(&mut self, chores: MaintenanceNeeded, cx: Cx<'_, '_>) {
         let measured = self.stopwatch.measure(chores.clock_ms, cx.now());
         // The answers to two checks may be a little closer to each other than the checks.
         let is_due = u128::from(measured.passed) >= CHORES_EVERY.as_millis() / 2;
@@ -326,9 +340,9 @@ impl DocumentStore {
             self.busy = false;
             return;
         }
-        let command = Command::Pass { clock: measured.clock, passed: measured.passed };
-        let passed = move |done| Signal::Passed(measured, chores.building, done);
-        self.propose(encoded(&command), None, cx.now() + CHORES_WITHIN, passed, cx);
+        let command = StoreCommand::Pass { clock: measured.clock, passed: measured.passed };
+        let passed = move |done| LogAnswer::Passed(measured, chores.building, done);
+        self.propose(encoded(&command), None, cx.now() + CHORES_TIMEOUT, passed, cx);
     }
 }
 
@@ -355,7 +369,7 @@ impl Answers<ReadCommandOutcome> for DocumentStore {
     ) {
         self.asked += 1;
         self.waiting += 1;
-        cx.call(log::ReadOutcome { key }, reply.deadline(), |answer| Signal::Outcome(reply, answer));
+        cx.call(log::ReadOutcome { key }, reply.deadline(), |answer| Signal::Answer(LogAnswer::Outcome(reply, answer)));
     }
 }
 
@@ -366,36 +380,36 @@ impl Answers<RunQuery> for DocumentStore {
         let RunQuery { query, level } = call;
         let of_log = match &query {
             // All replicas report the same changes, so a majority is not needed.
-            Question::Watch(watch) => Level::AtLeast(watch.after),
-            _ if self.mutant == Some(Mutant::ReadStale) => Level::Stale,
+            StoreQuery::Watch(watch) => Consistency::AtLeast(watch.after),
+            _ if planted!(self.mutant, ReadStale) => Consistency::Stale,
             _ => level,
         };
-        self.query(&query, of_log, reply.deadline(), move |answer| Signal::Read(reply, level, answer), cx);
+        self.query(&query, of_log, reply.deadline(), move |answer| LogAnswer::Read(reply, level, answer), cx);
     }
 }
 
 impl Write {
-    /// A new document without an id gets one.
-    fn give_id(&mut self, id: impl FnOnce() -> String) -> Result<(), Refusal> {
+    /// Generates an id for a new document that has none.
+    fn give_id(&mut self, id: impl FnOnce() -> String) -> Result<(), StoreError> {
         match self {
             Write::Insert(document) | Write::Upsert(document) => {
                 *document = document.with_id(id)?.0;
                 Ok(())
             }
             Write::Replace(document, _) if document.id().is_none() => {
-                Err(Refusal::Document("it has no '_id': which one is to be replaced?".into()))
+                Err(StoreError::Document("it has no '_id' to identify the document to replace".into()))
             }
             _ => Ok(()),
         }
     }
 }
 
-/// An id that nobody else gives: a life's number, its node, a count. Those of one
-/// life are in their order.
-fn next_id(me: Life, given: &mut u64) -> String {
+/// Generates a unique id from the incarnation number, the node id and a counter. The ids of one incarnation sort
+/// in the order of their creation.
+fn next_id(me: Incarnation, given: &mut u64) -> String {
     *given += 1;
     let mut id = String::with_capacity(32);
-    for (value, digits) in [(me.incarnation.0, 10), (me.node.0, 13), (*given, 8)] {
+    for (value, digits) in [(me.number.0, 10), (me.node.0, 13), (*given, 8)] {
         for digit in (0..digits).rev() {
             const DIGITS: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
             id.push(char::from(DIGITS[(value >> (5 * digit) & 31) as usize]));
@@ -405,54 +419,54 @@ fn next_id(me: Life, given: &mut u64) -> String {
 }
 
 fn unreadable() -> CallError {
-    CallError::Failed("the log's answer does not decode: are all nodes of one version?".into())
+    CallError::Failed("cannot decode the log's reply: check that all nodes run the same version".into())
 }
 
 fn decoded<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CallError> {
     postcard::from_bytes(bytes).map_err(|_| unreadable())
 }
 
-fn judged(term: u64, index: u64, synced: usize, reply: &[u8]) -> Result<Receipt<Done>, DocumentError> {
-    match decoded::<Committed>(reply)? {
-        Committed::Done(value) => Ok(Receipt { term, index, synced, value }),
-        Committed::Refused { step, why } => Err(DocumentError::Refused { at: index, step, why }),
+fn judged(term: u64, index: u64, synced: usize, reply: &[u8]) -> Result<WriteReceipt<CommandResult>, DocumentError> {
+    match decoded::<CommandOutcome>(reply)? {
+        CommandOutcome::Done(value) => Ok(WriteReceipt { term, index, synced, value }),
+        CommandOutcome::Refused { step, why } => Err(DocumentError::Refused { at: index, step, why }),
     }
 }
 
-fn committed(done: Result<log::Done, CallError>) -> Result<Receipt<Done>, DocumentError> {
-    let log::Done { term, index, synced, reply } = done?;
+fn committed(done: Result<log::ProposalReply, CallError>) -> Result<WriteReceipt<CommandResult>, DocumentError> {
+    let log::ProposalReply { term, index, synced, reply } = done?;
     judged(term, index, synced, &reply)
 }
 
-fn remembered(answer: Read) -> Result<Option<Receipt<Done>>, DocumentError> {
-    let log::Answered { reply, .. } = answer?;
+fn remembered(answer: StoreRead) -> Result<Option<WriteReceipt<CommandResult>>, DocumentError> {
+    let log::QueryReply { reply, .. } = answer?;
     let Some((term, rest)) = reply.split_first_chunk() else { return Ok(None) };
     let Some((index, rest)) = rest.split_first_chunk() else { return Err(unreadable().into()) };
     judged(u64::from_le_bytes(*term), u64::from_le_bytes(*index), 0, rest).map(Some)
 }
 
 /// Returns the answer to a query, and the index of the state that gave it.
-fn indexed(read: Read) -> Result<(u64, Answer), DocumentError> {
-    let log::Answered { applied, reply } = read?;
-    match decoded::<Answer>(&reply)? {
-        Answer::Refused(why) => Err(DocumentError::Refused { at: applied, step: 0, why }),
+fn indexed(read: StoreRead) -> Result<(u64, QueryAnswer), DocumentError> {
+    let log::QueryReply { applied, reply } = read?;
+    match decoded::<QueryAnswer>(&reply)? {
+        QueryAnswer::Refused(why) => Err(DocumentError::Refused { at: applied, step: 0, why }),
         answer => Ok((applied, answer)),
     }
 }
 
-fn answer(read: Read) -> Result<Answer, DocumentError> {
+fn answer(read: StoreRead) -> Result<QueryAnswer, DocumentError> {
     indexed(read).map(|(_, answer)| answer)
 }
 
 /// Returns the outcome of creating a unique index, from the state of the index.
 fn built(
     index: String,
-    receipt: Receipt<Done>,
-    state: Result<Answer, DocumentError>,
-) -> Result<Receipt<Done>, DocumentError> {
+    receipt: WriteReceipt<CommandResult>,
+    state: Result<QueryAnswer, DocumentError>,
+) -> Result<WriteReceipt<CommandResult>, DocumentError> {
     match state {
-        Ok(Answer::Built(IndexState::Failed { holders: documents, values })) => {
-            let why = Refusal::Duplicates { index, documents, values };
+        Ok(QueryAnswer::Built(IndexState::Failed { holders: documents, values })) => {
+            let why = StoreError::Duplicates { index, documents, values };
             Err(DocumentError::Refused { at: receipt.index, step: 0, why })
         }
         Ok(_) => Ok(receipt),
@@ -467,34 +481,45 @@ fn built(
 }
 
 pub(super) fn encoded<T: Serialize>(value: &T) -> Bytes {
-    // of plain values into memory: nothing in it can refuse
+    // Serializing plain values into memory cannot fail.
     postcard::to_stdvec(value).unwrap_or_default().into()
 }
 
 /// The component's timers.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Timer {
-    /// Looks for what is due.
+    /// Checks for pending maintenance.
     Chores,
+}
+
+/// The component's own inputs.
+pub enum Signal {
+    /// A timer has fired.
+    Timer(Timer),
+    /// The log has answered.
+    Answer(LogAnswer),
+}
+
+impl From<Timer> for Signal {
+    fn from(timer: Timer) -> Self {
+        Signal::Timer(timer)
+    }
 }
 
 impl NetComponent for DocumentStore {
     const NAME: &'static str = NAME;
     type Message = ();
     type Signal = Signal;
-    type Timer = Timer;
-    type Job = Infallible;
-    type Done = Infallible;
 
     fn manifest(&self) -> Manifest {
         Manifest {
             provides: vec![NAME],
             requires: vec!["replicated_log"],
-            hears: vec![EventType::of::<LogLeader>()],
-            run: Run::InPlace,
-            role: Role::Leaf,
-            guarantee: "a write is one entry of the log, done as a whole on all voters and synced on a majority before \
-                        it is acknowledged; reads are linearizable unless less is asked for; watches have no gap",
+            subscribes: vec![EventType::of::<LogLeader>()],
+            run_mode: RunMode::Inline,
+            restart_policy: RestartPolicy::RestartComponent,
+            guarantee: "a write is one log entry, applied atomically on all voters and synced on a majority before \
+                        it is acknowledged; reads are linearizable by default; watches have no gap",
             ..Manifest::new(NAME)
         }
     }
@@ -507,13 +532,13 @@ impl NetComponent for DocumentStore {
                 }
                 cx.set_timer(Timer::Chores, CHORES_EVERY);
             }
-            Input::Signal(signal) => self.log_answered(signal, cx),
+            Input::Signal(Signal::Answer(signal)) => self.log_answered(signal, cx),
             Input::Event(event) => {
                 if let Some(LogLeader { node, .. }) = event.get::<LogLeader>() {
                     self.leads = *node == Some(cx.me().node);
                 }
             }
-            Input::Timer(Timer::Chores) => {
+            Input::Signal(Signal::Timer(Timer::Chores)) => {
                 cx.set_timer(Timer::Chores, CHORES_EVERY);
                 self.review_named(cx);
                 self.look(cx);

@@ -1,16 +1,15 @@
-//! Cursors: where a page ended, and in which state. And the states that they are
-//! pinned to.
+//! Cursors, and the states that they are pinned to. A cursor records the end of a page and the state that was read.
 //!
-//! A cursor names the index of its first page and nothing of the node that answered,
-//! so every node serves it that still has that state: because the collection has not
-//! changed since, or because it pinned it when it answered the first page itself.
-//! Pins are bounded in number, and in age by the bytes written since.
+//! A cursor contains the log index of its first page and is independent of the node that answered. Any node that
+//! still has that state can serve the cursor. This is the case if the collection is unchanged, or if the node
+//! pinned the state when it served the first page. The number of pins is limited, and a pin expires after a
+//! configured number of written bytes.
 
 use super::collection::Collection;
 use super::component::encoded;
-use super::limits::Limits;
-use super::question::Find;
-use super::refusal::Refusal;
+use super::error::StoreError;
+use super::limits::StoreLimits;
+use super::store_query::Find;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -18,14 +17,14 @@ use std::sync::Arc;
 
 const PREFIX: &str = "nwc1-";
 
-/// Where a page ended.
+/// The position at which a page ended.
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
 pub(super) struct Cursor {
     /// The index of the state that all pages show.
     pub(super) at: u64,
-    /// Of which query.
+    /// Checksum of the query that the cursor belongs to.
     query: u32,
-    /// The last place shown, in the order of the query's way.
+    /// Position of the last returned document, in the order of the query's access path.
     pub(super) place: Vec<u8>,
 }
 
@@ -34,22 +33,22 @@ impl Cursor {
         Cursor { at, query: query(collection, find), place }
     }
 
-    /// Letters and digits.
+    /// Encodes the cursor as a prefix and hexadecimal digits.
     pub(super) fn to_text(&self) -> String {
         let mut bytes = encoded(self).to_vec();
         bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
         let mut text = String::with_capacity(PREFIX.len() + 2 * bytes.len());
         text.push_str(PREFIX);
         for byte in bytes {
-            let _ = write!(text, "{byte:02x}"); // into memory
+            let _ = write!(text, "{byte:02x}"); // writing to a string cannot fail
         }
         text
     }
 
-    /// The cursor of this query in a text.
-    pub(super) fn read(text: &str, collection: &str, find: &Find) -> Result<Self, Refusal> {
-        let foreign = |why: &str| Refusal::CursorForeign(why.to_string());
-        let none = || foreign("it is no cursor of this store");
+    /// Parses a cursor and checks that it belongs to this query.
+    pub(super) fn read(text: &str, collection: &str, find: &Find) -> Result<Self, StoreError> {
+        let foreign = |why: &str| StoreError::CursorForeign(why.to_string());
+        let none = || foreign("it is not a valid cursor");
         let hex = text.strip_prefix(PREFIX).filter(|hex| hex.is_ascii()).ok_or_else(none)?;
         let byte = |at: usize| hex.get(at..at + 2).and_then(|two| u8::from_str_radix(two, 16).ok());
         let bytes: Option<Vec<u8>> = (0..hex.len()).step_by(2).map(byte).collect();
@@ -61,37 +60,37 @@ impl Cursor {
         let cursor: Cursor = postcard::from_bytes(body).map_err(|_| none())?;
         match cursor.query == query(collection, find) {
             true => Ok(cursor),
-            false => Err(foreign("collection, filter or sort are others")),
+            false => Err(foreign("the collection, filter or sort differs")),
         }
     }
 }
 
-/// Tells queries apart whose places are not each other's.
+/// Returns a checksum that distinguishes queries whose positions are incompatible.
 fn query(collection: &str, find: &Find) -> u32 {
     crc32c::crc32c(&encoded(&(collection, &find.filter, &find.sort)))
 }
 
-/// A state that is kept.
-struct Pin {
+/// A state of a collection that is kept for cursors.
+struct PinnedState {
     state: Arc<Collection>,
     /// The newest index at which it was the collection's state.
     through: u64,
-    /// Bytes that had been written before.
+    /// Total bytes written to the store when the state was pinned.
     written: u64,
 }
 
-/// See the module.
+/// The pinned states, oldest first.
 #[derive(Default)]
-pub(super) struct Pins(VecDeque<Pin>);
+pub(super) struct PinnedStates(VecDeque<PinnedState>);
 
-impl Pins {
-    /// Keeps a state for cursors that stand at this index.
-    pub(super) fn pin(&mut self, state: &Arc<Collection>, at: u64, written: u64, limits: &Limits) {
+impl PinnedStates {
+    /// Keeps a state for cursors at index `at`.
+    pub(super) fn pin(&mut self, state: &Arc<Collection>, at: u64, written: u64, limits: &StoreLimits) {
         if let Some(pin) = self.0.iter_mut().find(|pin| Arc::ptr_eq(&pin.state, state)) {
             pin.through = pin.through.max(at);
             return;
         }
-        self.0.push_back(Pin { state: state.clone(), through: at, written });
+        self.0.push_back(PinnedState { state: state.clone(), through: at, written });
         while self.0.len() > limits.pins_max {
             self.0.pop_front();
         }
@@ -99,12 +98,12 @@ impl Pins {
 
     /// The state of a collection at an index.
     pub(super) fn find(&self, collection: &str, at: u64) -> Option<&Arc<Collection>> {
-        let is = |pin: &&Pin| *pin.state.name == *collection && pin.state.changed <= at && at <= pin.through;
+        let is = |pin: &&PinnedState| *pin.state.name == *collection && pin.state.changed <= at && at <= pin.through;
         self.0.iter().find(is).map(|pin| &pin.state)
     }
 
-    /// Lets those go that have grown too old.
-    pub(super) fn age(&mut self, written: u64, limits: &Limits) {
+    /// Drops the pins that have expired.
+    pub(super) fn age(&mut self, written: u64, limits: &StoreLimits) {
         while self.0.front().is_some_and(|pin| written.saturating_sub(pin.written) > limits.pin_bytes_max) {
             self.0.pop_front();
         }

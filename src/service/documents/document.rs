@@ -1,7 +1,7 @@
-//! A document: an object of JSON, as text, shared and never changed.
+//! A document: an immutable, shared JSON object, stored as text.
 
+use super::error::StoreError;
 use super::query::{ID, too_deep};
-use super::refusal::Refusal;
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// Longest document, in bytes of its compact JSON text.
 pub const DOCUMENT_BYTES_MAX: usize = 512 << 10;
-/// Longest id, in bytes; none is empty.
+/// Maximum length of an id, in bytes. An id must not be empty.
 pub const ID_BYTES_MAX: usize = 256;
 
 /// A document's JSON text: compact, fields sorted by name, so that equal documents
@@ -22,32 +22,32 @@ pub const ID_BYTES_MAX: usize = 256;
 pub struct Document(Arc<[u8]>);
 
 impl Document {
-    /// The document that a value is.
+    /// Creates a document from a JSON value.
     ///
     /// # Errors
-    /// It is no object, too deep, too long, or its `_id` is none.
-    pub fn new(value: &Value) -> Result<Self, Refusal> {
+    /// Fails if the value is not an object, is nested too deeply, is too long, or has an invalid `_id`.
+    pub fn new(value: &Value) -> Result<Self, StoreError> {
         let Value::Object(fields) = value else {
-            return Err(Refusal::Document("it is no object: write {\"field\": value, ..}".into()));
+            return Err(StoreError::Document("it is not an object: write {\"field\": value, ..}".into()));
         };
         if too_deep(value) {
-            return Err(Refusal::Document(format!("it is nested deeper than {}", super::query::DEPTH_MAX)));
+            return Err(StoreError::Document(format!("it is nested deeper than {}", super::query::DEPTH_MAX)));
         }
         if let Some(id) = fields.get(ID) {
             check_id(id)?;
         }
-        let text = serde_json::to_vec(value).map_err(|error| Refusal::Document(error.to_string()))?;
+        let text = serde_json::to_vec(value).map_err(|error| StoreError::Document(error.to_string()))?;
         if text.len() > DOCUMENT_BYTES_MAX {
             let length = text.len();
-            return Err(Refusal::Document(format!("it has {length} bytes, at most {DOCUMENT_BYTES_MAX} are taken")));
+            return Err(StoreError::Document(format!("it has {length} bytes, the limit is {DOCUMENT_BYTES_MAX}")));
         }
         Ok(Document(text.into()))
     }
 
-    /// The document that any value with fields makes, for example a struct. The field `_id` is the id.
+    /// Creates a document from any value with fields, for example a struct. The field `_id` is the id.
     ///
     /// ```
-    /// use nodewright::service::documents::Document;
+    /// use nodewright::documents::Document;
     ///
     /// #[derive(serde::Serialize)]
     /// struct Person {
@@ -58,38 +58,36 @@ impl Document {
     ///
     /// let ada = Document::from_fields(&Person { id: "ada".into(), born: 1815 })?;
     /// assert_eq!((ada.id().as_deref(), ada.to_string().as_str()), (Some("ada"), r#"{"_id":"ada","born":1815}"#));
-    /// # Ok::<(), nodewright::service::documents::Refusal>(())
+    /// # Ok::<(), nodewright::documents::StoreError>(())
     /// ```
     ///
     /// # Errors
     /// As [`Document::new`], and if the value cannot be written as JSON.
-    pub fn from_fields<T: Serialize + ?Sized>(value: &T) -> Result<Self, Refusal> {
+    pub fn from_fields<T: Serialize + ?Sized>(value: &T) -> Result<Self, StoreError> {
         let value = serde_json::to_value(value);
-        Document::new(&value.map_err(|error| Refusal::Document(format!("it cannot be written as JSON: {error}")))?)
+        Document::new(&value.map_err(|error| StoreError::Document(format!("it cannot be written as JSON: {error}")))?)
     }
 
-    /// The document in a JSON text.
+    /// Parses a document from JSON text.
     ///
     /// # Errors
-    /// As [`Document::new`], and what the parser says: `NaN` and infinities are no
-    /// JSON.
-    pub fn parse(json: &[u8]) -> Result<Self, Refusal> {
+    /// As [`Document::new`], and if the text is invalid JSON. `NaN` and infinities are invalid.
+    pub fn parse(json: &[u8]) -> Result<Self, StoreError> {
         let value = serde_json::from_slice::<Value>(json);
-        Document::new(&value.map_err(|error| Refusal::Document(format!("it is no JSON: {error}")))?)
+        Document::new(&value.map_err(|error| StoreError::Document(format!("it is not valid JSON: {error}")))?)
     }
 
-    /// Its text, as it stands in the log: taken as it is.
+    /// Wraps document text from the log without validation.
     pub(super) fn from_bytes(bytes: &[u8]) -> Self {
         Document(bytes.into())
     }
 
-    /// As a value. What is no document (of a program that went wrong) is an empty
-    /// one.
+    /// Returns the document as a JSON value. Invalid text, which only a faulty program writes, gives an empty object.
     pub fn value(&self) -> Value {
         serde_json::from_slice(&self.0).unwrap_or_else(|_| Value::Object(Map::new()))
     }
 
-    /// Its id, if it has one.
+    /// Returns the `_id` field, if present.
     pub fn id(&self) -> Option<String> {
         match self.value().get(ID) {
             Some(Value::String(id)) => Some(id.clone()),
@@ -97,8 +95,8 @@ impl Document {
         }
     }
 
-    /// The same with this id, if it has none.
-    pub(super) fn with_id(&self, id: impl FnOnce() -> String) -> Result<(Self, String), Refusal> {
+    /// Returns the document and its id. Calls `id` to generate a missing id.
+    pub(super) fn with_id(&self, id: impl FnOnce() -> String) -> Result<(Self, String), StoreError> {
         let mut value = self.value();
         if let Some(Value::String(id)) = value.get(ID) {
             return Ok((self.clone(), id.clone()));
@@ -110,12 +108,12 @@ impl Document {
         Ok((Document::new(&value)?, id))
     }
 
-    /// Its JSON text.
+    /// Returns the JSON text.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// Its length in bytes.
+    /// Returns the length of the JSON text in bytes.
     pub fn len(&self) -> usize {
         self.0.len()
     }
@@ -126,19 +124,19 @@ impl Document {
     }
 }
 
-/// Whether a value can be an id.
-fn check_id(id: &Value) -> Result<(), Refusal> {
+/// Checks that a value is a valid id.
+fn check_id(id: &Value) -> Result<(), StoreError> {
     match id {
-        Value::String(id) => id_fault(id).map_or(Ok(()), |why| Err(Refusal::Document(format!("its '{ID}' {why}")))),
-        _ => Err(Refusal::Document(format!("its '{ID}' is no string: write it in quotes, or leave it out"))),
+        Value::String(id) => id_fault(id).map_or(Ok(()), |why| Err(StoreError::Document(format!("its '{ID}' {why}")))),
+        _ => Err(StoreError::Document(format!("its '{ID}' is not a string: write it in quotes, or leave it out"))),
     }
 }
 
-/// Why a text is no id.
+/// Returns the reason why `id` is invalid, or `None` for a valid id.
 pub(super) fn id_fault(id: &str) -> Option<String> {
     match id.len() {
         0 => Some("is empty".into()),
-        length if length > ID_BYTES_MAX => Some(format!("has {length} bytes, at most {ID_BYTES_MAX} are taken")),
+        length if length > ID_BYTES_MAX => Some(format!("has {length} bytes, the limit is {ID_BYTES_MAX}")),
         _ => None,
     }
 }
@@ -156,22 +154,22 @@ impl fmt::Debug for Document {
 }
 
 impl TryFrom<Value> for Document {
-    type Error = Refusal;
+    type Error = StoreError;
 
-    fn try_from(value: Value) -> Result<Self, Refusal> {
+    fn try_from(value: Value) -> Result<Self, StoreError> {
         Document::new(&value)
     }
 }
 
 impl TryFrom<&Value> for Document {
-    type Error = Refusal;
+    type Error = StoreError;
 
-    fn try_from(value: &Value) -> Result<Self, Refusal> {
+    fn try_from(value: &Value) -> Result<Self, StoreError> {
         Document::new(value)
     }
 }
 
-/// An object in JSON; its text elsewhere.
+/// Serializes as an object in human-readable formats, and as JSON text in binary formats.
 impl Serialize for Document {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match serializer.is_human_readable() {
@@ -183,8 +181,8 @@ impl Serialize for Document {
 
 impl<'de> Deserialize<'de> for Document {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Text;
-        impl Visitor<'_> for Text {
+        struct TextKey;
+        impl Visitor<'_> for TextKey {
             type Value = Document;
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a document's text")
@@ -195,7 +193,7 @@ impl<'de> Deserialize<'de> for Document {
         }
         match deserializer.is_human_readable() {
             true => Document::new(&Value::deserialize(deserializer)?).map_err(D::Error::custom),
-            false => deserializer.deserialize_bytes(Text),
+            false => deserializer.deserialize_bytes(TextKey),
         }
     }
 }

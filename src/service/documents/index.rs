@@ -1,35 +1,34 @@
-//! An index: keys of documents' values, in their order, and whose they are.
+//! An index: an ordered map from field values to document ids.
 //!
-//! A key is the joined encodings of the fields, and the id's bytes, so that equal
-//! values stand side by side in the order of ids. It is built over the entries that
-//! follow its creation, some documents with each, in the order of ids: those up to
-//! the last one taken are kept up by writes meanwhile, those behind it are not yet.
+//! A key consists of the encoded fields followed by the id, so equal values are adjacent and sorted by id.
+//! The index is built in id order: each log entry after its creation adds some documents. During the build, writes
+//! update the index only for ids that the build has already reached.
 
 use super::command::IndexSpec;
+use super::error::StoreError;
 use super::query::{Path, encode_field};
-use super::question::{IndexState, IndexStats};
-use super::refusal::Refusal;
-use super::tree::Tree;
+use super::store_query::{IndexState, IndexStats};
+use super::tree::SharedTree;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// What an entry takes beside its key: the tree's place, two counters and handles.
+/// Memory overhead of an entry, in bytes: the tree slot, two counters and handles.
 const ENTRY_BYTES: u64 = 80;
 
-/// See the module.
+/// A secondary index of a collection.
 #[derive(Clone)]
 pub(super) struct Index {
     pub(super) spec: Arc<IndexSpec>,
     pub(super) paths: Arc<[Path]>,
-    pub(super) entries: Tree<Arc<[u8]>, Arc<str>>,
-    pub(super) progress: Progress,
+    pub(super) entries: SharedTree<Arc<[u8]>, Arc<str>>,
+    pub(super) progress: BuildProgress,
 }
 
-/// How far an index is.
+/// The build state of an index.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Progress {
+pub(super) enum BuildProgress {
     Ready,
-    /// Documents through this id are in it; none yet.
+    /// Documents up to and including this id are indexed; `None` before the first document.
     Building(Option<Arc<str>>),
     Failed {
         holders: (String, String),
@@ -37,29 +36,29 @@ pub(super) enum Progress {
     },
 }
 
-/// What an index has of a document: its values, and its key.
-pub(super) struct Key {
+/// A document's key in an index. The first `values` bytes encode the field values.
+pub(super) struct IndexKey {
     values: usize,
     bytes: Vec<u8>,
 }
 
 impl Index {
-    pub(super) fn new(spec: IndexSpec) -> Result<Self, Refusal> {
+    pub(super) fn new(spec: IndexSpec) -> Result<Self, StoreError> {
         let paths = spec.paths()?.into();
-        Ok(Index { spec: spec.into(), paths, entries: Tree::default(), progress: Progress::Building(None) })
+        Ok(Index { spec: spec.into(), paths, entries: SharedTree::default(), progress: BuildProgress::Building(None) })
     }
 
-    /// Whether writes of this document concern it.
+    /// Returns whether writes to this document must update the index.
     pub(super) fn covers(&self, id: &str) -> bool {
         match &self.progress {
-            Progress::Ready => true,
-            Progress::Building(through) => through.as_ref().is_some_and(|through| id <= &**through),
-            Progress::Failed { .. } => false,
+            BuildProgress::Ready => true,
+            BuildProgress::Building(through) => through.as_ref().is_some_and(|through| id <= &**through),
+            BuildProgress::Failed { .. } => false,
         }
     }
 
-    /// The document's key, if it is one that the index holds.
-    pub(super) fn key(&self, id: &str, document: &Value) -> Option<Key> {
+    /// Returns the document's key, or `None` if a sparse index skips the document.
+    pub(super) fn key(&self, id: &str, document: &Value) -> Option<IndexKey> {
         if self.spec.sparse && self.paths.first().is_some_and(|path| path.get(document).is_none()) {
             return None;
         }
@@ -67,26 +66,26 @@ impl Index {
         self.paths.iter().for_each(|path| encode_field(path.get(document), &mut bytes));
         let values = bytes.len();
         bytes.extend_from_slice(id.as_bytes());
-        Some(Key { values, bytes })
+        Some(IndexKey { values, bytes })
     }
 
-    /// Another document that holds the same values, where that is not to be.
-    pub(super) fn holder(&self, id: &str, key: &Key) -> Option<&Arc<str>> {
+    /// For a unique index, returns the id of another document with the same values.
+    pub(super) fn holder(&self, id: &str, key: &IndexKey) -> Option<&Arc<str>> {
         if !self.spec.unique {
             return None;
         }
         let values = &key.bytes[..key.values];
-        // no values are the beginning of others
+        // The encoding is prefix-free, so a matching prefix means equal values.
         let same = self.entries.from(|it| **it < *values).take_while(|(it, _)| it.starts_with(values));
         same.map(|(_, holder)| holder).find(|holder| &***holder != id)
     }
 
-    pub(super) fn violation(&self, holder: &str, document: &Value) -> Refusal {
+    pub(super) fn violation(&self, holder: &str, document: &Value) -> StoreError {
         let (index, holder) = (self.spec.name.clone(), holder.to_string());
-        Refusal::Unique { index, holder, values: self.values(document) }
+        StoreError::Unique { index, holder, values: self.values(document) }
     }
 
-    /// A document's values, for people.
+    /// Formats a document's indexed values for an error message.
     fn values(&self, document: &Value) -> String {
         let values: Vec<&Value> = self.paths.iter().map(|path| path.get(document).unwrap_or(&Value::Null)).collect();
         let text = serde_json::to_string(&values).unwrap_or_default();
@@ -96,27 +95,27 @@ impl Index {
         }
     }
 
-    pub(super) fn insert(&mut self, id: &Arc<str>, key: Key) {
+    pub(super) fn insert(&mut self, id: &Arc<str>, key: IndexKey) {
         self.entries.insert(key.bytes.into(), id.clone());
     }
 
-    pub(super) fn remove(&mut self, key: &Key) {
+    pub(super) fn remove(&mut self, key: &IndexKey) {
         self.entries.remove(|it| (**it).cmp(&key.bytes));
     }
 
-    /// Takes the next document in while it is built; the bytes that it takes.
+    /// Adds the next document during the build, and returns the size of its entry in bytes.
     pub(super) fn take(&mut self, id: &Arc<str>, document: &Value) -> u64 {
         let key = self.key(id, document);
         let holder = key.as_ref().and_then(|key| self.holder(id, key)).map(|it| it.to_string());
         if let Some(holder) = holder {
-            self.progress = Progress::Failed { holders: (holder, id.to_string()), values: self.values(document) };
+            self.progress = BuildProgress::Failed { holders: (holder, id.to_string()), values: self.values(document) };
             return 0;
         }
-        let bytes = key.as_ref().map_or(0, Key::size);
+        let bytes = key.as_ref().map_or(0, IndexKey::size);
         if let Some(key) = key {
             self.insert(id, key);
         }
-        self.progress = Progress::Building(Some(id.clone()));
+        self.progress = BuildProgress::Building(Some(id.clone()));
         bytes
     }
 
@@ -128,9 +127,9 @@ impl Index {
     pub(super) fn stats(&self) -> IndexStats {
         let entries = self.entries.len() as u64;
         let state = match &self.progress {
-            Progress::Ready => IndexState::Ready,
-            Progress::Building(_) => IndexState::Building(entries),
-            Progress::Failed { holders, values } => {
+            BuildProgress::Ready => IndexState::Ready,
+            BuildProgress::Building(_) => IndexState::Building(entries),
+            BuildProgress::Failed { holders, values } => {
                 IndexState::Failed { holders: holders.clone(), values: values.clone() }
             }
         };
@@ -138,13 +137,13 @@ impl Index {
     }
 }
 
-impl Key {
-    /// What it takes in an index.
+impl IndexKey {
+    /// Returns the size of the index entry in bytes, including overhead.
     pub(super) fn size(&self) -> u64 {
         self.bytes.len() as u64 + ENTRY_BYTES
     }
 
-    pub(super) fn is(&self, other: &Key) -> bool {
+    pub(super) fn is(&self, other: &IndexKey) -> bool {
         self.bytes == other.bytes
     }
 }

@@ -2,30 +2,30 @@
 //!
 //! The replicas cannot use their own clocks: all of them have to delete a document with
 //! the same entry of the log. So the store has a clock of its own. While documents can
-//! expire, the leader measures how much time passes and adds it with [`Command::Pass`].
+//! expire, the leader measures how much time passes and adds it with [`StoreCommand::Pass`].
 //!
-//! **Guarantee.** A document lives at least as long as its collection says, counted from
+//! **Guarantee.** A document is kept at least for its collection's lifetime, counted from
 //! the moment at which its last write took effect. It is deleted about two seconds
 //! later, and later still while the group has no leader or the leader is paused. The
 //! guarantee assumes that the monotonic clocks of the nodes do not run too fast.
 //!
-//! **Why.** [`Command::Pass`] names the time that the store's clock showed when the
+//! **Why.** [`StoreCommand::Pass`] names the time that the store's clock showed when the
 //! measurement began. It has no effect if the clock shows another time by then, so that
 //! two leaders never count the same time. One entry adds at most [`STEP_MAX`]. The entry
 //! that follows a write, and the one after it, may include time before the write; the
 //! lifetime of each document is longer by [`MARGIN`] for this reason.
 //!
-//! [`Command::Pass`]: super::Command::Pass
+//! [`StoreCommand::Pass`]: super::StoreCommand::Pass
 
-use super::store::Store;
+use super::store::DocumentState;
 use crate::time::Time;
 
-/// Most milliseconds that one entry adds to the clock.
+/// Maximum time that one entry adds to the clock, in milliseconds.
 const STEP_MAX: u64 = 1000;
 /// Milliseconds that are added to each lifetime.
 pub(super) const MARGIN: u64 = 2 * STEP_MAX;
 
-impl Store {
+impl DocumentState {
     /// Advances the clock by the time that `passed` since it showed `clock`, and returns
     /// whether it did: another leader may have counted this time.
     pub(super) fn pass(&mut self, clock: u64, passed: u64) -> bool {
@@ -60,7 +60,7 @@ impl Stopwatch {
         Measured { clock, passed: now.since(since).as_millis() as u64, at: now }
     }
 
-    /// The store has counted this measurement: the next one begins where it ended.
+    /// Records that the store has counted `measured`. The next measurement starts at its end.
     pub(super) fn counted(&mut self, measured: Measured) {
         self.shown = Some((measured.clock + measured.passed.min(STEP_MAX), measured.at));
     }
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn time_is_counted_once_and_never_before_the_measurement_began() {
-        let (mut store, mut first, mut second) = (Store::default(), Stopwatch::default(), Stopwatch::default());
+        let (mut store, mut first, mut second) = (DocumentState::default(), Stopwatch::default(), Stopwatch::default());
         assert_eq!(first.measure(0, at(60_000)).passed, 0, "nothing is known of the time before");
         second.measure(0, at(60_000));
         let measured = first.measure(0, at(60_250));

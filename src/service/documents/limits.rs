@@ -1,34 +1,32 @@
-//! What the store holds at most; the same on all replicas.
+//! Limits of the store.
 
-/// Bounds of a store. Replicas that differ in one would come to differ in what
-/// they refuse.
+/// Limits of a store. All replicas need the same limits; otherwise they would reject different writes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limits {
-    /// Bytes of documents and indexes, as the store counts them: 1 GiB. A write that
+pub struct StoreLimits {
+    /// Memory budget for documents and indexes, in bytes; default: 1 GiB. A write that
     /// would need more is refused and changes nothing.
     pub bytes_max: u64,
-    /// Changes held for watches: 65 536, and their bytes: 16 MiB.
+    /// Maximum number of changes kept for watches; default: 65 536.
     pub history_max: usize,
-    /// Bytes of those.
+    /// Maximum size of the changes kept for watches, in bytes; default: 16 MiB.
     pub history_bytes_max: usize,
-    /// Documents that are added to an index with each entry of the log, at most, and at
-    /// most 4 MiB of them: 4096.
+    /// Maximum number of documents that an index build adds per log entry; default: 4096. A step also ends after 4 MiB.
     pub build_step: usize,
-    /// Documents that a query examines on the thread of the log, and at most 1 MiB of
-    /// them: 256. Longer queries run on the worker pool. Not part of the replicated state.
+    /// Maximum number of documents (up to 1 MiB) that a query examines on the log's thread; default: 256.
+    /// Longer queries run on the worker pool. Not part of the replicated state.
     pub examined_in_place: u64,
-    /// States that cursors are pinned to: 64; the oldest goes first. Not of the
+    /// Maximum number of states pinned for cursors; default: 64. The oldest state is dropped first. Not part of the
     /// replicated state.
     pub pins_max: usize,
-    /// Bytes written since, beyond which a pinned state goes: 64 MiB. So much may
-    /// cursors hold beside the state.
+    /// A pinned state is dropped after this many further bytes are written; default: 64 MiB. This limits the extra
+    /// memory that cursors use.
     pub pin_bytes_max: u64,
-    #[doc(hidden)]
+    #[cfg(feature = "lab")]
     pub mutant: Option<Mutant>,
 }
 
 /// Bugs for the tests to catch.
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Mutant {
     /// Indexes are not kept up when a document is replaced or patched.
@@ -47,9 +45,9 @@ pub enum Mutant {
     FilterUnchecked,
 }
 
-impl Default for Limits {
+impl Default for StoreLimits {
     fn default() -> Self {
-        Limits {
+        StoreLimits {
             bytes_max: 1 << 30,
             history_max: 1 << 16,
             history_bytes_max: 16 << 20,
@@ -57,6 +55,7 @@ impl Default for Limits {
             examined_in_place: 256,
             pins_max: 64,
             pin_bytes_max: 64 << 20,
+            #[cfg(feature = "lab")]
             mutant: None,
         }
     }

@@ -1,110 +1,109 @@
-//! Documents in collections, on all voters: a machine of the
+//! Collections of documents, replicated on all voters: a state machine of the
 //! [replicated log](crate::protocol::replicated_log).
 //!
 //! ```text
 //!   insert, replace, patch, delete, a batch -> one entry of the log -> all or nothing
 //!   get, find, count                        -> linearizable, at least an index, or stale
-//!   watch(after)                            -> every change behind that index, without a gap
+//!   watch(after)                            -> every change after that index, without a gap
 //! ```
 //!
-//! **Guarantee.** What is acknowledged is synced on a majority of the voters and is
-//! never lost while a majority of the disks keeps what it synced; writes need a
-//! majority up. A write, or a batch, is done at one index on every replica alike, or
-//! not at all. Reads are linearizable unless less is asked for
-//! ([`Level`](crate::protocol::replicated_log::Level)); each answer says its index.
-//! Replicas compare a hash of their states, and one that differs stops.
+//! **Guarantee.** An acknowledged write is synced on a majority of the voters. It is never lost as long as a
+//! majority of the disks keep their synced data. Writes need a running majority. A write or batch is applied
+//! atomically, at the same index on every replica. Reads are linearizable unless the caller requests a weaker
+//! [`Consistency`](crate::protocol::replicated_log::Consistency); each answer includes its index.
+//! Replicas compare hashes of their states, and a replica that differs stops.
 //!
-//! **Errors** say *done*, *not done* or *unknown* ([`DocumentError::effect`]). A write
-//! with a key of the caller's can be asked about later ([`ReadCommandOutcome`]), and asking
-//! for it again does it once.
+//! **Errors** report an effect: *done*, *not done* or *unknown* ([`DocumentError::effect`]). If a write has an
+//! idempotency key, its outcome can be read later ([`ReadCommandOutcome`]). Repeating the write with the same key
+//! applies it only once.
 //!
-//! **Watching.** The state at index N and every change after it: find, and watch from
-//! the page's index, on whatever node, across leaders, restarts and snapshots.
-//! [`Watched::Gone`] says where the changes are no longer held: find again.
+//! **Watching.** To get a state and all later changes, run a find and then watch from the page's index. This works
+//! on any node, across leader changes, restarts and snapshots. [`DocumentChanges::Gone`] means that the changes
+//! are no longer stored: run the find again.
 //!
-//! **Bounds.** [`DOCUMENT_BYTES_MAX`], [`STEPS_MAX`], [`BATCH_BYTES_MAX`],
-//! [`COLLECTIONS_MAX`], [`INDEXES_MAX`], [`EXAMINED_DEFAULT`], and the memory budget
-//! ([`Limits`]), beyond which a write that would need more is refused and changes
-//! nothing. A query may read 1 GiB of documents, and a write may read and change 64 MiB
-//! of them. Cursors expire by what is written since, not by time.
+//! **Limits.** See [`DOCUMENT_BYTES_MAX`], [`STEPS_MAX`], [`BATCH_BYTES_MAX`], [`COLLECTIONS_MAX`],
+//! [`INDEXES_MAX`] and [`EXAMINED_DEFAULT`]. A write that would exceed the memory budget ([`StoreLimits`]) is
+//! rejected and changes nothing. A query may read 1 GiB of documents, and a write may read and change 64 MiB.
+//! Cursors expire by the amount of data written, not by time.
 //!
 //! **Lifetimes.** In a collection with [`CollectionOptions::expire_after_ms`] a document
-//! lives at least so long after its last write. It is deleted about two seconds later,
+//! is kept at least that long after its last write. It is deleted about two seconds later,
 //! and later still while the group has no leader.
 //!
 //! **Writes by filter** change exactly the documents that match at the index of the
 //! write, each of them once. The node that receives the write evaluates the filter; the
 //! replicas only check the documents that changed since.
 //!
-//! **Unique indexes.** [`Command::CreateIndex`] returns once the index is built. It fails
+//! **Unique indexes.** [`StoreCommand::CreateIndex`] returns once the index is built. It fails
 //! and names two documents if they have the same values; then nothing is enforced.
 //!
-//! *As in the first version of this system*, by the names of its services:
+//! The services of *the first version of this system* map to this API as follows:
 //!
 //! | service | here |
 //! |---|---|
-//! | CreateCollection | [`Command::CreateCollection`] |
+//! | CreateCollection | [`StoreCommand::CreateCollection`] |
 //! | AddDocument | [`Write::Insert`] |
 //! | DeleteDocument, exact match on given attributes | [`Write::DeleteWhere`] with [`query::Filter::exact`] |
-//! | range parameters (a wish) | any [`query::Filter`] |
-//! | ReadCollection | [`Question::Find`] |
-//! | pagination (a wish) | [`Find::limit`], [`Page::cursor`] |
-//! | DeleteCollection (a wish) | [`Command::DropCollection`] |
-//! | UpdateInfo, syncing of joining nodes (a wish) | the replicated log, by itself |
-//! | Stats | [`Question::Collections`], and the node's `stats` |
+//! | range parameters (planned) | any [`query::Filter`] |
+//! | ReadCollection | [`StoreQuery::Find`] |
+//! | pagination (planned) | [`Find::limit`], [`DocumentPage::cursor`] |
+//! | DeleteCollection (planned) | [`StoreCommand::DropCollection`] |
+//! | UpdateInfo, syncing of joining nodes (planned) | automatic, through the replicated log |
+//! | Stats | [`StoreQuery::Collections`], and the node's `stats` |
 //! | Encrypt | another service, steganography |
 //!
-//! | file | what |
+//! | file | contents |
 //! |---|---|
 //! | [`query`] | filters, sorts, projections, patches, and the order of values |
-//! | `document` `command` `question` `refusal` | what is stored, done, asked, refused |
-//! | `tree` | an ordered map whose clones share what they have in common |
+//! | `document` `command` `store_query` `error` | documents, commands, queries, errors |
+//! | `tree` | an ordered map whose clones share unchanged nodes |
 //! | `collection` `index` | documents of a collection, and keys of their values |
-//! | `plan` `cursor` `answer` | which way a query goes; pages; answers |
-//! | `history` | the newest changes, for watches |
+//! | `query_plan` `cursor` `query_answer` | access paths; pagination; query execution |
+//! | `change_log` | the newest changes, for watches |
 //! | `by_filter` | writes by filter |
 //! | `lifetime` | the clock by which documents expire |
-//! | `store` `snapshot` `limits` `work` | the machine, its bytes, its bounds |
-//! | `calls` `component` `named` | the calls of a node, and what the leader does of its own accord |
+//! | `store` `snapshot` `limits` `work` | the state machine, its snapshots, its limits |
+//! | `calls` `component` `named` | the calls of a node, and the leader's maintenance work |
 
-mod answer;
 mod by_filter;
 mod calls;
+mod change_log;
 mod collection;
 mod command;
 mod component;
 mod cursor;
 mod document;
-mod history;
+mod error;
 mod index;
 mod lifetime;
 mod limits;
 mod named;
-mod plan;
 pub mod query;
-mod question;
-mod refusal;
+mod query_answer;
+mod query_plan;
 mod snapshot;
 mod store;
+mod store_query;
 mod tree;
 mod work;
 
 pub use calls::{ReadCommandOutcome, RunCommand, RunQuery};
 pub use command::{
-    COLLECTIONS_MAX, CollectionOptions, Command, Committed, Done, INDEX_FIELDS_MAX, INDEXES_MAX, IndexSpec, Matched,
-    NAME_BYTES_MAX, STEPS_MAX, Step, Write, Written, check_name,
+    BatchWrite, COLLECTIONS_MAX, CollectionOptions, CommandOutcome, CommandResult, INDEX_FIELDS_MAX, INDEXES_MAX,
+    IndexSpec, Matched, NAME_BYTES_MAX, STEPS_MAX, StoreCommand, Write, Written, check_name,
 };
-pub use component::{BATCH_BYTES_MAX, CHANNEL, DocumentStore, Got, NAME, Receipt, Timer};
+pub use component::{BATCH_BYTES_MAX, CHANNEL, DocumentStore, NAME, StoreReadResult, Timer, WriteReceipt};
 pub use document::{DOCUMENT_BYTES_MAX, Document, ID_BYTES_MAX};
-pub use limits::Limits;
-#[doc(hidden)]
+pub use error::{DocumentError, StoreError};
+#[cfg(feature = "lab")]
 pub use limits::Mutant;
-pub use question::{
-    ANSWER_MAX, Access, Answer, Change, Changed, Chores, CollectionStats, EXAMINED_DEFAULT, EXAMINED_MAX, Find, Found,
-    IndexState, IndexStats, LIMIT_DEFAULT, Page, Plan, Question, Stats, Watch, Watched,
+pub use limits::StoreLimits;
+pub use store::DocumentState;
+pub use store_query::{
+    ANSWER_MAX, Access, ChangeKind, CollectionStats, DocumentChange, DocumentChanges, DocumentPage, EXAMINED_DEFAULT,
+    EXAMINED_MAX, Find, FoundDocument, IndexState, IndexStats, LIMIT_DEFAULT, MaintenanceNeeded, QueryAnswer,
+    QueryPlan, StoreQuery, StoreStats, WatchQuery,
 };
-pub use refusal::{DocumentError, Refusal};
-pub use store::Store;
 
 #[cfg(test)]
 mod tests;

@@ -2,15 +2,15 @@
 //! wait, so a program can use its collections as soon as its node has started.
 
 use super::calls::{RunCommand, RunQuery};
-use super::command::{CollectionOptions, Command};
-use super::question::{Question, Stats};
-use super::refusal::{DocumentError, Refusal};
+use super::command::{CollectionOptions, StoreCommand};
+use super::error::{DocumentError, StoreError};
+use super::store_query::{StoreQuery, StoreStats};
 use crate::component::Reply;
-use crate::protocol::replicated_log::Level;
+use crate::protocol::replicated_log::Consistency;
 use crate::time::Time;
 use std::collections::VecDeque;
 
-/// Most calls that wait; others are processed at once.
+/// Maximum number of waiting calls; further calls are processed immediately.
 const WAITING_MAX: usize = 4096;
 
 /// A call that waits until all named collections exist.
@@ -30,10 +30,10 @@ impl HeldCall {
 
 /// The next action of the component.
 pub(super) enum NextStep {
-    /// Read which collections this replica has.
+    /// Read the list of collections from the local replica.
     ReadCollections,
     /// Propose this command.
-    Create(Command),
+    Create(StoreCommand),
     /// All collections exist: answer these calls.
     Answer(Vec<HeldCall>),
     /// The last step failed, and is repeated later.
@@ -77,7 +77,7 @@ impl Named {
     /// Keeps a query if collections are missing, and returns it otherwise. Queries that accept an
     /// older state never wait: these queries also work without a majority.
     pub(super) fn hold_query(&mut self, call: RunQuery, reply: Reply<RunQuery>) -> Option<(RunQuery, Reply<RunQuery>)> {
-        let needs_all = matches!(call.query, Question::Watch(_)) || call.level == Level::Linearizable;
+        let needs_all = matches!(call.query, StoreQuery::Watch(_)) || call.level == Consistency::Linearizable;
         if !needs_all || !self.is_blocking() {
             return Some((call, reply));
         }
@@ -95,13 +95,13 @@ impl Named {
         }
         match self.missing.front() {
             Some(_) if !self.looked => NextStep::ReadCollections,
-            Some(name) => NextStep::Create(Command::CreateCollection(name.clone(), CollectionOptions::default())),
+            Some(name) => NextStep::Create(StoreCommand::CreateCollection(name.clone(), CollectionOptions::default())),
             None => NextStep::Answer(std::mem::take(&mut self.waiting)),
         }
     }
 
     /// Removes the collections that exist from the list of missing ones.
-    pub(super) fn found(&mut self, stats: &Stats) {
+    pub(super) fn found(&mut self, stats: &StoreStats) {
         self.missing.retain(|name| stats.collections.iter().all(|it| it.name != *name));
         self.looked = true;
     }
@@ -109,10 +109,10 @@ impl Named {
     /// Handles the outcome for the first missing collection.
     pub(super) fn created(&mut self, outcome: Result<(), DocumentError>) {
         match outcome {
-            // A collection of this name with other options is as good.
-            Ok(()) | Err(DocumentError::Refused { why: Refusal::Differs(_), .. }) => {}
+            // An existing collection with this name and other options is accepted, too.
+            Ok(()) | Err(DocumentError::Refused { why: StoreError::Differs(_), .. }) => {}
             Err(DocumentError::Refused { why, .. }) => {
-                ::log::error!(target: "nodewright::documents", "a collection named in the builder: {why}");
+                ::log::error!(target: "nodewright::documents", "cannot create a configured collection: {why}");
             }
             Err(_) => return self.repeat_later(), // creating a collection twice is harmless
         }
@@ -123,7 +123,7 @@ impl Named {
         self.again = true;
     }
 
-    /// Returns whether the last step has to be repeated now, and forgets that.
+    /// Returns whether the last step has to be repeated now, and clears the flag.
     pub(super) fn repeats(&mut self) -> bool {
         std::mem::take(&mut self.again)
     }

@@ -1,22 +1,22 @@
-//! The state as bytes: items, each with its own length, after one that says the
-//! format. Entries of indexes are not among them: they are made from the documents.
+//! The snapshot format: a sequence of length-prefixed items, starting with the format version. Index entries are
+//! not stored; they are rebuilt from the documents.
 
-use super::collection::{Collection, Held};
+use super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
+use super::collection::{Collection, StoredDocument};
 use super::command::{CollectionOptions, IndexSpec};
 use super::document::Document;
-use super::history::{History, Told, What};
-use super::index::{Index, Progress};
-use super::limits::Limits;
-use super::store::{Collections, Store};
+use super::index::{BuildProgress, Index};
+use super::limits::StoreLimits;
+use super::store::{Collections, DocumentState};
 use crate::codec::{Items, put_head, put_item};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Changes with what is written here; a newer one is refused by name.
+/// Version of the snapshot format. Snapshots with a newer version are rejected.
 const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
-enum Item {
+enum SnapshotItem {
     Head {
         format: u32,
         clock: u64,
@@ -28,123 +28,125 @@ enum Item {
         created: u64,
         changed: u64,
     },
-    /// Of the collection before it.
+    /// A document of the preceding collection.
     Document {
         id: String,
         revision: u64,
         written: u64,
         document: Document,
     },
-    /// Of the collection before it, behind its documents.
+    /// An index of the preceding collection. Follows the collection's documents.
     Index {
         spec: IndexSpec,
-        progress: Made,
+        progress: SavedProgress,
     },
     Change {
         index: u64,
         collection: String,
-        what: Kind,
+        what: SnapshotChange,
     },
 }
 
 #[derive(Serialize, Deserialize)]
-enum Made {
+enum SavedProgress {
     Ready,
     Building(Option<String>),
     Failed { holders: (String, String), values: String },
 }
 
 #[derive(Serialize, Deserialize)]
-enum Kind {
+enum SnapshotChange {
     Put(String, Document),
     Deleted(String),
     Dropped,
 }
 
-/// What a snapshot is made of: it shares its parts with the state.
-pub(super) struct Image {
+/// The data for a snapshot. Shares its memory with the store's state.
+pub(super) struct SnapshotSource {
     clock: u64,
     collections: Collections,
-    history: History,
+    history: ChangeLog,
 }
 
-impl Store {
-    /// The state as it is now.
-    pub(super) fn image(&self) -> Image {
-        Image { clock: self.clock, collections: self.collections.clone(), history: self.history.clone() }
+impl DocumentState {
+    /// Captures the current state.
+    pub(super) fn image(&self) -> SnapshotSource {
+        SnapshotSource { clock: self.clock, collections: self.collections.clone(), history: self.history.clone() }
     }
 }
 
-impl Image {
+impl SnapshotSource {
     /// Appends the state.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        let mut put = |item: &Item| put_item(out, |out| put_head(out, item));
-        put(&Item::Head { format: FORMAT, clock: self.clock, history_from: self.history.from });
+        let mut put = |item: &SnapshotItem| put_item(out, |out| put_head(out, item));
+        put(&SnapshotItem::Head { format: FORMAT, clock: self.clock, history_from: self.history.from });
         for collection in self.collections.values() {
-            put(&Item::Collection {
+            put(&SnapshotItem::Collection {
                 name: collection.name.to_string(),
                 options: collection.options.clone(),
                 created: collection.created,
                 changed: collection.changed,
             });
             for (id, held) in collection.documents.iter() {
-                let Held { revision, written, document } = held.clone();
-                put(&Item::Document { id: id.to_string(), revision, written, document });
+                let StoredDocument { revision, written, document } = held.clone();
+                put(&SnapshotItem::Document { id: id.to_string(), revision, written, document });
             }
             for index in &collection.indexes {
                 let progress = match &index.progress {
-                    Progress::Ready => Made::Ready,
-                    Progress::Building(through) => Made::Building(through.as_ref().map(ToString::to_string)),
-                    Progress::Failed { holders, values } => {
-                        Made::Failed { holders: holders.clone(), values: values.clone() }
+                    BuildProgress::Ready => SavedProgress::Ready,
+                    BuildProgress::Building(through) => {
+                        SavedProgress::Building(through.as_ref().map(ToString::to_string))
+                    }
+                    BuildProgress::Failed { holders, values } => {
+                        SavedProgress::Failed { holders: holders.clone(), values: values.clone() }
                     }
                 };
-                put(&Item::Index { spec: (*index.spec).clone(), progress });
+                put(&SnapshotItem::Index { spec: (*index.spec).clone(), progress });
             }
         }
-        for Told { index, collection, what } in self.history.iter() {
+        for LoggedChange { index, collection, what } in self.history.iter() {
             let what = match what {
-                What::Put(id, document) => Kind::Put(id.to_string(), document.clone()),
-                What::Deleted(id) => Kind::Deleted(id.to_string()),
-                What::Dropped => Kind::Dropped,
+                LoggedChangeKind::Put(id, document) => SnapshotChange::Put(id.to_string(), document.clone()),
+                LoggedChangeKind::Deleted(id) => SnapshotChange::Deleted(id.to_string()),
+                LoggedChangeKind::Dropped => SnapshotChange::Dropped,
             };
-            put(&Item::Change { index: *index, collection: collection.to_string(), what });
+            put(&SnapshotItem::Change { index: *index, collection: collection.to_string(), what });
         }
     }
 }
 
-/// The state in these bytes.
+/// Restores the state from a snapshot.
 ///
 /// # Errors
-/// They are none, or of a newer program.
-pub(super) fn read(limits: Limits, snapshot: &[u8]) -> Result<Store, String> {
-    let mut store = Store::new(limits);
+/// Fails if the snapshot is corrupt or has a newer format.
+pub(super) fn read(limits: StoreLimits, snapshot: &[u8]) -> Result<DocumentState, String> {
+    let mut store = DocumentState::new(limits);
     let mut open: Option<Collection> = None;
     let mut items = Items::new(snapshot);
     for (_, bytes) in items.by_ref() {
-        match postcard::from_bytes::<Item>(bytes).map_err(|_| "an item of the documents does not decode")? {
-            Item::Head { format, .. } if format > FORMAT => {
+        match postcard::from_bytes::<SnapshotItem>(bytes).map_err(|_| "corrupt item in the document snapshot")? {
+            SnapshotItem::Head { format, .. } if format > FORMAT => {
                 return Err(format!("the documents are of format {format}, this program reads up to {FORMAT}"));
             }
-            Item::Head { clock, history_from, .. } => {
+            SnapshotItem::Head { clock, history_from, .. } => {
                 store.clock = clock;
                 store.history.from = history_from;
             }
-            Item::Collection { name, options, created, changed } => {
+            SnapshotItem::Collection { name, options, created, changed } => {
                 keep(&mut store, open.take());
                 let mut next = Collection::new(name.into(), options, created);
                 next.changed = changed;
                 open = Some(next);
             }
-            Item::Document { id, revision, written, document } => {
-                let collection = open.as_mut().ok_or("a document stands before its collection")?;
-                collection.restore(id.into(), Held { revision, written, document });
+            SnapshotItem::Document { id, revision, written, document } => {
+                let collection = open.as_mut().ok_or("a document precedes its collection in the snapshot")?;
+                collection.restore(id.into(), StoredDocument { revision, written, document });
             }
-            Item::Index { spec, progress } => {
-                let collection = open.as_mut().ok_or("an index stands before its collection")?;
+            SnapshotItem::Index { spec, progress } => {
+                let collection = open.as_mut().ok_or("an index precedes its collection in the snapshot")?;
                 index(collection, spec, progress)?;
             }
-            Item::Change { index, collection, what } => {
+            SnapshotItem::Change { index, collection, what } => {
                 keep(&mut store, open.take());
                 let told = told(&store, index, collection, what);
                 store.history.push(told, &limits);
@@ -156,21 +158,21 @@ pub(super) fn read(limits: Limits, snapshot: &[u8]) -> Result<Store, String> {
     if items.malformed() { Err("a snapshot of the documents ends too early".into()) } else { Ok(store) }
 }
 
-fn keep(store: &mut Store, collection: Option<Collection>) {
+fn keep(store: &mut DocumentState, collection: Option<Collection>) {
     if let Some(collection) = collection {
         store.collections.insert(collection.name.clone(), Arc::new(collection));
     }
 }
 
-/// Makes an index as far as it was.
-fn index(collection: &mut Collection, spec: IndexSpec, progress: Made) -> Result<(), String> {
-    let mut index = Index::new(spec).map_err(|why| format!("an index of the documents is none: {why}"))?;
+/// Rebuilds an index up to its saved progress.
+fn index(collection: &mut Collection, spec: IndexSpec, progress: SavedProgress) -> Result<(), String> {
+    let mut index = Index::new(spec).map_err(|why| format!("invalid index in the document snapshot: {why}"))?;
     let through = match progress {
-        Made::Ready => None,
-        Made::Building(None) => Some("".into()),
-        Made::Building(Some(through)) => Some(through),
-        Made::Failed { holders, values } => {
-            index.progress = Progress::Failed { holders, values };
+        SavedProgress::Ready => None,
+        SavedProgress::Building(None) => Some("".into()),
+        SavedProgress::Building(Some(through)) => Some(through),
+        SavedProgress::Failed { holders, values } => {
+            index.progress = BuildProgress::Failed { holders, values };
             collection.indexes.push(index);
             return Ok(());
         }
@@ -180,26 +182,26 @@ fn index(collection: &mut Collection, spec: IndexSpec, progress: Made) -> Result
         collection.bytes += index.take(id, &held.document.value());
     }
     match (&index.progress, through) {
-        (Progress::Failed { .. }, _) => return Err("a unique index of the documents is none".into()),
-        (_, None) => index.progress = Progress::Ready,
-        // the document that was taken last may be gone
-        (_, Some(through)) => index.progress = Progress::Building((!through.is_empty()).then(|| through.into())),
+        (BuildProgress::Failed { .. }, _) => return Err("a unique index in the snapshot has duplicate values".into()),
+        (_, None) => index.progress = BuildProgress::Ready,
+        // Use the saved id: the last indexed document may have been deleted.
+        (_, Some(through)) => index.progress = BuildProgress::Building((!through.is_empty()).then(|| through.into())),
     }
     collection.indexes.push(index);
     Ok(())
 }
 
-/// A change, sharing what the state holds.
-fn told(store: &Store, index: u64, collection: String, what: Kind) -> Told {
+/// Restores a change. Shares the document with the state if that revision is still current.
+fn told(store: &DocumentState, index: u64, collection: String, what: SnapshotChange) -> LoggedChange {
     let state = store.collections.get(&*collection);
     let collection = state.map_or_else(|| collection.into(), |state| state.name.clone());
     let what = match what {
-        Kind::Put(id, document) => {
+        SnapshotChange::Put(id, document) => {
             let held = state.and_then(|state| state.get(&id)).filter(|held| held.revision == index);
-            What::Put(id.into(), held.map_or(document, |held| held.document.clone()))
+            LoggedChangeKind::Put(id.into(), held.map_or(document, |held| held.document.clone()))
         }
-        Kind::Deleted(id) => What::Deleted(id.into()),
-        Kind::Dropped => What::Dropped,
+        SnapshotChange::Deleted(id) => LoggedChangeKind::Deleted(id.into()),
+        SnapshotChange::Dropped => LoggedChangeKind::Dropped,
     };
-    Told { index, collection, what }
+    LoggedChange { index, collection, what }
 }

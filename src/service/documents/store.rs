@@ -1,51 +1,52 @@
-//! The machine: collections, the newest changes, the group's time.
+//! The state machine: the collections, the newest changes and the store's clock.
 
+use super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
 use super::collection::{Collection, mix};
 use super::command::{
-    COLLECTIONS_MAX, CollectionOptions, Command, Committed, Done, INDEXES_MAX, IndexSpec, Matched, Step, Write, Written,
+    BatchWrite, COLLECTIONS_MAX, CollectionOptions, CommandOutcome, CommandResult, INDEXES_MAX, IndexSpec, Matched,
+    StoreCommand, Write, Written,
 };
 use super::component::encoded;
-use super::cursor::Pins;
+use super::cursor::PinnedStates;
 use super::document::Document;
-use super::history::{History, Told, What};
-use super::index::{Index, Progress};
-use super::limits::{Limits, Mutant};
+use super::error::StoreError;
+use super::index::{BuildProgress, Index};
+use super::limits::StoreLimits;
 use super::query::{ID, Patch};
-use super::question::{Answer, Question};
-use super::refusal::Refusal;
+use super::store_query::{QueryAnswer, StoreQuery};
 use super::work::{WRITE_BYTES_MAX, Work};
-use crate::protocol::replicated_log::{At, Machine, Queried, SnapshotWork};
+use crate::protocol::replicated_log::{LogId, QueryOutcome, SnapshotWork, StateMachine};
 use bytes::Bytes;
 use serde_json::json;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Documents that expire with one entry, at most.
+/// Maximum number of documents per collection that expire with one log entry.
 const EXPIRED_MAX: usize = 1000;
 
 pub(super) type Collections = BTreeMap<Arc<str>, Arc<Collection>>;
 
-/// See the module.
+/// The replicated state machine of the document store.
 #[derive(Default)]
-pub struct Store {
-    pub(super) limits: Limits,
+pub struct DocumentState {
+    pub(super) limits: StoreLimits,
     pub(super) collections: Collections,
-    /// Bytes of all of them, as the budget counts.
+    /// Size of all collections in bytes, as counted against the budget.
     pub(super) bytes: u64,
-    pub(super) history: History,
+    pub(super) history: ChangeLog,
     /// The clock by which documents expire, in milliseconds. See [`super::lifetime`].
     pub(super) clock: u64,
-    /// Bytes written since this life began: the age of pins.
+    /// Bytes written since this state was created or restored. Measures the age of pins.
     pub(super) written: u64,
-    /// Not of the replicated state. Cells, since asking pins: one thread has both.
-    pub(super) pins: RefCell<Pins>,
+    /// Not part of the replicated state. A `RefCell`, because queries add pins; they run on the same thread as writes.
+    pub(super) pins: RefCell<PinnedStates>,
 }
 
-/// What a command has changed so far, so that it can be undone, and how much it has read.
+/// The rollback state of a running command, its changes so far, and the amount of data that it has read.
 struct Undo {
     collections: BTreeMap<Arc<str>, Arc<Collection>>,
-    told: Vec<Told>,
+    told: Vec<LoggedChange>,
     work: Work,
 }
 
@@ -55,50 +56,46 @@ impl Undo {
     }
 }
 
-type Judged<T> = Result<T, Refusal>;
+type StoreResult<T> = Result<T, StoreError>;
 
-impl Store {
-    /// An empty one with these bounds.
-    pub fn new(limits: Limits) -> Self {
-        Store { limits, ..Store::default() }
-    }
-
-    pub(super) fn has(&self, mutant: Mutant) -> bool {
-        self.limits.mutant == Some(mutant)
+impl DocumentState {
+    /// Creates an empty store with these limits.
+    pub fn new(limits: StoreLimits) -> Self {
+        DocumentState { limits, ..DocumentState::default() }
     }
 
     pub(super) fn recount(&mut self) {
         self.bytes = self.collections.values().map(|collection| collection.bytes).sum();
     }
 
-    pub(super) fn collection(&self, name: &str) -> Judged<&Arc<Collection>> {
-        self.collections.get(name).ok_or_else(|| Refusal::NoCollection(name.to_string()))
+    pub(super) fn collection(&self, name: &str) -> StoreResult<&Arc<Collection>> {
+        self.collections.get(name).ok_or_else(|| StoreError::NoCollection(name.to_string()))
     }
 
-    fn collection_mut(&mut self, name: &str) -> Judged<&mut Collection> {
-        let found = self.collections.get_mut(name).ok_or_else(|| Refusal::NoCollection(name.to_string()))?;
+    fn collection_mut(&mut self, name: &str) -> StoreResult<&mut Collection> {
+        let found = self.collections.get_mut(name).ok_or_else(|| StoreError::NoCollection(name.to_string()))?;
         Ok(Arc::make_mut(found))
     }
 
-    fn commit(&mut self, at: u64, command: &[u8]) -> Committed {
-        let Ok(command) = postcard::from_bytes::<Command>(command) else {
-            return Committed::Refused { step: 0, why: Refusal::Unreadable };
+    fn commit(&mut self, at: u64, command: &[u8]) -> CommandOutcome {
+        let Ok(command) = postcard::from_bytes::<StoreCommand>(command) else {
+            return CommandOutcome::Refused { step: 0, why: StoreError::Unreadable };
         };
         if let Err((step, why)) = command.check() {
-            return Committed::Refused { step, why };
+            return CommandOutcome::Refused { step, why };
         }
-        let changed = |result: Judged<bool>| match result {
-            Ok(changed) => Committed::Done(Done::Changed(changed)),
-            Err(why) => Committed::Refused { step: 0, why },
+        let changed = |result: StoreResult<bool>| match result {
+            Ok(changed) => CommandOutcome::Done(CommandResult::Changed(changed)),
+            Err(why) => CommandOutcome::Refused { step: 0, why },
         };
         match command {
-            Command::Write(steps) => self.write(at, steps, Vec::new()),
-            Command::WriteMatched(steps, matched) => self.write(at, steps, matched),
-            Command::CreateCollection(name, options) => changed(self.create_collection(at, name, options)),
-            Command::DropCollection(name) => changed(Ok(self.drop_collection(at, &name))),
-            Command::CreateIndex(collection, spec) => changed(self.create_index(at, &collection, spec)),
-            Command::DropIndex(collection, name) => changed(self.drop_index(at, &collection, &name)),
-            Command::Pass { clock, passed } => {
+            StoreCommand::Write(steps) => self.write(at, steps, Vec::new()),
+            StoreCommand::WriteMatched(steps, matched) => self.write(at, steps, matched),
+            StoreCommand::CreateCollection(name, options) => changed(self.create_collection(at, name, options)),
+            StoreCommand::DropCollection(name) => changed(Ok(self.drop_collection(at, &name))),
+            StoreCommand::CreateIndex(collection, spec) => changed(self.create_index(at, &collection, spec)),
+            StoreCommand::DropIndex(collection, name) => changed(self.drop_index(at, &collection, &name)),
+            StoreCommand::Pass { clock, passed } => {
                 let counted = self.pass(clock, passed);
                 self.expire(at);
                 changed(Ok(counted))
@@ -108,13 +105,13 @@ impl Store {
 
     // --- collections and indexes ---
 
-    fn create_collection(&mut self, at: u64, name: String, options: CollectionOptions) -> Judged<bool> {
+    fn create_collection(&mut self, at: u64, name: String, options: CollectionOptions) -> StoreResult<bool> {
         if let Some(found) = self.collections.get(&*name) {
-            return if found.options == options { Ok(false) } else { Err(Refusal::Differs(name)) };
+            return if found.options == options { Ok(false) } else { Err(StoreError::Differs(name)) };
         }
         let (asked, max) = (self.collections.len() as u64 + 1, COLLECTIONS_MAX as u64);
         if asked > max {
-            return Err(Refusal::TooMany { what: "collections".into(), asked, max });
+            return Err(StoreError::TooMany { what: "collections".into(), asked, max });
         }
         let name: Arc<str> = name.into();
         self.collections.insert(name.clone(), Arc::new(Collection::new(name, options, at)));
@@ -123,25 +120,25 @@ impl Store {
 
     fn drop_collection(&mut self, at: u64, name: &str) -> bool {
         let Some(dropped) = self.collections.remove(name) else { return false };
-        let told = Told { index: at, collection: dropped.name.clone(), what: What::Dropped };
+        let told = LoggedChange { index: at, collection: dropped.name.clone(), what: LoggedChangeKind::Dropped };
         self.history.push(told, &self.limits);
         self.recount();
         true
     }
 
-    fn create_index(&mut self, at: u64, collection: &str, spec: IndexSpec) -> Judged<bool> {
+    fn create_index(&mut self, at: u64, collection: &str, spec: IndexSpec) -> StoreResult<bool> {
         let found = self.collection(collection)?;
         if let Some(index) = found.indexes.iter().find(|index| index.spec.name == spec.name) {
-            if !matches!(index.progress, Progress::Failed { .. }) {
-                return if *index.spec == spec { Ok(false) } else { Err(Refusal::Differs(spec.name)) };
+            if !matches!(index.progress, BuildProgress::Failed { .. }) {
+                return if *index.spec == spec { Ok(false) } else { Err(StoreError::Differs(spec.name)) };
             }
-            // Its documents may differ by now: the index is built again.
+            // The documents may have changed since the failure, so the index is built again.
             self.drop_index(at, collection, &spec.name)?;
         }
         let found = self.collection(collection)?;
         let (asked, max) = (found.indexes.len() as u64 + 1, INDEXES_MAX as u64);
         if asked > max {
-            return Err(Refusal::TooMany { what: "indexes of a collection".into(), asked, max });
+            return Err(StoreError::TooMany { what: "indexes of a collection".into(), asked, max });
         }
         let index = Index::new(spec)?;
         let collection = self.collection_mut(collection)?;
@@ -151,7 +148,7 @@ impl Store {
         Ok(true)
     }
 
-    fn drop_index(&mut self, at: u64, collection: &str, name: &str) -> Judged<bool> {
+    fn drop_index(&mut self, at: u64, collection: &str, name: &str) -> StoreResult<bool> {
         if !self.collection(collection)?.indexes.iter().any(|index| index.spec.name == name) {
             return Ok(false);
         }
@@ -164,8 +161,8 @@ impl Store {
         Ok(true)
     }
 
-    /// Takes documents into the first index that is not ready: some with each entry,
-    /// so that none takes long.
+    /// Continues the first unfinished index build. Each log entry adds a limited number of documents, so that applying
+    /// an entry stays fast.
     fn build(&mut self, at: u64) {
         if let Some(building) = self.collections.values_mut().find(|collection| collection.is_building()) {
             Arc::make_mut(building).build(at, self.limits.build_step);
@@ -183,14 +180,14 @@ impl Store {
         let mut undo = Undo::new();
         for (name, ids) in due {
             for id in ids {
-                // This fails only if it is too much work for one entry: the next one goes on.
+                // This fails only if the entry's work limit is reached; the next entry continues.
                 let _ = self.put(at, &name, &id, None, &mut undo);
             }
         }
         self.tell(undo.told);
     }
 
-    fn tell(&mut self, told: Vec<Told>) {
+    fn tell(&mut self, told: Vec<LoggedChange>) {
         for told in told {
             self.history.push(told, &self.limits);
         }
@@ -198,30 +195,30 @@ impl Store {
 
     // --- documents ---
 
-    /// Does all writes, or none. `matched` has the documents for the writes by filter.
-    fn write(&mut self, at: u64, steps: Vec<Step>, matched: Vec<Matched>) -> Committed {
+    /// Applies all writes atomically. `matched` has the documents for the writes by filter.
+    fn write(&mut self, at: u64, steps: Vec<BatchWrite>, matched: Vec<Matched>) -> CommandOutcome {
         let mut matched = matched.into_iter();
-        // what can fail in its midst is noted before it begins
+        // If the command can fail halfway, save each collection first for the rollback.
         let parts = steps.len() > 1
             || steps.iter().any(|step| matches!(step.write, Write::PatchWhere(..) | Write::DeleteWhere(_)));
         let (mut undo, mut all) = (Undo::new(), Vec::with_capacity(steps.len()));
-        for (number, Step { collection, write }) in steps.into_iter().enumerate() {
+        for (number, BatchWrite { collection, write }) in steps.into_iter().enumerate() {
             if parts && let Some((name, state)) = self.collections.get_key_value(&*collection) {
                 undo.collections.entry(name.clone()).or_insert_with(|| state.clone());
             }
             match self.write_one(at, &collection, write, &mut matched, &mut undo) {
                 Ok(written) => all.push(written),
                 Err(why) => {
-                    if !self.has(Mutant::HalfBatch) {
+                    if !planted!(self.limits.mutant, HalfBatch) {
                         self.collections.extend(undo.collections);
                         self.recount();
                     }
-                    return Committed::Refused { step: number, why };
+                    return CommandOutcome::Refused { step: number, why };
                 }
             }
         }
         self.tell(undo.told);
-        Committed::Done(Done::Written(all))
+        CommandOutcome::Done(CommandResult::Written(all))
     }
 
     fn write_one(
@@ -231,15 +228,15 @@ impl Store {
         write: Write,
         matched: &mut impl Iterator<Item = Matched>,
         undo: &mut Undo,
-    ) -> Judged<Written> {
+    ) -> StoreResult<Written> {
         let state = self.collection(collection)?;
-        let missing = |id: &str| Refusal::NoDocument { collection: collection.to_string(), id: id.to_string() };
-        let of = |document: &Document| document.id().ok_or_else(|| Refusal::Document(format!("it has no '{ID}'")));
+        let missing = |id: &str| StoreError::NoDocument { collection: collection.to_string(), id: id.to_string() };
+        let of = |document: &Document| document.id().ok_or_else(|| StoreError::Document(format!("it has no '{ID}'")));
         match write {
             Write::Insert(document) => {
                 let id = of(&document)?;
                 if let Some(held) = state.get(&id) {
-                    return Err(Refusal::Exists { id, revision: held.revision });
+                    return Err(StoreError::Exists { id, revision: held.revision });
                 }
                 self.put(at, collection, &id, Some(document), undo)
             }
@@ -291,8 +288,8 @@ impl Store {
     fn for_all(
         &mut self,
         ids: Vec<Arc<str>>,
-        mut write: impl FnMut(&mut Self, &str) -> Judged<Written>,
-    ) -> Judged<Written> {
+        mut write: impl FnMut(&mut Self, &str) -> StoreResult<Written>,
+    ) -> StoreResult<Written> {
         let mut sum = Written::default();
         for id in ids {
             let Written { matched, inserted, changed, deleted, .. } = write(self, &id)?;
@@ -304,7 +301,7 @@ impl Store {
         Ok(sum)
     }
 
-    /// Gives an id this document, or none; judged as a whole before anything is done.
+    /// Stores a document under `id`, or deletes it if `document` is `None`. All checks run before the first change.
     fn put(
         &mut self,
         at: u64,
@@ -312,7 +309,7 @@ impl Store {
         id: &str,
         document: Option<Document>,
         undo: &mut Undo,
-    ) -> Judged<Written> {
+    ) -> StoreResult<Written> {
         let state = self.collection(collection)?;
         let before = state.get(id).map(|held| (held.revision, held.document.clone()));
         let mut written = Written { id: Some(id.to_string()), ..Written::default() };
@@ -335,15 +332,15 @@ impl Store {
             undo.work.add((before + document.as_ref().map_or(0, Document::len)) as u64)?;
         }
         let patches = before.is_some() && document.is_some();
-        let unindexed = patches && self.has(Mutant::IndexStale);
-        let blind = self.has(Mutant::UniqueBlind);
+        let unindexed = patches && planted!(self.limits.mutant, IndexStale);
+        let blind = planted!(self.limits.mutant, UniqueBlind);
         let mut prepared = state.prepare(id, document.clone(), blind)?;
         if unindexed {
             prepared.forget_indexes();
         }
         let (held, budget) = (self.bytes, self.limits.bytes_max);
         if prepared.takes > prepared.gives && held + prepared.takes - prepared.gives > budget {
-            return Err(Refusal::Full { held, budget });
+            return Err(StoreError::Full { held, budget });
         }
         self.written += prepared.takes;
         self.bytes = (held + prepared.takes).saturating_sub(prepared.gives);
@@ -352,29 +349,29 @@ impl Store {
         let (name, shared) = (state.name.clone(), prepared.id());
         state.perform(prepared, at, clock);
         let what = match document {
-            Some(document) => What::Put(shared, document),
-            None => What::Deleted(shared),
+            Some(document) => LoggedChangeKind::Put(shared, document),
+            None => LoggedChangeKind::Deleted(shared),
         };
-        undo.told.push(Told { index: at, collection: name, what });
+        undo.told.push(LoggedChange { index: at, collection: name, what });
         Ok(written)
     }
 }
 
-fn check_revision(id: &str, found: u64, wanted: Option<u64>) -> Judged<()> {
+fn check_revision(id: &str, found: u64, wanted: Option<u64>) -> StoreResult<()> {
     match wanted {
-        Some(wanted) if wanted != found => Err(Refusal::Revision { id: id.to_string(), wanted, found }),
+        Some(wanted) if wanted != found => Err(StoreError::Revision { id: id.to_string(), wanted, found }),
         _ => Ok(()),
     }
 }
 
-fn patched(id: &str, before: &Document, patch: &Patch, work: &mut Work) -> Judged<Document> {
+fn patched(id: &str, before: &Document, patch: &Patch, work: &mut Work) -> StoreResult<Document> {
     work.add(patch.cost(before.len()))?;
-    let after = patch.apply(&before.value()).map_err(|error| Refusal::patch(id, &error))?;
+    let after = patch.apply(&before.value()).map_err(|error| StoreError::patch(id, &error))?;
     Document::new(&after)
 }
 
-impl Machine for Store {
-    fn apply(&mut self, at: At, command: &[u8]) -> Bytes {
+impl StateMachine for DocumentState {
+    fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
         let committed = self.commit(at.index, command);
         self.build(at.index);
         let (written, limits) = (self.written, self.limits);
@@ -382,10 +379,10 @@ impl Machine for Store {
         encoded(&committed)
     }
 
-    fn query(&self, applied: u64, query: &[u8]) -> Queried {
-        match postcard::from_bytes::<Question>(query) {
+    fn query(&self, applied: u64, query: &[u8]) -> QueryOutcome {
+        match postcard::from_bytes::<StoreQuery>(query) {
             Ok(question) => self.answer(applied, question),
-            Err(_) => Queried::Now(encoded(&Answer::Refused(Refusal::Unreadable))),
+            Err(_) => QueryOutcome::Now(encoded(&QueryAnswer::Refused(StoreError::Unreadable))),
         }
     }
 
@@ -393,7 +390,7 @@ impl Machine for Store {
         self.image().write(out);
     }
 
-    fn snapshot_later(&self) -> Option<SnapshotWork> {
+    fn background_snapshot(&self) -> Option<SnapshotWork> {
         let image = self.image();
         Some(Box::new(move |out| image.write(out)))
     }

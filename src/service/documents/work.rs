@@ -1,8 +1,8 @@
 //! Limits the work of one query or one write.
 
-use super::refusal::Refusal;
+use super::error::StoreError;
 
-/// Bytes of documents that one query may read: 1 GiB, as much as a store holds by default.
+/// Maximum bytes of documents read per query: 1 GiB, the default memory budget of a store.
 pub(super) const QUERY_BYTES_MAX: u64 = 1 << 30;
 /// Bytes of documents that one write may read and change: 64 MiB. All replicas do this
 /// work while they apply the log, and do nothing else meanwhile.
@@ -12,7 +12,7 @@ pub(super) const IN_PLACE_BYTES: u64 = 1 << 20;
 /// Bytes of documents that are added to an index with one entry of the log.
 pub(super) const BUILD_BYTES: u64 = 4 << 20;
 
-/// Counts the bytes of documents that one query or one write reads.
+/// Counts the document bytes read by a query or a write.
 ///
 /// The limit counts bytes and not time, so that all replicas refuse the same writes.
 #[derive(Clone, Copy, Debug)]
@@ -29,10 +29,10 @@ impl Work {
     /// Adds bytes that are about to be read.
     ///
     /// # Errors
-    /// [`Refusal::Work`] if this is more than the limit.
-    pub(super) fn add(&mut self, bytes: u64) -> Result<(), Refusal> {
+    /// [`StoreError::Work`] if this is more than the limit.
+    pub(super) fn add(&mut self, bytes: u64) -> Result<(), StoreError> {
         self.done = self.done.saturating_add(bytes);
-        if self.done > self.max { Err(Refusal::Work { max: self.max }) } else { Ok(()) }
+        if self.done > self.max { Err(StoreError::Work { max: self.max }) } else { Ok(()) }
     }
 
     /// Returns the bytes that were added so far.

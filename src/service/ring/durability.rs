@@ -1,41 +1,40 @@
-//! What an acknowledged push rests on.
-//!
-//! | level | when `OK` is said, every copy is | what it takes to lose the file |
-//! |---|---|---|
-//! | `strict` | synced | the disks of all holders of a part |
-//! | `group` | written; synced within [`GROUP_WITHIN`], with all else that came meanwhile | the power of all holders of a part, within that time |
-//! | `none` | written; the system syncs it when it likes | the same, within half a minute or so |
-//!
-//! At every level the *decision* is synced by a majority, so a file's existence, version
-//! and hashes are never lost; no crash of processes loses a byte, and a copy that the loss
-//! of power cut short is found by its hashes, never read, and repaired from another one.
-//! What is repaired is synced at every level.
+//! Durability levels: how safely the copies are stored when a push is acknowledged.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-/// A copy that was acknowledged at [`Durability::Group`] is synced after so long.
-pub const GROUP_WITHIN: Duration = Duration::from_millis(100);
+/// Time after which a copy that was acknowledged at [`Durability::Group`] is synced.
+pub const GROUP_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// See [the module](self).
+/// How safely the copies are stored when a push is acknowledged.
+///
+/// | level | state of every copy when `OK` is sent | failure that loses the file |
+/// |---|---|---|
+/// | `strict` | synced | all replica nodes of a part lose their disks |
+/// | `group` | written; synced in a batch within 100 ms | all these nodes lose power within that time |
+/// | `none` | written; the operating system decides when to sync | the same, within about half a minute |
+///
+/// At every level, a majority syncs the *commit record*, so a file's existence, version and hashes are never lost.
+/// Process crashes lose no data. If a power loss truncates a copy, its hashes reveal the damage. The copy is then
+/// never served, and is repaired from another copy. Repaired copies are synced at every level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash, Serialize, Deserialize)]
 pub enum Durability {
     /// Every copy is synced before it is acknowledged.
     #[default]
     Strict,
-    /// Every copy is written before, and synced soon after, many at once.
+    /// Every copy is written before it is acknowledged, and synced soon afterwards in a batch.
     Group,
-    /// Every copy is written before; no sync is asked for.
+    /// Every copy is written before it is acknowledged. No sync is requested.
     None,
 }
 
 impl Durability {
-    /// All of them, the safest first.
+    /// All levels, the safest first.
     pub const ALL: [Durability; 3] = [Durability::Strict, Durability::Group, Durability::None];
 
-    /// As it is written everywhere.
+    /// Returns the name of the level, as used in all input and output.
     pub const fn name(self) -> &'static str {
         match self {
             Durability::Strict => "strict",
@@ -56,6 +55,6 @@ impl FromStr for Durability {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let found = Durability::ALL.into_iter().find(|level| level.name() == text);
-        found.ok_or_else(|| format!("'{text}' is no level: strict, group or none"))
+        found.ok_or_else(|| format!("'{text}' is not a durability level: use strict, group or none"))
     }
 }

@@ -1,102 +1,102 @@
-//! A sharded ring file store: files cut into parts, each part on its owner and
-//! its backups, whatever joins or leaves later.
+//! A sharded ring file store. Files are split into parts, and each part is stored on its owner node and
+//! its backup nodes, even when nodes join or leave later.
 //!
-//! **Guarantee.** What was acknowledged is synced in all the copies that the
-//! acknowledgement names (or, where less was asked for, [written](durability)), and
-//! decided by a majority of the voters: no crash of any number of nodes loses it, as
-//! far as their disks keep what they synced. It is read
-//! as long as one holder of each part answers. A byte that is read is a byte that was
-//! pushed, or the connection is cut. What was not acknowledged is there whole, or not
-//! at all. Without a majority of the voters no file is stored, and a read is an error unless
-//! the client accepts older content (`STALE`).
+//! **Guarantees.**
+//!
+//! - An acknowledged file is synced in all copies that the acknowledgement names, and committed by a majority of the
+//!   voters. The file survives a crash of any number of nodes, provided that their disks keep synced data.
+//!   At a lower [durability] level, the copies are only written.
+//! - A file is readable as long as one replica node of each part answers.
+//! - A read returns exactly the pushed bytes, or the connection is reset.
+//! - An unacknowledged push is stored either completely or not at all.
+//! - Storing a file needs a majority of the voters. Reading needs a majority too, unless the client accepts older
+//!   content (`STALE`).
 //!
 //! # A push
 //!
 //! ```text
-//!   client        entry node                  map (a majority)      holders: owner, backups
-//!   FILE PUSH ->  plans slots            ->   tx/<push> = intent
-//!                 PREPARE                ------------------------->  room for each part
-//!   bytes     ->  hashed once, sent on   ------------------------->  written, hashed
-//!             <-  as much more as was written everywhere
+//!   client        entry node                  map (a majority)      part stores: owner, backups
+//!   FILE PUSH ->  chooses nodes          ->   t/<push> = intent
+//!                 PREPARE                ------------------------->  space for each part
+//!   bytes     ->  hashed once, forwarded ------------------------->  written, hashed
+//!             <-  credit for the bytes written on all replica nodes
 //!                 SEAL, with digests     ------------------------->  compared, synced, logged
-//!                 one transaction        ->   tx/<push> gone,
+//!                 one transaction        ->   t/<push> deleted,
 //!                                             f/<name> = manifest
 //!   OK        <-  only now
-//!                                             every node hears it -> stage/ to content/, backup/
+//!                                             every node sees it ->  stage/ to content/, backup/
 //! ```
 //!
-//! The transaction is the decision. Whatever happens before it, the push comes to
-//! nothing by another transaction that takes `tx/<push>` away, and only what the map
-//! said makes a holder remove staged bytes. Of the two at most one is done, in whatever
-//! order they are tried, and by whomever: the entry node, or the node that leads the
-//! log when the entry node is gone.
+//! The commit transaction decides the push. After any earlier failure, an abort transaction deletes `t/<push>`.
+//! A part store removes staged bytes only when the map shows the abort. At most one of the two transactions succeeds,
+//! regardless of their order and sender. The entry node sends the abort, or the log leader if the entry node is gone.
 //!
 //! # A pull
 //!
 //! ```text
 //!   FILE PULL ->  manifest               ->   f/<name>
 //!                 HAS, for each part     ------------------------->  lists of hashes
-//!                 the digest in the manifest vouches for a list; no list for a part:
-//!             <-  ERR UNAVAILABLE, and no byte
+//!                 the digest in the manifest verifies a list; if a part has no valid list:
+//!             <-  ERR UNAVAILABLE, and no data
 //!                 READ, four blocks ahead ------------------------>  a block
-//!   bytes     <-  each compared with its hash; a wrong one is fetched from the backup,
-//!                 and its holder looks at its copy
+//!   bytes     <-  each block is verified; a corrupt block is fetched from the backup,
+//!                 and the node that sent it scrubs its copy
 //! ```
 //!
 //! # A deletion
 //!
 //! ```text
-//!   FILE DELETE -> f/<name> = deleted until t     holders: content/ to old/
-//!   FILE UNDO   -> f/<name> = as it was           old/ to content/
-//!   at t        -> f/<name> gone                  old/ removed
+//!   FILE DELETE -> f/<name> = deleted until t     part stores: content/ to old/
+//!   FILE UNDO   -> f/<name> = restored            old/ to content/
+//!   at t        -> f/<name> removed               old/ removed
 //! ```
 //!
 //! # A crash
 //!
-//! | what crashed, when | what becomes of it |
+//! | failure | result |
 //! |---|---|
-//! | the entry node, before the transaction | the leader of the log aborts the push; stage is emptied |
-//! | the entry node, after it | the file is there; nobody was told |
-//! | a holder, before SEAL was answered | the push fails, and is aborted |
-//! | a holder, after it | the part is in its stage; the next life hears the decision and follows it |
-//! | a holder's disk is lost, or a part of it rots | the node compares with the map, fetches what it lacks from the other copies, verified |
-//! | a majority of the logs is lost | `NODE REBUILD` adds the files that a node's disk knows, and changes no other |
-//! | all nodes at once, after OK | the file is there when a majority is up |
+//! | the entry node, before the transaction | the log leader aborts the push; the staged parts are deleted |
+//! | the entry node, after it | the file is stored, but the client gets no reply |
+//! | a replica node, before it answered SEAL | the push fails and is aborted |
+//! | a replica node, after that | the part stays staged; the node applies the map's decision after its restart |
+//! | a disk is lost, or a part is corrupt | the node compares with the map, then fetches and verifies missing parts |
+//! | a majority of the logs is lost | `NODE REBUILD` adds the files from a node's disk; other files are unchanged |
+//! | all nodes at once, after OK | the file is available when a majority is up |
 //!
-//! | question | where |
+//! | topic | module |
 //! |---|---|
-//! | which names are taken, what stands for one on disks and in the map | [`name`] |
-//! | where a file is cut | [`cuts`] |
-//! | what vouches for a block, a part, the whole | [`sums`] |
-//! | what an acknowledgement rests on | [`durability`] |
-//! | who holds a part | [`placement`] |
-//! | what the ring knows of a file | [`manifest`] |
-//! | how pushes, deletions and undoings are decided in the map | [`decide`] |
-//! | how a file is read back: from whom, verified, and what else | [`pull`] |
-//! | the order to move files to nodes that came later | [`rebalance`] |
-//! | which node a client's file is entered at | [`rendezvous`] |
-//! | what would be unreadable if some nodes were down | [`what_if`] |
-//! | how parts are kept, and found again after a crash | [`holder`] |
-//! | what a holder's disk says of its parts | [`parts_log`] |
-//! | how the nodes' states are told | [`netmap`] |
-//! | what clients say and are answered: all verbs | [`text`] |
-//! | who does all this on a node | [`member`] |
+//! | valid file names, and their keys on disk and in the map | [`name`] |
+//! | where a file is split | [`part_layout`] |
+//! | hashes of blocks, parts and files | [`hashing`] |
+//! | when a push is acknowledged | [`durability`] |
+//! | which nodes store a part | [`placement`] |
+//! | the metadata of a file | [`manifest`] |
+//! | map transactions for push, delete and undo | [`transactions`] |
+//! | reading a file: sources, verification and failover | [`pull`] |
+//! | requests to move files to newly joined nodes | [`rebalance`] |
+//! | choice of the entry node for a file | [`rendezvous`] |
+//! | which files would be unreadable if some nodes were down | [`what_if`] |
+//! | storage of parts, and crash recovery | [`part_store`] |
+//! | the on-disk log of a node's parts | [`part_log`] |
+//! | text formats of the node states | [`netmap`] |
+//! | the text protocol: all requests and replies | [`text`] |
+//! | the component that runs the ring on a node | [`member`] |
 
-pub mod cuts;
-pub mod decide;
 pub mod durability;
 #[cfg(feature = "lab")]
 pub mod fuzzing;
-pub mod holder;
+pub mod hashing;
 pub mod manifest;
 pub mod member;
 pub mod name;
 pub mod netmap;
-pub mod parts_log;
+pub mod part_layout;
+pub mod part_log;
+pub mod part_store;
 pub mod placement;
 pub mod pull;
 pub mod rebalance;
 pub mod rendezvous;
-pub mod sums;
 pub mod text;
+pub mod transactions;
 pub mod what_if;

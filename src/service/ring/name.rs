@@ -1,9 +1,8 @@
-//! Names of files, and what stands for them on disks and in the map.
+//! File names, and their keys on disk and in the map.
 //!
-//! **Guarantee.** A name is refused or kept exactly, byte for byte. Whatever it
-//! holds, its key is a plain file name: no separator, no leading dot, nothing that
-//! a path could be made of. Two names never have one key: an escape is `%` and two
-//! hexadecimal digits, and the `%-` before the hash of a long name is none.
+//! **Guarantee.** A name is either rejected or preserved byte for byte. Its key is always a plain file name, without
+//! path separators or a leading dot. Different names have different keys. An escape is `%` and two hexadecimal digits,
+//! so it differs from the `%-` that precedes the hash of a long name.
 //!
 //! | name | key on disk |
 //! |---|---|
@@ -12,56 +11,65 @@
 //! | `.hidden` | `%2Ehidden` |
 //! | 300 times `x` | 150 times `x`, `%-`, 64 digits of its BLAKE3 |
 
+use crate::error::Effect;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Longest name, in bytes.
+/// Maximum length of a name, in bytes.
 pub const NAME_BYTES_MAX: usize = 1024;
-/// Longest key that is its name's plain encoding, in bytes.
+/// Maximum length of a key without a hash, in bytes.
 const KEY_BYTES_MAX: usize = 200;
-/// What of a longer encoding stands before the hash, at most.
+/// Maximum number of bytes of a longer encoding that are kept before the hash.
 const KEY_HEAD_BYTES: usize = 150;
-/// Stands before a hash, and nowhere else.
+/// Separator before the hash in a disk key. Encoded names never contain it.
 const CUT: &str = "%-";
-/// What of a name stands in a key of the map; a hash follows behind a longer one.
+/// Maximum number of name bytes in a map key. A longer name is truncated and followed by its hash.
 const MAP_HEAD_BYTES: usize = 470;
-/// Before the hash in a key of the map: in no UTF-8.
+/// Separator before the hash in a map key. This byte never occurs in UTF-8.
 const MAP_CUT: u8 = 0xFF;
 
-/// A file's name: 1 to [`NAME_BYTES_MAX`] bytes of UTF-8 without control
-/// characters, no leading `/`, no `.` or `..` between slashes.
+/// A file name: 1 to 1,024 bytes bytes of UTF-8. Control characters, a leading `/`, and the path
+/// components `.` and `..` are forbidden.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Name(Box<str>);
+pub struct FileName(Box<str>);
 
-/// Why a name is refused. Nothing was done.
+/// The reason why a name is invalid. The request had no effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum NameError {
-    /// It is empty.
+    /// The name is empty.
     #[error("the name is empty")]
     Empty,
-    /// It is longer than [`NAME_BYTES_MAX`].
-    #[error("the name is {0} bytes long, at most {NAME_BYTES_MAX} are taken")]
+    /// The name is longer than 1,024 bytes.
+    #[error("the name is {0} bytes long, at most {NAME_BYTES_MAX} are allowed")]
     Long(usize),
-    /// It is not UTF-8 from this byte on.
-    #[error("the name is no UTF-8 from byte {0} on")]
+    /// The name has invalid UTF-8 at this byte offset.
+    #[error("the name has invalid UTF-8 at byte {0}")]
     NotUtf8(usize),
-    /// It has a control character, at this byte.
+    /// The name has a control character at this byte offset.
     #[error("the name has a control character at byte {0}")]
     Control(usize),
-    /// It begins with a slash.
-    #[error("the name begins with '/': take it without")]
+    /// The name begins with a slash.
+    #[error("the name begins with '/': remove it")]
     Absolute,
-    /// One of its components is `.` or `..`.
-    #[error("the name has '.' or '..' between slashes: take it without")]
+    /// A path component of the name is `.` or `..`.
+    #[error("the name has '.' or '..' between slashes: remove it")]
     Dots,
 }
 
-impl Name {
-    /// The name of these bytes.
+impl NameError {
+    /// Returns [`Effect::NotDone`]: this error never changes data.
+    pub fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
+}
+
+impl FileName {
+    /// Validates `bytes` and returns them as a name.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns the rule that the name violates.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, NameError> {
         if bytes.is_empty() {
             return Err(NameError::Empty);
@@ -79,43 +87,44 @@ impl Name {
         if text.split('/').any(|part| matches!(part, "." | "..")) {
             return Err(NameError::Dots);
         }
-        Ok(Name(text.into()))
+        Ok(FileName(text.into()))
     }
 
-    /// As it was given.
+    /// Returns the name, exactly as it was given.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// What stands for it in file names, at most 216 bytes.
-    pub fn key(&self) -> String {
-        let whole = percent(self.0.as_bytes(), true);
+    /// Returns the key that represents the name on disk: at most 216 bytes.
+    pub(crate) fn key(&self) -> String {
+        let whole = percent_encode(self.0.as_bytes(), true);
         if whole.len() <= KEY_BYTES_MAX {
             return whole;
         }
         let mut head = KEY_HEAD_BYTES;
-        // an escape is not cut in two
+        // Do not split an escape sequence.
         while whole[head.saturating_sub(2)..head].contains('%') {
             head -= 1;
         }
         format!("{}{CUT}{}", &whole[..head], blake3::hash(self.0.as_bytes()).to_hex())
     }
 
-    /// Whether `key` is this name's.
-    pub fn has_key(&self, key: &str) -> bool {
+    /// Returns whether `key` is the disk key of this name.
+    #[cfg(test)]
+    fn has_key(&self, key: &str) -> bool {
         self.key() == key
     }
 
-    /// The name whose key this is, where the whole of it stands there.
-    pub fn from_key(key: &str) -> Option<Self> {
-        let name = Name::from_bytes(&unpercent(key.as_bytes())?).ok()?;
+    /// Decodes a disk key. Returns `None` if the key is invalid or contains a hash instead of the whole name.
+    #[cfg(test)]
+    fn from_key(key: &str) -> Option<Self> {
+        let name = FileName::from_bytes(&percent_decode(key.as_bytes())?).ok()?;
         name.has_key(key).then_some(name)
     }
 
-    /// What stands for it in the map behind `prefix`. Keys are in the order of
-    /// names, but that names longer than 470 bytes which share the first 470 have
-    /// no order among each other: [`Name::shares_head`].
-    pub fn map_key(&self, prefix: &[u8]) -> Vec<u8> {
+    /// Returns the name's map key, which starts with `prefix`. Keys sort like their names. The exception is names
+    /// longer than 470 bytes that share their first 470 bytes.
+    pub(crate) fn map_key(&self, prefix: &[u8]) -> Vec<u8> {
         let name = self.0.as_bytes();
         let mut key = prefix.to_vec();
         if name.len() <= MAP_HEAD_BYTES {
@@ -128,24 +137,25 @@ impl Name {
         key
     }
 
-    /// Whether the map's key is the whole name.
-    pub fn stands_in_map_key(&self) -> bool {
+    /// Returns whether the map key contains the whole name.
+    pub(crate) fn fits_in_map_key(&self) -> bool {
         self.0.len() <= MAP_HEAD_BYTES
     }
 
-    /// Whether the two stand in the map in no order of their own.
-    pub fn shares_head(&self, other: &Name) -> bool {
+    /// Returns whether both names are truncated to the same prefix in the map, so that their keys sort by hash.
+    #[cfg(test)]
+    fn has_same_key_prefix(&self, other: &FileName) -> bool {
         let (a, b) = (self.0.as_bytes(), other.0.as_bytes());
-        !self.stands_in_map_key() && !other.stands_in_map_key() && a[..MAP_HEAD_BYTES] == b[..MAP_HEAD_BYTES]
+        !self.fits_in_map_key() && !other.fits_in_map_key() && a[..MAP_HEAD_BYTES] == b[..MAP_HEAD_BYTES]
     }
 
-    /// The file that holds part `part` (from 1) of `parts`.
+    /// Returns the name of the disk file for part `part` (from 1) of `parts`.
     pub fn part_file(&self, part: u16, parts: u16) -> String {
         format!("{}.part-{part:03}-of-{parts:03}", self.key())
     }
 }
 
-/// What the name of a part's file says: key, part, number of parts.
+/// Parses the name of a part file into key, part number and number of parts.
 pub fn parse_part_file(file: &str) -> Option<(&str, u16, u16)> {
     let (key, numbers) = file.rsplit_once(".part-")?;
     let (part, parts) = numbers.split_once("-of-")?;
@@ -157,8 +167,8 @@ pub fn parse_part_file(file: &str) -> Option<(&str, u16, u16)> {
     (part <= parts && !key.is_empty()).then_some((key, part, parts))
 }
 
-/// Escapes every byte outside `A-Za-z0-9._-`, and where `dot` is set a leading dot.
-pub fn percent(bytes: &[u8], dot: bool) -> String {
+/// Escapes every byte outside `A-Za-z0-9._-`. If `dot` is set, also escapes a leading dot.
+pub fn percent_encode(bytes: &[u8], dot: bool) -> String {
     let mut out = String::with_capacity(bytes.len());
     for (at, byte) in bytes.iter().enumerate() {
         match byte {
@@ -170,8 +180,8 @@ pub fn percent(bytes: &[u8], dot: bool) -> String {
     out
 }
 
-/// What [`percent`] was given; `None` for a `%` that no two digits follow.
-pub fn unpercent(text: &[u8]) -> Option<Vec<u8>> {
+/// Reverses [`percent_encode`]. Returns `None` if a `%` lacks its two hexadecimal digits.
+pub fn percent_decode(text: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text.iter();
     while let Some(byte) = rest.next() {
@@ -185,27 +195,27 @@ pub fn unpercent(text: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-impl TryFrom<String> for Name {
+impl TryFrom<String> for FileName {
     type Error = NameError;
 
     fn try_from(text: String) -> Result<Self, NameError> {
-        Name::from_bytes(text.as_bytes())
+        FileName::from_bytes(text.as_bytes())
     }
 }
 
-impl From<Name> for String {
-    fn from(name: Name) -> String {
+impl From<FileName> for String {
+    fn from(name: FileName) -> String {
         name.0.into()
     }
 }
 
-impl fmt::Display for Name {
+impl fmt::Display for FileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl fmt::Debug for Name {
+impl fmt::Debug for FileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&*self.0, f)
     }

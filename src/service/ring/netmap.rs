@@ -1,4 +1,4 @@
-//! The netmap as text: which node is in which state.
+//! The netmap lists the state of each node. This module formats and parses it.
 //!
 //! ```text
 //!   NETMAP GET, GET-ALL      7000=Alive        sorted by the port's text
@@ -7,101 +7,102 @@
 //!   NETMAP SET               7000=Alive,7001=Dead
 //! ```
 //!
-//! The old verb knows two states: a node is `Alive` if one may ask it.
+//! The older command `NETMAP GET` has only two states: a node is `Alive` if clients may send requests to it.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Longest text of a port (or, where two nodes of a ring have one, of host and
-/// port), in bytes.
+/// Maximum length of a node's label, in bytes. The label is the port, or `host:port` if two nodes share a port.
 pub const PORT_BYTES_MAX: usize = 262;
 
-/// What a node is to the ring.
+/// The state of a node in the ring.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
-pub enum Status {
-    /// It answers.
+pub enum NodeStatus {
+    /// The node answers requests.
     Alive,
-    /// It did not answer of late.
+    /// The node has recently failed to answer.
     Suspect,
-    /// It does not answer. It has not left.
+    /// The node is unreachable, but is still a member.
     Dead,
-    /// It answers and takes no more bytes.
+    /// The node answers requests, but its disk is full.
     Full,
-    /// It is new and has nothing yet.
+    /// The node is new and stores no parts yet.
     Joining,
 }
 
-impl Status {
-    /// All of them.
-    pub const ALL: [Status; 5] = [Status::Alive, Status::Suspect, Status::Dead, Status::Full, Status::Joining];
+impl NodeStatus {
+    /// All node states.
+    pub const ALL: [NodeStatus; 5] =
+        [NodeStatus::Alive, NodeStatus::Suspect, NodeStatus::Dead, NodeStatus::Full, NodeStatus::Joining];
 
-    /// As `NETMAP GET` prints it.
-    pub fn plain(self) -> Status {
+    /// Returns the state that `NETMAP GET` prints: `Alive` or `Dead`.
+    pub fn plain(self) -> NodeStatus {
         match self {
-            Status::Alive | Status::Suspect | Status::Full => Status::Alive,
-            Status::Dead | Status::Joining => Status::Dead,
+            NodeStatus::Alive | NodeStatus::Suspect | NodeStatus::Full => NodeStatus::Alive,
+            NodeStatus::Dead | NodeStatus::Joining => NodeStatus::Dead,
         }
     }
 }
 
-impl fmt::Display for Status {
+impl fmt::Display for NodeStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self, f)
     }
 }
 
-impl std::str::FromStr for Status {
+impl std::str::FromStr for NodeStatus {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let found = Status::ALL.into_iter().find(|status| status.to_string() == text);
-        found.ok_or_else(|| format!("'{text}' is no state: Alive, Suspect, Dead, Full or Joining"))
+        let found = NodeStatus::ALL.into_iter().find(|status| status.to_string() == text);
+        found.ok_or_else(|| format!("'{text}' is not a node state: use Alive, Suspect, Dead, Full or Joining"))
     }
 }
 
-/// States by the port's text.
+/// The state of each node, keyed by its port as text.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Netmap(pub BTreeMap<String, Status>);
+pub struct Netmap(pub BTreeMap<String, NodeStatus>);
 
 impl Netmap {
-    /// The lines of `NETMAP GET` (or, with `all`, of `NETMAP GET-ALL`), without the
-    /// `OK` behind them.
+    /// Returns the lines of `NETMAP GET` (or, with `all`, of `NETMAP GET-ALL`), without the final `OK`.
     pub fn lines(&self, all: bool) -> Vec<String> {
         if self.0.is_empty() {
             return vec!["(empty)".into()];
         }
-        let shown = |status: &Status| if all { *status } else { status.plain() };
+        let shown = |status: &NodeStatus| if all { *status } else { status.plain() };
         self.0.iter().map(|(port, status)| format!("{port}={}", shown(status))).collect()
     }
 
-    /// Reads the lines of an answer, up to its `OK`.
+    /// Parses the lines of a reply, up to its `OK`.
     ///
     /// # Errors
-    /// The first that is none.
+    /// Describes the first invalid line.
     pub fn from_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> Result<Self, String> {
         let own = lines.into_iter().map(str::trim_end).take_while(|line| *line != "OK");
         own.filter(|line| *line != "(empty)").try_fold(Netmap::default(), Netmap::with)
     }
 
-    /// Reads `port=State,port=State`; nothing is the empty map.
+    /// Parses `port=State,port=State`. An empty text gives an empty map.
     ///
     /// # Errors
-    /// The first entry that is none.
+    /// Describes the first invalid entry.
+    #[cfg(feature = "lab")]
     pub fn from_entries(text: &str) -> Result<Self, String> {
         text.split(',').filter(|entry| !entry.is_empty()).try_fold(Netmap::default(), Netmap::with)
     }
 
-    /// What [`Netmap::from_entries`] reads.
+    /// Formats the map in the form that [`Netmap::from_entries`] parses.
+    #[cfg(feature = "lab")]
     pub fn entries(&self) -> String {
         let entries: Vec<String> = self.0.iter().map(|(port, status)| format!("{port}={status}")).collect();
         entries.join(",")
     }
 
     fn with(mut self, entry: &str) -> Result<Self, String> {
-        let (port, status) = entry.split_once('=').ok_or_else(|| format!("'{entry}' is no port=State"))?;
+        let (port, status) = entry.split_once('=').ok_or_else(|| format!("expected port=State, found '{entry}'"))?;
         let plain = |c: char| c.is_ascii_graphic() && !matches!(c, ',' | '=');
         if port.is_empty() || port.len() > PORT_BYTES_MAX || !port.chars().all(plain) {
-            return Err(format!("'{port}' is no port"));
+            return Err(format!("'{port}' is not a valid port"));
         }
         self.0.insert(port.to_owned(), status.parse()?);
         Ok(self)
@@ -137,7 +138,7 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_written_is_read(ports in prop::collection::btree_map("[0-9]{1,5}|[a-z.:0-9]{1,20}", 0..5usize, 0..9)) {
-            let map = Netmap(ports.into_iter().map(|(port, at)| (port, Status::ALL[at])).collect());
+            let map = Netmap(ports.into_iter().map(|(port, at)| (port, NodeStatus::ALL[at])).collect());
             prop_assert_eq!(Netmap::from_entries(&map.entries()), Ok(map.clone()));
             let lines = map.lines(true);
             prop_assert_eq!(Netmap::from_lines(lines.iter().map(String::as_str)), Ok(map));

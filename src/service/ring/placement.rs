@@ -1,29 +1,26 @@
-//! Where the copies of a part belong: the frozen ring of its file.
+//! Placement: chooses the nodes that store the copies of each part.
 //!
-//! **Idea.** A file remembers the ring as it was when it was pushed: its *slots*,
-//! nodes in ring order from the entry node on. Part k belongs to slot k, its backups
-//! to the slots before it. Where a slot's node has left, the next one takes its
-//! part, as in successor lists (Stoica et al., *Chord*, SIGCOMM 2001, section 5.2),
-//! but on this file's own slots: whoever joined later is never asked for what he
-//! cannot have.
+//! **Idea.** Each file records its *placement*: the nodes at the time of its push, in ring order from the entry node.
+//! Part k belongs to node k of the placement, and its backups to the nodes before it. If a node has left, the next node
+//! takes its part, as in successor lists (Stoica et al., *Chord*, SIGCOMM 2001, section 5.2). Only the file's own
+//! placement counts, so nodes that joined later get no requests for the file's parts.
 //!
-//! **Guarantee.** Among slots and members that do not change, the answer does not.
-//! A join changes nothing. A leave adds at most one holder to a part, and only to
-//! parts that the leaver held. A node that is down has not left: membership
-//! changes by decision alone.
+//! **Guarantee.** The same placement and members always give the same result. A join changes nothing.
+//! A leave adds at most one replica node to a part, and only to parts that the leaving node stored.
+//! A node that is down remains a member: membership changes only by an explicit decision.
 
 use crate::id::NodeId;
 use std::collections::BTreeSet;
 
-/// Most slots of one file: a manifest has a digest for each and stays short. In a
-/// longer ring a file lies on so many nodes from its entry on.
+/// Maximum number of nodes in a file's placement. The limit keeps the manifest short, which has one digest per node.
+/// In a larger ring, a file uses this many nodes, starting at its entry node.
 pub const SLOTS_MAX: usize = 20;
 
-/// Who holds a part: the owner first, then the backups, the nearest first. Fewer
-/// than `copies` where fewer of the slots' nodes are members, none where none is.
+/// Returns the nodes that store a part: the owner, then the backups, the nearest first. Only nodes of the placement
+/// `slots` that are in `members` count, so the result may have fewer than `copies` nodes or be empty.
 ///
 /// `part` counts from 1.
-pub fn place(slots: &[NodeId], part: u16, copies: u8, members: &BTreeSet<NodeId>) -> Vec<NodeId> {
+pub fn replica_nodes(slots: &[NodeId], part: u16, copies: u8, members: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let count = slots.len();
     let Some(own) = usize::from(part).checked_sub(1).filter(|own| *own < count) else { return Vec::new() };
     let is_member = |node: &&NodeId| members.contains(*node);
@@ -40,11 +37,10 @@ pub fn place(slots: &[NodeId], part: u16, copies: u8, members: &BTreeSet<NodeId>
     holders
 }
 
-/// The slots of a new file: the nodes of `ring` that `can_take` it, in order from
-/// `entry` on, at most `most`. An entry node that takes nothing itself is the place
-/// where counting begins all the same; one that is not in the ring counts as
-/// before its first.
-pub fn slots(ring: &[NodeId], entry: NodeId, most: u16, can_take: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+/// Returns the placement of a new file: at most `most` nodes of `ring` that pass `can_take`, in ring order.
+/// The search starts at `entry`, even if that node fails `can_take`. If `entry` is outside the ring, the search starts
+/// at the ring's first node.
+pub fn choose_nodes(ring: &[NodeId], entry: NodeId, most: u16, can_take: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
     let from = ring.iter().position(|node| *node == entry).unwrap_or(0);
     let most = usize::from(most).min(SLOTS_MAX);
     let around = ring[from..].iter().chain(&ring[..from]).copied();
@@ -62,10 +58,10 @@ mod tests {
 
     #[test]
     fn the_table() {
-        // slots, members, part, copies -> owner, backups
+        // placement, members, part, copies -> owner, backups
         type Row<'a> = (&'a [u64], &'a [u64], u16, u8, &'a [u64]);
         let rows: [Row<'_>; 24] = [
-            // all there: the k-th node from the start, and its predecessor
+            // all nodes are members: the k-th node from the start, and its predecessor
             (&[0, 1, 2, 3, 4], &[0, 1, 2, 3, 4], 1, 2, &[0, 4]),
             (&[0, 1, 2, 3, 4], &[0, 1, 2, 3, 4], 2, 2, &[1, 0]),
             (&[0, 1, 2, 3, 4], &[0, 1, 2, 3, 4], 5, 2, &[4, 3]),
@@ -74,37 +70,37 @@ mod tests {
             (&[0, 1, 2], &[0, 1, 2], 2, 1, &[1]),
             (&[0, 1, 2], &[0, 1, 2], 2, 0, &[1]),
             (&[0, 1, 2], &[0, 1, 2], 2, 9, &[1, 0, 2]),
-            // who joined later is never named, wherever it stands in today's ring
+            // nodes that joined later are never chosen, regardless of their position in the ring
             (&[0, 2, 4], &[0, 1, 2, 3, 4, 5], 2, 2, &[2, 0]),
-            // the owner left: the next slot takes its part
+            // the owner left: the next node takes its part
             (&[0, 1, 2, 3, 4], &[0, 2, 3, 4], 2, 2, &[2, 0]),
             (&[0, 1, 2, 3, 4], &[0, 1, 2, 3], 5, 2, &[0, 3]),
             // owner and its successor left
             (&[0, 1, 2, 3, 4], &[0, 3, 4], 2, 2, &[3, 0]),
-            // the backup left: the one before it
+            // the backup left: its predecessor replaces it
             (&[0, 1, 2, 3, 4], &[1, 2, 3, 4], 2, 2, &[1, 4]),
             // both left
             (&[0, 1, 2, 3, 4], &[2, 3, 4], 2, 2, &[2, 4]),
-            // the successor is the only other one: owner, and no backup beside it
+            // only one node remains: an owner without a backup
             (&[0, 1, 2], &[2], 1, 2, &[2]),
             (&[0, 1, 2], &[2], 3, 2, &[2]),
-            // two left over hold everything
+            // two remaining nodes store all parts
             (&[0, 1, 2, 3, 4], &[1, 3], 1, 2, &[1, 3]),
             (&[0, 1, 2, 3, 4], &[1, 3], 3, 2, &[3, 1]),
-            // one node is a ring
+            // a ring of one node
             (&[7], &[7], 1, 2, &[7]),
-            // nobody left
+            // no node of the placement remains
             (&[0, 1], &[5], 1, 2, &[]),
             (&[], &[5], 1, 2, &[]),
             // no such part
             (&[0, 1], &[0, 1], 0, 2, &[]),
             (&[0, 1], &[0, 1], 3, 2, &[]),
-            // a node that stands in two slots is one copy
+            // a node that occurs twice in the placement counts as one copy
             (&[0, 0, 1], &[0, 1], 2, 2, &[0, 1]),
         ];
         for (slots, members, part, copies, holders) in rows {
             let members: BTreeSet<NodeId> = nodes(members).into_iter().collect();
-            let found = place(&nodes(slots), part, copies, &members);
+            let found = replica_nodes(&nodes(slots), part, copies, &members);
             assert_eq!(found, nodes(holders), "slots {slots:?}, members {members:?}, part {part}, copies {copies}");
         }
     }
@@ -113,15 +109,15 @@ mod tests {
     fn slots_of_a_new_file() {
         let ring = nodes(&[10, 11, 12, 13, 14]);
         let all = |_: NodeId| true;
-        assert_eq!(slots(&ring, NodeId(12), 5, all), nodes(&[12, 13, 14, 10, 11]));
-        assert_eq!(slots(&ring, NodeId(14), 2, all), nodes(&[14, 10]));
-        assert_eq!(slots(&ring, NodeId(12), 5, |node| node.0 != 13 && node.0 != 10), nodes(&[12, 14, 11]));
-        assert_eq!(slots(&ring, NodeId(12), 3, |node| node.0 != 12), nodes(&[13, 14, 10]));
-        assert_eq!(slots(&ring, NodeId(99), 2, all), nodes(&[10, 11]));
-        assert_eq!(slots(&ring, NodeId(10), 5, |_| false), []);
-        assert_eq!(slots(&[], NodeId(10), 5, all), []);
+        assert_eq!(choose_nodes(&ring, NodeId(12), 5, all), nodes(&[12, 13, 14, 10, 11]));
+        assert_eq!(choose_nodes(&ring, NodeId(14), 2, all), nodes(&[14, 10]));
+        assert_eq!(choose_nodes(&ring, NodeId(12), 5, |node| node.0 != 13 && node.0 != 10), nodes(&[12, 14, 11]));
+        assert_eq!(choose_nodes(&ring, NodeId(12), 3, |node| node.0 != 12), nodes(&[13, 14, 10]));
+        assert_eq!(choose_nodes(&ring, NodeId(99), 2, all), nodes(&[10, 11]));
+        assert_eq!(choose_nodes(&ring, NodeId(10), 5, |_| false), []);
+        assert_eq!(choose_nodes(&[], NodeId(10), 5, all), []);
         let long: Vec<NodeId> = (0..100).map(NodeId).collect();
-        assert_eq!(slots(&long, NodeId(95), 100, all).len(), SLOTS_MAX);
+        assert_eq!(choose_nodes(&long, NodeId(95), 100, all).len(), SLOTS_MAX);
     }
 
     type World = (Vec<NodeId>, BTreeSet<NodeId>, u16, u8);
@@ -145,7 +141,7 @@ mod tests {
     proptest! {
         #[test]
         fn as_many_as_there_are_each_once_and_of_the_files_own((slots, members, part, copies) in world()) {
-            let holders = place(&slots, part, copies, &members);
+            let holders = replica_nodes(&slots, part, copies, &members);
             let there = slots.iter().filter(|node| members.contains(node)).count();
             prop_assert_eq!(holders.len(), there.min(usize::from(copies)));
             prop_assert!(holders.iter().all(|node| slots.contains(node) && members.contains(node)));
@@ -154,18 +150,18 @@ mod tests {
 
         #[test]
         fn a_join_moves_nothing((slots, mut members, part, copies) in world(), joiner in 100..200u64) {
-            let before = place(&slots, part, copies, &members);
+            let before = replica_nodes(&slots, part, copies, &members);
             members.insert(NodeId(joiner));
-            prop_assert_eq!(place(&slots, part, copies, &members), before);
+            prop_assert_eq!(replica_nodes(&slots, part, copies, &members), before);
         }
 
         #[test]
         fn a_leave_moves_what_was_lost((slots, members, part, copies) in world()) {
-            let before: BTreeSet<NodeId> = place(&slots, part, copies, &members).into_iter().collect();
+            let before: BTreeSet<NodeId> = replica_nodes(&slots, part, copies, &members).into_iter().collect();
             for leaver in &members {
                 let mut members = members.clone();
                 members.remove(leaver);
-                let after: BTreeSet<NodeId> = place(&slots, part, copies, &members).into_iter().collect();
+                let after: BTreeSet<NodeId> = replica_nodes(&slots, part, copies, &members).into_iter().collect();
                 let new: Vec<&NodeId> = after.difference(&before).collect();
                 prop_assert!(new.len() <= usize::from(before.contains(leaver)), "{} leaves: {:?}", leaver, new);
                 prop_assert!(before.iter().all(|node| node == leaver || after.contains(node)));
@@ -175,7 +171,7 @@ mod tests {
         #[test]
         fn a_leaver_that_returns_has_its_parts_again((slots, members, part, copies) in world()) {
             let all: BTreeSet<NodeId> = slots.iter().copied().chain(members).collect();
-            let holders = place(&slots, part, copies, &all);
+            let holders = replica_nodes(&slots, part, copies, &all);
             prop_assert_eq!(holders[0], slots[usize::from(part) - 1]);
             let backups = 1..usize::from(copies).min(slots.len());
             let before = backups.map(|back| slots[(usize::from(part) - 1 + slots.len() - back) % slots.len()]);
@@ -189,7 +185,8 @@ mod tests {
         let slots = nodes(&[0, 2, 4]);
         let todays: Vec<NodeId> = nodes(&[0, 1, 2, 3, 4]);
         let members: BTreeSet<NodeId> = todays.iter().copied().collect();
-        let moved = (1..=3).any(|part| place(&todays, part, 2, &members) != place(&slots, part, 2, &members));
+        let moved =
+            (1..=3).any(|part| replica_nodes(&todays, part, 2, &members) != replica_nodes(&slots, part, 2, &members));
         assert!(moved, "a join would move parts");
     }
 }

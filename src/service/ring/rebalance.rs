@@ -1,59 +1,59 @@
-//! The order to move files to today's ring, as it stands in the map: see
-//! [`member`](super::member) for who does it.
+//! The status of a rebalance, as stored in the map. A rebalance moves files to the current ring.
+//! The [`member`](super::member) module does the moves.
 
-use super::text::Rate;
+use super::text::RebalanceRate;
 use serde::{Deserialize, Serialize};
 
-/// Bytes a second, where nobody says.
+/// The default rate, in bytes per second.
 pub(super) const USUAL_RATE: u64 = 32 << 20;
 
-/// How a rebalance stands.
+/// The state of a rebalance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub enum Standing {
-    /// Nobody asked for one.
+pub enum RebalanceState {
+    /// No rebalance was requested.
     #[default]
     None,
-    /// Files are moved.
+    /// Files are being moved.
     Running,
-    /// All files lie as today's ring would have them.
+    /// All files are placed according to the current ring.
     Done,
-    /// It was stopped.
+    /// A client stopped the rebalance.
     Stopped,
 }
 
-/// The order, and how far it has come.
+/// A requested rebalance and its progress.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Progress {
-    /// How it stands.
-    pub state: Standing,
-    /// Bytes a second.
+pub struct RebalanceStatus {
+    /// Whether the rebalance is running or has ended.
+    pub state: RebalanceState,
+    /// The rate limit, in bytes per second.
     pub rate: u64,
-    /// Files that were moved, and their bytes.
+    /// Number of files that were moved.
     pub moved: u64,
-    /// Of the files that were moved.
+    /// Total size of the moved files, in bytes.
     pub bytes: u64,
-    /// Files that the last pass had to leave.
+    /// Number of files that the last pass could not move.
     pub left: u64,
 }
 
-impl Progress {
-    /// The order that a client's request makes of this one; `None` to be told only.
-    pub fn ordered(&self, rate: Rate) -> Option<Progress> {
-        let running = self.state == Standing::Running;
-        // what is under way goes on at another rate
+impl RebalanceStatus {
+    /// Returns the status after a client's request, or `None` if the request leaves it unchanged.
+    pub fn apply_request(&self, rate: RebalanceRate) -> Option<RebalanceStatus> {
+        let running = self.state == RebalanceState::Running;
+        // A running rebalance continues at the new rate.
         let start = |rate: u64| {
             if running {
-                Progress { rate, ..self.clone() }
+                RebalanceStatus { rate, ..self.clone() }
             } else {
-                Progress { rate, state: Standing::Running, ..Progress::default() }
+                RebalanceStatus { rate, state: RebalanceState::Running, ..RebalanceStatus::default() }
             }
         };
         match rate {
-            Rate::Status => None,
-            Rate::Stop if !running => None,
-            Rate::Stop => Some(Progress { state: Standing::Stopped, ..self.clone() }),
-            Rate::Usual => Some(start(USUAL_RATE)),
-            Rate::Bytes(bytes) => Some(start(bytes.max(1))),
+            RebalanceRate::Status => None,
+            RebalanceRate::Stop if !running => None,
+            RebalanceRate::Stop => Some(RebalanceStatus { state: RebalanceState::Stopped, ..self.clone() }),
+            RebalanceRate::Usual => Some(start(USUAL_RATE)),
+            RebalanceRate::Bytes(bytes) => Some(start(bytes.max(1))),
         }
     }
 }
@@ -64,14 +64,14 @@ mod tests {
 
     #[test]
     fn an_order_goes_on_with_what_runs() {
-        let running = Progress { state: Standing::Running, rate: 5, moved: 3, bytes: 9, left: 1 };
-        let faster = running.ordered(Rate::Bytes(7));
-        assert_eq!(faster, Some(Progress { rate: 7, ..running.clone() }));
-        let stopped = running.ordered(Rate::Stop).expect("it runs");
-        assert_eq!((stopped.state, stopped.moved), (Standing::Stopped, 3));
-        assert_eq!(stopped.ordered(Rate::Stop), None, "nothing is to be stopped");
-        let anew = stopped.ordered(Rate::Usual).expect("it begins");
-        assert_eq!((anew.state, anew.moved, anew.rate), (Standing::Running, 0, USUAL_RATE));
-        assert_eq!(running.ordered(Rate::Status), None);
+        let running = RebalanceStatus { state: RebalanceState::Running, rate: 5, moved: 3, bytes: 9, left: 1 };
+        let faster = running.apply_request(RebalanceRate::Bytes(7));
+        assert_eq!(faster, Some(RebalanceStatus { rate: 7, ..running.clone() }));
+        let stopped = running.apply_request(RebalanceRate::Stop).expect("it runs");
+        assert_eq!((stopped.state, stopped.moved), (RebalanceState::Stopped, 3));
+        assert_eq!(stopped.apply_request(RebalanceRate::Stop), None, "nothing is to be stopped");
+        let anew = stopped.apply_request(RebalanceRate::Usual).expect("it begins");
+        assert_eq!((anew.state, anew.moved, anew.rate), (RebalanceState::Running, 0, USUAL_RATE));
+        assert_eq!(running.apply_request(RebalanceRate::Status), None);
     }
 }

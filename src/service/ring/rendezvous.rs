@@ -1,13 +1,12 @@
-//! Which node a file is entered at: highest random weight.
+//! Chooses the entry node for a file by rendezvous hashing (highest random weight).
 //!
-//! Everyone who knows the same nodes gets the same order, without a table. When a
-//! node goes, only the names that it was the first for move, and they spread evenly
-//! over the others.
+//! All clients that know the same nodes compute the same order, without a table. When a node leaves, only the names
+//! that ranked it first move. These names spread evenly over the other nodes.
 //!
 //! Source: Thaler, Ravishankar, *Using name-based mappings to increase hit rates*,
 //! IEEE/ACM Transactions on Networking 6(1), 1998.
 
-/// The nodes in the order in which they are to be tried for `name`.
+/// Returns the nodes in the order in which a client should try them for `name`.
 pub fn ranked<N: AsRef<str>>(name: &[u8], nodes: impl IntoIterator<Item = N>) -> Vec<N> {
     let mut weighed: Vec<(u64, N)> = nodes.into_iter().map(|node| (weight(name, node.as_ref()), node)).collect();
     weighed.sort_by(|(a, one), (b, other)| b.cmp(a).then_with(|| one.as_ref().cmp(other.as_ref())));
@@ -16,7 +15,7 @@ pub fn ranked<N: AsRef<str>>(name: &[u8], nodes: impl IntoIterator<Item = N>) ->
 
 fn weight(name: &[u8], node: &str) -> u64 {
     let mut hash = blake3::Hasher::new();
-    // the length stands between the two, so that no pair reads as another
+    // The length prefix keeps different pairs of node and name distinct.
     hash.update(&(node.len() as u64).to_le_bytes()).update(node.as_bytes()).update(name);
     let bytes = hash.finalize();
     bytes.as_bytes()[..8].iter().fold(0, |weight, byte| weight << 8 | u64::from(*byte))

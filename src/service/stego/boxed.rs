@@ -1,35 +1,33 @@
-//! Format `boxed`: a header that says what is there, and a tag that says whether
-//! it is whole.
+//! Format `boxed`: a header describes the payload, and a tag verifies its integrity.
 //!
 //! ```text
 //!   "NwBx" version kind bits channels  part of(parts)  total     set  part's bytes  CRC-32C
 //!    4     1       1    1    1         2    2          8         8    4             4         = 36 bytes
 //! ```
 //!
-//! Numbers have their greatest byte first. The header lies in the first 288
-//! carriers, one bit each; the part and the first 16 bytes of BLAKE3 over header
-//! and part in the chosen channels behind them, with the header's bits each.
-//! Guarantee: what comes back is what was embedded, or damage is reported.
+//! Numbers are big-endian. The header occupies the first 288 carriers, one bit each. The part follows, and then the
+//! tag: the first 16 bytes of the BLAKE3 hash of header and part. Both use the channels and the bits per carrier
+//! that the header specifies. Guarantee: extraction returns the embedded bytes or reports damage.
 
-use super::payload::Part;
+use super::payload::PayloadPart;
 use super::source::Source;
-use super::{Error, Put};
+use super::{BitWriter, Error};
 use crate::lsb::{self, Bits, Channels};
 
 const MAGIC: [u8; 4] = *b"NwBx";
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 36;
-/// Carriers of the header; whole pixels, gray or not.
+/// Number of carriers for the header; a whole number of pixels in both gray and colour images.
 const HEADER: usize = HEADER_BYTES * 8;
 const TAG_BYTES: usize = 16;
 
-/// Bytes of a part that so many carriers hold.
+/// Returns how many payload bytes fit into this number of carriers.
 pub(super) fn capacity(carriers: usize, colours: usize, bits: Bits, channels: Channels) -> usize {
     let behind = carriers.saturating_sub(HEADER) / colours * channels.count(colours);
     lsb::capacity(behind, bits).saturating_sub(TAG_BYTES).min(u32::MAX as usize)
 }
 
-fn header(part: &Part, bits: Bits, channels: Channels) -> [u8; HEADER_BYTES] {
+fn header(part: &PayloadPart, bits: Bits, channels: Channels) -> [u8; HEADER_BYTES] {
     let mut header = [0; HEADER_BYTES];
     header[..4].copy_from_slice(&MAGIC);
     header[4..8].copy_from_slice(&[VERSION, part.kind, bits.get(), channels.bits()]);
@@ -53,10 +51,10 @@ fn tag(header: &[u8], bytes: &[u8]) -> [u8; TAG_BYTES] {
 pub(super) fn write(
     carriers: &mut [u8],
     colours: usize,
-    part: &Part,
+    part: &PayloadPart,
     bits: Bits,
     channels: Channels,
-    put: Put<'_>,
+    put: BitWriter<'_>,
 ) -> Result<(), Error> {
     let available = capacity(carriers.len(), colours, bits, channels);
     let behind = carriers.len().saturating_sub(HEADER) / colours * channels.count(colours);
@@ -78,18 +76,18 @@ pub(super) fn write(
     Ok(())
 }
 
-/// What a header says.
-pub(super) struct Opened {
+/// A parsed header.
+pub(super) struct BoxHeader {
     header: [u8; HEADER_BYTES],
-    pub(super) part: Part,
+    pub(super) part: PayloadPart,
     pub(super) length: usize,
     pub(super) bits: Bits,
     pub(super) channels: Channels,
 }
 
-/// Reads the header alone; the part in it is without bytes.
-pub(super) fn open(source: &mut Source<'_>) -> Result<Opened, Error> {
-    const NONE: Error = Error::NothingFound("the image has no header of ours");
+/// Reads only the header; the bytes of the returned part are empty.
+pub(super) fn open(source: &mut Source<'_>) -> Result<BoxHeader, Error> {
+    const NONE: Error = Error::NothingFound("the image has no boxed header");
     let colours = source.colours;
     let most = source.most;
     let carriers = source.first(HEADER)?;
@@ -110,20 +108,20 @@ pub(super) fn open(source: &mut Source<'_>) -> Result<Opened, Error> {
         return Err(Error::Damaged("it was written by a version that this one does not know"));
     }
     let (bits, channels) = (Bits::new(header[6]), Channels::from_bits(header[7]));
-    let (bits, channels) = bits.zip(channels).ok_or(Error::Damaged("its header says what cannot be"))?;
+    let (bits, channels) = bits.zip(channels).ok_or(Error::Damaged("its header has invalid values"))?;
     let length = number(28, 32) as usize;
     if length > capacity(most, colours, bits, channels) {
-        return Err(Error::Damaged("its header says more than the image holds; perhaps it was cropped or scaled"));
+        return Err(Error::Damaged("its length exceeds the capacity; perhaps the image was cropped or scaled"));
     }
     let set = header[20..28].first_chunk().copied().unwrap_or_default();
     let (part, of) = (number(8, 10) as u16, number(10, 12) as u16);
-    let part = Part { kind: header[5], number: part, of, set, total: number(12, 20), bytes: Vec::new() };
-    Ok(Opened { header, part, length, bits, channels })
+    let part = PayloadPart { kind: header[5], number: part, of, set, total: number(12, 20), bytes: Vec::new() };
+    Ok(BoxHeader { header, part, length, bits, channels })
 }
 
-/// Reads a part, and no more rows than it lies in.
-pub(super) fn read(source: &mut Source<'_>) -> Result<Part, Error> {
-    let Opened { header, mut part, length, bits, channels } = open(source)?;
+/// Reads a part, decoding only the rows that contain it.
+pub(super) fn read(source: &mut Source<'_>) -> Result<PayloadPart, Error> {
+    let BoxHeader { header, mut part, length, bits, channels } = open(source)?;
     let colours = source.colours;
     let taken = lsb::carriers_for(length + TAG_BYTES, bits);
     let wanted = HEADER + taken.div_ceil(channels.count(colours)) * colours;

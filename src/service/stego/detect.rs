@@ -1,8 +1,8 @@
-//! What a detector would say: three tests for replaced least significant bits.
+//! Steganalysis: three statistical tests for replaced least significant bits.
 //!
-//! They estimate how much of an image was replaced by random bits; none of them
-//! proves anything. Natural images give small values, saturated or very noisy
-//! ones any. Matching and few bits in many pixels are what they do not see.
+//! The tests estimate the fraction of samples whose low bits were replaced by random bits. The results are not
+//! proof. Natural images give small values; saturated or very noisy images can give any value. The tests miss
+//! LSB matching, and small payloads spread over many pixels.
 //!
 //! Source: Westfeld, Pfitzmann, *Attacks on Steganographic Systems* (1999), section
 //! 3.2; Fridrich, Goljan, Du, *Reliable Detection of LSB Steganography in Color and
@@ -11,21 +11,20 @@
 
 use serde::Serialize;
 
-/// What three tests say.
+/// The results of the three tests.
 #[derive(Copy, Clone, PartialEq, Debug, Serialize)]
 pub struct Detection {
     /// Probability that pairs of values are as even as a full replacement makes
     /// them: 0 to 1.
     pub chi_square: f64,
-    /// Estimated part of replaced samples, by regular and singular groups; unsteady
-    /// where nearly all are.
+    /// Fraction of replaced samples, estimated from regular and singular groups. Unreliable if nearly all samples
+    /// are replaced.
     pub rs: f64,
-    /// The same by sample pairs.
+    /// Fraction of replaced samples, estimated by sample pair analysis.
     pub sample_pairs: f64,
 }
 
-/// Judges samples in rows of `width` pixels of `colours` each; the mean over the
-/// colours.
+/// Runs the tests on each colour channel and returns the means. A row has `width` pixels of `colours` samples.
 pub(super) fn detect(samples: &[u8], width: usize, colours: usize) -> Detection {
     let mut sum = Detection { chi_square: 0.0, rs: 0.0, sample_pairs: 0.0 };
     for colour in 0..colours {
@@ -135,7 +134,7 @@ fn sample_pairs(plane: &[u8], width: usize) -> f64 {
     if part.is_finite() { part.clamp(0.0, 1.0) } else { 0.0 }
 }
 
-/// Of `a x² + b x + c = 0` the root that is nearer to zero.
+/// Returns the root of `a x² + b x + c = 0` that is nearer to zero.
 fn smaller_root(a: f64, b: f64, c: f64) -> f64 {
     if a.abs() < 1e-12 {
         return if b.abs() < 1e-12 { 0.0 } else { -c / b };

@@ -1,17 +1,20 @@
-//! Why there is no result. No image was written in any of these cases.
+//! Errors of embedding and extraction. No image is written after an error.
 
-/// What kind of end it is: a command's exit status, a service's answer.
+use crate::error::Effect;
+
+/// The category of an error. Determines a command's exit status or a service's reply.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum Outcome {
-    /// Asked for in a way that cannot work; the same call fails again.
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The request is invalid; repeating the call fails again.
     WrongUse,
-    /// The image was read, and hides nothing.
+    /// The image was read and contains no payload.
     NothingFound,
-    /// Something is or was there, and it is not whole.
+    /// The image or its payload is damaged.
     Damaged,
 }
 
-/// Why there is no result.
+/// An error of embedding or extraction.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -20,65 +23,69 @@ pub enum Error {
         "the payload takes {needed} bytes and the cover has room for {available}; nothing was written: take a larger cover, more bits or several covers"
     )]
     TooLarge {
-        /// Bytes, with the name of a file, after compression.
+        /// Payload size in bytes after compression, including any file name.
         needed: u64,
-        /// Bytes.
+        /// Capacity in bytes.
         available: u64,
     },
-    /// The image is greater than the limits; only its header was read.
+    /// The image exceeds the pixel limit; only its header was read.
     #[error("the image has {width} x {height} pixels, which is more than the limits allow; only its header was read")]
     TooManyPixels {
-        /// As its header says.
+        /// Width declared in the header.
         width: u32,
-        /// As its header says.
+        /// Height declared in the header.
         height: u32,
     },
     /// The image would take more memory than the limits allow.
     #[error("the image takes more memory than the limits allow; it was not decoded")]
     TooManyBytes,
-    /// It has no pixels.
+    /// The image's width or height is zero.
     #[error("the image has no pixels")]
     NoPixels,
-    /// It is no image that is read.
-    #[error("this is no PNG, JPEG, WebP, BMP, GIF or TIFF image")]
+    /// The file is not in a supported image format.
+    #[error("this is not a PNG, JPEG, WebP, BMP, GIF or TIFF image")]
     NotAnImage,
-    /// It is an image of a kind that is not read.
+    /// The image uses an unsupported feature.
     #[error("the image is not usable: {0}")]
     Unusable(String),
-    /// It has more than one frame.
-    #[error(
-        "the image is animated: only its first frame could carry, and the others would be lost; ask for the first frame to accept that"
-    )]
+    /// The image has several frames.
+    #[error("the image is animated, and only its first frame would be kept; set the first-frame option to accept that")]
     Animated,
     /// The file is broken.
     #[error("the image is damaged: {0}")]
     BadImage(String),
-    /// The options do not go together.
+    /// The options are incompatible.
     #[error("{0}")]
     Options(&'static str),
-    /// There is nothing, and why.
+    /// No payload was found, for the given reason.
     #[error("no message found: {0}")]
     NothingFound(&'static str),
-    /// There is something, and it is not whole.
-    #[error("a message is there, but it is damaged: {0}; nothing of it was taken")]
+    /// A payload is present but damaged.
+    #[error("a message was found, but it is damaged: {0}; nothing was extracted")]
     Damaged(&'static str),
-    /// What a password does not open. One answer for all reasons, on purpose.
+    /// Decryption failed. All causes deliberately give the same error.
     #[error(
-        "nothing opens with this password: it is another one, or the image is damaged, or nothing is sealed in it (or its key would cost more than the limits allow)"
+        "cannot decrypt with this password: the password is wrong, the image is damaged or has no sealed message, \
+         or the key derivation would exceed the limits"
     )]
     Sealed,
-    /// The text is none.
-    #[error("the payload is no UTF-8 text; take it as bytes")]
+    /// The payload is not valid UTF-8.
+    #[error("the payload is not UTF-8 text; read it as bytes")]
     NotText,
 }
 
 impl Error {
-    /// What kind of end it is.
-    pub fn outcome(&self) -> Outcome {
+    /// Returns [`Effect::NotDone`]: this error never changes data.
+    pub fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
+
+    /// Returns the category of the error.
+    pub fn kind(&self) -> ErrorKind {
         match self {
-            Error::NothingFound(_) => Outcome::NothingFound,
-            Error::BadImage(_) | Error::Damaged(_) | Error::Sealed | Error::NotText => Outcome::Damaged,
-            _ => Outcome::WrongUse,
+            Error::NothingFound(_) => ErrorKind::NothingFound,
+            Error::BadImage(_) | Error::Damaged(_) | Error::Sealed | Error::NotText => ErrorKind::Damaged,
+            _ => ErrorKind::WrongUse,
         }
     }
 }

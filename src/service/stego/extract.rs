@@ -1,67 +1,71 @@
-//! Extraction, and what can be said of an image without extracting.
+//! Extracts payloads, and probes images without extracting.
 
-use super::payload::{Part, Stored, join};
-use super::source::{Source, View};
-use super::{Error, Format, Limits, Payload, Session, boxed, raw, sealed};
+use super::cover::CoverFormat;
+use super::payload::{EncodedPayload, PayloadPart, join};
+use super::source::{CarrierView, Source};
+use super::{Error, Format, ImageLimits, PasswordSession, Payload, boxed, raw, sealed};
 use serde::Serialize;
 
-/// How to read.
+/// Options for extraction.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
-pub struct Reading {
-    /// Without one: sealed if there is a password, else boxed, else raw if its
-    /// length fits and is not zero.
+pub struct ExtractOptions {
+    /// The expected format. `None` means sealed if there is a password. Otherwise boxed is tried first, then raw
+    /// if its length fits and is not zero.
     pub format: Option<Format>,
-    /// What an image may take.
-    pub limits: Limits,
+    /// Size limits for the image and the payload.
+    pub limits: ImageLimits,
 }
 
-/// What was found.
+/// The result of an extraction.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Extracted {
-    /// As it was given; of raw the bytes.
+    /// The embedded payload; always bytes for the raw format.
     pub payload: Payload,
-    /// How it lay in the image.
+    /// The format of the payload in the image.
     pub format: Format,
-    /// Rows that were decoded, of the last image.
+    /// Number of rows decoded from the last image.
     pub rows_read: u32,
 }
 
-/// What can be said without extracting.
+/// Information about a payload, read from its header only.
 #[derive(Clone, PartialEq, Debug, Serialize)]
-pub struct Found {
-    /// How it lies in the image; a sealed payload is never seen.
+pub struct ProbeResult {
+    /// The format of the payload. Sealed payloads are never detected.
     pub format: Format,
     /// Bytes in this image, as stored.
     pub bytes: u64,
-    /// Bits a carrier.
+    /// Bits per carrier.
     pub bits: u8,
-    /// Colours that carry.
+    /// The colour channels that carry the payload.
     pub channels: String,
-    /// Which part this is, of how many.
+    /// The part number, and the total number of parts.
     pub part: (u16, u16),
-    /// Whether it is certain: a boxed header is, a raw length only fits.
+    /// True for a boxed header; false for a raw length, which may fit by chance.
     pub certain: bool,
 }
 
-/// Extracts what an image hides, decoding no more rows than it lies in (a sealed
-/// one lies in all).
+/// Extracts the payload of an image. Decodes only the rows that contain the payload; a sealed payload is spread
+/// over all rows.
 ///
 /// # Errors
-/// [`Error::NothingFound`], [`Error::Damaged`], [`Error::Sealed`], and what the
-/// limits forbid.
-pub fn extract(image: &[u8], reading: &Reading, session: Option<&mut Session>) -> Result<Extracted, Error> {
+/// [`Error::NothingFound`], [`Error::Damaged`], [`Error::Sealed`], or an exceeded limit.
+pub fn extract(
+    image: &[u8],
+    reading: &ExtractOptions,
+    session: Option<&mut PasswordSession>,
+) -> Result<Extracted, Error> {
     extract_over(&[image], reading, session)
 }
 
-/// Extracts what several images hide together, given in any order.
+/// Extracts a payload that is split over several images, given in any order.
 ///
 /// # Errors
 /// As [`extract`], and [`Error::Options`] if parts are missing or belong to
 /// different payloads.
 pub fn extract_over(
     images: &[&[u8]],
-    reading: &Reading,
-    mut session: Option<&mut Session>,
+    reading: &ExtractOptions,
+    mut session: Option<&mut PasswordSession>,
 ) -> Result<Extracted, Error> {
     let format = match (reading.format, session.is_some()) {
         (None | Some(Format::Sealed), true) => Format::Sealed,
@@ -76,12 +80,12 @@ pub fn extract_over(
     let mut rows_read = 0;
     if format == Format::Raw {
         let [image] = images else { return Err(Error::Options("the raw format has one image")) };
-        let mut source = Source::open(image, &reading.limits, View::Raw)?;
+        let mut source = Source::open(image, &reading.limits, CarrierView::Raw)?;
         let payload = Payload::Bytes(raw::read(&mut source)?);
         return Ok(Extracted { payload, format, rows_read: source.rows_read });
     }
-    let mut part = |image: &&[u8]| -> Result<Part, Error> {
-        let mut source = Source::open(image, &reading.limits, View::Native)?;
+    let mut part = |image: &&[u8]| -> Result<PayloadPart, Error> {
+        let mut source = Source::open(image, &reading.limits, CarrierView::Native)?;
         let part = match session.as_deref_mut() {
             Some(session) => sealed::read(&mut source, session)?,
             None => boxed::read(&mut source)?,
@@ -89,20 +93,22 @@ pub fn extract_over(
         rows_read = source.rows_read;
         Ok(part)
     };
-    let parts = images.iter().map(&mut part).collect::<Result<Vec<Part>, Error>>()?;
-    let stored: Stored = join(parts)?;
+    let parts = images.iter().map(&mut part).collect::<Result<Vec<PayloadPart>, Error>>()?;
+    let stored: EncodedPayload = join(parts)?;
     Ok(Extracted { payload: stored.open(reading.limits.payload_bytes_max)?, format, rows_read })
 }
 
-/// Boxed, or else raw where that is plausible.
-fn either(image: &[u8], reading: &Reading) -> Result<Extracted, Error> {
-    let as_format = |format| extract(image, &Reading { format: Some(format), ..*reading }, None);
+/// Tries the boxed format, then the raw format if its length is plausible.
+fn either(image: &[u8], reading: &ExtractOptions) -> Result<Extracted, Error> {
+    let as_format = |format| extract(image, &ExtractOptions { format: Some(format), ..*reading }, None);
     match as_format(Format::Boxed) {
         Err(Error::NothingFound(_)) => match as_format(Format::Raw) {
             Ok(found) if !found.payload.bytes().is_empty() => Ok(found),
-            Err(error @ Error::NothingFound(_)) if error.to_string().contains("compression") => Err(error),
+            Err(error @ Error::NothingFound(_)) if matches!(CoverFormat::of(image), Ok(CoverFormat::Lossy(_))) => {
+                Err(error)
+            }
             Ok(_) | Err(Error::NothingFound(_)) => Err(Error::NothingFound(
-                "the image has no header of ours, and its first 32 bits are no length that fits",
+                "the image has no boxed header, and its first 32 bits are not a length that fits",
             )),
             Err(other) => Err(other),
         },
@@ -110,14 +116,13 @@ fn either(image: &[u8], reading: &Reading) -> Result<Extracted, Error> {
     }
 }
 
-/// Says what an image holds by its first rows.
+/// Describes the payload of an image from its first rows.
 ///
 /// # Errors
-/// [`Error::NothingFound`] if neither header nor plausible length is there;
-/// something sealed may be there all the same.
-pub fn probe(image: &[u8], limits: &Limits) -> Result<Found, Error> {
-    match boxed::open(&mut Source::open(image, limits, View::Native)?) {
-        Ok(opened) => Ok(Found {
+/// [`Error::NothingFound`] if there is no header or plausible length. The image may still contain a sealed payload.
+pub fn probe(image: &[u8], limits: &ImageLimits) -> Result<ProbeResult, Error> {
+    match boxed::open(&mut Source::open(image, limits, CarrierView::Native)?) {
+        Ok(opened) => Ok(ProbeResult {
             format: Format::Boxed,
             bytes: opened.length as u64,
             bits: opened.bits.get(),
@@ -125,9 +130,9 @@ pub fn probe(image: &[u8], limits: &Limits) -> Result<Found, Error> {
             part: (opened.part.number, opened.part.of),
             certain: true,
         }),
-        Err(Error::NothingFound(_)) => match raw::declared(&mut Source::open(image, limits, View::Raw)?)? {
-            0 => Err(Error::NothingFound("the image has no header of ours, and its first 32 bits are zero")),
-            length => Ok(Found {
+        Err(Error::NothingFound(_)) => match raw::declared(&mut Source::open(image, limits, CarrierView::Raw)?)? {
+            0 => Err(Error::NothingFound("the image has no boxed header, and its first 32 bits are zero")),
+            length => Ok(ProbeResult {
                 format: Format::Raw,
                 bytes: length as u64,
                 bits: 1,

@@ -1,12 +1,15 @@
-//! What a fuzzer runs over images and over what is hidden in them.
+//! Fuzz targets for image decoding and payload extraction.
 
-use super::{Cost, Cover, Error, Format, Limits, Options, Output, Payload, Reading, Session, embed, extract, probe};
+use super::{
+    Cost, Cover, EmbedOptions, Error, ExtractOptions, Format, ImageLimits, Output, PasswordSession, Payload, embed,
+    extract, probe,
+};
 
-/// Small: a fuzzer's images are.
-const LIMITS: Limits = Limits { pixels_max: 1 << 20, decoded_bytes_max: 8 << 20, payload_bytes_max: 1 << 20 };
+/// Low limits, because fuzzed images are small.
+const LIMITS: ImageLimits = ImageLimits { pixels_max: 1 << 20, decoded_bytes_max: 8 << 20, payload_bytes_max: 1 << 20 };
 
-/// Any bytes are an image within the limits, or refused; an image is written and
-/// read again as it was.
+/// Checks that any input is either rejected or decoded within the limits. A decoded image must be unchanged after
+/// writing and reading it again.
 pub fn images(input: &[u8]) {
     match Cover::read(input, &LIMITS, input.len().is_multiple_of(2)) {
         Ok(cover) => {
@@ -18,13 +21,13 @@ pub fn images(input: &[u8]) {
             assert_eq!((again.width, again.height, again.layout), (cover.width, cover.height, cover.layout));
             assert!(again.pixels == cover.pixels, "samples survive");
         }
-        Err(error) => assert!(!error.to_string().is_empty(), "says what is wrong"),
+        Err(error) => assert!(!error.to_string().is_empty(), "the error has a message"),
     }
     let _ = probe(input, &LIMITS);
 }
 
-/// Any low bits are a payload or refused, in every format. The first byte chooses
-/// between the bytes as samples and the bytes as what is embedded.
+/// Checks that arbitrary low bits give a payload or an error. The first byte selects the format. The other bytes
+/// serve first as the low bits of an image, then as a payload to embed.
 pub fn hidden(input: &[u8]) {
     let Some((choice, rest)) = input.split_first() else { return };
     // Each bit of the input is the low bit of one sample.
@@ -35,22 +38,22 @@ pub fn hidden(input: &[u8]) {
     let image = Cover::rgb8(width as u32, 1, pixels).write(Output::Store).expect("is written");
     let formats = [Format::Raw, Format::Boxed, Format::Sealed];
     let format = formats[usize::from(*choice) % 3];
-    let mut session = (format == Format::Sealed).then(|| Session::new("fuzzed").expect("a password"));
-    // What a key costs stands in bytes 32 and 33: the least, or more than is accepted;
-    // what lies between takes a fuzzer's time and is right.
+    let mut session = (format == Format::Sealed).then(|| PasswordSession::new("fuzzed").expect("a password"));
+    // Bytes 32 and 33 encode the key derivation cost. Test only the minimum and rejected costs: the values in between
+    // are valid but too slow for fuzzing.
     let quick = rest.get(32..34).is_none_or(|cost| cost == [240, 240] || cost[0] >= 249 || cost[1] >= 248);
     if format == Format::Sealed && !quick {
         return;
     }
-    let reading = Reading { format: Some(format), limits: LIMITS };
+    let reading = ExtractOptions { format: Some(format), limits: LIMITS };
     match extract(&image, &reading, session.as_mut()) {
         Ok(found) => assert!(found.payload.bytes().len() as u64 <= LIMITS.payload_bytes_max),
         Err(error) => assert!(!error.to_string().is_empty()),
     }
     let payload = Payload::Bytes(rest.to_vec());
-    let options = Options { format, ..Options::default() };
+    let options = EmbedOptions { format, ..EmbedOptions::default() };
     let mut session =
-        (format == Format::Sealed).then(|| Session::new("fuzzed").expect("a password").with_cost(Cost::LOW));
+        (format == Format::Sealed).then(|| PasswordSession::new("fuzzed").expect("a password").with_cost(Cost::LOW));
     match embed(&image, &payload, &options, session.as_mut(), &mut |bytes| bytes.fill(3)) {
         Ok(done) => {
             let found = extract(&done.image, &reading, session.as_mut()).expect("what was embedded is extracted");

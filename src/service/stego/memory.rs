@@ -19,9 +19,9 @@ struct Counters {
 /// Why no memory was reserved.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum NoMemory {
-    /// Other pictures use it: try again when one of them is finished.
+    /// The memory is in use: try again when another picture is finished.
     Now,
-    /// The picture needs more than the whole budget, which has so many bytes.
+    /// The picture needs more than the whole budget. The value is the budget in bytes.
     Ever(u64),
 }
 
@@ -33,7 +33,7 @@ pub struct Reservation {
 }
 
 impl MemoryBudget {
-    /// A budget of so many bytes, all free.
+    /// Creates a budget of `limit` bytes.
     pub fn new(limit: u64) -> Self {
         MemoryBudget(Arc::new(Counters { limit, reserved: AtomicU64::new(0) }))
     }
@@ -55,6 +55,7 @@ impl MemoryBudget {
     }
 
     /// Bytes that are reserved now.
+    #[cfg(feature = "lab")]
     pub fn reserved(&self) -> u64 {
         self.0.reserved.load(Ordering::Relaxed)
     }

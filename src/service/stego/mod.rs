@@ -1,43 +1,41 @@
 //! Steganography: a *payload* is *embedded* into a *cover* image and *extracted*
-//! again. Bytes in, bytes out: nothing here reads a file, a clock or a random
-//! source, so a command, a service and the simulator use it alike.
+//! again. The functions work on bytes and have no access to files, clocks or their own randomness. So the
+//! command line, the service and the simulator all use the same code.
 //!
-//! | format | for | what a stranger sees |
+//! | format | purpose | visible to a third party |
 //! |---|---|---|
-//! | [`Format::Raw`] | existing programs: 4-byte length, then the bytes, one bit a colour | the payload |
-//! | [`Format::Boxed`] | the default: any depth, 1 to 4 bits, chosen channels, a checked header, a tag over it all | that something is there, and what |
-//! | [`Format::Sealed`] | a password | noise, as in a cover's own low bits |
+//! | [`Format::Raw`] | existing programs: 4-byte length, then the bytes, one bit per colour | the payload |
+//! | [`Format::Boxed`] | default: any depth, 1 to 4 bits, chosen channels, checked header, tag | header and payload |
+//! | [`Format::Sealed`] | encryption with a password | noise, as in a cover's own low bits |
 //!
-//! Guarantee: `extract(embed(x)) == x` for every payload that fits, over every
-//! cover that is read, as long as the image's samples survive; one that does not
-//! fit is refused with what is needed and what there is, and nothing is written.
-//! Damage is found with certainty up to a forged 128-bit tag in `boxed` and
-//! `sealed`; `raw` has no check and cannot find it. A length read from an image
-//! is compared with the image's capacity before anything is made for it.
+//! Guarantee: `extract(embed(x)) == x` for every readable cover and every payload that fits, as long as the
+//! image's samples are unchanged. An oversized payload is rejected with the needed and the available size, and
+//! nothing is written. `boxed` and `sealed` detect all damage unless their 128-bit tag is forged; `raw` has no
+//! integrity check. A length read from an image is checked against the image's capacity before memory is allocated.
 //!
-//! | file | holds |
+//! | file | contents |
 //! |---|---|
-//! | `cover`, `cover/` | images read within limits, and written |
+//! | `cover/` | image decoding within limits, and encoding |
 //! | `memory` | one memory budget for all pictures that a server processes |
-//! | `source` | carriers of an image, row by row, no more than are asked for |
-//! | `payload` | what is hidden, its compression, its parts over several covers |
+//! | `source` | the carriers of an image, decoded row by row on demand |
+//! | `payload` | payloads, their compression, their parts over several covers |
 //! | `raw`, `boxed`, `sealed` | the formats |
 //! | `session`, `positions` | keys from a password; the keyed order of positions |
-//! | `service/` | the fault-tolerant service: servers that do this for clients |
-//! | `report`, `detect` | what a detector would say of a finished image |
+//! | `service/` | the fault-tolerant service: servers that embed payloads for clients |
+//! | `report`, `detect` | statistical detectability of a finished image |
 //!
 //! ```
 //! use nodewright::stego;
-//! use nodewright::stego::{Cover, Options, Payload};
+//! use nodewright::stego::{Cover, EmbedOptions, Payload};
 //! # fn main() -> Result<(), stego::Error> {
 //! let cover = Cover::rgb8(32, 32, vec![128; 32 * 32 * 3]).write(stego::Output::Fast)?;
-//! let hidden = stego::embed(&cover, &Payload::Text("meet at dawn".into()), &Options::default(), None, &mut |bytes| bytes.fill(7))?;
+//! let hidden = stego::embed(&cover, &Payload::Text("meet at dawn".into()), &EmbedOptions::default(), None, &mut |bytes| bytes.fill(7))?;
 //! assert_eq!(stego::extract(&hidden.image, &Default::default(), None)?.payload, Payload::Text("meet at dawn".into()));
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! Source: `lsb` names the method's; Argon2id is RFC 9106, HKDF RFC 5869.
+//! Sources: see `lsb` for the embedding method. Argon2id is RFC 9106, and HKDF is RFC 5869.
 
 mod boxed;
 mod cover;
@@ -61,24 +59,24 @@ mod source;
 #[cfg(test)]
 mod tests;
 
-pub use cover::{Cover, Limits, Output};
+pub use cover::{ColourChunks, Cover, ImageLimits, Output};
 pub use detect::Detection;
-pub use embed::{Embedded, Options, capacity, embed, embed_over};
-pub use error::{Error, Outcome};
-pub use extract::{Extracted, Found, Reading, extract, extract_over, probe};
+pub use embed::{EmbedOptions, StegoImage, capacity, embed, embed_over};
+pub use error::{Error, ErrorKind};
+pub use extract::{ExtractOptions, Extracted, ProbeResult, extract, extract_over, probe};
 #[cfg(feature = "stego_service")]
 pub use memory::{MemoryBudget, NoMemory, Reservation};
 pub use payload::Payload;
-pub use report::{Report, changed_bits, report};
-pub use session::{Cost, Session};
+pub use report::{ImageReport, changed_bits, report};
+pub use session::{Cost, PasswordSession};
 
-/// Fills bytes with randomness that nobody can guess; handed in by the caller.
-pub type Random<'a> = &'a mut dyn FnMut(&mut [u8]);
+/// Fills a buffer with cryptographically secure random bytes; provided by the caller.
+pub type RandomSource<'a> = &'a mut dyn FnMut(&mut [u8]);
 
 /// Writes bytes into the low bits of carriers: by replacement or by matching.
-type Put<'a> = &'a mut dyn FnMut(&mut [u8], &[u8], crate::lsb::Bits);
+type BitWriter<'a> = &'a mut dyn FnMut(&mut [u8], &[u8], crate::lsb::Bits);
 
-/// How a payload lies in an image.
+/// The format of a payload in an image.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
@@ -87,6 +85,6 @@ pub enum Format {
     /// With a header and a tag.
     #[default]
     Boxed,
-    /// Under a password.
+    /// Encrypted with a password.
     Sealed,
 }

@@ -1,4 +1,4 @@
-//! What is hidden, as bytes; and its parts over several covers.
+//! Encodes payloads as bytes, and joins their parts from several covers.
 
 use super::Error;
 use flate2::Compression;
@@ -6,25 +6,24 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use std::io::{Read, Write};
 
-/// What is hidden.
+/// The data to hide in an image.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Payload {
-    /// Text; comes back as text.
+    /// Text, which is also extracted as text.
     Text(String),
     /// Any bytes.
     Bytes(Vec<u8>),
-    /// A file with its name. A name is text from a stranger when it comes back:
-    /// [`Payload::safe_name`] is what to write to.
+    /// A file with its name. An extracted name is untrusted input: use [`Payload::safe_name`] to write the file.
     File {
         /// At most 65,535 bytes.
         name: String,
-        /// What is in it.
+        /// The contents of the file.
         bytes: Vec<u8>,
     },
 }
 
 impl Payload {
-    /// What was hidden, whatever it is.
+    /// Returns the contents as bytes, for any kind of payload.
     pub fn bytes(&self) -> &[u8] {
         match self {
             Payload::Text(text) => text.as_bytes(),
@@ -32,8 +31,8 @@ impl Payload {
         }
     }
 
-    /// A file's name without folders, control characters or leading dots; none if
-    /// nothing is left or it is no file.
+    /// Returns the file name with folders, control characters and leading dots removed. Returns `None` for an empty
+    /// result and for other kinds of payload.
     pub fn safe_name(&self) -> Option<String> {
         let Payload::File { name, .. } = self else { return None };
         let last = name.rsplit(['/', '\\']).next().unwrap_or_default();
@@ -42,10 +41,10 @@ impl Payload {
         (!clean.is_empty()).then(|| clean.to_string())
     }
 
-    /// As text, for a format that does not say what it holds.
+    /// Converts the payload to text. Useful for the raw format, which does not record the kind of payload.
     ///
     /// # Errors
-    /// [`Error::NotText`] if the bytes are no UTF-8.
+    /// [`Error::NotText`] if the bytes are not valid UTF-8.
     pub fn into_text(self) -> Result<String, Error> {
         match self {
             Payload::Text(text) => Ok(text),
@@ -57,18 +56,18 @@ impl Payload {
 const BYTES: u8 = 0;
 const TEXT: u8 = 1;
 const FILE: u8 = 2;
-/// Set beside the kind: deflated.
+/// Flag in the kind byte: the payload is compressed with deflate.
 const DEFLATED: u8 = 4;
 
 /// A payload as it is stored: its kind, and bytes that may be compressed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Stored {
+pub(super) struct EncodedPayload {
     pub(super) kind: u8,
     pub(super) bytes: Vec<u8>,
 }
 
-impl Stored {
-    pub(super) fn of(payload: &Payload) -> Result<Stored, Error> {
+impl EncodedPayload {
+    pub(super) fn of(payload: &Payload) -> Result<EncodedPayload, Error> {
         let (kind, plain) = match payload {
             Payload::Bytes(bytes) => (BYTES, bytes.clone()),
             Payload::Text(text) => (TEXT, text.clone().into_bytes()),
@@ -80,8 +79,8 @@ impl Stored {
         };
         let stored = deflated(&plain).filter(|bytes| bytes.len() < plain.len());
         Ok(match stored {
-            Some(bytes) => Stored { kind: kind | DEFLATED, bytes },
-            None => Stored { kind, bytes: plain },
+            Some(bytes) => EncodedPayload { kind: kind | DEFLATED, bytes },
+            None => EncodedPayload { kind, bytes: plain },
         })
     }
 
@@ -92,7 +91,7 @@ impl Stored {
             let mut inflated = Vec::new();
             let limit = bytes_max.saturating_add(1);
             let read = DeflateDecoder::new(&plain[..]).take(limit).read_to_end(&mut inflated);
-            read.map_err(|_| Error::Damaged("it does not inflate"))?;
+            read.map_err(|_| Error::Damaged("it cannot be decompressed"))?;
             plain = inflated;
         }
         if plain.len() as u64 > bytes_max {
@@ -104,8 +103,8 @@ impl Stored {
             FILE => {
                 let (length, rest) = plain.split_first_chunk::<2>().ok_or(Error::Damaged("a file has no name"))?;
                 let split = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)));
-                let (name, bytes) = split.ok_or(Error::Damaged("a file's name is cut"))?;
-                let name = std::str::from_utf8(name).map_err(|_| Error::Damaged("a file's name is no text"))?;
+                let (name, bytes) = split.ok_or(Error::Damaged("the file name is truncated"))?;
+                let name = std::str::from_utf8(name).map_err(|_| Error::Damaged("the file name is not UTF-8"))?;
                 Ok(Payload::File { name: name.to_string(), bytes: bytes.to_vec() })
             }
             _ => Err(Error::Damaged("its kind is unknown to this version")),
@@ -113,8 +112,8 @@ impl Stored {
     }
 }
 
-/// The bytes deflated; none if their beginning says that it would not gain: what
-/// is already compressed is most of what is large.
+/// Compresses with deflate. Returns `None` if the start of a large input is incompressible: most large payloads
+/// are already compressed.
 fn deflated(plain: &[u8]) -> Option<Vec<u8>> {
     const TRIED: usize = 4 << 10;
     let deflate = |bytes: &[u8], level| {
@@ -130,33 +129,34 @@ fn deflated(plain: &[u8]) -> Option<Vec<u8>> {
     deflate(plain, 6)
 }
 
-/// What one cover holds of a stored payload.
+/// The part of an encoded payload that is stored in one cover.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Part {
+pub(super) struct PayloadPart {
     pub(super) kind: u8,
-    /// From 1.
+    /// Part number, counted from 1.
     pub(super) number: u16,
     pub(super) of: u16,
-    /// The same in all parts of one payload, and in no others.
+    /// Identifies the payload that this part belongs to.
     pub(super) set: [u8; 8],
     /// Bytes of all parts together.
     pub(super) total: u64,
     pub(super) bytes: Vec<u8>,
 }
 
-/// The name of a set of parts: from its content, so that parts cannot be mixed.
-pub(super) fn set_of(stored: &Stored) -> [u8; 8] {
+/// Derives the set id from the content, so that parts of different payloads cannot be mixed.
+pub(super) fn set_of(stored: &EncodedPayload) -> [u8; 8] {
     let hash = blake3::hash(&stored.bytes);
     hash.as_bytes().first_chunk().copied().unwrap_or_default()
 }
 
-/// Puts parts together, in any order given.
-pub(super) fn join(mut parts: Vec<Part>) -> Result<Stored, Error> {
+/// Joins the parts, which may be given in any order.
+pub(super) fn join(mut parts: Vec<PayloadPart>) -> Result<EncodedPayload, Error> {
     parts.sort_by_key(|part| part.number);
     parts.dedup();
     let first = parts.first().ok_or(Error::NothingFound("no image was given"))?.clone();
-    let same =
-        |part: &Part| (part.kind, part.of, part.set, part.total) == (first.kind, first.of, first.set, first.total);
+    let same = |part: &PayloadPart| {
+        (part.kind, part.of, part.set, part.total) == (first.kind, first.of, first.set, first.total)
+    };
     if !parts.iter().all(same) {
         return Err(Error::Options("these images hold parts of different payloads"));
     }
@@ -167,7 +167,7 @@ pub(super) fn join(mut parts: Vec<Part>) -> Result<Stored, Error> {
     }
     let bytes: Vec<u8> = parts.into_iter().flat_map(|part| part.bytes).collect();
     if bytes.len() as u64 != first.total {
-        return Err(Error::Damaged("its parts have another length than they say"));
+        return Err(Error::Damaged("the length of its parts differs from the declared total"));
     }
-    Ok(Stored { kind: first.kind, bytes })
+    Ok(EncodedPayload { kind: first.kind, bytes })
 }

@@ -2,8 +2,8 @@
 //! kept or shuffled, so memory does not grow with the image.
 //!
 //! A Feistel network over pairs (*l*, *r*) with *l* < *a*, *r* < *b*, where *a b*
-//! is just above the count; what falls behind the count is walked on. It hides
-//! where payload lies, not the payload: that is sealed by itself.
+//! is just above the count. A result outside the range is permuted again (cycle walking). The permutation hides
+//! only the location of the payload; the payload itself is encrypted separately.
 //!
 //! Source: Black, Rogaway, *Ciphers with Arbitrary Finite Domains* (CT-RSA 2002),
 //! the generalised Feistel construction and cycle walking.
@@ -28,7 +28,7 @@ impl Positions {
         Positions { count, a, b, keys }
     }
 
-    /// Where `index`, less than the count, lies.
+    /// Returns the position of `index`, which must be less than the count.
     pub(super) fn at(&self, index: usize) -> usize {
         let mut value = index as u64;
         loop {
@@ -49,7 +49,7 @@ impl Positions {
     }
 }
 
-/// A number below `bound`, evenly, by the high half of a product.
+/// Maps `value` uniformly to `0..bound`, using the high half of a product.
 fn below(value: u64, bound: u64) -> u64 {
     ((u128::from(value) * u128::from(bound)) >> 64) as u64
 }

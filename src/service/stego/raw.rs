@@ -1,6 +1,5 @@
-//! Format `raw`: a 4-byte length, the greatest byte first, then the payload, one
-//! bit a colour of every pixel, red green blue. What existing programs read and
-//! write; it says nothing of what it holds and has no check.
+//! Format `raw`: a 4-byte big-endian length, then the payload. Each pixel carries one bit in red, green and blue.
+//! Existing programs read and write this format. It has no payload type or integrity check.
 
 use super::Error;
 use super::source::Source;
@@ -8,7 +7,7 @@ use crate::lsb::{self, Bits};
 
 pub(super) const LENGTH_BYTES: usize = 4;
 
-/// Bytes of payload that so many carriers hold.
+/// Returns how many payload bytes fit into this number of carriers.
 pub(super) fn capacity(carriers: usize) -> usize {
     lsb::capacity(carriers, Bits::ONE).saturating_sub(LENGTH_BYTES).min(u32::MAX as usize)
 }
@@ -22,20 +21,20 @@ pub(super) fn encode(payload: &[u8], carriers: usize) -> Result<Vec<u8>, Error> 
     Ok([&length.to_be_bytes(), payload].concat())
 }
 
-/// The payload. Its length is compared with what the image can hold first.
+/// Reads the payload, after checking its length against the image's capacity.
 pub(super) fn read(source: &mut Source<'_>) -> Result<Vec<u8>, Error> {
     let length = declared(source)?;
     let wanted = (LENGTH_BYTES + length) * 8;
     let carriers = source.first(wanted)?;
     if carriers.len() < wanted {
-        return Err(Error::NothingFound("the first 32 bits are no length that fits into the image"));
+        return Err(Error::NothingFound("the first 32 bits are not a length that fits into the image"));
     }
     let mut bytes = vec![0; length];
     lsb::extract(&carriers[LENGTH_BYTES * 8..], &mut bytes, Bits::ONE);
     Ok(bytes)
 }
 
-/// The length that the first 32 bits say, if the image can hold so much.
+/// Reads the length from the first 32 bits, and checks it against the image's capacity.
 pub(super) fn declared(source: &mut Source<'_>) -> Result<usize, Error> {
     let most = capacity(source.most);
     let carriers = source.first(LENGTH_BYTES * 8)?;
@@ -46,7 +45,7 @@ pub(super) fn declared(source: &mut Source<'_>) -> Result<usize, Error> {
     lsb::extract(carriers, &mut length, Bits::ONE);
     let length = u32::from_be_bytes(length) as usize;
     if length > most {
-        return Err(Error::NothingFound("the first 32 bits are no length that fits into the image"));
+        return Err(Error::NothingFound("the first 32 bits are not a length that fits into the image"));
     }
     Ok(length)
 }

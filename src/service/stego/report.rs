@@ -1,32 +1,32 @@
-//! What can be seen of a finished image, alone and beside its cover.
+//! Measures how detectable an embedding is, optionally in comparison with the cover.
 
 use super::detect::{Detection, detect};
 #[cfg(test)]
-use super::source::View;
-use super::{Cover, Error, Limits};
+use super::source::CarrierView;
+use super::{Cover, Error, ImageLimits};
 use serde::Serialize;
 
-/// What can be seen.
+/// Distortion and detectability statistics of an image.
 #[derive(Copy, Clone, PartialEq, Debug, Serialize)]
-pub struct Report {
+pub struct ImageReport {
     /// In pixels.
     pub width: u32,
     /// In pixels.
     pub height: u32,
-    /// Colour samples.
+    /// Number of colour samples.
     pub samples: u64,
-    /// Of those, the ones that differ from the cover's, if there is one.
+    /// Number of samples that differ from the cover, if a cover was given.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changed: Option<u64>,
-    /// The same in percent.
+    /// Percentage of samples that differ from the cover.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub changed_percent: Option<f64>,
-    /// Peak signal to noise, in decibels; none without a cover or a change.
+    /// Peak signal-to-noise ratio in decibels. Present only if a cover was given and differs from the image.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub psnr_db: Option<f64>,
-    /// What detectors say of the image.
+    /// Detector results for the image.
     pub image: Detection,
-    /// What they said of the cover.
+    /// Detector results for the cover.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cover: Option<Detection>,
 }
@@ -47,8 +47,8 @@ fn seen(image: &Cover) -> Detection {
     detect(&samples, image.width as usize, image.layout.colours)
 }
 
-/// Both, of the same size and kind: the cover as it was prepared for the image.
-fn both(image: &[u8], cover: &[u8], limits: &Limits) -> Result<(Cover, Cover), Error> {
+/// Decodes the image and its cover, and converts the cover as the embedding did. Size and layout must then match.
+fn both(image: &[u8], cover: &[u8], limits: &ImageLimits) -> Result<(Cover, Cover), Error> {
     let (image, _) = Cover::read_as_stored(image, limits, true)?;
     let mut cover = Cover::read(cover, limits, true)?;
     if cover.layout != image.layout {
@@ -60,17 +60,26 @@ fn both(image: &[u8], cover: &[u8], limits: &Limits) -> Result<(Cover, Cover), E
     Ok((image, cover))
 }
 
-/// Reports on a finished image, beside its cover if there is one.
+/// Analyses a finished image, and compares it with its cover if a cover is given.
 ///
 /// # Errors
-/// What [`Cover::read`] says, and [`Error::Options`] if the two do not belong together.
-pub fn report(image: &[u8], cover: Option<&[u8]>, limits: &Limits) -> Result<Report, Error> {
+/// The errors of [`Cover::read`], and [`Error::Options`] if image and cover differ in size or layout.
+pub fn report(image: &[u8], cover: Option<&[u8]>, limits: &ImageLimits) -> Result<ImageReport, Error> {
     let Some(cover) = cover else {
         let (image, _) = Cover::read_as_stored(image, limits, true)?;
         let samples = numbers(&image).count() as u64;
         let (width, height) = (image.width, image.height);
         let (changed, changed_percent, psnr_db, cover) = (None, None, None, None);
-        return Ok(Report { width, height, samples, changed, changed_percent, psnr_db, image: seen(&image), cover });
+        return Ok(ImageReport {
+            width,
+            height,
+            samples,
+            changed,
+            changed_percent,
+            psnr_db,
+            image: seen(&image),
+            cover,
+        });
     };
     let (image, cover) = both(image, cover, limits)?;
     let (mut samples, mut changed, mut squares) = (0u64, 0u64, 0f64);
@@ -81,7 +90,7 @@ pub fn report(image: &[u8], cover: Option<&[u8]>, limits: &Limits) -> Result<Rep
         squares += f64::from(apart) * f64::from(apart);
     }
     let peak = if image.layout.sample_bytes == 2 { 65_535.0 } else { 255.0_f64 };
-    Ok(Report {
+    Ok(ImageReport {
         width: image.width,
         height: image.height,
         samples,
@@ -93,12 +102,11 @@ pub fn report(image: &[u8], cover: Option<&[u8]>, limits: &Limits) -> Result<Rep
     })
 }
 
-/// A picture of what changed: each colour of a pixel full where its sample differs
-/// from the cover's.
+/// Returns a picture of the changes: a sample is 255 where image and cover differ, and 0 elsewhere.
 ///
 /// # Errors
 /// As [`report`].
-pub fn changed_bits(image: &[u8], cover: &[u8], limits: &Limits) -> Result<Cover, Error> {
+pub fn changed_bits(image: &[u8], cover: &[u8], limits: &ImageLimits) -> Result<Cover, Error> {
     let (image, cover) = both(image, cover, limits)?;
     let colours = image.layout.colours;
     let differs: Vec<u8> =
@@ -113,6 +121,6 @@ pub fn changed_bits(image: &[u8], cover: &[u8], limits: &Limits) -> Result<Cover
 #[cfg(test)]
 pub(super) fn carriers(image: &Cover) -> Vec<u8> {
     let mut carriers = Vec::new();
-    View::Native.gather(image.layout, &image.pixels, &mut carriers);
+    CarrierView::Native.gather(image.layout, &image.pixels, &mut carriers);
     carriers
 }

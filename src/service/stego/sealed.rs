@@ -1,4 +1,4 @@
-//! Format `sealed`: nothing recognisable without the password.
+//! Format `sealed`: the embedded bits look like noise without the password.
 //!
 //! ```text
 //!   carriers 0..272        opening: salt 16, nonce 16, cost 2 bytes, one bit each; all of it noise
@@ -6,22 +6,21 @@
 //!   positions 384..        the padded part, sealed, with the head's bits each
 //! ```
 //!
-//! Positions are those of a keyed order of the carriers behind the opening. Head
-//! and body are XChaCha20-Poly1305 under keys of their own, the head being the
-//! body's associated data. The length is padded (Padmé), as far as there is room.
+//! Positions refer to a keyed permutation of the carriers after the opening. Head and body are encrypted with
+//! XChaCha20-Poly1305 under separate keys; the head is the body's associated data. The length is padded (Padmé)
+//! as far as the capacity allows.
 //!
-//! Guarantee: what comes back was embedded by one who has the password, whole.
-//! Not promised: that a detector sees no change at all; the report says what it
-//! sees.
+//! Guarantee: an extracted payload is intact and was embedded with the same password. A statistical detector may
+//! still notice the embedding; the report shows the detector results.
 //!
 //! Source: padding after Nikitin et al., *Reducing Metadata Leakage from Encrypted
 //! Files and Communication with PURBs*, section 4.
 
-use super::payload::Part;
+use super::payload::PayloadPart;
 use super::positions::Positions;
-use super::session::{Keys, OPENING_BYTES, Session};
+use super::session::{ImageKeys, OPENING_BYTES, PasswordSession};
 use super::source::Source;
-use super::{Error, Put, Random};
+use super::{BitWriter, Error, RandomSource};
 use crate::lsb::{self, Bits, read_bits};
 use chacha20poly1305::aead::{Aead, Payload as Sealing};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305};
@@ -31,14 +30,13 @@ const TAG_BYTES: usize = 16;
 const HEAD_BYTES: usize = 32;
 const HEAD: usize = (HEAD_BYTES + TAG_BYTES) * 8;
 
-/// Bytes of a part that so many carriers hold.
+/// Returns how many payload bytes fit into this number of carriers.
 pub(super) fn capacity(carriers: usize, bits: Bits) -> usize {
     let behind = carriers.saturating_sub(OPENING + HEAD);
     lsb::capacity(behind, bits).saturating_sub(TAG_BYTES).min(u32::MAX as usize)
 }
 
-/// The padded length: it tells of a length no more than its magnitude and the
-/// first few of its bits.
+/// Returns the padded length, which reveals only the magnitude and a few leading bits of the real length.
 fn padded(length: usize) -> usize {
     let Some(exponent) = length.checked_ilog2() else { return length };
     let kept = exponent.checked_ilog2().map_or(0, |bits| bits + 1);
@@ -59,11 +57,11 @@ fn unseal(key: &[u8; 32], nonce: &[u8; 24], sealed: &[u8], beside: &[u8]) -> Res
 /// Embeds a part. `put` writes into carriers, by replacement or by matching.
 pub(super) fn write(
     carriers: &mut [u8],
-    part: &Part,
+    part: &PayloadPart,
     bits: Bits,
-    session: &mut Session,
-    random: Random<'_>,
-    put: Put<'_>,
+    session: &mut PasswordSession,
+    random: RandomSource<'_>,
+    put: BitWriter<'_>,
 ) -> Result<(), Error> {
     let available = capacity(carriers.len(), bits);
     if carriers.len() < OPENING + HEAD + TAG_BYTES * 8 || part.bytes.len() > available {
@@ -97,8 +95,8 @@ pub(super) fn write(
     Ok(())
 }
 
-/// Reads a part. Every way to fail is one error, on purpose.
-pub(super) fn read(source: &mut Source<'_>, session: &mut Session) -> Result<Part, Error> {
+/// Reads a part. All decryption failures deliberately give the same error.
+pub(super) fn read(source: &mut Source<'_>, session: &mut PasswordSession) -> Result<PayloadPart, Error> {
     let carriers = source.first(usize::MAX)?;
     if carriers.len() < OPENING + HEAD {
         return Err(Error::Sealed);
@@ -106,7 +104,7 @@ pub(super) fn read(source: &mut Source<'_>, session: &mut Session) -> Result<Par
     let (start, behind) = carriers.split_at(OPENING);
     let mut opening = [0; OPENING_BYTES];
     lsb::extract(start, &mut opening, Bits::ONE);
-    let Keys { head: head_key, body: body_key, nonces, positions } = session.keys(&opening)?;
+    let ImageKeys { head: head_key, body: body_key, nonces, positions } = session.keys(&opening)?;
     let positions = Positions::new(behind.len(), &positions);
     let gather = |from: usize, length: usize, bits: Bits| {
         let places = from..from + lsb::carriers_for(length, bits);
@@ -127,5 +125,5 @@ pub(super) fn read(source: &mut Source<'_>, session: &mut Session) -> Result<Par
     bytes.truncate(length);
     let set = head[6..14].first_chunk().copied().unwrap_or_default();
     let (part, of) = (number(2, 4) as u16, number(4, 6) as u16);
-    Ok(Part { kind: head[0], number: part, of, set, total: number(14, 22), bytes })
+    Ok(PayloadPart { kind: head[0], number: part, of, set, total: number(14, 22), bytes })
 }

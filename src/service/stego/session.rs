@@ -1,23 +1,20 @@
 //! A password, and the keys derived from it.
 //!
-//! A key costs 64 MiB and three passes of Argon2id once for each salt; a session
-//! keeps what it derived, and writes all its images under one salt. So a service
-//! pays once a session, and an observer can tell that images of one session
-//! belong together. Each image has a nonce of its own, from which HKDF makes its
-//! keys.
+//! Deriving a master key costs 64 MiB and three passes of Argon2id per salt. A session caches its keys and uses
+//! one salt for all images that it writes. So a service pays the cost once per session, but a third party can
+//! link the images of a session. Each image has its own nonce, from which HKDF derives the image's keys.
 
-use super::{Error, Random};
+use super::{Error, RandomSource};
 use argon2::{Algorithm, Argon2, Params, Version};
 use hkdf::Hkdf;
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
-/// Keys that a session keeps; the oldest goes first.
+/// Maximum number of cached keys per session; the oldest key is evicted first.
 const KEPT_MAX: usize = 16;
 
-/// What a key costs, in two bytes of an image that any image may have: values
-/// below 240 mean the default, so that they say nothing about whether something
-/// is hidden.
+/// The key derivation cost, stored in two bytes of the image. All values below 240 mean the default, so the bytes
+/// look random and do not reveal that a payload is present.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct Cost {
     memory: u8,
@@ -29,7 +26,7 @@ impl Cost {
     pub const DEFAULT: Cost = Cost { memory: 0, passes: 0 };
     /// 1 MiB and one pass: for tests, and for passwords that are random keys.
     pub const LOW: Cost = Cost { memory: 240, passes: 240 };
-    /// What reading accepts: 256 MiB, eight passes.
+    /// Extraction accepts at most 256 MiB and eight passes.
     const MEMORY_MIB_MAX: u32 = 256;
     const PASSES_MAX: u32 = 8;
 
@@ -41,8 +38,8 @@ impl Cost {
         if self.passes < 240 { 3 } else { u32::from(self.passes - 240) + 1 }
     }
 
-    /// The bytes of an image, any of those that mean this.
-    fn bytes(self, random: Random<'_>) -> [u8; 2] {
+    /// Encodes the cost, choosing randomly among equivalent byte values.
+    fn bytes(self, random: RandomSource<'_>) -> [u8; 2] {
         let any = |value: u8, noise: [u8; 4]| if value < 240 { (u32::from_le_bytes(noise) % 240) as u8 } else { value };
         let mut noise = [[0; 4]; 2];
         random(noise.as_flattened_mut());
@@ -50,11 +47,11 @@ impl Cost {
     }
 }
 
-/// Where a salt, a nonce and a cost stand, at the start of an image.
+/// Size in bytes of the salt, the nonce and the cost at the start of an image.
 pub(super) const OPENING_BYTES: usize = 34;
 
-/// A derived key, and what it was derived by.
-struct Kept {
+/// A derived key with its derivation parameters.
+struct CachedKey {
     salt: [u8; 16],
     memory_mib: u32,
     passes: u32,
@@ -62,49 +59,49 @@ struct Kept {
 }
 
 /// A password in use. Wiped when dropped.
-pub struct Session {
+pub struct PasswordSession {
     password: Zeroizing<Vec<u8>>,
     cost: Cost,
     writes_under: Option<[u8; 16]>,
-    kept: Vec<Kept>,
+    kept: Vec<CachedKey>,
 }
 
-impl std::fmt::Debug for Session {
+impl std::fmt::Debug for PasswordSession {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Session").field("keys", &self.kept.len()).finish_non_exhaustive()
     }
 }
 
 /// The keys of one image.
-pub(super) struct Keys {
+pub(super) struct ImageKeys {
     pub(super) head: Zeroizing<[u8; 32]>,
     pub(super) body: Zeroizing<[u8; 32]>,
     pub(super) nonces: [[u8; 24]; 2],
     pub(super) positions: Zeroizing<[u8; 64]>,
 }
 
-impl Session {
-    /// A session under a password.
+impl PasswordSession {
+    /// Creates a session for a password.
     ///
     /// # Errors
-    /// [`Error::Options`] for an empty one.
+    /// [`Error::Options`] if the password is empty.
     pub fn new(password: impl Into<Vec<u8>>) -> Result<Self, Error> {
         let password = Zeroizing::new(password.into());
         if password.is_empty() {
             return Err(Error::Options("the password is empty"));
         }
-        Ok(Session { password, cost: Cost::DEFAULT, writes_under: None, kept: Vec::new() })
+        Ok(PasswordSession { password, cost: Cost::DEFAULT, writes_under: None, kept: Vec::new() })
     }
 
-    /// What the keys of what is written cost. Reading takes what the image says,
+    /// Sets the key derivation cost for embedding. Extraction uses the cost stored in the image,
     /// up to 256 MiB and eight passes.
     #[must_use]
     pub fn with_cost(self, cost: Cost) -> Self {
-        Session { cost, ..self }
+        PasswordSession { cost, ..self }
     }
 
     /// A new image's opening bytes, and its keys.
-    pub(super) fn begin(&mut self, random: Random<'_>) -> Result<([u8; OPENING_BYTES], Keys), Error> {
+    pub(super) fn begin(&mut self, random: RandomSource<'_>) -> Result<([u8; OPENING_BYTES], ImageKeys), Error> {
         let mut opening = [0; OPENING_BYTES];
         random(&mut opening[..32]);
         let fresh = opening.first_chunk::<16>().copied().unwrap_or_default();
@@ -115,19 +112,18 @@ impl Session {
         Ok((opening, keys))
     }
 
-    /// The keys of an image, by its opening bytes.
+    /// Derives the keys of an image from its opening bytes.
     ///
     /// # Errors
-    /// [`Error::Sealed`] if they would cost more than is accepted; nothing was
-    /// derived then.
-    pub(super) fn keys(&mut self, opening: &[u8; OPENING_BYTES]) -> Result<Keys, Error> {
+    /// [`Error::Sealed`] if the cost exceeds the limit; this is checked before the derivation.
+    pub(super) fn keys(&mut self, opening: &[u8; OPENING_BYTES]) -> Result<ImageKeys, Error> {
         let salt = opening.first_chunk::<16>().copied().unwrap_or_default();
         let cost = Cost { memory: opening[32], passes: opening[33] };
         let (memory, passes) = (cost.memory_mib(), cost.passes());
         if memory > Cost::MEMORY_MIB_MAX || passes > Cost::PASSES_MAX {
             return Err(Error::Sealed);
         }
-        let same = |kept: &Kept| (kept.salt, kept.memory_mib, kept.passes) == (salt, memory, passes);
+        let same = |kept: &CachedKey| (kept.salt, kept.memory_mib, kept.passes) == (salt, memory, passes);
         let known = self.kept.iter().position(same);
         let at = match known {
             Some(at) => at,
@@ -139,7 +135,7 @@ impl Session {
                 if self.kept.len() == KEPT_MAX {
                     self.kept.remove(0);
                 }
-                self.kept.push(Kept { salt, memory_mib: memory, passes, master });
+                self.kept.push(CachedKey { salt, memory_mib: memory, passes, master });
                 self.kept.len() - 1
             }
         };
@@ -148,7 +144,7 @@ impl Session {
             let info = format!("nodewright stego sealed 1 {info}");
             hkdf.expand(info.as_bytes(), out).map_err(|_| Error::Sealed)
         };
-        let mut keys = Keys {
+        let mut keys = ImageKeys {
             head: Zeroizing::new([0; 32]),
             body: Zeroizing::new([0; 32]),
             nonces: [[0; 24]; 2],

@@ -1,14 +1,13 @@
-//! The carriers of an image, as many as are asked for: rows behind those are
-//! not decoded.
+//! Reads the carriers of an image on demand. A non-interlaced PNG is decoded only up to the last needed row.
 
-use super::cover::{Kind, PngRows, to_rgb8};
-use super::{Cover, Error, Limits};
+use super::cover::{CoverFormat, PngRows, to_rgb8};
+use super::{Cover, Error, ImageLimits};
 use crate::lsb::Layout;
 
-/// What counts as a carrier.
+/// Selects the samples that serve as carriers.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum View {
-    /// Every colour of 8-bit red, green, blue, whatever the image is; alpha or not.
+pub(super) enum CarrierView {
+    /// All colour samples after conversion to 8-bit RGB, regardless of alpha.
     Raw,
     /// Native samples of opaque pixels.
     Native,
@@ -17,29 +16,29 @@ pub(super) enum View {
 /// An image being read.
 pub(super) struct Source<'a> {
     rows: Option<PngRows<'a>>,
-    view: View,
+    view: CarrierView,
     carriers: Vec<u8>,
-    /// Carriers that the image has at most.
+    /// Upper bound of the number of carriers in the image.
     pub(super) most: usize,
-    /// Colours of a pixel.
+    /// Number of colour channels per pixel.
     pub(super) colours: usize,
     pub(super) rows_read: u32,
 }
 
 impl<'a> Source<'a> {
-    pub(super) fn open(bytes: &'a [u8], limits: &Limits, view: View) -> Result<Self, Error> {
-        match Kind::of(bytes)? {
-            Kind::Lossy("JPEG") => {
+    pub(super) fn open(bytes: &'a [u8], limits: &ImageLimits, view: CarrierView) -> Result<Self, Error> {
+        match CoverFormat::of(bytes)? {
+            CoverFormat::Lossy("JPEG") => {
                 return Err(Error::NothingFound(
                     "this is a JPEG, and no least significant bit survives its compression",
                 ));
             }
-            Kind::Lossy(_) => {
+            CoverFormat::Lossy(_) => {
                 return Err(Error::NothingFound(
                     "this is a lossy WebP, and no least significant bit survives its compression",
                 ));
             }
-            Kind::Png => {
+            CoverFormat::Png => {
                 let rows = PngRows::open(bytes, limits, true)?;
                 if rows.is_in_order() {
                     let (pixels, colours) = (rows.width as usize * rows.height as usize, view.colours(rows.layout));
@@ -47,7 +46,7 @@ impl<'a> Source<'a> {
                     return Ok(Source { rows: Some(rows), view, carriers: Vec::new(), most, colours, rows_read: 0 });
                 }
             }
-            Kind::Lossless(_) => {}
+            CoverFormat::Lossless(_) => {}
         }
         let (cover, _) = Cover::read_as_stored(bytes, limits, true)?;
         let colours = view.colours(cover.layout);
@@ -72,17 +71,17 @@ impl<'a> Source<'a> {
     }
 }
 
-impl View {
+impl CarrierView {
     fn colours(self, layout: Layout) -> usize {
-        if self == View::Raw { 3 } else { layout.colours }
+        if self == CarrierView::Raw { 3 } else { layout.colours }
     }
 
     pub(super) fn gather(self, layout: Layout, pixels: &[u8], carriers: &mut Vec<u8>) {
-        if self == View::Raw && (layout.colours, layout.sample_bytes) != (3, 1) {
+        if self == CarrierView::Raw && (layout.colours, layout.sample_bytes) != (3, 1) {
             let mut eight = Vec::new();
             to_rgb8(layout, pixels, &mut eight);
             return Layout { colours: 3, sample_bytes: 1, ..layout }.gather(&eight, true, carriers);
         }
-        layout.gather(pixels, self == View::Raw, carriers);
+        layout.gather(pixels, self == CarrierView::Raw, carriers);
     }
 }

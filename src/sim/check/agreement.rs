@@ -1,31 +1,31 @@
-//! Agreement: what one life delivers that stays up, all that stay up deliver.
+//! Agreement: if an incarnation that stays up delivers a message, all incarnations that stay up deliver it.
 //!
-//! Judged: deliveries of correct lives, and of late ones; a late life's are
-//! owed to the correct ones (they were up when it was broadcast), and to other
-//! late ones as [the module](super) says. What a listener delivers is owed to
-//! nobody: it may have had it from a sponsor that crashed. Holds for the reliable rungs, for any
-//! number of failures.
+//! Checks the deliveries of correct and late incarnations. Correct incarnations must also deliver the messages that a
+//! late incarnation delivers, because they were up at the time of the broadcast. See [the module](super) for the
+//! messages that late incarnations must deliver. Deliveries of an observer are ignored: the message may come from a
+//! sync source that crashed. Holds for the reliable delivery guarantees, with any number of failures.
 
-use super::{History, Violation};
+use super::{DeliveryHistory, Violation};
 
 /// Checks agreement.
 ///
 /// # Errors
-/// The first message that one judged life delivers and another never does.
-pub fn agreement(history: &History) -> Result<(), Violation> {
-    let judged = |delivery: &&super::Delivery| {
-        let life = delivery.life;
-        !history.is_listener(life) && (history.correct.contains(&life) || history.late.contains(&life))
+/// The first message that one checked incarnation delivers and another never delivers.
+pub fn agreement(history: &DeliveryHistory) -> Result<(), Violation> {
+    let judged = |delivery: &&super::DeliveryEvent| {
+        let incarnation = delivery.incarnation;
+        !history.is_observer(incarnation)
+            && (history.correct.contains(&incarnation) || history.late.contains(&incarnation))
     };
     let owed = history.deliveries.iter().filter(judged);
-    history.all_deliver("agreement", owed.filter_map(|delivery| Some((delivery.broadcast?, delivery.life))))
+    history.all_deliver("agreement", owed.filter_map(|delivery| Some((delivery.broadcast?, delivery.incarnation))))
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::hand::{Missing, VIA, history, reporting};
     use super::*;
-    use crate::id::{Life, NodeId};
+    use crate::id::{Incarnation, NodeId};
 
     #[test]
     fn what_one_delivers_all_deliver() {
@@ -35,22 +35,23 @@ mod tests {
     }
 
     #[test]
-    fn a_late_life_may_miss_what_it_reports() {
+    fn a_late_incarnation_may_miss_what_it_reports() {
         let script = "a starts, b starts, b crashes, b starts, a sends m1, a sends m2, a sends m3, a gets m1,
             a gets m2, a gets m3, b gets m1, b gets m3";
         assert!(agreement(&history(script)).is_err());
         let reports = |script: &str, node: &str| {
-            let (trace, origin) = (reporting(script, node), Life::new(NodeId::from_name("a"), 1));
+            let (trace, origin) = (reporting(script, node), Incarnation::new(NodeId::from_name("a"), 1));
             agreement(
-                &History::of(&trace, VIA).reporting(&trace, &|event| Some((origin, event.get::<Missing>()?.0..=2))),
+                &DeliveryHistory::of(&trace, VIA)
+                    .reporting(&trace, &|event| Some((origin, event.get::<Missing>()?.0..=2))),
             )
         };
         assert_eq!(reports(script, "b"), Ok(()));
-        assert!(reports(&script.replace("b crashes, b starts,", ""), "b").is_err(), "a correct life is not late");
+        assert!(reports(&script.replace("b crashes, b starts,", ""), "b").is_err(), "a correct node is not late");
     }
 
     #[test]
-    fn a_listener_follows_and_leads_nobody() {
+    fn an_observer_follows_and_leads_nobody() {
         let listening = |script: &str| history(script).listening([NodeId::from_name("c")], true);
         let script = "a starts, b starts, c starts, a sends m1, a sends m2, a sends m3";
         assert_eq!(agreement(&listening(&format!("{script}, c gets m2, c gets m3"))), Ok(()), "owed to nobody");

@@ -1,32 +1,33 @@
-//! Causal order: no life delivers a message before one that happened before it.
+//! Causal order: an incarnation delivers a message only after all of its causal predecessors.
 //!
-//! The checker keeps true vector clocks of its own: a broadcast happens after
-//! all that its life has broadcast and delivered, and what they happened after.
+//! The checker computes its own exact vector clocks. The predecessors of a broadcast are all messages that its origin
+//! has broadcast or delivered before, and their predecessors.
 //!
-//! Judged: every life, also those that ended, up to their end. At a delivery
-//! all that happened before must have been delivered there. Two things are
-//! forgiven: to a node's later life, what comes before the first message that
-//! it ever delivers of that origin (it was stable before it joined) and what it reports as missing; to all,
-//! what no life delivers that is up at the end (nobody holds it: a reported
-//! gap, never waited for).
+//! Checks every incarnation, including ended incarnations up to their end. There are two exceptions:
+//!
+//! - A restarted node may skip messages that it reports as missing. It may also skip an origin's messages before the
+//!   first that it delivers: they were stable before the node joined.
+//! - Any incarnation may skip a message that no surviving incarnation delivers. Such a message is lost, so nodes report
+//!   a gap instead of waiting.
 
-use super::{History, Violation};
-use crate::id::Life;
+use super::{DeliveryHistory, Violation};
+use crate::id::Incarnation;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many broadcasts of each life are in the past.
-type Past = BTreeMap<Life, u64>;
+/// For each origin, the number of its broadcasts in the causal past.
+type CausalPast = BTreeMap<Incarnation, u64>;
 
 /// Checks causal order.
 ///
 /// # Errors
 /// The first delivery that comes before one of its causes.
-pub fn causal_order(history: &History) -> Result<(), Violation> {
-    let mut now: BTreeMap<Life, Past> = BTreeMap::new();
-    let mut past: Vec<Past> = Vec::with_capacity(history.broadcasts.len());
-    let mut seen: BTreeMap<Life, BTreeSet<usize>> = BTreeMap::new();
-    let held: BTreeSet<usize> =
-        (0..history.broadcasts.len()).filter(|m| history.judged().any(|life| history.delivered(life, *m))).collect();
+pub fn causal_order(history: &DeliveryHistory) -> Result<(), Violation> {
+    let mut now: BTreeMap<Incarnation, CausalPast> = BTreeMap::new();
+    let mut past: Vec<CausalPast> = Vec::with_capacity(history.broadcasts.len());
+    let mut seen: BTreeMap<Incarnation, BTreeSet<usize>> = BTreeMap::new();
+    let held: BTreeSet<usize> = (0..history.broadcasts.len())
+        .filter(|m| history.judged().any(|incarnation| history.delivered(incarnation, *m)))
+        .collect();
     for delivery in &history.deliveries {
         while let Some(broadcast) = history.broadcasts.get(past.len()).filter(|it| it.at < delivery.at) {
             let clock = now.entry(broadcast.origin).or_default();
@@ -34,7 +35,7 @@ pub fn causal_order(history: &History) -> Result<(), Violation> {
             past.push(clock.clone());
         }
         let Some(m) = delivery.broadcast else { continue };
-        let seen = seen.entry(delivery.life).or_default();
+        let seen = seen.entry(delivery.incarnation).or_default();
         for (&origin, &upto) in &past[m] {
             for number in (1..=upto).rev() {
                 let Some(cause) = history.numbered(origin, number) else { continue };
@@ -44,13 +45,13 @@ pub fn causal_order(history: &History) -> Result<(), Violation> {
                 if seen.contains(&cause) {
                     continue;
                 }
-                if history.delivered(delivery.life, cause) || owed(history, delivery.life, cause, &held) {
-                    return Err(violation(history, delivery.life, m, cause));
+                if history.delivered(delivery.incarnation, cause) || owed(history, delivery.incarnation, cause, &held) {
+                    return Err(violation(history, delivery.incarnation, m, cause));
                 }
             }
         }
         seen.insert(m);
-        let clock = now.entry(delivery.life).or_default();
+        let clock = now.entry(delivery.incarnation).or_default();
         for (origin, number) in &past[m] {
             let known = clock.entry(*origin).or_insert(0);
             *known = (*known).max(*number);
@@ -59,23 +60,23 @@ pub fn causal_order(history: &History) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Whether a life that never delivers `cause` should have.
-fn owed(history: &History, life: Life, cause: usize, held: &BTreeSet<usize>) -> bool {
+/// Returns whether `incarnation`, which never delivers `cause`, was required to deliver it.
+fn owed(history: &DeliveryHistory, incarnation: Incarnation, cause: usize, held: &BTreeSet<usize>) -> bool {
     let cause_is = &history.broadcasts[cause];
-    let begun = || history.begins(life, cause_is.origin).is_some_and(|first| first <= cause_is.number);
-    held.contains(&cause) && (history.first.contains(&life) || begun() && !history.excused(life, cause))
+    let begun = || history.begins(incarnation, cause_is.origin).is_some_and(|first| first <= cause_is.number);
+    held.contains(&cause) && (history.first.contains(&incarnation) || begun() && !history.excused(incarnation, cause))
 }
 
-fn violation(history: &History, life: Life, m: usize, cause: usize) -> Violation {
+fn violation(history: &DeliveryHistory, incarnation: Incarnation, m: usize, cause: usize) -> Violation {
     let (m, cause) = (&history.broadcasts[m], &history.broadcasts[cause]);
     Violation::new(
         "causal order",
         format!(
             "{} delivers '{}' of {} before '{}' of {}, which happened before it",
-            history.name(life),
-            History::text(&m.body),
+            history.name(incarnation),
+            DeliveryHistory::text(&m.body),
             history.name(m.origin),
-            History::text(&cause.body),
+            DeliveryHistory::text(&cause.body),
             history.name(cause.origin),
         ),
     )

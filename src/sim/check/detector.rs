@@ -1,53 +1,57 @@
 //! Failure detectors: completeness and eventual accuracy.
 //!
-//! Judged at the end of the trace, between lives that are up and not paused at
-//! the end; one whose components hang is as good as crashed. An observer's opinion on a life is the last that it published; it
-//! has one of a life only if that life joined it.
+//! Checked at the end of the trace, between incarnations that are up and not paused. An incarnation with frozen
+//! components counts as crashed. A node's opinion of a peer is the last opinion that it published. A node has opinions
+//! only of peers that have connected to it.
 
 use super::Violation;
 use crate::event::AnyEvent;
-use crate::id::Life;
-use crate::sim::trace::{Trace, What};
+use crate::id::Incarnation;
+use crate::sim::trace::{SimTrace, SimTraceEvent};
 use crate::time::Time;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Reads an opinion from an event: on which life, and whether it is suspected.
-pub type Opinion<'a> = &'a dyn Fn(&AnyEvent) -> Option<(Life, bool)>;
+/// Extracts a failure detector's opinion from an event: the incarnation, and whether it is suspected.
+pub type Opinion<'a> = &'a dyn Fn(&AnyEvent) -> Option<(Incarnation, bool)>;
 
 #[derive(Default)]
 struct Observed {
-    up: BTreeSet<Life>,
-    /// Which lives are joined and not ended, for each observer.
-    joined: BTreeSet<(Life, Life)>,
-    suspected: BTreeSet<(Life, Life)>,
-    /// When each observer last began to suspect.
-    since: BTreeMap<(Life, Life), Time>,
+    up: BTreeSet<Incarnation>,
+    /// Pairs of an incarnation and a peer that has connected to it and has not ended.
+    joined: BTreeSet<(Incarnation, Incarnation)>,
+    suspected: BTreeSet<(Incarnation, Incarnation)>,
+    /// For each such pair, the time when the latest suspicion began.
+    since: BTreeMap<(Incarnation, Incarnation), Time>,
 }
 
-fn observe(trace: &Trace, opinion: Opinion<'_>) -> Observed {
+fn observe(trace: &SimTrace, opinion: Opinion<'_>) -> Observed {
     let mut seen = Observed::default();
     for record in trace.records() {
-        let me = record.life;
+        let me = record.incarnation;
         match &record.what {
-            What::Started => {
+            SimTraceEvent::Started => {
                 seen.up.insert(me);
             }
-            What::Crashed | What::Failed(_) | What::Outlived | What::Stopped | What::Marked(super::HUNG) => {
+            SimTraceEvent::Crashed
+            | SimTraceEvent::Failed(_)
+            | SimTraceEvent::Superseded
+            | SimTraceEvent::Stopped
+            | SimTraceEvent::Marked(super::HUNG) => {
                 seen.up.remove(&me);
             }
-            What::Joined(life) => {
-                seen.joined.insert((me, *life));
+            SimTraceEvent::Joined(incarnation) => {
+                seen.joined.insert((me, *incarnation));
             }
-            What::Ended(life, _) => {
-                seen.joined.remove(&(me, *life));
+            SimTraceEvent::Ended(incarnation, _) => {
+                seen.joined.remove(&(me, *incarnation));
             }
-            What::Published(event) => {
-                if let Some((life, suspected)) = opinion(event) {
+            SimTraceEvent::Published(event) => {
+                if let Some((incarnation, suspected)) = opinion(event) {
                     if suspected {
-                        seen.suspected.insert((me, life));
-                        seen.since.insert((me, life), record.at);
+                        seen.suspected.insert((me, incarnation));
+                        seen.since.insert((me, incarnation), record.at);
                     } else {
-                        seen.suspected.remove(&(me, life));
+                        seen.suspected.remove(&(me, incarnation));
                     }
                 }
             }
@@ -57,40 +61,40 @@ fn observe(trace: &Trace, opinion: Opinion<'_>) -> Observed {
     seen
 }
 
-/// Strong completeness: a life that crashed is suspected by every life that is
-/// up and was linked with it, unless it is over for that one altogether.
+/// Checks strong completeness: every running incarnation that was connected to a crashed incarnation suspects it, or
+/// knows that it has ended.
 ///
 /// # Errors
-/// The first crashed life that is not suspected.
-pub fn completeness(trace: &Trace, opinion: Opinion<'_>) -> Result<(), Violation> {
+/// The first crashed incarnation that is not suspected.
+pub fn completeness(trace: &SimTrace, opinion: Opinion<'_>) -> Result<(), Violation> {
     let seen = observe(trace, opinion);
-    let missed = seen
-        .joined
-        .iter()
-        .find(|(me, life)| seen.up.contains(me) && !seen.up.contains(life) && !seen.suspected.contains(&(*me, *life)));
+    let missed = seen.joined.iter().find(|(me, incarnation)| {
+        seen.up.contains(me) && !seen.up.contains(incarnation) && !seen.suspected.contains(&(*me, *incarnation))
+    });
     match missed {
         None => Ok(()),
-        Some((me, life)) => {
-            let what = format!("{} crashed and {} does not suspect it", trace.name(*life), trace.name(*me));
+        Some((me, incarnation)) => {
+            let what = format!("{} crashed and {} does not suspect it", trace.name(*incarnation), trace.name(*me));
             Err(Violation::new("completeness", what))
         }
     }
 }
 
-/// Eventual accuracy: at the end no life that is up suspects another that is
-/// up, and none began to after `from` (faults had stopped well before).
+/// Checks eventual accuracy: at the end, no running incarnation suspects another running incarnation.
+/// A false suspicion that begins after `from` is also a violation, so faults must stop well before `from`.
 ///
 /// # Errors
-/// The first mistake.
-pub fn eventual_accuracy(trace: &Trace, opinion: Opinion<'_>, from: Time) -> Result<(), Violation> {
+/// The first false suspicion.
+pub fn eventual_accuracy(trace: &SimTrace, opinion: Opinion<'_>, from: Time) -> Result<(), Violation> {
     let seen = observe(trace, opinion);
-    let both_up = |(me, life): &(Life, Life)| seen.up.contains(me) && seen.up.contains(life);
+    let both_up =
+        |(me, incarnation): &(Incarnation, Incarnation)| seen.up.contains(me) && seen.up.contains(incarnation);
     let standing = seen.suspected.iter().find(|pair| both_up(pair) && seen.joined.contains(pair));
     let recent = seen.since.iter().find(|(pair, since)| both_up(pair) && **since > from).map(|(pair, _)| pair);
     match standing.or(recent) {
         None => Ok(()),
-        Some((me, life)) => {
-            let what = format!("{} suspects {}, which is up", trace.name(*me), trace.name(*life));
+        Some((me, incarnation)) => {
+            let what = format!("{} suspects {}, which is up", trace.name(*me), trace.name(*incarnation));
             Err(Violation::new("eventual accuracy", what))
         }
     }
@@ -103,27 +107,29 @@ mod tests {
     use crate::id::NodeId;
 
     #[derive(Debug)]
-    struct Suspects(Life, bool);
+    struct Suspects(Incarnation, bool);
 
     impl Event for Suspects {
         const NAME: &'static str = "suspects";
     }
 
-    fn opinion(event: &AnyEvent) -> Option<(Life, bool)> {
+    fn opinion(event: &AnyEvent) -> Option<(Incarnation, bool)> {
         event.get::<Suspects>().map(|suspects| (suspects.0, suspects.1))
     }
 
-    fn two(crashed: bool, suspected: &[bool]) -> Trace {
-        let (a, b) = (Life::new(NodeId::from_name("a"), 1), Life::new(NodeId::from_name("b"), 1));
-        let mut trace = Trace::with_nodes(&["a", "b"]);
-        for (life, what) in [(a, What::Started), (b, What::Started), (a, What::Joined(b))] {
-            trace.push(Time(0), life, what);
+    fn two(crashed: bool, suspected: &[bool]) -> SimTrace {
+        let (a, b) = (Incarnation::new(NodeId::from_name("a"), 1), Incarnation::new(NodeId::from_name("b"), 1));
+        let mut trace = SimTrace::with_nodes(&["a", "b"]);
+        for (incarnation, what) in
+            [(a, SimTraceEvent::Started), (b, SimTraceEvent::Started), (a, SimTraceEvent::Joined(b))]
+        {
+            trace.push(Time(0), incarnation, what);
         }
         if crashed {
-            trace.push(Time(1), b, What::Crashed);
+            trace.push(Time(1), b, SimTraceEvent::Crashed);
         }
         for (at, suspected) in suspected.iter().enumerate() {
-            trace.push(Time(2 + at as u64), a, What::Published(AnyEvent::new(Suspects(b, *suspected))));
+            trace.push(Time(2 + at as u64), a, SimTraceEvent::Published(AnyEvent::new(Suspects(b, *suspected))));
         }
         trace
     }

@@ -1,19 +1,18 @@
-//! Linearizability: every call takes effect at one moment between asking and answer,
+//! Linearizability: every call takes effect at one moment between request and answer,
 //! as if there were one copy (Herlihy, Wing, *Linearizability: A Correctness
 //! Condition for Concurrent Objects*, TOPLAS 1990).
 //!
-//! Judged by search, after Wing and Gong, remembering which sets of calls led to
-//! which states (Lowe, *Testing for Linearizability*, 2017). A call without an
-//! answer may have taken effect at any moment after it was asked, or never. The
-//! search is bounded; what it leaves undecided is a failure, so keep histories of
-//! one object short: linearizability is local, one object may be judged at a time.
+//! The checker searches for a valid order, following Wing and Gong. It caches the states that each set of calls reaches
+//! (Lowe, *Testing for Linearizability*, 2017). An unanswered call may take effect at any time after its start, or
+//! never. The search is bounded, and reaching the bound is a failure, so keep histories short. Linearizability is a
+//! local property: each object can be checked separately.
 
 use super::Violation;
 use crate::time::Time;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 
-/// One object, as it should be.
+/// The sequential specification of an object.
 pub trait Object {
     /// Its state.
     type State: Clone + Ord;
@@ -22,28 +21,28 @@ pub trait Object {
 
     /// The state at the beginning.
     fn begin() -> Self::State;
-    /// The state after a call; `None` if it cannot be answered so.
+    /// Returns the state after `call`, or `None` if the call's answer is impossible in `state`.
     fn step(state: &Self::State, call: &Self::Call) -> Option<Self::State>;
 }
 
-/// A call, and when it was.
+/// A call with its start and end times.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Timed<C> {
-    /// When it was asked.
+pub struct TimedCall<C> {
+    /// When the call started.
     pub asked: Time,
-    /// When its answer was there; `None` if its outcome is unknown.
+    /// When the answer arrived; `None` if the outcome is unknown.
     pub answered: Option<Time>,
-    /// What.
+    /// The operation and its answer.
     pub call: C,
 }
 
-/// Checks linearizability, visiting at most so many states.
+/// Checks linearizability, visiting at most `states_max` states.
 ///
 /// # Errors
-/// There is no order, or none was found in time.
-pub fn linearizable<O: Object>(calls: &[Timed<O::Call>], states_max: usize) -> Result<(), Violation> {
+/// No valid order exists, or the search reached `states_max`.
+pub fn linearizable<O: Object>(calls: &[TimedCall<O::Call>], states_max: usize) -> Result<(), Violation> {
     let fail = |what: String| Err(Violation::new("linearizability", what));
-    let mut calls: Vec<&Timed<O::Call>> = calls.iter().collect();
+    let mut calls: Vec<&TimedCall<O::Call>> = calls.iter().collect();
     calls.sort_by_key(|call| call.asked);
     let owed = calls.iter().filter(|call| call.answered.is_some()).count();
     let mut seen = BTreeSet::new();
@@ -59,7 +58,7 @@ pub fn linearizable<O: Object>(calls: &[Timed<O::Call>], states_max: usize) -> R
         if answered > furthest.0 || furthest.1.is_empty() {
             furthest = (answered, done.clone());
         }
-        // No call may come behind one that was asked after its answer.
+        // A call must be ordered before all calls that started after its answer.
         let pending = || calls.iter().zip(&done).filter(|(_, done)| !**done).map(|(call, _)| call);
         let first_answer = pending().filter_map(|call| call.answered).min();
         for (at, call) in calls.iter().enumerate() {
@@ -117,7 +116,7 @@ mod tests {
             let (what, times) = text.trim().split_once(' ').expect("a call and its times");
             let (asked, answered) = times.split_once("..").expect("from..to");
             let value = what[1..].parse().expect("a value");
-            Timed {
+            TimedCall {
                 asked: Time(asked.parse().expect("a time")),
                 answered: answered.parse().ok().map(Time),
                 call: if what.starts_with('w') { Call::Write(value) } else { Call::Read(value) },
@@ -154,8 +153,8 @@ mod tests {
     #[test]
     fn what_is_undecided_is_a_failure() {
         let calls: Vec<_> = (1..14)
-            .map(|n| Timed { asked: Time(0), answered: Some(Time(9)), call: Call::Write(n) })
-            .chain([Timed { asked: Time(10), answered: Some(Time(11)), call: Call::Read(99) }])
+            .map(|n| TimedCall { asked: Time(0), answered: Some(Time(9)), call: Call::Write(n) })
+            .chain([TimedCall { asked: Time(10), answered: Some(Time(11)), call: Call::Read(99) }])
             .collect();
         let verdict = linearizable::<Register>(&calls, 1000).expect_err("no order");
         assert!(verdict.what.contains("undecided"), "{verdict}");

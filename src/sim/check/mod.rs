@@ -1,19 +1,20 @@
-//! Properties, one a file, judged on a trace alone.
+//! Property checkers, one per file. They need only a trace as input.
 //!
-//! Who is judged. A life is **correct** if it is its node's first, no peer
-//! ended it, and it is up at the end of the trace: it was up throughout. A
-//! life that started later and is up at the end is **late**: it is owed what
-//! was not stable when it joined, and all that was broadcast after. From a
-//! trace that moment cannot be seen, so a late life may begin every origin's
-//! messages anywhere, but may leave none out after its first, except what it
-//! reports as missing ([`History::reporting`]: stable among the lives that the
-//! others knew, before they knew of this one); and what is broadcast after the
-//! mark [`SETTLED`] it must deliver like any other. All other lives ended: what
-//! they did counts only where a property says "uniform". Every life of a
-//! listener ([`History::listening`]) is judged as a late one.
+//! The checkers distinguish three kinds of incarnations:
 //!
-//! Messages are told apart by their bodies: a run that is judged gives each
-//! broadcast its own.
+//! - A **correct** incarnation was up during the whole run. It is the first incarnation of its node, no peer excluded
+//!   it, and it is up at the end of the trace.
+//! - A **late** incarnation started later and is up at the end. Every incarnation of an observer
+//!   ([`DeliveryHistory::listening`]) is checked as late.
+//! - All other incarnations have ended. Their deliveries oblige other nodes only in uniform properties.
+//!
+//! A late incarnation must deliver the messages that were not stable when it joined, and all later broadcasts.
+//! A trace does not show that moment, so a late incarnation may start anywhere in each origin's messages.
+//! After that, it may skip only messages that it reports as missing ([`DeliveryHistory::reporting`]).
+//! These messages became stable before the other nodes knew of the new incarnation.
+//! All messages that are broadcast after the mark [`SETTLED`] must be delivered.
+//!
+//! Messages are identified by their bodies, so each broadcast of a checked run needs a unique body.
 
 mod agreement;
 mod causal_order;
@@ -32,8 +33,8 @@ pub use agreement::agreement;
 pub use causal_order::causal_order;
 pub use detector::{Opinion, completeness, eventual_accuracy};
 pub use fifo_order::fifo_order;
-pub use history::{Broadcast, Delivery, History, Reported};
-pub use linearizable::{Object, Timed, linearizable};
+pub use history::{BroadcastRecord, DeliveryEvent, DeliveryHistory, Reported};
+pub use linearizable::{Object, TimedCall, linearizable};
 pub use membership::decided_by_majority;
 pub use no_creation::no_creation;
 pub use no_duplication::no_duplication;
@@ -43,12 +44,11 @@ pub use validity::validity;
 
 use thiserror::Error;
 
-/// The mark after which late lives are owed everything: set by the test, with
-/// [`super::World::mark`], when all that is up has joined.
+/// The mark after which late incarnations must deliver every broadcast. The test sets it with
+/// [`super::World::mark`] when all running nodes have joined.
 pub const SETTLED: &str = "settled";
 
-/// The mark of a life whose components no longer run: see
-/// [`super::World::hang`].
+/// The mark of an incarnation whose components no longer run: see [`super::World::freeze_components`].
 pub const HUNG: &str = "hung";
 
 /// A property that does not hold.
@@ -57,12 +57,12 @@ pub const HUNG: &str = "hung";
 pub struct Violation {
     /// The property's name, as in the textbook.
     pub property: &'static str,
-    /// By what.
+    /// Description of the violation.
     pub what: String,
 }
 
 impl Violation {
-    /// `property` is violated by `what`.
+    /// Creates a violation of `property` with the description `what`.
     pub fn new(property: &'static str, what: impl Into<String>) -> Self {
         Violation { property, what: what.into() }
     }
@@ -74,8 +74,8 @@ mod hand {
     use super::*;
     use crate::component::Target;
     use crate::event::{AnyEvent, Event};
-    use crate::id::{Kind, Life, MessageId, NodeId};
-    use crate::sim::trace::{Trace, What};
+    use crate::id::{Incarnation, Kind, MessageId, NodeId};
+    use crate::sim::trace::{SimTrace, SimTraceEvent};
     use crate::time::Time;
     use bytes::Bytes;
     use std::collections::BTreeMap;
@@ -83,9 +83,9 @@ mod hand {
     pub(super) const VIA: Kind = Kind::of("via");
 
     /// A trace written line by line: `a starts`, `a crashes`, `a sends m1`,
-    /// `b gets m1`, `mark settled`. A node's lives are counted.
-    pub(super) fn history(script: &str) -> History {
-        History::of(&trace(script), VIA)
+    /// `b gets m1`, `mark settled`. Each `starts` creates a new incarnation.
+    pub(super) fn history(script: &str) -> DeliveryHistory {
+        DeliveryHistory::of(&trace(script), VIA)
     }
 
     /// Says which batch is missing.
@@ -96,45 +96,47 @@ mod hand {
         const NAME: &'static str = "missing";
     }
 
-    /// The same, after which the newest life of `node` reports batch 2 as
-    /// missing.
-    pub(super) fn reporting(script: &str, node: &str) -> Trace {
+    /// Builds the trace of `script`, in which the newest incarnation of `node` finally reports batch 2 as missing.
+    pub(super) fn reporting(script: &str, node: &str) -> SimTrace {
         let mut trace = trace(script);
-        let lives = trace.records().iter().map(|record| record.life);
-        let life = lives.filter(|life| life.node == NodeId::from_name(node)).max().expect("it has a life");
-        trace.push(Time(99), life, What::Published(AnyEvent::new(Missing(2))));
+        let incarnations = trace.records().iter().map(|record| record.incarnation);
+        let incarnation = incarnations
+            .filter(|incarnation| incarnation.node == NodeId::from_name(node))
+            .max()
+            .expect("the node has an incarnation");
+        trace.push(Time(99), incarnation, SimTraceEvent::Published(AnyEvent::new(Missing(2))));
         trace
     }
 
-    pub(super) fn trace(script: &str) -> Trace {
-        let mut trace = Trace::with_nodes(&["a", "b", "c"]);
-        let mut lives: BTreeMap<&str, u64> = BTreeMap::new();
+    pub(super) fn trace(script: &str) -> SimTrace {
+        let mut trace = SimTrace::with_nodes(&["a", "b", "c"]);
+        let mut incarnations: BTreeMap<&str, u64> = BTreeMap::new();
         let mut sent: BTreeMap<&str, MessageId> = BTreeMap::new();
         for (at, line) in script.split(',').map(str::trim).filter(|line| !line.is_empty()).enumerate() {
             let words: Vec<&str> = line.split_whitespace().collect();
             let node = words[0];
             if words[1] == "starts" {
-                *lives.entry(node).or_insert(0) += 1;
+                *incarnations.entry(node).or_insert(0) += 1;
             }
-            let life = Life::new(NodeId::from_name(node), lives.get(node).copied().unwrap_or(1));
+            let incarnation = Incarnation::new(NodeId::from_name(node), incarnations.get(node).copied().unwrap_or(1));
             let body = || Bytes::copy_from_slice(words[2].as_bytes());
             let what = match words[1] {
-                "starts" => What::Started,
-                "crashes" => What::Crashed,
-                "settled" => What::Marked(SETTLED),
+                "starts" => SimTraceEvent::Started,
+                "crashes" => SimTraceEvent::Crashed,
+                "settled" => SimTraceEvent::Marked(SETTLED),
                 "sends" => {
-                    let batch = sent.values().filter(|id| id.origin == life).count() as u64 + 1;
-                    sent.insert(words[2], MessageId { origin: life, delivery: VIA, batch, index: 0 });
-                    What::Broadcast { via: VIA, target: Target::All, body: body() }
+                    let batch = sent.values().filter(|id| id.origin == incarnation).count() as u64 + 1;
+                    sent.insert(words[2], MessageId { origin: incarnation, delivery: VIA, batch, index: 0 });
+                    SimTraceEvent::Broadcast { via: VIA, target: Target::All, body: body() }
                 }
                 "gets" => {
-                    let made_up = MessageId { origin: life, delivery: VIA, batch: 99, index: 0 };
+                    let made_up = MessageId { origin: incarnation, delivery: VIA, batch: 99, index: 0 };
                     let id = sent.get(words[2]).copied().unwrap_or(made_up);
-                    What::Delivered { id, body: body() }
+                    SimTraceEvent::Delivered { id, body: body() }
                 }
                 other => panic!("no such word: {other}"),
             };
-            trace.push(Time(at as u64), life, what);
+            trace.push(Time(at as u64), incarnation, what);
         }
         trace
     }

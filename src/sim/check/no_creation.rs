@@ -1,21 +1,23 @@
-//! No creation: what is delivered was broadcast before, by the life that it
-//! names as its origin.
+//! No creation: every delivered message was broadcast before, by the incarnation that it names as its origin.
 //!
-//! Judged: every delivery of every life.
+//! Checks every delivery of every incarnation.
 
-use super::{History, Violation};
+use super::{DeliveryHistory, Violation};
 
-/// Checks that nothing is made up.
+/// Checks that every delivered message was broadcast.
 ///
 /// # Errors
 /// The first delivery without a broadcast before it.
-pub fn no_creation(history: &History) -> Result<(), Violation> {
+pub fn no_creation(history: &DeliveryHistory) -> Result<(), Violation> {
     match history.deliveries.iter().find(|delivery| delivery.broadcast.is_none()) {
         None => Ok(()),
         Some(delivery) => {
-            let (life, text) = (history.name(delivery.life), History::text(&delivery.body));
+            let (incarnation, text) = (history.name(delivery.incarnation), DeliveryHistory::text(&delivery.body));
             let origin = history.name(delivery.id.origin);
-            Err(Violation::new("no creation", format!("{life} delivers '{text}', which {origin} never broadcast")))
+            Err(Violation::new(
+                "no creation",
+                format!("{incarnation} delivers '{text}', which {origin} never broadcast"),
+            ))
         }
     }
 }

@@ -1,48 +1,49 @@
-//! Perfect links: what one life sends another arrives once, in its order, and
-//! nothing else does.
+//! Perfect links: messages between two incarnations arrive exactly once and in order, and no other messages arrive.
 //!
-//! Judged: blocks that their sender numbered from 1 for each peer's life and
-//! lane. *No creation*: what a life receives, that very peer's life sent it.
-//! *No duplication*, *link order*: the numbers come one by one, in the order of
-//! the trace. *Reliable delivery*: between two lives that are up at the end, all
-//! that was sent was received. What was sent to a life that ended is owed to
-//! nobody.
+//! Checks blocks that the sender numbers from 1, separately for each peer incarnation and lane.
+//!
+//! - *No creation*: each received block was sent by exactly that incarnation of the peer.
+//! - *No duplication*, *link order*: the received numbers are consecutive in the trace.
+//! - *Reliable delivery*: all blocks arrive if both incarnations are up at the end. Blocks for an ended incarnation may
+//!   be lost.
 
 use super::Violation;
 use crate::component::Lane;
 use crate::event::AnyEvent;
-use crate::id::Life;
-use crate::sim::trace::{Trace, What};
+use crate::id::Incarnation;
+use crate::sim::trace::{SimTrace, SimTraceEvent};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A block that its publisher sent or received.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct Passed {
-    /// Sent, else received.
+    /// True if the block was sent, false if it was received.
     pub sent: bool,
-    /// To whom, or from whom.
-    pub peer: Life,
-    /// On which lane.
+    /// The receiver of a sent block, or the sender of a received block.
+    pub peer: Incarnation,
+    /// The lane that carried the block.
     pub lane: Lane,
-    /// Its number, from 1 for each sender's life, receiver's life and lane.
+    /// Sequence number, starting at 1 for each combination of sender, receiver and lane.
     pub number: u64,
 }
 
 /// Checks the properties of perfect links.
 ///
 /// # Errors
-/// The first block that breaks one.
-pub fn perfect_link(trace: &Trace, passed: &dyn Fn(&AnyEvent) -> Option<Passed>) -> Result<(), Violation> {
+/// The first block that violates a property.
+pub fn perfect_link(trace: &SimTrace, passed: &dyn Fn(&AnyEvent) -> Option<Passed>) -> Result<(), Violation> {
     let mut up = BTreeSet::new();
     // By sender, receiver and lane: how many were sent, and received.
-    let mut sent: BTreeMap<(Life, Life, Lane), u64> = BTreeMap::new();
-    let mut received: BTreeMap<(Life, Life, Lane), u64> = BTreeMap::new();
+    let mut sent: BTreeMap<(Incarnation, Incarnation, Lane), u64> = BTreeMap::new();
+    let mut received: BTreeMap<(Incarnation, Incarnation, Lane), u64> = BTreeMap::new();
     for record in trace.records() {
-        let me = record.life;
+        let me = record.incarnation;
         match &record.what {
-            What::Started => drop(up.insert(me)),
-            What::Crashed | What::Failed(_) | What::Outlived | What::Stopped => drop(up.remove(&me)),
-            What::Published(event) => match passed(event) {
+            SimTraceEvent::Started => drop(up.insert(me)),
+            SimTraceEvent::Crashed | SimTraceEvent::Failed(_) | SimTraceEvent::Superseded | SimTraceEvent::Stopped => {
+                up.remove(&me);
+            }
+            SimTraceEvent::Published(event) => match passed(event) {
                 Some(it) if it.sent => drop(sent.insert((me, it.peer, it.lane), it.number)),
                 Some(it) => {
                     let flow = (it.peer, me, it.lane);
@@ -94,16 +95,17 @@ mod tests {
 
     /// `a` sends `b` the numbers up to `sent`; `b` receives these, and is up.
     fn judge(sent: u64, received: &[u64], up: bool) -> Result<(), &'static str> {
-        let [a, b] = ["a", "b"].map(|name| Life::new(NodeId::from_name(name), 1));
-        let mut trace = Trace::with_nodes(&["a", "b"]);
-        let block =
-            |sent, peer, number| What::Published(AnyEvent::new(Block(Passed { sent, peer, lane: Lane::Data, number })));
-        trace.push(Time(0), a, What::Started);
-        trace.push(Time(0), b, What::Started);
+        let [a, b] = ["a", "b"].map(|name| Incarnation::new(NodeId::from_name(name), 1));
+        let mut trace = SimTrace::with_nodes(&["a", "b"]);
+        let block = |sent, peer, number| {
+            SimTraceEvent::Published(AnyEvent::new(Block(Passed { sent, peer, lane: Lane::Data, number })))
+        };
+        trace.push(Time(0), a, SimTraceEvent::Started);
+        trace.push(Time(0), b, SimTraceEvent::Started);
         (1..=sent).for_each(|number| trace.push(Time(1), a, block(true, b, number)));
         received.iter().for_each(|number| trace.push(Time(2), b, block(false, a, *number)));
         if !up {
-            trace.push(Time(3), b, What::Crashed);
+            trace.push(Time(3), b, SimTraceEvent::Crashed);
         }
         let passed = |event: &AnyEvent| event.get::<Block>().map(|block| block.0);
         perfect_link(&trace, &passed).map_err(|violation| violation.property)

@@ -1,18 +1,17 @@
-//! Uniform agreement: what any life delivers, also one that then crashes, all
-//! that stay up deliver.
+//! Uniform agreement: if any incarnation delivers a message, even just before a crash, all incarnations that stay up
+//! deliver the message.
 //!
-//! Judged: every delivery in the trace. Owed to every judged life, as [the
-//! module](super) says. Holds for the uniform rungs while at most a minority
-//! of the voters is down or not yet joined at a time.
+//! Checks every delivery in the trace. [The module](super) defines which incarnations must deliver a message.
+//! Holds for the uniform delivery guarantees while at most a minority of the voters is down or not yet joined.
 
-use super::{History, Violation};
+use super::{DeliveryHistory, Violation};
 
 /// Checks uniform agreement.
 ///
 /// # Errors
-/// The first message that some life delivers and a judged one never does.
-pub fn uniform_agreement(history: &History) -> Result<(), Violation> {
-    let owed = history.deliveries.iter().filter_map(|delivery| Some((delivery.broadcast?, delivery.life)));
+/// The first message that some incarnation delivers and a checked incarnation never delivers.
+pub fn uniform_agreement(history: &DeliveryHistory) -> Result<(), Violation> {
+    let owed = history.deliveries.iter().filter_map(|delivery| Some((delivery.broadcast?, delivery.incarnation)));
     history.all_deliver("uniform agreement", owed)
 }
 

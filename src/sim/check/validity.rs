@@ -1,16 +1,16 @@
-//! Validity: what a life broadcasts that stays up, all that stay up deliver.
+//! Validity: if an incarnation that stays up broadcasts a message, all incarnations that stay up deliver it.
 //!
-//! Judged: broadcasts of correct lives, and of late ones after the world had
-//! settled. Owed to every judged life, as [the module](super) says. Holds for
-//! every rung; for uniform ones if a majority of the voters is up at the end.
+//! Checks the broadcasts of correct incarnations, and of late incarnations after the world had settled.
+//! [The module](super) defines which incarnations must deliver a message. Holds for every delivery guarantee; uniform
+//! guarantees need a majority of the voters to be up at the end.
 
-use super::{History, Violation};
+use super::{DeliveryHistory, Violation};
 
 /// Checks validity.
 ///
 /// # Errors
-/// The first broadcast that a judged life never delivers.
-pub fn validity(history: &History) -> Result<(), Violation> {
+/// The first broadcast that a checked incarnation never delivers.
+pub fn validity(history: &DeliveryHistory) -> Result<(), Violation> {
     let owed = history.broadcasts.iter().enumerate().filter(|(_, broadcast)| {
         let after = history.settled.is_some_and(|settled| broadcast.at > settled);
         history.correct.contains(&broadcast.origin) || after && history.late.contains(&broadcast.origin)
@@ -37,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_life_is_owed_what_follows() {
+    fn a_late_incarnation_is_owed_what_follows() {
         let before = "a starts, b starts, b crashes, b starts, a sends m1, a gets m1, a sends m2, a gets m2";
         assert_eq!(validity(&history(before)), Ok(()));
         assert_eq!(validity(&history(&format!("{before}, b gets m2"))), Ok(()));

@@ -1,5 +1,5 @@
 //! The bytes of a file in memory. Holes are not stored, and a clone shares
-//! what neither side has written since: a preallocated log costs nothing.
+//! all unchanged pages with the original, so a preallocated log uses no memory.
 
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -7,19 +7,19 @@ use std::sync::Arc;
 
 const PAGE: u64 = 4096;
 
-/// A length and the pages that hold something.
+/// A sparse file: its length and the pages that were written.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Content {
+pub(super) struct FileContent {
     bytes: u64,
     pages: BTreeMap<u64, Arc<[u8; PAGE as usize]>>,
 }
 
-impl Content {
+impl FileContent {
     pub(super) fn len(&self) -> u64 {
         self.bytes
     }
 
-    /// Writes at `offset`; the content grows where it is shorter.
+    /// Writes at `offset` and extends the content if necessary.
     pub(super) fn write(&mut self, offset: u64, mut bytes: &[u8]) {
         let mut at = offset;
         while !bytes.is_empty() {
@@ -31,7 +31,7 @@ impl Content {
         }
     }
 
-    /// Cuts or grows with zeros.
+    /// Truncates the content, or extends it with zeros.
     pub(super) fn set_len(&mut self, bytes: u64) {
         if bytes < self.bytes {
             self.pages.split_off(&bytes.div_ceil(PAGE));
@@ -42,7 +42,7 @@ impl Content {
         self.bytes = bytes;
     }
 
-    /// At most `bytes` from `offset`; fewer only at the end.
+    /// Reads `bytes` bytes from `offset`, or fewer at the end of the file.
     pub(super) fn read(&self, offset: u64, bytes: u64) -> Bytes {
         let end = offset.saturating_add(bytes).min(self.bytes);
         let mut read = BytesMut::zeroed(end.saturating_sub(offset) as usize);
@@ -59,7 +59,7 @@ impl Content {
         read.freeze()
     }
 
-    /// Flips a bit, counted from the first byte's lowest; false beyond the end.
+    /// Flips a bit; bit 0 is the lowest bit of the first byte. Returns false if the bit is beyond the end.
     pub(super) fn flip(&mut self, bit: u64) -> bool {
         let at = bit / 8;
         if at < self.bytes {
@@ -79,12 +79,12 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Against a plain vector.
+        /// Compares the content with a plain vector.
         #[test]
         fn it_is_as_if_every_byte_were_stored(
             steps in prop::collection::vec((0u64..20_000, 0usize..9000, any::<u8>(), 0u8..4), 1..12),
         ) {
-            let (mut content, mut plain) = (Content::default(), Vec::new());
+            let (mut content, mut plain) = (FileContent::default(), Vec::new());
             for (at, length, byte, what) in steps {
                 match what {
                     0 => {

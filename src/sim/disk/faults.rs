@@ -1,39 +1,33 @@
-//! What may go wrong with the disks, each fault on or off by itself.
+//! Disk faults. Each fault can be enabled separately.
 
-use crate::sim::Spell;
+use crate::sim::RecurringFault;
 use std::time::Duration;
 
-/// The faults of a world's disks. Probabilities are between 0 and 1. What is
-/// drawn for disks is drawn apart: it changes nothing else that the seed has.
+/// The faults of a world's disks. Probabilities are between 0 and 1. Disks use a separate random generator, so they do
+/// not change the other random choices of a seed.
 ///
-/// A component that answers a disk's error with a [`Fault`](crate::error::Fault)
-/// begins its node's next life, so errors strike only where
-/// [`Faults::down_max`](super::super::Faults::down_max) leaves room for that.
+/// A component that returns a [`Fault`](crate::error::Fault) after a disk error restarts its node. Therefore errors are
+/// injected only if [`FaultPlan::down_max`](super::super::FaultPlan::down_max) allows another node to be down.
 #[derive(Clone, PartialEq, Debug)]
 pub struct DiskFaults {
-    /// Probability that a crash spares a part of what was not synced, writes
-    /// and changes of names; else all of that is lost.
+    /// Probability that some unsynced writes and directory changes survive a crash. Otherwise all are lost.
     pub spared: f64,
-    /// Probability that what is spared is any part, later ones without earlier
-    /// ones; else it is all up to some moment.
+    /// Probability that the surviving changes are a random subset of the unsynced changes instead of a prefix.
     pub reordered: f64,
-    /// Probability that the last write of a file which a crash spares is torn:
-    /// some of its bytes are there.
+    /// Probability that the last surviving write of a file is torn: only some of its bytes are stored.
     pub torn: f64,
-    /// Mean time between two writes, anywhere, that fail (EIO).
+    /// Mean time between two failing writes (EIO) in the whole world.
     pub write_errors: Option<Duration>,
-    /// Mean time between two syncs, anywhere, that fail (EIO). What was to
-    /// become durable is dropped, all or some of it, and is not tried again by
-    /// later syncs.
+    /// Mean time between two failing syncs (EIO) in the whole world. A failed sync drops some or all unsynced
+    /// changes, and later syncs do not retry them.
     pub sync_errors: Option<Duration>,
-    /// Mean time between two reads, anywhere, that fail (EIO).
+    /// Mean time between two failing reads (EIO) in the whole world.
     pub read_errors: Option<Duration>,
     /// A node's disk has no more room (ENOSPC).
-    pub full: Option<Spell>,
-    /// Probability that a crash flips one bit of what was synced.
+    pub full: Option<RecurringFault>,
+    /// Probability that a crash flips one bit of the synced data.
     pub flipped: f64,
-    /// Probability that a life which would have its node's disk has the one that
-    /// the life before it began with.
+    /// Probability that a restart without a wipe resets the disk to its state at the previous start.
     pub older: f64,
 }
 
@@ -44,7 +38,7 @@ impl Default for DiskFaults {
 }
 
 impl DiskFaults {
-    /// No fault: what was not synced is lost in a crash, and nothing else.
+    /// No faults: a crash loses exactly the unsynced data.
     pub fn none() -> Self {
         DiskFaults {
             spared: 0.0,
@@ -59,8 +53,7 @@ impl DiskFaults {
         }
     }
 
-    /// A disk that fails but does not lie: what it said to be durable is there,
-    /// whole. Each of its faults has a settled strength, none too rare to matter
+    /// A disk that can fail, but keeps all synced data intact. The fault rates are fixed, and high enough to matter
     /// within ten seconds.
     pub fn honest() -> Self {
         DiskFaults {
@@ -70,7 +63,7 @@ impl DiskFaults {
             write_errors: Some(Duration::from_secs(3)),
             sync_errors: Some(Duration::from_secs(3)),
             read_errors: Some(Duration::from_secs(6)),
-            full: Some(Spell { every: Duration::from_secs(5), lasting: Duration::from_secs(1) }),
+            full: Some(RecurringFault { every: Duration::from_secs(5), lasting: Duration::from_secs(1) }),
             ..DiskFaults::none()
         }
     }
@@ -81,8 +74,7 @@ impl DiskFaults {
         DiskFaults { flipped: 0.2, older: 0.2, ..DiskFaults::honest() }
     }
 
-    /// An honest disk's faults as the seed will have them: each is off in one of
-    /// three worlds.
+    /// Returns a random variant of [`DiskFaults::honest`]. Each fault is disabled in one of three worlds.
     pub fn draw(rng: &mut fastrand::Rng) -> Self {
         let mut faults = DiskFaults::honest();
         for probability in [&mut faults.spared, &mut faults.reordered, &mut faults.torn] {
@@ -104,35 +96,35 @@ pub enum DiskFault {
     /// the bytes of a write may be in the file.
     Write,
     /// The next sync, of a file or a directory, or the one inside a
-    /// replacement. All or some of what was to become durable never does.
+    /// replacement. Some or all unsynced changes never become durable.
     Sync,
     /// The next read, list or chunk of a stream.
     Read,
 }
 
-/// What a node's next life finds on its disk: see
+/// The disk state that a node finds after a restart: see
 /// [`World::restart_with`](crate::sim::World::restart_with).
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum DiskKept {
-    /// All that the end of the last life left.
+pub enum SurvivingDisk {
+    /// The disk as the previous incarnation left it.
     All,
-    /// What was durable at the last [`World::snapshot_disk`](crate::sim::World::snapshot_disk),
-    /// which every life takes by itself when it begins.
+    /// The durable state at the last [`World::snapshot_disk`](crate::sim::World::snapshot_disk).
+    /// A snapshot is also taken at every start of the node.
     Older,
-    /// Nothing.
+    /// An empty disk.
     Nothing,
 }
 
-/// How a crash ended for what was not synced, and for what was.
+/// Counts the damage that a crash did to a disk.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(in crate::sim) struct Loss {
-    /// Writes of which nothing is left.
+pub(in crate::sim) struct CrashLoss {
+    /// Writes that were lost completely.
     pub(in crate::sim) writes: u64,
-    /// Writes of which a part is left.
+    /// Writes that survived in part.
     pub(in crate::sim) torn: u64,
-    /// Files of which a write is left while an earlier one is lost.
+    /// Files in which a write survived while an earlier write was lost.
     pub(in crate::sim) reordered: u64,
-    /// Changes of names that did not happen.
+    /// Directory changes that were lost.
     pub(in crate::sim) names: u64,
     /// Bits flipped.
     pub(in crate::sim) flipped: u64,

@@ -1,43 +1,40 @@
-//! A file: what is durable of it, and the writes that no sync has made so yet.
+//! A simulated file: its durable content and its unsynced writes.
 
-use super::content::Content;
-use super::faults::{DiskFaults, Loss};
+use super::content::FileContent;
+use super::faults::{CrashLoss, DiskFaults};
 use bytes::Bytes;
 use fastrand::Rng;
 use std::sync::Arc;
 
-/// What a disk writes at once or not at all: a write that a crash tears loses
-/// whole sectors, or is cut where the file's length was to grow.
+/// Size of an atomic disk write, in bytes. A torn write loses whole sectors, or is truncated.
 const SECTOR: u64 = 512;
 
-/// A write on its way. An append is a write at what was then the end.
+/// A write that is not yet durable. An append is stored as a write at the former end of the file.
 #[derive(Clone, Debug)]
-enum Write {
+enum UnsyncedWrite {
     Data { offset: u64, bytes: Bytes },
     Length(u64),
 }
 
-/// What becomes of a write in a crash.
+/// The effect of a crash on an unsynced write.
 #[derive(Copy, Clone, PartialEq, Eq)]
-enum Fate {
+enum CrashEffect {
     Kept,
     Torn,
     Lost,
 }
 
-/// The unsynced writes are bounded by what is written between two syncs.
+/// A simulated file. Each sync empties the list of unsynced writes.
 #[derive(Clone, Default)]
-pub(super) struct File {
-    durable: Content,
-    /// What programs see: with all writes, also those that a failed sync
-    /// dropped.
-    seen: Content,
-    unsynced: Vec<Write>,
+pub(super) struct SimFile {
+    durable: FileContent,
+    /// The content that reads return. Contains all writes, even writes that a failed sync dropped.
+    seen: FileContent,
+    unsynced: Vec<UnsyncedWrite>,
     readers: Readers,
 }
 
-/// Shared with the streams that read the file, which keep it though it has no
-/// name. A copy of a file has none yet.
+/// Counts the streams that read the file. They keep the file alive after its removal. A clone starts without readers.
 #[derive(Default)]
 struct Readers(Arc<()>);
 
@@ -47,7 +44,7 @@ impl Clone for Readers {
     }
 }
 
-impl File {
+impl SimFile {
     pub(super) fn len(&self) -> u64 {
         self.seen.len()
     }
@@ -68,13 +65,13 @@ impl File {
     pub(super) fn write(&mut self, offset: u64, bytes: Bytes) {
         if !bytes.is_empty() {
             self.seen.write(offset, &bytes);
-            self.unsynced.push(Write::Data { offset, bytes });
+            self.unsynced.push(UnsyncedWrite::Data { offset, bytes });
         }
     }
 
     pub(super) fn set_len(&mut self, bytes: u64) {
         self.seen.set_len(bytes);
-        self.unsynced.push(Write::Length(bytes));
+        self.unsynced.push(UnsyncedWrite::Length(bytes));
     }
 
     /// All writes become durable.
@@ -84,8 +81,8 @@ impl File {
         }
     }
 
-    /// Some writes become durable; the others are dropped and never will. ext4
-    /// and XFS then go on showing them from memory, as if they were written,
+    /// Simulates a failed sync: some writes become durable, and the rest are dropped for good. ext4
+    /// and XFS still return the dropped data from memory, while
     /// Btrfs shows what is on the disk (Rebello et al., ATC 2020, table 1).
     pub(super) fn fail_sync(&mut self, rng: &mut Rng) {
         for write in self.unsynced.drain(..) {
@@ -98,24 +95,24 @@ impl File {
         }
     }
 
-    /// What was not synced is gone, as far as `faults` have it.
-    pub(super) fn crash(&mut self, faults: &DiskFaults, rng: &mut Rng, loss: &mut Loss) {
+    /// Drops or tears unsynced writes, according to `faults`.
+    pub(super) fn crash(&mut self, faults: &DiskFaults, rng: &mut Rng, loss: &mut CrashLoss) {
         let fates = fates(self.unsynced.len(), faults, rng);
-        let last_kept = fates.iter().rposition(|fate| *fate != Fate::Lost);
-        let first_lost = fates.iter().position(|fate| *fate == Fate::Lost);
+        let last_kept = fates.iter().rposition(|fate| *fate != CrashEffect::Lost);
+        let first_lost = fates.iter().position(|fate| *fate == CrashEffect::Lost);
         loss.reordered += u64::from(first_lost.is_some() && first_lost < last_kept);
         for (write, fate) in std::mem::take(&mut self.unsynced).iter().zip(fates) {
             match (fate, write) {
-                (Fate::Kept, _) => apply(&mut self.durable, write),
-                (Fate::Torn, Write::Data { offset, bytes }) if bytes.len() > 1 => {
+                (CrashEffect::Kept, _) => apply(&mut self.durable, write),
+                (CrashEffect::Torn, UnsyncedWrite::Data { offset, bytes }) if bytes.len() > 1 => {
                     loss.torn += 1;
                     tear(&mut self.durable, *offset, bytes, rng);
                 }
-                (Fate::Torn, _) => apply(&mut self.durable, write),
-                (Fate::Lost, _) => {
+                (CrashEffect::Torn, _) => apply(&mut self.durable, write),
+                (CrashEffect::Lost, _) => {
                     loss.writes += 1;
-                    // the length is written apart from the data: zeros are left
-                    if let Write::Data { offset, bytes } = write
+                    // The length is stored separately from the data, so a lost write may leave zeros.
+                    if let UnsyncedWrite::Data { offset, bytes } = write
                         && faults.spared > 0.0
                         && rng.u32(0..4) == 0
                     {
@@ -136,7 +133,7 @@ impl File {
         self.durable.len()
     }
 
-    /// Flips a bit of what is durable, and of what is seen.
+    /// Flips a bit in both the durable and the visible content.
     pub(super) fn flip(&mut self, bit: u64) -> bool {
         let flipped = self.durable.flip(bit);
         if flipped {
@@ -146,14 +143,14 @@ impl File {
     }
 }
 
-fn apply(content: &mut Content, write: &Write) {
+fn apply(content: &mut FileContent, write: &UnsyncedWrite) {
     match write {
-        Write::Data { offset, bytes } => content.write(*offset, bytes),
-        Write::Length(bytes) => content.set_len(*bytes),
+        UnsyncedWrite::Data { offset, bytes } => content.write(*offset, bytes),
+        UnsyncedWrite::Length(bytes) => content.set_len(*bytes),
     }
 }
 
-/// The fates of `count` writes or changes, in the order in which they were made.
+/// Decides for each of `count` changes, oldest first, whether it survives a crash.
 pub(super) fn spared(count: usize, faults: &DiskFaults, rng: &mut Rng) -> Vec<bool> {
     if rng.f64() >= faults.spared {
         return vec![false; count];
@@ -165,19 +162,20 @@ pub(super) fn spared(count: usize, faults: &DiskFaults, rng: &mut Rng) -> Vec<bo
     (0..count).map(|at| at < kept).collect()
 }
 
-fn fates(count: usize, faults: &DiskFaults, rng: &mut Rng) -> Vec<Fate> {
+fn fates(count: usize, faults: &DiskFaults, rng: &mut Rng) -> Vec<CrashEffect> {
     let spared = spared(count, faults, rng);
-    let mut fates: Vec<Fate> = spared.iter().map(|spared| if *spared { Fate::Kept } else { Fate::Lost }).collect();
-    if let Some(last) = fates.iter().rposition(|fate| *fate == Fate::Kept)
+    let mut fates: Vec<CrashEffect> =
+        spared.iter().map(|spared| if *spared { CrashEffect::Kept } else { CrashEffect::Lost }).collect();
+    if let Some(last) = fates.iter().rposition(|fate| *fate == CrashEffect::Kept)
         && rng.f64() < faults.torn
     {
-        fates[last] = Fate::Torn;
+        fates[last] = CrashEffect::Torn;
     }
     fates
 }
 
-/// Writes a part of `bytes`: up to some byte, or some sectors and not others.
-fn tear(content: &mut Content, offset: u64, bytes: &[u8], rng: &mut Rng) {
+/// Writes a part of `bytes`: either a prefix or a random subset of the sectors.
+fn tear(content: &mut FileContent, offset: u64, bytes: &[u8], rng: &mut Rng) {
     let end = offset + bytes.len() as u64;
     let sectors = offset / SECTOR..end.div_ceil(SECTOR);
     if sectors.end - sectors.start == 1 || rng.bool() {

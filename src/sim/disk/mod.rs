@@ -1,62 +1,55 @@
-//! The simulated disk: what programs see of their files, and what a crash
-//! leaves of them.
+//! The simulated disk: models the visible state of files, and the state that survives a crash.
 //!
-//! **Idea.** A file is its durable content and the writes that were not synced;
-//! the names of files are the durable ones and the changes that were not
-//! synced. A sync moves from the second to the first; a crash leaves the first
-//! and, of the second, what the seed says ([`DiskFaults`]).
+//! **Idea.** A file consists of its durable content and its unsynced writes. Likewise, a directory consists of durable
+//! names and unsynced changes. A sync makes the unsynced part durable. A crash keeps the durable part, and the seed
+//! decides how much of the unsynced part survives ([`DiskFaults`]).
 //!
-//! **Guarantee.** What a sync that answered `Ok` has made durable survives every
-//! crash, unless a bit is flipped or the disk is exchanged on purpose. Nothing
-//! else does for sure:
+//! **Guarantee.** After a sync returns `Ok`, the synced data survives every crash, unless the test flips a bit or
+//! replaces the disk. There are no other guarantees:
 //!
-//! - Of the writes to a file that were not synced, a crash spares none, those up
-//!   to some moment, or any of them, later ones without earlier ones. The last
-//!   one may be torn: cut at a byte, or some sectors of 512 B without others
+//! - A crash keeps none of a file's unsynced writes, a prefix of them, or any subset. The last surviving write may be
+//!   torn. It is then truncated at any byte, or loses some 512 B sectors
 //!   (Pillai et al., *All File Systems Are Not Created Equal*, OSDI 2014: size
 //!   and data, and the blocks of one write, reach the disk in any order).
-//! - The length that a lost write would have given to a file may be there
-//!   without its data, which then are zeros (the same, on appends under ext4
-//!   without `data=ordered`, and under XFS).
-//! - A file's sync does not make its name durable. Creations, renamings and
-//!   removals are a directory's, are each done or not done, and those that its
-//!   sync did not make durable survive or not (the same: ext4, XFS and Btrfs
-//!   agree on no order of them).
-//! - A renaming is one change: a crash leaves the old state or the new one, never
-//!   neither. It says nothing of the file's content, which may be empty where it
-//!   was not synced (the same: "replace via rename").
-//! - A sync that fails has dropped some of what it was to make durable, and shows
-//!   it from memory all the same, or not; the next sync has nothing to do and
-//!   succeeds (Rebello et al., *Can Applications Recover from fsync Failures?*,
-//!   ATC 2020). So a component that begins anew on a machine that did not crash
-//!   may read what is not on the disk.
-//! - A write that fails may have written a part, up to where the room ended.
-//! - A bit may flip in what was synced, and a disk may come back older or empty:
-//!   checksums find the first, only memory elsewhere the second (Alagappan et
+//! - A lost write may still extend the file, which then contains zeros (same paper: appends under ext4 without
+//!   `data=ordered`, and under XFS).
+//! - Syncing a file does not make its name durable. Creations, renames and removals are atomic changes of a directory.
+//!   Each may be lost until the directory is synced (same paper: ext4, XFS and Btrfs order them differently).
+//! - A rename is atomic: a crash leaves either the old or the new state. A rename does not sync the content, so an
+//!   unsynced file may be empty after a crash (same paper: "replace via rename").
+//! - A failed sync drops some unsynced writes, but reads may still return them from memory. The next sync has nothing
+//!   to do and succeeds (Rebello et al., *Can Applications Recover from fsync Failures?*, ATC 2020).
+//!   A component that restarts without a machine crash may therefore read data that is not on the disk.
+//! - A failed write may have stored a prefix of its data, at most up to the end of the free space.
+//! - A bit may flip in synced data, which checksums detect. A disk may also be older or empty after a restart.
+//!   Only state that is stored elsewhere can reveal this (Alagappan et
 //!   al., *Protocol-Aware Recovery for Consensus-Based Storage*, FAST 2018).
 //!
-//! Not modelled: that the kernel writes back by itself after some seconds, so
-//! that what is old is likely to survive; that a page which is written again
-//! takes what was dropped beside it along; reads that bring another file's
-//! blocks. Directories are durable when they are made, as the runtime's are.
+//! Not modelled:
+//!
+//! - The kernel's writeback after some seconds, which makes old writes likely to survive.
+//! - Rewriting a page also stores dropped data in the same page.
+//! - Reads that return blocks of another file.
+//!
+//! New directories are durable at once, as in the runtime.
 
 mod content;
+mod disk_fault_injection;
 mod faults;
 mod file;
 mod names;
 mod storage;
-mod strike;
 #[cfg(test)]
 mod tests;
 
-pub(super) use faults::Loss;
-pub use faults::{DiskFault, DiskFaults, DiskKept};
+pub(super) use faults::CrashLoss;
+pub use faults::{DiskFault, DiskFaults, SurvivingDisk};
 pub(super) use storage::Storage;
 
 use crate::component::{DiskDone, DiskOp, check_name};
 use bytes::Bytes;
 use fastrand::Rng;
-use file::File;
+use file::SimFile;
 use names::{Inode, Names, parent};
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -65,36 +58,34 @@ use std::sync::Arc;
 
 /// A component's directory.
 #[derive(Clone, Default)]
-pub(super) struct Disk {
+pub(super) struct SimDisk {
     names: Names,
-    files: BTreeMap<Inode, File>,
+    files: BTreeMap<Inode, SimFile>,
     made: Inode,
-    /// Faults of which each strikes the next operation of its sort.
+    /// Pending faults. Each makes the next operation of its kind fail.
     armed: Vec<DiskFault>,
 }
 
-/// A file that a stream reads: the one that had the name when it was opened, as
-/// long as it then was.
+/// A file that a stream reads. The inode and the length are fixed when the file is opened.
 #[derive(Clone)]
-pub(super) struct Reading {
+pub(super) struct SimFileRead {
     inode: Inode,
     offset: u64,
     end: u64,
     _reader: Arc<()>,
 }
 
-impl Reading {
+impl SimFileRead {
     pub(super) fn is_over(&self) -> bool {
         self.offset >= self.end
     }
 }
 
-impl Disk {
-    /// Performs one operation. Files may grow by `room` bytes in all.
+impl SimDisk {
+    /// Performs one operation. Files may grow by at most `room` bytes in total.
     ///
     /// # Errors
-    /// Those of [`crate::runtime`]'s disk; EIO where a fault is armed, ENOSPC
-    /// where there is no room.
+    /// The same errors as the disk of [`crate::runtime`]; EIO if a fault is pending, ENOSPC if the disk is full.
     pub(super) fn perform(&mut self, op: DiskOp, room: Option<u64>, rng: &mut Rng) -> io::Result<DiskDone> {
         op.check()?;
         let renames = matches!(
@@ -168,20 +159,19 @@ impl Disk {
     /// Opens a file for a stream.
     ///
     /// # Errors
-    /// As [`DiskOp::Read`]'s.
-    pub(super) fn open(&self, name: &str, offset: u64) -> io::Result<Reading> {
+    /// The same errors as [`DiskOp::Read`].
+    pub(super) fn open(&self, name: &str, offset: u64) -> io::Result<SimFileRead> {
         check_name(name)?;
         let inode = self.names.find(name)?;
         let file = &self.files[&inode];
-        Ok(Reading { inode, offset, end: file.len(), _reader: file.reader() })
+        Ok(SimFileRead { inode, offset, end: file.len(), _reader: file.reader() })
     }
 
-    /// The next bytes of an open file, at most `bytes`; none where it was cut
-    /// short meanwhile.
+    /// Reads up to `bytes` more bytes of an open file. The result may be empty if the file was truncated meanwhile.
     ///
     /// # Errors
-    /// EIO where a fault is armed.
-    pub(super) fn read_on(&mut self, reading: &mut Reading, bytes: u64) -> io::Result<Bytes> {
+    /// EIO if a fault is pending.
+    pub(super) fn read_on(&mut self, reading: &mut SimFileRead, bytes: u64) -> io::Result<Bytes> {
         self.strikes(DiskFault::Read)?;
         let wanted = bytes.min(reading.end.saturating_sub(reading.offset));
         let read = self.files.get(&reading.inode).map(|file| file.read(reading.offset, wanted)).unwrap_or_default();
@@ -189,16 +179,17 @@ impl Disk {
         Ok(read)
     }
 
-    /// Bytes of all files that have a name, holes counted as if they were full.
+    /// Returns whether any file has unsynced writes.
     pub(super) fn has_unsynced_writes(&self) -> bool {
-        self.files.values().any(File::has_unsynced_writes)
+        self.files.values().any(SimFile::has_unsynced_writes)
     }
 
+    /// Returns the total length of all named files in bytes, including holes.
     pub(super) fn used(&self) -> u64 {
         self.names.seen().map(|inode| self.files[&inode].len()).sum()
     }
 
-    /// Lets the next operation of a sort fail.
+    /// Makes the next operation of this kind fail.
     pub(super) fn arm(&mut self, fault: DiskFault) {
         if !self.armed.contains(&fault) {
             self.armed.push(fault);
@@ -209,9 +200,8 @@ impl Disk {
         self.armed.clear();
     }
 
-    /// The machine has lost its memory: what is not durable is gone, as far as
-    /// `faults` have it.
-    pub(super) fn crash(&mut self, faults: &DiskFaults, rng: &mut Rng, loss: &mut Loss) {
+    /// Simulates a machine crash: unsynced changes are lost, according to `faults`.
+    pub(super) fn crash(&mut self, faults: &DiskFaults, rng: &mut Rng, loss: &mut CrashLoss) {
         self.names.crash(faults, rng, loss);
         for file in self.files.values_mut() {
             file.crash(faults, rng, loss);
@@ -219,7 +209,7 @@ impl Disk {
         self.forget_nameless();
     }
 
-    /// Flips a bit of what a file durably holds; false where there is none.
+    /// Flips a bit in a file's durable content. Returns false if the bit does not exist.
     pub(super) fn flip(&mut self, name: &str, bit: u64) -> bool {
         match self.names.find(name) {
             Ok(inode) => self.file(inode).flip(bit),
@@ -232,7 +222,7 @@ impl Disk {
         self.names.seen().map(|inode| self.files[&inode].durable_len()).sum()
     }
 
-    /// Flips the bit `bit` of all that is counted by [`Disk::durable_bytes`].
+    /// Flips one bit, counted across all bytes of [`SimDisk::durable_bytes`].
     pub(super) fn flip_any(&mut self, mut bit: u64) {
         let named: Vec<Inode> = self.names.seen().collect();
         for inode in named {
@@ -245,8 +235,8 @@ impl Disk {
         }
     }
 
-    fn file(&mut self, inode: Inode) -> &mut File {
-        self.files.get_mut(&inode).expect("what has a name is kept")
+    fn file(&mut self, inode: Inode) -> &mut SimFile {
+        self.files.get_mut(&inode).expect("every named file is stored")
     }
 
     fn file_for_writing(&mut self, name: &str) -> io::Result<Inode> {
@@ -255,7 +245,7 @@ impl Disk {
             return Ok(inode);
         }
         self.made += 1;
-        self.files.insert(self.made, File::default());
+        self.files.insert(self.made, SimFile::default());
         self.names.create(name, self.made);
         Ok(self.made)
     }
@@ -272,8 +262,7 @@ impl Disk {
         if whole { Ok(()) } else { Err(Errno::NOSPC.into()) }
     }
 
-    /// A new file, written and synced apart, takes the name of the old one, and
-    /// the directory is synced.
+    /// Writes and syncs a new file, renames it over the old file, and syncs the directory.
     fn replace(&mut self, name: &str, bytes: Bytes, room: Option<u64>, rng: &mut Rng) -> io::Result<()> {
         self.names.make_room(name)?;
         self.strikes(DiskFault::Write)?;
@@ -284,7 +273,7 @@ impl Disk {
         if !on_the_directory {
             self.strikes(DiskFault::Sync)?;
         }
-        let mut file = File::default();
+        let mut file = SimFile::default();
         file.write(0, bytes);
         file.sync();
         self.made += 1;
@@ -303,7 +292,7 @@ impl Disk {
         }
     }
 
-    /// An armed fault of this sort strikes now.
+    /// Fails with EIO if `fault` is pending, and clears the fault.
     fn strikes(&mut self, fault: DiskFault) -> io::Result<()> {
         match self.armed.iter().position(|armed| *armed == fault) {
             Some(at) => {
@@ -314,7 +303,7 @@ impl Disk {
         }
     }
 
-    /// Files without a name, that no stream reads, are gone.
+    /// Deletes all unnamed files, except files that a stream still reads.
     fn forget_nameless(&mut self) {
         let named = self.names.in_use();
         self.files.retain(|inode, file| named.contains(inode) || file.is_read());

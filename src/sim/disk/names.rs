@@ -1,8 +1,7 @@
-//! The names of a component's files: those that are durable, and the changes
-//! that no sync of a directory has made so yet. A name leads to a file's
-//! number, so a file has its content whatever it is called.
+//! The directory tree of a component: durable file names and unsynced changes. A name maps to an inode, so a rename
+//! does not affect the file's content.
 
-use super::faults::{DiskFaults, Loss};
+use super::faults::{CrashLoss, DiskFaults};
 use super::file::spared;
 use fastrand::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,9 +10,9 @@ use std::io::{self, ErrorKind};
 /// A file's number, never used again.
 pub(super) type Inode = u64;
 
-/// A change of names on its way.
+/// A directory change that is not yet durable.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Change {
+enum DirectoryChange {
     Create {
         name: String,
         inode: Inode,
@@ -22,8 +21,7 @@ enum Change {
         name: String,
         inode: Inode,
     },
-    /// `left`: whether the old name's directory was synced since, another than
-    /// the new name's.
+    /// For a rename across directories, `left` says whether the source directory has been synced since.
     Rename {
         from: String,
         to: String,
@@ -32,27 +30,30 @@ enum Change {
     },
 }
 
-impl Change {
+impl DirectoryChange {
     fn inode(&self) -> Inode {
         match self {
-            Change::Create { inode, .. } | Change::Remove { inode, .. } | Change::Rename { inode, .. } => *inode,
+            DirectoryChange::Create { inode, .. }
+            | DirectoryChange::Remove { inode, .. }
+            | DirectoryChange::Rename { inode, .. } => *inode,
         }
     }
 
-    /// The names that it gives or takes.
+    /// Returns the names that the change adds or removes.
     fn names(&self) -> impl Iterator<Item = &str> {
         let (first, second) = match self {
-            Change::Create { name, .. } | Change::Remove { name, .. } => (name, None),
-            Change::Rename { from, to, .. } => (from, Some(to)),
+            DirectoryChange::Create { name, .. } | DirectoryChange::Remove { name, .. } => (name, None),
+            DirectoryChange::Rename { from, to, .. } => (from, Some(to)),
         };
         [Some(first), second].into_iter().flatten().map(String::as_str)
     }
 
-    /// The directory whose sync makes it durable; for a renaming, that of the
-    /// new name.
+    /// Returns the directory whose sync makes the change durable. For a rename, this is the target directory.
     fn directory(&self) -> &str {
         match self {
-            Change::Create { name, .. } | Change::Remove { name, .. } | Change::Rename { to: name, .. } => parent(name),
+            DirectoryChange::Create { name, .. }
+            | DirectoryChange::Remove { name, .. }
+            | DirectoryChange::Rename { to: name, .. } => parent(name),
         }
     }
 }
@@ -63,14 +64,14 @@ pub(super) struct Names {
     directories: BTreeSet<String>,
     seen: BTreeMap<String, Inode>,
     durable: BTreeMap<String, Inode>,
-    unsynced: Vec<Change>,
+    unsynced: Vec<DirectoryChange>,
 }
 
 impl Names {
     /// The file with this name.
     ///
     /// # Errors
-    /// `NotFound`, `IsADirectory`, or `NotADirectory` where a file stands above it.
+    /// `NotFound`, `IsADirectory`, or `NotADirectory` if a parent is a file.
     pub(super) fn find(&self, name: &str) -> io::Result<Inode> {
         self.enter(parent(name))?;
         match self.seen.get(name) {
@@ -80,11 +81,10 @@ impl Names {
         }
     }
 
-    /// Makes what is missing above `name`.
+    /// Creates the missing parent directories of `name`.
     ///
     /// # Errors
-    /// `NotADirectory` where a file stands above it, `IsADirectory` where it is
-    /// one itself.
+    /// `NotADirectory` if a parent is a file, `IsADirectory` if `name` is a directory.
     pub(super) fn make_room(&mut self, name: &str) -> io::Result<()> {
         for (at, _) in name.match_indices('/') {
             let directory = &name[..at];
@@ -92,21 +92,21 @@ impl Names {
                 return Err(ErrorKind::NotADirectory.into());
             }
             if self.directories.insert(directory.to_owned()) {
-                self.apply(parent(directory), Some(directory)); // whose sync makes the new one durable
+                self.apply(parent(directory), Some(directory)); // syncing the parent makes the new directory durable
             }
         }
         if self.directories.contains(name) { Err(ErrorKind::IsADirectory.into()) } else { Ok(()) }
     }
 
-    /// Gives a new file a name that has room.
+    /// Names a new file. The parent directories must exist.
     pub(super) fn create(&mut self, name: &str, inode: Inode) {
         self.seen.insert(name.to_owned(), inode);
-        self.unsynced.push(Change::Create { name: name.to_owned(), inode });
+        self.unsynced.push(DirectoryChange::Create { name: name.to_owned(), inode });
     }
 
     pub(super) fn remove(&mut self, name: &str) {
         if let Some(inode) = self.seen.remove(name) {
-            self.unsynced.push(Change::Remove { name: name.to_owned(), inode });
+            self.unsynced.push(DirectoryChange::Remove { name: name.to_owned(), inode });
         }
     }
 
@@ -118,15 +118,20 @@ impl Names {
         if from != to {
             self.seen.remove(from);
             self.seen.insert(to.to_owned(), inode);
-            self.unsynced.push(Change::Rename { from: from.to_owned(), to: to.to_owned(), inode, left: false });
+            self.unsynced.push(DirectoryChange::Rename {
+                from: from.to_owned(),
+                to: to.to_owned(),
+                inode,
+                left: false,
+            });
         }
         Ok(())
     }
 
-    /// The files that stand directly in a directory.
+    /// Lists the files in a directory, without subdirectories.
     ///
     /// # Errors
-    /// `NotADirectory`; one that is missing is empty.
+    /// `NotADirectory`. A missing directory is listed as empty.
     pub(super) fn list(&self, directory: &str) -> io::Result<Vec<(&str, Inode)>> {
         match self.enter(directory) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -146,8 +151,8 @@ impl Names {
         Ok(())
     }
 
-    /// Some changes in this directory become durable; the others never will,
-    /// though they are seen.
+    /// Simulates a failed sync: only some changes in this directory become durable. The rest stay visible until a
+    /// crash.
     ///
     /// # Errors
     /// See [`Names::sync`].
@@ -158,16 +163,16 @@ impl Names {
         Ok(())
     }
 
-    /// What was not synced is gone, as far as `faults` have it.
-    pub(super) fn crash(&mut self, faults: &DiskFaults, rng: &mut Rng, loss: &mut Loss) {
+    /// Drops unsynced changes, according to `faults`.
+    pub(super) fn crash(&mut self, faults: &DiskFaults, rng: &mut Rng, loss: &mut CrashLoss) {
         let mut spared = spared(self.unsynced.len(), faults, rng).into_iter();
         loss.names += self.lose(|_| spared.next() == Some(false));
         self.unsynced.drain(..).for_each(|change| perform(&mut self.durable, &change));
         self.seen.clone_from(&self.durable);
     }
 
-    /// Forgets changes, and the later ones of the same names; says how many.
-    fn lose(&mut self, mut lost: impl FnMut(&Change) -> bool) -> u64 {
+    /// Drops the selected changes and all later changes of the same names. Returns how many were dropped.
+    fn lose(&mut self, mut lost: impl FnMut(&DirectoryChange) -> bool) -> u64 {
         let (before, mut names) = (self.unsynced.len(), BTreeSet::new());
         self.unsynced.retain(|change| {
             let lost = lost(change) || change.names().any(|name| names.contains(name));
@@ -182,7 +187,7 @@ impl Names {
     /// The files that have, or may have after a crash, a name.
     pub(super) fn in_use(&self) -> BTreeSet<Inode> {
         let named = self.seen.values().chain(self.durable.values()).copied();
-        named.chain(self.unsynced.iter().map(Change::inode)).collect()
+        named.chain(self.unsynced.iter().map(DirectoryChange::inode)).collect()
     }
 
     pub(super) fn seen(&self) -> impl Iterator<Item = Inode> {
@@ -202,11 +207,11 @@ impl Names {
         Ok(())
     }
 
-    /// All changes in a directory happen, and the earlier ones of the same names:
-    /// what takes a name that another file has left does not come before that.
-    /// A renaming from one directory to another happens with the new name's;
-    /// until the old one's is synced too, the old name may come back, unless
-    /// it becomes the name of something else, as `taken` does.
+    /// Makes all changes in `directory` durable. Earlier changes of the same names become durable too, because a name
+    /// must be free before another file can use it.
+    ///
+    /// A rename across directories becomes durable with the target directory. Until the source directory is synced too,
+    /// a crash may restore the old name, unless that name was reused (such as `taken`).
     fn apply(&mut self, directory: &str, taken: Option<&str>) {
         let mut names: BTreeSet<String> = taken.map(str::to_owned).into_iter().collect();
         let mut waiting = Vec::new();
@@ -215,11 +220,13 @@ impl Names {
             let needed = change.names().any(|name| names.contains(name));
             let here = change.directory() == directory;
             match &mut change {
-                Change::Rename { from, to, inode, left: left @ false } if !needed && parent(from) != parent(to) => {
+                DirectoryChange::Rename { from, to, inode, left: left @ false }
+                    if !needed && parent(from) != parent(to) =>
+                {
                     if here {
-                        waiting.push(Change::Remove { name: from.clone(), inode: *inode });
+                        waiting.push(DirectoryChange::Remove { name: from.clone(), inode: *inode });
                         names.insert(to.clone());
-                        happening.push(Change::Create { name: to.clone(), inode: *inode });
+                        happening.push(DirectoryChange::Create { name: to.clone(), inode: *inode });
                     } else {
                         *left = parent(from) == directory;
                         waiting.push(change);
@@ -238,19 +245,18 @@ impl Names {
     }
 }
 
-/// One change, all or nothing. A name that meanwhile leads to another file is
-/// left alone.
-fn perform(names: &mut BTreeMap<String, Inode>, change: &Change) {
+/// Applies one change atomically. A name is not removed if it now refers to another file.
+fn perform(names: &mut BTreeMap<String, Inode>, change: &DirectoryChange) {
     match change {
-        Change::Create { name, inode } => {
+        DirectoryChange::Create { name, inode } => {
             names.insert(name.clone(), *inode);
         }
-        Change::Remove { name, inode } => {
+        DirectoryChange::Remove { name, inode } => {
             if names.get(name) == Some(inode) {
                 names.remove(name);
             }
         }
-        Change::Rename { from, to, inode, .. } => {
+        DirectoryChange::Rename { from, to, inode, .. } => {
             if names.get(from) == Some(inode) {
                 names.remove(from);
             }
@@ -259,7 +265,7 @@ fn perform(names: &mut BTreeMap<String, Inode>, change: &Change) {
     }
 }
 
-/// The directory in which a name stands; the component's own is empty.
+/// Returns the parent directory of `name`. The component's root directory is the empty string.
 pub(super) fn parent(name: &str) -> &str {
     name.rsplit_once('/').map_or("", |(directory, _)| directory)
 }

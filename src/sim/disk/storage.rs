@@ -1,7 +1,6 @@
-//! All that a node keeps on its disk: a directory for each component, one
-//! room, one crash.
+//! A node's whole disk, with one directory per component. The directories share the free space and crash together.
 
-use super::{Disk, DiskFault, DiskFaults, DiskKept, Loss, Reading};
+use super::{CrashLoss, DiskFault, DiskFaults, SimDisk, SimFileRead, SurvivingDisk};
 use crate::component::{DiskDone, DiskOp};
 use crate::id::Kind;
 use bytes::Bytes;
@@ -12,41 +11,46 @@ use std::io;
 /// A node's disk.
 #[derive(Default)]
 pub(in crate::sim) struct Storage {
-    disks: BTreeMap<Kind, Disk>,
-    /// What was durable at the last snapshot.
-    older: BTreeMap<Kind, Disk>,
-    /// Bytes that it holds at most, as the test set it.
+    disks: BTreeMap<Kind, SimDisk>,
+    /// The durable state at the last snapshot.
+    older: BTreeMap<Kind, SimDisk>,
+    /// Capacity in bytes, if the test has set a limit.
     space: Option<u64>,
-    /// Counts the times for which the chaos leaves no room; it lasts while odd.
+    /// Incremented at the start and end of each random disk-full period. The disk is full while this is odd.
     pub(in crate::sim) full: u32,
 }
 
 impl Storage {
     /// # Errors
-    /// See [`Disk::perform`].
+    /// See [`SimDisk::perform`].
     pub(in crate::sim) fn perform(&mut self, component: Kind, op: DiskOp, rng: &mut Rng) -> io::Result<DiskDone> {
         let room = self.room();
         self.disks.entry(component).or_default().perform(op, room, rng)
     }
 
     /// # Errors
-    /// See [`Disk::open`].
-    pub(in crate::sim) fn open(&mut self, component: Kind, name: &str, offset: u64) -> io::Result<Reading> {
+    /// See [`SimDisk::open`].
+    pub(in crate::sim) fn open(&mut self, component: Kind, name: &str, offset: u64) -> io::Result<SimFileRead> {
         self.disks.entry(component).or_default().open(name, offset)
     }
 
     /// # Errors
-    /// See [`Disk::read_on`].
-    pub(in crate::sim) fn read_on(&mut self, component: Kind, reading: &mut Reading, bytes: u64) -> io::Result<Bytes> {
+    /// See [`SimDisk::read_on`].
+    pub(in crate::sim) fn read_on(
+        &mut self,
+        component: Kind,
+        reading: &mut SimFileRead,
+        bytes: u64,
+    ) -> io::Result<Bytes> {
         self.disks.entry(component).or_default().read_on(reading, bytes)
     }
 
-    /// By how much its files may grow.
+    /// Returns the free space in bytes, or `None` if it is unlimited.
     fn room(&self) -> Option<u64> {
         if self.full % 2 == 1 {
             return Some(0);
         }
-        self.space.map(|space| space.saturating_sub(self.disks.values().map(Disk::used).sum()))
+        self.space.map(|space| space.saturating_sub(self.disks.values().map(SimDisk::used).sum()))
     }
 
     pub(super) fn set_space(&mut self, bytes: Option<u64>) {
@@ -54,20 +58,20 @@ impl Storage {
     }
 
     pub(super) fn has_unsynced_writes(&self) -> bool {
-        self.disks.values().any(Disk::has_unsynced_writes)
+        self.disks.values().any(SimDisk::has_unsynced_writes)
     }
 
     pub(super) fn arm(&mut self, component: Kind, fault: DiskFault) {
         self.disks.entry(component).or_default().arm(fault);
     }
 
-    /// No fault is waiting, and there is the room that the test set.
+    /// Cancels pending faults and ends a disk-full period. The test's capacity limit stays.
     pub(in crate::sim) fn heal(&mut self) {
-        self.disks.values_mut().for_each(Disk::disarm);
+        self.disks.values_mut().for_each(SimDisk::disarm);
         self.full += self.full % 2;
     }
 
-    /// The components that have used it.
+    /// Returns the components that have used the disk.
     pub(super) fn components(&self) -> impl ExactSizeIterator<Item = Kind> {
         self.disks.keys().copied()
     }
@@ -76,13 +80,13 @@ impl Storage {
         self.disks.get_mut(&component).is_some_and(|disk| disk.flip(name, bit))
     }
 
-    /// The machine has lost its memory.
-    pub(in crate::sim) fn crash(&mut self, faults: &DiskFaults, rng: &mut Rng) -> Loss {
-        let mut loss = Loss::default();
+    /// Simulates a machine crash and returns the damage.
+    pub(in crate::sim) fn crash(&mut self, faults: &DiskFaults, rng: &mut Rng) -> CrashLoss {
+        let mut loss = CrashLoss::default();
         for disk in self.disks.values_mut() {
             disk.crash(faults, rng, &mut loss);
         }
-        let bytes: u64 = self.disks.values().map(Disk::durable_bytes).sum();
+        let bytes: u64 = self.disks.values().map(SimDisk::durable_bytes).sum();
         if bytes > 0 && rng.f64() < faults.flipped {
             let mut bit = rng.u64(0..8 * bytes);
             for disk in self.disks.values_mut() {
@@ -98,21 +102,21 @@ impl Storage {
         loss
     }
 
-    /// Remembers what is durable now.
+    /// Saves the current durable state.
     pub(in crate::sim) fn snapshot(&mut self) {
         self.older = self.disks.clone();
         for disk in self.older.values_mut() {
             disk.disarm();
-            disk.crash(&DiskFaults::none(), &mut Rng::with_seed(0), &mut Loss::default());
+            disk.crash(&DiskFaults::none(), &mut Rng::with_seed(0), &mut CrashLoss::default());
         }
     }
 
-    /// What the next life finds.
-    pub(super) fn keep(&mut self, kept: DiskKept) {
+    /// Prepares the disk for the next incarnation.
+    pub(super) fn keep(&mut self, kept: SurvivingDisk) {
         match kept {
-            DiskKept::All => {}
-            DiskKept::Older => self.disks = self.older.clone(),
-            DiskKept::Nothing => self.disks.clear(),
+            SurvivingDisk::All => {}
+            SurvivingDisk::Older => self.disks = self.older.clone(),
+            SurvivingDisk::Nothing => self.disks.clear(),
         }
     }
 }

@@ -1,10 +1,10 @@
 //! How checkers read the events that protocols publish.
 
 use crate::event::{AnyEvent, Event};
-use crate::id::Life;
+use crate::id::Incarnation;
 use crate::protocol::delivery::Gap;
 use crate::protocol::failure_detector::Suspicion;
-use crate::protocol::membership::HoldingBack;
+use crate::protocol::membership::AckStalled;
 use crate::sim::check::Passed;
 use std::ops::RangeInclusive;
 
@@ -22,12 +22,12 @@ pub fn passed(event: &AnyEvent) -> Option<Passed> {
 }
 
 /// Returns the batches that a delivery reports as missing, and the incarnation that broadcast them.
-pub fn missing(event: &AnyEvent) -> Option<(Life, RangeInclusive<u64>)> {
+pub fn missing(event: &AnyEvent) -> Option<(Incarnation, RangeInclusive<u64>)> {
     event.get::<Gap>().map(|gap| (gap.origin, gap.from..=gap.to))
 }
 
-/// Returns the incarnation that the event accuses (`true`) or clears (`false`).
-pub fn against(event: &AnyEvent) -> Option<(Life, bool)> {
-    let suspicion = event.get::<Suspicion>().map(|it| (it.life, it.suspected));
-    suspicion.or_else(|| event.get::<HoldingBack>().map(|it| (it.life, it.holding)))
+/// Returns the incarnation that the event reports as suspected or stalled (`true`), or as recovered (`false`).
+pub fn against(event: &AnyEvent) -> Option<(Incarnation, bool)> {
+    let suspicion = event.get::<Suspicion>().map(|it| (it.incarnation, it.suspected));
+    suspicion.or_else(|| event.get::<AckStalled>().map(|it| (it.incarnation, it.holding)))
 }

@@ -1,18 +1,18 @@
-//! The shipped properties on a trace.
+//! Checks the built-in properties on a recorded trace.
 
 use super::events::{against, missing, passed};
 use super::replay::{Replayed, replay};
-use crate::id::Life;
+use crate::id::Incarnation;
 use crate::protocol::delivery::{Delivery, Guarantee, Order};
-use crate::sim::check::{self, History, Violation};
-use crate::sim::{self, What as Seen};
+use crate::sim::check::{self, DeliveryHistory, Violation};
+use crate::sim::{self, SimTraceEvent as Seen};
 use crate::trace::Trace;
 use std::collections::BTreeSet;
 
-/// A property, and what was found.
+/// The result of checking one property.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Judged {
-    /// Whose: a delivery's name, `links` or `membership`.
+pub struct PropertyResult {
+    /// The checked protocol: a delivery's name, `links` or `membership`.
     pub of: &'static str,
     /// The property's name, as in the textbook.
     pub property: &'static str,
@@ -20,7 +20,7 @@ pub struct Judged {
     pub result: Result<(), Violation>,
 }
 
-/// What is known of a trace.
+/// The results of checking a trace.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Judgement {
     /// Records in the trace.
@@ -30,8 +30,8 @@ pub struct Judgement {
     /// Messages delivered.
     pub deliveries: usize,
     /// The properties that were judged.
-    pub judged: Vec<Judged>,
-    /// What could not be judged, and why: without it the verdict is whole.
+    pub judged: Vec<PropertyResult>,
+    /// The checks that were skipped, with reasons. Empty if the verdict is complete.
     pub partial: Vec<String>,
 }
 
@@ -42,16 +42,14 @@ impl Judgement {
     }
 
     fn add(&mut self, of: &'static str, property: &'static str, result: Result<(), Violation>) {
-        self.judged.push(Judged { of, property, result });
+        self.judged.push(PropertyResult { of, property, result });
     }
 }
 
-/// Judges a trace by what the deliveries in it promise, by the links' and by
-/// membership's properties.
+/// Checks the guarantees of all deliveries used in a trace, and the properties of links and membership.
 ///
-/// Safety alone is judged where a property needs the run's end and the trace
-/// does not show it; where records are missing, only what their absence cannot
-/// break. [`Judgement::partial`] says what was left out.
+/// If the trace lacks the end of the run, only safety is checked. If records are missing, only properties that do not
+/// depend on them are checked. [`Judgement::partial`] lists the skipped checks.
 pub fn judge(kept: &Trace) -> Judgement {
     let replayed = replay(kept);
     let mut judgement = Judgement { records: kept.records.len(), ..Judgement::default() };
@@ -61,7 +59,7 @@ pub fn judge(kept: &Trace) -> Judgement {
         ladder(rung, &replayed, whole, &mut judgement);
     }
     if whole {
-        // What is still on its way at the end of a trace is no loss.
+        // Blocks that are still in flight at the end of a trace do not count as lost.
         let links = check::perfect_link(&replayed.trace, &passed);
         let links = links.or_else(|it| if it.property == "link reliable delivery" { Ok(()) } else { Err(it) });
         judgement.add("links", "no creation, no duplication, order", links);
@@ -76,8 +74,8 @@ pub fn judge(kept: &Trace) -> Judgement {
 
 fn partial(replayed: &Replayed) -> Vec<String> {
     let mut partial = Vec::new();
-    let name = |lives: &BTreeSet<Life>| {
-        let names: Vec<_> = lives.iter().map(|life| replayed.trace.name(*life)).collect();
+    let name = |incarnations: &BTreeSet<Incarnation>| {
+        let names: Vec<_> = incarnations.iter().map(|incarnation| replayed.trace.name(*incarnation)).collect();
         names.join(", ")
     };
     if replayed.dropped > 0 {
@@ -87,10 +85,10 @@ fn partial(replayed: &Replayed) -> Vec<String> {
         partial.push("the trace does not reach the end of the run: only no duplication is judged".into());
     }
     if !replayed.cut.is_empty() {
-        let lives = name(&replayed.cut);
+        let incarnations = name(&replayed.cut);
         partial.push(format!(
-            "the recording of {lives} breaks off: taken for crashed there; {} of its last broadcasts are known from \
-             deliveries alone; why lives were ended is not judged",
+            "the recording of {incarnations} breaks off: treated as a crash; {} of its last broadcasts are known from \
+             deliveries alone; why incarnations ended is not judged",
             replayed.supplied
         ));
     }
@@ -100,7 +98,7 @@ fn partial(replayed: &Replayed) -> Vec<String> {
     partial
 }
 
-fn used(trace: &sim::Trace, rung: Delivery) -> bool {
+fn used(trace: &sim::SimTrace, rung: Delivery) -> bool {
     trace.records().iter().any(|record| match &record.what {
         Seen::Broadcast { via, .. } => *via == rung.kind(),
         Seen::Delivered { id, .. } => id.delivery == rung.kind(),
@@ -111,8 +109,8 @@ fn used(trace: &sim::Trace, rung: Delivery) -> bool {
 fn ladder(rung: Delivery, replayed: &Replayed, whole: bool, judgement: &mut Judgement) {
     let Replayed { trace, voters, .. } = replayed;
     let told = rung.guarantee() != Guarantee::BestEffort;
-    let listeners = trace.listeners().iter().copied();
-    let history = History::of(trace, rung.kind()).reporting(trace, &missing).listening(listeners, told);
+    let observers = trace.observers().iter().copied();
+    let history = DeliveryHistory::of(trace, rung.kind()).reporting(trace, &missing).listening(observers, told);
     judgement.broadcasts += history.broadcasts.len();
     judgement.deliveries += history.deliveries.len();
     let of = rung.name();
@@ -126,7 +124,8 @@ fn ladder(rung: Delivery, replayed: &Replayed, whole: bool, judgement: &mut Judg
         Order::Fifo | Order::Total => judgement.add(of, "FIFO order", check::fifo_order(&history)),
         Order::Causal => judgement.add(of, "causal order", check::causal_order(&history)),
     }
-    let up: BTreeSet<_> = history.judged().map(|life| life.node).filter(|node| voters.contains(node)).collect();
+    let up: BTreeSet<_> =
+        history.judged().map(|incarnation| incarnation.node).filter(|node| voters.contains(node)).collect();
     if matches!(rung.guarantee(), Guarantee::Uniform) && up.len() <= voters.len() / 2 {
         let (up, voters) = (up.len(), voters.len());
         judgement.partial.push(format!(

@@ -1,11 +1,8 @@
-//! Recorded runs: a simulated world as a [trace](crate::trace), and a trace,
-//! of whatever driver, judged by the properties that simulated worlds are
-//! judged by.
+//! Recorded runs: saves a simulated world as a [trace](crate::trace), and applies the simulator's checkers to traces of
+//! simulated or real runs.
 //!
-//! [`record`] turns the simulator's own trace into one that can be kept;
-//! [`replay`] turns a kept one back, so that every checker of
-//! [`crate::sim::check`] runs on it as on a world, a user's own too. [`judge`]
-//! runs the shipped ones.
+//! [`record`] converts the simulator's in-memory trace to a trace that can be saved. [`replay`] converts it back, for
+//! the checkers of [`crate::sim::check`] or your own checkers. [`judge`] runs the built-in checkers.
 
 mod events;
 mod judge;
@@ -13,6 +10,6 @@ mod record;
 mod replay;
 
 pub use events::{Block, against, missing, passed};
-pub use judge::{Judged, Judgement, judge};
+pub use judge::{Judgement, PropertyResult, judge};
 pub use record::record;
 pub use replay::{Replayed, replay};

@@ -1,15 +1,17 @@
-//! From the simulator's trace to one that can be kept.
+//! Converts the simulator's in-memory trace to a trace that can be saved.
 
-use crate::component::{EndedWhy, Target};
+use crate::component::{EndReason, Target};
 use crate::id::Kind;
 use crate::protocol;
-use crate::sim::{self, How, Passage};
-use crate::trace::{Clock, EndWhy, Header, Record, Stamp, Tail, Trace, What, text};
+use crate::sim::{self, FrameEvent, FrameFate};
+use crate::trace::{
+    TimeBase, Trace, TraceEnd, TraceEndReason, TraceEvent, TraceHeader, TraceRecord, TraceTimestamps, text,
+};
 
-/// A world's trace with its frames, as a trace that can be saved. What only
-/// that world knows (how far a user's broadcasts have come) is left out.
-pub fn record(world: &sim::Trace, about: &str) -> Trace {
-    let mut header = Header::new(Clock::Virtual, 0, about);
+/// Converts a world's trace, including its frames, to a trace that can be saved. Progress reports of broadcasts are
+/// omitted.
+pub fn record(world: &sim::SimTrace, about: &str) -> Trace {
+    let mut header = TraceHeader::new(TimeBase::Virtual, 0, about);
     header.kinds = world.kinds().values().map(|name| (*name).to_owned()).collect();
     header.kinds.sort_unstable();
     let mut records = Vec::with_capacity(world.records().len() + world.frames().len());
@@ -19,14 +21,14 @@ pub fn record(world: &sim::Trace, about: &str) -> Trace {
             records.push(frame(passage));
         }
         if let Some(what) = what(world, record) {
-            records.push(Record { at: record.at.0, life: record.life, what });
+            records.push(TraceRecord { at: record.at.0, incarnation: record.incarnation, what });
         }
     }
     records.extend(frames.map(frame));
-    Trace { header, records, tail: Tail::Finished }
+    Trace { header, records, tail: TraceEnd::Finished }
 }
 
-impl sim::Trace {
+impl sim::SimTrace {
     /// Draws the run as a page that a browser shows without a network: a lane for each node, time to the right,
     /// messages as arrows, with crashes, suspicions and partitions.
     ///
@@ -49,55 +51,63 @@ impl sim::Trace {
     /// # }
     /// ```
     pub fn diagram(&self, title: &str) -> String {
-        crate::trace::diagram(&record(self, title))
+        let mut trace = record(self, title);
+        trace.records.extend(self.notes().iter().map(|note| {
+            let what = TraceEvent::Published { event: "transcript".into(), text: note.text.clone() };
+            TraceRecord { at: note.at.0, incarnation: note.incarnation, what }
+        }));
+        trace.records.sort_by_key(|record| record.at);
+        crate::trace::diagram(&trace)
     }
 }
 
-fn frame(passage: &Passage) -> Record {
+fn frame(passage: &FrameEvent) -> TraceRecord {
     let what = match passage.how {
-        How::Sent => What::Sent(passage.frame),
-        How::Lost => What::Lost(passage.frame),
-        How::Arrived => What::Arrived(passage.frame),
+        FrameFate::Sent => TraceEvent::Sent(passage.frame),
+        FrameFate::Lost => TraceEvent::Lost(passage.frame),
+        FrameFate::Arrived => TraceEvent::Arrived(passage.frame),
     };
-    Record { at: passage.at.0, life: passage.life, what }
+    TraceRecord { at: passage.at.0, incarnation: passage.incarnation, what }
 }
 
-fn what(world: &sim::Trace, record: &sim::Record) -> Option<What> {
+fn what(world: &sim::SimTrace, record: &sim::SimRecord) -> Option<TraceEvent> {
     let kind = |kind: &Kind| world.kinds().get(kind).map_or_else(|| format!("{kind:?}"), |name| (*name).to_owned());
     Some(match &record.what {
-        sim::What::Started => {
-            let node = record.life.node;
+        sim::SimTraceEvent::Started => {
+            let node = record.incarnation.node;
             let name = world.nodes().get(&node).map_or_else(|| node.to_string(), |name| name.to_string());
-            What::Started { name, voter: !world.listeners().contains(&node) }
+            TraceEvent::Started { name, voter: !world.observers().contains(&node) }
         }
-        sim::What::Crashed => What::Crashed,
-        sim::What::Failed(why) => What::Failed { why: why.to_string() },
-        sim::What::Outlived => What::Outlived,
-        sim::What::Stopped => What::Stopped,
-        sim::What::Paused => What::Paused,
-        sim::What::Resumed => What::Resumed,
-        sim::What::Jumped(ns) => What::Jumped { ns: *ns },
-        sim::What::Broadcast { via, target, body } => {
+        sim::SimTraceEvent::Crashed => TraceEvent::Crashed,
+        sim::SimTraceEvent::Failed(why) => TraceEvent::Failed { why: why.to_string() },
+        sim::SimTraceEvent::Superseded => TraceEvent::Superseded,
+        sim::SimTraceEvent::Stopped => TraceEvent::Stopped,
+        sim::SimTraceEvent::Paused => TraceEvent::Paused,
+        sim::SimTraceEvent::Resumed => TraceEvent::Resumed,
+        sim::SimTraceEvent::Jumped(ns) => TraceEvent::Jumped { ns: *ns },
+        sim::SimTraceEvent::Broadcast { via, target, body } => {
             let to = if let Target::Node(to) = target { Some(*to) } else { None };
-            What::Broadcast { via: kind(via), to, body: text(body) }
+            TraceEvent::Broadcast { via: kind(via), to, body: text(body) }
         }
-        sim::What::Delivered { id, body } => What::Delivered { id: *id, body: text(body), stamp: Stamp::default() },
-        sim::What::Progressed(_) => return None,
-        sim::What::Joined(peer) => What::Joined { peer: *peer },
-        sim::What::Ended(peer, why) => What::Ended { peer: *peer, why: end_why(*why) },
-        sim::What::Published(event) => protocol::recorded::record(event),
-        sim::What::Parted(to) => What::Parted { to: *to },
-        sim::What::Mended(to) => What::Mended { to: *to },
-        sim::What::Healed => What::Healed,
-        sim::What::Disk(text) => What::Disk { text: text.to_string() },
-        sim::What::Marked(name) => What::Marked { name: (*name).to_owned() },
+        sim::SimTraceEvent::Delivered { id, body } => {
+            TraceEvent::Delivered { id: *id, body: text(body), stamp: TraceTimestamps::default() }
+        }
+        sim::SimTraceEvent::Progressed(_) => return None,
+        sim::SimTraceEvent::Joined(peer) => TraceEvent::Joined { peer: *peer },
+        sim::SimTraceEvent::Ended(peer, why) => TraceEvent::Ended { peer: *peer, why: end_why(*why) },
+        sim::SimTraceEvent::Published(event) => protocol::traced_events::record(event),
+        sim::SimTraceEvent::Parted(to) => TraceEvent::Parted { to: *to },
+        sim::SimTraceEvent::Mended(to) => TraceEvent::Mended { to: *to },
+        sim::SimTraceEvent::Healed => TraceEvent::Healed,
+        sim::SimTraceEvent::Disk(text) => TraceEvent::Disk { text: text.to_string() },
+        sim::SimTraceEvent::Marked(name) => TraceEvent::Marked { name: (*name).to_owned() },
     })
 }
 
-fn end_why(why: EndedWhy) -> EndWhy {
+fn end_why(why: EndReason) -> TraceEndReason {
     match why {
-        EndedWhy::Succeeded => EndWhy::Succeeded,
-        EndedWhy::Decided => EndWhy::Decided,
-        EndedWhy::Left => EndWhy::Left,
+        EndReason::Restarted => TraceEndReason::Succeeded,
+        EndReason::Excluded => TraceEndReason::Decided,
+        EndReason::Left => TraceEndReason::Left,
     }
 }

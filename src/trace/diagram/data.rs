@@ -1,35 +1,37 @@
-//! What the page draws, worked out here: the page only places it.
+//! Computes the content of the diagram. The page only does the layout.
 
-use crate::id::{Kind, Life, MessageId, NodeId};
-use crate::trace::{Clock, EndWhy, Frame, Lane, Record, Trace, What, arrivals, deliveries};
+use crate::id::{Incarnation, Kind, MessageId, NodeId};
+use crate::trace::{
+    FrameId, TimeBase, Trace, TraceEndReason, TraceEvent, TraceLane, TraceRecord, match_arrivals, match_deliveries,
+};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// A life's place in [`Data::lives`].
-type At = usize;
+/// An index into [`Data::incarnations`].
+type LifelineIndex = usize;
 
-/// Logical time of an event: Lamport, and how many broadcasts and deliveries of
-/// each life happened before it or are it. Counted here, whether or not the
-/// nodes had clocks.
+/// Lamport and vector time of an event. The vector counts each incarnation's broadcasts and deliveries up to and
+/// including the event. Computed from the trace, so the nodes need no logical clocks.
 #[derive(Clone, Default, Serialize)]
-pub(super) struct Times(u64, BTreeMap<At, u64>);
+pub(super) struct Times(u64, BTreeMap<LifelineIndex, u64>);
 
 #[derive(Serialize)]
 pub(super) struct Data {
     about: String,
-    clock: Clock,
+    clock: TimeBase,
     epoch_unix_ns: u64,
     /// The last time in the trace.
     end: u64,
     lanes: Vec<LaneData>,
-    lives: Vec<LifeData>,
+    #[serde(rename = "lives")]
+    incarnations: Vec<IncarnationData>,
     /// Lane, from, until.
     pauses: Vec<(usize, u64, u64)>,
-    /// Lane, lane that it cannot reach, from, until.
+    /// Blocked connections: source lane, target lane, start time, end time.
     parts: Vec<(usize, usize, u64, u64)>,
-    messages: Vec<Message>,
+    messages: Vec<MessageArrow>,
     frames: Vec<FrameData>,
-    marks: Vec<Mark>,
+    marks: Vec<Marker>,
 }
 
 #[derive(Serialize)]
@@ -39,11 +41,12 @@ struct LaneData {
 }
 
 #[derive(Serialize)]
-struct LifeData {
+struct IncarnationData {
     lane: usize,
-    /// Which life of its node in this trace, from 1.
+    /// Position among the node's incarnations in this trace, starting at 1.
     number: usize,
-    incarnation: u64,
+    #[serde(rename = "incarnation")]
+    incarnation_number: u64,
     from: u64,
     until: u64,
     /// How it ended; `up` if it did not.
@@ -52,23 +55,25 @@ struct LifeData {
 }
 
 #[derive(Serialize)]
-struct Message {
-    /// None if nobody ever delivered it.
+struct MessageArrow {
+    /// The message id; `None` if the message was never delivered.
     id: Option<String>,
-    life: At,
+    #[serde(rename = "life")]
+    incarnation: LifelineIndex,
     via: String,
     body: String,
-    /// The lane that it was sent to, if not to all.
+    /// The recipient's lane; `None` for a broadcast to all.
     to: Option<usize>,
-    /// When it was broadcast, if that is in the trace.
+    /// Time of the broadcast; `None` if the trace lacks the broadcast.
     at: Option<u64>,
     times: Times,
-    deliveries: Vec<Delivery>,
+    deliveries: Vec<DeliveryArrow>,
 }
 
 #[derive(Serialize)]
-struct Delivery {
-    life: At,
+struct DeliveryArrow {
+    #[serde(rename = "life")]
+    incarnation: LifelineIndex,
     at: u64,
     times: Times,
     /// The clock readings of the node itself.
@@ -78,30 +83,31 @@ struct Delivery {
 
 #[derive(Serialize)]
 struct FrameData {
-    from: At,
-    to: At,
+    from: LifelineIndex,
+    to: LifelineIndex,
     sent: u64,
     arrived: Option<u64>,
     lost: bool,
     component: String,
-    lane: Lane,
+    lane: TraceLane,
     number: u64,
     bytes: u32,
 }
 
 #[derive(Serialize)]
-struct Mark {
-    life: At,
+struct Marker {
+    #[serde(rename = "life")]
+    incarnation: LifelineIndex,
     at: u64,
     what: &'static str,
-    peer: Option<At>,
+    peer: Option<LifelineIndex>,
     text: String,
 }
 
 impl Data {
     pub(super) fn of(trace: &Trace) -> Self {
         let mut drawing = Drawing::new(trace);
-        let (broadcasts, sendings) = (deliveries(&trace.records), arrivals(&trace.records));
+        let (broadcasts, sendings) = (match_deliveries(&trace.records), match_arrivals(&trace.records));
         for (place, record) in trace.records.iter().enumerate() {
             drawing.add(place, record, broadcasts[place], sendings[place]);
         }
@@ -113,17 +119,16 @@ impl Data {
 struct Drawing<'a> {
     data: Data,
     lanes: BTreeMap<NodeId, usize>,
-    lives: BTreeMap<Life, At>,
+    incarnations: BTreeMap<Incarnation, LifelineIndex>,
     kinds: BTreeMap<Kind, &'a str>,
-    now: BTreeMap<At, Times>,
-    /// Messages by the place of their broadcast, and by id where that is not in
-    /// the trace.
+    now: BTreeMap<LifelineIndex, Times>,
+    /// Messages by the record index of their broadcast. If the trace lacks the broadcast, `known` finds them by id.
     sent: BTreeMap<usize, usize>,
     known: BTreeMap<MessageId, usize>,
     frames: BTreeMap<usize, usize>,
-    last_frame: BTreeMap<(Life, Life, Lane, u64), usize>,
+    last_frame: BTreeMap<(Incarnation, Incarnation, TraceLane, u64), usize>,
     paused: BTreeMap<usize, u64>,
-    /// How many partitions part two lanes, and since when.
+    /// For each pair of lanes: how many partitions block it, and since when.
     parted: BTreeMap<(usize, usize), (u32, u64)>,
 }
 
@@ -136,7 +141,7 @@ impl<'a> Drawing<'a> {
             epoch_unix_ns: header.epoch_unix_ns,
             end: trace.records.iter().map(|record| record.at).max().unwrap_or(0),
             lanes: Vec::new(),
-            lives: Vec::new(),
+            incarnations: Vec::new(),
             pauses: Vec::new(),
             parts: Vec::new(),
             messages: Vec::new(),
@@ -146,7 +151,7 @@ impl<'a> Drawing<'a> {
         let mut drawing = Drawing {
             data,
             lanes: BTreeMap::new(),
-            lives: BTreeMap::new(),
+            incarnations: BTreeMap::new(),
             kinds: header.kinds.iter().map(|name| (Kind::of(name), name.as_str())).collect(),
             now: BTreeMap::new(),
             sent: BTreeMap::new(),
@@ -158,14 +163,14 @@ impl<'a> Drawing<'a> {
         };
         let mut nodes: Vec<(NodeId, &str, bool)> = Vec::new();
         for record in &trace.records {
-            if let What::Started { name, voter } = &record.what
-                && nodes.iter().all(|(node, ..)| *node != record.life.node)
+            if let TraceEvent::Started { name, voter } = &record.what
+                && nodes.iter().all(|(node, ..)| *node != record.incarnation.node)
             {
-                nodes.push((record.life.node, name, *voter));
+                nodes.push((record.incarnation.node, name, *voter));
             }
         }
-        if header.clock == Clock::Wall {
-            nodes.sort_by_key(|(_, name, _)| *name); // who started first means nothing
+        if header.clock == TimeBase::Wall {
+            nodes.sort_by_key(|(_, name, _)| *name); // the start order of real nodes is arbitrary
         }
         nodes.sort_by_key(|(.., voter)| !voter);
         for (node, name, voter) in nodes {
@@ -186,27 +191,35 @@ impl<'a> Drawing<'a> {
         self.lane(node, &node.to_string(), true)
     }
 
-    /// A life's place; one that others only speak of begins there.
-    fn life(&mut self, life: Life, at: u64) -> At {
-        if let Some(place) = self.lives.get(&life) {
+    /// Returns an incarnation's index. An unknown incarnation is added as unrecorded, starting at `at`.
+    fn incarnation(&mut self, incarnation: Incarnation, at: u64) -> LifelineIndex {
+        if let Some(place) = self.incarnations.get(&incarnation) {
             return *place;
         }
-        let lane = self.lane_of(life.node);
-        let number = self.data.lives.iter().filter(|other| other.lane == lane).count() + 1;
-        let incarnation = life.incarnation.0;
+        let lane = self.lane_of(incarnation.node);
+        let number = self.data.incarnations.iter().filter(|other| other.lane == lane).count() + 1;
+        let incarnation_number = incarnation.number.0;
         let (end, why) = ("unrecorded", String::new());
-        self.data.lives.push(LifeData { lane, number, incarnation, from: at, until: at, end, why });
-        self.lives.insert(life, self.data.lives.len() - 1);
-        self.data.lives.len() - 1
+        self.data.incarnations.push(IncarnationData {
+            lane,
+            number,
+            incarnation_number,
+            from: at,
+            until: at,
+            end,
+            why,
+        });
+        self.incarnations.insert(incarnation, self.data.incarnations.len() - 1);
+        self.data.incarnations.len() - 1
     }
 
-    fn end(&mut self, me: At, at: u64, end: &'static str, why: &str) {
-        let life = &mut self.data.lives[me];
-        // what comes after is more than the recording knew
-        if matches!(life.end, "up" | "cut") {
-            (life.end, life.until, life.why) = (end, at.max(life.from), why.to_owned());
+    fn end(&mut self, me: LifelineIndex, at: u64, end: &'static str, why: &str) {
+        let incarnation = &mut self.data.incarnations[me];
+        // A later record with the real reason replaces "cut".
+        if matches!(incarnation.end, "up" | "cut") {
+            (incarnation.end, incarnation.until, incarnation.why) = (end, at.max(incarnation.from), why.to_owned());
         }
-        let lane = life.lane;
+        let lane = incarnation.lane;
         self.resume(lane, at);
     }
 
@@ -222,7 +235,7 @@ impl<'a> Drawing<'a> {
         parted.0 += 1;
     }
 
-    fn mend(&mut self, pair: (usize, usize), at: u64, all: bool) {
+    fn fix(&mut self, pair: (usize, usize), at: u64, all: bool) {
         let Some((count, since)) = self.parted.get_mut(&pair) else { return };
         *count -= 1;
         if *count == 0 || all {
@@ -231,40 +244,47 @@ impl<'a> Drawing<'a> {
         }
     }
 
-    fn mark(&mut self, me: At, at: u64, what: &'static str, peer: Option<Life>, text: impl Into<String>) {
-        let peer = peer.map(|peer| self.life(peer, at));
-        self.data.marks.push(Mark { life: me, at, what, peer, text: text.into() });
+    fn mark(
+        &mut self,
+        me: LifelineIndex,
+        at: u64,
+        what: &'static str,
+        peer: Option<Incarnation>,
+        text: impl Into<String>,
+    ) {
+        let peer = peer.map(|peer| self.incarnation(peer, at));
+        self.data.marks.push(Marker { incarnation: me, at, what, peer, text: text.into() });
     }
 
-    fn add(&mut self, place: usize, record: &'a Record, broadcast: Option<usize>, sending: Option<usize>) {
+    fn add(&mut self, place: usize, record: &'a TraceRecord, broadcast: Option<usize>, sending: Option<usize>) {
         let at = record.at;
-        let me = self.life(record.life, at);
-        let lane = self.data.lives[me].lane;
+        let me = self.incarnation(record.incarnation, at);
+        let lane = self.data.incarnations[me].lane;
         match &record.what {
-            What::Started { .. } => {
-                let life = &mut self.data.lives[me];
-                (life.from, life.until, life.end) = (at, at, "up");
+            TraceEvent::Started { .. } => {
+                let incarnation = &mut self.data.incarnations[me];
+                (incarnation.from, incarnation.until, incarnation.end) = (at, at, "up");
             }
-            What::Crashed => self.end(me, at, "crashed", ""),
-            What::Failed { why } => self.end(me, at, "failed", why),
-            What::Outlived => self.end(me, at, "ended by its peers", ""),
-            What::Stopped => self.end(me, at, "stopped", ""),
-            What::Cut => self.end(me, at, "cut", ""),
-            What::Paused => _ = self.paused.entry(lane).or_insert(at),
-            What::Resumed => self.resume(lane, at),
-            What::Jumped { ns } => self.mark(me, at, "jumped", None, format!("{} ms", ns / 1_000_000)),
-            What::Broadcast { via, to, body } => {
+            TraceEvent::Crashed => self.end(me, at, "crashed", ""),
+            TraceEvent::Failed { why } => self.end(me, at, "failed", why),
+            TraceEvent::Superseded => self.end(me, at, "ended by its peers", ""),
+            TraceEvent::Stopped => self.end(me, at, "stopped", ""),
+            TraceEvent::Cut => self.end(me, at, "cut", ""),
+            TraceEvent::Paused => _ = self.paused.entry(lane).or_insert(at),
+            TraceEvent::Resumed => self.resume(lane, at),
+            TraceEvent::Jumped { ns } => self.mark(me, at, "jumped", None, format!("{} ms", ns / 1_000_000)),
+            TraceEvent::Broadcast { via, to, body } => {
                 let to = to.map(|to| self.lane_of(to));
                 let message = self.message(me, via.clone(), body, to);
                 self.data.messages[message].at = Some(at);
                 self.data.messages[message].times = self.tick(me, None);
                 self.sent.insert(place, message);
             }
-            What::Delivered { id, body, stamp } => {
+            TraceEvent::Delivered { id, body, stamp } => {
                 let message = match broadcast.and_then(|place| self.sent.get(&place)).or(self.known.get(id)) {
                     Some(message) => *message,
                     None => {
-                        let origin = self.life(id.origin, at);
+                        let origin = self.incarnation(id.origin, at);
                         let via = self.kind(id.delivery);
                         self.message(origin, via, body, None)
                     }
@@ -275,70 +295,70 @@ impl<'a> Drawing<'a> {
                 let it = &mut self.data.messages[message];
                 it.id.get_or_insert_with(|| id.to_string());
                 let (lamport, vector) = (stamp.lamport, stamp.vector.clone());
-                it.deliveries.push(Delivery { life: me, at, times, lamport, vector });
+                it.deliveries.push(DeliveryArrow { incarnation: me, at, times, lamport, vector });
             }
-            What::Joined { peer } => self.mark(me, at, "joined", Some(*peer), ""),
-            What::Ended { peer, why } => {
+            TraceEvent::Joined { peer } => self.mark(me, at, "joined", Some(*peer), ""),
+            TraceEvent::Ended { peer, why } => {
                 let why = match why {
-                    EndWhy::Succeeded => "a later life appeared",
-                    EndWhy::Decided => "a majority ended it",
-                    EndWhy::Left => "it left",
+                    TraceEndReason::Succeeded => "a newer incarnation appeared",
+                    TraceEndReason::Decided => "a majority excluded it",
+                    TraceEndReason::Left => "it left",
                 };
                 self.mark(me, at, "ended", Some(*peer), why);
             }
-            What::Suspected { peer } => self.mark(me, at, "suspected", Some(*peer), ""),
-            What::Restored { peer } => self.mark(me, at, "restored", Some(*peer), ""),
-            What::HoldingBack { peer, holding } => {
+            TraceEvent::Suspected { peer } => self.mark(me, at, "suspected", Some(*peer), ""),
+            TraceEvent::Restored { peer } => self.mark(me, at, "restored", Some(*peer), ""),
+            TraceEvent::HoldingBack { peer, holding } => {
                 let text = if *holding { "" } else { "no longer" };
                 self.mark(me, at, "holding back", Some(*peer), text);
             }
-            What::Missing { via, origin, first, last } => {
+            TraceEvent::Missing { via, origin, first, last } => {
                 self.mark(me, at, "missing", Some(*origin), format!("{via}, batches {first} to {last}"));
             }
-            What::Sent(frame) => {
-                let to = self.life(frame.peer, at);
-                let Frame { lane, number, component, bytes, .. } = *frame;
+            TraceEvent::Sent(frame) => {
+                let to = self.incarnation(frame.peer, at);
+                let FrameId { lane, number, component, bytes, .. } = *frame;
                 let component = self.kind(Kind(component));
                 let (sent, arrived, lost) = (at, None, false);
                 self.frames.insert(place, self.data.frames.len());
-                self.last_frame.insert((record.life, frame.peer, lane, number), self.data.frames.len());
+                self.last_frame.insert((record.incarnation, frame.peer, lane, number), self.data.frames.len());
                 self.data.frames.push(FrameData { from: me, to, sent, arrived, lost, component, lane, number, bytes });
             }
-            What::Lost(Frame { peer, lane, number, .. }) => {
-                if let Some(frame) = self.last_frame.get(&(record.life, *peer, *lane, *number)) {
+            TraceEvent::Lost(FrameId { peer, lane, number, .. }) => {
+                if let Some(frame) = self.last_frame.get(&(record.incarnation, *peer, *lane, *number)) {
                     self.data.frames[*frame].lost = true;
                 }
             }
-            What::Arrived(_) => {
+            TraceEvent::Arrived(_) => {
                 if let Some(frame) = sending.and_then(|place| self.frames.get(&place)) {
                     self.data.frames[*frame].arrived = Some(at);
                     self.data.frames[*frame].lost = false; // a copy of it came through
                 }
             }
-            What::Parted { to } => self.part(lane, *to, at),
-            What::Mended { to } => {
+            TraceEvent::Parted { to } => self.part(lane, *to, at),
+            TraceEvent::Mended { to } => {
                 let to = self.lane_of(*to);
-                self.mend((lane, to), at, false);
+                self.fix((lane, to), at, false);
             }
-            What::Healed => {
+            TraceEvent::Healed => {
                 for pair in self.parted.keys().copied().collect::<Vec<_>>() {
-                    self.mend(pair, at, true);
+                    self.fix(pair, at, true);
                 }
                 self.mark(me, at, "healed", None, "all faults stop");
             }
-            What::Disk { text } => self.mark(me, at, "disk", None, text),
-            What::Published { event, text } => self.mark(me, at, "published", None, format!("{event}: {text}")),
-            What::Marked { name } => self.mark(me, at, "marked", None, name),
-            What::Dropped { records } => {
+            TraceEvent::Disk { text } => self.mark(me, at, "disk", None, text),
+            TraceEvent::Published { event, text } => self.mark(me, at, "published", None, format!("{event}: {text}")),
+            TraceEvent::Marked { name } => self.mark(me, at, "marked", None, name),
+            TraceEvent::Dropped { records } => {
                 self.mark(me, at, "dropped", None, format!("{records} records are missing"));
             }
-            What::Full { bytes_max } => {
+            TraceEvent::Full { bytes_max } => {
                 self.mark(me, at, "full", None, format!("recording ended at {bytes_max} bytes"));
             }
         }
-        let life = &mut self.data.lives[me];
-        if life.end == "up" {
-            life.until = life.until.max(at);
+        let incarnation = &mut self.data.incarnations[me];
+        if incarnation.end == "up" {
+            incarnation.until = incarnation.until.max(at);
         }
     }
 
@@ -346,19 +366,28 @@ impl<'a> Drawing<'a> {
         self.kinds.get(&kind).map_or_else(|| format!("{kind:?}"), |name| (*name).to_owned())
     }
 
-    fn message(&mut self, life: At, via: String, body: &str, to: Option<usize>) -> usize {
+    fn message(&mut self, incarnation: LifelineIndex, via: String, body: &str, to: Option<usize>) -> usize {
         let (body, times) = (body.to_owned(), Times::default());
-        self.data.messages.push(Message { id: None, life, via, body, to, at: None, times, deliveries: Vec::new() });
+        self.data.messages.push(MessageArrow {
+            id: None,
+            incarnation,
+            via,
+            body,
+            to,
+            at: None,
+            times,
+            deliveries: Vec::new(),
+        });
         self.data.messages.len() - 1
     }
 
-    /// An event of a life, after what it knew and after `cause`.
-    fn tick(&mut self, me: At, cause: Option<&Times>) -> Times {
+    /// Advances the logical time of `me` past `cause` and returns the time of the new event.
+    fn tick(&mut self, me: LifelineIndex, cause: Option<&Times>) -> Times {
         let now = self.now.entry(me).or_default();
         if let Some(Times(lamport, vector)) = cause {
             now.0 = now.0.max(*lamport);
-            for (life, count) in vector {
-                let known = now.1.entry(*life).or_insert(0);
+            for (incarnation, count) in vector {
+                let known = now.1.entry(*incarnation).or_insert(0);
                 *known = (*known).max(*count);
             }
         }
@@ -373,10 +402,10 @@ impl<'a> Drawing<'a> {
             self.resume(lane, end);
         }
         for pair in self.parted.keys().copied().collect::<Vec<_>>() {
-            self.mend(pair, end, true);
+            self.fix(pair, end, true);
         }
-        for life in self.data.lives.iter_mut().filter(|life| life.end == "up") {
-            life.until = end;
+        for incarnation in self.data.incarnations.iter_mut().filter(|incarnation| incarnation.end == "up") {
+            incarnation.until = end;
         }
         self.data
     }

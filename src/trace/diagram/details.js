@@ -20,7 +20,7 @@ const headlines = {
   broadcast: (it) => `${lifeName(it.life)} broadcasts “${it.item.body}”`,
   delivery: (it) => `${lifeName(it.life)} delivers “${it.item.body}” of ${lifeName(it.item.life)}`,
   start: (it) => `${lifeName(it.life)} starts`,
-  crash: (it) => (it.item.end === "cut" ? `the recording of ${lifeName(it.life)} breaks off` : `${lifeName(it.life)} is over: ${it.item.end}`),
+  crash: (it) => (it.item.end === "cut" ? `the recording of ${lifeName(it.life)} breaks off` : `${lifeName(it.life)} ended: ${it.item.end}`),
   stop: (it) => `${lifeName(it.life)} stops`,
   suspected: (it) => `${lifeName(it.life)} suspects${peerText(it.item)}`,
   restored: (it) => `${lifeName(it.life)} no longer suspects${peerText(it.item)}`,
@@ -52,7 +52,7 @@ function tell(point) {
   parts.push(facts([
     ["at", moment(point.at)],
     point.kind === "delivery" && item.at !== null ? ["after", span(point.at - item.at)] : null,
-    ["life", `${lives[point.life].number}, incarnation ${lives[point.life].incarnation}`],
+    ["incarnation", `${lives[point.life].incarnation} (start ${lives[point.life].number})`],
     times ? ["Lamport time", String(times[0])] : null,
     times ? ["vector time", vector(times)] : null,
     point.delivery && point.delivery.lamport !== null ? ["node's Lamport", String(point.delivery.lamport)] : null,

@@ -2,12 +2,9 @@
 //! arrows. After Lamport, *Time, Clocks, and the Ordering of Events*, CACM
 //! 21(7), 1978.
 //!
-//! One HTML file that needs nothing else. The page draws on a canvas, since ten
-//! thousand events are more elements than a browser moves smoothly; what can be
-//! read by itself (legend with counts, details of the chosen event) is HTML, so
-//! that keyboards and screen readers reach it. What comes from the trace goes
-//! into the page as JSON without `<`, and from there into texts, never into
-//! markup.
+//! The diagram is one self-contained HTML file. The page draws on a canvas, because browsers cannot move ten thousand
+//! elements smoothly. The legend and the details of the selected event are HTML, for keyboards and screen readers.
+//! Trace data is embedded as JSON with `<` escaped, and is displayed only as text, never as markup.
 
 mod data;
 
@@ -24,7 +21,7 @@ pub fn diagram(trace: &Trace) -> String {
     let data = serde_json::to_string(&Data::of(trace)).unwrap_or_else(|_| "null".into()); // strings and numbers alone
     let data = data.replace('<', "\\u003c");
     let scripts = SCRIPTS.concat();
-    // each hole stands once; what is put in is not searched for holes again
+    // Each placeholder occurs once. Inserted text is not searched for placeholders.
     let fill = |(page, rest): (String, &'static str), hole: &str, text: &str| {
         let (before, after) = rest.split_once(hole).unwrap_or((rest, ""));
         (page + before + text, after)
@@ -38,20 +35,21 @@ pub fn diagram(trace: &Trace) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{Life, NodeId};
-    use crate::trace::{Clock, Header, Record, Tail, What};
+    use crate::id::{Incarnation, NodeId};
+    use crate::trace::{TimeBase, TraceEnd, TraceEvent, TraceHeader, TraceRecord};
 
     #[test]
     fn what_comes_from_a_trace_is_never_markup() {
         let evil = "</script><script>alert(1)</script><!--";
-        let life = Life::new(NodeId::from_name("a"), 1);
+        let incarnation = Incarnation::new(NodeId::from_name("a"), 1);
         let whats = [
-            What::Started { name: evil.into(), voter: true },
-            What::Broadcast { via: evil.into(), to: None, body: evil.into() },
-            What::Failed { why: evil.into() },
+            TraceEvent::Started { name: evil.into(), voter: true },
+            TraceEvent::Broadcast { via: evil.into(), to: None, body: evil.into() },
+            TraceEvent::Failed { why: evil.into() },
         ];
-        let records = whats.map(|what| Record { at: 1, life, what }).to_vec();
-        let page = diagram(&Trace { header: Header::new(Clock::Virtual, 0, evil), records, tail: Tail::Finished });
+        let records = whats.map(|what| TraceRecord { at: 1, incarnation, what }).to_vec();
+        let page =
+            diagram(&Trace { header: TraceHeader::new(TimeBase::Virtual, 0, evil), records, tail: TraceEnd::Finished });
         assert!(!page.contains("alert(1)</script>"));
         assert_eq!(page.matches("</script>").count(), PAGE.matches("</script>").count());
         for hole in ["/*style*/", "/*data*/", "/*script*/"] {

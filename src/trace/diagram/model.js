@@ -9,11 +9,11 @@ const laneLives = lanes.map((_, at) => lives.filter((life) => life.lane === at))
 
 const lifeName = (at) => {
   const { lane, number } = lives[at];
-  return laneLives[lane].length > 1 ? `${lanes[lane].name}, life ${number}` : lanes[lane].name;
+  return laneLives[lane].length > 1 ? `${lanes[lane].name}, start ${number}` : lanes[lane].name;
 };
 
-// Points: everything that happens to one life at one moment, in its order.
-// `item` is the message, frame, mark or life; `kind` a name of the legend.
+// Points: everything that happens to one incarnation at one moment, in its order.
+// `item` is the message, frame, mark or incarnation; `kind` a name of the legend.
 const points = [];
 const add = (kind, life, at, item, more) => points.push({ kind, life, at, item, lane: lane(life), ...more });
 messages.forEach((message) => {
@@ -67,7 +67,7 @@ const legend = [
   ["delivery", "deliveries", messages.reduce((sum, it) => sum + it.deliveries.length, 0)],
   ["frame", "frames", frames.length],
   ["lost", "frames lost", frames.filter((it) => it.lost).length],
-  ["start", "lives", lives.filter((it) => it.end !== "unrecorded").length],
+  ["start", "starts", lives.filter((it) => it.end !== "unrecorded").length],
   ["crash", "crashes and ends", points.filter((it) => it.kind === "crash").length],
   ["stop", "stops", points.filter((it) => it.kind === "stop").length],
   ["suspected", "suspicions", points.filter((it) => it.kind === "suspected").length],

@@ -109,7 +109,7 @@ function paintNames(draw) {
     draw.fillStyle = ink.ink; draw.font = "600 13px system-ui, sans-serif";
     draw.fillText(it.name.length > 11 ? `${it.name.slice(0, 10)}…` : it.name, 36, y - (laneLives[at].length > 1 || !it.voter ? 7 : 0));
     draw.fillStyle = ink.muted; draw.font = "11px system-ui, sans-serif";
-    const told = [!it.voter && "listener", laneLives[at].length > 1 && `${laneLives[at].length} lives`].filter(Boolean).join(", ");
+    const told = [!it.voter && "observer", laneLives[at].length > 1 && `${laneLives[at].length} starts`].filter(Boolean).join(", ");
     if (told) draw.fillText(told, 36, y + 9);
   });
 }
@@ -252,7 +252,7 @@ function paintPoints(draw, focus) {
     const x = timeX(point.at) + 5;
     if (point.kind !== "start" || laneLives[point.lane].length < 2 || x - labelled[point.lane] < 46) continue;
     labelled[point.lane] = x;
-    const told = [`life ${point.item.number}`, x, laneY(point.lane) - 8];
+    const told = [`start ${point.item.number}`, x, laneY(point.lane) - 8];
     draw.strokeText(...told); draw.fillText(...told);
   }
 }

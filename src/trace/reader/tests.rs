@@ -1,26 +1,26 @@
-use super::super::{Clock, Frame, Lane, Stamp, What, Writer};
+use super::super::{FrameId, TimeBase, TraceEvent, TraceLane, TraceTimestamps, Writer};
 use super::*;
-use crate::id::{Kind, Life, MessageId, NodeId};
+use crate::id::{Incarnation, Kind, MessageId, NodeId};
 
 fn sample() -> Trace {
-    let [a, b] = ["alpha", "beta"].map(|name| Life::new(NodeId::from_name(name), 1));
+    let [a, b] = ["alpha", "beta"].map(|name| Incarnation::new(NodeId::from_name(name), 1));
     let id = MessageId { origin: a, delivery: Kind::of("uniform"), batch: 3, index: 1 };
-    let frame = Frame { peer: b, lane: Lane::Data, number: 7, component: 99, bytes: 64 };
-    let stamp = Stamp { lamport: Some(4), vector: vec![("alpha.1".into(), 2)] };
+    let frame = FrameId { peer: b, lane: TraceLane::Data, number: 7, component: 99, bytes: 64 };
+    let stamp = TraceTimestamps { lamport: Some(4), vector: vec![("alpha.1".into(), 2)] };
     let whats = [
-        What::Started { name: "alpha".into(), voter: true },
-        What::Broadcast { via: "uniform".into(), to: None, body: "m1 \"quoted\"".into() },
-        What::Broadcast { via: "best_effort".into(), to: Some(b.node), body: "m2".into() },
-        What::Sent(frame),
-        What::Delivered { id, body: "m1".into(), stamp },
-        What::Suspected { peer: b },
-        What::Parted { to: b.node },
-        What::Stopped,
+        TraceEvent::Started { name: "alpha".into(), voter: true },
+        TraceEvent::Broadcast { via: "uniform".into(), to: None, body: "m1 \"quoted\"".into() },
+        TraceEvent::Broadcast { via: "best_effort".into(), to: Some(b.node), body: "m2".into() },
+        TraceEvent::Sent(frame),
+        TraceEvent::Delivered { id, body: "m1".into(), stamp },
+        TraceEvent::Suspected { peer: b },
+        TraceEvent::Parted { to: b.node },
+        TraceEvent::Stopped,
     ];
-    let records = whats.into_iter().enumerate().map(|(at, what)| Record { at: at as u64, life: a, what });
-    let mut header = Header::new(Clock::Virtual, 0, "a sample");
+    let records = whats.into_iter().enumerate().map(|(at, what)| TraceRecord { at: at as u64, incarnation: a, what });
+    let mut header = TraceHeader::new(TimeBase::Virtual, 0, "a sample");
     header.kinds.push("uniform".into());
-    Trace { header, records: records.collect(), tail: Tail::Finished }
+    Trace { header, records: records.collect(), tail: TraceEnd::Finished }
 }
 
 fn bytes() -> Vec<u8> {
@@ -57,9 +57,9 @@ fn damage_is_told_by_its_line() {
 #[test]
 fn what_is_no_trace_or_a_newer_one_is_refused_by_name() {
     for foreign in ["", "hello\n", "{\"a\":1}\n", "[1,2]\n", "{\"nodewright_trace\":\"x\"}\n", "\u{0}\u{0}"] {
-        assert!(why(foreign.as_bytes()).starts_with("line 1: this is no trace of nodewright"), "{foreign:?}");
+        assert!(why(foreign.as_bytes()).starts_with("line 1: not a nodewright trace"), "{foreign:?}");
     }
-    let header = Header { format: 9, ..sample().header };
+    let header = TraceHeader { format: 9, ..sample().header };
     let newer = Writer::begin(Vec::new(), &header).unwrap().finish().unwrap();
     assert!(why(&newer).starts_with("line 1: the trace has format 9, and this program reads up to 1"));
 }
@@ -78,8 +78,7 @@ fn a_record_of_an_unknown_kind_is_refused_by_its_line() {
     assert!(why(&text).starts_with("line 2: damaged: unknown variant `levitated`"), "{}", why(&text));
 }
 
-/// Every cut is either an end in the middle, or after a whole record: what was
-/// whole before it is read.
+/// Truncates a trace at every byte. All complete records before the cut must be readable.
 #[test]
 fn every_cut_leaves_the_whole_records_before_it() {
     let bytes = bytes();
@@ -90,7 +89,7 @@ fn every_cut_leaves_the_whole_records_before_it() {
                 assert!(cut >= header);
                 let lines = bytes[..cut].iter().filter(|byte| **byte == b'\n').count();
                 assert_eq!(trace.records.len(), lines - 1);
-                assert_eq!(trace.tail, if bytes[cut - 1] == b'\n' { Tail::Open } else { Tail::Torn });
+                assert_eq!(trace.tail, if bytes[cut - 1] == b'\n' { TraceEnd::Open } else { TraceEnd::Torn });
             }
             Err(_) => assert!(cut < header, "{cut}"),
         }
@@ -104,7 +103,10 @@ fn flipped_bits_never_panic_and_never_pass() {
         let mut flipped = bytes.clone();
         flipped[bit / 8] ^= 1 << (bit % 8);
         if let Ok(read) = Trace::load(&flipped[..]) {
-            assert!(read.tail != Tail::Finished && read.records.len() < whole.records.len() + 1, "bit {bit} unseen");
+            assert!(
+                read.tail != TraceEnd::Finished && read.records.len() < whole.records.len() + 1,
+                "bit {bit} unseen"
+            );
         }
     }
     let mut rng = fastrand::Rng::with_seed(7);

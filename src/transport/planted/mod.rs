@@ -31,9 +31,9 @@ pub(crate) enum Mutant {
 
 /// The bug that is planted, if one is.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Planted(#[cfg(test)] Option<Mutant>);
+pub(crate) struct PlantedMutant(#[cfg(test)] Option<Mutant>);
 
-impl Planted {
+impl PlantedMutant {
     /// Whether it is this one.
     pub(super) fn is(self, mutant: Mutant) -> bool {
         #[cfg(test)]

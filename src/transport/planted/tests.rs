@@ -5,18 +5,18 @@
 //! true gate does: generously for the true one, and not for long where the bug
 //! keeps it from ever coming.
 
-use super::{Mutant, Planted};
+use super::{Mutant, PlantedMutant};
 use crate::component::{Lane, PeerChange};
-use crate::id::{Kind, Life, NodeId};
-use crate::protocol::link::{FrameHeader, What};
-use crate::transport::admission::{Via, incarnation_max};
+use crate::id::{Incarnation, Kind, NodeId};
+use crate::protocol::link::{FrameHeader, FrameKind};
+use crate::transport::admission::{ConnectionOrigin, incarnation_max};
 use crate::transport::client::ClientLink;
-use crate::transport::handshake::{self, Agreed, Failure};
-use crate::transport::hello::{Hello, Refusal, Role};
+use crate::transport::handshake::{self, HandshakeFailure, HandshakeResult};
+use crate::transport::hello::{HandshakeError, HandshakeHello, HelloRole};
 use crate::transport::keys::{ClusterSecret, KeyPair};
-use crate::transport::reader::Reading;
-use crate::transport::seal::Seal;
-use crate::transport::{Config, Credentials, Inbound, Limits, Links, Security, Sink};
+use crate::transport::reader::SessionReader;
+use crate::transport::record_cipher::RecordCipher;
+use crate::transport::{Config, Credentials, LinkEvents, Links, ReceivedBlock, Security, TransportLimits};
 use socket2::{Domain, Socket, Type};
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
@@ -30,32 +30,32 @@ const IMPATIENCE: Duration = Duration::from_secs(1);
 const LET_IN: &str = "was let in";
 const TALK: Kind = Kind::of("talk");
 
-type Judge = fn(Planted, Duration) -> Result<(), String>;
+type Judge = fn(PlantedMutant, Duration) -> Result<(), String>;
 
 /// The judge passes the true gate and fails each of the bugs, for its reason.
 #[track_caller]
 fn check(judge: Judge, bugs: &[(Mutant, &str)]) {
-    assert_eq!(judge(Planted::default(), PATIENCE), Ok(()), "the true gate");
+    assert_eq!(judge(PlantedMutant::default(), PATIENCE), Ok(()), "the true gate");
     for (mutant, reason) in bugs {
         // who is let in shows it, sooner or later; what never happens does not
         let patience = if *reason == LET_IN { PATIENCE } else { IMPATIENCE };
-        let found = judge(Planted(Some(*mutant)), patience).expect_err("a planted bug");
+        let found = judge(PlantedMutant(Some(*mutant)), patience).expect_err("a planted bug");
         assert!(found.contains(reason), "{mutant:?} fails because of '{reason}', not because: {found}");
     }
 }
 
-/// Who is linked, and what came from whom that is not.
+/// Records the connected peers, and blocks delivered from peers that were not connected.
 #[derive(Default)]
 struct Seen {
-    linked: Mutex<BTreeSet<Life>>,
-    ever: Mutex<BTreeSet<Life>>,
-    out_of_turn: Mutex<Vec<Life>>,
+    linked: Mutex<BTreeSet<Incarnation>>,
+    ever: Mutex<BTreeSet<Incarnation>>,
+    out_of_turn: Mutex<Vec<Incarnation>>,
     /// The incarnation number with which the node has to restart.
     restart: Mutex<Option<u64>>,
 }
 
-impl Sink for Seen {
-    fn received(&self, from: Life, _: &mut Vec<Inbound>, _: &[(Kind, u64)]) {
+impl LinkEvents for Seen {
+    fn received(&self, from: Incarnation, _: &mut Vec<ReceivedBlock>, _: &[(Kind, u64)]) {
         if !self.linked.lock().expect("no panic").contains(&from) {
             self.out_of_turn.lock().expect("no panic").push(from);
         }
@@ -63,15 +63,16 @@ impl Sink for Seen {
     fn peer(&self, change: PeerChange) {
         let mut linked = self.linked.lock().expect("no panic");
         match change {
-            PeerChange::Joined { life, .. } => {
-                self.ever.lock().expect("no panic").insert(life);
-                linked.insert(life)
+            PeerChange::Known { incarnation, .. } => {
+                self.ever.lock().expect("no panic").insert(incarnation);
+                linked.insert(incarnation)
             }
-            PeerChange::Ended { life, .. } => linked.remove(&life),
+            PeerChange::Connected(_) | PeerChange::Disconnected(_) => false,
+            PeerChange::Ended { incarnation, .. } => linked.remove(&incarnation),
         };
     }
     fn dialect(&self, _: Kind, _: TcpStream, _: Vec<u8>) {}
-    fn outlived(&self, at_least: u64, _: String) {
+    fn superseded(&self, at_least: u64, _: String) {
         *self.restart.lock().expect("no panic") = Some(at_least);
     }
 }
@@ -81,8 +82,8 @@ struct Node {
     seen: Arc<Seen>,
 }
 
-fn config(name: &str, security: Security, planted: Planted) -> Config {
-    let mut config = Config::new(Life::new(NodeId::from_name(name), 1), name, ([127, 0, 0, 1], 0).into());
+fn config(name: &str, security: Security, planted: PlantedMutant) -> Config {
+    let mut config = Config::new(Incarnation::new(NodeId::from_name(name), 1), name, ([127, 0, 0, 1], 0).into());
     config.security = security;
     config.planted = planted;
     config
@@ -96,7 +97,7 @@ fn start(config: Config) -> Node {
     Node { links, seen }
 }
 
-fn credentials(secret: &ClusterSecret, planted: Planted) -> Credentials {
+fn credentials(secret: &ClusterSecret, planted: PlantedMutant) -> Credentials {
     let mut credentials = Credentials::new(secret.clone(), KeyPair::generate().expect("random"));
     credentials.planted = planted;
     credentials
@@ -110,16 +111,15 @@ fn sealed(credentials: Credentials) -> Security {
     Security::Secured(Arc::new(credentials))
 }
 
-/// `stranger` dials `gate`, which must refuse it for this reason and link with
-/// nobody.
+/// Checks that `gate` rejects the dialling `stranger` for `reason` and admits no peer.
 fn refuses(gate: &Node, reason: &str, mut stranger: Config, patience: Duration) -> Result<(), String> {
     stranger.peers = vec![gate.links.local_addr().into()];
     let _stranger = start(stranger);
     let deadline = Instant::now() + patience;
     loop {
         let linked = gate.seen.ever.lock().expect("no panic").first().copied();
-        if let Some(life) = linked {
-            return Err(format!("{life} {LET_IN}"));
+        if let Some(incarnation) = linked {
+            return Err(format!("{incarnation} {LET_IN}"));
         }
         let refused = gate.links.counters().refused;
         if refused.contains_key(reason) {
@@ -133,8 +133,8 @@ fn refuses(gate: &Node, reason: &str, mut stranger: Config, patience: Duration) 
 }
 
 /// A gate that a stranger named beta may dial.
-fn gate(credentials: Credentials, planted: Planted) -> (Node, Socket) {
-    // Beta's place, kept so that nobody listens there: it is beta who dials.
+fn gate(credentials: Credentials, planted: PlantedMutant) -> (Node, Socket) {
+    // Reserve beta's address without listening on it, so that only beta's dial can succeed.
     let place = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
     place.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("a port");
     let at = place.local_addr().ok().and_then(|at| at.as_socket()).expect("bound");
@@ -145,11 +145,16 @@ fn gate(credentials: Credentials, planted: Planted) -> (Node, Socket) {
 
 #[test]
 fn a_stranger_without_the_secret_is_refused() {
-    fn unsealed(planted: Planted, patience: Duration) -> Result<(), String> {
+    fn unsealed(planted: PlantedMutant, patience: Duration) -> Result<(), String> {
         let (gate, _place) = gate(credentials(&secret(), planted), planted);
-        refuses(&gate, "sealed and unsealed", config("beta", Security::LoopbackOnly, Planted::default()), patience)
+        refuses(
+            &gate,
+            "sealed and unsealed",
+            config("beta", Security::LoopbackOnly, PlantedMutant::default()),
+            patience,
+        )
     }
-    fn another_secret(planted: Planted, patience: Duration) -> Result<(), String> {
+    fn another_secret(planted: PlantedMutant, patience: Duration) -> Result<(), String> {
         let (gate, _place) = gate(credentials(&secret(), planted), planted);
         refuses(&gate, "wrong secret", config("beta", sealed(credentials(&secret(), planted)), planted), patience)
     }
@@ -159,12 +164,12 @@ fn a_stranger_without_the_secret_is_refused() {
 
 #[test]
 fn a_key_that_is_not_on_the_allow_list_is_refused() {
-    fn judge(planted: Planted, patience: Duration) -> Result<(), String> {
+    fn judge(planted: PlantedMutant, patience: Duration) -> Result<(), String> {
         let secret = secret();
         let mut guarded = credentials(&secret, planted);
         guarded.allowed = Some(BTreeSet::from([KeyPair::generate().expect("random").public()]));
         let (gate, _place) = gate(guarded, planted);
-        let stranger = config("beta", sealed(credentials(&secret, Planted::default())), Planted::default());
+        let stranger = config("beta", sealed(credentials(&secret, PlantedMutant::default())), PlantedMutant::default());
         refuses(&gate, "unknown key", stranger, patience)
     }
     check(judge, &[(Mutant::AllowListNotConsulted, LET_IN)]);
@@ -172,24 +177,24 @@ fn a_key_that_is_not_on_the_allow_list_is_refused() {
 
 #[test]
 fn another_key_than_the_pinned_one_is_refused() {
-    fn judge(planted: Planted, patience: Duration) -> Result<(), String> {
+    fn judge(planted: PlantedMutant, patience: Duration) -> Result<(), String> {
         let secret = secret();
         let mut guarded = credentials(&secret, planted);
         guarded.pinned.insert("beta".into(), KeyPair::generate().expect("random").public());
         let (gate, _place) = gate(guarded, planted);
-        let stranger = config("beta", sealed(credentials(&secret, Planted::default())), Planted::default());
+        let stranger = config("beta", sealed(credentials(&secret, PlantedMutant::default())), PlantedMutant::default());
         refuses(&gate, "not the pinned key", stranger, patience)
     }
     check(judge, &[(Mutant::PinNotConsulted, LET_IN)]);
 }
 
 /// The hello of an incarnation of beta, which is no voter.
-fn hello_of_beta(incarnation: u64) -> Hello {
-    Hello {
-        life: Life::new(NodeId::from_name("beta"), incarnation),
+fn hello_of_beta(incarnation_number: u64) -> HandshakeHello {
+    HandshakeHello {
+        incarnation: Incarnation::new(NodeId::from_name("beta"), incarnation_number),
         name: "beta".into(),
-        boot: incarnation,
-        role: Role::Listener,
+        boot: incarnation_number,
+        role: HelloRole::Observer,
         listen: None,
         block_bytes_max: crate::protocol::link::BLOCK_BYTES_MAX as u32,
         voters: 1,
@@ -201,20 +206,20 @@ fn hello_of_beta(incarnation: u64) -> Hello {
 /// number. Returns the number with which the node restarts, if it does.
 fn restart_after_claim(guard: impl FnOnce(&mut Credentials), counted_as: &str, at_least: u64) -> Option<u64> {
     let secret = secret();
-    let mut credentials = credentials(&secret, Planted::default());
+    let mut credentials = credentials(&secret, PlantedMutant::default());
     guard(&mut credentials);
-    let node = start(config("alpha", sealed(credentials), Planted::default()));
-    let beta = sealed(self::credentials(&secret, Planted::default()));
+    let node = start(config("alpha", sealed(credentials), PlantedMutant::default()));
+    let beta = sealed(self::credentials(&secret, PlantedMutant::default()));
     let stream = TcpStream::connect(node.links.local_addr()).expect("listening");
-    let refuse = |_, _| Err::<(), _>(Refusal::Outlived { at_least });
+    let refuse = |_, _| Err::<(), _>(HandshakeError::Superseded { at_least });
     let failure = handshake::dial(&stream, &beta, &hello_of_beta(1), Instant::now() + PATIENCE, refuse).err();
-    assert!(matches!(failure, Some(Failure::Refusing(_))), "{failure:?}");
+    assert!(matches!(failure, Some(HandshakeFailure::Refusing(_))), "{failure:?}");
     let deadline = Instant::now() + PATIENCE;
     while !node.links.counters().refused.contains_key(counted_as) {
         assert!(Instant::now() < deadline, "not '{counted_as}' but {:?}", node.links.counters());
         std::thread::sleep(Duration::from_millis(1)); // between two looks
     }
-    node.links.stop(); // whoever still reports has done so then
+    node.links.stop(); // waits for threads that are still reporting
     *node.seen.restart.lock().expect("no panic")
 }
 
@@ -245,10 +250,11 @@ fn closed(mut connection: &TcpStream, patience: Duration) -> bool {
 
 #[test]
 fn no_more_than_the_most_are_half_open() {
-    fn judge(planted: Planted, patience: Duration) -> Result<(), String> {
+    fn judge(planted: PlantedMutant, patience: Duration) -> Result<(), String> {
         let secret = secret();
         let mut config = config("alpha", sealed(credentials(&secret, planted)), planted);
-        config.limits = Limits { half_open_max: 4, handshake_within: Duration::from_secs(3600), ..config.limits };
+        config.limits =
+            TransportLimits { half_open_max: 4, handshake_timeout: Duration::from_secs(3600), ..config.limits };
         let gate = start(config);
         let connect = |_| TcpStream::connect(gate.links.local_addr()).expect("listening");
         let silent: Vec<TcpStream> = (0..5).map(connect).collect();
@@ -265,9 +271,9 @@ fn no_more_than_the_most_are_half_open() {
 
 #[test]
 fn a_handshake_that_takes_too_long_is_ended() {
-    fn judge(planted: Planted, patience: Duration) -> Result<(), String> {
+    fn judge(planted: PlantedMutant, patience: Duration) -> Result<(), String> {
         let mut config = config("alpha", sealed(credentials(&secret(), planted)), planted);
-        config.limits.handshake_within = Duration::from_millis(50);
+        config.limits.handshake_timeout = Duration::from_millis(50);
         let gate = start(config);
         let slow = TcpStream::connect(gate.links.local_addr()).expect("listening");
         (&slow).write_all(&[0xD7, b'N', b'W', b'L', 1, 1, 48, 0]).expect("written");
@@ -285,25 +291,33 @@ fn connection() -> (TcpStream, TcpStream) {
 
 #[test]
 fn the_reader_of_a_replaced_session_delivers_nothing() {
-    fn judge(planted: Planted, _: Duration) -> Result<(), String> {
+    fn judge(planted: PlantedMutant, _: Duration) -> Result<(), String> {
         let node = start(config("alpha", Security::LoopbackOnly, planted));
         let shared = &node.links.shared;
-        // Beta in person: its lives' sessions are made by hand, so that the old
-        // one's reader comes to its last block after the new one has begun.
-        let session = |incarnation: u64, near: TcpStream| {
-            let hello = hello_of_beta(incarnation);
+        // Create beta's sessions by hand, so that the old reader reaches its last block after the
+        // new incarnation's session has started.
+        let session = |incarnation_number: u64, near: TcpStream| {
+            let hello = hello_of_beta(incarnation_number);
             let remote = near.peer_addr().expect("linked");
-            let judged = shared.judge(&hello, None, Via::Accepted, remote).map_err(|refusal| refusal.to_string())?;
-            let agreed = Agreed { seal: Seal::Plain, send_nonce: 0, receive_nonce: 0, judged, told: Vec::new() };
+            let judged = shared
+                .judge(&hello, None, ConnectionOrigin::Accepted, remote)
+                .map_err(|refusal| refusal.to_string())?;
+            let agreed = HandshakeResult {
+                seal: RecordCipher::Plain,
+                send_nonce: 0,
+                receive_nonce: 0,
+                judged,
+                told: Vec::new(),
+            };
             shared.attach(near, agreed).ok_or_else(|| "no session".to_string())
         };
         let (near, mut far) = connection();
-        let (peer, old): (_, Reading) = session(1, near)?;
+        let (peer, old): (_, SessionReader) = session(1, near)?;
         let header =
-            FrameHeader { what: What::Block, lane: Lane::Data, seq: 1, ack: 0, component: TALK, block_bytes: 3 };
+            FrameHeader { what: FrameKind::Block, lane: Lane::Data, seq: 1, ack: 0, component: TALK, block_bytes: 3 };
         let mut record = Vec::new();
         let plain = [&header.encode()[..], b"old"].concat();
-        Seal::Plain.seal(&mut 0, &plain, &mut record).map_err(|_| "it does not seal".to_string())?;
+        RecordCipher::Plain.seal(&mut 0, &plain, &mut record).map_err(|_| "it does not seal".to_string())?;
         far.write_all(&record).expect("written");
         while old.socket.peek(&mut [0; 64]).expect("it is there") < record.len() {
             std::thread::yield_now();
@@ -312,14 +326,14 @@ fn the_reader_of_a_replaced_session_delivers_nothing() {
         session(2, near)?;
         old.run(shared, &peer);
         let out_of_turn = node.seen.out_of_turn.lock().expect("no panic").clone();
-        out_of_turn.first().map_or(Ok(()), |life| Err(format!("delivered from {life}, which is over")))
+        out_of_turn.first().map_or(Ok(()), |incarnation| Err(format!("delivered from {incarnation}, which is over")))
     }
     check(judge, &[(Mutant::OldReaderDelivers, "which is over")]);
 }
 
 #[test]
 fn a_node_without_a_secret_listens_on_loopback_only() {
-    fn judge(planted: Planted, _: Duration) -> Result<(), String> {
+    fn judge(planted: PlantedMutant, _: Duration) -> Result<(), String> {
         let mut config = config("alpha", Security::LoopbackOnly, planted);
         config.listen = ([0, 0, 0, 0], 0).into();
         match Links::bind(config) {

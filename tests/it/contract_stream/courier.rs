@@ -1,20 +1,18 @@
-//! The component: sends a file of its directory to a peer, says what arrived.
+//! A test component that sends a file from its directory to a peer and returns the peer's receipt.
 
 use bytes::Bytes;
 use nodewright::component::{
-    Answers, Call, Context, DiskOp, Input, Lane, Manifest, NetComponent, PeerChange, Reply, StreamId, StreamInput,
-    StreamOp, To,
+    Answers, Call, Context, DiskOp, Input, Lane, NetComponent, PeerChange, Reply, StreamId, StreamInput, StreamOp, To,
 };
 use nodewright::error::{CallError, Fault};
-use nodewright::id::Life;
+use nodewright::id::Incarnation;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 
 /// Bytes that are granted ahead on each leg.
 pub const WINDOW: u64 = 4 << 20;
 
-/// What arrived: the receiver's count and checksum.
+/// The receiver's byte count and checksum for a file.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
 pub struct Receipt {
     pub name: String,
@@ -31,7 +29,7 @@ pub struct Keep {
 /// Sends a file to a peer.
 pub struct Ship {
     pub file: String,
-    pub to: Life,
+    pub to: Incarnation,
 }
 
 impl Call for Keep {
@@ -47,7 +45,7 @@ impl Call for Ship {
 }
 
 struct Sending {
-    to: Life,
+    to: Incarnation,
     name: String,
     reply: Reply<Ship>,
     peer: StreamId,
@@ -58,7 +56,7 @@ struct Sending {
 }
 
 struct Receiving {
-    from: Life,
+    from: Incarnation,
     receipt: Receipt,
 }
 
@@ -105,7 +103,7 @@ impl Courier {
                     sending.read_whole = true;
                     sending.pump(id, cx);
                 } else if let Some(done) = self.receiving.remove(&id) {
-                    cx.send(To::Life(done.from), Lane::Control, &done.receipt);
+                    cx.send(To::Incarnation(done.from), Lane::Control, &done.receipt);
                 }
             }
             StreamInput::Reset(why) => {
@@ -123,13 +121,13 @@ impl Courier {
         if let Some(sending) = self.sending.remove(&file) {
             cx.stream(file, StreamOp::Reset(why.into()));
             cx.stream(sending.peer, StreamOp::Reset(why.into()));
-            sending.reply.send(Err(CallError::Ended(why.into())), cx);
+            sending.reply.send(Err(CallError::PeerGone(why.into())), cx);
         }
     }
 }
 
 impl Sending {
-    /// Writes what may be written, and lets the file be read on by as much.
+    /// Writes as many bytes as the credit allows, and grants the same amount to the file stream.
     fn pump(&mut self, file: StreamId, cx: &mut Context<'_, Courier>) {
         let mut written = 0;
         while let Some(front) = self.waiting.front_mut().filter(|_| self.writable > 0) {
@@ -161,7 +159,7 @@ impl Answers<Keep> for Courier {
 impl Answers<Ship> for Courier {
     fn answer(&mut self, Ship { file: name, to }: Ship, reply: Reply<Ship>, cx: &mut Context<'_, Self>) {
         let file = cx.open_stream(StreamOp::OpenFile { name: name.clone(), offset: 0 });
-        let peer = cx.open_stream(StreamOp::OpenPeer { life: to, name: name.clone() });
+        let peer = cx.open_stream(StreamOp::OpenPeer { incarnation: to, name: name.clone() });
         cx.stream(file, StreamOp::Grant(WINDOW));
         let sending = Sending {
             to,
@@ -180,14 +178,7 @@ impl Answers<Ship> for Courier {
 impl NetComponent for Courier {
     const NAME: &'static str = "courier_spike";
     type Message = Receipt;
-    type Signal = Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
-
-    fn manifest(&self) -> Manifest {
-        Manifest::new(Self::NAME)
-    }
+    type Signal = ();
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
@@ -198,10 +189,14 @@ impl NetComponent for Courier {
                     sending.reply.send(Ok(head), cx);
                 }
             }
-            Input::Peer(PeerChange::Ended { life, .. }) => {
-                self.receiving.retain(|_, receiving| receiving.from != *life);
-                let files: Vec<_> =
-                    self.sending.iter().filter(|(_, sending)| sending.to == *life).map(|(file, _)| *file).collect();
+            Input::Peer(PeerChange::Ended { incarnation, .. }) => {
+                self.receiving.retain(|_, receiving| receiving.from != *incarnation);
+                let files: Vec<_> = self
+                    .sending
+                    .iter()
+                    .filter(|(_, sending)| sending.to == *incarnation)
+                    .map(|(file, _)| *file)
+                    .collect();
                 for file in files {
                     self.fail(file, "the receiver's life ended", cx);
                 }

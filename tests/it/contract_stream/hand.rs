@@ -1,15 +1,14 @@
-//! A driver by hand: two nodes, one file, streams that carry only what was
-//! granted, and a count of the bytes that are held anywhere.
+//! A manual driver for two nodes and one file. Its streams carry only granted bytes, and it counts all buffered bytes.
 
 use super::courier::{Courier, Receipt, Ship};
 use bytes::Bytes;
 use nodewright::codec;
 use nodewright::component::{
-    Adapter, AnyCall, AnyComponent, Boot, Effect, Effects, EndedWhy, Item, PeerChange, PeerRole, ReplyTo, StreamId,
-    StreamInput, StreamOp, To, Token,
+    Adapter, AnyCall, AnyComponent, ComponentEffect, Effects, EndReason, ErasedInput, PeerChange, PeerRole, ReplyTo,
+    StartInfo, StreamId, StreamInput, StreamOp, To, Token,
 };
 use nodewright::error::CallError;
-use nodewright::id::{Life, NodeId};
+use nodewright::id::{Incarnation, NodeId};
 use nodewright::time::Time;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,8 +19,8 @@ const OPENED: StreamId = StreamId(2);
 /// A sender (0) and a receiver (1).
 pub struct Pair {
     nodes: [Adapter<Courier>; 2],
-    lives: [Life; 2],
-    mailboxes: [VecDeque<Item>; 2],
+    incarnations: [Incarnation; 2],
+    mailboxes: [VecDeque<ErasedInput>; 2],
     file_bytes: u64,
     file_read: u64,
     file: Option<StreamId>,
@@ -36,10 +35,10 @@ pub struct Pair {
 
 impl Pair {
     pub fn new(file_bytes: u64) -> Self {
-        let lives = [Life::new(NodeId(1), 1), Life::new(NodeId(2), 1)];
+        let incarnations = [Incarnation::new(NodeId(1), 1), Incarnation::new(NodeId(2), 1)];
         let mut pair = Pair {
             nodes: [Adapter::new(Courier::default(), 1), Adapter::new(Courier::default(), 2)],
-            lives,
+            incarnations,
             mailboxes: [VecDeque::new(), VecDeque::new()],
             file_bytes,
             file_read: 0,
@@ -53,9 +52,10 @@ impl Pair {
             answer: None,
         };
         for n in 0..2 {
-            let boot = Boot { me: lives[n], name: Arc::from("spike"), voters: 2, voter: true };
-            let joined = PeerChange::Joined { life: lives[1 - n], role: PeerRole::Voter, name: Arc::from("spike") };
-            pair.mailboxes[n].extend([Item::Started(boot), Item::Peer(joined)]);
+            let boot = StartInfo { me: incarnations[n], name: Arc::from("spike"), voters: 2, voter: true };
+            let joined =
+                PeerChange::Known { incarnation: incarnations[1 - n], role: PeerRole::Voter, name: Arc::from("spike") };
+            pair.mailboxes[n].extend([ErasedInput::Started(boot), ErasedInput::Peer(joined)]);
         }
         pair
     }
@@ -68,15 +68,15 @@ impl Pair {
 
     /// Asks for the transfer and runs until nothing moves.
     pub fn start(&mut self) {
-        let call = AnyCall::new(Ship { file: "film".into(), to: self.lives[1] });
+        let call = AnyCall::new(Ship { file: "film".into(), to: self.incarnations[1] });
         let reply_to = ReplyTo { component: ReplyTo::USER, token: Token(1) };
-        self.mailboxes[0].push_back(Item::Call { call, reply_to, deadline: Time(u64::MAX) });
+        self.mailboxes[0].push_back(ErasedInput::Call { call, reply_to, deadline: Time(u64::MAX) });
         self.run();
     }
 
     pub fn end_receiver(&mut self) {
-        let ended = PeerChange::Ended { life: self.lives[1], why: EndedWhy::Decided };
-        self.mailboxes[0].push_back(Item::Peer(ended));
+        let ended = PeerChange::Ended { incarnation: self.incarnations[1], why: EndReason::Excluded };
+        self.mailboxes[0].push_back(ErasedInput::Peer(ended));
         self.run();
     }
 
@@ -105,7 +105,7 @@ impl Pair {
             for n in 0..2 {
                 let mut effects = Effects::default();
                 for item in std::mem::take(&mut self.mailboxes[n]) {
-                    if let (1, Item::Stream { input: StreamInput::Chunk(bytes), .. }) = (n, &item) {
+                    if let (1, ErasedInput::Stream { input: StreamInput::Chunk(bytes), .. }) = (n, &item) {
                         self.held -= bytes.len() as u64;
                     }
                     self.nodes[n].step(item, Time::ZERO, &mut effects).expect("no fault");
@@ -129,24 +129,27 @@ impl Pair {
             self.granted_to_file -= len;
             self.held += len;
             self.held_max = self.held_max.max(self.held);
-            self.mailboxes[0].push_back(Item::Stream { id: file, input: StreamInput::Chunk(Bytes::from(chunk)) });
+            self.mailboxes[0]
+                .push_back(ErasedInput::Stream { id: file, input: StreamInput::Chunk(Bytes::from(chunk)) });
         }
         if self.file_read == self.file_bytes {
             self.file = None;
-            self.mailboxes[0].push_back(Item::Stream { id: file, input: StreamInput::Finished });
+            self.mailboxes[0].push_back(ErasedInput::Stream { id: file, input: StreamInput::Finished });
         }
     }
 
-    fn perform(&mut self, n: usize, effect: Effect) {
+    fn perform(&mut self, n: usize, effect: ComponentEffect) {
         match effect {
-            Effect::Stream(id, op) => self.perform_stream(n, id, op),
-            Effect::Send { to: To::Life(to), message, .. } => {
+            ComponentEffect::Stream(id, op) => self.perform_stream(n, id, op),
+            ComponentEffect::Send { to: To::Incarnation(to), message, .. } => {
                 let mut block = Vec::new();
                 codec::put_item(&mut block, |out| out.extend_from_slice(&message));
-                let there = self.lives.iter().position(|life| *life == to).expect("a life of the pair");
-                self.mailboxes[there].push_back(Item::Messages { from: self.lives[n], block: Bytes::from(block) });
+                let there =
+                    self.incarnations.iter().position(|incarnation| *incarnation == to).expect("a life of the pair");
+                self.mailboxes[there]
+                    .push_back(ErasedInput::Messages { from: self.incarnations[n], block: Bytes::from(block) });
             }
-            Effect::Reply(_, value) => {
+            ComponentEffect::Reply(_, value) => {
                 self.answer = value.downcast().ok().map(|answer| *answer);
             }
             _ => panic!("an effect that the spike does not use"),
@@ -154,18 +157,18 @@ impl Pair {
     }
 
     fn perform_stream(&mut self, n: usize, id: StreamId, op: StreamOp) {
-        let input = |input| Item::Stream { id: OPENED, input };
+        let input = |input| ErasedInput::Stream { id: OPENED, input };
         match op {
             StreamOp::OpenFile { .. } => self.file = Some(id),
             StreamOp::OpenPeer { name, .. } => {
                 self.peer = Some(id);
-                self.mailboxes[1].push_back(input(StreamInput::Opened { peer: Some(self.lives[0]), name }));
+                self.mailboxes[1].push_back(input(StreamInput::Opened { peer: Some(self.incarnations[0]), name }));
             }
             StreamOp::Grant(bytes) if n == 0 => self.granted_to_file += bytes,
             StreamOp::Grant(bytes) if !self.grants_muted => {
                 self.granted_to_sender += bytes;
                 let id = self.peer.expect("granted on an open stream");
-                self.mailboxes[0].push_back(Item::Stream { id, input: StreamInput::Writable(bytes) });
+                self.mailboxes[0].push_back(ErasedInput::Stream { id, input: StreamInput::Writable(bytes) });
             }
             StreamOp::Write(bytes) => {
                 let len = bytes.len() as u64;

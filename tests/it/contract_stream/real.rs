@@ -8,14 +8,13 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// How long the file is: a test's dose by default, `NODEWRIGHT_STREAM_BYTES`
-/// for more.
+/// Returns the file size: 64 MiB by default, or `NODEWRIGHT_STREAM_BYTES`.
 fn file_bytes() -> u64 {
     let asked = std::env::var("NODEWRIGHT_STREAM_BYTES").ok();
     asked.map_or(64 << 20, |bytes| bytes.parse().expect("NODEWRIGHT_STREAM_BYTES is a number of bytes"))
 }
 
-/// Both nodes of a transfer, in one process: their memory together.
+/// Limit for the combined memory growth of both nodes, which run in one process.
 const GROWTH_BYTES_MAX: u64 = 64 << 20;
 const DEADLINE: Duration = Duration::from_secs(600);
 
@@ -40,15 +39,15 @@ fn alone() {
     std::fs::File::create(film).and_then(|file| file.set_len(bytes)).expect("a sparse file");
     let before = resident_bytes();
     let begun = Instant::now();
-    let ship = Ship { file: "film".into(), to: nodes[1].life() };
-    let answered = nodes[0].handle().call_later(ship, DEADLINE);
+    let ship = Ship { file: "film".into(), to: nodes[1].incarnation() };
+    let answered = nodes[0].runtime().call_later(ship, DEADLINE);
     let mut most = before;
     let receipt = loop {
         most = most.max(resident_bytes());
         if let Some(answer) = answered.try_take() {
             break answer;
         }
-        std::thread::sleep(Duration::from_millis(20)); // between two looks at the memory
+        std::thread::sleep(Duration::from_millis(20)); // memory sampling interval
     };
     let took = begun.elapsed();
     assert_eq!(receipt, Ok(Receipt { name: "film".into(), bytes, crc: crc_of_zeros(bytes) }));
@@ -66,7 +65,7 @@ fn alone() {
     assert!(growth < GROWTH_BYTES_MAX, "{growth} bytes more were resident");
 }
 
-/// Two linked nodes, and where the first one's courier has its file.
+/// Returns two connected nodes and the path of the sender's file.
 fn nodes(dir: &std::path::Path) -> (Vec<Running>, PathBuf) {
     let secret = ClusterSecret::generate().expect("the system has randomness");
     let nodes = ["alpha", "beta"].map(|name| {
@@ -78,7 +77,7 @@ fn nodes(dir: &std::path::Path) -> (Vec<Running>, PathBuf) {
     let begun = Instant::now();
     while running.iter().any(|node| node.peers().is_empty()) {
         assert!(begun.elapsed() < Duration::from_secs(30), "the nodes never met");
-        std::thread::sleep(Duration::from_millis(5)); // between two looks
+        std::thread::sleep(Duration::from_millis(5)); // polling interval
     }
     (running, dir.join("alpha").join(Courier::NAME).join("film"))
 }

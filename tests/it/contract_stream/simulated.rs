@@ -2,22 +2,22 @@
 
 use super::courier::{Courier, Keep, Receipt, Ship, WINDOW};
 use bytes::Bytes;
-use nodewright::component::{Factory, Stack};
-use nodewright::sim::{NodeIndex, Pending, World};
+use nodewright::component::{ComponentStack, Factory};
+use nodewright::sim::{CallTicket, NodeIndex, World};
 use std::time::Duration;
 
 const BYTES: u64 = 2 * WINDOW + 12_345;
 
 /// Two nodes, of which the first ships a file to the second.
-fn shipping(seed: u64) -> (World, [NodeIndex; 2], Pending<Ship>) {
+fn shipping(seed: u64) -> (World, [NodeIndex; 2], CallTicket<Ship>) {
     let mut world = World::new(seed);
-    let stack = || Stack { factories: vec![Factory::new(Courier::default)] };
+    let stack = || ComponentStack { factories: vec![Factory::new(Courier::default)] };
     let nodes = ["alpha", "beta"].map(|name| world.add_node(name, stack()));
     world.run_for(Duration::from_secs(1));
     let content: Vec<u8> = (0..BYTES).map(super::byte_at).collect();
     world.call_later(nodes[0], Keep { file: "film".into(), content: Bytes::from(content) }, Duration::from_secs(1));
     world.run_for(Duration::from_millis(100));
-    let ship = Ship { file: "film".into(), to: world.life(nodes[1]) };
+    let ship = Ship { file: "film".into(), to: world.incarnation(nodes[1]) };
     let pending = world.call_later(nodes[0], ship, Duration::from_secs(30));
     (world, nodes, pending)
 }

@@ -1,4 +1,4 @@
-//! What is right, operation by operation.
+//! The expected results of each disk operation.
 
 use super::check;
 use super::clerk::{Answer, Step};

@@ -1,12 +1,11 @@
-//! The component: does one step after the other and says what came of each.
+//! A test component that executes disk steps in order and returns their results.
 
 use bytes::Bytes;
 use nodewright::component::{
-    Answers, Call, Context, DiskDone, DiskOp, Input, Manifest, NetComponent, Reply, StreamId, StreamInput, StreamOp,
+    Answers, Call, Context, DiskDone, DiskOp, Input, NetComponent, Reply, StreamId, StreamInput, StreamOp,
 };
 use nodewright::error::{CallError, Fault};
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io::ErrorKind;
 
 /// Something to be done on the disk.
@@ -25,7 +24,7 @@ pub enum Step {
     WriteOnStream(String),
 }
 
-/// Does these steps one after the other.
+/// Executes the steps in order.
 pub struct Do(pub Vec<Step>);
 
 impl Call for Do {
@@ -34,7 +33,7 @@ impl Call for Do {
     type Error = CallError;
 }
 
-/// What came of it.
+/// The result of a step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Answer {
     Done,
@@ -53,13 +52,13 @@ struct Streaming {
     first: u64,
     whole: Vec<u8>,
     meanwhile: VecDeque<DiskOp>,
-    /// Whether the operations have begun, and whether all are done.
+    /// Whether the stream is paused for the operations. `resumed` is set when they have finished.
     paused: bool,
     resumed: bool,
     end: Option<Answer>,
 }
 
-/// One call at a time.
+/// Executes the steps of one call at a time.
 #[derive(Default)]
 pub struct Clerk {
     steps: VecDeque<Step>,
@@ -126,7 +125,7 @@ impl Streaming {
         }
     }
 
-    /// The first bytes, or the end, are there: now the operations.
+    /// Starts the operations, once the first bytes or the end of the stream have arrived.
     fn pause(&mut self, cx: &mut Context<'_, Clerk>) {
         if !self.paused {
             self.paused = true;
@@ -134,7 +133,7 @@ impl Streaming {
         }
     }
 
-    /// The next operation, then the rest.
+    /// Starts the next operation, or resumes the stream after the last operation.
     fn go_on(&mut self, cx: &mut Context<'_, Clerk>) {
         match self.meanwhile.pop_front() {
             Some(op) => {
@@ -159,14 +158,7 @@ impl Answers<Do> for Clerk {
 impl NetComponent for Clerk {
     const NAME: &'static str = "clerk";
     type Message = ();
-    type Signal = Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
-
-    fn manifest(&self) -> Manifest {
-        Manifest::new(Self::NAME)
-    }
+    type Signal = ();
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match (input, &mut self.streaming) {

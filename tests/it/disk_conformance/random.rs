@@ -1,4 +1,4 @@
-//! Random sequences: whatever is asked, the two disks answer the same.
+//! Both disks must give the same results for random operation sequences.
 
 use super::clerk::Step;
 use super::{real, simulated};
@@ -6,8 +6,7 @@ use bytes::Bytes;
 use nodewright::component::DiskOp;
 use proptest::prelude::*;
 
-/// Few names, so that they meet: files where directories are, and the reverse.
-/// Few names, so that they meet: files where directories are, and the reverse.
+/// The set of names is small, so that file and directory names collide.
 const NAMES: [&str; 12] = ["a", "b", "d", "d/a", "d/b", "d/e", "d/e/a", "a/b", "x.y", "", "../a", "d/"];
 
 fn name() -> impl Strategy<Value = String> {
@@ -46,7 +45,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// All that can be seen of a directory in the end.
+/// Returns steps that read the complete final state of the directory.
 fn look() -> impl Iterator<Item = Step> {
     let whole = |name: &str| DiskOp::Read { name: name.into(), offset: 0, bytes: 20_000 };
     let lists = ["", "d", "d/e", "a", "b"].map(|name| DiskOp::List { name: name.into() });

@@ -1,12 +1,11 @@
 //! A mesh of node processes whose every link goes through proxies, under load.
 //!
-//! Each node dials a proxy in each peer's place, listed as `name@proxy`. Two
-//! nodes dial each other, so either's proxy may carry their link: a fault from
-//! one to the other is set on both.
+//! Each node dials a proxy instead of its peer, configured as `name@proxy`. Both nodes of a pair dial,
+//! so either proxy may carry their link. Faults are therefore set on both proxies.
 
 use crate::process::{DEADLINE, Port, Process};
 use crate::proxy::{Done, Faults, Proxy, Way};
-use nodewright::node::{Client, Security};
+use nodewright::node::{NodeClient, Security};
 use nodewright::transport::client::ClientLink;
 use nodewright::transport::keys::ClusterSecret;
 use serde_json::Value;
@@ -16,10 +15,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 pub(super) const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
-/// Every node, as the number of its name, with every other.
+/// All ordered pairs of node indexes.
 pub(super) const WAYS: [(usize, usize); 6] = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
 
-/// What a node said so far.
+/// The state that a node has reported so far.
 #[derive(Clone, Debug, Default)]
 struct Seen {
     delivered: u64,
@@ -27,14 +26,14 @@ struct Seen {
     suspects: BTreeSet<String>,
     linked: BTreeSet<String>,
     quiet: bool,
-    /// Lives that ended in its eyes.
+    /// Number of incarnations that the node saw end.
     ended: u64,
 }
 
 pub(super) struct Mesh {
     processes: Vec<Process>,
     seen: Vec<Seen>,
-    /// Who dials whom through which.
+    /// The proxy for each pair of dialling node and target node.
     proxies: Vec<((usize, usize), Proxy)>,
     ports: Vec<Port>,
     secret: ClusterSecret,
@@ -45,13 +44,13 @@ impl Drop for Mesh {
     fn drop(&mut self) {
         self.processes.clear();
         if !std::thread::panicking() {
-            let _ = std::fs::remove_dir_all(&self.dir); // only untidy if it stays
+            let _ = std::fs::remove_dir_all(&self.dir); // leftovers are harmless
         }
     }
 }
 
 impl Mesh {
-    /// Starts the nodes and waits until all are linked.
+    /// Starts the nodes and waits until all are connected.
     pub(super) fn start(delivery: &str, seed: u64) -> Self {
         let dir = std::env::temp_dir().join(format!("nodewright-faulty-{delivery}-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&dir);
@@ -74,7 +73,7 @@ impl Mesh {
                     &["--rate", "100", "--size", "200", "--delivery", delivery],
                 ]
                 .concat(),
-                // A stall is long for a slow machine: it is not to end a life.
+                // Stalls last long on a slow machine, and must not cause an exclusion.
                 &[
                     ("NODEWRIGHT_HAS_FAILURE_DETECTOR", "{ timeout = \"2s\", period = \"200ms\" }"),
                     ("NODEWRIGHT_EXCLUDE_AFTER", "1h"),
@@ -104,7 +103,7 @@ impl Mesh {
         WAYS.iter().for_each(|way| self.set(*way, faults));
     }
 
-    /// What all proxies did so far.
+    /// Returns the summed counters of all proxies.
     pub(super) fn done(&self) -> Done {
         self.proxies.iter().map(|(_, proxy)| proxy.done()).fold(Done::default(), |sum, done| Done {
             connections: sum.connections + done.connections,
@@ -159,7 +158,7 @@ impl Mesh {
         panic!("not in time: {what}\n{:#?}\n{}\nrecords in {}", self.seen, stats.join("\n"), self.dir.display());
     }
 
-    /// Waits until each of these nodes has delivered so many more.
+    /// Waits until each node in `nodes` has delivered `more` further messages.
     #[track_caller]
     pub(super) fn wait_progress(&mut self, what: &str, nodes: &[usize], more: u64) {
         self.listen();
@@ -167,7 +166,7 @@ impl Mesh {
         self.wait(what, |seen, node| !nodes.contains(&node) || seen.delivered >= goal[node]);
     }
 
-    /// Waits until each of these suspects that other, or no longer does.
+    /// Waits until the first node of each pair suspects the second node, or stops suspecting it.
     #[track_caller]
     pub(super) fn wait_suspects(&mut self, pairs: &[(usize, usize)], suspects: bool) {
         let what = if suspects { "it is suspected" } else { "it is restored" };
@@ -182,8 +181,7 @@ impl Mesh {
         self.wait("nobody is suspected", |seen, _| seen.suspects.is_empty());
     }
 
-    /// Waits until this count of the links, summed over the nodes, is so high;
-    /// gives it.
+    /// Waits until the link counter `count`, summed over all nodes, reaches `least`. Returns the sum.
     #[track_caller]
     pub(super) fn wait_links(&mut self, what: &str, count: &str, least: u64) -> u64 {
         let deadline = Instant::now() + DEADLINE;
@@ -200,7 +198,7 @@ impl Mesh {
         }
     }
 
-    /// Waits until the proxies have done so much.
+    /// Waits until the proxy counters satisfy `holds`.
     #[track_caller]
     pub(super) fn wait_done(&mut self, what: &str, holds: impl Fn(Done) -> bool) {
         let deadline = Instant::now() + DEADLINE;
@@ -220,17 +218,15 @@ impl Mesh {
     /// A node's own statistics, asked for at its own port.
     fn stats(&self, node: usize) -> Value {
         let security: Security = ClientLink::credentials(self.secret.clone()).expect("random");
-        let asked = Client::connect([self.ports[node].address.to_string()], security)
-            .and_then(|client| client.within(DEADLINE).collect_stats());
+        let asked = NodeClient::connect([self.ports[node].address.to_string()], security)
+            .and_then(|client| client.timeout(DEADLINE).collect_stats());
         asked.map_or_else(|why| Value::String(why.to_string()), |all| all[NAMES[node]].clone())
     }
 
-    /// Ends the broadcasts, waits until every node has delivered all of them,
-    /// stops the nodes: where they left their records.
+    /// Stops broadcasting, waits for all deliveries and stops the nodes. Returns the directory with their records.
     ///
-    /// A link whose handshake was under way when a byte of it went missing is
-    /// taken up again after the handshake's deadline only. What is queued for it
-    /// is delivered then, if the sender stays that long.
+    /// A link that loses a byte of its handshake reconnects only after the handshake timeout.
+    /// The sender must keep running until then, so that its queued messages get delivered.
     pub(super) fn end(&mut self) -> PathBuf {
         self.processes.iter_mut().for_each(|process| process.order("hush"));
         self.wait("broadcasts end", |seen, _| seen.quiet);

@@ -3,11 +3,9 @@
 //! together at random. Judged from what the nodes recorded: nothing lost,
 //! duplicated or reordered, whatever the links did.
 //!
-//! That the seal is what refuses altered bytes is shown by the transport's own
-//! test (`transport/altered.rs`), which fails without it.
+//! `transport/altered.rs` shows that altered bytes are rejected only with encryption.
 //!
-//! Nothing here is about how long things take: conditions are waited for, with
-//! a minute for each.
+//! The tests do not measure timing. They wait up to a minute for each condition.
 
 mod mesh;
 mod records;
@@ -21,10 +19,9 @@ use std::time::Duration;
 
 const SEED: u64 = 20;
 const ALL: [usize; 3] = [0, 1, 2];
-/// Deliveries that show that a node goes on: a second's worth of all three.
+/// Number of deliveries that prove progress: about one second of broadcasts from all three nodes.
 const MORE: u64 = 200;
-/// Changes of faults in the random part, and the pauses that let them fall
-/// anywhere in the load.
+/// Number of fault changes in the random phase.
 const CHANGES: u64 = 60;
 
 #[test]
@@ -38,7 +35,7 @@ fn three_processes_over_faulty_links_lose_duplicate_and_reorder_nothing() {
     let (records, judged) = well(&mut mesh);
     let count = |key: &str| judged[key].as_u64().expect("a count");
     assert!(count("suspected") >= 3 && count("restored") >= 3, "{judged}");
-    // The same records with one fault of ours each: the judge sees it.
+    // Forge one error at a time in the records; the verdict must report each error.
     let forged = mesh.dir.join("forged");
     for (forgery, found) in
         [(Forgery::Lose, "lost"), (Forgery::Duplicate, "duplicated"), (Forgery::Reorder, "out_of_order")]
@@ -50,9 +47,8 @@ fn three_processes_over_faulty_links_lose_duplicate_and_reorder_nothing() {
     }
 }
 
-/// Best effort adds nothing to its links: what they lose or reorder is lost.
-/// (Links that do not go back after a cut, and take what comes early, are found
-/// here and not above, where uniform delivery repairs what they lost.)
+/// Best-effort delivery exposes any loss or reordering by the links. So this test finds links that fail to resend
+/// after a cut, or that accept early blocks. In the previous test, uniform delivery would repair such losses.
 #[test]
 fn links_alone_lose_duplicate_and_reorder_nothing() {
     let mut mesh = Mesh::start("best_effort.fifo", SEED);
@@ -61,7 +57,7 @@ fn links_alone_lose_duplicate_and_reorder_nothing() {
     well(&mut mesh);
 }
 
-/// Ends the mesh; what it left behind is well, and everyone delivered all.
+/// Stops the mesh, and checks that its records are correct and every node delivered all messages.
 fn well(mesh: &mut Mesh) -> (PathBuf, Value) {
     let records = mesh.end();
     let (status, judged) = verdict(&records);
@@ -85,7 +81,7 @@ fn slow_links(mesh: &mut Mesh) {
     mesh.set_all(Faults::default());
 }
 
-/// At places that fall into lengths, headers, blocks and tags.
+/// Cuts connections at offsets inside lengths, headers, blocks and tags.
 fn cut_in_mid_frame(mesh: &mut Mesh) {
     let places = [0, 1, 2, 27, 101, 350, 1111, 5003];
     for place in places {
@@ -103,7 +99,7 @@ fn cut_in_mid_frame(mesh: &mut Mesh) {
     assert_eq!(mesh.wait_links("a cut frame is no damage", "malformed", 0), 0);
 }
 
-/// Noise refuses what is not as it was sealed, and what comes again.
+/// Noise rejects altered and replayed records.
 fn altered_bytes_are_refused(mesh: &mut Mesh) {
     for alteration in [Alteration::Flip, Alteration::Drop, Alteration::Repeat] {
         let (refused, sessions) =
@@ -127,7 +123,7 @@ fn stalled_and_one_way(mesh: &mut Mesh) {
     mesh.wait_progress("beside a silent link", &ALL, MORE);
     mesh.set_all(Faults::default());
     mesh.wait_calm();
-    mesh.set((0, 2), stalled); // gamma hears nothing of alpha, which hears it
+    mesh.set((0, 2), stalled); // stall only the direction from alpha to gamma
     mesh.wait_suspects(&[(2, 0)], true);
     mesh.wait_progress("beside a one-way link", &ALL, MORE);
     mesh.set_all(Faults::default());

@@ -1,8 +1,8 @@
-//! Records that are made wrong, to see that the verdict says so.
+//! Forges records, to check that the verdict detects errors.
 
 use std::path::Path;
 
-/// What is done to the deliveries of a life.
+/// A manipulation of an incarnation's delivery records.
 #[derive(Copy, Clone, Debug)]
 pub(super) enum Forgery {
     Lose,

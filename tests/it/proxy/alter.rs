@@ -1,13 +1,13 @@
-//! Bytes that are not what was sent.
+//! Corrupts bytes in transit.
 
-/// What happens to bytes.
+/// A kind of corruption.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Alteration {
-    /// A byte is another one.
+    /// A byte is changed.
     Flip,
     /// A byte is missing.
     Drop,
-    /// What was read together comes twice: a record of a quiet link, whole.
+    /// The bytes of one read are sent twice. On a quiet link, this replays a whole record.
     Repeat,
 }
 
@@ -24,7 +24,7 @@ impl Alterer {
         Alterer { random, setting: None, before: 0 }
     }
 
-    /// Alters bytes as is set; how often.
+    /// Alters bytes according to `setting`, and returns the number of alterations.
     pub(super) fn alter(&mut self, bytes: &mut Vec<u8>, setting: Option<(Alteration, u64)>) -> u64 {
         if self.setting != setting {
             self.setting = setting;
@@ -57,7 +57,7 @@ impl Alterer {
         altered
     }
 
-    /// Uniform, with the mean that is set.
+    /// Draws the distance to the next alteration, uniformly with the configured mean.
     fn draw(&mut self) {
         self.before = self.setting.map_or(0, |(_, every)| self.random.u64(0..(2 * every).max(2) - 1));
     }

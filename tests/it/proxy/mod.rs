@@ -1,16 +1,15 @@
-//! A TCP fault proxy: it stands between who dials and a target, and passes
-//! bytes on with the faults that are set for each way, changed at any time.
+//! A TCP proxy that injects faults between a client and a target. Each direction has its own faults,
+//! which can be changed at any time.
 //!
 //! ```text
 //!   near --(reads)--> [bytes, due at] --(waits, alters, cuts, slices)--> far      Way::Up
 //!        <--(slices, cuts, alters, waits)-- [bytes, due at] <--(reads)--          Way::Down
 //! ```
-//! Two threads a way and connection, so that latency delays bytes and does not
-//! slow them down. A stalled way keeps what it has and reads no more: the
-//! sender's socket fills, the connection stays open, its end is not passed on.
+//! Each direction of a connection has two threads, so that latency does not reduce throughput.
+//! A stalled direction keeps its buffered bytes and stops reading. The sender's socket fills up,
+//! and the connection stays open even if the sender closes it.
 //!
-//! What is random comes from the seed: where bytes are altered depends on the
-//! seed, the number of the connection and the bytes' places alone.
+//! Alterations are deterministic: they depend only on the seed, the connection number and the byte offset.
 
 mod alter;
 mod pump;
@@ -25,32 +24,30 @@ use std::time::{Duration, Instant};
 /// A direction.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Way {
-    /// From who dialled to the target.
+    /// From the client to the target.
     Up = 0,
-    /// From the target to who dialled.
+    /// From the target to the client.
     Down = 1,
 }
 
-/// What happens to the bytes of one way; nothing by default.
+/// The faults of one direction; none by default.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Faults {
-    /// They arrive so much later, in order,
+    /// Fixed delay. Bytes keep their order.
     pub(crate) latency: Duration,
-    /// and up to so much more.
+    /// Maximum additional random delay.
     pub(crate) jitter: Duration,
-    /// They are written in pieces of 1 to so many bytes; 0: as they come.
+    /// Maximum size of a write in bytes; 0 disables slicing.
     pub(crate) slice_max: usize,
-    /// Nothing flows. Set for both ways the link is silent, for one it is
-    /// one-way.
+    /// Stops all traffic in this direction.
     pub(crate) stalled: bool,
-    /// So many more pass, then the connection is cut at both ends. Once: what
-    /// dials again is not cut.
+    /// Cuts the connection at both ends after this many further bytes. Applies only once.
     pub(crate) cut_after: Option<u64>,
-    /// About one in so many bytes is altered so.
+    /// The kind of alteration, and the mean distance between alterations in bytes.
     pub(crate) alter: Option<(Alteration, u64)>,
 }
 
-/// What the proxy did so far.
+/// Counters of the proxy's activity.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Done {
     pub(crate) connections: u64,
@@ -62,12 +59,12 @@ pub(crate) struct Done {
 
 /// A running proxy; its connections end when it is dropped.
 pub(crate) struct Proxy {
-    /// What to dial in the target's place.
+    /// The address to dial instead of the target.
     pub(crate) address: SocketAddr,
     shared: Arc<Shared>,
 }
 
-/// What the threads of a proxy share: the test changes it while they wait.
+/// State shared by the proxy's threads. The test can change it while the threads wait.
 struct Shared {
     state: Mutex<State>,
     changed: Condvar,
@@ -100,14 +97,14 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound");
         let shared = Arc::new(Shared { state: Mutex::default(), changed: Condvar::new() });
-        let for_listener = shared.clone();
+        let for_observer = shared.clone();
         std::thread::spawn(move || {
             for near in listener.incoming() {
-                if for_listener.lock().stopped {
+                if for_observer.lock().stopped {
                     return;
                 }
                 if let Ok(near) = near {
-                    let shared = for_listener.clone();
+                    let shared = for_observer.clone();
                     std::thread::spawn(move || shared.connect(near, target, seed));
                 }
             }
@@ -121,7 +118,7 @@ impl Proxy {
         self.shared.changed.notify_all();
     }
 
-    /// What it did so far.
+    /// Returns the proxy's counters.
     pub(crate) fn done(&self) -> Done {
         self.shared.lock().done
     }
@@ -140,9 +137,9 @@ impl Drop for Proxy {
     }
 }
 
-/// What a piece of bytes may do.
+/// The decision for a chunk of bytes.
 enum Pass {
-    /// So many of its bytes may pass, and then the connection is cut, or not.
+    /// The number of bytes that may pass, and whether the connection is cut afterwards.
     Bytes(usize, bool),
     Stopped,
 }
@@ -154,7 +151,7 @@ impl Shared {
 
     fn connect(self: &Arc<Self>, near: TcpStream, target: SocketAddr, seed: u64) {
         let Ok(far) = TcpStream::connect(target) else { return };
-        let _ = (near.set_nodelay(true), far.set_nodelay(true)); // pieces are to leave as pieces
+        let _ = (near.set_nodelay(true), far.set_nodelay(true)); // keep small writes separate
         let connection = Arc::new(Connection { near, far });
         let number = {
             let mut state = self.lock();

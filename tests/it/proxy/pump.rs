@@ -1,4 +1,4 @@
-//! One way of one connection: a thread that reads and one that writes.
+//! Forwards one direction of a connection, with a reader thread and a writer thread.
 
 use super::alter::Alterer;
 use super::{Connection, Pass, Shared, Way};
@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Instant;
 
-/// Bytes read at once, and how often that may lie between reader and writer:
-/// 1 MiB under way, which a latency of 50 ms carries at 20 MiB/s.
+/// Size of a read. With `CHUNKS_MAX` queued chunks, 1 MiB can be in flight: 20 MiB/s at a latency of 50 ms.
 const READ_BYTES: usize = 4096;
 const CHUNKS_MAX: usize = 256;
 
@@ -30,7 +29,7 @@ fn read(shared: &Shared, connection: &Connection, way: Way, mut jitter: fastrand
         && let Ok(read @ 1..) = from.read(&mut bytes)
     {
         let faults = shared.faults(way);
-        // What is due sooner than what was read before it still waits for that.
+        // Jitter never reorders chunks: each chunk waits for its predecessor.
         let due = Instant::now() + faults.latency + faults.jitter.mul_f64(jitter.f64());
         if to.send((due, bytes[..read].to_vec())).is_err() {
             return;
@@ -60,8 +59,7 @@ fn write(shared: &Shared, connection: &Connection, way: Way, random: fastrand::R
             rest = &rest[pass..];
         }
     }
-    // The reader has come to the end of what it reads: that is passed on too,
-    // unless the way is stalled.
+    // Forward the end of the stream too, unless this direction is stalled.
     if let Pass::Bytes(..) = shared.pass(way, Instant::now(), 0) {
         let _ = to.shutdown(Shutdown::Write); // it may be closed already
     }

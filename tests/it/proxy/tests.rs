@@ -1,4 +1,4 @@
-//! The proxy does what it is told, and nothing else.
+//! Checks that the proxy injects exactly the configured faults.
 
 use super::{Alteration, Faults, Proxy, Way};
 use std::io::{ErrorKind, Read, Write};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A connection through a proxy: who dialled, and the target's end of it.
+/// Opens a connection through the proxy, and returns the client's and the target's socket.
 fn through(proxy: &Proxy, target: &TcpListener) -> (TcpStream, TcpStream) {
     let near = TcpStream::connect(proxy.address).expect("the proxy listens");
     let far = target.accept().expect("the proxy dials").0;
@@ -24,7 +24,7 @@ fn proxied(up: Faults, seed: u64) -> (Proxy, TcpListener) {
     (proxy, target)
 }
 
-/// What arrives at the target of these bytes when their sender ends.
+/// Sends `bytes` through a new proxy, and returns the bytes that reach the target.
 fn carried(up: Faults, seed: u64, bytes: &[u8]) -> (Vec<u8>, Proxy) {
     let (proxy, target) = proxied(up, seed);
     let (mut near, mut far) = through(&proxy, &target);
@@ -81,7 +81,7 @@ fn slices_are_small_and_lose_nothing() {
     assert!(proxy.done().writes >= 5000 / 7, "{:?}", proxy.done());
 }
 
-/// Whether nothing comes, looked at for a moment.
+/// Returns whether the socket receives no data for 50 ms.
 fn silent(mut end: &TcpStream) -> bool {
     end.set_read_timeout(Some(Duration::from_millis(50))).expect("a timeout");
     let nothing =

@@ -1,4 +1,4 @@
-//! A ring of real processes, and clients that speak as `netcat` does.
+//! A ring of real processes, and clients that behave like `netcat`.
 
 use crate::process::Port;
 use serde_json::Value;
@@ -17,7 +17,7 @@ pub(crate) struct Cluster {
     ports: Vec<Port>,
     nodes: Vec<Option<Child>>,
     more: Vec<String>,
-    /// So many began the ring; the others joined it.
+    /// Number of initial members; the other nodes joined later.
     first: usize,
 }
 
@@ -75,7 +75,7 @@ impl Cluster {
         assert_eq!(up["event"], "up");
     }
 
-    /// One more, which joins.
+    /// Starts another node that joins the ring, and returns its index.
     pub(crate) fn join(&mut self) -> usize {
         self.ports.push(Port::keep());
         self.nodes.push(None);
@@ -113,7 +113,7 @@ impl Cluster {
         }
     }
 
-    /// Says all, closes its half, and hears all, as `nc -N` does.
+    /// Sends all bytes, closes the sending side and reads the whole reply, like `nc -N`.
     pub(crate) fn say(&self, node: usize, bytes: &[u8]) -> Vec<u8> {
         let mut stream = self.connect(node);
         let mut saying = stream.try_clone().expect("a second descriptor");
@@ -139,8 +139,7 @@ impl Cluster {
         String::from_utf8(self.say(node, &bytes)).expect("text")
     }
 
-    /// A push, again while a holder that starts does not answer yet and nothing was
-    /// stored.
+    /// Pushes a file. Retries while the push fails without effect because a part store is still starting.
     #[track_caller]
     pub(crate) fn stores(&self, node: usize, name: &str, content: &[u8]) {
         let until = Instant::now() + DEADLINE;
@@ -157,7 +156,7 @@ impl Cluster {
         self.say(node, format!("FILE PULL {name}\n").as_bytes())
     }
 
-    /// Waits for an answer.
+    /// Repeats `request` until the reply satisfies `well`.
     #[track_caller]
     pub(crate) fn until(&self, node: usize, request: &str, well: impl Fn(&str) -> bool) -> String {
         let until = Instant::now() + DEADLINE;
@@ -167,12 +166,11 @@ impl Cluster {
                 return answer;
             }
             assert!(Instant::now() < until, "{request:?}: {answer}");
-            std::thread::sleep(Duration::from_millis(50)); // between two questions
+            std::thread::sleep(Duration::from_millis(50)); // polling interval
         }
     }
 
-    /// The first part in a directory of a node, once it lies there: what was committed
-    /// is moved soon afterwards.
+    /// Waits for the first part in a node's directory. Parts are moved there shortly after their commit.
     #[track_caller]
     pub(crate) fn part(&self, node: usize, directory: &str) -> PathBuf {
         let until = Instant::now() + DEADLINE;
@@ -181,7 +179,7 @@ impl Cluster {
                 return part;
             }
             assert!(Instant::now() < until, "no part in {directory}/ of node {node}");
-            std::thread::sleep(Duration::from_millis(50)); // between two looks
+            std::thread::sleep(Duration::from_millis(50)); // polling interval
         }
     }
 
@@ -194,7 +192,7 @@ impl Cluster {
     }
 }
 
-/// Bytes that are never the same twice.
+/// Returns random bytes.
 pub(crate) fn content(bytes: usize) -> Vec<u8> {
     let mut content = vec![0; bytes];
     fastrand::fill(&mut content);

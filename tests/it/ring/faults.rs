@@ -1,5 +1,5 @@
-//! Kills at random points, damage to every kind of file, and a newcomer in mid-ring: what
-//! was acknowledged is read, bit for bit, all the time.
+//! Acknowledged files must stay readable and intact despite random kills, damage to every kind of file,
+//! and a node that joins in the middle of the ring.
 
 use super::cluster::{Cluster, DEADLINE, content};
 use std::fs::{self, OpenOptions};
@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 const MIB: usize = 1 << 20;
-/// How many pushes are struck; unset, a dozen.
+/// Environment variable for the number of pushes with a kill; default: 12.
 const KILLS: &str = "NODEWRIGHT_RING_KILLS";
 
 /// Waits for something that a node does by itself.
@@ -18,17 +18,17 @@ pub(super) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let until = Instant::now() + DEADLINE;
     while !holds() {
         assert!(Instant::now() < until, "never: {what}");
-        std::thread::sleep(Duration::from_millis(50)); // between two looks
+        std::thread::sleep(Duration::from_millis(50)); // polling interval
     }
 }
 
-/// Reads a file that is there or is not, once enough nodes answer.
+/// Reads a file, retrying until enough nodes answer. Returns `None` if the file does not exist.
 #[track_caller]
 pub(super) fn read(ring: &Cluster, node: usize, name: &str) -> Option<Vec<u8>> {
     let until = Instant::now() + DEADLINE;
     loop {
         match ring.pull(node, name) {
-            // cut, or a part's holders are on their way
+            // The connection was cut, or a part's replica nodes are still starting.
             answer if answer.is_empty() || answer.starts_with(b"ERR UNAVAILABLE") => {
                 assert!(Instant::now() < until, "{name}: {}", String::from_utf8_lossy(&answer));
             }
@@ -52,7 +52,7 @@ fn kills_at_random_points_of_pushes_lose_nothing_that_was_acknowledged() {
         let victim = [entry, (entry + 1) % 5, (entry + 4) % 5][kill / 3 % 3];
         let mut request = format!("FILE PUSH {} {name}\n", bytes.len()).into_bytes();
         request.extend_from_slice(&bytes);
-        // one in three after it was answered: every node has a part, and is missed before
+        // Every third kill follows the reply: each node stores a part, so an earlier kill disturbs the push.
         let at = if kill % 3 == 1 { usize::MAX } else { fastrand::usize(0..=request.len()) };
         let (sent, over) = (AtomicUsize::new(0), AtomicBool::new(false));
         let mut stream = ring.connect(entry);
@@ -60,7 +60,7 @@ fn kills_at_random_points_of_pushes_lose_nothing_that_was_acknowledged() {
             let push = scope.spawn(|| {
                 for piece in request.chunks(64 << 10) {
                     if stream.write_all(piece).is_err() {
-                        break; // what it says then is read all the same
+                        break; // the reply is still read
                     }
                     sent.fetch_add(piece.len(), Ordering::Relaxed);
                 }
@@ -79,7 +79,7 @@ fn kills_at_random_points_of_pushes_lose_nothing_that_was_acknowledged() {
                 std::thread::yield_now();
             }
             ring.kill(victim);
-            // as its supervisor does; with its new life the old one is over for all who waited
+            // Restart like the supervisor. The new incarnation shows waiting peers that the old one has ended.
             ring.spawn(victim);
             push.join().expect("no panic")
         });
@@ -148,7 +148,7 @@ fn whatever_is_damaged_right_bytes_are_read_and_all_copies_come_back() {
             for node in 0..3 {
                 assert!(ring.pull(node, "precious") == bytes, "{how:?} in {directory}, read at {node}");
             }
-            // a backup is read by nobody: it is looked at
+            // Pulls do not read backups, so a scrub has to find the damage.
             ring.until(0, "FILE SCRUB precious\n", |answer| answer.ends_with(" bad=0\n"));
             assert_eq!(
                 fs::metadata(&part).expect("it is there again").len(),
@@ -170,7 +170,7 @@ fn whatever_is_damaged_right_bytes_are_read_and_all_copies_come_back() {
         ring.until(0, "FILE SCRUB precious\n", |answer| answer.ends_with(" bad=0\n"));
     }
     assert!(!ring.files(1, "quarantine").is_empty(), "what was wrong is kept aside");
-    // each copy was read whole a moment ago, and says so
+    // Each copy was just verified, which its timestamp must show.
     let explained = ring.text(0, "FILE EXPLAIN precious\n");
     let verified = explained.lines().filter_map(|line| line.split("verified=").nth(1)?.parse::<u64>().ok());
     let hour_ago = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970").as_millis()
@@ -220,7 +220,7 @@ fn a_newcomer_in_mid_ring_disturbs_no_reader_and_moves_no_byte() {
     assert_eq!(all_parts(&ring), before, "no byte was moved");
     let none = [ring.files(newcomer, "content"), ring.files(newcomer, "backup")].concat();
     assert!(none.is_empty(), "{none:?}");
-    // until it is asked for
+    // Files move only when a rebalance is requested.
     assert!(ring.text(newcomer, "NODE REBALANCE 1000000000\n").starts_with("OK state=running"));
     ring.until(0, "NODE REBALANCE status\n", |status| status.starts_with("OK state=done moved=1 "));
     wait_until("the newcomer has its share", || ring.files(newcomer, "content").len() == 1);

@@ -1,5 +1,4 @@
-//! Members that leave: drained while they are up, forgotten when they are not; and files
-//! that only the disks know any more.
+//! Tests draining running members, forgetting dead members, and rebuilding file metadata from the disks.
 
 use super::cluster::{Cluster, content};
 use super::faults::{read, wait_until};
@@ -7,7 +6,7 @@ use std::fs;
 
 const MIB: usize = 1 << 20;
 
-/// So many copies are there, none of them at this node.
+/// Returns whether `copies` copies exist, all on nodes other than `gone`.
 fn all_but(explained: &str, copies: usize, gone: &str) -> bool {
     explained.matches(" there ").count() == copies && !explained.contains(gone)
 }
@@ -39,12 +38,12 @@ fn what_a_forgotten_node_held_is_made_anew() {
     ring.until(0, "FILE EXPLAIN precious\n", |explained| explained.matches(" there ").count() == 8);
     ring.kill(2);
     let gone = ring.port(2);
-    // dead is not left: its place stays its own until somebody says otherwise
+    // A dead node keeps its place in the ring until an operator removes it.
     let forgotten =
         ring.until(0, &format!("NODE FORGET {}\n", ring.address(2)), |answer| !answer.contains("UNAVAILABLE"));
     assert!(forgotten.starts_with("OK"), "{forgotten}");
     ring.until(1, "FILE EXPLAIN precious\n", |explained| all_but(explained, 8, &gone));
-    // every part has a copy without any one more; two of four nodes are no majority
+    // Every part survives the loss of another node, but two of four nodes are no majority.
     ring.kill(3);
     wait_until("the file is read without a majority", || ring.say(0, b"STALE FILE PULL precious\n") == bytes);
 }

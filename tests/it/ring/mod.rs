@@ -1,5 +1,4 @@
-//! The ring of real processes: pushed and pulled as `netcat` does, killed, damaged,
-//! and asked for things that nobody should be given.
+//! Tests a ring of real processes with `netcat`-style clients, kills, damaged files and forbidden requests.
 
 mod cluster;
 mod faults;
@@ -34,10 +33,10 @@ fn what_was_acknowledged_survives_the_kill_of_all_nodes() {
         let until = Instant::now() + DEADLINE;
         while ring.files(node, "content").len() < 2 {
             assert!(Instant::now() < until, "what was committed lies in content/");
-            std::thread::sleep(Duration::from_millis(50)); // between two looks
+            std::thread::sleep(Duration::from_millis(50)); // polling interval
         }
     }
-    // the parts are plain files: one behind the other they are the file
+    // Parts are plain files, and their concatenation is the original file.
     let mut parts: Vec<_> = (0..3).flat_map(|node| ring.files(node, "content")).collect();
     parts.retain(|path| path.to_string_lossy().contains("a%20large%20one"));
     parts.sort_by_key(|path| path.file_name().map(ToOwned::to_owned));
@@ -56,7 +55,7 @@ fn what_was_acknowledged_survives_the_kill_of_all_nodes() {
     let undone = version(&ring.text(1, "FILE UNDO small\n"));
     assert!(undone > deleted);
     assert_eq!(ring.pull(0, "small"), small);
-    // a push that expects something
+    // A conditional push.
     let refused = ring.text(0, "FILE PUSH-IF none 2 small\nxy");
     assert!(refused.starts_with("ERR CONFLICT"), "{refused}");
     let done = ring.text(0, &format!("FILE PUSH-IF {undone} 2 small\nxy"));
@@ -146,18 +145,18 @@ fn names_and_sizes_are_kept_or_refused() {
 fn clients_that_do_not_behave_harm_nobody() {
     let ring = Cluster::start(3, &[]);
     ring.stores(0, "there", b"all the time");
-    // ends in the middle
+    // A client that closes its sending side in the middle of a push.
     let mut early = ring.connect(1);
     early.write_all(b"FILE PUSH 5000000 early\nonly this").expect("taken");
     early.shutdown(Shutdown::Write).expect("half closed");
     let mut answer = String::new();
     early.read_to_string(&mut answer).expect("an answer");
     assert!(answer.starts_with("ERR the body ended before its 5000000 bytes"), "{answer}");
-    // goes away in the middle
+    // A client that disconnects in the middle of a push.
     let mut gone = ring.connect(2);
     gone.write_all(b"FILE PUSH 5000000 gone\nonly this").expect("taken");
     drop(gone);
-    // says more than it said it would
+    // A client that sends more bytes than it announced.
     let more = ring.text(0, "FILE PUSH 3 more\nabcNODE PING\r\nnode ping\nFOO\n");
     assert!(more.ends_with("PONG\nPONG\nERR unknown command namespace: 'FOO'\n"), "{more}");
     // byte by byte
@@ -172,7 +171,7 @@ fn clients_that_do_not_behave_harm_nobody() {
     let mut endless = ring.connect(0);
     let _ = endless.write_all(&vec![b'x'; MIB]); // it may be cut off
     let mut heard = Vec::new();
-    let _ = endless.read_to_end(&mut heard); // reset, where it was in the middle of a word
+    let _ = endless.read_to_end(&mut heard); // the connection may be reset while sending
     assert!(heard.is_empty() || heard.starts_with(b"ERR the line is longer"), "{:?}", String::from_utf8_lossy(&heard));
     for verb in [
         "NODE HEAL-HOP t a",
@@ -183,11 +182,11 @@ fn clients_that_do_not_behave_harm_nobody() {
     ] {
         assert_eq!(ring.text(0, &format!("{verb}\n")), "ERR node verb\n");
     }
-    // many that say nothing
+    // Many idle connections.
     let idle: Vec<_> = (0..2000).map(|_| ring.connect(0)).collect();
     assert_eq!(ring.pull(0, "there"), b"all the time", "they delay nobody");
     drop(idle);
-    // many that are answered and stay: the first of them make room for the others
+    // Many clients stay connected after a reply. The oldest connections make room for new ones.
     let answered = |_| {
         let (mut stream, mut pong) = (ring.connect(1), [0; 5]);
         stream.write_all(b"NODE PING\n").expect("taken");
@@ -198,12 +197,12 @@ fn clients_that_do_not_behave_harm_nobody() {
     let crowd: Vec<_> = (0..300).map(answered).collect();
     assert_eq!(ring.pull(1, "there"), b"all the time", "they keep nobody out");
     drop(crowd);
-    // of all that nothing is left
+    // The failed pushes must leave no staged files.
     for node in 0..3 {
         let until = Instant::now() + DEADLINE;
         while !ring.files(node, "stage").is_empty() {
             assert!(Instant::now() < until, "{:?}", ring.files(node, "stage"));
-            std::thread::sleep(Duration::from_millis(50)); // between two looks
+            std::thread::sleep(Duration::from_millis(50)); // polling interval
         }
     }
     let listed = ring.until(1, "FILE LIST\n", |answer| !answer.starts_with("ERR"));
@@ -237,14 +236,14 @@ fn damage_is_found_and_repaired_and_a_lost_disk_is_filled_again() {
     fs::remove_dir_all(ring.dir(2)).expect("wiped");
     assert!(ring.pull(0, "precious") == bytes, "from the others");
     ring.spawn(2);
-    // a scrub looks at the nodes that are linked: the new disk is waited for itself
+    // A scrub covers only connected nodes, so check the new disk directly.
     let until = Instant::now() + DEADLINE;
     while (ring.files(2, "content").len(), ring.files(2, "backup").len()) != (1, 1) {
         assert!(Instant::now() < until, "both parts are on the new disk");
         std::thread::sleep(Duration::from_millis(20));
     }
     ring.until(0, "FILE SCRUB\n", whole);
-    // nothing may be read; root reads all the same
+    // Remove read permission. This has no effect for root.
     let locked = ring.part(0, "content");
     let mode = |mode| fs::set_permissions(&locked, std::os::unix::fs::PermissionsExt::from_mode(mode)).expect("set");
     mode(0o000);
@@ -253,7 +252,7 @@ fn damage_is_found_and_repaired_and_a_lost_disk_is_filled_again() {
         Err(_) => assert!(ring.pull(1, "precious") == bytes, "from the backup"),
     }
     mode(0o644);
-    // two that stand side by side
+    // Kill two neighbouring nodes.
     ring.kill(0);
     ring.kill(1);
     let (first, second) = (ring.port(0), ring.port(1));
@@ -315,7 +314,7 @@ fn a_killed_entry_node_leaves_a_file_whole_or_absent() {
         let until = Instant::now() + DEADLINE;
         while !ring.files(node, "stage").is_empty() {
             assert!(Instant::now() < until, "{:?}", ring.files(node, "stage"));
-            std::thread::sleep(Duration::from_millis(50)); // between two looks
+            std::thread::sleep(Duration::from_millis(50)); // polling interval
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Clients that pause in the middle of a file: they keep nobody waiting, and get the rest when they go on.
+//! Clients that pause during a transfer must not block other clients, and can finish the transfer later.
 
 use super::cluster::{Cluster, content};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
-/// More than the node lets hold memory at once.
+/// More clients than the node allows to hold buffers at the same time.
 const SLOW: usize = 8;
 
 #[test]

@@ -1,8 +1,8 @@
-//! Each fault of a disk, struck by hand at a moment.
+//! Injects each disk fault manually at a chosen moment.
 
 use super::log::{Acknowledged, CURRENT, Doubtful, MARK, Recovered};
 use super::{append, damaged, kind, millis, world};
-use nodewright::sim::{DiskFault, DiskKept, NodeIndex, World};
+use nodewright::sim::{DiskFault, NodeIndex, SurvivingDisk, World};
 
 const ALPHA: NodeIndex = NodeIndex(0);
 
@@ -20,7 +20,7 @@ fn acknowledged(world: &World) -> Vec<u64> {
     world.events::<Acknowledged>(ALPHA).map(|(_, _, Acknowledged(value))| *value).collect()
 }
 
-/// What the newest life began with.
+/// Returns the values that the newest incarnation recovered.
 fn recovered(world: &World) -> &[u64] {
     let (_, _, Recovered(values)) = world.events::<Recovered>(ALPHA).last().expect("the first life began");
     values
@@ -31,7 +31,7 @@ fn count(world: &World, what: &str) -> u64 {
 }
 
 #[test]
-fn a_failed_sync_ends_the_life_and_what_was_not_acknowledged_may_be_there() {
+fn a_failed_sync_ends_the_incarnation_and_what_was_not_acknowledged_may_be_there() {
     let mut there = std::collections::BTreeSet::new();
     for seed in 0..20 {
         let mut world = five_kept(seed);
@@ -43,7 +43,7 @@ fn a_failed_sync_ends_the_life_and_what_was_not_acknowledged_may_be_there() {
         assert!(recovered(&world).starts_with(&[1, 2, 3, 4, 5]), "{}", world.trace().transcript());
         assert!(world.trace().transcript().contains("a sync fails: EIO"));
         there.insert(recovered(&world).len());
-        // what it has once shown it keeps
+        // Recovered values must survive the next crash.
         let shown = recovered(&world).to_vec();
         world.crash(ALPHA);
         world.restart(ALPHA, true);
@@ -54,7 +54,7 @@ fn a_failed_sync_ends_the_life_and_what_was_not_acknowledged_may_be_there() {
 }
 
 #[test]
-fn a_failed_write_and_a_failed_read_end_the_life_and_lose_nothing() {
+fn a_failed_write_and_a_failed_read_end_the_incarnation_and_lose_nothing() {
     for fault in [DiskFault::Write, DiskFault::Read] {
         let mut world = five_kept(1);
         world.fail_next_disk(ALPHA, kind(), fault);
@@ -116,26 +116,28 @@ fn a_flipped_bit_is_found_wherever_it_is() {
 
 #[test]
 fn an_older_and_an_empty_disk_are_doubtful_and_the_own_one_is_not() {
-    for (kept, expected) in [(DiskKept::All, &[1, 2, 3, 4, 5][..]), (DiskKept::Older, &[]), (DiskKept::Nothing, &[])] {
+    for (kept, expected) in
+        [(SurvivingDisk::All, &[1, 2, 3, 4, 5][..]), (SurvivingDisk::Older, &[]), (SurvivingDisk::Nothing, &[])]
+    {
         let mut world = five_kept(1);
         world.crash(ALPHA);
         world.restart_with(ALPHA, kept);
         world.run_for(millis(500));
         assert_eq!(recovered(&world), expected, "{kept:?}");
-        assert_eq!(world.events::<Doubtful>(ALPHA).count(), usize::from(kept != DiskKept::All), "{kept:?}");
-        assert_eq!(count(&world, "disks older"), u64::from(kept == DiskKept::Older));
-        assert_eq!(count(&world, "disks wiped"), u64::from(kept == DiskKept::Nothing));
+        assert_eq!(world.events::<Doubtful>(ALPHA).count(), usize::from(kept != SurvivingDisk::All), "{kept:?}");
+        assert_eq!(count(&world, "disks older"), u64::from(kept == SurvivingDisk::Older));
+        assert_eq!(count(&world, "disks wiped"), u64::from(kept == SurvivingDisk::Nothing));
     }
 }
 
 #[test]
-fn a_snapshot_in_the_middle_of_a_life_is_what_an_older_disk_holds() {
+fn a_snapshot_in_the_middle_of_an_incarnation_is_what_an_older_disk_holds() {
     let mut world = five_kept(1);
     world.snapshot_disk(ALPHA);
     append(&mut world, ALPHA, 6..9);
     world.run_for(millis(100));
     world.crash(ALPHA);
-    world.restart_with(ALPHA, DiskKept::Older);
+    world.restart_with(ALPHA, SurvivingDisk::Older);
     world.run_for(millis(500));
     assert_eq!(recovered(&world), [1, 2, 3, 4, 5], "no component can tell this from a disk that lost nothing");
     assert_eq!(world.events::<Doubtful>(ALPHA).count(), 0);

@@ -1,28 +1,26 @@
-//! The component: a write-ahead log of numbers, careful of its disk.
+//! A test component: a crash-safe write-ahead log of numbers.
 //!
 //! ```text
-//!   append -> record -> log/current ; sync -> mark: so many are durable ; acknowledge
-//!   start  -> read mark and log -> what is whole -> log/next ; sync -> log/current ; sync names -> mark
+//!   append -> record -> log/current ; sync -> mark: number of durable records ; acknowledge
+//!   start  -> read mark and log -> intact records -> log/next ; sync -> log/current ; sync names -> mark
 //! ```
 //!
-//! - Records have checksums, and what follows the first bad one is cut off, by
-//!   writing the whole ones to a new file. That also makes durable what a failed
-//!   sync had left in memory alone: no sync of the old file could.
-//! - The mark is replaced before an acknowledgement: it says how many records are
-//!   owed, so a log that is shorter is damaged, and not just torn.
-//! - It also says which life wrote it last. A life that finds another one before
-//!   it than the last says so: the disk was exchanged, or that life never served.
-//! - Whatever the disk refuses ends the life; nothing is tried again.
+//! - Records have checksums. Recovery copies the records before the first bad record to a new file.
+//!   This also persists data that a failed sync left only in memory, which syncing the old file cannot do.
+//! - The mark stores the number of durable records and is replaced before each acknowledgement.
+//!   A shorter log is therefore damaged, rather than just torn.
+//! - The mark also names the incarnation that wrote it. An incarnation reports a mark that is not from its
+//!   direct predecessor: the disk was exchanged, or the predecessor never served.
+//! - Any disk error ends the incarnation, without a retry.
 
 use super::record::{Mark, records, whole_records};
 use bytes::Bytes;
 use nodewright::component::{
-    Answers, Call, Context, DiskDone, DiskOp, Input, Manifest, NetComponent, Reply, Role, Token,
+    Answers, Call, Context, DiskDone, DiskOp, Input, Manifest, NetComponent, Reply, RestartPolicy, Token,
 };
 use nodewright::error::{CallError, Fault};
 use nodewright::event::Event;
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 
 pub const CURRENT: &str = "log/current";
@@ -46,7 +44,7 @@ impl Event for Acknowledged {
     const NAME: &'static str = "acknowledged";
 }
 
-/// A life begins to serve with these numbers.
+/// An incarnation starts serving with these recovered numbers.
 #[derive(Debug)]
 pub struct Recovered(pub Vec<u64>);
 
@@ -54,8 +52,7 @@ impl Event for Recovered {
     const NAME: &'static str = "recovered";
 }
 
-/// The life before this one left no trace: what it acknowledged may be lost.
-/// Said before [`Recovered`].
+/// The previous incarnation left no mark, so its acknowledged values may be lost. Published before [`Recovered`].
 #[derive(Debug)]
 pub struct Doubtful;
 
@@ -72,11 +69,11 @@ impl Call for Append {
     type Error = CallError;
 }
 
-/// Appends that one sync makes durable.
+/// A group of appends that share a sync.
 struct Group {
     waits_for: Token,
     waiting: Vec<(u64, Reply<Append>)>,
-    /// Records in the log with these.
+    /// Number of records in the log, including this group.
     count: u64,
 }
 
@@ -92,8 +89,8 @@ pub struct Log {
     bug: Option<Bug>,
     phase: Phase,
     values: Vec<u64>,
-    life: u64,
-    /// Not yet asked to be synced.
+    incarnation: u64,
+    /// Appends whose sync has not been requested yet.
     appended: Vec<(u64, Reply<Append>)>,
     syncing: VecDeque<Group>,
     marking: VecDeque<Group>,
@@ -107,7 +104,7 @@ impl Log {
             bug,
             phase: Phase::ReadingMark,
             values: Vec::new(),
-            life: 0,
+            incarnation: 0,
             appended: Vec::new(),
             syncing: VecDeque::new(),
             marking: VecDeque::new(),
@@ -119,17 +116,17 @@ impl Log {
     }
 
     fn mark(&self, count: u64) -> DiskOp {
-        DiskOp::Replace { name: MARK.into(), bytes: Mark { life: self.life, count }.bytes() }
+        DiskOp::Replace { name: MARK.into(), bytes: Mark { incarnation: self.incarnation, count }.bytes() }
     }
 
-    /// The mark and the log are read: is all there that is owed?
+    /// Starts recovery, and checks that the log contains all records that the mark counts.
     fn recover(&mut self, mark: Option<Mark>, log: &[u8], cx: Cx<'_, '_>) -> Result<(), Fault> {
         self.values = whole_records(log);
         let owed = mark.as_ref().map_or(0, |mark| mark.count);
         if (self.values.len() as u64) < owed {
             return Err(Fault::Stop(format!("damaged: {} records of {owed}", self.values.len())));
         }
-        if mark.map_or(0, |mark| mark.life) + 1 < self.life {
+        if mark.map_or(0, |mark| mark.incarnation) + 1 < self.incarnation {
             cx.publish(Doubtful);
         }
         if self.has(Bug::KeepsTheTornTail) {
@@ -146,7 +143,7 @@ impl Log {
         Ok(())
     }
 
-    /// What was rewritten takes its next step.
+    /// Starts the next step of the rewrite after `done` has completed.
     fn rewritten(&mut self, done: DiskOp, cx: Cx<'_, '_>) {
         let next = match done {
             DiskOp::Sync { .. } => {
@@ -234,13 +231,10 @@ impl Answers<Append> for Log {
 impl NetComponent for Log {
     const NAME: &'static str = "log";
     type Message = ();
-    type Signal = Infallible;
-    type Timer = ();
-    type Job = Infallible;
-    type Done = Infallible;
+    type Signal = ();
 
     fn manifest(&self) -> Manifest {
-        Manifest { role: Role::Protocol, ..Manifest::new(Self::NAME) }
+        Manifest { restart_policy: RestartPolicy::RestartNode, ..Manifest::new(Self::NAME) }
     }
 
     fn is_ready(&self) -> bool {
@@ -250,7 +244,7 @@ impl NetComponent for Log {
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
             Input::Started(boot) => {
-                self.life = boot.me.incarnation.0;
+                self.incarnation = boot.me.number.0;
                 cx.disk(DiskOp::Read { name: MARK.into(), offset: 0, bytes: u64::MAX });
             }
             Input::Disk { token, result } => self.disk(token, result, cx)?,

@@ -1,7 +1,7 @@
 //! The bytes of the log and of its mark.
 //!
-//! A record is its length and the checksum of its place and body (4 bytes
-//! each), and its body: the number, and as many bytes as tell where a disk tears.
+//! A record consists of its length (4 bytes), a checksum of its position and body (4 bytes), and the body.
+//! The body is the number, followed by padding that exposes torn writes.
 
 use bytes::Bytes;
 
@@ -46,25 +46,25 @@ fn whole_record(place: u64, log: &[u8]) -> Option<(u64, &[u8])> {
     whole.then_some((u64::from_le_bytes(*body.first_chunk()?), rest))
 }
 
-/// Which life has made how many records durable.
+/// The number of durable records, and the incarnation that synced them.
 pub struct Mark {
-    pub life: u64,
+    pub incarnation: u64,
     pub count: u64,
 }
 
 impl Mark {
     pub fn bytes(&self) -> Bytes {
-        let mut bytes = [self.life.to_le_bytes(), self.count.to_le_bytes()].concat();
+        let mut bytes = [self.incarnation.to_le_bytes(), self.count.to_le_bytes()].concat();
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         bytes.into()
     }
 
-    /// The mark that these bytes are, if they are one.
+    /// Decodes a mark. Returns `None` if the bytes are invalid.
     pub fn of(bytes: &[u8]) -> Option<Mark> {
         let (said, sum) = bytes.split_last_chunk()?;
-        let (life, count) = said.split_first_chunk()?;
+        let (incarnation, count) = said.split_first_chunk()?;
         let count = count.try_into().ok()?;
         let whole = crc32c::crc32c(said) == u32::from_le_bytes(*sum);
-        whole.then_some(Mark { life: u64::from_le_bytes(*life), count: u64::from_le_bytes(count) })
+        whole.then_some(Mark { incarnation: u64::from_le_bytes(*incarnation), count: u64::from_le_bytes(count) })
     }
 }

@@ -1,10 +1,11 @@
-//! What strangers may write to the clients' port, and what comes of it.
+//! Tests malformed and hostile input on the client port.
 
 use super::{Folder, PATIENCE, Server, cover, work};
 use bytes::Bytes;
+use nodewright::service::stego::Format;
 use nodewright::service::stego::service::frame::head;
-use nodewright::service::stego::service::{Answer, Config, OwnerKey, Refused, Request, TaskId, Work};
-use nodewright::service::stego::{Format, MemoryBudget};
+use nodewright::service::stego::service::{OwnerKey, TaskId, TaskInput, TaskRejection, TaskReply, TaskRequest};
+use nodewright::stego::Steganography;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
@@ -12,35 +13,35 @@ use std::time::{Duration, Instant};
 
 const KEY: OwnerKey = OwnerKey([1; 32]);
 
-fn ack(request: u64) -> Request {
-    Request::Ack { task: task(request), key: Some(KEY) }
+fn ack(request: u64) -> TaskRequest {
+    TaskRequest::Ack { task: task(request), key: Some(KEY) }
 }
 
 fn task(request: u64) -> TaskId {
     TaskId { client: "client".into(), request }
 }
 
-fn assign(server: &Server, request: u64, image: Option<[u8; 32]>) -> Answer {
-    server.ask(&Request::Assign { task: task(request), image, refused: None, owner: Some(KEY.hash()) })
+fn assign(server: &Server, request: u64, image: Option<[u8; 32]>) -> TaskReply {
+    server.ask(&TaskRequest::Assign { task: task(request), image, refused: None, owner: Some(KEY.hash()) })
 }
 
 #[test]
 fn what_does_not_fit_is_a_final_answer_with_both_numbers() {
-    let server = Server::start("unfit", Config::default());
+    let server = Server::start("unfit", Steganography::default());
     let mut client = server.client();
     let error = client.embed(1, work(1, &"x".repeat(2000)), None).map(drop);
     let _ = error.as_ref().expect("compressed it fits");
     let mut rng = fastrand::Rng::with_seed(1);
     let noise: Bytes = (0..2000).map(|_| rng.u8(..)).collect::<Vec<u8>>().into();
-    let long = Work { payload: noise, is_text: false, ..work(1, "") };
+    let long = TaskInput { payload: noise, is_text: false, ..work(1, "") };
     let error = client.embed(2, long, None).expect_err("48 x 48 pixels hold 864 bytes").to_string();
     assert!(error.contains("takes 2000") && error.contains("room for"), "{error}");
     let empty = client.embed(3, work(1, ""), None).expect("an empty text is a text");
     assert!(!empty.image.is_empty());
-    let junk = Work { cover: Some("no image".into()), ..work(1, "x") };
+    let junk = TaskInput { cover: Some("no image".into()), ..work(1, "x") };
     let error = client.embed(4, junk, None).expect_err("no image").to_string();
     assert!(error.contains("PNG"), "{error}");
-    let bare = Work { cover: None, ..work(1, "x") };
+    let bare = TaskInput { cover: None, ..work(1, "x") };
     let error = client.embed(5, bare, None).expect_err("the server has no image").to_string();
     assert!(error.contains("cover_image"), "{error}");
     assert_eq!(server.stats().open, 0, "those that failed are over too");
@@ -48,15 +49,15 @@ fn what_does_not_fit_is_a_final_answer_with_both_numbers() {
 
 #[test]
 fn a_request_id_stands_for_one_image() {
-    let server = Server::start("ids", Config::default());
+    let server = Server::start("ids", Steganography::default());
     let hash = |seed| Some(*blake3_of(&cover(seed, 48, 48)));
-    let Answer::Assigned(first) = assign(&server, 1, hash(1)) else { panic!("is assigned") };
-    assert_eq!(assign(&server, 1, hash(1)), Answer::Assigned(first.clone()), "the same until it is acknowledged");
-    assert_eq!(assign(&server, 1, hash(2)), Answer::Refused(Refused::OtherImage));
-    let other = Request::Submit { task: task(1), fence: Some(first.fence()), work: work(2, "x") };
-    assert_eq!(server.ask(&other), Answer::Refused(Refused::OtherImage));
-    let right = Request::Submit { task: task(1), fence: Some(first.fence()), work: work(1, "x") };
-    assert!(matches!(server.ask(&right), Answer::Image(_)));
+    let TaskReply::Assigned(first) = assign(&server, 1, hash(1)) else { panic!("is assigned") };
+    assert_eq!(assign(&server, 1, hash(1)), TaskReply::Assigned(first.clone()), "the same until it is acknowledged");
+    assert_eq!(assign(&server, 1, hash(2)), TaskReply::Refused(TaskRejection::OtherImage));
+    let other = TaskRequest::Submit { task: task(1), fence: Some(first.fence()), work: work(2, "x") };
+    assert_eq!(server.ask(&other), TaskReply::Refused(TaskRejection::OtherImage));
+    let right = TaskRequest::Submit { task: task(1), fence: Some(first.fence()), work: work(1, "x") };
+    assert!(matches!(server.ask(&right), TaskReply::Image(_)));
 }
 
 fn blake3_of(bytes: &[u8]) -> Box<[u8; 32]> {
@@ -65,25 +66,28 @@ fn blake3_of(bytes: &[u8]) -> Box<[u8; 32]> {
 
 #[test]
 fn what_was_never_assigned_is_neither_done_nor_acknowledged() {
-    let server = Server::start("never", Config::default());
-    assert_eq!(server.ask(&ack(9)), Answer::Refused(Refused::NoSuchTask));
-    let Answer::Assigned(made) = assign(&server, 1, None) else { panic!("is assigned") };
-    let submit = |request, fence| Request::Submit { task: task(request), fence: Some(fence), work: work(1, "x") };
-    assert_eq!(server.ask(&submit(9, made.fence())), Answer::Refused(Refused::NoSuchTask));
-    let Answer::Assigned(anew) =
-        server.ask(&Request::Assign { task: task(1), image: None, refused: Some(1), owner: Some(KEY.hash()) })
+    let server = Server::start("never", Steganography::default());
+    assert_eq!(server.ask(&ack(9)), TaskReply::Refused(TaskRejection::NoSuchTask));
+    let TaskReply::Assigned(made) = assign(&server, 1, None) else { panic!("is assigned") };
+    let submit = |request, fence| TaskRequest::Submit { task: task(request), fence: Some(fence), work: work(1, "x") };
+    assert_eq!(server.ask(&submit(9, made.fence())), TaskReply::Refused(TaskRejection::NoSuchTask));
+    let TaskReply::Assigned(anew) =
+        server.ask(&TaskRequest::Assign { task: task(1), image: None, refused: Some(1), owner: Some(KEY.hash()) })
     else {
         panic!("is assigned anew")
     };
     assert_eq!(anew.attempt, 2);
-    assert_eq!(server.ask(&submit(1, made.fence())), Answer::Assigned(anew.clone()), "the first attempt is over");
-    assert!(matches!(server.ask(&submit(1, anew.fence())), Answer::Image(_)));
-    assert_eq!(server.ask(&ack(1)), Answer::Acked(true));
-    assert_eq!(server.ask(&ack(1)), Answer::Refused(Refused::NoSuchTask), "recorded once");
+    assert_eq!(server.ask(&submit(1, made.fence())), TaskReply::Assigned(anew.clone()), "the first attempt is over");
+    assert!(matches!(server.ask(&submit(1, anew.fence())), TaskReply::Image(_)));
+    assert_eq!(server.ask(&ack(1)), TaskReply::Acked(true));
+    assert_eq!(server.ask(&ack(1)), TaskReply::Refused(TaskRejection::NoSuchTask), "recorded once");
     let stats = server.stats();
     assert_eq!((stats.recorded, stats.fenced, stats.open), (1, 1, 0));
     let nameless = TaskId { client: String::new(), request: 1 };
-    assert!(matches!(server.ask(&Request::Ack { task: nameless, key: Some(KEY) }), Answer::Refused(Refused::Bad(_))));
+    assert!(matches!(
+        server.ask(&TaskRequest::Ack { task: nameless, key: Some(KEY) }),
+        TaskReply::Refused(TaskRejection::Bad(_))
+    ));
 }
 
 fn connect(server: &Server) -> TcpStream {
@@ -92,7 +96,7 @@ fn connect(server: &Server) -> TcpStream {
     connection
 }
 
-/// All that is answered until the server closes.
+/// Reads until the server closes the connection.
 fn rest(mut connection: TcpStream) -> String {
     let mut all = Vec::new();
     match connection.read_to_end(&mut all) {
@@ -106,7 +110,7 @@ fn rest(mut connection: TcpStream) -> String {
 
 #[test]
 fn a_frame_over_the_limit_is_refused_before_it_comes() {
-    let server = Server::start("long", Config { frame_bytes_max: 1 << 20, ..Config::default() });
+    let server = Server::start("long", Steganography::default().max_request(1 << 20));
     let mut connection = connect(&server);
     connection.write_all(&head((1 << 20) + 1)).expect("is written");
     let said = rest(connection);
@@ -123,7 +127,7 @@ fn a_frame_over_the_limit_is_refused_before_it_comes() {
 
 #[test]
 fn one_who_drips_is_cut_and_delays_nobody() {
-    let server = Server::start("drip", Config { frame_within: Duration::from_millis(400), ..Config::default() });
+    let server = Server::start("drip", Steganography::default().request_timeout(Duration::from_millis(400)));
     let mut slow = connect(&server);
     slow.write_all(&head(1 << 20)).expect("is written");
     let begun = Instant::now();
@@ -132,7 +136,7 @@ fn one_who_drips_is_cut_and_delays_nobody() {
     let mut dripped = 0;
     while slow.write_all(b"x").is_ok() && begun.elapsed() < PATIENCE {
         dripped += 1;
-        std::thread::sleep(Duration::from_millis(20)); // this is what it is about
+        std::thread::sleep(Duration::from_millis(20)); // this delay is the subject of the test
     }
     assert!(dripped > 0 && begun.elapsed() < PATIENCE, "{dripped} bytes and still there");
     assert!(server.stats().cut >= 1);
@@ -140,7 +144,7 @@ fn one_who_drips_is_cut_and_delays_nobody() {
 
 #[test]
 fn idle_connections_keep_no_client_out() {
-    let server = Server::start("cap", Config { clients_max: 3, ..Config::default() });
+    let server = Server::start("cap", Steganography::default().max_clients(3));
     let mut kept: Vec<TcpStream> = (0..3).map(|_| connect(&server)).collect();
     let ask = |connection: &mut TcpStream| {
         let body = b"\"LeaderQuery\"";
@@ -159,39 +163,40 @@ fn idle_connections_keep_no_client_out() {
 
 #[test]
 fn a_full_server_says_so() {
-    let server = Server::start("full", Config { workers: 1, queue_max: 0, ..Config::default() });
-    let large = Work { cover: Some(cover(1, 1200, 900).into()), format: Format::Raw, ..work(1, "x") };
-    let answers: Vec<Answer> = std::thread::scope(|scope| {
+    let server = Server::start("full", Steganography::default().workers(1).max_queued(0));
+    let large = TaskInput { cover: Some(cover(1, 1200, 900).into()), format: Format::Raw, ..work(1, "x") };
+    let answers: Vec<TaskReply> = std::thread::scope(|scope| {
         let asked = |n| {
             let (server, work) = (&server, large.clone());
-            move || server.ask(&Request::Submit { task: task(n), fence: None, work })
+            move || server.ask(&TaskRequest::Submit { task: task(n), fence: None, work })
         };
         let running: Vec<_> = (0..6).map(|n| scope.spawn(asked(n))).collect();
         running.into_iter().map(|client| client.join().expect("is answered")).collect()
     });
-    let full = answers.iter().filter(|answer| **answer == Answer::Full).count();
-    let done = answers.iter().filter(|answer| matches!(answer, Answer::Image(_))).count();
+    let full = answers.iter().filter(|answer| **answer == TaskReply::Full).count();
+    let done = answers.iter().filter(|answer| matches!(answer, TaskReply::Image(_))).count();
     assert_eq!(full + done, 6, "each is answered");
     assert!(done >= 1 && server.stats().full == full as u64);
 }
 
 #[test]
 fn images_wait_for_memory_and_one_that_needs_too_much_is_refused() {
-    let memory = MemoryBudget::new(5 << 20); // for one small image at a time
-    let server = Server::start("memory", Config { memory: memory.clone(), ..Config::default() });
-    let answers: Vec<Answer> = std::thread::scope(|scope| {
+    let memory = 5 << 20; // for one small image at a time
+    let server = Server::start("memory", Steganography::default().memory(memory));
+    let answers: Vec<TaskReply> = std::thread::scope(|scope| {
         let ask = |n| {
             let server = &server;
-            move || server.ask(&Request::Submit { task: task(n), fence: None, work: work(n, "x") })
+            move || server.ask(&TaskRequest::Submit { task: task(n), fence: None, work: work(n, "x") })
         };
         let running: Vec<_> = (0..8).map(|n| scope.spawn(ask(n))).collect();
         running.into_iter().map(|client| client.join().expect("is answered")).collect()
     });
-    assert!(answers.iter().all(|answer| matches!(answer, Answer::Image(_))), "{answers:?}");
-    let large = Work { cover: Some(cover(1, 1200, 900).into()), ..work(1, "x") };
-    let answer = server.ask(&Request::Submit { task: task(9), fence: None, work: large });
-    assert!(matches!(&answer, Answer::Failed(why) if why.contains("more memory")), "{answer:?}");
-    assert_eq!(memory.reserved(), 0);
+    assert!(answers.iter().all(|answer| matches!(answer, TaskReply::Image(_))), "{answers:?}");
+    let large = TaskInput { cover: Some(cover(1, 1200, 900).into()), ..work(1, "x") };
+    let answer = server.ask(&TaskRequest::Submit { task: task(9), fence: None, work: large });
+    assert!(matches!(&answer, TaskReply::Failed(why) if why.contains("more memory")), "{answer:?}");
+    let answer = server.ask(&TaskRequest::Submit { task: task(10), fence: None, work: work(10, "x") });
+    assert!(matches!(answer, TaskReply::Image(_)), "all memory was released: {answer:?}");
 }
 
 #[test]

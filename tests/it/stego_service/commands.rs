@@ -2,9 +2,9 @@
 
 use super::{Folder, PATIENCE, cover};
 use crate::process::Port;
-use nodewright::node::hides_exactly;
+use nodewright::node::verify_payload;
 use nodewright::service::stego::Format;
-use nodewright::service::stego::service::Config;
+use nodewright::stego::Steganography;
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -12,7 +12,7 @@ use std::time::Instant;
 
 const SERVERS: usize = 3;
 
-/// Servers as processes, by the examples' files at ports of this test's own.
+/// Server processes that use the example configuration files with this test's ports.
 struct Servers {
     children: Vec<Child>,
     ports: [Port; SERVERS],
@@ -29,7 +29,7 @@ impl Drop for Servers {
 }
 
 impl Servers {
-    /// An example, with these ports in the place of its own.
+    /// Copies an example configuration file and substitutes this test's ports.
     fn file(&self, name: &str) -> String {
         let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/stego").join(name);
         let mut text = std::fs::read_to_string(&example).expect("an example");
@@ -59,7 +59,7 @@ impl Servers {
         servers
     }
 
-    /// What each server says, once all do and know one leader.
+    /// Returns the statistics of all servers, once they agree on a leader.
     fn stats(&self) -> Vec<Value> {
         let config = self.file("client1.toml");
         let until = Instant::now() + PATIENCE;
@@ -72,7 +72,7 @@ impl Servers {
                 return stats;
             }
             assert!(Instant::now() < until, "no leader: {stats:?}");
-            std::thread::sleep(std::time::Duration::from_millis(100)); // between two looks
+            std::thread::sleep(std::time::Duration::from_millis(100)); // polling interval
         }
     }
 }
@@ -133,7 +133,7 @@ fn images_are_sent_kept_on_both_sides_counted_and_reported() {
     assert_eq!(kept.len(), 7, "each server keeps those that it made");
     for result in results {
         let bytes = std::fs::read(&result).expect("a file");
-        assert!(hides_exactly(&bytes, b"meet at dawn", Format::Boxed), "{result:?}");
+        assert!(verify_payload(&bytes, b"meet at dawn", Format::Boxed), "{result:?}");
         assert!(kept.contains(&bytes), "{result:?} is what a server kept");
     }
     let served: u64 = servers.stats().iter().filter_map(|it| it["served"].as_u64()).sum();
@@ -157,7 +157,7 @@ fn a_server_that_does_not_answer_is_named_and_the_others_are_shown() {
 /// Two files as existing clients have them: one with a rate, one with a number of requests.
 #[test]
 fn files_of_existing_clients_work_unchanged() {
-    let server = super::Server::start("existing", Config::default());
+    let server = super::Server::start("existing", Steganography::default());
     let folder = &server.folder;
     let images = folder.path("test_images");
     std::fs::create_dir_all(&images).expect("is made");
@@ -182,7 +182,7 @@ fn files_of_existing_clients_work_unchanged() {
     }
 }
 
-/// Nobody answers, and there is an end to it.
+/// A client gives up if no server answers.
 #[test]
 fn a_client_without_servers_gives_up_where_it_is_told_to() {
     let folder = Folder::new("nobody");

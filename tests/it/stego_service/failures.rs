@@ -1,13 +1,13 @@
 //! Servers killed under load: processes of `nodewright stego up`.
 //!
-//! The dose is small, for every check of a change. A longer one:
+//! The default run is short enough for CI. For a longer run:
 //! `NODEWRIGHT_STEGO_SERVERS=10 NODEWRIGHT_STEGO_CLIENTS=20 NODEWRIGHT_STEGO_IMAGES=15 cargo test --test it
 //! stego_service::failures`.
 
 use super::{Folder, PATIENCE, work};
-use nodewright::node::{StegoClient, hides_exactly};
+use nodewright::node::{StegoClient, verify_payload};
 use nodewright::service::stego::Format;
-use nodewright::service::stego::service::{Answer, OwnerKey, Request, TaskId};
+use nodewright::service::stego::service::{OwnerKey, TaskId, TaskReply, TaskRequest};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
@@ -27,7 +27,7 @@ fn dose(what: &str, usual: usize) -> usize {
 /// `nodewright stego up --restart`; its servers die with it.
 struct Up {
     child: Child,
-    /// Address and process of each server, as they were told last.
+    /// The last reported address and process id of each server.
     servers: Arc<Mutex<Vec<(String, i32)>>>,
     _folder: Folder,
 }
@@ -67,11 +67,11 @@ impl Up {
 
     fn kill(&self, number: usize) {
         let pid = self.servers.lock().expect("no panic")[number].1;
-        // One that fell a moment ago may not be told anew yet.
+        // The process id may be outdated if the server has just crashed.
         let _ = kill_process(Pid::from_raw(pid).expect("a process"), Signal::KILL);
     }
 
-    /// Who leads, as most say.
+    /// Returns the leader that most servers report.
     fn leader(&self) -> usize {
         let until = Instant::now() + PATIENCE;
         loop {
@@ -83,7 +83,7 @@ impl Up {
                 return *leader as usize - 1;
             }
             assert!(Instant::now() < until, "no leader: {stats:?}");
-            std::thread::sleep(Duration::from_millis(20)); // between two looks
+            std::thread::sleep(Duration::from_millis(20)); // polling interval
         }
     }
 }
@@ -106,13 +106,13 @@ fn all_images_come_back_although_servers_and_leaders_are_killed() {
             let (addresses, done) = (addresses.clone(), &done);
             move || {
                 let name = format!("client{number}");
-                let mut client = StegoClient::new(&name, addresses).task_within(Duration::from_secs(10));
+                let mut client = StegoClient::new(&name, addresses).task_timeout(Duration::from_secs(10));
                 let mut retries = 0;
                 for image in 0..images as u64 {
                     let text = format!("{name} {image}");
                     let until = Some(Instant::now() + 3 * PATIENCE);
                     let result = client.embed(image + 1, work(image, &text), until).expect("succeeds");
-                    assert!(hides_exactly(&result.image, text.as_bytes(), Format::Boxed));
+                    assert!(verify_payload(&result.image, text.as_bytes(), Format::Boxed));
                     assert_eq!(result.wrong, 0);
                     retries += result.retries;
                     done.fetch_add(1, Ordering::Relaxed);
@@ -124,23 +124,24 @@ fn all_images_come_back_although_servers_and_leaders_are_killed() {
         let reached = |part: usize| {
             let until = Instant::now() + 3 * PATIENCE;
             while done.load(Ordering::Relaxed) < total * part / 4 && Instant::now() < until {
-                std::thread::sleep(Duration::from_millis(5)); // between two looks
+                std::thread::sleep(Duration::from_millis(5)); // polling interval
             }
         };
         reached(1);
         let (mut probe, task) =
             (StegoClient::new("probe", up.addresses()).owner_key(KEY.0), TaskId { client: "probe".into(), request: 1 });
         let assigned = loop {
-            let request = Request::Assign { task: task.clone(), image: None, refused: None, owner: Some(KEY.hash()) };
+            let request =
+                TaskRequest::Assign { task: task.clone(), image: None, refused: None, owner: Some(KEY.hash()) };
             match probe.ask(&addresses[0], &request) {
-                Ok(Answer::Assigned(assignment)) => break assignment,
+                Ok(TaskReply::Assigned(assignment)) => break assignment,
                 _ => std::thread::sleep(Duration::from_millis(50)), // no leader at this moment
             }
         };
         let place = addresses.iter().position(|address| *address == assigned.address).expect("one of ours");
         up.kill(place);
         let result = probe.embed(1, work(5, "after the fall"), Some(Instant::now() + 3 * PATIENCE)).expect("is done");
-        assert!(hides_exactly(&result.image, b"after the fall", Format::Boxed));
+        assert!(verify_payload(&result.image, b"after the fall", Format::Boxed));
         reached(2);
         up.kill(up.leader());
         reached(3);
@@ -159,6 +160,6 @@ fn all_images_come_back_although_servers_and_leaders_are_killed() {
             break;
         }
         assert!(Instant::now() < until, "tasks stay in the history: {open:?}");
-        std::thread::sleep(Duration::from_millis(50)); // between two looks
+        std::thread::sleep(Duration::from_millis(50)); // polling interval
     }
 }

@@ -1,9 +1,9 @@
-//! The JSON dialect, as existing clients speak it.
+//! Tests the JSON protocol of existing clients.
 
 use super::{PATIENCE, Server, cover};
-use nodewright::service::stego::service::Config;
 use nodewright::service::stego::service::frame::head;
-use nodewright::service::stego::{Format, Payload, Reading, extract};
+use nodewright::service::stego::{ExtractOptions, Format, Payload, extract};
+use nodewright::stego::Steganography;
 use serde_json::{Value, json};
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -43,7 +43,7 @@ fn named(verb: &str, request: u64) -> Value {
 }
 
 fn hidden(image: &[u8]) -> Payload {
-    let reading = Reading { format: Some(Format::Raw), ..Reading::default() };
+    let reading = ExtractOptions { format: Some(Format::Raw), ..ExtractOptions::default() };
     extract(image, &reading, None).expect("something is hidden").payload
 }
 
@@ -56,7 +56,7 @@ fn result(answer: &Value) -> (bool, Vec<u8>, &Value) {
 #[test]
 fn an_existing_client_is_served() {
     let own = cover(7, 100, 80);
-    let server = Server::start("json", Config { cover: Some(own.into()), ..Config::default() });
+    let server = Server::with_cover("json", &own);
     let mut client = Client::connect(&server);
     assert_eq!(client.ask(&json!("LeaderQuery")), Some(json!({ "LeaderResponse": { "leader_id": 1 } })));
     let place = json!({ "request_id": 5, "assigned_server_id": 1, "assigned_server_address": server.address });
@@ -72,11 +72,11 @@ fn an_existing_client_is_served() {
     assert!(success && error.is_null());
     assert_eq!(hidden(&image), Payload::Bytes(b"meet at dawn".to_vec()));
     client.send(&named("TaskAck", 5));
-    // The acknowledgement has no answer; that the task is gone is seen by its place.
+    // The acknowledgement has no reply, so poll the status until the task is gone.
     let mut again = Client::connect(&server);
     while again.ask(&named("TaskStatusQuery", 5)).is_some() {}
     assert_eq!(server.stats().recorded, 1);
-    // The later dialect: a secret into the server's own image.
+    // The newer protocol version embeds a secret in the server's own image.
     let secret = [1u8, 2, 3];
     let answer = client.ask(&json!({ "TaskRequest": { "client_name": "Client1", "request_id": 6,
         "secret_image_data": secret, "assigned_by_leader": 1, "unknown": { "later": true } } }));
@@ -86,7 +86,7 @@ fn an_existing_client_is_served() {
 
 #[test]
 fn what_does_not_fit_is_told_as_a_failure() {
-    let server = Server::start("json-unfit", Config::default());
+    let server = Server::start("json-unfit", Steganography::default());
     let mut client = Client::connect(&server);
     let answer = client
         .ask(&json!({ "TaskRequest": { "client_name": "C", "request_id": 1, "image_data": cover(1, 4, 4),
@@ -107,7 +107,7 @@ fn until_gone(server: &Server, request: u64) {
 
 #[test]
 fn a_secret_that_does_not_fit_is_not_asked_for_again() {
-    let server = Server::start("json-too-large", Config { cover: Some(cover(7, 8, 8).into()), ..Config::default() });
+    let server = Server::with_cover("json-too-large", &cover(7, 8, 8));
     let mut client = Client::connect(&server);
     assert!(client.ask(&named("TaskAssignmentRequest", 1)).is_some());
     let answer = client.ask(&json!({ "TaskRequest": { "client_name": "Client1", "request_id": 1,
@@ -119,7 +119,7 @@ fn a_secret_that_does_not_fit_is_not_asked_for_again() {
 
 #[test]
 fn a_result_is_acknowledged_by_the_connection_that_received_it() {
-    let server = Server::start("json-owner", Config::default());
+    let server = Server::start("json-owner", Steganography::default());
     let mut client = Client::connect(&server);
     assert!(client.ask(&named("TaskAssignmentRequest", 1)).is_some());
     let answer = client.ask(&json!({ "TaskRequest": { "client_name": "Client1", "request_id": 1,
@@ -136,7 +136,7 @@ fn a_result_is_acknowledged_by_the_connection_that_received_it() {
 
 #[test]
 fn strangers_words_and_server_verbs_are_refused() {
-    let server = Server::start("json-forged", Config::default());
+    let server = Server::start("json-forged", Steganography::default());
     for forged in [
         json!({ "Coordinator": { "leader_id": 9 } }),
         json!({ "HistoryAdd": { "client_name": "C", "request_id": 1, "assigned_server_id": 9, "timestamp": 1 } }),

@@ -8,9 +8,10 @@ mod json;
 use crate::process::Port;
 use nodewright::id::NodeId;
 use nodewright::node::{LeaderElection, Node, Running, StegoClient};
-use nodewright::protocol::election::By;
-use nodewright::service::stego::service::{Answer, Config, Request, Stats, Work};
+use nodewright::protocol::election::RankBy;
+use nodewright::service::stego::service::{StegoStats, TaskInput, TaskReply, TaskRequest};
 use nodewright::service::stego::{Cover, Format, Output};
+use nodewright::stego::Steganography;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -23,7 +24,7 @@ struct Folder(PathBuf);
 impl Folder {
     fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("nodewright-stego-service-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path); // of an earlier run
+        let _ = std::fs::remove_dir_all(&path); // leftovers of an earlier run
         std::fs::create_dir_all(&path).expect("is made");
         Folder(path)
     }
@@ -48,22 +49,28 @@ struct Server {
 }
 
 impl Server {
-    fn start(name: &str, config: Config) -> Self {
+    /// Starts a server with a cover image of its own.
+    fn with_cover(name: &str, cover: &[u8]) -> Self {
+        let folder = Folder::new(&format!("{name}-cover"));
+        std::fs::write(folder.path("cover.png"), cover).expect("written");
+        Server::start(name, Steganography::default().cover_file(folder.path("cover.png")))
+    }
+
+    fn start(name: &str, settings: Steganography) -> Self {
         let (folder, port) = (Folder::new(name), Port::keep());
         let address = port.address.to_string();
-        let config = Config { address: address.clone(), ..config };
         let mut node = Node::new(name, 0, 1);
         node.id(NodeId(1))
             .listen(&address)
             .has_failure_detector(Duration::from_millis(1000), Duration::from_millis(100))
-            .has_election(LeaderElection::from(By::Load).timeout(Duration::from_millis(400)))
-            .has_steganography(folder.path("data"), config);
+            .has_election(LeaderElection::from(RankBy::Load).timeout(Duration::from_millis(400)))
+            .has_steganography(settings.dir(folder.path("data")));
         let running = node.start().expect("starts");
         let server = Server { address, running, _port: port, folder };
         let until = Instant::now() + PATIENCE;
-        while !matches!(server.client().ask(&server.address, &Request::Leader), Ok(Answer::Leader(..))) {
+        while !matches!(server.client().ask(&server.address, &TaskRequest::Leader), Ok(TaskReply::Leader(..))) {
             assert!(Instant::now() < until, "no leader: {:?}", server.running.inspect());
-            std::thread::sleep(Duration::from_millis(10)); // between two looks
+            std::thread::sleep(Duration::from_millis(10)); // polling interval
         }
         server
     }
@@ -72,15 +79,15 @@ impl Server {
         StegoClient::new("client", [&self.address])
     }
 
-    fn stats(&self) -> Stats {
-        match self.client().ask(&self.address, &Request::Stats) {
-            Ok(Answer::Stats(stats)) => *stats,
+    fn stats(&self) -> StegoStats {
+        match self.client().ask(&self.address, &TaskRequest::Stats) {
+            Ok(TaskReply::Stats(stats)) => *stats,
             other => panic!("{other:?}"),
         }
     }
 
-    /// Asks one thing on a connection of its own.
-    fn ask(&self, request: &Request) -> Answer {
+    /// Sends a request on a new connection.
+    fn ask(&self, request: &TaskRequest) -> TaskReply {
         self.client().ask(&self.address, request).expect("is answered")
     }
 }
@@ -99,7 +106,7 @@ fn cover(seed: u64, width: u32, height: u32) -> Vec<u8> {
     Cover::rgb8(width, height, pixels).write(Output::Fast).expect("is written")
 }
 
-fn work(seed: u64, text: &str) -> Work {
+fn work(seed: u64, text: &str) -> TaskInput {
     let cover = Some(cover(seed, 48, 48).into());
-    Work { cover, payload: text.to_string().into(), is_text: true, format: Format::Boxed }
+    TaskInput { cover, payload: text.to_string().into(), is_text: true, format: Format::Boxed }
 }

@@ -1,32 +1,31 @@
-//! What the seal is for: over links that alter bytes, nothing but what was
-//! said is delivered. The same judge finds altered blocks where links are not
-//! sealed.
+//! Encrypted links deliver only the blocks that were sent, even if the network alters bytes.
+//! On unencrypted links, the same check finds altered blocks.
 
 use super::*;
 use crate::proxy::{Alteration, Faults, Proxy, Way};
 
 const BLOCK_BYTES: usize = 1000;
-/// Alterations on the way of what is said, before the judge is content.
+/// Number of alterations that the check waits for.
 const ALTERED: u64 = 30;
 
-/// Blocks are said through proxies that alter bytes; what arrives must be
-/// these blocks, in order, and all of them once the bytes are left alone.
+/// Sends blocks through proxies that alter bytes. The blocks must arrive intact and in order,
+/// and all must arrive after the alterations stop.
 fn judge(security: impl Fn() -> Security, alteration: Alteration) -> Result<(), String> {
-    let (mut a, a_life) = bind(config("alpha", &security()));
-    let (mut b, b_life) = bind(config("beta", &security()));
+    let (mut a, a_incarnation) = bind(config("alpha", &security()));
+    let (mut b, b_incarnation) = bind(config("beta", &security()));
     let (to_a, to_b) = (Proxy::to(a.local_addr(), 1), Proxy::to(b.local_addr(), 2));
     let named = |name: &str, proxy: &Proxy| PeerAddr { name: Some(name.into()), ..proxy.address.into() };
     a.set_peers(vec![named("beta", &to_b)]).expect("one");
     b.set_peers(vec![named("alpha", &to_a)]).expect("one");
-    let (a, b) = (start(a, a_life), start(b, b_life));
-    a.sink.wait_joined(b.life);
+    let (a, b) = (start(a, a_incarnation), start(b, b_incarnation));
+    a.sink.wait_joined(b.incarnation);
     let set = |alter| {
-        // the way of what is said, whoever dialled
+        // Alter the sending direction on both proxies, because either node may have dialled.
         to_b.set(Way::Up, Faults { alter, ..Faults::default() });
         to_a.set(Way::Down, Faults { alter, ..Faults::default() });
     };
     set(Some((alteration, 3000)));
-    let flow = (a.life, Lane::Data);
+    let flow = (a.incarnation, Lane::Data);
     let deadline = Instant::now() + PATIENCE;
     let (mut said, mut sound) = (0u64, 0u64);
     loop {

@@ -1,18 +1,18 @@
-//! Clients and client dialects on the node's one port.
+//! Clients and client protocols on the node's single port.
 
 use super::*;
-use nodewright::component::{EndedWhy, PeerRole};
+use nodewright::component::{EndReason, PeerRole};
 use nodewright::transport::client::{ClientError, ClientLink};
 use std::io::Write;
 
 #[test]
 fn a_client_calls_and_is_gone_with_its_connection() {
     let secret = secret();
-    let (a, a_life) = bind(config("alpha", &secured(&secret)));
-    let a = start(a, a_life);
+    let (a, a_incarnation) = bind(config("alpha", &secured(&secret)));
+    let a = start(a, a_incarnation);
     let security = ClientLink::credentials(secret).expect("random");
     let mut client = ClientLink::connect(a.links.local_addr(), &security, PATIENCE).expect("let in");
-    assert_eq!((client.node(), client.node_name()), (a.life, "alpha"));
+    assert_eq!((client.node(), client.node_name()), (a.incarnation, "alpha"));
     let me = client.me();
     let refused = client.call(Kind::of("other"), Bytes::new(), PATIENCE);
     assert!(matches!(refused, Err(ClientError::NotDone(_))), "{refused:?}");
@@ -23,7 +23,7 @@ fn a_client_calls_and_is_gone_with_its_connection() {
             for asked in 2..=101 {
                 let heard = |told: &Told| told.received.get(&(me, Lane::Control)).map_or(0, Vec::len);
                 a.sink.wait("the question", |told| heard(told) == asked);
-                say(&a, To::Life(me), Lane::Control, format!("answer {asked}"));
+                say(&a, To::Incarnation(me), Lane::Control, format!("answer {asked}"));
             }
         });
         for asked in 2..=101 {
@@ -32,16 +32,16 @@ fn a_client_calls_and_is_gone_with_its_connection() {
         }
     });
     drop(client);
-    let joined = PeerChange::Joined { life: me, role: PeerRole::Client, name: "client".into() };
+    let joined = PeerChange::Known { incarnation: me, role: PeerRole::Client, name: "client".into() };
     let told = a.sink.wait("the client's end", |told| told.changes.len() == 2);
-    assert_eq!(told.changes, [joined, PeerChange::Ended { life: me, why: EndedWhy::Left }]);
+    assert_eq!(told.changes, [joined, PeerChange::Ended { incarnation: me, why: EndReason::Left }]);
     assert!(a.links.peers().is_empty());
 }
 
 #[test]
 fn a_client_dialect_reaches_its_component_and_unknown_bytes_reach_nobody() {
-    let (a, life) = bind(config("alpha", &secured(&secret())));
-    let a = start(a, life);
+    let (a, incarnation) = bind(config("alpha", &secured(&secret())));
+    let a = start(a, incarnation);
     let mut http = TcpStream::connect(a.links.local_addr()).expect("listening");
     http.write_all(b"GET /health HTTP/1.1\r\n\r\n").expect("written");
     drop(http);

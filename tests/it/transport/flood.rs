@@ -28,8 +28,8 @@ fn flood(to: SocketAddr, opened: &AtomicU64, done: &AtomicBool) {
 #[test]
 fn distant_nodes_connect_while_silent_connections_flood_the_port() {
     let secret = secret();
-    let (node, life) = bind(config("alpha", &secured(&secret)));
-    let node = start(node, life);
+    let (node, incarnation) = bind(config("alpha", &secured(&secret)));
+    let node = start(node, incarnation);
     let security = ClientLink::credentials(secret).expect("random");
     let far = Proxy::to(node.links.local_addr(), 1);
     for way in [Way::Up, Way::Down] {

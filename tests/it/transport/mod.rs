@@ -1,5 +1,4 @@
-//! Links over real sockets, on loopback with the system's ports: what the
-//! tests share.
+//! Shared helpers for link tests over real loopback sockets with system-assigned ports.
 
 mod altered;
 mod clients;
@@ -9,9 +8,9 @@ mod refusals;
 
 use bytes::Bytes;
 use nodewright::component::{Lane, PeerChange, To};
-use nodewright::id::{Kind, Life, NodeId};
+use nodewright::id::{Incarnation, Kind, NodeId};
 use nodewright::transport::keys::{ClusterSecret, KeyPair};
-use nodewright::transport::{Bound, Config, Credentials, Inbound, Links, PeerAddr, Security, Sink};
+use nodewright::transport::{BoundLinks, Config, Credentials, LinkEvents, Links, PeerAddr, ReceivedBlock, Security};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::net::TcpStream;
@@ -22,17 +21,18 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const TALK: Kind = Kind::of("talk");
 const DIALECT: Kind = Kind::of("dialect");
 
-/// What one node's sink was told.
+/// The events that a node's sink has received.
 #[derive(Default, Debug, Clone)]
 struct Told {
-    received: BTreeMap<(Life, Lane), Vec<Bytes>>,
-    credits: BTreeMap<Life, u64>,
+    received: BTreeMap<(Incarnation, Lane), Vec<Bytes>>,
+    credits: BTreeMap<Incarnation, u64>,
     changes: Vec<PeerChange>,
-    outlived: Option<u64>,
+    connections: Vec<PeerChange>,
+    superseded: Option<u64>,
     dialects: Vec<Vec<u8>>,
-    /// Something came from a life that had not joined or was over.
-    out_of_turn: Vec<Life>,
-    linked: BTreeSet<Life>,
+    /// Incarnations from which something arrived before they joined or after they ended.
+    out_of_turn: Vec<Incarnation>,
+    linked: BTreeSet<Incarnation>,
 }
 
 #[derive(Default)]
@@ -47,7 +47,7 @@ impl Recorder {
         self.change.notify_all();
     }
 
-    /// Waits for a condition; gives what was told, or panics with it.
+    /// Waits for a condition and returns the received events. Panics on timeout.
     #[track_caller]
     fn wait(&self, what: &str, until: impl Fn(&Told) -> bool) -> Told {
         self.wait_until(what, until).clone()
@@ -59,20 +59,20 @@ impl Recorder {
         let mut told = self.told.lock().expect("no panic in a sink");
         while !until(&told) {
             let left = deadline.saturating_duration_since(Instant::now());
-            assert!(!left.is_zero(), "waited for {what}: {:?} {:?}", told.changes, told.outlived);
+            assert!(!left.is_zero(), "waited for {what}: {:?} {:?}", told.changes, told.superseded);
             told = self.change.wait_timeout(told, left).expect("no panic in a sink").0;
         }
         told
     }
 
     #[track_caller]
-    fn wait_joined(&self, life: Life) {
-        self.wait(&format!("{life} joined"), |told| told.linked.contains(&life));
+    fn wait_joined(&self, incarnation: Incarnation) {
+        self.wait(&format!("{incarnation} joined"), |told| told.linked.contains(&incarnation));
     }
 }
 
-impl Sink for Recorder {
-    fn received(&self, from: Life, blocks: &mut Vec<Inbound>, credits: &[(Kind, u64)]) {
+impl LinkEvents for Recorder {
+    fn received(&self, from: Incarnation, blocks: &mut Vec<ReceivedBlock>, credits: &[(Kind, u64)]) {
         self.note(|told| {
             if !told.linked.contains(&from) {
                 told.out_of_turn.push(from);
@@ -87,8 +87,9 @@ impl Sink for Recorder {
     fn peer(&self, change: PeerChange) {
         self.note(|told| {
             match &change {
-                PeerChange::Joined { life, .. } => told.linked.insert(*life),
-                PeerChange::Ended { life, .. } => told.linked.remove(life),
+                PeerChange::Known { incarnation, .. } => told.linked.insert(*incarnation),
+                PeerChange::Connected(_) | PeerChange::Disconnected(_) => return told.connections.push(change),
+                PeerChange::Ended { incarnation, .. } => told.linked.remove(incarnation),
             };
             told.changes.push(change);
         });
@@ -98,19 +99,19 @@ impl Sink for Recorder {
         let _ = connection.read_to_end(&mut first);
         self.note(|told| told.dialects.push(first));
     }
-    fn outlived(&self, at_least: u64, _why: String) {
-        self.note(|told| told.outlived = Some(at_least));
+    fn superseded(&self, at_least: u64, _why: String) {
+        self.note(|told| told.superseded = Some(at_least));
     }
 }
 
 struct Node {
-    life: Life,
+    incarnation: Incarnation,
     links: Arc<Links>,
     sink: Arc<Recorder>,
 }
 
-fn life(name: &str, incarnation: u64) -> Life {
-    Life::new(NodeId::from_name(name), incarnation)
+fn incarnation(name: &str, incarnation_number: u64) -> Incarnation {
+    Incarnation::new(NodeId::from_name(name), incarnation_number)
 }
 
 fn secured(secret: &ClusterSecret) -> Security {
@@ -122,30 +123,30 @@ fn secret() -> ClusterSecret {
 }
 
 fn config(name: &str, security: &Security) -> Config {
-    let mut config = Config::new(life(name, 1), name, ([127, 0, 0, 1], 0).into());
+    let mut config = Config::new(incarnation(name, 1), name, ([127, 0, 0, 1], 0).into());
     config.security = security.clone();
     config.provides = vec![(TALK, "talk".to_string())];
     config.dialects = vec![(b"GET ", DIALECT)];
     config
 }
 
-fn start(bound: Bound, life: Life) -> Node {
+fn start(bound: BoundLinks, incarnation: Incarnation) -> Node {
     let sink = Arc::new(Recorder::default());
     let prepared = Links::prepare(bound, sink.clone()).expect("random");
     let links = prepared.links();
     prepared.start().expect("threads");
-    Node { life, links, sink }
+    Node { incarnation, links, sink }
 }
 
-fn bind(config: Config) -> (Bound, Life) {
-    let life = config.me;
-    (Links::bind(config).expect("a free port"), life)
+fn bind(config: Config) -> (BoundLinks, Incarnation) {
+    let incarnation = config.me;
+    (Links::bind(config).expect("a free port"), incarnation)
 }
 
 /// Nodes that list one another.
 fn mesh(names: &[&str], adapt: impl Fn(&mut Config)) -> Vec<Node> {
     let secret = secret();
-    let mut bound: Vec<(Bound, Life)> = names
+    let mut bound: Vec<(BoundLinks, Incarnation)> = names
         .iter()
         .map(|name| {
             let mut config = config(name, &secured(&secret));
@@ -158,7 +159,7 @@ fn mesh(names: &[&str], adapt: impl Fn(&mut Config)) -> Vec<Node> {
         bound.set_peers(addresses.clone()).expect("few enough");
         assert_eq!(bound.voters, names.len());
     }
-    bound.into_iter().map(|(bound, life)| start(bound, life)).collect()
+    bound.into_iter().map(|(bound, incarnation)| start(bound, incarnation)).collect()
 }
 
 fn pair() -> (Node, Node) {

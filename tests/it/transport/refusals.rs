@@ -1,8 +1,8 @@
-//! Bad handshakes and bad peers: refused by name, and none delays a good one.
+//! Bad handshakes and bad peers are rejected with a specific reason, and do not delay valid peers.
 
 use super::*;
 use nodewright::transport::client::{ClientError, ClientLink};
-use nodewright::transport::{Limits, StartError};
+use nodewright::transport::{LinkStartError, TransportLimits};
 use std::io::Write;
 use std::net::{Shutdown, SocketAddr, TcpListener};
 
@@ -15,19 +15,19 @@ fn two(adapt_a: impl FnOnce(&mut Config), adapt_b: impl FnOnce(&mut Config)) -> 
     let (mut a, mut b) = (config("alpha", &secured(&secret)), config("beta", &secured(&secret)));
     adapt_a(&mut a);
     adapt_b(&mut b);
-    let ((mut a, a_life), (mut b, b_life)) = (bind(a), bind(b));
+    let ((mut a, a_incarnation), (mut b, b_incarnation)) = (bind(a), bind(b));
     a.set_peers(vec![b.local_addr().into()]).expect("one");
     b.set_peers(vec![a.local_addr().into()]).expect("one");
-    (start(a, a_life), start(b, b_life))
+    (start(a, a_incarnation), start(b, b_incarnation))
 }
 
-/// A node alone, and what a client needs to get in.
+/// Starts a single node, and returns it with credentials for a client.
 fn alone(adapt: impl FnOnce(&mut Config)) -> (Node, Security) {
     let secret = secret();
     let mut config = config("alpha", &secured(&secret));
     adapt(&mut config);
-    let (bound, life) = bind(config);
-    (start(bound, life), ClientLink::credentials(secret).expect("random"))
+    let (bound, incarnation) = bind(config);
+    (start(bound, incarnation), ClientLink::credentials(secret).expect("random"))
 }
 
 fn raw(node: &Node, bytes: &[u8]) -> TcpStream {
@@ -36,7 +36,7 @@ fn raw(node: &Node, bytes: &[u8]) -> TcpStream {
     stream
 }
 
-/// Passes connections on; keeps what went up and the sockets it went through.
+/// Forwards connections, records the bytes sent to the target, and keeps the sockets.
 struct Proxy {
     address: SocketAddr,
     recorded: Arc<Mutex<Vec<u8>>>,
@@ -93,7 +93,7 @@ fn sealed_and_unsealed_nodes_refuse_each_other() {
 #[test]
 fn unsealed_nodes_link_where_that_was_asked_for() {
     let (a, b) = two(|a| a.security = Security::Insecure, |b| b.security = Security::LoopbackOnly);
-    a.sink.wait_joined(b.life);
+    a.sink.wait_joined(b.incarnation);
     say(&b, To::All, Lane::Data, vec![1; 200_000]);
     a.sink.wait("the word", |told| !told.received.is_empty());
 }
@@ -110,7 +110,7 @@ fn a_key_that_is_not_listed_or_not_the_pinned_one_is_refused() {
         |config| config.security = Security::Secured(Arc::new(a.clone())),
         |config| config.security = Security::Secured(Arc::new(b.clone())),
     );
-    good.0.sink.wait_joined(good.1.life);
+    good.0.sink.wait_joined(good.1.incarnation);
     drop(good);
     a.allowed = None; // the pin alone
     let (one, _other) =
@@ -159,7 +159,8 @@ fn a_replayed_handshake_is_refused() {
 #[test]
 fn silent_connections_delay_no_good_peer() {
     let long = Duration::from_secs(600);
-    let (a, security) = alone(|a| a.limits = Limits { half_open_max: 16, handshake_within: long, ..a.limits });
+    let (a, security) =
+        alone(|a| a.limits = TransportLimits { half_open_max: 16, handshake_timeout: long, ..a.limits });
     let _silent: Vec<TcpStream> = (0..100).map(|_| raw(&a, b"")).collect();
     let _dribbling: Vec<TcpStream> = (0..10).map(|_| raw(&a, &MAGIC[..2])).collect();
     for _ in 0..5 {
@@ -174,7 +175,7 @@ fn silent_connections_delay_no_good_peer() {
 #[test]
 fn a_silent_connection_ends_at_the_deadline() {
     let soon = Duration::from_millis(100);
-    let (a, _) = alone(|a| a.limits.handshake_within = soon);
+    let (a, _) = alone(|a| a.limits.handshake_timeout = soon);
     let mut silent = raw(&a, b"");
     assert_eq!(silent.read(&mut [0]).expect("closed in order"), 0);
     wait_refused(&a, "silent connection");
@@ -219,35 +220,35 @@ fn a_record_that_was_changed_on_the_way_cuts_the_connection() {
 #[test]
 fn a_node_found_at_a_named_address_must_have_that_name() {
     let secret = secret();
-    let (b, b_life) = bind(config("beta", &secured(&secret)));
+    let (b, b_incarnation) = bind(config("beta", &secured(&secret)));
     let mut a = config("alpha", &secured(&secret));
     a.peers = vec![format!("gamma@{}", b.local_addr()).parse().expect("an address")];
-    let (a, a_life) = bind(a);
-    let (a, _b) = (start(a, a_life), start(b, b_life));
+    let (a, a_incarnation) = bind(a);
+    let (a, _b) = (start(a, a_incarnation), start(b, b_incarnation));
     wait_refused(&a, "voter slot taken");
     assert!(a.sink.wait("", |_| true).changes.is_empty());
 }
 
 #[test]
 fn two_nodes_of_one_name_refuse_each_other() {
-    let (a, b) = two(|_| {}, |b| (b.me, b.name) = (life("alpha", 7), "alpha".into()));
+    let (a, b) = two(|_| {}, |b| (b.me, b.name) = (incarnation("alpha", 7), "alpha".into()));
     wait_refused(&a, "name clash");
     wait_refused(&b, "name clash");
-    assert!(a.sink.wait("", |_| true).outlived.is_none());
+    assert!(a.sink.wait("", |_| true).superseded.is_none());
 }
 
 #[test]
-fn a_life_that_runs_elsewhere_is_a_clash_not_a_successor() {
+fn an_incarnation_that_runs_elsewhere_is_a_clash_not_a_successor() {
     let secret = secret();
-    let (mut a, a_life) = bind(config("alpha", &secured(&secret)));
-    let (mut b, b_life) = bind(config("beta", &secured(&secret)));
+    let (mut a, a_incarnation) = bind(config("alpha", &secured(&secret)));
+    let (mut b, b_incarnation) = bind(config("beta", &secured(&secret)));
     a.set_peers(vec![b.local_addr().into()]).expect("one");
     b.set_peers(vec![a.local_addr().into()]).expect("one");
     let b_at = b.local_addr();
-    let (a, b) = (start(a, a_life), start(b, b_life));
-    b.sink.wait_joined(a.life);
+    let (a, b) = (start(a, a_incarnation), start(b, b_incarnation));
+    b.sink.wait_joined(a.incarnation);
     let mut twin = config("alpha", &secured(&secret));
-    twin.me = life("alpha", 2);
+    twin.me = incarnation("alpha", 2);
     twin.peers = vec![b_at.into()];
     let done = Mutex::new(false);
     std::thread::scope(|scope| {
@@ -259,8 +260,8 @@ fn a_life_that_runs_elsewhere_is_a_clash_not_a_successor() {
             }
         });
         b.sink.wait("a sign of life", |told| !told.received.is_empty());
-        let (twin, twin_life) = bind(twin);
-        let twin = start(twin, twin_life);
+        let (twin, twin_incarnation) = bind(twin);
+        let twin = start(twin, twin_incarnation);
         wait_refused(&twin, "name clash");
         *done.lock().expect("no panic") = true;
     });
@@ -270,24 +271,24 @@ fn a_life_that_runs_elsewhere_is_a_clash_not_a_successor() {
 #[test]
 fn a_voter_at_anothers_address_and_one_that_is_not_listed_are_refused() {
     let secret = secret();
-    let (mut a, a_life) = bind(config("alpha", &secured(&secret)));
-    let (mut b, b_life) = bind(config("beta", &secured(&secret)));
+    let (mut a, a_incarnation) = bind(config("alpha", &secured(&secret)));
+    let (mut b, b_incarnation) = bind(config("beta", &secured(&secret)));
     let (a_at, b_at) = (a.local_addr(), b.local_addr());
     a.set_peers(vec![b_at.into()]).expect("one");
     b.set_peers(vec![a_at.into()]).expect("one");
-    let (a, b) = (start(a, a_life), start(b, b_life));
-    a.sink.wait_joined(b.life);
+    let (a, b) = (start(a, a_incarnation), start(b, b_incarnation));
+    a.sink.wait_joined(b.incarnation);
     let mut stranger = config("stranger", &secured(&secret));
     stranger.peers = vec![a_at.into()];
-    let (stranger, stranger_life) = bind(stranger);
-    let stranger = start(stranger, stranger_life);
+    let (stranger, stranger_incarnation) = bind(stranger);
+    let stranger = start(stranger, stranger_incarnation);
     wait_refused(&stranger, "not a peer");
     b.links.stop();
     let mut other = config("gamma", &secured(&secret));
     other.listen = b_at;
     other.peers = vec![a_at.into()];
-    let (other, other_life) = bind(other);
-    let other = start(other, other_life);
+    let (other, other_incarnation) = bind(other);
+    let other = start(other, other_incarnation);
     wait_refused(&other, "voter slot taken");
     assert_eq!(a.sink.wait("", |_| true).changes.len(), 1);
 }
@@ -295,19 +296,19 @@ fn a_voter_at_anothers_address_and_one_that_is_not_listed_are_refused() {
 #[test]
 fn more_peers_than_the_most_are_refused_by_name() {
     let secret = secret();
-    let mut sponsor = config("alpha", &secured(&secret));
-    sponsor.max_peers = 1;
-    let (sponsor, life) = bind(sponsor);
-    let at = sponsor.local_addr();
-    let sponsor = start(sponsor, life);
+    let mut seed_node = config("alpha", &secured(&secret));
+    seed_node.max_peers = 1;
+    let (seed_node, incarnation) = bind(seed_node);
+    let at = seed_node.local_addr();
+    let seed_node = start(seed_node, incarnation);
     let listener = |name| {
         let mut config = config(name, &secured(&secret));
         config.join = vec![at.into()];
-        let (bound, life) = bind(config);
-        start(bound, life)
+        let (bound, incarnation) = bind(config);
+        start(bound, incarnation)
     };
     let first = listener("first");
-    first.sink.wait_joined(sponsor.life);
+    first.sink.wait_joined(seed_node.incarnation);
     let second = listener("second");
     wait_refused(&second, "too many peers");
     assert!(second.sink.wait("", |_| true).changes.is_empty());
@@ -327,13 +328,13 @@ fn more_clients_than_the_most_are_refused_and_places_come_free() {
 #[test]
 fn a_node_that_meets_itself_lets_go() {
     let security = secured(&secret());
-    let (mut a, life) = bind(config("alpha", &security));
+    let (mut a, incarnation) = bind(config("alpha", &security));
     let own = a.local_addr();
     a.set_peers(vec![own.into()]).expect("nobody");
     assert_eq!(a.voters, 1, "the own address is recognised");
     let proxy = Proxy::to(own); // hides it
     a.set_peers(vec![proxy.address.into()]).expect("one");
-    let a = start(a, life);
+    let a = start(a, incarnation);
     wait_refused(&a, "myself");
     assert!(a.sink.wait("", |_| true).changes.is_empty());
 }
@@ -341,9 +342,9 @@ fn a_node_that_meets_itself_lets_go() {
 #[test]
 fn what_cannot_start_says_what_mends_it() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let mut config = Config::new(life("alpha", 1), "alpha", taken.local_addr().expect("bound"));
+    let mut config = Config::new(incarnation("alpha", 1), "alpha", taken.local_addr().expect("bound"));
     let error = Links::bind(config.clone()).expect_err("taken");
-    assert!(matches!(error, StartError::Listen { .. }), "{error}");
+    assert!(matches!(error, LinkStartError::Listen { .. }), "{error}");
     config.listen = ([0, 0, 0, 0], 0).into();
     let error = Links::bind(config.clone()).expect_err("open to all").to_string();
     assert!(error.contains(".secret_file(") && error.contains(".insecure()"), "{error}");
@@ -352,5 +353,5 @@ fn what_cannot_start_says_what_mends_it() {
     config.peers = vec!["10.0.0.1:1".parse().expect("an address"), "10.0.0.2:1".parse().expect("an address")];
     config.max_peers = 1;
     let error = Links::bind(config).expect_err("too many");
-    assert!(matches!(error, StartError::TooManyPeers { configured: 2, max: 1 }), "{error}");
+    assert!(matches!(error, LinkStartError::TooManyPeers { configured: 2, max: 1 }), "{error}");
 }

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use nodewright::codec::BatchBuilder;
-use nodewright::component::{Factory, Lane, Stack};
-use nodewright::id::{Kind, Life, NodeId};
+use nodewright::component::{ComponentStack, Factory, Lane};
+use nodewright::id::{Incarnation, Kind, NodeId};
 use nodewright::lsb::{self, Bits};
 use nodewright::protocol::clock::VectorClock;
 use nodewright::protocol::delivery::{self, Broadcast, Delivery};
-use nodewright::protocol::link::{Accept, BLOCK_BYTES_MAX, Config, FrameHeader, Link, What};
+use nodewright::protocol::link::{BLOCK_BYTES_MAX, Config, FrameHeader, FrameKind, FrameVerdict, Link};
 use nodewright::sim::World;
 use nodewright::time::Time;
 use snow::Builder;
@@ -46,7 +46,7 @@ fn batches(c: &mut Criterion) {
 
 /// Two ends of a link with a session.
 fn linked() -> (Link, Link) {
-    let [a, b] = [1, 2].map(|node| Life::new(NodeId(node), 1));
+    let [a, b] = [1, 2].map(|node| Incarnation::new(NodeId(node), 1));
     let (mut to_b, mut to_a) = (Link::new(Config::default()), Link::new(Config::default()));
     to_b.session(Time::ZERO, b, 1);
     to_a.session(Time::ZERO, a, 1);
@@ -70,7 +70,7 @@ fn links(c: &mut Criterion) {
                     to_b.transmit(Time::ZERO, 128 << 10, &mut |header, _| frames.push(header.encode()));
                     for frame in frames.drain(..) {
                         let header = FrameHeader::decode(&frame, BLOCK_BYTES_MAX).expect("it was encoded");
-                        assert_eq!(to_a.receive(1, &header, Time::ZERO, &mut credits), Accept::Deliver);
+                        assert_eq!(to_a.receive(1, &header, Time::ZERO, &mut credits), FrameVerdict::Deliver);
                     }
                     let late = Time(1 << 40);
                     to_a.transmit(late, 64 << 10, &mut |header, _| frames.push(header.encode()));
@@ -88,7 +88,7 @@ fn links(c: &mut Criterion) {
 
 fn frames(c: &mut Criterion) {
     let header = FrameHeader {
-        what: What::Block,
+        what: FrameKind::Block,
         lane: Lane::Data,
         seq: 12_345,
         ack: 12_300,
@@ -129,12 +129,12 @@ fn seals(c: &mut Criterion) {
     group.finish();
 }
 
-/// Four lives' vectors, neither before the other.
+/// Concurrent vector clocks over four incarnations.
 fn vectors(c: &mut Criterion) {
     let (mut a, mut b) = (VectorClock::default(), VectorClock::default());
     for node in 0..4 {
-        a.raise(Life::new(NodeId(node), 1), 10 + node);
-        b.raise(Life::new(NodeId(node), 1), 13 - node);
+        a.raise(Incarnation::new(NodeId(node), 1), 10 + node);
+        b.raise(Incarnation::new(NodeId(node), 1), 13 - node);
     }
     c.bench_function("vector clocks of 4, compare", |bench| bench.iter(|| black_box(&a).partial_cmp(black_box(&b))));
 }
@@ -143,7 +143,7 @@ fn vectors(c: &mut Criterion) {
 fn worlds(c: &mut Criterion) {
     let stack = || {
         let deliver = || Broadcast::new(delivery::Config::new(Delivery::Uniform));
-        Stack { factories: vec![Factory::new(deliver)] }
+        ComponentStack { factories: vec![Factory::new(deliver)] }
     };
     c.bench_function("simulated second of 3 nodes, 100 uniform broadcasts", |bench| {
         bench.iter(|| {

@@ -16,12 +16,12 @@ struct Cli {
 
 const EXAMPLES: &str = "\
 Examples:
-  nodewright-lab sim --what uniform.causal --seeds 0..2000
-      Two thousand simulated clusters with all faults, judged
+  nodewright-lab sim --scenario uniform.causal --seeds 0..2000
+      Simulate two thousand clusters with all faults, and check their properties
   nodewright-lab bench uniform
-      Broadcasts per second, beside plain TCP
+      Measure broadcasts per second, compared with plain TCP
   nodewright-lab soak mesh --for 10m
-      A mesh under load whose nodes are killed: does its memory grow?
+      Kill nodes of a mesh under load, and check whether memory use grows
 
 All other commands are those of `nodewright`: benchmarks start nodes as processes of this program.
 
@@ -36,7 +36,7 @@ enum Command {
     BenchChild(bench::ChildArgs),
 }
 
-/// First arguments that this command handles itself.
+/// Subcommands and flags that `nodewright-lab` handles; all others are passed to `nodewright`.
 const OWN: [&str; 10] = ["sim", "bench", "soak", bench::CHILD, "help", "-h", "--help", "-V", "--version", ""];
 
 /// Runs the command with the arguments of the process.
@@ -53,22 +53,30 @@ pub fn main() -> ExitCode {
     })
 }
 
-/// Returns the path of this command, for tests that start it. Builds the command if its sources have changed.
+/// Returns the path of the `nodewright-lab` executable, for use in tests. Rebuilds it if its sources have changed.
 ///
 /// Cargo tells a test the path of its own package's commands only. So the root package declares `main.rs` as an example.
+pub fn built() -> PathBuf {
+    example("nodewright-lab")
+}
+
+/// Returns the path of an example of the root package, for use in tests. The first call builds all examples.
 ///
 /// # Panics
 /// Panics if the build fails.
-pub fn built() -> PathBuf {
-    static BUILT: OnceLock<PathBuf> = OnceLock::new();
-    let build = || {
-        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let arguments = ["build", "--offline", "--quiet", "--example", "nodewright-lab"];
-        let status = Process::new(cargo).args(arguments).status().expect("cargo starts");
-        assert!(status.success(), "the command nodewright-lab does not build");
-        let test = std::env::current_exe().expect("the path of this test");
-        let deps = test.parent().expect("a test is in target/debug/deps");
-        deps.with_file_name("examples").join("nodewright-lab")
-    };
-    BUILT.get_or_init(build).clone()
+pub fn example(name: &str) -> PathBuf {
+    static BUILT: OnceLock<()> = OnceLock::new();
+    BUILT.get_or_init(|| {
+        let mut cargo = Process::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        // Build scripts watch the variables that Cargo sets for a test. Inherited values would rebuild the whole crate.
+        for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+            if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+                cargo.env_remove(name);
+            }
+        }
+        let status = cargo.args(["build", "--offline", "--quiet", "--examples"]).status().expect("cargo starts");
+        assert!(status.success(), "the examples do not build");
+    });
+    let test = std::env::current_exe().expect("the path of this test");
+    test.parent().expect("a test is in target/debug/deps").with_file_name("examples").join(name)
 }

@@ -3,7 +3,7 @@
 //! | module | content |
 //! |---|---|
 //! | [`scenario`] | simulated clusters with faults and planted bugs, and the properties that must hold |
-//! | [`cores`] | many broadcast components over perfect queues, for the scenarios `core.*` |
+//! | [`isolated_cluster`] | many broadcast components over perfect queues, for the scenarios `core.*` |
 //! | [`sim`], [`bench`], [`soak`] | the commands of `nodewright-lab` |
 //! | [`fuzzing`] | one function for each fuzz target of `fuzz/` |
 //!
@@ -12,10 +12,10 @@
 
 pub mod bench;
 mod command;
-pub mod cores;
 pub mod fuzzing;
+pub mod isolated_cluster;
 pub mod scenario;
 pub mod sim;
 pub mod soak;
 
-pub use command::{built, main};
+pub use command::{built, example, main};

@@ -1,34 +1,34 @@
-//! `nodewright-lab soak`: long runs that show what grows.
+//! `nodewright-lab soak`: long runs that detect resource leaks and lost writes.
 
 mod docs;
 
-use nodewright::cli::mesh::{Action, Plan, run_plan};
-use nodewright::cli::records::Sample;
-use nodewright::cli::terminal::{Paint, Terminal};
+use nodewright::cli::mesh::{FaultAction, MeshPlan, run_plan};
+use nodewright::cli::records::ProcessSample;
+use nodewright::cli::terminal::{Colour, Terminal};
 use nodewright::cli::values::{duration, show};
 use nodewright::cli::verdict::{Histories, NodeTotals};
-use nodewright::cli::verdict_command::tell;
-use nodewright::cli::{Failure, payload};
+use nodewright::cli::verdict_args::tell;
+use nodewright::cli::{CliError, payload};
 use nodewright::protocol::delivery::Delivery;
 use serde::Serialize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Run for long under load and faults, and see that nothing grows
+/// Run for a long time under load and faults, to detect resource leaks and lost writes
 #[derive(clap::Args)]
 #[command(after_help = "Examples:\n  nodewright-lab soak mesh --for 10m\n  nodewright-lab soak docs --rounds 100")]
 pub struct Args {
     #[command(subcommand)]
-    what: What,
+    what: SoakCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum What {
+enum SoakCommand {
     Mesh(MeshArgs),
     Docs(docs::Args),
 }
 
-/// A mesh under load, one of its nodes killed and restarted again and again
+/// Run a mesh under load, and repeatedly kill and restart one node at a time
 #[derive(clap::Args)]
 #[command(after_help = "\
 The later half of the nodes is killed in turn; the earlier half is up throughout and is measured. Flat means
@@ -39,40 +39,40 @@ Examples:
   nodewright-lab soak mesh --for 10m
   nodewright-lab soak mesh --for 1m --every 10s --json | tail -n 1")]
 struct MeshArgs {
-    /// How long
+    /// Duration of the run
     #[arg(long = "for", value_name = "TIME", default_value = "10m", value_parser = duration)]
     run_for: Duration,
-    /// How often a node is killed; it is restarted half that time later
+    /// Interval between kills; a killed node restarts after half of the interval
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = duration)]
     every: Duration,
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(2..=32))]
     nodes: u16,
-    /// What each broadcasts by
+    /// Delivery guarantee of the broadcasts
     #[arg(long, default_value = "uniform.causal")]
     delivery: Delivery,
-    /// Broadcasts a second and node
+    /// Broadcasts per second and node
     #[arg(long, default_value_t = 500)]
     rate: u32,
-    /// Bytes of a broadcast
+    /// Broadcast size in bytes
     #[arg(long, default_value_t = 64.max(payload::BYTES_MIN))]
     size: usize,
-    /// Where records, logs and the secret go (default: a temporary directory)
+    /// Directory for records, logs and the secret (default: a temporary directory)
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// One JSON object a line, the verdict last
+    /// Print one JSON object per line, with the verdict last
     #[arg(long)]
     json: bool,
 }
 
 /// How much the resident memory may differ between the two windows.
 const RSS_TOLERANCE: f64 = 0.10;
-/// Threads that may come and go: dialling and handshakes have their own.
+/// Allowed growth of the thread count: dialling and handshakes use temporary threads.
 const THREADS_TOLERANCE: u32 = 4;
-/// Descriptors that may come and go: a dead peer's connections being dialled.
+/// Allowed growth of the descriptor count: dialling a dead peer opens temporary sockets.
 const DESCRIPTORS_TOLERANCE: u32 = 6;
 
-/// What a node that was up throughout held in two windows of the run: medians.
+/// Median resource use in an early and a late time window, for a node that was never killed.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Growth {
     node: String,
@@ -87,16 +87,16 @@ pub struct Growth {
 }
 
 /// Runs the subcommand.
-pub fn run(args: Args, terminal: &Terminal) -> Result<(), Failure> {
+pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
     let args = match args.what {
-        What::Mesh(args) => args,
-        What::Docs(args) => return docs::run(&args, terminal),
+        SoakCommand::Mesh(args) => args,
+        SoakCommand::Docs(args) => return docs::run(&args, terminal),
     };
     let nodes = usize::from(args.nodes);
-    let plan = Plan {
+    let plan = MeshPlan {
         nodes,
         run_for: args.run_for,
-        script: script(nodes, args.run_for, args.every).map_err(Failure::usage)?,
+        script: script(nodes, args.run_for, args.every).map_err(CliError::usage)?,
         cut_links: None,
         delivery: args.delivery,
         rate: f64::from(args.rate),
@@ -105,7 +105,7 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), Failure> {
         dir: args.dir,
         trace: None,
     };
-    let outcome = run_plan(&plan.checked().map_err(Failure::usage)?, terminal, args.json)?;
+    let outcome = run_plan(&plan.checked().map_err(CliError::usage)?, terminal, args.json)?;
     let growth = growth(&outcome.histories, &outcome.totals, args.run_for);
     let mut verdict = outcome.verdict;
     let growing = growth.is_empty() || growth.iter().any(|node| !node.flat);
@@ -117,7 +117,7 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), Failure> {
             terminal.json(node);
             continue;
         }
-        let word = if node.flat { terminal.paint(Paint::Green, "flat") } else { terminal.paint(Paint::Red, "grows") };
+        let word = if node.flat { terminal.paint(Colour::Green, "flat") } else { terminal.paint(Colour::Red, "grows") };
         terminal.line(&format!(
             "{:<9} {word}: resident {:.1} -> {:.1} MiB, threads {} -> {}, descriptors {} -> {} (medians of {} each)",
             node.node,
@@ -134,14 +134,14 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), Failure> {
         terminal.line("a short dose: its quarters are compared, which says less than minutes do (--for 10m)");
     }
     tell(terminal, args.json, &verdict, &outcome.totals, &outcome.findings);
-    if verdict.ok() { Ok(()) } else { Err(Failure::told()) }
+    if verdict.ok() { Ok(()) } else { Err(CliError::told()) }
 }
 
 /// From this length on, whole minutes are compared.
 const FULL: Duration = Duration::from_secs(240);
 
-/// Kills one of the later half of the nodes `every` so often, in turn.
-pub fn script(nodes: usize, run_for: Duration, every: Duration) -> Result<Vec<(Duration, Action)>, String> {
+/// Returns a script that kills and restarts the second half of the nodes in turn, one node per interval `every`.
+pub fn script(nodes: usize, run_for: Duration, every: Duration) -> Result<Vec<(Duration, FaultAction)>, String> {
     if every < Duration::from_secs(2) {
         return Err("--every: at least 2s, a node needs a moment to come back".to_string());
     }
@@ -149,36 +149,35 @@ pub fn script(nodes: usize, run_for: Duration, every: Duration) -> Result<Vec<(D
     let mut script = Vec::new();
     let mut at = every;
     for node in victims.cycle() {
-        // A node that is not back well before the end could not be judged.
+        // A node must restart well before the end, so that its history can be checked.
         if at + every > run_for {
             break;
         }
-        script.push((at, Action::Kill(node)));
-        script.push((at + every / 2, Action::Restart(node)));
+        script.push((at, FaultAction::Kill(node)));
+        script.push((at + every / 2, FaultAction::Restart(node)));
         at += every;
     }
     Ok(script)
 }
 
-/// Compares two windows of each life that was up throughout.
+/// Compares two time windows for each node that was never killed.
 fn growth(histories: &Histories, totals: &[NodeTotals], run_for: Duration) -> Vec<Growth> {
     let survivors = totals.iter().filter(|totals| totals.up_throughout);
     let window = if run_for < FULL { run_for / 4 } else { Duration::from_secs(60) };
     let of = |totals: &NodeTotals| {
-        let samples = histories.samples(&totals.node, totals.incarnation);
+        let samples = histories.samples(&totals.node, totals.incarnation_number);
         compare(&totals.node, samples, run_for, window)
     };
     survivors.filter_map(of).collect()
 }
 
-pub fn compare(node: &str, samples: &[Sample], run_for: Duration, window: Duration) -> Option<Growth> {
+pub fn compare(node: &str, samples: &[ProcessSample], run_for: Duration, window: Duration) -> Option<Growth> {
     let within = |from: Duration, until: Duration| {
         let span = from.as_millis()..until.as_millis();
         samples.iter().filter(move |sample| span.contains(&u128::from(sample.at_ms))).collect::<Vec<_>>()
     };
     let begins = run_for.saturating_sub(window);
-    // In a short run the first node is still being killed for the first time
-    // while memory is measured: its second half is compared.
+    // In a short run, an early window would overlap the first kill. Compare the last two quarters instead.
     let early = if run_for < FULL { begins.saturating_sub(window) } else { window };
     let (early, late) = (within(early, early + window), within(begins, run_for));
     let growth = Growth {
@@ -199,7 +198,7 @@ pub fn compare(node: &str, samples: &[Sample], run_for: Duration, window: Durati
     Some(Growth { flat, ..growth })
 }
 
-fn median<T: Ord + Copy>(samples: &[&Sample], of: impl Fn(&Sample) -> T) -> Option<T> {
+fn median<T: Ord + Copy>(samples: &[&ProcessSample], of: impl Fn(&ProcessSample) -> T) -> Option<T> {
     let mut values: Vec<T> = samples.iter().map(|sample| of(sample)).collect();
     values.sort_unstable();
     values.get(values.len() / 2).copied()

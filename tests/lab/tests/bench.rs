@@ -1,4 +1,4 @@
-//! `nodewright-lab bench`: a short dose of each figure, in the promised shape.
+//! Runs each benchmark of `nodewright-lab bench` briefly and checks its output format.
 
 use nodewright_lab::bench::figure::{self, median, quantile};
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ fn bench(arguments: &[&str]) -> Vec<Figure> {
     lines.lines().map(|line| serde_json::from_str(line).expect("one object a line")).collect()
 }
 
-/// Every figure has these keys, a positive value and the ratio of the two.
+/// Checks the keys of a result, that its value is positive, and its ratio to the baseline.
 fn check(figure: &Figure, name: &str, unit: &str) {
     assert_eq!(figure["figure"], name);
     assert_eq!(figure["unit"], unit);
@@ -112,7 +112,8 @@ fn the_median_stands_in_the_middle() {
 
 #[test]
 fn keys_that_do_not_apply_are_left_out() {
-    let figure = figure::Figure { figure: "link 64 B".into(), unit: "1/s", runs: 7, ..figure::Figure::default() };
+    let figure =
+        figure::Measurement { figure: "link 64 B".into(), unit: "1/s", runs: 7, ..figure::Measurement::default() };
     let json = serde_json::to_value(&figure).expect("a figure serializes");
     let keys: Vec<_> = json.as_object().expect("an object").keys().cloned().collect();
     assert_eq!(keys.len(), 6, "{keys:?}");

@@ -1,7 +1,7 @@
 //! `nodewright-lab sim`: what it prints, its exit status, and the same traces in
 //! two processes.
 
-use nodewright::sim::{Batch, Setup};
+use nodewright::sim::{ParallelRun, Setup};
 use nodewright_lab::scenario::scenarios;
 use nodewright_lab::sim::range;
 use serde_json::Value;
@@ -29,7 +29,7 @@ fn arguments(replay: &Value) -> Vec<String> {
 
 #[test]
 fn the_last_line_says_all() {
-    let output = sim(&["--what", "uniform.fifo", "--nodes", "3", "--seeds", "5..9", "--json"]);
+    let output = sim(&["--scenario", "uniform.fifo", "--nodes", "3", "--seeds", "5..9", "--json"]);
     assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
     let lines = json(&output);
     let last = lines.last().and_then(Value::as_object).expect("an object");
@@ -44,14 +44,14 @@ fn the_last_line_says_all() {
 #[test]
 fn wrong_usage_is_told_from_a_violation() {
     for wrong in [
-        &["--what", "rumour"][..],
+        &["--scenario", "rumour"][..],
         &["--nodes", "99"],
         &["--seeds", "9..3"],
         &["--seeds", "0..3", "--seed", "1"],
         &["--faults", "rain"],
         &["--mutant", "none-such"],
         &["--trace", "file"],
-        &["--calls", "0"],
+        &["--operations", "0"],
     ] {
         assert_eq!(sim(wrong).status.code(), Some(2), "{wrong:?}");
     }
@@ -59,7 +59,7 @@ fn wrong_usage_is_told_from_a_violation() {
 
 #[test]
 fn a_planted_bug_is_caught_shrunk_and_replayed() {
-    let output = sim(&["--what", "core.reliable", "--mutant", "no-relay-no-pull", "--seeds", "0..300", "--json"]);
+    let output = sim(&["--scenario", "core.reliable", "--mutant", "no-relay-no-pull", "--seeds", "0..300", "--json"]);
     assert_eq!(output.status.code(), Some(1));
     let lines = json(&output);
     assert!(lines.last().is_some_and(|last| last["violations"].as_u64() > Some(0) && last["first_bad_seed"].is_u64()));
@@ -84,7 +84,7 @@ fn one_seed_leaves_its_trace() {
     let file = std::env::temp_dir().join(format!("nodewright-sim-{}.trace", std::process::id()));
     let path = file.to_str().expect("a plain name");
     let run = || {
-        let output = sim(&["--what", "link", "--nodes", "2", "--seed", "3", "--calls", "2", "--trace", path]);
+        let output = sim(&["--scenario", "link", "--nodes", "2", "--seed", "3", "--operations", "2", "--trace", path]);
         assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
         let kept = std::fs::read(&file).expect("it was written");
         std::fs::remove_file(&file).expect("it is there");
@@ -100,10 +100,10 @@ fn one_seed_leaves_its_trace() {
 fn the_same_seeds_have_the_same_traces_in_another_process() {
     let seeds = if cfg!(debug_assertions) { 6 } else { 200 };
     for scenario in scenarios() {
-        let here = Batch { threads: 3, ..Batch::of(0..seeds) };
+        let here = ParallelRun { threads: 3, ..ParallelRun::of(0..seeds) };
         let here = here.run(|seed| scenario.run(&Setup::default().seeded(seed), None));
         let name = scenario.name();
-        let output = sim(&["--what", &name, "--seeds", &format!("0..{seeds}"), "--threads", "1", "--json"]);
+        let output = sim(&["--scenario", &name, "--seeds", &format!("0..{seeds}"), "--threads", "1", "--json"]);
         let lines = json(&output);
         let last = lines.last().expect("a summary");
         assert_eq!(last["violations"].as_u64(), Some(0), "{name}: {lines:?}");

@@ -1,9 +1,9 @@
-//! The space-time diagram shows what is in the trace: counted in the page's
-//! data, and where there is a browser in what it makes of them.
+//! Checks that the space-time diagram matches the trace. Counts the events in the page's data,
+//! and also in the rendered page if a browser is installed.
 
 use nodewright::sim::Setup;
 use nodewright::sim::recorded::record;
-use nodewright::trace::{Trace, What, diagram};
+use nodewright::trace::{Trace, TraceEvent, diagram};
 use nodewright_lab::scenario;
 use serde_json::Value;
 use std::process::Command;
@@ -18,23 +18,23 @@ fn eventful() -> Trace {
     record(&outcome.trace, "an eventful world")
 }
 
-fn count(trace: &Trace, of: impl Fn(&What) -> bool) -> usize {
+fn count(trace: &Trace, of: impl Fn(&TraceEvent) -> bool) -> usize {
     trace.records.iter().filter(|record| of(&record.what)).count()
 }
 
-/// The legend's names and what is counted under them.
+/// Returns the legend's entries with their expected counts.
 fn expected(trace: &Trace) -> Vec<(&'static str, usize)> {
     let lost = |data: &Value| data["frames"].as_array().expect("a list").iter().filter(|it| it["lost"] == true).count();
     vec![
-        ("broadcast", count(trace, |what| matches!(what, What::Broadcast { .. }))),
-        ("delivery", count(trace, |what| matches!(what, What::Delivered { .. }))),
-        ("frame", count(trace, |what| matches!(what, What::Sent(_)))),
+        ("broadcast", count(trace, |what| matches!(what, TraceEvent::Broadcast { .. }))),
+        ("delivery", count(trace, |what| matches!(what, TraceEvent::Delivered { .. }))),
+        ("frame", count(trace, |what| matches!(what, TraceEvent::Sent(_)))),
         ("lost", lost(&data(&diagram(trace)))),
-        ("start", count(trace, |what| matches!(what, What::Started { .. }))),
-        ("crash", count(trace, |what| matches!(what, What::Crashed | What::Outlived))),
-        ("suspected", count(trace, |what| matches!(what, What::Suspected { .. }))),
-        ("restored", count(trace, |what| matches!(what, What::Restored { .. }))),
-        ("pause", count(trace, |what| matches!(what, What::Paused))),
+        ("start", count(trace, |what| matches!(what, TraceEvent::Started { .. }))),
+        ("crash", count(trace, |what| matches!(what, TraceEvent::Crashed | TraceEvent::Superseded))),
+        ("suspected", count(trace, |what| matches!(what, TraceEvent::Suspected { .. }))),
+        ("restored", count(trace, |what| matches!(what, TraceEvent::Restored { .. }))),
+        ("pause", count(trace, |what| matches!(what, TraceEvent::Paused))),
     ]
 }
 
@@ -61,11 +61,12 @@ fn the_data_of_the_page_are_those_of_the_trace() {
     assert_eq!(length(&data, "frames"), wanted("frame"));
     assert_eq!(length(&data, "lives"), wanted("start"));
     assert_eq!(length(&data, "pauses"), wanted("pause"));
-    let parted = count(&trace, |what| matches!(what, What::Parted { .. }));
+    let parted = count(&trace, |what| matches!(what, TraceEvent::Parted { .. }));
     assert!((8..=parted).contains(&length(&data, "parts")), "partitions that overlap are one");
-    let lost = count(&trace, |what| matches!(what, What::Lost(_)));
+    let lost = count(&trace, |what| matches!(what, TraceEvent::Lost(_)));
     assert!((1..=lost).contains(&wanted("lost")), "a lost frame whose copy arrives is not lost");
-    let ends: Vec<_> = data["lives"].as_array().expect("a list").iter().filter(|life| life["end"] != "up").collect();
+    let ends: Vec<_> =
+        data["lives"].as_array().expect("a list").iter().filter(|incarnation| incarnation["end"] != "up").collect();
     assert_eq!(ends.len(), wanted("crash"));
 }
 
@@ -105,7 +106,7 @@ fn a_browser_shows_what_is_in_the_trace() {
     let (_, partitions) = dom.split_once("data-kind=\"partition\"").expect("an entry");
     assert!(attribute("data-count", partitions).is_some_and(|count| count >= 1));
     // with the whole run in view every delivery has its arrow
-    let deliveries = count(&trace, |what| matches!(what, What::Delivered { .. }));
+    let deliveries = count(&trace, |what| matches!(what, TraceEvent::Delivered { .. }));
     assert_eq!(attribute("data-arrows", &dom), Some(deliveries));
     assert!(attribute("data-points", &dom).is_some_and(|points| points > deliveries));
 }

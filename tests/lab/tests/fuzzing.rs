@@ -1,13 +1,11 @@
-//! The bodies over the kept corpus, and over what nobody chose; and what they
-//! must notice.
+//! Runs the fuzz targets on the stored corpus and on random inputs, and checks that they detect errors.
 
 use nodewright_lab::fuzzing::{BODIES, body};
 use proptest::prelude::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 
-/// The kept inputs of a body. A file is an input; its name says what it shows,
-/// or is the fuzzer's.
+/// Returns the stored inputs of a fuzz target, one per file. File names describe the input or come from the fuzzer.
 fn corpus(name: &str) -> Vec<(String, Vec<u8>)> {
     let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/corpus").join(name);
     let files = std::fs::read_dir(&dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
@@ -33,7 +31,7 @@ fn the_kept_corpus_breaks_no_promise() {
     }
 }
 
-/// Every folder of the corpus belongs to a body.
+/// Every folder of the corpus belongs to a fuzz target.
 #[test]
 fn no_corpus_is_left_over() {
     let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/corpus");
@@ -63,7 +61,7 @@ fn planted_bugs_are_caught_by_the_corpus() {
         assert!(is_caught(trusting, "stego"), "a length read from noise gets its room");
     }
     {
-        use nodewright::service::documents::query::naive::{planted_floats, planted_open_strings};
+        use nodewright::service::documents::query::reference::{planted_floats, planted_open_strings};
         assert!(is_caught(planted_floats, "query"), "integers compared as floats");
         assert!(is_caught(planted_open_strings, "query"), "strings without an end in keys");
     }

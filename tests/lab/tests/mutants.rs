@@ -1,21 +1,21 @@
-//! Planted bugs: for every property there is one that its check catches, by
-//! that property's name. A check that cannot fail is a defect.
+//! Mutation tests: every property has a mutant that its check must report under the property's name.
+//! A check that cannot fail is a defect.
 //!
 //! The bugs of the transport's gate are in builds for tests alone, and stand
 //! beside their tests in `src/transport/planted`.
 //!
 //! One table: `cargo test --test lab mutants -- --nocapture` shows it.
 
-use nodewright::sim::{Batch, Outcome, Setup};
+use nodewright::sim::{ParallelRun, RunResult, Setup};
 use nodewright_lab::scenario;
 
-/// A planted bug and what caught it.
+/// A mutant and the check that detected it.
 pub struct Row {
     /// The property, as in [`PROPERTIES`].
     pub property: &'static str,
     /// The bug.
     pub mutant: String,
-    /// What caught it.
+    /// The scenario, model or test that detected the mutant.
     pub caught_by: String,
     /// How many seeds, or states, it took.
     pub needed: String,
@@ -144,33 +144,42 @@ const SIMULATED: &[(&str, &str, &str)] = &[
 /// Most seeds that a bug may take.
 const SEEDS_MAX: u64 = 4000;
 
-/// Bugs that few worlds notice, and a seed before which none does: the search begins
-/// there. Where it moved, the search takes longer, and finds another.
-const FROM: &[(&str, &str, u64)] =
-    &[("log", "term-forgotten", 1530), ("uniform", "amnesiac-acks", 160), ("link", "earlier-life-heard", 130)];
+/// Start seeds for mutants that few worlds detect; all earlier seeds pass.
+/// If the failing seed changes, the search takes longer but finds another seed.
+const FROM: &[(&str, &str, u64)] = &[
+    ("link", "earlier-life-heard", 359),
+    ("uniform", "amnesiac-acks", 305),
+    ("detector.fixed", "one-opinion-ends", 61),
+    ("log", "lease-read", 39),
+    ("log", "term-forgotten", 27),
+    ("documents", "snapshot-unsynced", 18),
+    ("stego", "no-fence", 42),
+    ("stego", "recorded-twice", 297),
+    ("voters", "first-copy", 41),
+];
 
 fn simulated() -> Vec<Row> {
     let row = |(property, what, mutant): &(&'static str, &str, &str)| {
         let scenario = scenario::find(what).expect("a shipped scenario");
         let planted = scenario.mutants().iter().find(|planted| planted.name == *mutant);
         let planted = planted.unwrap_or_else(|| panic!("{what} has no bug {mutant}"));
-        // Whatever else it breaks: it must break this one.
+        // The mutant must violate this property; other violations do not count.
         let run = |seed| {
-            let mut outcome: Outcome = scenario.run(&Setup::default().seeded(seed), Some(planted));
+            let mut outcome: RunResult = scenario.run(&Setup::default().seeded(seed), Some(planted));
             if !outcome.violates(planted.property) {
                 outcome.result = Ok(());
             }
             outcome
         };
         let from = FROM.iter().find(|it| (it.0, it.1) == (*what, *mutant)).map_or(0, |it| it.2);
-        let tally = Batch { until_first_bad: true, ..Batch::of(from..from + SEEDS_MAX) }.run(run);
+        let tally = ParallelRun { until_first_bad: true, ..ParallelRun::of(from..from + SEEDS_MAX) }.run(run);
         let (seed, _) = tally
             .first_bad
             .unwrap_or_else(|| panic!("{what} --mutant {mutant}: '{}' held in {SEEDS_MAX} worlds", planted.property));
         Row {
             property,
             mutant: format!("{} ({mutant})", planted.about),
-            caught_by: format!("nodewright sim --what {what}"),
+            caught_by: format!("nodewright sim --scenario {what}"),
             needed: format!("{} seeds", seed + 1),
         }
     };

@@ -1,16 +1,16 @@
-//! Traces of simulated worlds: kept, read back, judged as the worlds were.
+//! Saves and reloads traces of simulated worlds, and checks that they get the same verdict as the worlds.
 
 use nodewright::sim::recorded::{judge, record};
-use nodewright::sim::{Outcome, Setup};
-use nodewright::trace::{Record, Tail, Trace, What};
-use nodewright_lab::scenario::{self, Planted, Scenario, scenarios};
+use nodewright::sim::{RunResult, Setup};
+use nodewright::trace::{Trace, TraceEnd, TraceEvent, TraceRecord};
+use nodewright_lab::scenario::{self, PlantedBug, Scenario, scenarios};
 
 fn setup(seed: u64) -> Setup {
     Setup::default().seeded(seed)
 }
 
-/// The trace of a run, after it was a file.
-fn kept(outcome: &Outcome) -> Trace {
+/// Returns the trace of a run, after saving and loading it.
+fn kept(outcome: &RunResult) -> Trace {
     let trace = record(&outcome.trace, "a test");
     let bytes = trace.save(Vec::new()).expect("memory takes it");
     let read = Trace::load(&bytes[..]).expect("it was just written");
@@ -40,8 +40,8 @@ fn worlds_that_are_right_are_right_as_traces() {
     }
 }
 
-/// The first world that violates what `planted` breaks.
-fn caught(scenario: &dyn Scenario, planted: &Planted) -> Outcome {
+/// Returns the first run that violates the mutant's property.
+fn caught(scenario: &dyn Scenario, planted: &PlantedBug) -> RunResult {
     let mut runs = (0..4000).map(|seed| scenario.run(&setup(seed), Some(planted)));
     runs.find(|outcome| outcome.violates(planted.property)).expect("the bug is caught")
 }
@@ -66,20 +66,20 @@ fn planted_bugs_are_caught_in_the_trace_by_the_same_name() {
     }
 }
 
-/// A right world's trace, and the places of the deliveries of one message.
+/// Returns the trace of a correct run, and the positions of the deliveries of one message.
 fn right(what: &str) -> (Trace, Vec<usize>) {
     let quiet = Setup { faults: "none".parse().expect("no faults"), ..setup(5) };
     let outcome = scenario::find(what).expect("a shipped scenario").run(&quiet, None);
     assert_eq!(outcome.result, Ok(()));
     let trace = kept(&outcome);
-    let of = |record: &Record| matches!(&record.what, What::Delivered { body, .. } if body == "m3");
+    let of = |record: &TraceRecord| matches!(&record.what, TraceEvent::Delivered { body, .. } if body == "m3");
     let places = trace.records.iter().enumerate().filter(|(_, record)| of(record)).map(|(place, _)| place);
     let places: Vec<_> = places.collect();
     assert!(places.len() >= 5, "{places:?}");
     (trace, places)
 }
 
-/// A trace doctored by hand is caught by name.
+/// For a manipulated trace, the check names the violated property.
 #[test]
 fn a_doctored_trace_is_caught_by_name() {
     let (mut removed, places) = right("uniform");
@@ -94,13 +94,14 @@ fn a_doctored_trace_is_caught_by_name() {
     let (mut early, places) = right("uniform.fifo");
     let first = early.records.remove(places[2]);
     let later = early.records.iter().rposition(|record| {
-        record.life == first.life && matches!(&record.what, What::Delivered { body, .. } if body.starts_with('m'))
+        record.incarnation == first.incarnation
+            && matches!(&record.what, TraceEvent::Delivered { body, .. } if body.starts_with('m'))
     });
     early.records.insert(later.expect("it delivers more") + 1, first);
     assert_eq!(violated(&early), ["FIFO order"]);
 
     let (mut made_up, places) = right("reliable");
-    let What::Delivered { body, .. } = &mut made_up.records[places[2]].what else { panic!("it is one") };
+    let TraceEvent::Delivered { body, .. } = &mut made_up.records[places[2]].what else { panic!("it is one") };
     *body = "m3, changed".into();
     assert_eq!(violated(&made_up), ["no creation", "agreement", "validity"]);
 }
@@ -109,7 +110,7 @@ fn a_doctored_trace_is_caught_by_name() {
 fn with_dropped_records_only_what_they_cannot_break_is_judged() {
     let (mut trace, places) = right("uniform");
     let place = places[2];
-    trace.records[place].what = What::Dropped { records: 1 };
+    trace.records[place].what = TraceEvent::Dropped { records: 1 };
     let judgement = judge(&trace);
     let names: Vec<_> = judgement.judged.iter().map(|it| it.property).collect();
     assert_eq!((names.as_slice(), judgement.ok()), (["no duplication"].as_slice(), true));
@@ -122,6 +123,6 @@ fn with_dropped_records_only_what_they_cannot_break_is_judged() {
 #[test]
 fn a_trace_without_its_end_is_judged_in_part() {
     let (mut trace, _) = right("uniform");
-    trace.tail = Tail::Torn;
+    trace.tail = TraceEnd::Torn;
     assert!(judge(&trace).partial[0].contains("does not reach the end"));
 }

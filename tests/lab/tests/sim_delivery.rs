@@ -1,8 +1,7 @@
-//! The delivery ladder under all faults: each rung keeps what it promises, on
-//! whole stacks and alone. The scenarios are the library's; the planted bugs
-//! that they must catch are in `mutants.rs`.
+//! Tests each delivery guarantee under all faults, on whole stacks and in isolation.
+//! The scenarios come from the lab library, and `mutants.rs` lists the mutants that they must detect.
 
-use nodewright::component::Stack;
+use nodewright::component::ComponentStack;
 use nodewright::protocol::delivery::{Delivery, Mutant};
 use nodewright::sim::seeds;
 use nodewright_lab::scenario::{self, stacks};
@@ -10,16 +9,16 @@ use std::time::Duration;
 
 pub use nodewright_lab::scenario::stacks::{EXCLUDE_AFTER, joined, millis};
 
-/// A node as the schedules by name have it.
-pub fn stack(rung: Delivery, mutant: Option<Mutant>) -> Stack {
+/// Returns the components of a node for the hand-written schedules.
+pub fn stack(rung: Delivery, mutant: Option<Mutant>) -> ComponentStack {
     stacks::stack(rung, mutant, EXCLUDE_AFTER)
 }
 
-/// So many seeds of a scenario, all its goals met.
+/// Runs a scenario with `seeds_each` seeds and checks that it reaches all goals.
 pub fn holds(test: &str, what: &str, seeds_each: u64) {
     let scenario = scenario::find(what).expect("a shipped scenario");
     let goals: Vec<_> = scenario.goals().iter().map(|goal| goal.what).collect();
-    if let Err(failure) = seeds(test, 0..seeds_each).sometimes(&goals).explore(|setup| scenario.run(setup, None)) {
+    if let Err(failure) = seeds(test, 0..seeds_each).must_happen(&goals).explore(|setup| scenario.run(setup, None)) {
         panic!("{what}: {failure}");
     }
 }

@@ -1,11 +1,11 @@
-//! Failure detectors and membership under all faults: complete, eventually
-//! accurate, and no life ended but by a majority. And the links below.
+//! Tests links, failure detectors and membership under all faults: completeness, eventual accuracy,
+//! and that only a majority excludes a peer.
 
 use crate::sim_delivery::{holds, millis};
-use nodewright::component::{Context, Factory, Input, Manifest, NetComponent, PeerChange, Stack};
+use nodewright::component::{ComponentStack, Context, Factory, Input, NetComponent, PeerChange};
 use nodewright::error::Fault;
 use nodewright::event::AnyEvent;
-use nodewright::id::Life;
+use nodewright::id::Incarnation;
 use nodewright::protocol::failure_detector::Suspicion;
 use nodewright::sim::check::{self, Violation};
 use nodewright::sim::{NodeIndex, World, seeds};
@@ -26,43 +26,37 @@ fn phi_accrual() {
 }
 
 #[test]
-fn links_between_lives() {
+fn links_between_incarnations() {
     holds("sim_detector::links_between_lives", "link", 60);
 }
 
-/// Suspects all it ever meets, or none.
+/// A broken detector that suspects either every peer or no peer.
 struct Stubborn {
     suspects: bool,
 }
 
 impl NetComponent for Stubborn {
+    const NAME: &'static str = "stubborn";
     type Message = ();
-    type Signal = std::convert::Infallible;
-    type Timer = ();
-    type Job = ();
-    type Done = ();
-
-    fn manifest(&self) -> Manifest {
-        Manifest::new("stubborn")
-    }
+    type Signal = ();
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        if let Input::Peer(PeerChange::Joined { life, name, .. }) = input {
-            cx.publish(Suspicion { life: *life, name: name.clone(), suspected: self.suspects });
+        if let Input::Peer(PeerChange::Known { incarnation, name, .. }) = input {
+            cx.publish(Suspicion { incarnation: *incarnation, name: name.clone(), suspected: self.suspects });
         }
         Ok(())
     }
 }
 
-fn opinion(event: &AnyEvent) -> Option<(Life, bool)> {
-    event.get::<Suspicion>().map(|it| (it.life, it.suspected))
+fn opinion(event: &AnyEvent) -> Option<(Incarnation, bool)> {
+    event.get::<Suspicion>().map(|it| (it.incarnation, it.suspected))
 }
 
-/// Three of them, of which one crashes.
+/// Runs three nodes with the broken detector, and crashes one node.
 fn stubborn(seed: u64, suspects: bool) -> (World, Result<(), Violation>) {
     let mut world = World::new(seed);
     for name in ["alpha", "beta", "gamma"] {
-        world.add_node(name, Stack { factories: vec![Factory::new(move || Stubborn { suspects })] });
+        world.add_node(name, ComponentStack { factories: vec![Factory::new(move || Stubborn { suspects })] });
     }
     world.run_for(millis(100));
     world.crash(NodeIndex(2));
@@ -75,7 +69,7 @@ fn stubborn(seed: u64, suspects: bool) -> (World, Result<(), Violation>) {
 #[test]
 fn a_detector_that_never_changes_its_mind_is_caught() {
     for (suspects, property) in [(false, "completeness"), (true, "eventual accuracy")] {
-        match seeds("sim_detector", 0..5).catch(|seed| stubborn(seed, suspects)) {
+        match seeds("sim_detector", 0..5).expect_violation(|seed| stubborn(seed, suspects)) {
             Ok((_, violation)) => assert_eq!(violation.property, property, "{violation}"),
             Err(missed) => panic!("{missed}"),
         }

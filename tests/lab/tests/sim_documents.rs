@@ -1,18 +1,18 @@
 //! The document store in the simulator: batches of whole runs, and single cases.
 
-use nodewright::component::{Factory, SLACK, Stack};
+use nodewright::component::{ComponentStack, Factory, SLACK};
 use nodewright::error::Effect;
-use nodewright::protocol::replicated_log::{Config, Level, ReadStatus, ReplicatedLog};
+use nodewright::protocol::replicated_log::{Config, Consistency, ReadStatus, ReplicatedLog};
 use nodewright::service::documents::{
-    Answer, CHANNEL, CollectionOptions, Command, Document, DocumentError, DocumentStore, IndexSpec, Limits, Question,
-    Refusal, RunCommand, RunQuery, Step, Store, Write, query::Filter,
+    BatchWrite, CHANNEL, CollectionOptions, Document, DocumentError, DocumentState, DocumentStore, IndexSpec,
+    QueryAnswer, RunCommand, RunQuery, StoreCommand, StoreError, StoreLimits, StoreQuery, Write, query::Filter,
 };
 use nodewright::sim::{NodeIndex, Setup, World, seeds};
 use nodewright_lab::scenario;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-const WITHIN: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const LIFETIME: Duration = Duration::from_secs(30);
 
 #[test]
@@ -20,9 +20,9 @@ fn documents_are_written_once_read_as_they_are_and_watched_without_a_gap() {
     let scenario = scenario::find("documents").expect("shipped");
     let goals: Vec<&str> = scenario.goals().iter().map(|goal| goal.what).collect();
     let test = "sim_documents::documents_are_written_once_read_as_they_are_and_watched_without_a_gap";
-    let batch = seeds(test, 0..24).sometimes(&goals);
+    let batch = seeds(test, 0..24).must_happen(&goals);
     let setup = Setup::default();
-    match batch.measures(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None)) {
+    match batch.start_with(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None)) {
         Ok(counts) => println!("{:?}", goals.iter().map(|goal| (goal, counts[goal])).collect::<Vec<_>>()),
         Err(failure) => panic!("{failure}"),
     }
@@ -30,40 +30,40 @@ fn documents_are_written_once_read_as_they_are_and_watched_without_a_gap() {
 
 /// Three nodes with a document store, and the collection `sessions`, whose documents live
 /// for [`LIFETIME`].
-fn group(seed: u64, limits: Limits) -> World {
+fn group(seed: u64, limits: StoreLimits) -> World {
     let mut world = World::new(seed);
     for name in ["alpha", "beta", "gamma"] {
-        let config = move || Config::default().machine(CHANNEL, move || Box::new(Store::new(limits)));
+        let config = move || Config::default().machine(CHANNEL, move || Box::new(DocumentState::new(limits)));
         let log = Factory::new(move || ReplicatedLog::new(config()));
         let store = Factory::new(|| DocumentStore::new(Vec::new()));
-        world.add_node(name, Stack { factories: vec![log, store] });
+        world.add_node(name, ComponentStack { factories: vec![log, store] });
     }
     world.run_for(Duration::from_secs(4));
     let options = CollectionOptions { expire_after_ms: Some(LIFETIME.as_millis() as u64) };
-    commit(&mut world, Command::CreateCollection("sessions".into(), options)).expect("it is new");
+    commit(&mut world, StoreCommand::CreateCollection("sessions".into(), options)).expect("it is new");
     world
 }
 
-fn commit(world: &mut World, command: Command) -> Result<(), DocumentError> {
-    world.call(NodeIndex(0), RunCommand { command, key: None }, WITHIN).map(|_| ())
+fn commit(world: &mut World, command: StoreCommand) -> Result<(), DocumentError> {
+    world.call(NodeIndex(0), RunCommand { command, key: None }, TIMEOUT).map(|_| ())
 }
 
 fn insert(world: &mut World, document: Value) {
     let write = Write::Insert(Document::new(&document).expect("a document"));
-    commit(world, Command::Write(vec![Step { collection: "sessions".into(), write }])).expect("it is new");
+    commit(world, StoreCommand::Write(vec![BatchWrite { collection: "sessions".into(), write }])).expect("it is new");
 }
 
 fn count(world: &mut World) -> u64 {
-    let query = RunQuery { query: Question::Collections, level: Level::Linearizable };
-    match world.call(NodeIndex(0), query, WITHIN).expect("a majority is up").value {
-        Answer::Collections(stats) => stats.collections[0].documents,
+    let query = RunQuery { query: StoreQuery::Collections, level: Consistency::Linearizable };
+    match world.call(NodeIndex(0), query, TIMEOUT).expect("a majority is up").value {
+        QueryAnswer::Collections(stats) => stats.collections[0].documents,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
 fn a_document_lives_as_long_as_asked_for_after_an_idle_time() {
-    let mut world = group(1, Limits::default());
+    let mut world = group(1, StoreLimits::default());
     for idle in [600, 45, 3] {
         world.run_for(Duration::from_secs(idle));
         insert(&mut world, json!({}));
@@ -76,13 +76,13 @@ fn a_document_lives_as_long_as_asked_for_after_an_idle_time() {
 
 #[test]
 fn a_document_lives_as_long_as_asked_for_while_leaders_are_paused() {
-    let mut world = group(2, Limits::default());
+    let mut world = group(2, StoreLimits::default());
     let written = world.now();
     insert(&mut world, json!({}));
     for _ in 0..2 {
-        let status = world.call(NodeIndex(0), ReadStatus, WITHIN);
+        let status = world.call(NodeIndex(0), ReadStatus, TIMEOUT);
         let leader = status.expect("it answers").leader.expect("there is one");
-        let leader = world.all().find(|node| world.life(*node).node == leader).expect("it is a node");
+        let leader = world.all().find(|node| world.incarnation(*node).node == leader).expect("it is a node");
         world.pause(leader);
         world.run_for(Duration::from_secs(12));
         world.resume(leader);
@@ -97,32 +97,33 @@ fn a_document_lives_as_long_as_asked_for_while_leaders_are_paused() {
 
 #[test]
 fn without_a_majority_calls_end_at_their_deadline() {
-    let mut world = group(4, Limits::default());
+    let mut world = group(4, StoreLimits::default());
     world.crash(NodeIndex(1));
     world.crash(NodeIndex(2));
     let asked = world.now();
-    let query = RunQuery { query: Question::Collections, level: Level::Linearizable };
-    let read = world.call(NodeIndex(0), query, WITHIN);
+    let query = RunQuery { query: StoreQuery::Collections, level: Consistency::Linearizable };
+    let read = world.call(NodeIndex(0), query, TIMEOUT);
     assert!(read.as_ref().is_err_and(|error| error.effect() == Effect::Unknown), "{read:?}");
     let took = world.now().since(asked);
-    assert!(WITHIN <= took && took < WITHIN + SLACK, "{took:?}");
+    assert!(TIMEOUT <= took && took < TIMEOUT + SLACK, "{took:?}");
 
     // The log is called twice: first for the filter, then for the write.
     let asked = world.now();
     let delete = Write::DeleteWhere(Filter::parse(&json!({"mail": 1})).expect("a filter"));
-    let written = commit(&mut world, Command::Write(vec![Step { collection: "sessions".into(), write: delete }]));
+    let written =
+        commit(&mut world, StoreCommand::Write(vec![BatchWrite { collection: "sessions".into(), write: delete }]));
     assert!(written.as_ref().is_err_and(|error| error.effect() == Effect::NotDone), "{written:?}");
     let took = world.now().since(asked);
-    assert!(WITHIN <= took && took < WITHIN + SLACK, "{took:?}");
+    assert!(TIMEOUT <= took && took < TIMEOUT + SLACK, "{took:?}");
 }
 
 #[test]
 fn creating_a_unique_index_fails_and_names_two_documents_with_the_same_value() {
-    let mut world = group(3, Limits { build_step: 10, ..Limits::default() });
+    let mut world = group(3, StoreLimits { build_step: 10, ..StoreLimits::default() });
     for n in 0..50 {
         insert(&mut world, json!({"_id": format!("{n:02}"), "mail": n % 49}));
     }
-    let index = || Command::CreateIndex("sessions".into(), IndexSpec::over(["mail"]).unique());
+    let index = || StoreCommand::CreateIndex("sessions".into(), IndexSpec::over(["mail"]).unique());
     match commit(&mut world, index()) {
         Err(error) => assert_eq!(
             error.to_string(),
@@ -132,9 +133,11 @@ fn creating_a_unique_index_fails_and_names_two_documents_with_the_same_value() {
         Ok(()) => panic!("two documents have the same value"),
     }
     let delete = Write::DeleteWhere(Filter::parse(&json!({"_id": "49"})).expect("a filter"));
-    commit(&mut world, Command::Write(vec![Step { collection: "sessions".into(), write: delete }])).expect("done");
+    commit(&mut world, StoreCommand::Write(vec![BatchWrite { collection: "sessions".into(), write: delete }]))
+        .expect("done");
     commit(&mut world, index()).expect("all values differ");
     let again = Write::Insert(Document::new(&json!({"mail": 7})).expect("a document"));
-    let again = commit(&mut world, Command::Write(vec![Step { collection: "sessions".into(), write: again }]));
-    assert!(again.is_err_and(|error| matches!(error.refusal(), Some(Refusal::Unique { .. }))));
+    let again =
+        commit(&mut world, StoreCommand::Write(vec![BatchWrite { collection: "sessions".into(), write: again }]));
+    assert!(again.is_err_and(|error| matches!(error.refusal(), Some(StoreError::Unique { .. }))));
 }

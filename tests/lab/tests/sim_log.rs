@@ -1,14 +1,15 @@
-//! The replicated log in the simulator: batches of whole runs, and single moments
-//! set by hand.
+//! The replicated log in the simulator: batches of random runs, and hand-written schedules.
 
-use nodewright::component::{Factory, Stack};
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::error::CallError;
 use nodewright::id::Kind;
 use nodewright::protocol::replicated_log::{
-    Config, LogLeader, Mutant, NAME, Propose, ReadOutcome, ReadStatus, Remove, ReplicatedLog, SnapshotInstalled,
-    Status, Transfer, Unusable,
+    Config, LogLeader, Mutant, NAME, Propose, ReadOutcome, ReadStatus, RemoveMember, ReplicaDisabled, ReplicaStatus,
+    ReplicatedLog, SnapshotInstalled, TransferLeadership,
 };
-use nodewright::sim::{DiskFault, DiskFaults, DiskKept, Faults, NodeIndex, Setup, Spell, World, seeds};
+use nodewright::sim::{
+    DiskFault, DiskFaults, FaultPlan, NodeIndex, RecurringFault, Setup, SurvivingDisk, World, seeds,
+};
 use nodewright_lab::scenario;
 use std::time::Duration;
 
@@ -25,13 +26,13 @@ fn seconds(n: u64) -> Duration {
 fn world(seed: u64, config: fn() -> Config) -> World {
     let mut world = World::new(seed);
     for name in ["alpha", "beta", "gamma"] {
-        world.add_node(name, Stack { factories: vec![Factory::new(move || ReplicatedLog::new(config()))] });
+        world.add_node(name, ComponentStack { factories: vec![Factory::new(move || ReplicatedLog::new(config()))] });
     }
     world.run_for(seconds(4));
     world
 }
 
-fn status(world: &mut World, node: NodeIndex) -> Status {
+fn status(world: &mut World, node: NodeIndex) -> ReplicaStatus {
     world.call(node, ReadStatus, seconds(1)).expect("it answers")
 }
 
@@ -40,12 +41,12 @@ fn leader(world: &mut World) -> NodeIndex {
     NODES.into_iter().find(|node| leads(world, *node)).expect("one leads")
 }
 
-/// What the user of a node was handed in its present life.
+/// Returns the messages delivered by the node's current incarnation.
 fn delivered(world: &World, node: NodeIndex) -> Vec<String> {
-    let life = world.life(node);
+    let incarnation = world.incarnation(node);
     world
         .delivered(node)
-        .filter(|(by, ..)| *by == life)
+        .filter(|(by, ..)| *by == incarnation)
         .map(|(_, _, body)| String::from_utf8_lossy(body).into())
         .collect()
 }
@@ -54,9 +55,9 @@ fn delivered(world: &World, node: NodeIndex) -> Vec<String> {
 fn what_is_acknowledged_stays_whatever_fails() {
     let scenario = scenario::find("log").expect("shipped");
     let goals: Vec<&str> = scenario.goals().iter().map(|goal| goal.what).collect();
-    let batch = seeds("sim_log::what_is_acknowledged_stays_whatever_fails", 0..80).sometimes(&goals);
+    let batch = seeds("sim_log::what_is_acknowledged_stays_whatever_fails", 0..80).must_happen(&goals);
     let setup = Setup::default();
-    let counts = batch.measures(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None));
+    let counts = batch.start_with(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None));
     match counts {
         Ok(counts) => println!("{:?}", goals.iter().map(|goal| (goal, counts[goal])).collect::<Vec<_>>()),
         Err(failure) => panic!("{failure}"),
@@ -64,7 +65,7 @@ fn what_is_acknowledged_stays_whatever_fails() {
 }
 
 #[test]
-fn broadcasts_are_delivered_in_one_order_and_again_by_the_next_life() {
+fn broadcasts_are_delivered_in_one_order_and_again_by_the_next_incarnation() {
     let mut world = world(1, Config::default);
     for n in 0..30 {
         world.broadcast(NODES[n % 3], log(), format!("m{n}"));
@@ -92,7 +93,7 @@ fn trap_5_a_wiped_voter_is_another_replica_and_takes_part_again() {
     world.broadcast(NODES[0], log(), "kept");
     world.run_for(seconds(1));
     world.crash(gone);
-    world.restart_with(gone, DiskKept::Nothing);
+    world.restart_with(gone, SurvivingDisk::Nothing);
     world.run_for(seconds(10));
     let after = status(&mut world, gone);
     assert_ne!(after.replica, before);
@@ -107,7 +108,7 @@ fn a_replica_takes_part_although_its_first_hellos_were_lost() {
     leader(&mut world);
     let new = NODES[1];
     world.crash(new);
-    world.restart_with(new, DiskKept::Nothing);
+    world.restart_with(new, SurvivingDisk::Nothing);
     world.run_for(seconds(10));
     let status = status(&mut world, new);
     assert!(status.voters.iter().any(|member| member.replica == status.replica), "{status:?}");
@@ -118,8 +119,8 @@ fn trap_4_a_leader_that_is_to_be_removed_hands_over_and_stops() {
     for at in NODES {
         let mut world = world(3 + at.0 as u64, Config::default);
         let leader = leader(&mut world);
-        let node = world.life(leader).node;
-        let removed = world.call(at, Remove { node }, seconds(30));
+        let node = world.incarnation(leader).node;
+        let removed = world.call(at, RemoveMember { node }, seconds(30));
         if at != leader {
             assert_eq!(removed, Ok(()));
         }
@@ -128,15 +129,14 @@ fn trap_4_a_leader_that_is_to_be_removed_hands_over_and_stops() {
         let now = status(&mut world, other);
         assert_eq!(now.voters.len(), 2);
         assert!(now.leader.is_some_and(|it| it != node));
-        assert!(world.events::<Unusable>(leader).any(|(_, _, it)| it.why.contains("removed")), "it stopped");
+        assert!(world.events::<ReplicaDisabled>(leader).any(|(_, _, it)| it.why.contains("removed")), "it stopped");
         world.broadcast(other, log(), "the others go on");
         world.run_for(seconds(2));
         assert_eq!(delivered(&world, other), ["the others go on"]);
     }
 }
 
-/// One of three is down: without another that is up the one that is left could do
-/// nothing.
+/// One of three nodes is down. Removing a running node would leave the group without a majority.
 #[test]
 fn none_is_removed_that_the_majority_of_the_others_needs() {
     let mut world = world(5, Config::default);
@@ -144,19 +144,19 @@ fn none_is_removed_that_the_majority_of_the_others_needs() {
     let others: Vec<NodeIndex> = NODES.into_iter().filter(|node| *node != leads).collect();
     world.crash(others[0]);
     world.run_for(seconds(4));
-    let node = world.life(others[1]).node;
-    let refused = world.call(leads, Remove { node }, seconds(10));
+    let node = world.incarnation(others[1]).node;
+    let refused = world.call(leads, RemoveMember { node }, seconds(10));
     assert!(matches!(refused, Err(CallError::TimedOut(_))), "{refused:?}");
     assert_eq!(status(&mut world, leads).voters.len(), 3);
     world.restart(others[0], true);
-    assert_eq!(world.call(leads, Remove { node }, seconds(30)), Ok(()));
+    assert_eq!(world.call(leads, RemoveMember { node }, seconds(30)), Ok(()));
     world.run_for(seconds(1));
     assert_eq!(status(&mut world, leads).voters.len(), 2);
     world.crash(others[1]);
-    let gone = world.life(others[0]).node;
+    let gone = world.incarnation(others[0]).node;
     world.crash(others[0]);
     world.run_for(seconds(4));
-    let refused = world.call(leads, Remove { node: gone }, seconds(5));
+    let refused = world.call(leads, RemoveMember { node: gone }, seconds(5));
     assert!(refused.is_err(), "a group of two cannot agree that the other is gone: {refused:?}");
 }
 
@@ -164,8 +164,8 @@ fn none_is_removed_that_the_majority_of_the_others_needs() {
 fn leadership_moves_where_it_is_asked_to() {
     let mut world = world(7, Config::default);
     let to = NODES.into_iter().find(|node| *node != leader(&mut world)).expect("three");
-    let node = world.life(to).node;
-    let moved = world.call(NODES[0], Transfer { to: node }, seconds(30));
+    let node = world.incarnation(to).node;
+    let moved = world.call(NODES[0], TransferLeadership { to: node }, seconds(30));
     assert_eq!(moved, Ok(()));
     assert_eq!(leader(&mut world), to);
 }
@@ -212,18 +212,17 @@ fn a_read_that_arrives_during_the_start_waits_until_the_log_is_loaded() {
     assert!(answer.reply.is_empty() && answer.applied > 0, "{answer:?}");
 }
 
-/// A group of one, whose disk is to fail; its machine holds nothing.
+/// Creates a single-node group with an empty state machine, for disk failure tests.
 fn alone(seed: u64, mutant: Option<Mutant>) -> World {
     let mut world = World::new(seed);
     let config =
         move || Config { mutant, segment_bytes: 4096, ..Config::default() }.machine(Kind(5), || Box::new(Null));
-    world.add_node("alpha", Stack { factories: vec![Factory::new(move || ReplicatedLog::new(config()))] });
+    world.add_node("alpha", ComponentStack { factories: vec![Factory::new(move || ReplicatedLog::new(config()))] });
     world.run_for(seconds(4));
     world
 }
 
-/// Proposes at the one node while its disk fails; says whether that was
-/// acknowledged.
+/// Proposes a command on the only node, and returns whether it was acknowledged.
 fn proposed(world: &mut World) -> bool {
     let command = vec![b'x'; 700].into(); // a few of them fill a segment
     world.call(NODES[0], Propose { channel: Kind(5), command, key: None }, seconds(1)).is_ok()
@@ -233,12 +232,12 @@ fn proposed(world: &mut World) -> bool {
 fn an_acknowledgement_never_follows_a_failed_write_or_sync_and_the_replica_stops_at_it() {
     for (seed, fault) in (0..10).flat_map(|seed| [(seed, DiskFault::Write), (seed, DiskFault::Sync)]) {
         let mut world = alone(seed, None);
-        let life = world.life(NODES[0]);
+        let incarnation = world.incarnation(NODES[0]);
         world.fail_next_disk(NODES[0], log(), fault);
         assert!(!proposed(&mut world), "{fault:?}, seed {seed}: acknowledged, and not durable");
         assert_eq!(world.component_faults(NODES[0]).len(), 1, "{fault:?}: it stopped once");
         world.run_for(seconds(4));
-        assert_ne!(world.life(NODES[0]), life, "{fault:?}: a new life goes on from what is on the disk");
+        assert_ne!(world.incarnation(NODES[0]), incarnation, "{fault:?}: a new life goes on from what is on the disk");
         assert!(proposed(&mut world), "{fault:?}, seed {seed}: it was written anew");
     }
     let mut world = alone(0, Some(Mutant::FailedSyncIgnored));
@@ -246,8 +245,8 @@ fn an_acknowledgement_never_follows_a_failed_write_or_sync_and_the_replica_stops
     assert!(proposed(&mut world), "the planted bug is seen by this test");
 }
 
-/// A snapshot whose name's sync failed is there until the machine crashes: the life
-/// that found it made way for what stood behind it, and the next had neither.
+/// If the sync of a snapshot's name fails, the snapshot exists only until the machine crashes. Regression test:
+/// an incarnation found such a snapshot and deleted the data that it replaced. The next incarnation had lost both.
 #[test]
 fn a_snapshot_whose_name_may_be_lost_is_not_rested_on_alone() {
     let mut failed = 0;
@@ -257,8 +256,8 @@ fn a_snapshot_whose_name_may_be_lost_is_not_rested_on_alone() {
             let small = Config { segment_bytes: 4096, snapshot_bytes: 3000, ..Config::default() };
             small.machine(Kind(5), || Box::new(Null))
         };
-        world.add_node("alpha", Stack { factories: vec![Factory::new(move || ReplicatedLog::new(config()))] });
-        // while a group is founded, or while it works
+        world.add_node("alpha", ComponentStack { factories: vec![Factory::new(move || ReplicatedLog::new(config()))] });
+        // The sync fails during the creation of the group, or during normal operation.
         world.run_for(if moment < 20 { Duration::from_micros(700 * moment) } else { seconds(4) });
         (20..moment).for_each(|_| assert!(proposed(&mut world)));
         world.fail_next_disk(NODES[0], log(), DiskFault::Sync);
@@ -286,8 +285,8 @@ fn a_full_disk_acknowledges_nothing_and_loses_nothing() {
     let mut world = alone(1, None);
     assert!(proposed(&mut world));
     let before = status(&mut world, NODES[0]).applied;
-    let full = Some(Spell { every: Duration::from_millis(50), lasting: seconds(3) });
-    world.set_faults(Faults { disk: DiskFaults { full, ..DiskFaults::none() }, down_max: 1, ..Faults::none() });
+    let full = Some(RecurringFault { every: Duration::from_millis(50), lasting: seconds(3) });
+    world.set_faults(FaultPlan { disk: DiskFaults { full, ..DiskFaults::none() }, down_max: 1, ..FaultPlan::none() });
     let mut acknowledged = 0;
     for _ in 0..20 {
         acknowledged += u64::from(proposed(&mut world));
@@ -305,15 +304,15 @@ fn a_full_disk_acknowledges_nothing_and_loses_nothing() {
     assert!(proposed(&mut world), "there is room again");
 }
 
-/// A machine that holds nothing.
+/// A state machine without state.
 struct Null;
 
-impl nodewright::protocol::replicated_log::Machine for Null {
-    fn apply(&mut self, _: nodewright::protocol::replicated_log::At, _: &[u8]) -> bytes::Bytes {
+impl nodewright::protocol::replicated_log::StateMachine for Null {
+    fn apply(&mut self, _: nodewright::protocol::replicated_log::LogId, _: &[u8]) -> bytes::Bytes {
         bytes::Bytes::new()
     }
-    fn query(&self, _: u64, _: &[u8]) -> nodewright::protocol::replicated_log::Queried {
-        nodewright::protocol::replicated_log::Queried::NotYet
+    fn query(&self, _: u64, _: &[u8]) -> nodewright::protocol::replicated_log::QueryOutcome {
+        nodewright::protocol::replicated_log::QueryOutcome::NotYet
     }
     fn snapshot(&self, _: &mut Vec<u8>) {}
     fn restore(&mut self, _: u64, _: &[u8]) -> Result<(), String> {
@@ -327,7 +326,7 @@ impl nodewright::protocol::replicated_log::Machine for Null {
 #[test]
 fn a_node_in_nobodys_list_joins_votes_learns_and_leaves() {
     let mut world = world(21, Config::default);
-    let stack = || Stack { factories: vec![Factory::new(|| ReplicatedLog::new(Config::default()))] };
+    let stack = || ComponentStack { factories: vec![Factory::new(|| ReplicatedLog::new(Config::default()))] };
     world.broadcast(NODES[0], log(), "before it came");
     world.run_for(seconds(1));
     let joined: Vec<NodeIndex> = ["delta", "epsilon", "zeta"]
@@ -340,9 +339,9 @@ fn a_node_in_nobodys_list_joins_votes_learns_and_leaves() {
         .collect();
     let now = status(&mut world, joined[2]);
     assert_eq!((now.voters.len(), now.learners.len()), (5, 1), "{now:?}");
-    assert_eq!(now.learners[0].node, world.life(joined[2]).node, "the sixth learns");
+    assert_eq!(now.learners[0].node, world.incarnation(joined[2]).node, "the sixth learns");
 
-    // Two that began it are gone: with its list alone there would be no majority.
+    // Crash two initial members: the initial voter set alone would have no majority.
     world.crash(NODES[0]);
     world.crash(NODES[1]);
     world.run_for(seconds(10));
@@ -350,12 +349,12 @@ fn a_node_in_nobodys_list_joins_votes_learns_and_leaves() {
     world.run_for(seconds(5));
     assert!(delivered(&world, joined[1]).contains(&"the joiners go on".to_string()));
 
-    // Four with two of them down could do nothing any more: first they are back.
+    // Restart them first: four voters with two down would have no majority.
     world.restart(NODES[0], true);
     world.restart(NODES[1], true);
     world.run_for(seconds(10));
-    let node = world.life(joined[0]).node;
-    assert_eq!(world.call(joined[1], Remove { node }, seconds(30)), Ok(()));
+    let node = world.incarnation(joined[0]).node;
+    assert_eq!(world.call(joined[1], RemoveMember { node }, seconds(30)), Ok(()));
     let settled = |world: &mut World| status(world, joined[2]).learners.is_empty();
     for _ in 0..6 {
         if settled(&mut world) {
@@ -366,18 +365,18 @@ fn a_node_in_nobodys_list_joins_votes_learns_and_leaves() {
     let now = status(&mut world, joined[2]);
     assert_eq!((now.voters.len(), now.learners.len()), (5, 0), "the learner took its place: {now:?}");
     assert!(now.voters.iter().all(|it| it.node != node));
-    assert!(world.events::<Unusable>(joined[0]).any(|(_, _, it)| it.why.contains("removed")), "it stopped");
+    assert!(world.events::<ReplicaDisabled>(joined[0]).any(|(_, _, it)| it.why.contains("removed")), "it stopped");
 }
 
 #[test]
 fn nodes_join_a_small_group_while_everything_fails() {
-    // One that waits outside has to hear that another, which waited with it, is a
-    // member by now: seed 10 had it deaf to a leader for ever.
+    // A waiting node must learn that another waiting node has become a member.
+    // With seed 10, such a node used to ignore the leader forever.
     let scenario = scenario::find("log").expect("shipped");
     let batch = seeds("sim_log::nodes_join_a_small_group_while_everything_fails", 0..60);
-    let batch = batch.sometimes(&["joiners vote", "disks wiped", "members replaced", "crashes"]);
+    let batch = batch.must_happen(&["joiners vote", "disks wiped", "members replaced", "crashes"]);
     let setup = Setup { nodes: 3, ..Setup::default() };
-    if let Err(failure) = batch.measures(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None)) {
+    if let Err(failure) = batch.start_with(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None)) {
         panic!("{failure}");
     }
 }

@@ -1,46 +1,46 @@
 //! The replicated map under faults: transfers between accounts, read and watched
 //! at all nodes.
 //!
-//! Every answer says its index, so the order in which things were done need not be
-//! searched for: what is watched is replayed in that order, and each answer must be
-//! what the replay says at its index, no earlier than what was known when it was
-//! asked.
+//! Every reply contains its log index, so the order of operations is known. The watched changes are replayed in
+//! that order. Each reply must match the replayed state at its index. That index must be at least the highest index
+//! known when the call started.
 
 use bytes::Bytes;
-use nodewright::component::{Factory, Stack};
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::error::CallError;
-use nodewright::protocol::replicated_log::{self as log, Config, Level, Mutant, ReplicatedLog};
+use nodewright::protocol::replicated_log::{self as log, Config, Consistency, Mutant, ReplicatedLog};
 use nodewright::protocol::replicated_map::{
-    CHANNEL, Change, Commit, Committed, Condition, Entry, Get, List, ReplicatedMap, Table, Transaction, Watch, Watched,
+    CHANNEL, Commit, Condition, Get, KeyChange, KeyValue, List, MapChanges, MapState, ReplicatedMap, Transaction,
+    TxnOutcome, Watch,
 };
 use nodewright::sim::check::Violation;
-use nodewright::sim::{NodeIndex, Outcome, Pending, Setup, Smallest, World, seeds};
+use nodewright::sim::{CallTicket, NodeIndex, RunResult, Setup, Smallest, World, seeds};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 const ACCOUNTS: u64 = 4;
 const EACH: u64 = 100;
-const WITHIN: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What is wrong in a run, for the checks to find.
+/// Mutants that the checks must detect.
 #[derive(Copy, Clone, PartialEq)]
 enum Bug {
     InTheLog(Mutant),
-    /// A watch goes on one index too late.
+    /// A watch resumes one index too late.
     WatchResumesLate,
 }
 
-fn stack(bug: Option<Bug>) -> Stack {
+fn stack(bug: Option<Bug>) -> ComponentStack {
     let mutant = match bug {
         Some(Bug::InTheLog(mutant)) => Some(mutant),
         _ => None,
     };
     let config = move || {
         let small = Config { segment_bytes: 4096, snapshot_bytes: 2500, mutant, ..Config::default() };
-        small.machine(CHANNEL, || Box::new(Table::default()))
+        small.machine(CHANNEL, || Box::new(MapState::default()))
     };
     let log = Factory::new(move || ReplicatedLog::new(config()));
-    Stack { factories: vec![log, Factory::new(ReplicatedMap::default)] }
+    ComponentStack { factories: vec![log, Factory::new(ReplicatedMap::default)] }
 }
 
 fn account(n: u64) -> Bytes {
@@ -58,21 +58,21 @@ fn accounts() -> Vec<Bytes> {
 /// Key, amount, version.
 type Account = (Bytes, u64, u64);
 
-/// A call and what was known when it was made.
+/// A call that is waiting for its reply.
 struct Asked<Q, T> {
-    pending: Pending<Q>,
-    /// The newest index that anybody had been told by then.
+    pending: CallTicket<Q>,
+    /// The highest index that any user had seen when the call started.
     known: u64,
     about: T,
 }
 
 #[derive(Default)]
 struct Bank {
-    /// The newest index that anybody was told of.
+    /// The highest index that any user has seen.
     known: u64,
     reads: Vec<Asked<Get, ()>>,
     transfers: Vec<Asked<Commit, Vec<(Bytes, u64)>>>,
-    /// What a read saw, and at which index.
+    /// The index and result of each read.
     seen: Vec<(u64, Vec<Account>)>,
     done: Vec<(u64, Vec<(Bytes, u64)>)>,
     failed: u64,
@@ -80,11 +80,11 @@ struct Bank {
 
 impl Bank {
     fn read(&mut self, world: &mut World, at: NodeIndex) {
-        let pending = world.call_later(at, Get { keys: accounts(), level: Level::Linearizable }, WITHIN);
+        let pending = world.call_later(at, Get { keys: accounts(), level: Consistency::Linearizable }, TIMEOUT);
         self.reads.push(Asked { pending, known: self.known, about: () });
     }
 
-    /// Takes answers; what was read leads to a transfer on just that state.
+    /// Collects replies. Each read triggers a transfer that is conditional on the state that was read.
     fn collect(&mut self, world: &mut World, nodes: usize) -> Result<(), Violation> {
         for asked in std::mem::take(&mut self.reads) {
             match world.outcome(&asked.pending) {
@@ -94,7 +94,7 @@ impl Bank {
                         let why = format!("a read at index {} when {} was known", got.applied, asked.known);
                         return Err(Violation::new("linearizability", why));
                     }
-                    let entries: Vec<Entry> = got.value.into_iter().flatten().collect();
+                    let entries: Vec<KeyValue> = got.value.into_iter().flatten().collect();
                     let sum: u64 = entries.iter().map(|entry| amount(&entry.value)).sum();
                     if sum != ACCOUNTS * EACH {
                         return Err(Violation::new("atomicity", format!("the sum is {sum}: {entries:?}")));
@@ -110,7 +110,7 @@ impl Bank {
         for asked in std::mem::take(&mut self.transfers) {
             match world.outcome(&asked.pending) {
                 None => self.transfers.push(asked),
-                Some(Ok(Committed::Done { version })) => {
+                Some(Ok(TxnOutcome::Done { version })) => {
                     if version <= asked.known {
                         let why = format!("done at index {version}, asked for when {} was known", asked.known);
                         return Err(Violation::new("linearizability", why));
@@ -118,7 +118,7 @@ impl Bank {
                     self.known = self.known.max(version);
                     self.done.push((version, asked.about));
                 }
-                Some(Ok(Committed::Failed { at, .. })) => {
+                Some(Ok(TxnOutcome::Failed { at, .. })) => {
                     self.known = self.known.max(at);
                     self.failed += 1;
                 }
@@ -128,7 +128,7 @@ impl Bank {
         Ok(())
     }
 
-    fn transfer(&mut self, world: &mut World, entries: &[Entry], nodes: usize) {
+    fn transfer(&mut self, world: &mut World, entries: &[KeyValue], nodes: usize) {
         let (from, to) = (world.rng().usize(0..entries.len()), world.rng().usize(0..entries.len()));
         let much = world.rng().u64(0..=amount(&entries[from].value));
         if from == to {
@@ -147,21 +147,21 @@ impl Bank {
         }
         let at = NodeIndex(world.rng().usize(0..nodes));
         let key = world.rng().bool().then(|| u128::from(world.rng().u64(..)));
-        let pending = world.call_later(at, Commit { transaction: transaction.clone(), key }, WITHIN);
+        let pending = world.call_later(at, Commit { transaction: transaction.clone(), key }, TIMEOUT);
         self.transfers.push(Asked { pending, known: self.known, about: after.to_vec() });
         if key.is_some() {
-            // asked for again, through another node: still done once
+            // Send the transaction again through another node; it must still be applied only once.
             let other = NodeIndex(world.rng().usize(0..nodes));
-            let _ = world.call_later(other, Commit { transaction, key }, WITHIN);
+            let _ = world.call_later(other, Commit { transaction, key }, TIMEOUT);
         }
     }
 }
 
-/// What one user watches, through whatever node it is linked with.
+/// A user that watches the map through any node.
 struct Watcher {
-    pending: Option<Pending<Watch>>,
+    pending: Option<CallTicket<Watch>>,
     through: u64,
-    changes: Vec<Change>,
+    changes: Vec<KeyChange>,
     gone: u64,
     late: bool,
 }
@@ -172,11 +172,11 @@ impl Watcher {
             match world.outcome(pending) {
                 None => return,
                 Some(Ok(got)) => match got.value {
-                    Watched::Changes { changes, through } => {
+                    MapChanges::Changes { changes, through } => {
                         self.changes.extend(changes);
                         self.through = through;
                     }
-                    Watched::Gone { oldest } => {
+                    MapChanges::Gone { oldest } => {
                         self.gone += 1;
                         self.through = oldest;
                         self.changes.clear();
@@ -187,11 +187,11 @@ impl Watcher {
         }
         let at = NodeIndex(world.rng().usize(0..nodes));
         let (prefix, after) = (Bytes::from("account/"), self.through + u64::from(self.late));
-        self.pending = Some(world.call_later(at, Watch { prefix, after, limit: 3 }, WITHIN));
+        self.pending = Some(world.call_later(at, Watch { prefix, after, limit: 3 }, TIMEOUT));
     }
 }
 
-fn run(setup: &Setup, bug: Option<Bug>) -> Outcome {
+fn run(setup: &Setup, bug: Option<Bug>) -> RunResult {
     let mut world = World::new(setup.seed);
     for name in &["alpha", "beta", "gamma", "delta", "epsilon"][..setup.nodes] {
         world.add_node(name, stack(bug));
@@ -200,7 +200,7 @@ fn run(setup: &Setup, bug: Option<Bug>) -> Outcome {
     let mut watch = Watcher { pending: None, through: 0, changes: Vec::new(), gone: 0, late };
     let mut bank = Bank::default();
     let result = drive(&mut world, setup, &mut bank, &mut watch);
-    let mut outcome = Outcome::from((world, result));
+    let mut outcome = RunResult::from((world, result));
     let counted = [
         ("reads", bank.seen.len() as u64),
         ("transfers done", bank.done.len() as u64),
@@ -218,8 +218,8 @@ fn drive(world: &mut World, setup: &Setup, bank: &mut Bank, watch: &mut Watcher)
     for key in accounts() {
         open = open.when(Condition::Absent(key.clone())).put(key, EACH.to_string());
     }
-    let opened = world.call(NodeIndex(0), Commit { transaction: open, key: None }, WITHIN);
-    if !matches!(opened, Ok(Committed::Done { .. })) {
+    let opened = world.call(NodeIndex(0), Commit { transaction: open, key: None }, TIMEOUT);
+    if !matches!(opened, Ok(TxnOutcome::Done { .. })) {
         return Err(Violation::new("termination", format!("{opened:?}")));
     }
     let faults = setup.draw(&mut world.rng().fork(), setup.nodes);
@@ -244,16 +244,16 @@ fn drive(world: &mut World, setup: &Setup, bank: &mut Bank, watch: &mut Watcher)
         bank.collect(world, setup.nodes)?;
         watch.go_on(world, setup.nodes);
     }
-    let (prefix, level) = (Bytes::from("account/"), Level::Linearizable);
-    let listed = world.call(NodeIndex(0), List { prefix, after: None, limit: 100, level }, WITHIN);
+    let (prefix, level) = (Bytes::from("account/"), Consistency::Linearizable);
+    let listed = world.call(NodeIndex(0), List { prefix, after: None, limit: 100, level }, TIMEOUT);
     let Ok(listed) = listed else { return Err(Violation::new("termination", format!("{listed:?}"))) };
     world.run_for(Duration::from_secs(4));
     watch.go_on(world, setup.nodes);
     judge(bank, watch, &listed.value.entries)
 }
 
-/// Replays what was watched, and compares.
-fn judge(bank: &Bank, watch: &Watcher, last: &[Entry]) -> Result<(), Violation> {
+/// Replays the watched changes and compares them with the replies.
+fn judge(bank: &Bank, watch: &Watcher, last: &[KeyValue]) -> Result<(), Violation> {
     if !watch.changes.is_sorted_by_key(|change| change.index) {
         return Err(Violation::new("watch order", format!("{:?}", watch.changes)));
     }
@@ -265,7 +265,7 @@ fn judge(bank: &Bank, watch: &Watcher, last: &[Entry]) -> Result<(), Violation> 
         at.insert(change.index, state.clone());
     }
     if watch.gone > 0 {
-        return Ok(()); // the history was gone: only what is above is judged
+        return Ok(()); // the history was discarded, so only the checks above apply
     }
     let end: Vec<_> = state.iter().map(|(key, (value, version))| (key.clone(), *value, *version)).collect();
     let listed: Vec<_> = last.iter().map(|it| (it.key.clone(), amount(&it.value), it.version)).collect();
@@ -310,19 +310,19 @@ fn transfers_are_atomic_reads_are_linearizable_and_watches_have_no_gap() {
     ];
     let setup = Setup { nodes: 3, ..Setup::default() };
     let smallest = Smallest { nodes: 1, calls: 1 };
-    match seeds(test, 0..120).sometimes(&goals).measures(setup, smallest).explore(|setup| run(setup, None)) {
+    match seeds(test, 0..120).must_happen(&goals).start_with(setup, smallest).explore(|setup| run(setup, None)) {
         Ok(counts) => println!("{:?}", goals.map(|goal| (goal, counts[goal]))),
         Err(failure) => panic!("{failure}"),
     }
 }
 
-/// The shipped scenario, whose answers an order is searched for.
+/// Runs the `map` scenario, which searches for a linearization of the replies.
 #[test]
 fn what_users_are_told_is_linearizable() {
     let scenario = nodewright_lab::scenario::find("map").expect("shipped");
     let goals: Vec<&str> = scenario.goals().iter().map(|goal| goal.what).collect();
-    let batch = seeds("sim_map::what_users_are_told_is_linearizable", 0..75).sometimes(&goals);
-    let run = batch.measures(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None));
+    let batch = seeds("sim_map::what_users_are_told_is_linearizable", 0..75).must_happen(&goals);
+    let run = batch.start_with(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None));
     match run {
         Ok(counts) => println!("{:?}", goals.iter().map(|goal| (goal, counts[goal])).collect::<Vec<_>>()),
         Err(failure) => panic!("{failure}"),
@@ -333,7 +333,7 @@ fn what_users_are_told_is_linearizable() {
 fn check_caught(bug: Bug, properties: &[&str]) {
     let setup = Setup { nodes: 3, ..Setup::default() };
     let (seed, violation) =
-        seeds("sim_map", 0..300).catch(|seed| run(&setup.seeded(seed), Some(bug))).expect("it is caught");
+        seeds("sim_map", 0..300).expect_violation(|seed| run(&setup.seeded(seed), Some(bug))).expect("it is caught");
     assert!(properties.contains(&violation.property), "seed {seed}: {violation}");
     println!("{}: caught by seed {seed}", violation.property);
 }
@@ -351,13 +351,13 @@ fn a_watch_that_resumes_one_late_is_caught() {
 
 /// Does a transaction at this node, which must succeed.
 fn done(world: &mut World, at: NodeIndex, transaction: Transaction) {
-    let answer = world.call(at, Commit { transaction, key: None }, WITHIN);
-    assert!(matches!(answer, Ok(Committed::Done { .. })), "{answer:?}");
+    let answer = world.call(at, Commit { transaction, key: None }, TIMEOUT);
+    assert!(matches!(answer, Ok(TxnOutcome::Done { .. })), "{answer:?}");
 }
 
 fn value(world: &mut World, at: NodeIndex) -> Option<Bytes> {
-    let get = Get { keys: vec!["key".into()], level: Level::Linearizable };
-    let got = world.call(at, get, WITHIN).expect("a majority");
+    let get = Get { keys: vec!["key".into()], level: Consistency::Linearizable };
+    let got = world.call(at, get, TIMEOUT).expect("a majority");
     got.value.into_iter().flatten().next().map(|entry| entry.value)
 }
 
@@ -368,22 +368,22 @@ fn after_a_late_write(seed: u64, late: Transaction, bug: Option<Bug>) -> Option<
     let nodes = ["alpha", "beta", "gamma"].map(|name| world.add_node(name, stack(bug)));
     world.run_for(Duration::from_secs(4));
     let leads = |world: &mut World, node: &NodeIndex| {
-        let status = world.call(*node, log::ReadStatus, WITHIN);
+        let status = world.call(*node, log::ReadStatus, TIMEOUT);
         status.is_ok_and(|status| status.leads)
     };
     let leader = nodes.into_iter().find(|node| leads(&mut world, node)).expect("one leads");
     let cut_off = nodes.into_iter().find(|node| *node != leader).expect("three nodes");
     done(&mut world, cut_off, Transaction::default().put("key", "first"));
 
-    // In half of the worlds the node still hears the others.
+    // In half of the worlds, the node still receives messages.
     for other in nodes.into_iter().filter(|node| *node != cut_off) {
-        world.part(cut_off, other);
+        world.block(cut_off, other);
         if seed.is_multiple_of(2) {
-            world.part(other, cut_off);
+            world.block(other, cut_off);
         }
     }
-    let pending = world.call_later(cut_off, Commit { transaction: late, key: None }, WITHIN);
-    world.run_for(WITHIN + Duration::from_secs(1));
+    let pending = world.call_later(cut_off, Commit { transaction: late, key: None }, TIMEOUT);
+    world.run_for(TIMEOUT + Duration::from_secs(1));
     let answer = world.outcome(&pending);
     assert!(matches!(answer, Some(Err(CallError::TimedOut(_)))), "seed {seed}: {answer:?}");
     done(&mut world, leader, Transaction::default().put("key", "newer"));

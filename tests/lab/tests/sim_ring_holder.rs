@@ -1,23 +1,22 @@
-//! A ring's holder on the simulated disk: what it acknowledged is there after
-//! crashes between any two effects, torn writes and failed syncs; what was aborted
-//! is not; of a file's contents the newest stands under its name. And planted bugs
-//! are caught.
+//! Tests the ring's part store on a simulated disk. Acknowledged parts survive crashes between any two effects,
+//! torn writes and failed syncs. Aborted parts disappear, and the newest version of a file is visible under its name.
+//! The tests also check that mutants are detected.
 
 use bytes::Bytes;
-use nodewright::component::{Call, Factory, Stack};
-use nodewright::id::{Kind, Life, NodeId};
-use nodewright::service::ring::cuts::Cuts;
-use nodewright::service::ring::durability::{Durability, GROUP_WITHIN};
-use nodewright::service::ring::holder::{
-    Abort, Commit, Committed, Has, Held, Holder, Mutant, NAME, PartCallError, Prepare, Purge, Read, Refusal, Retire,
-    Scrub, Scrubbed, Seal, Write,
+use nodewright::component::{Call, ComponentStack, Factory};
+use nodewright::id::{Incarnation, Kind, NodeId};
+use nodewright::service::ring::durability::{Durability, GROUP_TIMEOUT};
+use nodewright::service::ring::hashing::{FileHasher, Hash};
+use nodewright::service::ring::manifest::{FileManifest, ManifestState, Origin, PushId};
+use nodewright::service::ring::name::FileName;
+use nodewright::service::ring::part_layout::PartLayout;
+use nodewright::service::ring::part_log::{PartId, PartLocation};
+use nodewright::service::ring::part_store::{
+    Abort, CommitPush, Has, Mutant, NAME, PartCallError, PartInfo, PartStore, PartStoreError, Prepare, Purge,
+    PushState, Read, Retire, Scrub, ScrubResult, Seal, WritePart,
 };
-use nodewright::service::ring::manifest::{Manifest, Origin, PushId, State};
-use nodewright::service::ring::name::Name;
-use nodewright::service::ring::parts_log::{PartId, Place};
-use nodewright::service::ring::sums::{Hash, Sums};
 use nodewright::sim::check::Violation;
-use nodewright::sim::{DiskFault, DiskFaults, Faults, NodeIndex, Spell, World};
+use nodewright::sim::{DiskFault, DiskFaults, FaultPlan, NodeIndex, RecurringFault, World};
 use std::fmt::Debug;
 use std::time::Duration;
 
@@ -33,17 +32,17 @@ fn kind() -> Kind {
 
 fn world(seed: u64, mutant: Option<Mutant>) -> World {
     let mut world = World::new(seed);
-    world.add_node("alpha", Stack { factories: vec![Factory::new(move || Holder::planted(mutant))] });
+    world.add_node("alpha", ComponentStack { factories: vec![Factory::new(move || PartStore::planted(mutant))] });
     world
 }
 
-/// One push, of which this node is to hold one part.
+/// A push from which this node stores one part.
 #[derive(Clone)]
 struct Push {
-    manifest: Manifest,
+    manifest: FileManifest,
     id: PartId,
     bytes: Bytes,
-    role: Place,
+    role: PartLocation,
     durability: Durability,
     sealed: bool,
     committed: bool,
@@ -55,29 +54,29 @@ impl Push {
         let size = [0, 1, 700, 5000, 20_000, if rng.u32(0..6) == 0 { 2_200_000 } else { 100 }][rng.usize(0..6)];
         let mut content = vec![0; size];
         rng.fill(&mut content);
-        let cuts = Cuts::new(size as u64, 2, rng.bool());
-        let mut sums = Sums::new(cuts);
+        let cuts = PartLayout::new(size as u64, 2, rng.bool());
+        let mut sums = FileHasher::new(cuts);
         sums.push(&content, |_| {});
         let (root, digests) = sums.finish().expect("is whole");
         let part = rng.u16(1..=2);
-        let push = PushId { life: Life::new(NodeId(5), 1), number };
-        let manifest = Manifest {
-            name: Name::from_bytes(["a", "b c"][rng.usize(0..2)].as_bytes()).expect("is taken"),
+        let push = PushId { incarnation: Incarnation::new(NodeId(5), 1), number };
+        let manifest = FileManifest {
+            name: FileName::from_bytes(["a", "b c"][rng.usize(0..2)].as_bytes()).expect("is taken"),
             version: number,
             push,
             cuts,
             root,
-            slots: vec![NodeId(1), NodeId(2)],
+            placement: vec![NodeId(1), NodeId(2)],
             digests,
-            copies: 2,
+            replication_factor: 2,
             mtime_ms: 0,
-            state: State::Live,
+            state: ManifestState::Live,
             origin: Origin::default(),
         };
         let from = cuts.start(part) as usize;
         let bytes = Bytes::from(content).slice(from..from + cuts.bytes(part) as usize);
-        // a node's role for a part of a file is the same in all its contents here
-        let role = if part == 1 { Place::Content } else { Place::Backup };
+        // In this test, a node has the same role for a part in all versions of a file.
+        let role = if part == 1 { PartLocation::Content } else { PartLocation::Backup };
         let (id, durability) = (PartId { push, part }, Durability::Strict);
         Push { manifest, id, bytes, role, durability, sealed: false, committed: false, aborted: false }
     }
@@ -87,8 +86,8 @@ impl Push {
     }
 }
 
-/// Calls the holder once. Returns `None` if there is no answer.
-fn once<Q: Call<Error = PartCallError>>(world: &mut World, call: Q) -> Option<Result<Q::Reply, Refusal>> {
+/// Calls the part store once. Returns `None` if there is no answer.
+fn once<Q: Call<Error = PartCallError>>(world: &mut World, call: Q) -> Option<Result<Q::Reply, PartStoreError>> {
     let pending = world.call_later(NODE, call, millis(400));
     let answer = (0..90).find_map(|_| {
         world.run_for(millis(5));
@@ -105,17 +104,17 @@ fn once<Q: Call<Error = PartCallError>>(world: &mut World, call: Q) -> Option<Re
 fn ask<Q: Call<Error = PartCallError> + Clone + Debug>(
     world: &mut World,
     call: &Q,
-) -> Result<Result<Q::Reply, Refusal>, Violation> {
+) -> Result<Result<Q::Reply, PartStoreError>, Violation> {
     for _ in 0..2000 {
         match once(world, call.clone()) {
-            Some(Err(Refusal::Disk(_))) | None => {}
+            Some(Err(PartStoreError::Disk(_))) | None => {}
             Some(answer) => return Ok(answer),
         }
     }
     Err(Violation::new("termination", format!("no answer to {call:?}")))
 }
 
-/// Writes a push; whether its part was acknowledged. Sometimes bytes are missing.
+/// Writes a part and returns whether it was acknowledged. With `missing`, some bytes are left out.
 fn write(world: &mut World, push: &Push, missing: bool) -> Result<bool, Violation> {
     let Push { id, manifest, role, bytes, .. } = push;
     let prepare = Prepare { id: *id, name: manifest.name.clone(), cuts: manifest.cuts, role: *role };
@@ -125,7 +124,7 @@ fn write(world: &mut World, push: &Push, missing: bool) -> Result<bool, Violatio
     let end = if missing { bytes.len().saturating_sub(1) } else { bytes.len() };
     let half = world.rng().usize(0..=end);
     for (from, to) in [(0, half), (half, end)] {
-        let write = Write { id: *id, offset: from as u64, bytes: bytes.slice(from..to) };
+        let write = WritePart { id: *id, offset: from as u64, bytes: bytes.slice(from..to) };
         if once(world, write) != Some(Ok(())) {
             return Ok(false);
         }
@@ -138,13 +137,13 @@ fn write(world: &mut World, push: &Push, missing: bool) -> Result<bool, Violatio
     Ok(sealed)
 }
 
-/// What was acknowledged is there, where it belongs, bit for bit.
+/// Checks that every acknowledged part is stored intact in the correct folder.
 fn judge(world: &mut World, pushes: &[Push]) -> Result<(), Violation> {
     for push in pushes.iter().filter(|push| push.sealed || push.aborted) {
         let id = push.id;
         let held = ask(world, &Has(id))?;
         if push.aborted {
-            if held != Err(Refusal::Unknown) {
+            if held != Err(PartStoreError::Unknown) {
                 return Err(Violation::new("aborted", format!("{id:?} is there: {held:?}")));
             }
             continue;
@@ -154,11 +153,11 @@ fn judge(world: &mut World, pushes: &[Push]) -> Result<(), Violation> {
             other.committed && other.manifest.name == push.manifest.name && later
         };
         let place = match (push.committed, pushes.iter().any(|other| newer(&other))) {
-            (false, _) => Place::Stage,
-            (true, true) => Place::Old,
+            (false, _) => PartLocation::Stage,
+            (true, true) => PartLocation::Old,
             (true, false) => push.role,
         };
-        // another node's part of the newer content says nothing here
+        // A newer version's part on another node is irrelevant here.
         let found = held.as_ref().map(|held| (held.place, held.digest)).ok();
         if found != Some((place, push.digest())) {
             return Err(Violation::new("durability", format!("{id:?} is {found:?}, not in {place:?}")));
@@ -180,17 +179,17 @@ fn judge(world: &mut World, pushes: &[Push]) -> Result<(), Violation> {
 
 fn run(seed: u64, mutant: Option<Mutant>) -> Result<World, Violation> {
     let mut world = world(seed, mutant);
-    let every = Spell { every: millis(80), lasting: millis(200) };
+    let every = RecurringFault { every: millis(80), lasting: millis(200) };
     let mut disk = DiskFaults::honest();
-    // by hand: a holder ends its life on most errors, and a node bears a few of that
+    // Disk errors are injected manually: most errors restart the node, and its restart budget is small.
     (disk.full, disk.write_errors, disk.sync_errors, disk.read_errors) = (None, None, None, None);
-    let crashes = Faults {
+    let crashes = FaultPlan {
         crashes: Some(every),
         crashes_between_effects: true,
         disk_kept: 1.0,
         down_max: 1,
         disk,
-        ..Faults::none()
+        ..FaultPlan::none()
     };
     let mut rng = world.rng().fork();
     let mut pushes: Vec<Push> = Vec::new();
@@ -213,7 +212,7 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Result<World, Violation> {
                 (push.sealed, push.aborted) = (false, true);
             }
             _ => {
-                let parts = ask(&mut world, &Commit(Box::new(push.manifest.clone())))?;
+                let parts = ask(&mut world, &CommitPush(Box::new(push.manifest.clone())))?;
                 if parts != Ok(1) {
                     return Err(Violation::new("durability", format!("{:?} is not committed: {parts:?}", push.id)));
                 }
@@ -237,7 +236,7 @@ fn run(seed: u64, mutant: Option<Mutant>) -> Result<World, Violation> {
 
 #[test]
 fn what_was_acknowledged_survives() {
-    let mut counts = nodewright::sim::Counts::new();
+    let mut counts = nodewright::sim::EventCounts::new();
     for seed in 0..20 {
         match run(seed, None) {
             Ok(world) => world.counts().into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count),
@@ -264,7 +263,7 @@ fn planted_bugs_are_caught() {
     }
 }
 
-/// Parts that are acknowledged at a level, and the loss of power after a while.
+/// Stores parts with the given durability, and cuts the power after `pause`.
 fn powerless(seed: u64, durability: Durability, pause: Duration, mutant: Option<Mutant>) -> Result<(), Violation> {
     let mut world = world(seed, mutant);
     world.run_for(millis(200));
@@ -274,7 +273,7 @@ fn powerless(seed: u64, durability: Durability, pause: Duration, mutant: Option<
         push.sealed = write(&mut world, push, false)?;
         assert!(push.sealed, "nothing is in the way of it");
     }
-    // whatever was committed stands in the synced log of the map, and is said again
+    // Commits are stored in the map's synced log, and are sent again after the restart.
     world.run_for(pause);
     world.crash(NODE);
     world.restart(NODE, true);
@@ -284,7 +283,7 @@ fn powerless(seed: u64, durability: Durability, pause: Duration, mutant: Option<
 
 #[test]
 fn a_group_is_durable_soon_and_what_is_strict_at_once() {
-    let soon = GROUP_WITHIN * 3;
+    let soon = GROUP_TIMEOUT * 3;
     for seed in 0..20 {
         powerless(seed, Durability::Strict, Duration::ZERO, None).expect("was synced before");
         powerless(seed, Durability::Group, soon, None).expect("was synced meanwhile");
@@ -294,7 +293,7 @@ fn a_group_is_durable_soon_and_what_is_strict_at_once() {
     assert!(lost(Durability::None, soon, None), "else it is no level of its own");
 }
 
-/// A holder with one committed file of 5000 bytes.
+/// Creates a part store with one committed file of 5000 bytes.
 fn with_a_file() -> (World, Push) {
     let mut world = world(1, None);
     world.run_for(millis(200));
@@ -304,7 +303,7 @@ fn with_a_file() -> (World, Push) {
         push = Push::draw(&mut rng, 1);
     }
     assert_eq!(write(&mut world, &push, false), Ok(true));
-    assert_eq!(once(&mut world, Commit(Box::new(push.manifest.clone()))), Some(Ok(1)));
+    assert_eq!(once(&mut world, CommitPush(Box::new(push.manifest.clone()))), Some(Ok(1)));
     push.committed = true;
     push.sealed = true;
     judge(&mut world, std::slice::from_ref(&push)).expect("is there");
@@ -324,12 +323,12 @@ fn a_call_waits_until_the_directory_is_read() {
 fn a_flipped_bit_is_found_and_is_no_source() {
     let (mut world, push) = with_a_file();
     let scrub = Scrub { id: push.id, at_ms: 77 };
-    let clean = Scrubbed { bytes: 2500, bad: None };
+    let clean = ScrubResult { bytes: 2500, bad: None };
     assert_eq!(once(&mut world, scrub), Some(Ok(clean)));
     let checked = |world: &mut World| once(world, Has(push.id)).expect("an answer").expect("is there").checked_ms;
     assert_eq!(checked(&mut world), Some(77));
     for _ in 0..2 {
-        // the second life reads what the first one wrote anew
+        // The second incarnation reads the data that the first incarnation rewrote.
         world.run_for(millis(100));
         world.crash(NODE);
         world.restart(NODE, true);
@@ -337,14 +336,14 @@ fn a_flipped_bit_is_found_and_is_no_source() {
         assert_eq!(checked(&mut world), Some(77), "it is known after a fall");
     }
     let file = push.manifest.name.part_file(push.id.part, 2);
-    let directory = if push.role == Place::Content { "content" } else { "backup" };
+    let directory = if push.role == PartLocation::Content { "content" } else { "backup" };
     assert!(world.flip_bit(NODE, kind(), &format!("{directory}/{file}"), 777));
-    assert_eq!(once(&mut world, scrub), Some(Ok(Scrubbed { bytes: 2500, bad: Some(0) })));
+    assert_eq!(once(&mut world, scrub), Some(Ok(ScrubResult { bytes: 2500, bad: Some(0) })));
     for _ in 0..2 {
         let read = Read { id: push.id, offset: 0, bytes: 10 };
-        assert_eq!(once(&mut world, read), Some(Err(Refusal::Unknown)));
+        assert_eq!(once(&mut world, read), Some(Err(PartStoreError::Unknown)));
         let held = once(&mut world, Has(push.id));
-        assert!(matches!(held, Some(Ok(Held { place: Place::Quarantine, .. }))), "{held:?}");
+        assert!(matches!(held, Some(Ok(PartInfo { place: PartLocation::Quarantine, .. }))), "{held:?}");
         world.crash(NODE);
         world.restart(NODE, true);
         world.run_for(millis(300));
@@ -361,7 +360,7 @@ fn a_full_disk_refuses_and_serves_on() {
     }
     let Push { id, manifest, role, .. } = &next;
     let prepare = Prepare { id: *id, name: manifest.name.clone(), cuts: manifest.cuts, role: *role };
-    assert_eq!(once(&mut world, prepare), Some(Err(Refusal::Full)));
+    assert_eq!(once(&mut world, prepare), Some(Err(PartStoreError::Full)));
     judge(&mut world, std::slice::from_ref(&push)).expect("is still there");
     world.set_disk_space(NODE, None);
     assert_eq!(write(&mut world, &next, false), Ok(true), "there is room again");
@@ -371,8 +370,8 @@ fn a_full_disk_refuses_and_serves_on() {
 fn a_full_disk_can_be_emptied() {
     for ballast in [8000, 0] {
         let mut world = World::new(1);
-        let holder = Factory::new(move || Holder::with_ballast(ballast));
-        world.add_node("alpha", Stack { factories: vec![holder] });
+        let holder = Factory::new(move || PartStore::with_ballast(ballast));
+        world.add_node("alpha", ComponentStack { factories: vec![holder] });
         world.run_for(millis(200));
         let mut rng = fastrand::Rng::with_seed(1);
         let mut drawn = |number, bytes: usize| loop {
@@ -383,15 +382,15 @@ fn a_full_disk_can_be_emptied() {
         };
         let (there, large, small) = (drawn(1, 2500), drawn(2, 10_000), drawn(3, 50));
         assert_eq!(write(&mut world, &there, false), Ok(true));
-        assert_eq!(once(&mut world, Commit(Box::new(there.manifest.clone()))), Some(Ok(1)));
-        // less than it holds
+        assert_eq!(once(&mut world, CommitPush(Box::new(there.manifest.clone()))), Some(Ok(1)));
+        // Less space than the part store already uses.
         world.set_disk_space(NODE, Some(if ballast > 0 { 9500 } else { 100 }));
         let prepare = |push: &Push| {
             let Push { id, manifest, role, .. } = push.clone();
             Prepare { id, name: manifest.name, cuts: manifest.cuts, role }
         };
-        assert_eq!(once(&mut world, prepare(&large)), Some(Err(Refusal::Full)));
-        assert_eq!(once(&mut world, prepare(&small)), Some(Err(Refusal::Full)), "what is free is for deletions");
+        assert_eq!(once(&mut world, prepare(&large)), Some(Err(PartStoreError::Full)));
+        assert_eq!(once(&mut world, prepare(&small)), Some(Err(PartStoreError::Full)), "what is free is for deletions");
         let retired = once(&mut world, Retire(there.id.push));
         if ballast == 0 {
             assert_ne!(retired, Some(Ok(())), "without room nothing goes on, which is what the ballast is for");
@@ -403,7 +402,7 @@ fn a_full_disk_can_be_emptied() {
     }
 }
 
-/// The room that a holder needs follows what it holds, not how often that changed.
+/// Disk usage depends on the stored parts, regardless of the number of past changes.
 #[test]
 fn files_that_come_and_go_do_not_fill_the_disk() {
     let (mut world, push) = with_a_file();
@@ -415,7 +414,7 @@ fn files_that_come_and_go_do_not_fill_the_disk() {
             next = Push::draw(&mut rng, number);
         }
         assert_eq!(write(&mut world, &next, false), Ok(true), "file {number}");
-        assert_eq!(once(&mut world, Commit(Box::new(next.manifest.clone()))), Some(Ok(1)));
+        assert_eq!(once(&mut world, CommitPush(Box::new(next.manifest.clone()))), Some(Ok(1)));
         assert_eq!(once(&mut world, Retire(next.id.push)), Some(Ok(())));
         assert_eq!(once(&mut world, Purge(next.id.push)), Some(Ok(())), "file {number}");
     }
@@ -431,7 +430,7 @@ fn files_that_come_and_go_do_not_fill_the_disk() {
 #[test]
 fn a_part_that_cannot_fit_is_refused_and_others_are_taken() {
     let mut world = World::new(1);
-    world.add_node("alpha", Stack { factories: vec![Factory::new(|| Holder::with_ballast(1 << 20))] });
+    world.add_node("alpha", ComponentStack { factories: vec![Factory::new(|| PartStore::with_ballast(1 << 20))] });
     world.run_for(millis(200));
     world.set_disk_space(NODE, Some(10 << 20));
     let mut rng = fastrand::Rng::with_seed(1);
@@ -444,9 +443,9 @@ fn a_part_that_cannot_fit_is_refused_and_others_are_taken() {
     for number in 1..4 {
         let next = small(number);
         let id = PartId { push: PushId { number: 100 + number, ..next.id.push }, part: 1 };
-        let (name, cuts) = (next.manifest.name.clone(), Cuts::new(600 << 30, 1, true));
-        let huge = Prepare { id, name, cuts, role: Place::Content };
-        assert_eq!(once(&mut world, huge), Some(Err(Refusal::TooLarge)));
+        let (name, cuts) = (next.manifest.name.clone(), PartLayout::new(600 << 30, 1, true));
+        let huge = Prepare { id, name, cuts, role: PartLocation::Content };
+        assert_eq!(once(&mut world, huge), Some(Err(PartStoreError::TooLarge)));
         assert_eq!(write(&mut world, &next, false), Ok(true), "at once");
     }
 }
@@ -454,14 +453,14 @@ fn a_part_that_cannot_fit_is_refused_and_others_are_taken() {
 #[test]
 fn undo_brings_the_older_content_back() {
     let (mut world, mut push) = with_a_file();
-    assert_eq!(once(&mut world, Purge(push.id.push)), Some(Err(Refusal::State(Committed::Yes))));
+    assert_eq!(once(&mut world, Purge(push.id.push)), Some(Err(PartStoreError::State(PushState::Yes))));
     assert_eq!(once(&mut world, Retire(push.id.push)), Some(Ok(())));
     let held = once(&mut world, Has(push.id));
-    assert!(matches!(held, Some(Ok(Held { place: Place::Old, .. }))), "{held:?}");
+    assert!(matches!(held, Some(Ok(PartInfo { place: PartLocation::Old, .. }))), "{held:?}");
     push.manifest.version = 9;
-    assert_eq!(once(&mut world, Commit(Box::new(push.manifest.clone()))), Some(Ok(1)));
+    assert_eq!(once(&mut world, CommitPush(Box::new(push.manifest.clone()))), Some(Ok(1)));
     judge(&mut world, std::slice::from_ref(&push)).expect("is the file again");
     assert_eq!(once(&mut world, Retire(push.id.push)), Some(Ok(())));
     assert_eq!(once(&mut world, Purge(push.id.push)), Some(Ok(())));
-    assert_eq!(once(&mut world, Has(push.id)), Some(Err(Refusal::Unknown)));
+    assert_eq!(once(&mut world, Has(push.id)), Some(Err(PartStoreError::Unknown)));
 }

@@ -1,16 +1,16 @@
-//! Two moments of the ring that drawn worlds hardly meet, set by hand, each with the
-//! planted bug that it catches: a row of the table in [`mutants`](crate::mutants).
+//! Two hand-written ring schedules that random worlds rarely reach.
+//! Each detects a mutant and adds a row to the table in [`mutants`](crate::mutants).
 
 use crate::mutants::Row;
 use bytes::Bytes;
-use nodewright::component::{Factory, Stack};
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::replicated_log::{self as log, ReplicatedLog};
-use nodewright::protocol::replicated_map::{CHANNEL, ReplicatedMap, Table};
-use nodewright::service::ring::holder::{self, Holder};
-use nodewright::service::ring::member::{Config, Mutant, Ring, Talk};
-use nodewright::service::ring::sums::part_digest;
-use nodewright::sim::{DiskKept, NodeIndex, Pending, World};
+use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
+use nodewright::service::ring::hashing::part_digest;
+use nodewright::service::ring::member::{Config, Mutant, RingMember, Talk};
+use nodewright::service::ring::part_store::{self, PartStore};
+use nodewright::sim::{CallTicket, NodeIndex, SurvivingDisk, World};
 use std::time::Duration;
 
 const NAMES: [&str; 5] = ["alpha", "beta", "gamma", "delta", "epsilon"];
@@ -21,21 +21,21 @@ fn millis(n: u64) -> Duration {
 }
 
 fn world(seed: u64, nodes: usize, copies: u8, mutant: Option<Mutant>) -> World {
-    // what repairs from anything is caught by the holder, unless that believes it too
-    let believes = (mutant == Some(Mutant::RepairsUnverified)).then_some(holder::Mutant::RelabelsEmpty);
+    // The part store would reject an unverified repair, so it needs a mutant too.
+    let believes = (mutant == Some(Mutant::RepairsUnverified)).then_some(part_store::Mutant::RelabelsEmpty);
     let stack = || {
         let log = || {
             let small = log::Config { segment_bytes: 16_384, snapshot_bytes: 20_000, ..log::Config::default() };
-            ReplicatedLog::new(small.machine(CHANNEL, || Box::new(Table::default())))
+            ReplicatedLog::new(small.machine(CHANNEL, || Box::new(MapState::default())))
         };
         let config = Config { copies, mutant, ..Config::default() };
-        Stack {
+        ComponentStack {
             factories: vec![
                 Factory::new(|| Detector::new(detector::Config::phi(8.0, millis(200)))),
                 Factory::new(log),
                 Factory::new(ReplicatedMap::default),
-                Factory::new(move || Holder::planted(believes)),
-                Factory::new(move || Ring::new(config.clone())),
+                Factory::new(move || PartStore::planted(believes)),
+                Factory::new(move || RingMember::new(config.clone())),
             ],
         }
     };
@@ -56,9 +56,8 @@ fn leader(world: &mut World) -> NodeIndex {
     world.all().find(|node| leads(world, *node)).expect("one leads")
 }
 
-/// A world in which a push has begun at a node that does not lead the log, how to hear
-/// of its end, the node, and the leader.
-fn pushing(mutant: Option<Mutant>) -> (World, Pending<Talk>, NodeIndex, NodeIndex) {
+/// Starts a push on a node that does not lead the log. Returns the world, the call's ticket, the node and the leader.
+fn pushing(mutant: Option<Mutant>) -> (World, CallTicket<Talk>, NodeIndex, NodeIndex) {
     let mut world = world(3, 5, 1, mutant);
     let leads = leader(&mut world);
     let entry = world.all().find(|node| *node != leads).expect("another");
@@ -69,7 +68,7 @@ fn pushing(mutant: Option<Mutant>) -> (World, Pending<Talk>, NodeIndex, NodeInde
 
 const STEP: Duration = Duration::from_micros(100);
 
-/// After how many steps a push that nothing troubles is done.
+/// Returns the number of steps that a push takes without faults.
 fn done_after() -> u64 {
     let (mut world, pending, ..) = pushing(None);
     let done = |world: &mut World| {
@@ -79,8 +78,8 @@ fn done_after() -> u64 {
     (1..).find(|_| done(&mut world)).unwrap_or(0)
 }
 
-/// A majority falls at some step of a push, so that the entry node gives it up without
-/// knowing what the log has of it, and comes back: what is listed then can be read.
+/// Crashes a majority at the given step of a push, so that the entry node gives up with an unknown outcome.
+/// After the restart, every listed file must be readable.
 fn abandoned(step: u64, mutant: Option<Mutant>) -> Result<(), String> {
     let (mut world, _, entry, leads) = pushing(mutant);
     world.run_for(STEP * u32::try_from(step).expect("few"));
@@ -100,7 +99,7 @@ fn abandoned(step: u64, mutant: Option<Mutant>) -> Result<(), String> {
     Ok(())
 }
 
-/// So long before its end a push is struck.
+/// Crashes are injected in this many final steps of a push.
 const STEPS: u64 = 100;
 
 #[test]
@@ -111,22 +110,22 @@ fn a_push_that_was_given_up_without_knowing_keeps_its_bytes_until_the_map_says_s
     }
 }
 
-/// One copy rots, another is wiped: it is filled again from the third, which is right.
+/// Corrupts one copy and wipes another. The repair must use the third, intact copy.
 fn refilled(seed: u64, mutant: Option<Mutant>) -> Result<(), String> {
     let mut world = world(seed, 3, 3, mutant);
     let pushed = say(NodeIndex(0), &format!("FILE PUSH {} a\n{CONTENT}", CONTENT.len()), &mut world);
     assert!(pushed.ends_with("\nOK\n"), "{pushed}");
     world.run_for(millis(1000)); // all nodes know that it was committed
     for nth in 0..3 {
-        assert_eq!(world.call(NodeIndex(0), holder::Rot(nth), millis(200)), Ok(true));
+        assert_eq!(world.call(NodeIndex(0), part_store::Rot(nth), millis(200)), Ok(true));
     }
     world.crash(NodeIndex(1));
-    world.restart_with(NodeIndex(1), DiskKept::Nothing);
+    world.restart_with(NodeIndex(1), SurvivingDisk::Nothing);
     world.run_for(millis(60_000));
-    let stocked = world.call(NodeIndex(1), holder::Inventory, millis(1000)).expect("an answer");
+    let stocked = world.call(NodeIndex(1), part_store::Inventory, millis(1000)).expect("an answer");
     assert_eq!(stocked.len(), 3, "all is there again: {stocked:?}");
     for part in stocked {
-        let held = world.call(NodeIndex(1), holder::Has(part.id), millis(1000)).expect("it has it");
+        let held = world.call(NodeIndex(1), part_store::Has(part.id), millis(1000)).expect("it has it");
         if part_digest(&held.sums) != held.digest {
             return Err(format!("seed {seed}: {part:?} was filled from a bad copy"));
         }
@@ -141,7 +140,7 @@ fn a_corrupt_copy_is_never_the_source_of_a_repair() {
     }
 }
 
-/// The rows of these two.
+/// Returns the mutant table rows for both schedules.
 pub fn rows() -> Vec<Row> {
     let caught = |runs: u64, run: &dyn Fn(u64) -> Result<(), String>, mutant: &str| {
         (0..runs).find(|it| run(*it).is_err()).unwrap_or_else(|| panic!("{mutant} is not noticed")) + 1

@@ -1,13 +1,13 @@
-//! Files move to a node that came later: readers never see a gap, what is pushed meanwhile
-//! stays, and it goes on when the node that does it falls. In virtual time.
+//! Tests rebalancing to a new node in virtual time. Files stay readable, concurrent pushes are preserved,
+//! and rebalancing resumes after the node that runs it crashes.
 
 use bytes::Bytes;
-use nodewright::component::{Factory, Stack};
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::replicated_log::{Config as LogConfig, ReplicatedLog};
-use nodewright::protocol::replicated_map::{CHANNEL, ReplicatedMap, Table};
-use nodewright::service::ring::holder::Holder;
-use nodewright::service::ring::member::{Config, Mutant, Ring, Talk};
+use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
+use nodewright::service::ring::member::{Config, Mutant, RingMember, Talk};
+use nodewright::service::ring::part_store::PartStore;
 use nodewright::sim::{NodeIndex, World};
 use std::time::Duration;
 
@@ -18,24 +18,24 @@ fn millis(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-fn stack(mutant: Option<Mutant>) -> Stack {
+fn stack(mutant: Option<Mutant>) -> ComponentStack {
     let log = || {
         let small = LogConfig { segment_bytes: 1 << 20, snapshot_bytes: 1 << 20, ..LogConfig::default() };
-        ReplicatedLog::new(small.machine(CHANNEL, || Box::new(Table::default())))
+        ReplicatedLog::new(small.machine(CHANNEL, || Box::new(MapState::default())))
     };
     let config = Config { mutant, ..Config::default() };
-    Stack {
+    ComponentStack {
         factories: vec![
             Factory::new(|| Detector::new(detector::Config::phi(8.0, millis(200)))),
             Factory::new(log),
             Factory::new(ReplicatedMap::default),
-            Factory::new(Holder::default),
-            Factory::new(move || Ring::new(config.clone())),
+            Factory::new(PartStore::default),
+            Factory::new(move || RingMember::new(config.clone())),
         ],
     }
 }
 
-/// Files that were pushed while the second of four nodes was away, which is back.
+/// Pushes files while the second of four nodes is down, then starts that node.
 fn joined(mutant: Option<Mutant>, content: &[u8]) -> World {
     let mut world = World::new(7);
     for name in ["alpha", "beta", "gamma", "delta"] {
@@ -102,7 +102,7 @@ fn a_newcomer_gets_its_share_and_readers_see_no_gap() {
     let content = content(1);
     let mut world = joined(None, &content);
     assert_eq!(slots(&mut world), 3, "nothing moves by itself");
-    // a tenth of the file a second
+    // Move a tenth of the file per second.
     let answer = text(&mut world, LATE, &format!("NODE REBALANCE {}\n", SIZE / 10));
     assert!(answer.starts_with("OK state=running moved=0"), "{answer}");
     let (mut reads, begun) = (0, world.now());
@@ -122,7 +122,7 @@ fn a_newcomer_gets_its_share_and_readers_see_no_gap() {
     assert_eq!(slots(&mut world), 4);
     let stat = text(&mut world, NodeIndex(0), "FILE STAT file\n");
     assert!(stat.contains(" parts=4 copies=2 ") && stat.contains(blake3::hash(&content).to_hex().as_str()), "{stat}");
-    // the copies that were moved away go, and the file is whole all the same
+    // The old copies get deleted, and the file must still be complete.
     world.run_for(millis(40_000));
     until(&mut world, "FILE SCRUB\n", |scrub| scrub.ends_with(" bad=0\n"));
     assert!(say(&mut world, LATE, b"FILE PULL file\n".to_vec()) == content);
@@ -131,7 +131,7 @@ fn a_newcomer_gets_its_share_and_readers_see_no_gap() {
     until(&mut world, "NODE REBALANCE status\n", |status| status.starts_with("OK state=done moved=0 "));
 }
 
-/// A push, in the middle of the move: it stays.
+/// Returns whether a push during the move is preserved.
 fn pushed_meanwhile(mutant: Option<Mutant>) -> bool {
     let (first, second) = (content(1), content(2));
     let mut world = joined(mutant, &first);
@@ -154,7 +154,7 @@ fn it_goes_on_after_a_fall_and_stops_when_it_is_told_to() {
     let mut world = joined(None, &content);
     text(&mut world, NodeIndex(0), &format!("NODE REBALANCE {}\n", SIZE / 8));
     world.run_for(millis(2000));
-    // whoever does it is among them
+    // Crash all nodes, including the node that runs the rebalancing.
     for node in 0..4 {
         world.crash(NodeIndex(node));
     }

@@ -1,11 +1,11 @@
 //! Schedules that once lost messages in systems of this kind, kept by name.
 
 use crate::sim_delivery::{joined, millis, stack};
-use nodewright::component::{Factory, Stack};
-use nodewright::protocol::delivery::{Broadcast, Config, Delivery, Gap, GapWhy, Mutant};
+use nodewright::component::{ComponentStack, Factory};
+use nodewright::protocol::delivery::{Broadcast, Config, Delivery, Gap, GapReason, Mutant};
 use nodewright::protocol::failure_detector::{self as detector, Detector, Suspicion};
 use nodewright::protocol::membership::{self, Membership};
-use nodewright::sim::check::{self, History, SETTLED};
+use nodewright::sim::check::{self, DeliveryHistory, SETTLED};
 use nodewright::sim::{NodeIndex, World, transcript};
 use std::time::Duration;
 
@@ -19,11 +19,11 @@ fn world(seed: u64, names: &[&str], rung: Delivery, mutant: Option<Mutant>) -> W
 }
 
 fn has(world: &World, node: NodeIndex, text: &str) -> bool {
-    let life = world.life(node);
-    world.delivered(node).any(|(by, _, body)| by == life && &body[..] == text.as_bytes())
+    let incarnation = world.incarnation(node);
+    world.delivered(node).any(|(by, _, body)| by == incarnation && &body[..] == text.as_bytes())
 }
 
-/// A node's next life, without its memory, once it has joined.
+/// Restarts a node without its state and waits until it has joined.
 fn restart(world: &mut World, node: NodeIndex, rung: Delivery) {
     world.crash(node);
     world.restart(node, false);
@@ -38,11 +38,10 @@ fn restart(world: &mut World, node: NodeIndex, rung: Delivery) {
 
 /// n0 and n2 acknowledge a message that n1 never saw, and n0 delivers it. Then
 /// n1 and n0 restart one after the other without their memory, and n2 crashes.
-/// Were the acknowledgement of a life without memory, or of one that is gone,
-/// counted as a promise, nobody would hold the message now.
+/// If acknowledgements of empty or ended incarnations counted, the message would now be lost.
 ///
-/// Kept is what n1's new life delivers. Told is what it reports as a gap: it
-/// was stable in all lives that the others knew, before they knew of n1's.
+/// Returns the world, whether n1's new incarnation delivers the message, and whether it reports a gap instead.
+/// A gap means that the message became stable before the other nodes learned of n1's restart.
 fn rolling_restart(seed: u64, mutant: Option<Mutant>) -> (World, bool, bool) {
     let rung = Delivery::Uniform;
     let mut world = world(seed, &["n0", "n1", "n2"], rung, mutant);
@@ -52,17 +51,19 @@ fn rolling_restart(seed: u64, mutant: Option<Mutant>) -> (World, bool, bool) {
     let delivered = world.run_until(|world| has(world, n0, "precious"), millis(2000));
     assert!(delivered, "a majority holds it");
     world.crash(n1);
-    world.join(n0, n1);
-    world.join(n1, n0);
-    world.join(n2, n1);
-    world.join(n1, n2);
+    world.unblock(n0, n1);
+    world.unblock(n1, n0);
+    world.unblock(n2, n1);
+    world.unblock(n1, n2);
     restart(&mut world, n1, rung);
     restart(&mut world, n0, rung);
     world.crash(n2);
     world.run_for(millis(5000));
     let kept = has(&world, n1, "precious");
-    let lives = [world.life(n0), world.life(n1)];
-    let told = world.events::<Gap>(n1).any(|(_, by, gap)| lives.contains(&by) && gap.why == GapWhy::BeforeThisLife);
+    let incarnations = [world.incarnation(n0), world.incarnation(n1)];
+    let told = world
+        .events::<Gap>(n1)
+        .any(|(_, by, gap)| incarnations.contains(&by) && gap.why == GapReason::BeforeThisIncarnation);
     (world, kept, told)
 }
 
@@ -89,13 +90,13 @@ fn unsuspected_restart(seed: u64, rung: Delivery, mutant: Option<Mutant>) -> Wor
     let mut world = world(seed, &["alpha", "beta", "gamma", "delta", "epsilon"], rung, mutant);
     let [alpha, beta] = [0, 1].map(NodeIndex);
     for far in 2..5 {
-        world.part(alpha, NodeIndex(far));
+        world.block(alpha, NodeIndex(far));
     }
     world.broadcast(alpha, rung.kind(), "one copy");
     world.run_for(millis(150));
     world.crash(alpha);
     for far in 2..5 {
-        world.join(alpha, NodeIndex(far));
+        world.unblock(alpha, NodeIndex(far));
     }
     world.restart(alpha, false);
     world.run_for(millis(10_000));
@@ -117,7 +118,7 @@ fn a_sender_that_reaches_one_peer_and_restarts_unsuspected() {
     ] {
         for seed in 0..10 {
             let world = unsuspected_restart(seed, rung, None);
-            let history = History::of(world.trace(), rung.kind());
+            let history = DeliveryHistory::of(world.trace(), rung.kind());
             let check = check::agreement(&history).and_then(|()| check::uniform_agreement(&history));
             let check = check.and_then(|()| check::validity(&history));
             let transcript = || world.trace().transcript();
@@ -136,7 +137,7 @@ fn a_sender_that_reaches_one_peer_and_restarts_unsuspected() {
 #[test]
 fn without_relay_and_pull_one_copy_stays_with_one_peer() {
     let world = unsuspected_restart(1, Delivery::Reliable, Some(Mutant::NoRelayNoPull));
-    let history = History::of(world.trace(), Delivery::Reliable.kind());
+    let history = DeliveryHistory::of(world.trace(), Delivery::Reliable.kind());
     assert!(check::agreement(&history).is_err());
 }
 
@@ -152,7 +153,7 @@ fn small(rung: Delivery) -> Config {
     }
 }
 
-/// Bytes that the delivery component of a node holds, as it says.
+/// Returns the bytes of unstable batches that a node's delivery component reports.
 fn held(world: &mut World, node: NodeIndex, rung: Delivery) -> u64 {
     let row = world.inspect_row(node, rung.name(), "held unstable").expect("a voter says it");
     row.trim_end_matches(" B").parse().expect("a number of bytes")
@@ -168,7 +169,7 @@ fn an_hour_without(leave: fn(&mut World, NodeIndex), back: fn(&mut World, NodeIn
             Factory::new(|| Membership::new(membership::Config::new(Duration::from_secs(30)))),
             Factory::new(move || Broadcast::new(small(rung))),
         ];
-        world.add_node(name, Stack { factories });
+        world.add_node(name, ComponentStack { factories });
     }
     let (delta, body) = (NodeIndex(3), "x".repeat(2000));
     world.run_for(millis(3000));
@@ -190,15 +191,15 @@ fn an_hour_without(leave: fn(&mut World, NodeIndex), back: fn(&mut World, NodeIn
     }
     assert!(highest > 0, "something was held while nobody had given delta up");
     assert_eq!(world.delivered(NodeIndex(0)).count(), 60 * 60);
-    let first = world.life(delta);
+    let first = world.incarnation(delta);
     back(&mut world, delta);
     world.run_for(millis(20_000));
-    assert!(world.life(delta) > first && joined(&mut world, delta, rung), "back as a new life");
+    assert!(world.incarnation(delta) > first && joined(&mut world, delta, rung), "back as a new life");
     world.mark(SETTLED);
     world.broadcast(NodeIndex(0), rung.kind(), "good to see you");
     world.run_for(millis(5000));
     assert!(has(&world, delta, "good to see you"));
-    let history = History::of(world.trace(), rung.kind());
+    let history = DeliveryHistory::of(world.trace(), rung.kind());
     assert_eq!(check::uniform_agreement(&history).and_then(|()| check::fifo_order(&history)), Ok(()));
 }
 

@@ -7,7 +7,7 @@ use nodewright_lab::scenario::find;
 fn moves_have_a_reason_and_are_seldom_and_the_idlest_leads_in_the_end() {
     let scenario = find("steering").expect("shipped");
     let batch = seeds("sim_steering::moves_have_a_reason_and_are_seldom_and_the_idlest_leads_in_the_end", 0..40);
-    let run = batch.measures(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None));
+    let run = batch.start_with(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None));
     match run {
         Ok(counts) => println!("{counts:?}"),
         Err(failure) => panic!("{failure}"),

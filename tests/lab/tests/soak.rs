@@ -1,25 +1,25 @@
 //! `nodewright-lab soak`: what counts as growth, when nodes are killed, and a short run against a document store.
 
-use nodewright::cli::mesh::Action;
-use nodewright::cli::records::Sample;
+use nodewright::cli::mesh::FaultAction;
+use nodewright::cli::records::ProcessSample;
 use nodewright_lab::soak::{compare, script};
 use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
 
-fn samples(rss: impl Fn(u64) -> u64, descriptors: impl Fn(u64) -> u32) -> Vec<Sample> {
+fn samples(rss: impl Fn(u64) -> u64, descriptors: impl Fn(u64) -> u32) -> Vec<ProcessSample> {
     (0..600)
-        .map(|s| Sample {
+        .map(|s| ProcessSample {
             at_ms: s * 1000,
             rss_bytes: rss(s),
             threads: 20,
             descriptors: descriptors(s),
-            ..Sample::default()
+            ..ProcessSample::default()
         })
         .collect()
 }
 
-fn flat(samples: &[Sample]) -> bool {
+fn flat(samples: &[ProcessSample]) -> bool {
     compare("alpha", samples, Duration::from_secs(600), Duration::from_secs(60))
         .expect("the samples can be compared")
         .flat
@@ -38,7 +38,12 @@ fn the_later_half_is_killed_in_turn_and_is_back_before_the_end() {
     let script = script(4, s(60), s(20)).unwrap();
     assert_eq!(
         script,
-        [(s(20), Action::Kill(2)), (s(30), Action::Restart(2)), (s(40), Action::Kill(3)), (s(50), Action::Restart(3))]
+        [
+            (s(20), FaultAction::Kill(2)),
+            (s(30), FaultAction::Restart(2)),
+            (s(40), FaultAction::Kill(3)),
+            (s(50), FaultAction::Restart(3))
+        ]
     );
 }
 

@@ -1,7 +1,9 @@
 //! The steganography service in single simulated runs with chosen faults.
 
 use nodewright::component::LoadSample;
-use nodewright::service::stego::service::{Answer, Mutant, OwnerKey, Refused, Request, Stats, TaskId};
+use nodewright::service::stego::service::{
+    Mutant, OwnerKey, StegoStats, TaskId, TaskRejection, TaskReply, TaskRequest,
+};
 use nodewright::sim::{NodeIndex, World};
 use nodewright::time::Time;
 use nodewright_lab::scenario::stacks::{NAMES, millis};
@@ -9,7 +11,7 @@ use nodewright_lab::scenario::stego::{judge, stack};
 use std::time::Duration;
 
 const KEY: OwnerKey = OwnerKey([7; 32]);
-const WITHIN: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Three servers. The first one returned leads the service and also the log, so a cut between the other
 /// two and the leader never separates the service's leader from the log's.
@@ -32,25 +34,25 @@ fn three(mutant: Option<Mutant>) -> (World, [NodeIndex; 3]) {
     (world, [leader, a, b])
 }
 
-fn ask(world: &mut World, server: NodeIndex, request: Request) -> Answer {
-    world.call(server, request, WITHIN).expect("every request is answered")
+fn ask(world: &mut World, server: NodeIndex, request: TaskRequest) -> TaskReply {
+    world.call(server, request, TIMEOUT).expect("every request is answered")
 }
 
 fn task() -> TaskId {
     TaskId { client: "client".into(), request: 1 }
 }
 
-fn assign() -> Request {
-    Request::Assign { task: task(), image: None, refused: None, owner: Some(KEY.hash()) }
+fn assign() -> TaskRequest {
+    TaskRequest::Assign { task: task(), image: None, refused: None, owner: Some(KEY.hash()) }
 }
 
-fn ack(key: OwnerKey) -> Request {
-    Request::Ack { task: task(), key: Some(key) }
+fn ack(key: OwnerKey) -> TaskRequest {
+    TaskRequest::Ack { task: task(), key: Some(key) }
 }
 
-fn stats(world: &mut World, server: NodeIndex) -> Stats {
-    match ask(world, server, Request::Stats) {
-        Answer::Stats(stats) => *stats,
+fn stats(world: &mut World, server: NodeIndex) -> StegoStats {
+    match ask(world, server, TaskRequest::Stats) {
+        TaskReply::Stats(stats) => *stats,
         other => panic!("{other:?}"),
     }
 }
@@ -60,18 +62,21 @@ fn stats(world: &mut World, server: NodeIndex) -> Stats {
 fn open_after_a_cut(swapped: bool, mutant: Option<Mutant>) -> u64 {
     let (mut world, [leader, a, b]) = three(mutant);
     let (cut_off, other) = if swapped { (b, a) } else { (a, b) };
-    world.part(cut_off, leader);
-    assert_eq!(ask(&mut world, cut_off, assign()), Answer::Unknown, "the leader may have received the request");
+    world.block(cut_off, leader);
+    assert_eq!(ask(&mut world, cut_off, assign()), TaskReply::Unknown, "the leader may have received the request");
     // The log may need a new leader after the cut: a client asks again.
-    while !matches!(ask(&mut world, other, assign()), Answer::Assigned(_)) {
+    while !matches!(ask(&mut world, other, assign()), TaskReply::Assigned(_)) {
         assert!(world.now() < Time::ZERO + Duration::from_secs(30), "the task is assigned in the end");
         world.run_for(millis(100));
     }
-    while !matches!(ask(&mut world, other, ack(KEY)), Answer::Acked(_) | Answer::Refused(Refused::NoSuchTask)) {
+    while !matches!(
+        ask(&mut world, other, ack(KEY)),
+        TaskReply::Acked(_) | TaskReply::Refused(TaskRejection::NoSuchTask)
+    ) {
         assert!(world.now() < Time::ZERO + Duration::from_secs(30), "the task is acknowledged in the end");
         world.run_for(millis(100));
     }
-    world.join(cut_off, leader);
+    world.unblock(cut_off, leader);
     world.run_for(millis(3000));
     stats(&mut world, other).open
 }
@@ -86,26 +91,26 @@ fn a_finished_task_does_not_begin_again_after_a_cut() {
 #[test]
 fn an_acknowledgement_without_an_answer_is_reported_as_unknown() {
     let (mut world, [_, server, other]) = three(None);
-    assert!(matches!(ask(&mut world, server, assign()), Answer::Assigned(_)));
+    assert!(matches!(ask(&mut world, server, assign()), TaskReply::Assigned(_)));
     world.run_for(millis(500));
-    // Nobody answers the server; what it sends still arrives.
+    // Block messages to the server. Its own messages still arrive.
     for node in world.all().filter(|node| *node != server).collect::<Vec<_>>() {
-        world.part(node, server);
+        world.block(node, server);
     }
-    assert_eq!(ask(&mut world, server, ack(KEY)), Answer::Unknown);
+    assert_eq!(ask(&mut world, server, ack(KEY)), TaskReply::Unknown);
     assert_eq!(stats(&mut world, other).open, 0, "it was done");
 }
 
 #[test]
 fn only_the_client_that_started_a_task_can_acknowledge_it() {
     let (mut world, [leader, server, _]) = three(None);
-    assert!(matches!(ask(&mut world, server, assign()), Answer::Assigned(_)));
+    assert!(matches!(ask(&mut world, server, assign()), TaskReply::Assigned(_)));
     let stranger = OwnerKey([8; 32]);
     for node in [leader, server] {
-        assert_eq!(ask(&mut world, node, ack(stranger)), Answer::Refused(Refused::OtherClient));
-        let other = Request::Assign { task: task(), image: None, refused: Some(1), owner: Some(stranger.hash()) };
-        assert_eq!(ask(&mut world, node, other), Answer::Refused(Refused::OtherClient));
+        assert_eq!(ask(&mut world, node, ack(stranger)), TaskReply::Refused(TaskRejection::OtherClient));
+        let other = TaskRequest::Assign { task: task(), image: None, refused: Some(1), owner: Some(stranger.hash()) };
+        assert_eq!(ask(&mut world, node, other), TaskReply::Refused(TaskRejection::OtherClient));
     }
     assert_eq!(stats(&mut world, leader).open, 1);
-    assert_eq!(ask(&mut world, server, ack(KEY)), Answer::Acked(true));
+    assert_eq!(ask(&mut world, server, ack(KEY)), TaskReply::Acked(true));
 }

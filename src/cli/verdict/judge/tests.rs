@@ -2,36 +2,36 @@
 //! each.
 
 use super::*;
-use crate::cli::records::{Delivered, Record, Standing, header};
-use crate::id::{Life, NodeId};
+use crate::cli::records::{DeliveryRecord, HistoryRecord, PeerState, header};
+use crate::id::{Incarnation, NodeId};
 
-const ALPHA: Life = Life { node: NodeId(1), incarnation: crate::id::Incarnation(10) };
-const BETA: Life = Life { node: NodeId(2), incarnation: crate::id::Incarnation(20) };
-const GAMMA: Life = Life { node: NodeId(3), incarnation: crate::id::Incarnation(30) };
+const ALPHA: Incarnation = Incarnation { node: NodeId(1), number: crate::id::IncarnationNumber(10) };
+const BETA: Incarnation = Incarnation { node: NodeId(2), number: crate::id::IncarnationNumber(20) };
+const GAMMA: Incarnation = Incarnation { node: NodeId(3), number: crate::id::IncarnationNumber(30) };
 
-fn b(n: u64) -> Record {
-    Record::Broadcast { n }
+fn b(n: u64) -> HistoryRecord {
+    HistoryRecord::Broadcast { n }
 }
 
-fn d(origin: Life, n: u64) -> Record {
-    Record::Delivered(Delivered { origin, batch: n, index: 0, payload: Some((origin, n)) })
+fn d(origin: Incarnation, n: u64) -> HistoryRecord {
+    HistoryRecord::Delivered(DeliveryRecord { origin, batch: n, index: 0, payload: Some((origin, n)) })
 }
 
 /// Alpha broadcasts 1, which beta delivers before it broadcasts its own 1;
 /// alpha then broadcasts 2.
-fn good() -> Vec<(Life, Vec<Record>)> {
+fn good() -> Vec<(Incarnation, Vec<HistoryRecord>)> {
     vec![
-        (ALPHA, vec![b(1), d(ALPHA, 1), d(BETA, 1), b(2), d(ALPHA, 2), Record::End]),
-        (BETA, vec![d(ALPHA, 1), b(1), d(BETA, 1), d(ALPHA, 2), Record::End]),
-        (GAMMA, vec![d(ALPHA, 1), d(BETA, 1), d(ALPHA, 2), Record::End]),
+        (ALPHA, vec![b(1), d(ALPHA, 1), d(BETA, 1), b(2), d(ALPHA, 2), HistoryRecord::End]),
+        (BETA, vec![d(ALPHA, 1), b(1), d(BETA, 1), d(ALPHA, 2), HistoryRecord::End]),
+        (GAMMA, vec![d(ALPHA, 1), d(BETA, 1), d(ALPHA, 2), HistoryRecord::End]),
     ]
 }
 
-fn verdict(delivery: Delivery, run: &[(Life, Vec<Record>)]) -> (Verdict, Vec<&'static str>) {
+fn verdict(delivery: Delivery, run: &[(Incarnation, Vec<HistoryRecord>)]) -> (Verdict, Vec<&'static str>) {
     let mut histories = Histories::default();
-    for (life, records) in run {
-        let number = histories.open(&header(*life, &format!("node{}", life.node.0), delivery)).unwrap();
-        histories.add(number, &Record::Voters(3)).unwrap();
+    for (incarnation, records) in run {
+        let number = histories.open(&header(*incarnation, &format!("node{}", incarnation.node.0), delivery)).unwrap();
+        histories.add(number, &HistoryRecord::Voters(3)).unwrap();
         for record in records {
             histories.add(number, record).unwrap();
         }
@@ -41,7 +41,7 @@ fn verdict(delivery: Delivery, run: &[(Life, Vec<Record>)]) -> (Verdict, Vec<&'s
 }
 
 /// The counts lost, duplicated, out of order, and the sorts of findings.
-fn counts(delivery: Delivery, run: &[(Life, Vec<Record>)]) -> (u64, u64, u64, Vec<&'static str>) {
+fn counts(delivery: Delivery, run: &[(Incarnation, Vec<HistoryRecord>)]) -> (u64, u64, u64, Vec<&'static str>) {
     let (verdict, findings) = verdict(delivery, run);
     assert_eq!(verdict.ok(), findings.iter().all(|finding| *finding == "unjudged"));
     (verdict.lost, verdict.duplicated, verdict.out_of_order, findings)
@@ -71,8 +71,8 @@ fn a_broadcast_that_no_one_delivered_is_lost() {
     run[0].1.insert(5, b(3));
     let lost = counts(Delivery::UniformCausal, &run);
     assert_eq!(lost, (1, 0, 0, vec!["lost"; 3]));
-    // Refused, it was never done.
-    run[0].1.insert(6, Record::Refused { n: 3 });
+    // A rejected broadcast does not count.
+    run[0].1.insert(6, HistoryRecord::Refused { n: 3 });
     assert_eq!(counts(Delivery::UniformCausal, &run), (0, 0, 0, vec![]));
 }
 
@@ -86,17 +86,17 @@ fn a_duplicated_message_is_caught_and_is_not_called_out_of_order() {
 #[test]
 fn a_senders_messages_swapped_are_caught_where_an_order_is_promised() {
     let mut run = good();
-    run[2].1 = vec![d(ALPHA, 2), d(ALPHA, 1), d(BETA, 1), Record::End];
+    run[2].1 = vec![d(ALPHA, 2), d(ALPHA, 1), d(BETA, 1), HistoryRecord::End];
     assert_eq!(counts(Delivery::UniformFifo, &run), (0, 0, 1, vec!["out_of_order"]));
     assert_eq!(counts(Delivery::Uniform, &run), (0, 0, 0, vec![]));
-    // Beta's message stands in the past of alpha's second as well.
+    // Beta's message is also in the causal past of alpha's second message.
     assert_eq!(counts(Delivery::UniformCausal, &run), (0, 0, 2, vec!["out_of_order"; 2]));
 }
 
 #[test]
 fn an_effect_before_its_cause_is_caught_by_causal_order_only() {
     let mut run = good();
-    run[2].1 = vec![d(BETA, 1), d(ALPHA, 1), d(ALPHA, 2), Record::End];
+    run[2].1 = vec![d(BETA, 1), d(ALPHA, 1), d(ALPHA, 2), HistoryRecord::End];
     assert_eq!(counts(Delivery::UniformCausal, &run), (0, 0, 1, vec!["out_of_order"]));
     assert_eq!(counts(Delivery::UniformFifo, &run), (0, 0, 0, vec![]));
 }
@@ -106,33 +106,33 @@ fn what_an_origin_delivered_after_a_broadcast_is_not_in_its_past() {
     let mut run = good();
     // Alpha delivered beta's message after its own first and before its own
     // second: gamma may deliver alpha's first before beta's or after it.
-    run[2].1 = vec![d(ALPHA, 1), d(BETA, 1), d(ALPHA, 2), Record::End];
+    run[2].1 = vec![d(ALPHA, 1), d(BETA, 1), d(ALPHA, 2), HistoryRecord::End];
     assert_eq!(counts(Delivery::UniformCausal, &run).2, 0);
-    let other = Life::new(NodeId(4), 40);
-    run[0].1 = vec![b(1), d(other, 1), d(ALPHA, 1), d(BETA, 1), b(2), d(ALPHA, 2), Record::End];
+    let other = Incarnation::new(NodeId(4), 40);
+    run[0].1 = vec![b(1), d(other, 1), d(ALPHA, 1), d(BETA, 1), b(2), d(ALPHA, 2), HistoryRecord::End];
     run[1].1.insert(2, d(other, 1));
     run[2].1.insert(2, d(other, 1));
-    run.push((other, vec![b(1), d(other, 1), d(ALPHA, 1), d(BETA, 1), d(ALPHA, 2), Record::End]));
+    run.push((other, vec![b(1), d(other, 1), d(ALPHA, 1), d(BETA, 1), d(ALPHA, 2), HistoryRecord::End]));
     assert_eq!(counts(Delivery::UniformCausal, &run), (0, 0, 0, vec![]));
 }
 
 #[test]
-fn a_cause_is_followed_through_lives_that_delivered_only_its_effect() {
-    // Alpha 1 -> beta 1 -> gamma 1, where gamma's second life never delivered
-    // alpha 1, nor delta beta 1: still alpha 1 comes too late at delta.
-    let again = Life::new(GAMMA.node, 31);
+fn a_cause_is_followed_through_incarnations_that_delivered_only_its_effect() {
+    // Alpha 1 -> beta 1 -> gamma 1. Gamma's second incarnation missed alpha 1, and delta missed beta 1.
+    // Alpha 1 still arrives too late at delta.
+    let again = Incarnation::new(GAMMA.node, 31);
     let run = vec![
-        (ALPHA, vec![b(1), d(ALPHA, 1), d(BETA, 1), d(again, 1), Record::End]),
-        (BETA, vec![d(ALPHA, 1), b(1), d(BETA, 1), d(again, 1), Record::End]),
-        (again, vec![d(BETA, 1), b(1), d(again, 1), Record::End]),
-        (Life::new(NodeId(4), 40), vec![d(again, 1), d(ALPHA, 1), Record::End]),
+        (ALPHA, vec![b(1), d(ALPHA, 1), d(BETA, 1), d(again, 1), HistoryRecord::End]),
+        (BETA, vec![d(ALPHA, 1), b(1), d(BETA, 1), d(again, 1), HistoryRecord::End]),
+        (again, vec![d(BETA, 1), b(1), d(again, 1), HistoryRecord::End]),
+        (Incarnation::new(NodeId(4), 40), vec![d(again, 1), d(ALPHA, 1), HistoryRecord::End]),
     ];
     assert_eq!(verdict(Delivery::UniformCausal, &run).0.out_of_order, 1);
     assert_eq!(verdict(Delivery::UniformFifo, &run).0.out_of_order, 0);
 }
 
 #[test]
-fn a_killed_life_accuses_no_one_of_what_it_did_not_record() {
+fn a_killed_incarnation_accuses_no_one_of_what_it_did_not_record() {
     let mut run = good();
     // Beta was killed: neither its end nor its last deliveries are on record.
     run[1].1.truncate(2);
@@ -143,7 +143,7 @@ fn a_killed_life_accuses_no_one_of_what_it_did_not_record() {
 }
 
 #[test]
-fn what_a_killed_life_delivered_binds_the_others_under_a_uniform_delivery() {
+fn what_a_killed_incarnation_delivered_binds_the_others_under_a_uniform_delivery() {
     let mut run = good();
     run[1].1 = vec![d(ALPHA, 1), b(1), d(BETA, 1), b(2), d(BETA, 2)];
     assert_eq!(counts(Delivery::UniformCausal, &run), (1, 0, 0, vec!["lost"; 2]));
@@ -163,7 +163,7 @@ fn best_effort_owes_nothing_for_a_killed_sender() {
 fn a_restarted_node_owes_nothing_of_what_it_missed() {
     let mut run = good();
     run[2].1.truncate(1);
-    run.push((Life::new(GAMMA.node, 31), vec![d(ALPHA, 2), Record::End]));
+    run.push((Incarnation::new(GAMMA.node, 31), vec![d(ALPHA, 2), HistoryRecord::End]));
     assert_eq!(counts(Delivery::UniformCausal, &run), (0, 0, 0, vec![]));
     // But it has to deliver something.
     run[3].1.remove(0);
@@ -184,7 +184,7 @@ fn a_message_that_nobody_broadcast_is_caught() {
 #[test]
 fn a_damaged_payload_is_caught() {
     let mut run = good();
-    let damaged = Record::Delivered(Delivered { origin: ALPHA, batch: 9, index: 0, payload: None });
+    let damaged = HistoryRecord::Delivered(DeliveryRecord { origin: ALPHA, batch: 9, index: 0, payload: None });
     run[0].1.insert(0, damaged);
     assert_eq!(counts(Delivery::UniformCausal, &run), (0, 0, 0, vec!["damaged"]));
 }
@@ -200,8 +200,8 @@ fn a_node_without_records_and_a_run_without_any_fail() {
 #[test]
 fn suspicions_and_findings_are_counted() {
     let mut run = good();
-    let peer = |standing| Record::Peer { life: BETA, standing };
-    run[0].1.splice(0..0, [peer(Standing::Suspected), peer(Standing::Restored), peer(Standing::Suspected)]);
+    let peer = |standing| HistoryRecord::Peer { incarnation: BETA, standing };
+    run[0].1.splice(0..0, [peer(PeerState::Suspected), peer(PeerState::Restored), peer(PeerState::Suspected)]);
     let (told, _) = verdict(Delivery::UniformCausal, &run);
     assert!(told.ok());
     assert_eq!((told.suspected, told.restored), (2, 1));

@@ -1,29 +1,29 @@
-//! The same chaos while the list of the voters changes: five nodes, of which two are
-//! in nobody's configuration; each applies the log's entries when it comes to them.
+//! Random faults while the voter set changes. There are five nodes, three of them configured.
+//! Each node applies the log's entries at its own pace.
 //!
-//! Who fails counts by every list from the last one on under which a majority is
-//! joined: a majority of each keeps its memory. A life that was never joined under its
-//! list has failed, and so has one that missed a list.
+//! Failures are limited for the last voter set with a joined majority, and for all later sets:
+//! a majority of each set keeps its memory. An incarnation counts as failed until it has joined,
+//! and also if it skips a set.
 
 use super::{Cluster, judge_by, seeds};
 use crate::component::PeerRole;
-use crate::id::{Life, NodeId};
+use crate::id::{Incarnation, NodeId};
 use crate::protocol::delivery::{Delivery, Guarantee, Mutant};
-use crate::protocol::membership::{Seat, VoterList};
+use crate::protocol::membership::{VoterEntry, VoterSet};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const NODES: u64 = 5;
 const CONFIGURED: u64 = 3;
-/// Lists that may be on their way at once.
+/// Maximum number of voter set changes in progress.
 const AHEAD_MAX: usize = 3;
 
 struct Run {
     cluster: Cluster,
-    /// How many lists each node's log has applied in this life.
+    /// Number of voter sets that each node has applied since its start.
     applied: BTreeMap<u64, usize>,
-    /// Lives that were not there from the start, or not all the time.
-    late: BTreeSet<Life>,
+    /// Incarnations that were absent for a part of the run.
+    late: BTreeSet<Incarnation>,
     removed: u64,
 }
 
@@ -31,7 +31,7 @@ impl Run {
     fn new(delivery: Delivery, mutant: Option<Mutant>, seed: u64) -> Self {
         let mut cluster = Cluster::new(delivery, CONFIGURED, seed);
         cluster.mutant = mutant;
-        cluster.config.voters_by_log = true;
+        cluster.config.voters_from_log = true;
         cluster.list(&[0, 1, 2]);
         let mut run = Run { cluster, applied: BTreeMap::new(), late: BTreeSet::new(), removed: 0 };
         for node in 0..NODES {
@@ -43,11 +43,11 @@ impl Run {
     fn start(&mut self, node: u64) {
         self.cluster.reborn.remove(&NodeId(node));
         let role = if node < CONFIGURED { PeerRole::Voter } else { PeerRole::Joiner };
-        let life = self.cluster.start_as(node, role);
-        if node >= CONFIGURED || life.incarnation.0 > 1 {
-            self.late.insert(life);
+        let incarnation = self.cluster.start_as(node, role);
+        if node >= CONFIGURED || incarnation.number.0 > 1 {
+            self.late.insert(incarnation);
         }
-        // the disk may not know how far the last life had come
+        // The disk may be behind the state of the previous incarnation.
         let known = self.applied.get(&node).copied().unwrap_or(0);
         self.applied.insert(node, 0);
         let known = self.cluster.rng.usize(0..=known);
@@ -56,7 +56,7 @@ impl Run {
         }
     }
 
-    /// The log of `node` applies lists up to this number; it sees only the last.
+    /// Advances the log of `node` to voter set number `upto`, skipping the sets in between.
     fn apply(&mut self, node: u64, upto: usize) {
         let list = self.cluster.lists[upto - 1].clone();
         self.applied.insert(node, upto);
@@ -66,17 +66,17 @@ impl Run {
         }
     }
 
-    /// Whether the node keeps its promises in this seat.
-    fn keeps(&self, seat: Seat, uniform: bool) -> bool {
+    /// Returns whether this voter still stores the batches that it has acknowledged.
+    fn keeps(&self, seat: VoterEntry, uniform: bool) -> bool {
         self.cluster.up.get(&seat.node).is_some_and(|peer| {
             let core = peer.adapter.component();
             core.lists.seat == Some(seat.since) && (core.joining.under > 0 || !uniform)
         })
     }
 
-    /// The lists of which a majority must be kept.
-    fn in_force(&self) -> &[VoterList] {
-        let joined = |list: &&VoterList| {
+    /// Returns the voter sets that must keep a majority.
+    fn in_force(&self) -> &[VoterSet] {
+        let joined = |list: &&VoterSet| {
             let there = |node: NodeId| {
                 self.cluster.up.get(&node).is_some_and(|it| it.adapter.component().joining.under >= list.version)
             };
@@ -86,7 +86,7 @@ impl Run {
         &self.cluster.lists[last..]
     }
 
-    /// Whether each list keeps its majority without `node`.
+    /// Returns whether each voter set keeps its majority without `node`.
     fn may_fail(&self, node: u64) -> bool {
         let uniform = self.cluster.config.delivery.guarantee() == Guarantee::Uniform;
         self.in_force().iter().all(|list| {
@@ -95,7 +95,7 @@ impl Run {
         })
     }
 
-    /// One node comes or goes.
+    /// Adds or removes one voter.
     fn change(&mut self) {
         if self.in_force().len() > AHEAD_MAX || !self.may_fail(NODES) {
             return;
@@ -107,7 +107,7 @@ impl Run {
             nodes.retain(|node| *node != one);
             let left = newest.seats.iter().filter(|seat| seat.node.0 != one);
             if 2 * left.filter(|seat| self.keeps(**seat, true)).count() <= nodes.len() {
-                return; // the log removes nobody whom the others need
+                return; // the log keeps voters that are needed for a majority
             }
             self.removed += 1;
         } else {
@@ -117,7 +117,7 @@ impl Run {
     }
 
     fn chaos(&mut self) {
-        let mut dead: Vec<Life> = Vec::new();
+        let mut dead: Vec<Incarnation> = Vec::new();
         for _ in 0..self.cluster.rng.usize(100..600) {
             let node = self.cluster.rng.u64(..NODES);
             let up = self.cluster.up.contains_key(&NodeId(node));
@@ -144,22 +144,22 @@ impl Run {
                     }
                 }
                 93..96 if up => {
-                    if let Some(life) = dead.get(self.cluster.rng.usize(..dead.len().max(1))).copied() {
-                        self.cluster.end_at(node, life);
+                    if let Some(incarnation) = dead.get(self.cluster.rng.usize(..dead.len().max(1))).copied() {
+                        self.cluster.end_at(node, incarnation);
                     }
                 }
                 96..99 => _ = self.cluster.tick(Duration::from_millis(300)),
                 _ => {}
             }
         }
-        // Healing: who votes comes back, and all logs come to their end.
+        // Healing: all nodes come back, and all logs catch up.
         self.cluster.cut.clear();
         for node in 0..NODES {
             if !self.cluster.up.contains_key(&NodeId(node)) {
                 self.start(node);
             }
-            for life in &dead {
-                self.cluster.end_at(node, *life);
+            for incarnation in &dead {
+                self.cluster.end_at(node, *incarnation);
             }
         }
         loop {
@@ -187,8 +187,10 @@ impl Run {
                 return Err(format!("{} does not join\n{}", seat.node, self.cluster.state()));
             }
         }
-        let votes = |life: Life| newest.seat(life.node).is_some();
-        let late = |life: Life| self.late.contains(&life) || newest.seat(life.node).is_none_or(|seat| seat.since > 1);
+        let votes = |incarnation: Incarnation| newest.seat(incarnation.node).is_some();
+        let late = |incarnation: Incarnation| {
+            self.late.contains(&incarnation) || newest.seat(incarnation.node).is_none_or(|seat| seat.since > 1)
+        };
         judge_by(&self.cluster, &BTreeSet::new(), votes, late)
     }
 }
@@ -218,8 +220,10 @@ fn every_rung_keeps_its_promise_while_the_voters_change() {
 /// while nothing changes.
 #[test]
 fn planted_bugs_of_the_lists_are_caught() {
-    for (mutant, from) in [(Mutant::MoveAtOnce, 200), (Mutant::CountAcrossLists, 15_880)] {
+    for (mutant, from) in [(Mutant::MoveAtOnce, 200), (Mutant::CountAcrossLists, 21_559)] {
         let lost = |seed| run(Delivery::Uniform, Some(mutant), seed).err().filter(|fault| fault.contains("agreement"));
-        assert!((from..from + 20_000).any(|seed| lost(seed).is_some()), "{mutant:?} was not caught");
+        let seed = (from..from + 20_000).find(|seed| lost(*seed).is_some());
+        eprintln!("{mutant:?}: seed {seed:?}");
+        assert!(seed.is_some(), "{mutant:?} was not caught");
     }
 }

@@ -1,7 +1,7 @@
-//! The list of the voters changes.
+//! Tests of voter set changes.
 
 use super::{has, id};
-use crate::component::{FailedWhy, Item, PeerRole, Target};
+use crate::component::{ErasedInput, FailureReason, PeerRole, Target};
 use crate::id::NodeId;
 use crate::protocol::delivery::cluster::Cluster;
 use crate::protocol::delivery::{Delivery, Mutant};
@@ -9,11 +9,11 @@ use std::time::Duration;
 
 const VIA: Delivery = Delivery::Uniform;
 
-/// n0, n1, n2 vote by the first list; n3 may join.
+/// The first voter set is n0, n1 and n2; n3 may join.
 fn three_and_one(mutant: Option<Mutant>) -> Cluster {
     let mut cluster = Cluster::new(VIA, 3, 7);
     cluster.mutant = mutant;
-    cluster.config.voters_by_log = true;
+    cluster.config.voters_from_log = true;
     let first = cluster.list(&[0, 1, 2]);
     for node in 0..3 {
         cluster.start(node);
@@ -47,12 +47,12 @@ fn a_node_that_comes_with_a_list_votes_and_one_that_goes_does_not() {
     cluster.crash(0);
     cluster.broadcast(3, 10);
     cluster.run_for(Duration::from_secs(1));
-    let of_four = id(VIA, cluster.life(3), 1);
+    let of_four = id(VIA, cluster.incarnation(3), 1);
     assert!((1..4).all(|node| has(cluster.of(node), of_four)));
     cut(&mut cluster, &[(1, 2), (1, 3)]);
     cluster.broadcast(3, 10);
     cluster.run_for(Duration::from_secs(1));
-    assert!(!has(cluster.of(3), id(VIA, cluster.life(3), 2)));
+    assert!(!has(cluster.of(3), id(VIA, cluster.incarnation(3), 2)));
     cluster.cut.clear();
     cluster.run_for(Duration::from_secs(1));
     // Without n0, which is down, three are left, and of these two are enough.
@@ -62,12 +62,12 @@ fn a_node_that_comes_with_a_list_votes_and_one_that_goes_does_not() {
     cut(&mut cluster, &[(1, 2), (1, 3)]);
     cluster.broadcast(3, 10);
     cluster.run_for(Duration::from_secs(1));
-    assert!(has(cluster.of(2), id(VIA, cluster.life(3), 3)));
+    assert!(has(cluster.of(2), id(VIA, cluster.incarnation(3), 3)));
 }
 
-/// n2's log lags. n0 has gone on when it acknowledges n2's message, and n1 and n3 are
-/// joined without having heard of it: they would vouch for n2's new life, and were n0 to
-/// fail, nobody would know what n2 had delivered.
+/// The log of n2 lags. n0 acknowledges a message from n2 after switching sets; n1 and n3 join without the
+/// message. After a restart, n2 could join through n1 and n3. If n0 then fails, the message is lost,
+/// so n2 must not deliver it.
 #[test]
 fn what_is_acknowledged_under_a_later_list_counts_under_no_earlier_one() {
     for (mutant, delivers) in [(None, false), (Some(Mutant::CountAcrossLists), true)] {
@@ -77,7 +77,7 @@ fn what_is_acknowledged_under_a_later_list_counts_under_no_earlier_one() {
         cluster.run_for(Duration::from_secs(1));
         assert!(joined(&cluster, 0) && joined(&cluster, 1) && joined(&cluster, 3));
         cut(&mut cluster, &[(1, 2), (2, 3), (0, 1), (0, 3)]);
-        let (sender, message) = (cluster.life(2), id(VIA, cluster.life(2), 1));
+        let (sender, message) = (cluster.incarnation(2), id(VIA, cluster.incarnation(2), 1));
         cluster.broadcast(2, 10);
         cluster.run_for(Duration::from_secs(1));
         assert_eq!(has(&cluster.history[&sender], message), delivers);
@@ -96,13 +96,13 @@ fn what_is_acknowledged_under_a_later_list_counts_under_no_earlier_one() {
     }
 }
 
-/// n1 and n2 hold a message, n2 delivers it; n1 restarts without memory, and n2 is
-/// removed. n0 must not go on before n2 has told it.
+/// n1 and n2 store a message, and n2 delivers it. Then n1 restarts without memory, and n2 is removed.
+/// n0 must wait for the state of n2 before it joins under the new set.
 #[test]
 fn who_is_removed_is_asked_before_it_is_done_without() {
     let mut cluster = three_and_one(None);
     cut(&mut cluster, &[(0, 1), (0, 2)]);
-    let message = id(VIA, cluster.life(2), 1);
+    let message = id(VIA, cluster.incarnation(2), 1);
     cluster.broadcast(2, 10);
     cluster.run_for(Duration::from_secs(1));
     assert!(has(cluster.of(2), message));
@@ -126,22 +126,22 @@ fn who_is_removed_is_asked_before_it_is_done_without() {
 fn a_removed_node_is_told_what_is_unknown_and_what_is_refused() {
     let mut cluster = three_and_one(None);
     cut(&mut cluster, &[(0, 2), (1, 2)]);
-    cluster.broadcast(2, 10); // nobody hears of it
+    cluster.broadcast(2, 10); // reaches no other node
     let two = cluster.list(&[0, 1]);
     (0..3).for_each(|node| cluster.applies(node, &two));
     let failed = cluster.of(2).progress.and_then(|progress| progress.failed).expect("it failed");
-    assert_eq!((failed.first, failed.last, failed.why), (1, 1, FailedWhy::Ended));
+    assert_eq!((failed.first, failed.last, failed.why), (1, 1, FailureReason::Ended));
     cluster.broadcast(2, 10);
     let failed = cluster.of(2).progress.and_then(|progress| progress.failed).expect("it failed");
-    assert_eq!((failed.first, failed.last, failed.why), (2, 2, FailedWhy::NotAVoter));
-    // Taken in again it begins anew.
+    assert_eq!((failed.first, failed.last, failed.why), (2, 2, FailureReason::NotAVoter));
+    // A node that is added again restarts.
     let three = cluster.list(&[0, 1, 2]);
-    cluster.step(NodeId(2), vec![Item::Event(crate::event::AnyEvent::new(three))]);
+    cluster.step(NodeId(2), vec![ErasedInput::Event(crate::event::AnyEvent::new(three))]);
     assert!(cluster.reborn.contains(&NodeId(2)));
 }
 
-/// n2 was cut off while the others changed twice, and its log has just come to the
-/// first change: those whom it would have to ask are gone.
+/// n2 was cut off during two voter changes, and has just applied the first change.
+/// The voters that it needs for this switch are gone.
 #[test]
 fn one_that_was_left_behind_joins_where_the_others_are() {
     let mut cluster = three_and_one(None);
@@ -158,14 +158,14 @@ fn one_that_was_left_behind_joins_where_the_others_are() {
     cluster.applies(2, &four);
     cluster.applies(2, &three);
     cluster.heal();
-    assert!(joined(&cluster, 2) && has(cluster.of(2), id(VIA, cluster.life(3), 1)));
+    assert!(joined(&cluster, 2) && has(cluster.of(2), id(VIA, cluster.incarnation(3), 1)));
 }
 
-/// A log's group that is not founded yet says nothing of who is meant by "all".
+/// Before the log's group is created, the receivers of a broadcast to all are unknown.
 #[test]
 fn what_is_for_one_node_does_not_wait_for_a_list() {
     let mut cluster = Cluster::new(Delivery::BestEffort, 2, 7);
-    cluster.config.voters_by_log = true;
+    cluster.config.voters_from_log = true;
     cluster.start(0);
     cluster.start(1);
     cluster.heal();

@@ -1,46 +1,49 @@
-//! What it says of itself, for people.
+//! Texts for `inspect` and `explain`.
 
 use super::{Membership, TICKS};
-use crate::component::Inspection;
-use crate::id::Life;
+use crate::component::{Inspection, Members};
+use crate::id::Incarnation;
 use crate::time::Time;
 
 impl Membership {
     pub(super) fn describe(&self, into: &mut Inspection) {
-        if self.boot.is_none() {
+        let members = &into.members();
+        if self.start_info.is_none() {
             return;
         }
-        let linked = self.linked_voters().count() + usize::from(self.is_voter());
-        into.row("voters with a life", format!("{linked} of {}, majority {}", self.configured(), self.majority()));
-        into.row("accused after", format!("{:?}", self.config.exclude_after));
-        for (life, what) in self.grievances.describe() {
-            into.row(format!("{} {life}", self.name(life.node)), what);
+        let linked = self.linked_voters(members).count() + usize::from(self.is_voter());
+        into.row("connected voters", format!("{linked} of {}, majority {}", self.configured(), self.majority()));
+        into.row("exclude after", format!("{:?}", self.config.exclude_after));
+        for (incarnation, what) in self.peer_faults.describe() {
+            into.row(format!("{} {incarnation}", self.name(incarnation.node, members)), what);
         }
-        for accused in self.accusations.accused() {
-            into.row(format!("accused {accused}"), self.trial(accused));
+        for accused in self.exclusion_votes.accused() {
+            into.row(format!("accused {accused}"), self.describe_votes(accused, members));
         }
-        for life in self.ended.lives() {
-            into.row(format!("ended of {}", self.name(life.node)), life);
+        for incarnation in self.ended.incarnations() {
+            into.row(format!("ended of {}", self.name(incarnation.node, members)), incarnation);
         }
         if self.junk > 0 {
             into.row("claims dropped", self.junk);
         }
     }
 
-    /// What is held against the life that a message comes from.
-    pub(super) fn describe_origin(&self, origin: Life) -> Option<String> {
+    /// Describes the end of a message's origin, or the votes to exclude the origin.
+    pub(super) fn describe_origin(&self, origin: Incarnation, members: &Members) -> Option<String> {
         if self.ended.covers(origin) {
-            return Some(format!("its origin's life {origin} is ended"));
+            return Some(format!("its origin {origin} has ended"));
         }
-        let accused = self.accusations.accused().contains(&origin);
-        accused.then(|| format!("its origin {origin} is accused {}", self.trial(origin)))
+        let accused = self.exclusion_votes.accused().contains(&origin);
+        accused.then(|| {
+            format!("the exclusion of its origin {origin} is requested {}", self.describe_votes(origin, members))
+        })
     }
 
-    /// Who accuses `accused`, for people.
-    fn trial(&self, accused: Life) -> String {
+    /// Lists the voters that vote to exclude `accused`.
+    fn describe_votes(&self, accused: Incarnation, members: &Members) -> String {
         let now = self.due.map_or(Time::ZERO, |due| due - self.config.exclude_after / TICKS);
-        let accusers = self.accusations.accusers(accused, now, self.config.exclude_after);
-        let names: Vec<&str> = accusers.map(|node| self.name(node)).collect();
+        let accusers = self.exclusion_votes.accusers(accused, now, self.config.exclude_after);
+        let names: Vec<&str> = accusers.map(|node| self.name(node, members)).collect();
         let needed = self.majority();
         format!("by {} of {needed} needed: {}", names.len(), names.join(", "))
     }

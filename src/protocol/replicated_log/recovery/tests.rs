@@ -1,9 +1,9 @@
-//! What is written is found again, whatever happens to the tail.
+//! Tests that recovery finds all durable records, even with a damaged tail.
 
 use super::*;
 use crate::component::{DiskOp, Token};
 use crate::protocol::replicated_log::engine::normal;
-use crate::protocol::replicated_log::snapshot::Conf;
+use crate::protocol::replicated_log::snapshot::GroupConfig;
 use crate::protocol::replicated_log::wal::{Wal, number};
 use proptest::prelude::*;
 
@@ -42,7 +42,7 @@ impl Files {
 
     /// Starts the replica once more, until its first write is durable.
     fn restart(&mut self) -> Wal {
-        let Recovered { start, live, dead, hard, .. } = self.recover().expect("sound").expect("there");
+        let RecoveredLog { start, live, dead, hard, .. } = self.recover().expect("sound").expect("there");
         let mut wal = Wal::new(REPLICA, self.segment_bytes, live, hard);
         wal.start(start, dead, &mut |op| self.perform(op));
         let token = Token(self.operations);
@@ -50,23 +50,24 @@ impl Files {
         wal
     }
 
-    fn recover(&self) -> Result<Option<Recovered>, String> {
-        let conf = Conf { voters: vec![REPLICA], ..Conf::default() };
-        let segments = self.segments.iter().map(|(number, bytes)| (*number, File::from(bytes.clone()))).collect();
-        recover(REPLICA, &segments, vec![(Meta { index: 1, term: 1, conf }, vec![])])
+    fn recover(&self) -> Result<Option<RecoveredLog>, String> {
+        let conf = GroupConfig { voters: vec![REPLICA], ..GroupConfig::default() };
+        let segments =
+            self.segments.iter().map(|(number, bytes)| (*number, SegmentBytes::from(bytes.clone()))).collect();
+        recover(REPLICA, &segments, vec![(SnapshotMeta { index: 1, term: 1, conf }, vec![])])
     }
 }
 
 /// A log of `count` entries, a batch each, in segments of `segment_bytes`.
 fn written(count: u64, segment_bytes: u64) -> Files {
     let mut files = Files { segment_bytes, ..Files::default() };
-    let mut wal = Wal::new(REPLICA, segment_bytes, vec![], Hard::default());
-    wal.begin(1, Header::default(), vec![], vec![], &mut |op| files.perform(op));
+    let mut wal = Wal::new(REPLICA, segment_bytes, vec![], DurableState::default());
+    wal.begin(1, SegmentHeader::default(), vec![], vec![], &mut |op| files.perform(op));
     let token = Token(files.operations);
     wal.done(token, &mut |op| files.perform(op));
     for n in 0..count {
-        wal.push(Record::Hard(Hard { term: 3, vote: 7, commit: 1 + n }), false);
-        wal.push(Record::Entry(normal(3, 2 + n, b"an entry's payload of some length")), true);
+        wal.push(WalRecord::Hard(DurableState { term: 3, vote: 7, commit: 1 + n }), false);
+        wal.push(WalRecord::Entry(normal(3, 2 + n, b"an entry's payload of some length")), true);
         wal.write(&mut |op| files.perform(op));
         let token = Token(files.operations);
         assert!(wal.done(token, &mut |op| files.perform(op)));
@@ -75,7 +76,7 @@ fn written(count: u64, segment_bytes: u64) -> Files {
     files
 }
 
-fn indexes(recovered: &Recovered) -> Vec<u64> {
+fn indexes(recovered: &RecoveredLog) -> Vec<u64> {
     recovered.entries.iter().map(|entry| entry.index).collect()
 }
 
@@ -84,7 +85,7 @@ fn all_of_it_is_found_in_however_many_segments() {
     for segment_bytes in [1 << 20, 1000, 300] {
         let recovered = written(20, segment_bytes).recover().expect("sound").expect("there");
         assert_eq!(indexes(&recovered), (2..22).collect::<Vec<_>>());
-        assert_eq!(recovered.hard, Hard { term: 3, vote: 7, commit: 20 });
+        assert_eq!(recovered.hard, DurableState { term: 3, vote: 7, commit: 20 });
         assert!(!recovered.torn);
     }
 }
@@ -100,7 +101,7 @@ fn the_folder_does_not_grow_with_the_number_of_starts() {
     assert_eq!(files.segments, before.segments, "60 starts without a write change no byte");
     for n in 0..60 {
         let mut wal = files.restart();
-        wal.push(Record::Entry(normal(3, 7 + n, b"written by a later start")), true);
+        wal.push(WalRecord::Entry(normal(3, 7 + n, b"written by a later start")), true);
         wal.write(&mut |op| files.perform(op));
     }
     assert_eq!(indexes(&files.recover().expect("sound").expect("there")), (2..67).collect::<Vec<_>>());
@@ -112,8 +113,8 @@ fn the_rest_of_a_torn_write_never_follows_a_new_record() {
     let (torn, new): (&[u8], &[u8]) = (&[b'x'; 50], &[b'y'; 17]);
     let mut files = written(2, 4096);
     let mut wal = files.restart();
-    wal.push(Record::Entry(normal(3, 4, torn)), true);
-    wal.push(Record::Entry(normal(3, 5, b"behind the damage")), true);
+    wal.push(WalRecord::Entry(normal(3, 4, torn)), true);
+    wal.push(WalRecord::Entry(normal(3, 5, b"behind the damage")), true);
     wal.write(&mut |op| files.perform(op));
     let bytes = files.segments.values_mut().next_back().expect("one");
     let damaged = bytes.windows(50).position(|window| window == torn).expect("written");
@@ -121,7 +122,7 @@ fn the_rest_of_a_torn_write_never_follows_a_new_record() {
     let mut wal = files.restart();
     assert_eq!(indexes(&files.recover().expect("sound").expect("there")), [2, 3]);
     // a mark of 33 bytes and this entry end exactly where the damaged entry ended
-    wal.push(Record::Entry(normal(3, 4, new)), true);
+    wal.push(WalRecord::Entry(normal(3, 4, new)), true);
     wal.write(&mut |op| files.perform(op));
     let recovered = files.recover().expect("sound").expect("there");
     assert_eq!(indexes(&recovered), [2, 3, 4]);
@@ -139,8 +140,8 @@ fn no_log_is_no_replica_and_a_lost_one_is_told() {
 }
 
 proptest! {
-    /// Damage behind the last mark is a torn tail: what is before it is there.
-    /// Damage before it is corruption, and is told.
+    /// Damage after the last mark is a torn tail, and the earlier records are recovered.
+    /// Damage before the mark is reported as corruption.
     #[test]
     fn a_torn_tail_is_cut_off_and_corruption_is_told(
         count in 1u64..12, small in any::<bool>(), at in 0.0f64..1.0, bit in 0u32..8,
@@ -164,7 +165,7 @@ proptest! {
         }
     }
 
-    /// Whatever is in the files, nothing panics.
+    /// Recovery never panics on arbitrary file content.
     #[test]
     fn junk_is_no_log(junk in prop::collection::vec(any::<u8>(), 0..300), at in 0usize..600) {
         let mut files = written(8, 400);

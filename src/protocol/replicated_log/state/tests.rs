@@ -6,13 +6,13 @@ use std::sync::Arc;
 /// Counts what it applies.
 struct Counter(u64);
 
-impl Machine for Counter {
-    fn apply(&mut self, _: At, command: &[u8]) -> Bytes {
+impl StateMachine for Counter {
+    fn apply(&mut self, _: LogId, command: &[u8]) -> Bytes {
         self.0 += command.len() as u64;
         Bytes::copy_from_slice(&self.0.to_le_bytes())
     }
-    fn query(&self, _: u64, _: &[u8]) -> Queried {
-        Queried::Now(Bytes::copy_from_slice(&self.0.to_le_bytes()))
+    fn query(&self, _: u64, _: &[u8]) -> QueryOutcome {
+        QueryOutcome::Now(Bytes::copy_from_slice(&self.0.to_le_bytes()))
     }
     fn snapshot(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.0.to_le_bytes());
@@ -29,25 +29,25 @@ impl Machine for Counter {
 const CHANNEL: Kind = Kind(7);
 
 fn machines() -> Machines {
-    Machines::from([(CHANNEL, Arc::new(|| Box::new(Counter(0)) as Box<dyn Machine>) as _)])
+    Machines::from([(CHANNEL, Arc::new(|| Box::new(Counter(0)) as Box<dyn StateMachine>) as _)])
 }
 
-fn state() -> State {
-    let founders = Founders::new(vec![Member { replica: 5, node: NodeId(1) }]);
-    State::founded(founders, &machines())
+fn state() -> ReplicatedState {
+    let founders = InitialMembers::new(vec![GroupMember { replica: 5, node: NodeId(1) }]);
+    ReplicatedState::founded(founders, &machines())
 }
 
-fn command(incarnation: u64, number: u64, key: Option<Key>) -> Bytes {
+fn command(incarnation_number: u64, number: u64, key: Option<IdempotencyKey>) -> Bytes {
     let key = key.map(|key| RequestKey::new(key, b"abc"));
-    let origin = Life::new(NodeId(1), incarnation);
-    Head { origin, number, key: key.into(), channel: CHANNEL, messages: 0 }.encode(b"abc").into()
+    let origin = Incarnation::new(NodeId(1), incarnation_number);
+    EntryHeader { origin, number, key: key.into(), channel: CHANNEL, messages: 0 }.encode(b"abc").into()
 }
 
-fn applied(state: &mut State, entry: &Bytes) -> Option<u64> {
-    let at = At { index: state.applied + 1, term: 1 };
+fn applied(state: &mut ReplicatedState, entry: &Bytes) -> Option<u64> {
+    let at = LogId { index: state.applied + 1, term: 1 };
     match state.apply(at, entry) {
-        Applied::Replied(_, reply) => Some(u64::from_le_bytes(reply[..].try_into().expect("eight"))),
-        Applied::Skipped => None,
+        ApplyOutcome::Replied(_, reply) => Some(u64::from_le_bytes(reply[..].try_into().expect("eight"))),
+        ApplyOutcome::Skipped => None,
         other => panic!("{other:?}"),
     }
 }
@@ -59,7 +59,7 @@ fn trap_7_a_proposal_that_comes_again_is_done_once_and_in_its_order() {
     assert_eq!(applied(&mut state, &command(1, 1, None)), None, "again");
     assert_eq!(applied(&mut state, &command(1, 3, None)), None, "before its predecessor");
     assert_eq!(applied(&mut state, &command(1, 2, None)), Some(6));
-    assert_eq!(applied(&mut state, &command(2, 1, None)), Some(9), "a new life counts anew");
+    assert_eq!(applied(&mut state, &command(2, 1, None)), Some(9), "a new incarnation counts from 1");
     assert_eq!(applied(&mut state, &command(1, 3, None)), None, "the old one is over");
 }
 
@@ -68,7 +68,7 @@ fn trap_7_a_key_that_comes_again_is_answered_with_its_first_outcome() {
     let mut state = state();
     assert_eq!(applied(&mut state, &command(1, 1, Some(42))), Some(3));
     assert_eq!(applied(&mut state, &command(1, 2, None)), Some(6));
-    assert_eq!(applied(&mut state, &command(2, 1, Some(42))), Some(3), "by another life");
+    assert_eq!(applied(&mut state, &command(2, 1, Some(42))), Some(3), "by another incarnation");
     assert_eq!(state.outcome(42).map(|(at, _)| at.index), Some(2));
 }
 
@@ -77,24 +77,30 @@ fn a_key_that_was_used_for_another_request_is_refused_and_nothing_is_done() {
     let mut state = state();
     assert_eq!(applied(&mut state, &command(1, 1, Some(42))), Some(3));
     let key = Some(RequestKey::new(42, b"another request"));
-    let other = Head { origin: Life::new(NodeId(1), 1), number: 2, key: key.into(), channel: CHANNEL, messages: 0 };
-    let at = At { index: 3, term: 1 };
+    let other = EntryHeader {
+        origin: Incarnation::new(NodeId(1), 1),
+        number: 2,
+        key: key.into(),
+        channel: CHANNEL,
+        messages: 0,
+    };
+    let at = LogId { index: 3, term: 1 };
     let refused = state.apply(at, &other.encode(b"another request").into());
-    assert_eq!(refused, Applied::Refused(KeyRefusal::OtherRequest));
+    assert_eq!(refused, ApplyOutcome::Refused(KeyRefusal::OtherRequest));
     assert_eq!(applied(&mut state, &command(1, 3, None)), Some(6), "the refused request changed nothing");
 }
 
 #[test]
 fn keys_in_logs_and_snapshots_of_earlier_versions_are_read() {
     #[derive(Serialize)]
-    struct OldHead(Life, u64, Option<Key>, Kind, u32);
+    struct OldHead(Incarnation, u64, Option<IdempotencyKey>, Kind, u32);
     let mut state = state();
     let mut entry = Vec::new();
-    put_head(&mut entry, &OldHead(Life::new(NodeId(1), 1), 1, Some(42), CHANNEL, 0));
+    put_head(&mut entry, &OldHead(Incarnation::new(NodeId(1), 1), 1, Some(42), CHANNEL, 0));
     entry.extend_from_slice(b"abc");
     assert_eq!(applied(&mut state, &entry.into()), Some(3));
     assert_eq!(applied(&mut state, &command(1, 2, Some(42))), Some(3), "answered with the first outcome");
-    let frame = Frame {
+    let frame = SnapshotHead {
         founders: state.founders.clone(),
         members: state.members.clone(),
         sessions: BTreeMap::new(),
@@ -103,8 +109,9 @@ fn keys_in_logs_and_snapshots_of_earlier_versions_are_read() {
     };
     let mut snapshot = Vec::new();
     put_head(&mut snapshot, &frame);
-    let restored = State::restored(9, state.conf.clone(), &snapshot, &machines()).unwrap_or_else(|why| panic!("{why}"));
-    assert_eq!(restored.outcome(43), Some((At { index: 9, term: 1 }, "done".into())));
+    let restored =
+        ReplicatedState::restored(9, state.conf.clone(), &snapshot, &machines()).unwrap_or_else(|why| panic!("{why}"));
+    assert_eq!(restored.outcome(43), Some((LogId { index: 9, term: 1 }, "done".into())));
 }
 
 #[test]
@@ -113,29 +120,30 @@ fn a_snapshot_holds_everything_that_the_hash_says() {
     for n in 1..20 {
         applied(&mut state, &command(1, n, (n % 3 == 0).then_some(u128::from(n))));
         if n == 9 {
-            let period = Head::period(Life::new(NodeId(1), 1)).encode(b"").into();
-            assert_eq!(state.apply(At { index: state.applied + 1, term: 1 }, &period), Applied::Own);
+            let period = EntryHeader::period(Incarnation::new(NodeId(1), 1)).encode(b"").into();
+            assert_eq!(state.apply(LogId { index: state.applied + 1, term: 1 }, &period), ApplyOutcome::Own);
         }
     }
-    let restored = State::restored(state.applied, state.conf.clone(), &(state.snapshot().0)(), &machines());
+    let restored = ReplicatedState::restored(state.applied, state.conf.clone(), &(state.snapshot().0)(), &machines());
     let mut restored = restored.unwrap_or_else(|why| panic!("{why}"));
     assert_eq!(restored.hash(), state.hash());
     assert_eq!(applied(&mut restored, &command(1, 20, Some(3))), Some(9), "keys are part of it");
     assert_eq!(applied(&mut restored, &command(1, 20, None)), None, "numbers are part of it");
-    assert!(State::restored(1, Conf::default(), b"junk", &machines()).is_err());
+    assert!(ReplicatedState::restored(1, GroupConfig::default(), b"junk", &machines()).is_err());
 }
 
 #[test]
 fn a_snapshot_tells_since_when_each_votes_and_an_older_one_need_not() {
     let mut state = state();
-    let joined = Member { replica: 9, node: NodeId(4) };
-    let conf = Conf { voters: vec![5, 9], ..Conf::default() };
-    state.change(7, Some(&Change { voters: vec![joined], ..Change::default() }), conf.clone());
+    let joined = GroupMember { replica: 9, node: NodeId(4) };
+    let conf = GroupConfig { voters: vec![5, 9], ..GroupConfig::default() };
+    state.change(7, Some(&ConfChange { voters: vec![joined], ..ConfChange::default() }), conf.clone());
     let bytes = (state.snapshot().0)();
-    let restored = |bytes: &[u8]| State::restored(8, conf.clone(), bytes, &machines()).map(|state| state.seats);
+    let restored =
+        |bytes: &[u8]| ReplicatedState::restored(8, conf.clone(), bytes, &machines()).map(|state| state.seats);
     assert_eq!(restored(&bytes), Ok(state.seats.clone()));
     assert_eq!(state.seats.list().seat(NodeId(4)).map(|seat| seat.since), Some(7));
-    let (_, frame) = take_head::<Frame>(&bytes).expect("a frame");
+    let (_, frame) = take_head::<SnapshotHead>(&bytes).expect("a frame");
     let mut older = bytes[..frame].to_vec();
     for (_, item) in
         Items::new(&bytes[frame..]).filter(|(_, item)| take_head::<Kind>(item).is_some_and(|it| it.0 != SEATS))
@@ -143,5 +151,5 @@ fn a_snapshot_tells_since_when_each_votes_and_an_older_one_need_not() {
         put_item(&mut older, |out| out.extend_from_slice(item));
     }
     assert!(older.len() < bytes.len());
-    assert_eq!(restored(&older), Ok(Seats::unknown([NodeId(1), NodeId(4)].into())));
+    assert_eq!(restored(&older), Ok(VoterEntries::unknown([NodeId(1), NodeId(4)].into())));
 }

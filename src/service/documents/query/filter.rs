@@ -1,25 +1,6 @@
-//! Which documents: a JSON object of paths and tests, all of which must hold.
-//!
-//! ```json
-//! {"age": {"$gte": 18, "$lt": 65}, "address.city": "Graz", "$or": [{"tags": {"$contains": "a"}}, {"vip": true}]}
-//! ```
-//!
-//! | test | holds if the field is there and |
-//! |---|---|
-//! | a plain value, `$eq` | is equal |
-//! | `$gt` `$gte` `$lt` `$lte` | is of the operand's type and beyond it in the [order](super::order) |
-//! | `$in` | is equal to one of the list |
-//! | `$prefix` | is a string that begins so |
-//! | `$contains` | is an array with an element that is equal, or a string with this part |
-//! | `$size` | has so many elements, fields or characters; a number, or tests of it: `{"$gt": 2}` |
-//! | `$ne` `$nin` | is not equal (to any); also if it is **not there** |
-//! | `$exists` | `true`; with `false`, if it is not there |
-//! | `$not` | the tests in it do not all hold |
-//!
-//! Of whole filters: `$and`, `$or` (lists), `$not` (one). `null` is a value: a field
-//! that is `null` is there. An object without operators is compared as a whole.
+//! Filters select documents.
 
-use super::order::{Class, compare, equal};
+use super::order::{ValueType, compare, equal};
 use super::path::Path;
 use super::{QueryError, TERMS_MAX, as_json, too_deep};
 use serde_json::{Map, Value, json};
@@ -28,23 +9,42 @@ const OF_FILTERS: &str = "$and, $or, $not";
 const OF_FIELDS: &str = "$eq, $ne, $gt, $gte, $lt, $lte, $in, $nin, $exists, $prefix, $contains, $size, $not";
 const OF_SIZES: &str = "$eq, $ne, $gt, $gte, $lt, $lte, $in, $nin";
 
-/// A parsed filter. The default one lets everything pass.
+/// Filters select documents. A filter is a JSON object of paths and tests, all of which must match.
+///
+/// ```json
+/// {"age": {"$gte": 18, "$lt": 65}, "address.city": "Graz", "$or": [{"tags": {"$contains": "a"}}, {"vip": true}]}
+/// ```
+///
+/// | test | matches if the field exists and |
+/// |---|---|
+/// | a plain value, `$eq` | is equal |
+/// | `$gt` `$gte` `$lt` `$lte` | has the operand's type and compares accordingly in the sort order |
+/// | `$in` | is equal to one of the list |
+/// | `$prefix` | is a string with this prefix |
+/// | `$contains` | is an array with an equal element, or a string with this substring |
+/// | `$size` | has this number of elements, fields or characters; the operand may also be tests: `{"$gt": 2}` |
+/// | `$ne` `$nin` | differs from the value (from all values); also matches a **missing** field |
+/// | `$exists` | the operand is `true`; `false` matches a missing field |
+/// | `$not` | at least one nested test fails |
+///
+/// `$and` and `$or` combine lists of filters, and `$not` negates a filter. `null` is a value: a field
+/// that is `null` exists. An object without operators is compared as a whole.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Filter(pub(super) Node);
+pub struct Filter(pub(super) FilterNode);
 
-/// The structure of a filter. [`Node::to_json`] writes it in the form in which it was
+/// The structure of a filter. [`FilterNode::to_json`] writes it in the form in which it was
 /// read, so that a filter within the limits is within the limits on every other node.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Node {
+pub(super) enum FilterNode {
     /// The members of a filter object. All of them must match.
-    Fields(Vec<Node>),
-    And(Vec<Node>),
-    Or(Vec<Node>),
-    Not(Box<Node>),
+    Fields(Vec<FilterNode>),
+    And(Vec<FilterNode>),
+    Or(Vec<FilterNode>),
+    Not(Box<FilterNode>),
     Field(Path, Vec<Test>),
 }
 
-/// What is asked of a field.
+/// A condition on a field.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Test {
     Eq(Value),
@@ -53,9 +53,9 @@ pub(super) enum Test {
     Gte(Value),
     Lt(Value),
     Lte(Value),
-    /// In the order, without repetition.
+    /// The values are sorted and have no duplicates.
     In(Vec<Value>),
-    /// Likewise.
+    /// The values are sorted and have no duplicates.
     Nin(Vec<Value>),
     Exists(bool),
     Prefix(String),
@@ -66,15 +66,15 @@ pub(super) enum Test {
 
 impl Default for Filter {
     fn default() -> Self {
-        Self(Node::Fields(Vec::new()))
+        Self(FilterNode::Fields(Vec::new()))
     }
 }
 
 impl Filter {
-    /// Reads a filter.
+    /// Parses a filter.
     ///
     /// # Errors
-    /// What is wrong, with its name.
+    /// Fails if the filter is malformed or exceeds a limit.
     pub fn parse(value: &Value) -> Result<Self, QueryError> {
         if too_deep(value) {
             return Err(QueryError::TooDeep { what: "the filter" });
@@ -82,33 +82,33 @@ impl Filter {
         Parser { terms: 0 }.filter(value).map(Self)
     }
 
-    /// The documents in which all fields of `example` are equal: the exact match of
-    /// given attributes. Its names are paths.
+    /// Creates a filter that matches documents that are equal to `example` in all of its fields. The keys of
+    /// `example` are paths.
     ///
     /// # Errors
-    /// A name is no path.
+    /// Fails if a key is not a valid path.
     pub fn exact(example: &Map<String, Value>) -> Result<Self, QueryError> {
         let literal = |(name, value): (&String, &Value)| (name.clone(), json!({ "$eq": value }));
         if let Some(name) = example.keys().find(|name| name.starts_with('$')) {
-            return Err(QueryError::Path { path: name.clone(), why: "begins as an operator" });
+            return Err(QueryError::Path { path: name.clone(), why: "starts with '$', like an operator" });
         }
         Self::parse(&Value::Object(example.iter().map(literal).collect()))
     }
 
-    /// Whether a document passes.
+    /// Returns whether the document matches.
     pub fn matches(&self, document: &Value) -> bool {
         self.0.matches(document)
     }
 
-    /// Whether everything passes.
-    pub fn is_all(&self) -> bool {
-        matches!(&self.0, Node::Fields(nodes) if nodes.is_empty())
+    /// Returns whether the filter is empty and therefore matches every document.
+    pub(crate) fn is_all(&self) -> bool {
+        matches!(&self.0, FilterNode::Fields(nodes) if nodes.is_empty())
     }
 
     /// Returns a function that gives the work to test a document of a length in bytes, as
     /// the number of bytes that are read at most. Parsing reads the document once. Tests
     /// such as `$contains` may read it once more. Every other test counts as 16 bytes.
-    pub fn cost(&self) -> impl Fn(usize) -> u64 + use<> {
+    pub(crate) fn cost(&self) -> impl Fn(usize) -> u64 + use<> {
         let (tests, scans) = self.0.count();
         move |bytes| (bytes as u64).saturating_mul(1 + scans) + 16 * tests
     }
@@ -119,7 +119,7 @@ impl Filter {
     }
 }
 
-impl Node {
+impl FilterNode {
     fn matches(&self, document: &Value) -> bool {
         match self {
             Self::Fields(nodes) | Self::And(nodes) => nodes.iter().all(|node| node.matches(document)),
@@ -132,7 +132,7 @@ impl Node {
     /// Counts the tests, and how many of them may read a whole document.
     fn count(&self) -> (u64, u64) {
         match self {
-            Self::Fields(nodes) | Self::And(nodes) | Self::Or(nodes) => sum(nodes.iter().map(Node::count)),
+            Self::Fields(nodes) | Self::And(nodes) | Self::Or(nodes) => sum(nodes.iter().map(FilterNode::count)),
             Self::Not(node) => node.count(),
             Self::Field(_, tests) => sum(tests.iter().map(Test::count)),
         }
@@ -140,14 +140,14 @@ impl Node {
 
     fn to_json(&self) -> Value {
         match self {
-            Self::Fields(nodes) => Value::Object(nodes.iter().map(Node::member).collect()),
+            Self::Fields(nodes) => Value::Object(nodes.iter().map(FilterNode::member).collect()),
             node => Value::Object(Map::from_iter([node.member()])),
         }
     }
 
     /// Returns the node as one member of a filter object.
     fn member(&self) -> (String, Value) {
-        let list = |nodes: &[Node]| nodes.iter().map(Node::to_json).collect::<Value>();
+        let list = |nodes: &[FilterNode]| nodes.iter().map(FilterNode::to_json).collect::<Value>();
         match self {
             Self::Fields(nodes) | Self::And(nodes) => ("$and".into(), list(nodes)),
             Self::Or(nodes) => ("$or".into(), list(nodes)),
@@ -191,7 +191,8 @@ impl Test {
                 _ => false,
             };
         };
-        let ordered = |operand: &Value| (Class::of(operand) == Class::of(value)).then(|| compare(value, operand));
+        let ordered =
+            |operand: &Value| (ValueType::of(operand) == ValueType::of(value)).then(|| compare(value, operand));
         match self {
             Self::Eq(operand) => equal(value, operand),
             Self::Ne(operand) => !equal(value, operand),
@@ -213,7 +214,7 @@ impl Test {
         }
     }
 
-    /// See [`Node::count`].
+    /// See [`FilterNode::count`].
     fn count(&self) -> (u64, u64) {
         let is_long = |operand: &Value| operand.is_array() || operand.is_object();
         let scans = match self {
@@ -269,7 +270,7 @@ impl Parser {
         if self.terms > TERMS_MAX { Err(QueryError::TooLong { what: "the filter" }) } else { Ok(()) }
     }
 
-    fn filter(&mut self, value: &Value) -> Result<Node, QueryError> {
+    fn filter(&mut self, value: &Value) -> Result<FilterNode, QueryError> {
         let Value::Object(fields) = value else {
             return Err(QueryError::Shape { what: "a filter", wants: "an object, such as {\"age\": {\"$gte\": 18}}" });
         };
@@ -278,26 +279,26 @@ impl Parser {
         let mut nodes = Vec::with_capacity(fields.len());
         for (name, value) in fields {
             nodes.push(match name.as_str() {
-                "$and" => Node::And(self.filters(name, value)?),
-                "$or" => Node::Or(self.filters(name, value)?),
-                "$not" => Node::Not(Box::new(self.filter(value)?)),
+                "$and" => FilterNode::And(self.filters(name, value)?),
+                "$or" => FilterNode::Or(self.filters(name, value)?),
+                "$not" => FilterNode::Not(Box::new(self.filter(value)?)),
                 name if name.starts_with('$') => {
                     return Err(QueryError::UnknownOperator { operator: name.into(), known: OF_FILTERS });
                 }
-                name => Node::Field(name.parse()?, self.tests(value)?),
+                name => FilterNode::Field(name.parse()?, self.tests(value)?),
             });
         }
-        Ok(if nodes.len() == 1 { nodes.swap_remove(0) } else { Node::Fields(nodes) })
+        Ok(if nodes.len() == 1 { nodes.swap_remove(0) } else { FilterNode::Fields(nodes) })
     }
 
-    fn filters(&mut self, operator: &str, value: &Value) -> Result<Vec<Node>, QueryError> {
+    fn filters(&mut self, operator: &str, value: &Value) -> Result<Vec<FilterNode>, QueryError> {
         match value {
             Value::Array(list) if !list.is_empty() => list.iter().map(|value| self.filter(value)).collect(),
             _ => Err(QueryError::Operand { operator: operator.into(), wants: "a list of filters, at least one" }),
         }
     }
 
-    /// A field's tests, or a plain value that it is equal to.
+    /// Parses a field's tests. A plain value is an equality test.
     fn tests(&mut self, value: &Value) -> Result<Vec<Test>, QueryError> {
         match value {
             Value::Object(fields) if has_operators(value) => {

@@ -1,35 +1,33 @@
 //! The query language: pure functions of JSON values.
 //!
-//! | file | what |
+//! | file | contents |
 //! |---|---|
 //! | [`order`] | the total order over mixed types, and bytes in the same order |
 //! | [`path`] | where a field is: `address.city`, `tags.0` |
 //! | [`filter`] | which documents: `{"age": {"$gte": 18}, "$or": [..]}` |
-//! | [`ranges`] | what a filter says of an index's keys |
+//! | [`ranges`] | the ranges of index keys that can match a filter |
 //! | [`sort`] | in which order: `["-age", "name"]`, the id last |
 //! | [`projection`] | which fields: `["name", "address.city"]` or `["-secret"]` |
 //! | [`patch`] | what changes: `{"$set": {"a.b": 1}}`, or an RFC 7396 merge patch |
 //!
 //! A document is an object that holds its id as the string field [`ID`], so that
-//! filters, sorts and indexes treat the id as any field.
+//! filters, sorts and indexes treat the id like any other field.
 //!
-//! **Guarantee.** Everything here is a function of its arguments, alike on every
-//! machine: replicas that apply the same patch to the same document hold the same
-//! bytes. Values deeper than [`DEPTH_MAX`] are to be refused at the edge by
-//! [`too_deep`]; whatever is handed in, nothing panics. What is refused is named.
+//! **Guarantee.** All functions are deterministic on every machine: replicas that apply the same patch to the same
+//! document get the same bytes. Callers must reject values deeper than [`DEPTH_MAX`] on input, using [`too_deep`].
+//! No input causes a panic. Errors name the rejected part.
 //!
-//! Filters, sorts, projections and patches are serialised as JSON, and in formats that
-//! are not for people as its text, so that they stand in log entries and snapshots
-//! independent of this program's types.
+//! Filters, sorts, projections and patches are serialised as JSON; binary formats contain the JSON text. This keeps
+//! log entries and snapshots independent of this program's types.
 
 pub mod filter;
-#[cfg(any(test, feature = "lab"))]
-pub mod naive;
 pub mod order;
 pub mod patch;
 pub mod path;
 pub mod projection;
 pub mod ranges;
+#[cfg(any(test, feature = "lab"))]
+pub mod reference;
 pub mod sort;
 
 #[cfg(test)]
@@ -43,6 +41,7 @@ pub use projection::Projection;
 pub use ranges::{KeyRanges, Range};
 pub use sort::{Direction, Sort};
 
+use crate::error::Effect;
 use serde_json::Value;
 
 /// The field that holds a document's id.
@@ -50,7 +49,7 @@ pub const ID: &str = "_id";
 /// Deepest nesting of a document, a filter and a patch: a scalar has depth 1, and
 /// each array or object around it adds one.
 pub const DEPTH_MAX: usize = 64;
-/// Most tests of a filter, most changes of a patch, and most fields of a sort and of a
+/// Maximum number of tests in a filter, changes in a patch, and fields in a sort or a
 /// projection. `$in` and `$nin` count as one test for each of their values.
 pub const TERMS_MAX: usize = 1_000;
 
@@ -67,76 +66,84 @@ pub fn too_deep(value: &Value) -> bool {
     beyond(value, DEPTH_MAX)
 }
 
-/// Why a filter, sort, projection or patch is none. Nothing was done.
+/// The reason why a filter, sort, projection or patch is invalid. The request had no effect.
 #[derive(thiserror::Error, Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum QueryError {
-    /// No JSON at all.
-    #[error("{what} is no JSON: {why}")]
+    /// The text is not valid JSON.
+    #[error("{what} is not valid JSON: {why}")]
     NoJson {
-        /// Of what.
+        /// The kind of input, for example "the filter".
         what: &'static str,
-        /// What the parser says.
+        /// The parser's error message.
         why: String,
     },
-    /// An operator that there is not.
+    /// An operator is unknown.
     #[error("unknown operator '{operator}': known here are {known}")]
     UnknownOperator {
-        /// As written.
+        /// The operator as written.
         operator: String,
-        /// What may stand there.
+        /// The operators that are valid in this position.
         known: &'static str,
     },
-    /// An operator with something that it cannot take.
-    #[error("'{operator}' wants {wants}")]
+    /// An operator has an invalid operand.
+    #[error("'{operator}' expects {wants}")]
     Operand {
-        /// Which.
+        /// Name of the operator.
         operator: String,
-        /// What it takes.
+        /// Description of the expected operand.
         wants: &'static str,
     },
     /// Operators and plain fields in one object.
-    #[error("'{field}' stands beside operators: write them apart, or a literal object with '$eq'")]
+    #[error("'{field}' is mixed with operators: separate them, or use '$eq' to match a literal object")]
     Mixed {
-        /// The one that is no operator.
+        /// Name of the plain field.
         field: String,
     },
-    /// A path that leads nowhere.
+    /// A path is invalid.
     #[error("the path '{path}' {why}")]
     Path {
-        /// As written, at most 80 characters of it.
+        /// The path, truncated to 80 characters.
         path: String,
-        /// What is wrong.
+        /// The rule that the path breaks.
         why: &'static str,
     },
-    /// Nested too deep.
+    /// The input is nested too deeply.
     #[error("{what} is nested deeper than {DEPTH_MAX}")]
     TooDeep {
-        /// What.
+        /// The kind of input, for example "the filter".
         what: &'static str,
     },
-    /// Too long.
+    /// The input has too many terms.
     #[error("{what} has more than {TERMS_MAX} terms")]
     TooLong {
-        /// What.
+        /// The kind of input, for example "the filter".
         what: &'static str,
     },
-    /// Of another shape.
-    #[error("{what} is {wants}")]
+    /// The input has the wrong JSON type.
+    #[error("{what} must be {wants}")]
     Shape {
-        /// What.
+        /// The kind of input, for example "a filter".
         what: &'static str,
-        /// What it should be.
+        /// Description of the expected input.
         wants: &'static str,
     },
-    /// Two changes of one patch meet.
+    /// Two changes of one patch affect the same field.
     #[error("'{0}' and '{1}' change the same field")]
     Conflict(String, String),
-    /// The id is for life.
+    /// A patch tries to change the id, which is immutable.
     #[error("a document's '{ID}' does not change: delete it and insert another")]
     IdChange,
 }
 
-/// From and to JSON, text, and as text in whatever format.
+impl QueryError {
+    /// Returns [`Effect::NotDone`]: this error never changes data.
+    pub fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
+}
+
+/// Implements conversions from and to JSON values and text. Binary formats store the JSON text.
 macro_rules! as_json {
     ($type:ty, $what:literal) => {
         impl TryFrom<&serde_json::Value> for $type {

@@ -1,28 +1,24 @@
-//! One total order over all of JSON, and bytes that are ordered alike.
+//! A total order over all JSON values, and a byte encoding with the same order.
 //!
 //! ```text
 //!   missing < null < false < true < numbers < strings < arrays < objects
 //! ```
 //!
-//! Numbers are compared by their exact value, whatever they were written as: 64-bit
-//! integers keep all their digits also beside floats (2^53 + 1 is not 2^53 as a
-//! float), 1 and 1.0 are equal, and so are 0 and -0.0. Strings are compared by their
-//! UTF-8 bytes, which is the order of their code points. Arrays are compared element
-//! by element, objects by their (key, value) pairs in the order of keys; what ends
-//! first is the lesser.
+//! Numbers are compared by their exact value, regardless of notation. So 1 equals 1.0, and 0 equals -0.0.
+//! 64-bit integers keep all their digits when compared with floats: 2^53 + 1 differs from the float 2^53.
+//! Strings are compared by their UTF-8 bytes, which is the order of their code points. Arrays are compared element
+//! by element, and objects by their (key, value) pairs in key order. A prefix sorts before the longer value.
 //!
-//! **Encoding.** [`encode`] gives bytes that stand in the same order as their values
-//! ("order-preserving", as in FoundationDB's tuple layer); equal values have equal
-//! bytes, and none is the beginning of another, so that encodings may be joined to
-//! the key of a compound index. An integer beyond 64 bits is a float, as in
-//! `serde_json`.
+//! **Encoding.** [`encode`] is order-preserving, like FoundationDB's tuple layer, and equal values have equal
+//! bytes. No encoding is a prefix of another, so encodings can be concatenated into the key of a compound index.
+//! An integer that exceeds 64 bits is a float, as in `serde_json`.
 
 use serde_json::{Number, Value};
 use std::cmp::Ordering;
 
-/// Ends arrays and objects; less than whatever an element may begin with.
+/// Terminates arrays and objects. Sorts before the first byte of any element.
 const END: u8 = 0x00;
-/// A field that is not there.
+/// Encodes a missing field.
 pub(super) const MISSING: u8 = 0x08;
 const NULL: u8 = 0x10;
 const FALSE: u8 = 0x20;
@@ -41,7 +37,7 @@ const BIAS: i16 = 1100;
 
 /// The types, in their order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Class {
+pub enum ValueType {
     /// `null`
     Null,
     /// `false` and `true`
@@ -56,8 +52,8 @@ pub enum Class {
     Object,
 }
 
-impl Class {
-    /// The class of a value.
+impl ValueType {
+    /// Returns the type of a value.
     pub fn of(value: &Value) -> Self {
         match value {
             Value::Null => Self::Null,
@@ -69,8 +65,7 @@ impl Class {
         }
     }
 
-    /// Encodings of the class begin with one of these, from the first to before the
-    /// second.
+    /// Returns the half-open range of first bytes that encodings of this type have.
     pub(super) fn bytes(self) -> (u8, u8) {
         match self {
             Self::Null => (NULL, NULL + 1),
@@ -83,8 +78,8 @@ impl Class {
     }
 }
 
-/// A number as sign, exponent of its leading bit, and its bits from that one on:
-/// exact for whatever [`Number`] holds.
+/// A number as a sign, the exponent of its leading bit, and a normalized mantissa. Represents every [`Number`]
+/// exactly.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Exact {
     sign: i8,
@@ -161,11 +156,11 @@ pub fn compare(a: &Value, b: &Value) -> Ordering {
             let differs = a.iter().zip(b).map(pair).find(|order| order.is_ne());
             differs.unwrap_or_else(|| a.len().cmp(&b.len()))
         }
-        _ => Class::of(a).cmp(&Class::of(b)),
+        _ => ValueType::of(a).cmp(&ValueType::of(b)),
     }
 }
 
-/// Compares two fields; one that is not there is less than all that are.
+/// Compares two fields. A missing field sorts before all values.
 pub fn compare_fields(a: Option<&Value>, b: Option<&Value>) -> Ordering {
     match (a, b) {
         (Some(a), Some(b)) => compare(a, b),
@@ -173,13 +168,12 @@ pub fn compare_fields(a: Option<&Value>, b: Option<&Value>) -> Ordering {
     }
 }
 
-/// Whether two values are the same place in the order.
+/// Returns whether two values compare as equal.
 pub fn equal(a: &Value, b: &Value) -> bool {
     compare(a, b).is_eq()
 }
 
-/// Appends the bytes of a field's value, or of its absence: two are ordered as
-/// [`compare_fields`] says.
+/// Appends the encoding of a field, which may be missing. Encodings sort in the order of [`compare_fields`].
 pub fn encode_field(value: Option<&Value>, out: &mut Vec<u8>) {
     match value {
         Some(value) => encode(value, out),
@@ -194,7 +188,7 @@ pub(super) fn encoded(value: &Value) -> Vec<u8> {
     bytes
 }
 
-/// Appends the bytes of a value: two are ordered as [`compare`] says.
+/// Appends the encoding of a value. Encodings sort in the order of [`compare`].
 pub fn encode(value: &Value, out: &mut Vec<u8>) {
     match value {
         Value::Null => out.push(NULL),
@@ -224,7 +218,7 @@ pub fn encode_text(text: &str, out: &mut Vec<u8>) {
     out.extend([0x00, 0x00]);
 }
 
-/// Appends what the bytes of all strings with this beginning have in common.
+/// Appends the common prefix of the encodings of all strings that start with `text`.
 pub(super) fn encode_beginning(text: &str, out: &mut Vec<u8>) {
     out.push(STRING);
     for byte in text.bytes() {
@@ -235,8 +229,8 @@ pub(super) fn encode_beginning(text: &str, out: &mut Vec<u8>) {
     }
 }
 
-/// The least bytes that are greater than all that begin with `bytes`, which holds
-/// one that is not 255.
+/// Returns the smallest key that is greater than every key with the prefix `bytes`. The prefix must contain a byte
+/// other than 255.
 pub(super) fn after(mut bytes: Vec<u8>) -> Vec<u8> {
     while bytes.last() == Some(&0xff) {
         bytes.pop();

@@ -1,42 +1,43 @@
-//! What changes in a document. Two languages, told apart by their first character:
-//!
-//! - **Operators**, if the names begin with `$`: `{"$set": {"a.b": 1}, "$inc": {"n": 2}}`.
-//! - **Merge patch** (RFC 7396), if none does: `{"a": {"b": 1}, "old": null}`; `null`
-//!   removes a field, objects are merged, all else is replaced.
-//!
-//! | operator | does with the field |
-//! |---|---|
-//! | `$set` | gives it this value; objects on the way are made |
-//! | `$unset` | removes it; a list of paths. An array closes up |
-//! | `$inc` | adds a number; one that is missing begins at 0. Integers stay integers, and beyond 64 bits it is refused |
-//! | `$min` `$max` | replaces it where the operand is less (greater) in the [order](super::order), or it is missing |
-//! | `$push` | appends to an array, or several with `{"$each": [..]}`; one that is missing begins empty |
-//! | `$add` | the same, for those that are not in it |
-//! | `$pull` | removes equal elements of an array |
-//!
-//! A patch is done as a whole or not at all. Two changes of one field are refused, so
-//! the order of operators is of no matter; so is a change of the id.
+//! Patches modify documents.
 
 use super::order::{compare, encoded, equal};
-use super::path::{Path, Step};
+use super::path::{Path, PathSegment};
 use super::{ID, QueryError, TERMS_MAX, as_json, too_deep};
+use crate::error::Effect;
 use serde_json::{Map, Number, Value, json};
 use std::collections::BTreeSet;
 
 const OPERATORS: &str = "$set, $unset, $inc, $min, $max, $push, $add, $pull";
 
-/// A parsed patch.
+/// Patches modify documents. There are two formats, distinguished by the first character of the field names:
+///
+/// - **Operators**, if the names begin with `$`: `{"$set": {"a.b": 1}, "$inc": {"n": 2}}`.
+/// - **Merge patch** (RFC 7396), if none does: `{"a": {"b": 1}, "old": null}`; `null`
+///   removes a field, objects are merged, all else is replaced.
+///
+/// | operator | effect on the field |
+/// |---|---|
+/// | `$set` | sets the value; creates missing parent objects |
+/// | `$unset` | removes the field; takes a list of paths. Later array elements move up |
+/// | `$inc` | adds a number; a missing field starts at 0. Integers stay integers; overflowing 64 bits is an error |
+/// | `$min` `$max` | replaces it where the operand is less (greater) in the sort order, or it is missing |
+/// | `$push` | appends a value to an array, or several with `{"$each": [..]}`; a missing array starts empty |
+/// | `$add` | like `$push`, but skips values that the array already contains |
+/// | `$pull` | removes equal elements of an array |
+///
+/// A patch is applied atomically. Two changes of the same field are rejected, so the order of operators does not
+/// matter. A change of the id is also rejected.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Patch(Kind);
+pub struct Patch(PatchKind);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Kind {
-    Operators(Vec<(Path, Change)>),
+enum PatchKind {
+    Operators(Vec<(Path, FieldUpdate)>),
     Merge(Map<String, Value>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Change {
+enum FieldUpdate {
     Set(Value),
     Unset,
     Inc(Number),
@@ -47,31 +48,32 @@ enum Change {
     Pull(Value),
 }
 
-/// Why a patch does not fit a document, which stays as it was.
+/// The reason why a patch cannot be applied. The document is unchanged.
 #[derive(thiserror::Error, Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum PatchError {
-    /// The field is of another type.
-    #[error("'{path}' is {found}, {wants} is wanted")]
+    /// The field has the wrong type.
+    #[error("'{path}' is {found}, expected {wants}")]
     Type {
-        /// Where.
+        /// Path of the field.
         path: String,
-        /// What is there.
+        /// The actual type.
         found: &'static str,
-        /// What could be changed so.
+        /// The type that the operator needs.
         wants: &'static str,
     },
-    /// An array has no such place.
-    #[error("'{path}' is behind the end of the array, which has {length} elements")]
+    /// An array index is out of bounds.
+    #[error("'{path}' is past the end of the array, which has {length} elements")]
     NoElement {
-        /// Where.
+        /// Path of the element.
         path: String,
-        /// How many there are.
+        /// Length of the array.
         length: usize,
     },
-    /// A sum beyond 64 bits, or beyond what a float holds.
+    /// A sum overflows a 64-bit integer or a float.
     #[error("'{path}' would be out of range")]
     Overflow {
-        /// Where.
+        /// Path of the field.
         path: String,
     },
     /// The result is nested too deep.
@@ -79,11 +81,18 @@ pub enum PatchError {
     TooDeep,
 }
 
+impl PatchError {
+    /// Returns [`Effect::NotDone`]: this error never changes data.
+    pub fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
+}
+
 impl Patch {
-    /// Reads a patch.
+    /// Parses a patch.
     ///
     /// # Errors
-    /// What is wrong, with its name.
+    /// Fails if the patch is malformed, exceeds a limit, changes the id, or changes a field twice.
     pub fn parse(value: &Value) -> Result<Self, QueryError> {
         let Value::Object(fields) = value else {
             let wants = "an object: operators, such as {\"$set\": {\"a.b\": 1}}, or fields to merge";
@@ -96,7 +105,7 @@ impl Patch {
             if fields.contains_key(ID) {
                 return Err(QueryError::IdChange);
             }
-            return Ok(Self(Kind::Merge(fields.clone())));
+            return Ok(Self(PatchKind::Merge(fields.clone())));
         }
         let mut changes = Vec::new();
         for (operator, operand) in fields {
@@ -104,7 +113,7 @@ impl Patch {
         }
         changes.sort_by(|(a, _), (b, _)| a.cmp(b));
         for pair in changes.windows(2) {
-            // A path stands right before those that it leads to.
+            // A path sorts directly before its descendants, so comparing neighbours is enough.
             if pair[0].0.overlaps(&pair[1].0) {
                 return Err(QueryError::Conflict(pair[0].0.to_string(), pair[1].0.to_string()));
             }
@@ -112,19 +121,19 @@ impl Patch {
         if changes.iter().any(|(path, _)| path.steps()[0].name == ID) {
             return Err(QueryError::IdChange);
         }
-        Ok(Self(Kind::Operators(changes)))
+        Ok(Self(PatchKind::Operators(changes)))
     }
 
-    /// The document as it is afterwards.
+    /// Returns a patched copy of the document.
     ///
     /// # Errors
     /// The patch does not fit; nothing is changed.
     pub fn apply(&self, document: &Value) -> Result<Value, PatchError> {
         let mut out = document.clone();
         match &self.0 {
-            Kind::Merge(fields) => merge(&mut out, fields),
-            Kind::Operators(changes) => {
-                // From the last on, so that removing an element moves no other's place.
+            PatchKind::Merge(fields) => merge(&mut out, fields),
+            PatchKind::Operators(changes) => {
+                // Apply in reverse, so that removing an array element does not shift the remaining targets.
                 for (path, change) in changes.iter().rev() {
                     change.apply(path, &mut out)?;
                 }
@@ -135,32 +144,32 @@ impl Patch {
 
     /// Returns the work to change a document of this length, as the number of bytes that
     /// are read and written.
-    pub fn cost(&self, bytes: usize) -> u64 {
+    pub(crate) fn cost(&self, bytes: usize) -> u64 {
         let removed = match &self.0 {
-            Kind::Operators(changes) => changes.iter().filter(|(_, change)| *change == Change::Unset).count(),
-            Kind::Merge(_) => 0,
+            PatchKind::Operators(changes) => changes.iter().filter(|(_, change)| *change == FieldUpdate::Unset).count(),
+            PatchKind::Merge(_) => 0,
         };
-        // Each removed element moves those behind it: this takes about a sixteenth of the time to parse them.
+        // Each removal shifts the later elements, which takes about a sixteenth of their parsing time.
         (bytes as u64).saturating_mul(2 + removed as u64 / 16)
     }
 
     /// Returns the patch as JSON, which [`Patch::parse`] reads.
     pub fn to_json(&self) -> Value {
         let changes = match &self.0 {
-            Kind::Merge(fields) => return Value::Object(fields.clone()),
-            Kind::Operators(changes) => changes,
+            PatchKind::Merge(fields) => return Value::Object(fields.clone()),
+            PatchKind::Operators(changes) => changes,
         };
         let mut out = Map::new();
         for (path, change) in changes {
             let (operator, operand) = match change {
-                Change::Set(value) => ("$set", value.clone()),
-                Change::Unset => ("$unset", Value::Null),
-                Change::Inc(by) => ("$inc", json!(by)),
-                Change::Min(value) => ("$min", value.clone()),
-                Change::Max(value) => ("$max", value.clone()),
-                Change::Push(values) => ("$push", each_to_json(values)),
-                Change::Add(values) => ("$add", each_to_json(values)),
-                Change::Pull(value) => ("$pull", value.clone()),
+                FieldUpdate::Set(value) => ("$set", value.clone()),
+                FieldUpdate::Unset => ("$unset", Value::Null),
+                FieldUpdate::Inc(by) => ("$inc", json!(by)),
+                FieldUpdate::Min(value) => ("$min", value.clone()),
+                FieldUpdate::Max(value) => ("$max", value.clone()),
+                FieldUpdate::Push(values) => ("$push", each_to_json(values)),
+                FieldUpdate::Add(values) => ("$add", each_to_json(values)),
+                FieldUpdate::Pull(value) => ("$pull", value.clone()),
             };
             let of_operator = out.entry(operator).or_insert_with(|| json!({}));
             if let Value::Object(fields) = of_operator {
@@ -168,13 +177,13 @@ impl Patch {
             }
         }
         if out.is_empty() {
-            out.insert("$set".into(), json!({})); // changes nothing, and is no merge patch
+            out.insert("$set".into(), json!({})); // an empty object would be read as a merge patch
         }
         Value::Object(out)
     }
 }
 
-fn parse_operator(operator: &str, operand: &Value, out: &mut Vec<(Path, Change)>) -> Result<(), QueryError> {
+fn parse_operator(operator: &str, operand: &Value, out: &mut Vec<(Path, FieldUpdate)>) -> Result<(), QueryError> {
     let wants = |wants| QueryError::Operand { operator: operator.into(), wants };
     if !operator.starts_with('$') {
         return Err(QueryError::Mixed { field: operator.into() });
@@ -188,7 +197,7 @@ fn parse_operator(operator: &str, operand: &Value, out: &mut Vec<(Path, Change)>
             let name = |name: &'_ Value| name.as_str().map(str::to_owned);
             let names: Option<Vec<_>> = names.iter().map(name).collect();
             for name in names.ok_or_else(|| wants("a list of paths"))? {
-                out.push((name.parse()?, Change::Unset));
+                out.push((name.parse()?, FieldUpdate::Unset));
             }
             Vec::new()
         }
@@ -197,29 +206,29 @@ fn parse_operator(operator: &str, operand: &Value, out: &mut Vec<(Path, Change)>
     };
     for (name, value) in fields {
         let change = match operator {
-            "$set" => Change::Set(value.clone()),
-            "$unset" => Change::Unset,
+            "$set" => FieldUpdate::Set(value.clone()),
+            "$unset" => FieldUpdate::Unset,
             "$inc" => match value {
-                Value::Number(by) => Change::Inc(by.clone()),
+                Value::Number(by) => FieldUpdate::Inc(by.clone()),
                 _ => return Err(wants("numbers")),
             },
-            "$min" => Change::Min(value.clone()),
-            "$max" => Change::Max(value.clone()),
-            "$push" => Change::Push(each(operator, value)?),
-            "$add" => Change::Add(each(operator, value)?),
-            _ => Change::Pull(value.clone()),
+            "$min" => FieldUpdate::Min(value.clone()),
+            "$max" => FieldUpdate::Max(value.clone()),
+            "$push" => FieldUpdate::Push(each(operator, value)?),
+            "$add" => FieldUpdate::Add(each(operator, value)?),
+            _ => FieldUpdate::Pull(value.clone()),
         };
         out.push((name.parse()?, change));
     }
     if out.len() > TERMS_MAX { Err(QueryError::TooLong { what: "the patch" }) } else { Ok(()) }
 }
 
-/// One value, or those of `{"$each": [..]}`.
+/// Parses a single value, or the list in `{"$each": [..]}`.
 fn each(operator: &str, value: &Value) -> Result<Vec<Value>, QueryError> {
     match value {
         Value::Object(fields) if fields.contains_key("$each") => match (fields.len(), &fields["$each"]) {
             (1, Value::Array(values)) => Ok(values.clone()),
-            _ => Err(QueryError::Operand { operator: operator.into(), wants: "a list in '$each', and nothing beside" }),
+            _ => Err(QueryError::Operand { operator: operator.into(), wants: "a list in '$each', and no other field" }),
         },
         value => Ok(vec![value.clone()]),
     }
@@ -253,7 +262,7 @@ fn merge(target: &mut Value, patch: &Map<String, Value>) {
     }
 }
 
-/// What a value is called in messages.
+/// Returns the name of the value's type for error messages.
 fn named(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
@@ -265,22 +274,22 @@ fn named(value: &Value) -> &'static str {
     }
 }
 
-impl Change {
+impl FieldUpdate {
     fn apply(&self, path: &Path, document: &mut Value) -> Result<(), PatchError> {
         let Some((last, before)) = path.steps().split_last() else { return Ok(()) };
         let makes = !matches!(self, Self::Unset | Self::Pull(_));
         let Some(parent) = descend(path, before, document, makes)? else { return Ok(()) };
         match parent {
             Value::Object(fields) => match self.changed(path, fields.get(&last.name))? {
-                Changed::To(value) => drop(fields.insert(last.name.clone(), value)),
-                Changed::Gone => drop(fields.remove(&last.name)),
-                Changed::Not => {}
+                UpdatedValue::To(value) => drop(fields.insert(last.name.clone(), value)),
+                UpdatedValue::Gone => drop(fields.remove(&last.name)),
+                UpdatedValue::Not => {}
             },
             Value::Array(items) => {
                 let (length, at) = (items.len(), last.index.unwrap_or(usize::MAX));
                 match items.get(at).map(|old| self.changed(path, Some(old))).transpose()? {
-                    Some(Changed::To(value)) => items[at] = value,
-                    Some(Changed::Gone) => drop(items.remove(at)),
+                    Some(UpdatedValue::To(value)) => items[at] = value,
+                    Some(UpdatedValue::Gone) => drop(items.remove(at)),
                     None if makes => return Err(PatchError::NoElement { path: path.to_string(), length }),
                     _ => {}
                 }
@@ -291,7 +300,7 @@ impl Change {
         Ok(())
     }
 
-    fn changed(&self, path: &Path, old: Option<&Value>) -> Result<Changed, PatchError> {
+    fn changed(&self, path: &Path, old: Option<&Value>) -> Result<UpdatedValue, PatchError> {
         let wrong = |found: &Value, wants| PatchError::Type { path: path.to_string(), found: named(found), wants };
         let array = || match old {
             None => Ok(Vec::new()),
@@ -299,53 +308,53 @@ impl Change {
             Some(other) => Err(wrong(other, "an array")),
         };
         Ok(match self {
-            Self::Unset => Changed::Gone,
-            Self::Set(value) => Changed::To(value.clone()),
+            Self::Unset => UpdatedValue::Gone,
+            Self::Set(value) => UpdatedValue::To(value.clone()),
             Self::Inc(by) => match old {
-                None => Changed::To(Value::Number(by.clone())),
+                None => UpdatedValue::To(Value::Number(by.clone())),
                 Some(Value::Number(old)) => match sum(old, by) {
-                    Some(sum) => Changed::To(Value::Number(sum)),
+                    Some(sum) => UpdatedValue::To(Value::Number(sum)),
                     None => return Err(PatchError::Overflow { path: path.to_string() }),
                 },
                 Some(other) => return Err(wrong(other, "a number")),
             },
-            Self::Min(value) if old.is_some_and(|old| compare(value, old).is_ge()) => Changed::Not,
-            Self::Max(value) if old.is_some_and(|old| compare(value, old).is_le()) => Changed::Not,
-            Self::Min(value) | Self::Max(value) => Changed::To(value.clone()),
+            Self::Min(value) if old.is_some_and(|old| compare(value, old).is_ge()) => UpdatedValue::Not,
+            Self::Max(value) if old.is_some_and(|old| compare(value, old).is_le()) => UpdatedValue::Not,
+            Self::Min(value) | Self::Max(value) => UpdatedValue::To(value.clone()),
             Self::Push(values) => {
                 let mut items = array()?;
                 items.extend(values.iter().cloned());
-                Changed::To(Value::Array(items))
+                UpdatedValue::To(Value::Array(items))
             }
             Self::Add(values) => {
                 let mut items = array()?;
                 // Equal values have equal encodings. Comparing every pair of values would take minutes for long arrays.
                 let mut present: BTreeSet<Vec<u8>> = items.iter().map(encoded).collect();
                 items.extend(values.iter().filter(|value| present.insert(encoded(value))).cloned());
-                Changed::To(Value::Array(items))
+                UpdatedValue::To(Value::Array(items))
             }
             Self::Pull(value) => {
                 if old.is_none() {
-                    return Ok(Changed::Not);
+                    return Ok(UpdatedValue::Not);
                 }
                 let mut items = array()?;
                 items.retain(|item| !equal(item, value));
-                Changed::To(Value::Array(items))
+                UpdatedValue::To(Value::Array(items))
             }
         })
     }
 }
 
-enum Changed {
+enum UpdatedValue {
     To(Value),
     Gone,
     Not,
 }
 
-/// The value that the steps lead to; objects on the way are made if wanted.
+/// Returns the value at `steps`. Creates missing objects along the path if `makes` is set.
 fn descend<'v>(
     path: &Path,
-    steps: &[Step],
+    steps: &[PathSegment],
     value: &'v mut Value,
     makes: bool,
 ) -> Result<Option<&'v mut Value>, PatchError> {
@@ -376,10 +385,10 @@ fn descend<'v>(
 }
 
 fn not_entered(path: &Path, found: &Value) -> PatchError {
-    PatchError::Type { path: path.to_string(), found: named(found), wants: "on the way an object or an array" }
+    PatchError::Type { path: path.to_string(), found: named(found), wants: "an object or an array as its parent" }
 }
 
-/// Integers exactly, or nothing; all else as floats, if finite.
+/// Adds two integers exactly, and other numbers as floats. Returns `None` on overflow.
 fn sum(a: &Number, b: &Number) -> Option<Number> {
     let integer = |number: &Number| number.as_i64().map(i128::from).or(number.as_u64().map(i128::from));
     match (integer(a), integer(b)) {

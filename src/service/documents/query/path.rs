@@ -1,4 +1,4 @@
-//! Where a field is: names joined by dots.
+//! Field paths: names joined by dots.
 //!
 //! `address.city` is the field `city` of the object `address`; `tags.0` the first
 //! element of the array `tags` (or the field `0` of an object). A dot or a backslash
@@ -9,27 +9,27 @@ use serde_json::Value;
 use std::fmt;
 use std::str::FromStr;
 
-/// Most steps of a path.
+/// Maximum number of segments in a path.
 pub const STEPS_MAX: usize = 32;
 /// Longest path, in bytes.
 pub const PATH_BYTES_MAX: usize = 512;
 
 /// A field's place in a document.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Path(Vec<Step>);
+pub struct Path(Vec<PathSegment>);
 
 /// One name of a path.
 ///
 /// The position is compared before the name, so that `a.2` comes before `a.10`. Patches
 /// depend on this order: they remove elements of an array from the last to the first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Step {
+pub(super) struct PathSegment {
     /// The position of an array element, if the name is a number.
     pub(super) index: Option<usize>,
     pub(super) name: String,
 }
 
-impl Step {
+impl PathSegment {
     fn new(name: String) -> Self {
         let canonical = name == "0" || !name.starts_with('0');
         let digits = !name.is_empty() && name.len() <= 9 && name.bytes().all(|byte| byte.is_ascii_digit());
@@ -47,16 +47,16 @@ impl Step {
 }
 
 impl Path {
-    /// What is there in a document.
+    /// Returns the value at this path in `document`.
     pub fn get<'v>(&self, document: &'v Value) -> Option<&'v Value> {
         self.0.iter().try_fold(document, |value, step| step.get(value))
     }
 
-    pub(super) fn steps(&self) -> &[Step] {
+    pub(super) fn steps(&self) -> &[PathSegment] {
         &self.0
     }
 
-    /// Whether one of the two leads to the other or through it.
+    /// Returns whether the paths are equal or one path is a prefix of the other.
     pub(super) fn overlaps(&self, other: &Self) -> bool {
         self.0.iter().zip(&other.0).all(|(a, b)| a == b)
     }
@@ -75,13 +75,13 @@ impl FromStr for Path {
             match c {
                 '\\' => match chars.next() {
                     Some(c @ ('.' | '\\')) => name.push(c),
-                    _ => return refused("has a backslash before neither a dot nor a backslash"),
+                    _ => return refused("has an invalid escape: a backslash must precede a dot or a backslash"),
                 },
-                '.' => steps.push(Step::new(std::mem::take(&mut name))),
+                '.' => steps.push(PathSegment::new(std::mem::take(&mut name))),
                 c => name.push(c),
             }
         }
-        steps.push(Step::new(name));
+        steps.push(PathSegment::new(name));
         if steps.iter().any(|step| step.name.is_empty()) {
             return refused("has an empty name");
         }

@@ -1,15 +1,14 @@
-//! Which fields of a document are handed out.
+//! Projections select the fields that a query returns.
 //!
-//! `["name", "address.city"]` gives these and the id; `["-secret", "-notes.draft"]`
-//! gives all but these. Both kinds are not mixed, but `-_id` may stand beside
-//! included ones. A path that leads into an array is taken in each of its elements
-//! (numbers are no places of elements here).
+//! `["name", "address.city"]` returns these fields and the id; `["-secret", "-notes.draft"]` returns all other
+//! fields. Inclusions and exclusions cannot be mixed, except for `-_id`. A path into an array applies to each
+//! element; numbers are not array positions here.
 
-use super::path::{Path, Step};
+use super::path::{Path, PathSegment};
 use super::{ID, QueryError, TERMS_MAX, as_json};
 use serde_json::{Map, Value, json};
 
-/// A parsed projection. The default one hands out all.
+/// A parsed projection. The default projection returns all fields.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Projection {
     included: Vec<Path>,
@@ -17,10 +16,10 @@ pub struct Projection {
 }
 
 impl Projection {
-    /// Reads a projection: a list of paths, or one string with commas between them.
+    /// Parses a projection: a list of paths, or a comma-separated string of paths.
     ///
     /// # Errors
-    /// What is wrong.
+    /// Fails if the projection is malformed, is too long, or mixes inclusions and exclusions.
     pub fn parse(value: &Value) -> Result<Self, QueryError> {
         let wants = "a list of paths to include, such as [\"name\"], or to leave out, such as [\"-secret\"]";
         let shape = QueryError::Shape { what: "a projection", wants };
@@ -43,17 +42,17 @@ impl Projection {
         let stray = projection.excluded.iter().map(ToString::to_string).find(|path| path != ID);
         match stray {
             Some(path) if !projection.included.is_empty() => {
-                Err(QueryError::Path { path, why: "is left out beside included ones: list either kind" })
+                Err(QueryError::Path { path, why: "is excluded while other paths are included: list only one kind" })
             }
             _ => Ok(projection),
         }
     }
 
-    /// What is handed out of a document.
+    /// Returns the selected fields of `document`.
     pub fn apply(&self, document: &Value) -> Value {
         let mut out = match (self.included.is_empty(), document) {
             (false, Value::Object(fields)) => {
-                let paths: Vec<&[Step]> = self.included.iter().map(Path::steps).collect();
+                let paths: Vec<&[PathSegment]> = self.included.iter().map(Path::steps).collect();
                 let mut out = included(fields, &paths);
                 if let Some(id) = fields.get(ID) {
                     out.insert(ID.into(), id.clone());
@@ -68,13 +67,13 @@ impl Projection {
 
     /// Returns the work to apply the projection to a document of this length, as the number
     /// of bytes that could be read in the same time: each path is compared with every field.
-    pub fn cost(&self, bytes: usize) -> u64 {
+    pub(crate) fn cost(&self, bytes: usize) -> u64 {
         let paths = self.included.len() + self.excluded.len();
         (bytes as u64).saturating_mul(paths as u64) / 16
     }
 
-    /// Whether all is handed out.
-    pub fn is_all(&self) -> bool {
+    /// Returns whether the projection keeps all fields.
+    pub(crate) fn is_all(&self) -> bool {
         self.included.is_empty() && self.excluded.is_empty()
     }
 
@@ -86,10 +85,10 @@ impl Projection {
     }
 }
 
-fn included(fields: &Map<String, Value>, paths: &[&[Step]]) -> Map<String, Value> {
+fn included(fields: &Map<String, Value>, paths: &[&[PathSegment]]) -> Map<String, Value> {
     let mut out = Map::new();
     for (name, value) in fields {
-        let under: Vec<&[Step]> = paths
+        let under: Vec<&[PathSegment]> = paths
             .iter()
             .filter(|path| path.first().is_some_and(|step| step.name == *name))
             .map(|path| &path[1..])
@@ -105,8 +104,8 @@ fn included(fields: &Map<String, Value>, paths: &[&[Step]]) -> Map<String, Value
     out
 }
 
-/// What paths lead to within a value; nothing if it cannot be entered.
-fn included_value(value: &Value, paths: &[&[Step]]) -> Option<Value> {
+/// Returns the parts of `value` that `paths` select; `None` for a scalar.
+fn included_value(value: &Value, paths: &[&[PathSegment]]) -> Option<Value> {
     match value {
         Value::Object(fields) => Some(Value::Object(included(fields, paths))),
         Value::Array(items) => Some(items.iter().filter_map(|item| included_value(item, paths)).collect()),
@@ -114,7 +113,7 @@ fn included_value(value: &Value, paths: &[&[Step]]) -> Option<Value> {
     }
 }
 
-fn exclude(value: &mut Value, path: &[Step]) {
+fn exclude(value: &mut Value, path: &[PathSegment]) {
     let Some((first, rest)) = path.split_first() else { return };
     match value {
         Value::Array(items) => items.iter_mut().for_each(|item| exclude(item, path)),

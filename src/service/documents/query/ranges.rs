@@ -1,23 +1,23 @@
-//! What a filter says of an index's keys: where documents that pass can be.
+//! Derives the ranges of index keys that can match a filter.
 //!
-//! An index's key is the joined [encodings](super::order::encode_field) of its
-//! fields, of a missing one too. [`Filter::ranges`] gives for one path, and
-//! [`Filter::key_ranges`] for an index's paths, ranges of such keys outside of which
-//! no document passes. What is inside is still to be asked [`Filter::matches`].
+//! An index key is the concatenation of the [encodings](super::order::encode_field) of its fields, including
+//! missing fields. [`Filter::ranges`] handles one path, and [`Filter::key_ranges`] handles all paths of an index.
+//! The ranges contain every matching document. They may contain other documents too, so callers must still check
+//! [`Filter::matches`].
 
-use super::filter::{Filter, Node, Test};
-use super::order::{BEYOND, Class, MISSING, after, encode_beginning, encoded};
+use super::filter::{Filter, FilterNode, Test};
+use super::order::{BEYOND, MISSING, ValueType, after, encode_beginning, encoded};
 use super::path::Path;
 use serde_json::Value;
 
-/// Keys from the first to before the second, bytewise.
+/// A half-open range of keys, compared bytewise.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Range {
-    /// The first that may pass.
+    /// Inclusive lower bound.
     pub from: Vec<u8>,
-    /// The first behind it that does not.
+    /// Exclusive upper bound.
     pub to: Vec<u8>,
-    /// Whether it is one value of the field, so that keys go on with the next field.
+    /// Whether the range is a single value of the field, so that the next field can narrow it further.
     pub(super) point: bool,
 }
 
@@ -39,25 +39,25 @@ impl Range {
         Self { to: after(from.clone()), from, point: true }
     }
 
-    fn class(class: Class) -> Self {
+    fn class(class: ValueType) -> Self {
         let (from, to) = class.bytes();
         Self { from: vec![from], to: vec![to], point: false }
     }
 
-    /// What is in both.
+    /// Returns the intersection of two ranges.
     fn and(&self, other: &Self) -> Option<Self> {
         let from = self.from.clone().max(other.from.clone());
         let to = self.to.clone().min(other.to.clone());
         (from < to).then_some(Self { from, to, point: self.point || other.point })
     }
 
-    /// Whether a key is in it.
-    pub fn holds(&self, key: &[u8]) -> bool {
+    /// Returns whether the range contains `key`.
+    pub fn contains(&self, key: &[u8]) -> bool {
         self.from.as_slice() <= key && key < self.to.as_slice()
     }
 }
 
-/// In ascending order, none touching the next.
+/// Disjoint ranges in ascending order.
 type Ranges = Vec<Range>;
 
 fn union(mut ranges: Ranges) -> Ranges {
@@ -69,7 +69,7 @@ fn union(mut ranges: Ranges) -> Ranges {
                 if range.to > last.to {
                     last.to = range.to;
                 }
-                // Of two points that meet one is the other.
+                // Two overlapping points are equal.
                 last.point &= range.point;
             }
             _ => out.push(range),
@@ -90,7 +90,7 @@ fn intersection(a: &[Range], b: &[Range]) -> Ranges {
 impl Test {
     fn ranges(&self) -> Ranges {
         let within = |operand: &Value, from: Option<Vec<u8>>, to: Option<Vec<u8>>| {
-            let class = Range::class(Class::of(operand));
+            let class = Range::class(ValueType::of(operand));
             let range = Range { from: from.unwrap_or(class.from), to: to.unwrap_or(class.to), point: false };
             if range.from < range.to { vec![range] } else { Vec::new() }
         };
@@ -108,15 +108,17 @@ impl Test {
                 encode_beginning(start, &mut from);
                 vec![Range { to: after(from.clone()), from, point: false }]
             }
-            Self::Contains(Value::String(_)) => union(vec![Range::class(Class::String), Range::class(Class::Array)]),
-            Self::Contains(_) => vec![Range::class(Class::Array)],
-            Self::Size(_) => union([Class::String, Class::Array, Class::Object].map(Range::class).to_vec()),
+            Self::Contains(Value::String(_)) => {
+                union(vec![Range::class(ValueType::String), Range::class(ValueType::Array)])
+            }
+            Self::Contains(_) => vec![Range::class(ValueType::Array)],
+            Self::Size(_) => union([ValueType::String, ValueType::Array, ValueType::Object].map(Range::class).to_vec()),
             Self::Ne(_) | Self::Nin(_) | Self::Not(_) => vec![Range::all()],
         }
     }
 }
 
-impl Node {
+impl FilterNode {
     fn ranges(&self, path: &Path) -> Ranges {
         let all = || vec![Range::all()];
         match self {
@@ -133,38 +135,37 @@ impl Node {
     }
 }
 
-/// Where an index's keys are to be looked at.
+/// The key ranges that a query has to read from an index.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyRanges {
-    /// In ascending order, none touching the next; none at all if nothing passes.
+    /// Disjoint ranges in ascending order; empty if the filter can never match.
     pub ranges: Vec<Range>,
-    /// How many of the index's fields, from the first on, narrow it: 0 is a scan of
+    /// Number of leading index fields that narrow the search: 0 means a scan of
     /// the whole index.
     pub fields: usize,
-    /// How many of those are bound to single values: within such a range keys are in
+    /// Number of leading fields that are bound to single values. Within each range, keys are in
     /// the order of the fields that follow.
     pub points: usize,
-    /// Whether documents without the first field may pass: a sparse index, which
-    /// holds none of them, is of no use then.
+    /// Whether documents without the first field may match. If so, a sparse index is unusable, because it omits
+    /// these documents.
     pub missing: bool,
 }
 
 impl Filter {
-    /// Ranges of a field's encoding outside of which no document passes.
-    pub fn ranges(&self, path: &Path) -> Vec<Range> {
+    /// Returns ranges of a field's encoding that contain all matching documents.
+    pub(crate) fn ranges(&self, path: &Path) -> Vec<Range> {
         self.0.ranges(path)
     }
 
-    /// Ranges of the keys of an index over `paths`, at most about `ranges_max` of
-    /// them: where single values of the first fields would make more, the later
-    /// fields are left to [`Filter::matches`].
-    pub fn key_ranges(&self, paths: &[Path], ranges_max: usize) -> KeyRanges {
+    /// Returns the key ranges for an index over `paths`, at most about `ranges_max`. If a further field would exceed
+    /// this limit, the remaining fields are left to [`Filter::matches`].
+    pub(crate) fn key_ranges(&self, paths: &[Path], ranges_max: usize) -> KeyRanges {
         let start = Range { from: Vec::new(), to: vec![BEYOND], point: true };
         let mut found = KeyRanges { ranges: vec![start], fields: 0, points: 0, missing: true };
         for (at, path) in paths.iter().enumerate() {
             let next = self.ranges(path);
             if at == 0 {
-                found.missing = next.iter().any(|range| range.holds(&[MISSING]));
+                found.missing = next.iter().any(|range| range.contains(&[MISSING]));
             }
             if next == [Range::all()] || found.ranges.len() * next.len() > ranges_max.max(1) {
                 break;

@@ -1,8 +1,7 @@
-//! In which order: fields, each ascending or descending, and the id last.
+//! Sort orders: a list of fields, each ascending or descending, with the id as the last field.
 //!
-//! `["-age", "name"]` is by `age`, the greatest first, then by `name`, then by `_id`.
-//! Because of the id no two documents share a place, so that a page may go on behind
-//! a [key](Sort::key). Missing fields are less than all values.
+//! `["-age", "name"]` sorts by `age` descending, then by `name`, then by `_id`. The id makes each position unique,
+//! so a page can resume after a [key](Sort::key). Missing fields sort before all values.
 
 use super::order::{compare_fields, encode_field};
 use super::path::Path;
@@ -11,19 +10,22 @@ use serde_json::{Value, json};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-/// Which way.
+/// The sort direction of a field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Direction {
-    /// The least first.
+    /// Smallest value first.
     Ascending,
-    /// The greatest first.
+    /// Largest value first.
     Descending,
 }
 
-/// A parsed sort. The default one is by id.
+/// A parsed sort. The default sorts by id.
+///
+/// `Sort::parse(&json!("-score,name"))` sorts by falling score, then by name. `str::parse` expects JSON text, so a
+/// string needs its quotation marks there.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sort {
-    /// The id is the last, unless it was given before.
+    /// The last field is always the id.
     fields: Vec<(Path, Direction)>,
 }
 
@@ -38,11 +40,10 @@ fn id() -> Path {
 }
 
 impl Sort {
-    /// Reads a sort: a list of paths, with `-` before one for descending; or one
-    /// string with commas between them.
+    /// Parses a sort: a list of paths, or a comma-separated string of paths. The prefix `-` means descending.
     ///
     /// # Errors
-    /// What is wrong.
+    /// Fails if the sort is malformed or too long.
     pub fn parse(value: &Value) -> Result<Self, QueryError> {
         let shape = QueryError::Shape { what: "a sort", wants: "a list of paths, such as [\"-age\", \"name\"]" };
         let names: Vec<&str> = match value {
@@ -63,11 +64,11 @@ impl Sort {
         };
         let mut fields: Vec<(Path, Direction)> = names.iter().map(field).collect::<Result<_, _>>()?;
         let id = id();
-        // A field that was named before orders nothing.
+        // A repeated field has no effect on the order.
         let mut named = BTreeSet::new();
         fields.retain(|(path, _)| named.insert(path.clone()));
         match fields.iter().position(|(path, _)| *path == id) {
-            Some(at) => fields.truncate(at + 1), // nothing is left to order behind the id
+            Some(at) => fields.truncate(at + 1), // ids are unique, so later fields have no effect
             None => fields.push((id, Direction::Ascending)),
         }
         Ok(Self { fields })
@@ -78,7 +79,7 @@ impl Sort {
         &self.fields
     }
 
-    /// Which of two documents comes first.
+    /// Compares two documents in this order.
     pub fn compare(&self, a: &Value, b: &Value) -> Ordering {
         let orders = self.fields.iter().map(|(path, direction)| {
             let order = compare_fields(path.get(a), path.get(b));
@@ -87,8 +88,8 @@ impl Sort {
         orders.into_iter().find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
     }
 
-    /// A document's place: bytes in the order of [`Sort::compare`].
-    pub fn key(&self, document: &Value) -> Vec<u8> {
+    /// Returns the document's sort key. Keys compare bytewise in the order of [`Sort::compare`].
+    pub(crate) fn key(&self, document: &Value) -> Vec<u8> {
         let mut key = Vec::new();
         for (path, direction) in &self.fields {
             let start = key.len();

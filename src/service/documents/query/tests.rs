@@ -1,10 +1,10 @@
-//! By hand and by chance.
+//! Example-based and property-based tests of the query language.
 
 use super::*;
 use proptest::prelude::*;
 use serde_json::json;
 
-/// Numbers around every edge, and anything.
+/// Generates boundary values and random numbers.
 fn number() -> impl Strategy<Value = Value> {
     let edges = vec![
         json!(0),
@@ -119,7 +119,7 @@ proptest! {
 
     #[test]
     fn values_are_ordered_and_their_bytes_alike(a in value(), b in value(), c in value()) {
-        naive::judge(&Value::Null, &a, &b);
+        reference::judge(&Value::Null, &a, &b);
         if compare(&a, &b).is_le() && compare(&b, &c).is_le() {
             prop_assert!(compare(&a, &c).is_le(), "transitive");
         }
@@ -127,12 +127,12 @@ proptest! {
 
     #[test]
     fn numbers_are_ordered_exactly(a in number(), b in number()) {
-        naive::judge(&Value::Null, &a, &b);
+        reference::judge(&Value::Null, &a, &b);
     }
 
     #[test]
     fn filters_are_what_the_naive_ones_are(filter in filter(), a in document(), b in document()) {
-        naive::judge(&filter, &a, &b);
+        reference::judge(&filter, &a, &b);
         let json = postcard::to_stdvec(&Filter::parse(&filter).expect("is one")).expect("memory takes it");
         let back: Filter = postcard::from_bytes(&json).expect("was written so");
         prop_assert_eq!(back, Filter::parse(&filter).expect("is one"));
@@ -140,14 +140,14 @@ proptest! {
 
     #[test]
     fn patches_are_whole_and_stay_themselves(patch in patch(), a in document(), b in document()) {
-        naive::judge(&patch, &a, &b);
+        reference::judge(&patch, &a, &b);
     }
 
     #[test]
     fn sorts_and_projections_stay_themselves(
         names in prop::collection::vec("[-+]?(a|b|a\\.b|_id)", 0..4), a in document(), b in document()
     ) {
-        naive::judge(&json!(names), &a, &b);
+        reference::judge(&json!(names), &a, &b);
     }
 }
 
@@ -168,17 +168,17 @@ fn unknown_operators_are_refused_by_name() {
 
 #[test]
 fn what_an_operator_cannot_take_is_said() {
-    assert_eq!(refused(json!({"$or": []})), "'$or' wants a list of filters, at least one");
-    assert_eq!(refused(json!({"a": {"$in": 3}})), "'$in' wants a list of values");
-    assert_eq!(refused(json!({"a": {"$exists": 1}})), "'$exists' wants true or false");
-    assert!(refused(json!({"a": {"$size": -1}})).starts_with("'$size' wants a count"));
-    assert!(refused(json!({"a": {"$gt": 1, "b": 2}})).starts_with("'b' stands beside operators"));
-    assert!(refused(json!([1])).starts_with("a filter is an object"));
+    assert_eq!(refused(json!({"$or": []})), "'$or' expects a list of filters, at least one");
+    assert_eq!(refused(json!({"a": {"$in": 3}})), "'$in' expects a list of values");
+    assert_eq!(refused(json!({"a": {"$exists": 1}})), "'$exists' expects true or false");
+    assert!(refused(json!({"a": {"$size": -1}})).starts_with("'$size' expects a count"));
+    assert!(refused(json!({"a": {"$gt": 1, "b": 2}})).starts_with("'b' is mixed with operators"));
+    assert!(refused(json!([1])).starts_with("a filter must be an object"));
     assert_eq!(refused(json!({"a..b": 1})), "the path 'a..b' has an empty name");
     assert!(refused(json!({"a": {"$in": vec![0; 1001]}})).contains("more than 1000 terms"));
     let deep = (0..1000).fold(json!(1), |value, _| json!([value]));
     assert_eq!(refused(json!({"a": deep})), "the filter is nested deeper than 64");
-    assert!("{\"a\": NaN}".parse::<Filter>().expect_err("no JSON").to_string().starts_with("the filter is no JSON"));
+    assert!("{\"a\": NaN}".parse::<Filter>().expect_err("NaN").to_string().starts_with("the filter is not valid"));
 }
 
 #[test]
@@ -216,14 +216,14 @@ fn a_patch_does_what_its_table_says() {
     assert_eq!(done(json!({"deep": {"a": null, "c": 3}, "n": null}))["deep"], json!({"b": 2, "c": 3}));
     let error = |patch: Value| patched(patch).expect_err("does not fit").to_string();
     assert_eq!(error(json!({"$inc": {"n": u64::MAX}})), "'n' would be out of range");
-    assert_eq!(error(json!({"$push": {"n": 1}})), "'n' is a number, an array is wanted");
-    assert_eq!(error(json!({"$set": {"n.a": 1}})), "'n.a' is a number, on the way an object or an array is wanted");
-    assert_eq!(error(json!({"$set": {"list.3": 1}})), "'list.3' is behind the end of the array, which has 3 elements");
+    assert_eq!(error(json!({"$push": {"n": 1}})), "'n' is a number, expected an array");
+    assert_eq!(error(json!({"$set": {"n.a": 1}})), "'n.a' is a number, expected an object or an array as its parent");
+    assert_eq!(error(json!({"$set": {"list.3": 1}})), "'list.3' is past the end of the array, which has 3 elements");
     let none = |patch: Value| Patch::parse(&patch).expect_err("is none").to_string();
     assert_eq!(none(json!({"$set": {"a": 1}, "$inc": {"a.b": 1}})), "'a' and 'a.b' change the same field");
     assert!(none(json!({"$set": {"_id": 1}})).starts_with("a document's '_id' does not change"));
     assert!(none(json!({"_id": 1})).starts_with("a document's '_id' does not change"));
-    assert!(none(json!({"$set": {}, "a": 1})).starts_with("'a' stands beside operators"));
+    assert!(none(json!({"$set": {}, "a": 1})).starts_with("'a' is mixed with operators"));
 }
 
 #[test]
@@ -246,7 +246,7 @@ fn unset_removes_the_named_positions_of_a_long_array() {
     assert_eq!(conflict.expect_err("the same field").to_string(), "'a.10' and 'a.10.b' change the same field");
 }
 
-/// What another node reads of it.
+/// Encodes and decodes a value, as if another node received it.
 fn sent<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
     postcard::from_bytes(&postcard::to_stdvec(value).expect("memory takes it")).expect("another node reads it")
 }

@@ -1,4 +1,4 @@
-//! Figures of the machine alone: `cargo test --release --lib documents::tests::measure
+//! Benchmarks of the state machine alone: `cargo test --release --lib documents::tests::measure
 //! -- --ignored --nocapture`.
 
 use super::*;
@@ -23,16 +23,16 @@ fn document(n: u64) -> Document {
 #[ignore = "takes a minute and a gibibyte; of interest in release builds"]
 fn a_million_documents() {
     assert_eq!(document(1).len(), 256);
-    let mut it = Machinery::new(Limits { bytes_max: 4 << 30, ..Limits::default() });
-    it.commit(Command::CreateCollection("people".into(), CollectionOptions::default()));
+    let mut it = Machinery::new(StoreLimits { bytes_max: 4 << 30, ..StoreLimits::default() });
+    it.commit(StoreCommand::CreateCollection("people".into(), CollectionOptions::default()));
     let (before, mut spent) = (resident(), 0.0);
     for start in (0..DOCUMENTS).step_by(1000) {
-        let step = |n| Step { collection: "people".into(), write: Write::Insert(document(n)) };
-        let command = Command::Write((start..start + 1000).map(step).collect());
+        let step = |n| BatchWrite { collection: "people".into(), write: Write::Insert(document(n)) };
+        let command = StoreCommand::Write((start..start + 1000).map(step).collect());
         let bytes = postcard::to_stdvec(&command).expect("plain values");
         it.at += 1;
         let clock = Instant::now();
-        it.store.apply(At { index: it.at, term: 1 }, &bytes);
+        it.store.apply(LogId { index: it.at, term: 1 }, &bytes);
         spent += clock.elapsed().as_secs_f64();
     }
     let held = resident() - before;
@@ -68,18 +68,18 @@ fn a_million_documents() {
     it.store.snapshot(&mut bytes);
     println!("snapshot: {:.2} s, {} MiB", clock.elapsed().as_secs_f64(), bytes.len() >> 20);
     let clock = Instant::now();
-    Store::new(it.store.limits).restore(it.at, &bytes).expect("it reads");
+    DocumentState::new(it.store.limits).restore(it.at, &bytes).expect("it reads");
     println!("restored, with its index: {:.1} s", clock.elapsed().as_secs_f64());
 
-    let find = Find::matching(filter(json!({"pad": "y"}))).examining_at_most(100_000);
+    let find = Find::matching(filter(json!({"pad": "y"}))).max_examined(100_000);
     let clock = Instant::now();
     let _ = it.find(find);
     println!("100 000 documents examined: {:.0} ms", clock.elapsed().as_secs_f64() * 1e3);
 
     let clock = Instant::now();
     for n in 0..100_000 {
-        let step = Step { collection: "people".into(), write: Write::Upsert(document(n * 9)) };
-        it.commit(Command::Write(vec![step]));
+        let step = BatchWrite { collection: "people".into(), write: Write::Upsert(document(n * 9)) };
+        it.commit(StoreCommand::Write(vec![step]));
     }
     println!("single writes applied, with one index: {:.0} /s", 1e5 / clock.elapsed().as_secs_f64());
 }

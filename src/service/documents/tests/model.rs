@@ -1,7 +1,7 @@
-//! Random commands, against a model that knows no tree, no index and no plan.
+//! Runs random commands and compares the store with a plain map as its model.
 
 use super::*;
-use crate::service::documents::query::naive;
+use crate::service::documents::query::reference;
 use std::collections::BTreeMap;
 
 type Model = BTreeMap<String, Value>;
@@ -31,7 +31,7 @@ fn some_document(rng: &mut fastrand::Rng) -> Value {
     document
 }
 
-/// What a write does to the model; `None` if it is refused.
+/// Applies a write to the model; returns `None` if the write is rejected.
 fn modelled(model: &mut Model, write: &Write) -> Option<()> {
     match write {
         Write::Insert(document) => match model.insert(document.id()?, document.value()) {
@@ -44,14 +44,14 @@ fn modelled(model: &mut Model, write: &Write) -> Option<()> {
         }
         Write::PatchWhere(filter, patch) => {
             let filter = filter.to_json();
-            for value in model.values_mut().filter(|value| naive::matches(&filter, value)) {
+            for value in model.values_mut().filter(|value| reference::matches(&filter, value)) {
                 *value = patch.apply(value).ok()?;
             }
             Some(())
         }
         Write::DeleteWhere(filter) => {
             let filter = filter.to_json();
-            model.retain(|_, value| !naive::matches(&filter, value));
+            model.retain(|_, value| !reference::matches(&filter, value));
             Some(())
         }
         Write::Delete(id, _) => {
@@ -91,7 +91,7 @@ fn all(it: &Machinery, find: Find) -> Vec<Value> {
         let page = it.find(next).expect("a page");
         all.extend(page.documents.iter().map(|found| found.document.value()));
         match page.cursor {
-            Some(cursor) => next = find.clone().after(cursor),
+            Some(cursor) => next = find.clone().resume_at(cursor),
             None => return all,
         }
     }
@@ -100,24 +100,24 @@ fn all(it: &Machinery, find: Find) -> Vec<Value> {
 fn compare(it: &Machinery, model: &Model, rng: &mut fastrand::Rng) {
     let (wanted, orders) = (some_filter(rng), [json!([]), json!(["n"]), json!(["-n", "tag"]), json!(["tag"])]);
     let order = sort(orders[rng.usize(0..orders.len())].clone());
-    let mut expected: Vec<Value> = model.values().filter(|value| naive::matches(&wanted, value)).cloned().collect();
+    let mut expected: Vec<Value> = model.values().filter(|value| reference::matches(&wanted, value)).cloned().collect();
     expected.sort_by(|a, b| order.compare(a, b));
     let find = Find::matching(filter(wanted.clone())).sorted(order).limit(rng.u32(1..40));
     let found = all(it, find.clone());
     assert_eq!(found, expected, "{wanted} {:?}", it.plan(find));
-    let count = it.ask(Question::Count("people".into(), Find::matching(filter(wanted))));
-    assert_eq!(count, Some(Answer::Count(expected.len() as u64)));
+    let count = it.ask(StoreQuery::Count("people".into(), Find::matching(filter(wanted))));
+    assert_eq!(count, Some(QueryAnswer::Count(expected.len() as u64)));
 }
 
 #[test]
 fn it_holds_and_finds_what_the_model_does() {
     for seed in 0..16 {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let limits = Limits { build_step: 7, examined_in_place: 5, history_max: 64, ..Limits::default() };
+        let limits = StoreLimits { build_step: 7, examined_in_place: 5, history_max: 64, ..StoreLimits::default() };
         let mut it = Machinery::new(limits);
-        it.commit(Command::CreateCollection("people".into(), CollectionOptions::default()));
+        it.commit(StoreCommand::CreateCollection("people".into(), CollectionOptions::default()));
         let mut twin = Machinery::new(limits);
-        twin.commit(Command::CreateCollection("people".into(), CollectionOptions::default()));
+        twin.commit(StoreCommand::CreateCollection("people".into(), CollectionOptions::default()));
         let mut model = Model::new();
         let specs = [
             IndexSpec::over(["n"]),
@@ -127,8 +127,8 @@ fn it_holds_and_finds_what_the_model_does() {
         ];
         for step in 0..160 {
             let command = match rng.u32(0..20) {
-                0 => Command::CreateIndex("people".into(), specs[rng.usize(0..specs.len())].clone()),
-                1 => Command::DropIndex("people".into(), specs[rng.usize(0..specs.len())].name.clone()),
+                0 => StoreCommand::CreateIndex("people".into(), specs[rng.usize(0..specs.len())].clone()),
+                1 => StoreCommand::DropIndex("people".into(), specs[rng.usize(0..specs.len())].name.clone()),
                 _ => {
                     let writes: Vec<Write> = (0..rng.usize(1..4)).map(|_| some_write(&mut rng)).collect();
                     // other writes are done between the evaluation of the filters and the command
@@ -140,8 +140,8 @@ fn it_holds_and_finds_what_the_model_does() {
                     if writes.iter().all(|write| modelled(&mut after, write).is_some()) {
                         model = after;
                     }
-                    let step = |write| Step { collection: "people".into(), write };
-                    let command = it.resolved(Command::Write(writes.into_iter().map(step).collect()));
+                    let step = |write| BatchWrite { collection: "people".into(), write };
+                    let command = it.resolved(StoreCommand::Write(writes.into_iter().map(step).collect()));
                     for write in between {
                         it.write(write.clone()).expect("done");
                         twin.write(write).expect("done");

@@ -1,11 +1,11 @@
-//! A client inside the process: its replies are collected, and answered as one.
+//! Clients inside the process. All replies to a call are collected and returned together.
 
-use super::clients::Cut;
-use super::component::{Cx, Ring};
+use super::component::{Cx, RingMember};
+use super::connections::ConnectionReset;
 use crate::component::{Answers, Call, Reply as ReplyTo};
 use crate::error::CallError;
-use crate::service::ring::text::reply::Reply;
-use crate::service::ring::text::{Reader, Request};
+use crate::service::ring::text::reply::RingReply;
+use crate::service::ring::text::{RequestParser, RingRequest};
 use crate::time::Time;
 use bytes::{Bytes, BytesMut};
 
@@ -16,7 +16,7 @@ const BYTES_MAX: usize = 64 << 20;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Execute {
     /// The request.
-    pub request: Request,
+    pub request: RingRequest,
     /// The bytes that follow a push; otherwise empty.
     pub body: Bytes,
 }
@@ -29,37 +29,38 @@ pub struct Execute {
 pub struct Talk(pub Bytes);
 
 impl Call for Execute {
-    type To = Ring;
-    type Reply = Vec<Reply>;
+    type To = RingMember;
+    type Reply = Vec<RingReply>;
     type Error = RingCallError;
 }
 
 impl Call for Talk {
-    type To = Ring;
+    type To = RingMember;
     type Reply = Bytes;
     type Error = RingCallError;
 }
 
 /// Why a call to the ring has no complete answer.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[allow(unnameable_types, reason = "appears only in a conversion that users never call")]
 pub enum RingCallError {
     /// The answer is not complete.
     #[error(transparent)]
-    Cut(#[from] Cut),
+    Cut(#[from] ConnectionReset),
     /// The ring did not answer.
     #[error(transparent)]
     NoAnswer(#[from] CallError),
 }
 
-impl Answers<Execute> for Ring {
+impl Answers<Execute> for RingMember {
     fn answer(&mut self, Execute { request, body }: Execute, reply: ReplyTo<Execute>, cx: Cx<'_, '_>) {
-        self.called(Caller::new(Form::Typed(reply)), Reader::of(request), body, cx);
+        self.called(Caller::new(Form::Typed(reply)), RequestParser::of(request), body, cx);
     }
 }
 
-impl Answers<Talk> for Ring {
+impl Answers<Talk> for RingMember {
     fn answer(&mut self, Talk(bytes): Talk, reply: ReplyTo<Talk>, cx: Cx<'_, '_>) {
-        self.called(Caller::new(Form::Text(reply)), Reader::default(), bytes, cx);
+        self.called(Caller::new(Form::Text(reply)), RequestParser::default(), bytes, cx);
     }
 }
 
@@ -74,7 +75,7 @@ enum Form {
 /// The replies to one call.
 pub(super) struct Caller {
     form: Form,
-    replies: Vec<Reply>,
+    replies: Vec<RingReply>,
     bytes: usize,
 }
 
@@ -83,7 +84,7 @@ impl Caller {
         Caller { form, replies: Vec::new(), bytes: 0 }
     }
 
-    /// Returns until when the caller waits.
+    /// Returns the deadline of the call.
     pub(super) fn deadline(&self) -> Time {
         match &self.form {
             Form::Typed(reply) => reply.deadline(),
@@ -92,8 +93,8 @@ impl Caller {
     }
 
     /// Stores a reply. Only its length is counted once there is more than [`BYTES_MAX`].
-    pub(super) fn add(&mut self, reply: Reply) {
-        if let Reply::Bytes(bytes) = &reply {
+    pub(super) fn add(&mut self, reply: RingReply) {
+        if let RingReply::Bytes(bytes) = &reply {
             self.bytes = self.bytes.saturating_add(bytes.len());
         }
         if self.bytes <= BYTES_MAX {
@@ -118,7 +119,7 @@ impl Caller {
 
     /// Answers the call with an error.
     pub(super) fn cut(self, why: &str, cx: Cx<'_, '_>) {
-        let cut = Cut(why.into());
+        let cut = ConnectionReset(why.into());
         match self.form {
             Form::Typed(reply) => reply.send(Err(cut.into()), cx),
             Form::Text(reply) => reply.send(Err(cut.into()), cx),

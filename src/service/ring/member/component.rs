@@ -1,102 +1,103 @@
-//! Inputs come in here.
+//! The ring member component, which dispatches all inputs.
 
-use super::asking::{Asking, Source, Why};
-use super::chores::Chore;
-use super::clients::Clients;
-use super::config::{Config, Mutant};
-use super::expiry::Expiry;
-use super::following::{Doing, Following};
-use super::mapping::{Mapping, Open, Told};
+use super::cleanup::Expiry;
+use super::cluster_commands::ClusterCommand;
+use super::commands::PendingCommand;
+use super::config::Config;
+use super::connections::ClientConnections;
 use super::meeting::Invited;
-use super::message::{Got, Message};
+use super::message::{Message, ReplyWithBytes};
+use super::metadata_client::{MetadataClient, MetadataReply, PendingMetadataRequest};
+use super::part_client::{PartClient, ReplyTarget, RequestSource};
+use super::pull_session::PullSession;
 use super::push::Push;
-use super::reading::Reading;
 use super::rebalance::Rebalance;
-use super::refill::Refills;
-use super::topology::{Peers, Topology};
+use super::reconciler::{Doing, Reconciler};
+use super::repair::Repairs;
+use super::topology::{NodeHealth, Topology};
 use super::unknown::Unknown;
-use super::verbs::Verb;
-use super::{ClientId, holder};
-use crate::component::{Context, Input, Inspection, Manifest, NetComponent, Role, StreamId, StreamInput};
+use super::{ClientId, part_store};
+use crate::component::{
+    Context, Input, Inspection, Manifest, NetComponent, PeerChange, RestartPolicy, StreamId, StreamInput,
+};
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
 use crate::id::NodeId;
 use crate::protocol::failure_detector::Suspicion;
-use crate::protocol::replicated_log::{LogLeader, Status};
-use crate::service::ring::holder::{PartCallError, Stocked};
-use crate::service::ring::manifest::Manifest as FileManifest;
-use crate::service::ring::parts_log::PartId;
-use crate::service::ring::text::Request;
+use crate::protocol::replicated_log::{LogLeader, ReplicaStatus};
+use crate::service::ring::manifest::FileManifest;
+use crate::service::ring::part_log::PartId;
+use crate::service::ring::part_store::{PartCallError, StoredPartInfo};
+use crate::service::ring::text::RingRequest;
 use crate::time::Time;
 use std::collections::{BTreeMap, VecDeque};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The component's name.
 pub const NAME: &str = "ring";
-/// How often deadlines are looked at.
+/// Interval between deadline checks.
 const TICK: Duration = Duration::from_millis(100);
 
 /// The component's timers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Timer {
-    /// Deadlines.
+    /// Checks deadlines.
     Tick,
-    /// The map is asked again.
+    /// Retries requests to the map.
     Again,
 }
 
-/// See [the module](super).
-pub struct Ring {
+/// The component that serves the ring's clients on one node. See [the module](super).
+pub struct RingMember {
     pub(super) config: Config,
     pub(super) name: Arc<str>,
-    pub(super) clients: Clients,
+    pub(super) clients: ClientConnections,
     pub(super) pushes: BTreeMap<ClientId, Push>,
-    pub(super) readings: BTreeMap<ClientId, Reading>,
-    pub(super) verbs: BTreeMap<ClientId, Verb>,
-    pub(super) chores: BTreeMap<ClientId, Chore>,
+    pub(super) readings: BTreeMap<ClientId, PullSession>,
+    pub(super) verbs: BTreeMap<ClientId, PendingCommand>,
+    pub(super) chores: BTreeMap<ClientId, ClusterCommand>,
     pub(super) pushed: u64,
-    pub(super) asking: Asking,
-    pub(super) mapping: Mapping,
-    pub(super) peers: Peers,
+    pub(super) asking: PartClient,
+    pub(super) mapping: MetadataClient,
+    pub(super) health: NodeHealth,
     pub(super) topology: Topology,
-    pub(super) following: Following,
+    pub(super) following: Reconciler,
     pub(super) expiry: Expiry,
-    pub(super) refills: Refills,
+    pub(super) refills: Repairs,
     pub(super) unknown: Unknown,
     pub(super) rebalance: Rebalance,
     pub(super) invited: Invited,
-    /// Requests that came before this node knows the ring.
-    pub(super) early: Vec<(ClientId, Request)>,
+    /// Requests that arrived before this node knew the ring's members.
+    pub(super) early: Vec<(ClientId, RingRequest)>,
     pub(super) started: Time,
     /// How many nodes are configured.
     pub(super) voters: usize,
-    /// Clients that wait for memory, the first come first.
+    /// Clients that wait for memory, in order of arrival.
     pub(super) queue: VecDeque<ClientId>,
 }
 
-pub(super) type Cx<'a, 'b> = &'a mut Context<'b, Ring>;
+pub(super) type Cx<'a, 'b> = &'a mut Context<'b, RingMember>;
 
-impl Ring {
-    /// With these settings.
+impl RingMember {
+    /// Creates a member with these settings.
     pub fn new(config: Config) -> Self {
-        Ring {
+        RingMember {
             config,
             name: Arc::from(""),
-            clients: Clients::default(),
+            clients: ClientConnections::default(),
             pushes: BTreeMap::new(),
             readings: BTreeMap::new(),
             verbs: BTreeMap::new(),
             chores: BTreeMap::new(),
             pushed: 0,
-            asking: Asking::default(),
-            mapping: Mapping::default(),
-            peers: Peers::default(),
+            asking: PartClient::default(),
+            mapping: MetadataClient::default(),
+            health: NodeHealth::default(),
             topology: Topology::default(),
-            following: Following::default(),
+            following: Reconciler::default(),
             expiry: Expiry::default(),
-            refills: Refills::default(),
+            refills: Repairs::default(),
             unknown: Unknown::default(),
             rebalance: Rebalance::default(),
             invited: Invited::default(),
@@ -107,39 +108,35 @@ impl Ring {
         }
     }
 
-    pub(super) fn has(&self, mutant: Mutant) -> bool {
-        self.config.mutant == Some(mutant)
-    }
-
     pub(super) fn wall_ms(&self, cx: Cx<'_, '_>) -> u64 {
         (self.config.wall_ms)(cx.now())
     }
 
-    /// Who waited for a holder's answer goes on.
+    /// Passes the replies of part stores to the operations that wait for them.
     fn hear_answers(&mut self, cx: Cx<'_, '_>) {
         while let Some((why, node, got)) = self.asking.next_answer() {
             if got.is_none() {
-                self.peers.doubt(node, cx.now());
+                self.health.doubt(node, cx.now());
             }
             self.hear(why, node, got, cx);
         }
     }
 
-    fn hear(&mut self, why: Why, node: NodeId, got: Option<Got>, cx: Cx<'_, '_>) {
+    fn hear(&mut self, why: ReplyTarget, node: NodeId, got: Option<ReplyWithBytes>, cx: Cx<'_, '_>) {
         match why {
-            Why::Push(client, step) => self.push_heard(client, step, node, got, cx),
-            Why::Read(client, asked) => self.reading_heard(client, asked, node, got, cx),
-            Why::Refill(asked) => self.refill_heard(asked, node, got, cx),
-            Why::Move(asked) => self.move_heard(asked, node, got, cx),
-            Why::Scrub(client) => self.scrub_heard(client, node, got, cx),
-            Why::Drain(client, part) => self.drain_heard(client, part, got, cx),
-            Why::Sweep(client) => self.heal_heard(client, node, cx),
-            Why::Nothing => {}
+            ReplyTarget::Push(client, step) => self.push_heard(client, step, node, got, cx),
+            ReplyTarget::Read(client, asked) => self.reading_heard(client, asked, node, got, cx),
+            ReplyTarget::Refill(asked) => self.refill_heard(asked, node, got, cx),
+            ReplyTarget::Move(asked) => self.move_heard(asked, node, got, cx),
+            ReplyTarget::Scrub(client) => self.scrub_heard(client, node, got, cx),
+            ReplyTarget::Drain(client, part) => self.drain_heard(client, part, got, cx),
+            ReplyTarget::Sweep(client) => self.heal_heard(client, node, cx),
+            ReplyTarget::Nothing => {}
         }
     }
 
-    /// The map told something that a client waits for.
-    pub(super) fn client_told(&mut self, client: ClientId, told: Told, cx: Cx<'_, '_>) {
+    /// Passes a reply of the map to the client's running operation.
+    pub(super) fn client_metadata_reply(&mut self, client: ClientId, told: MetadataReply, cx: Cx<'_, '_>) {
         if self.pushes.contains_key(&client) {
             self.push_told(client, told, cx);
         } else if self.readings.contains_key(&client) {
@@ -155,7 +152,7 @@ impl Ring {
         match input {
             StreamInput::Opened { peer: None, name } => self.connected(id, &name, cx),
             StreamInput::Opened { peer: Some(_), .. } => {
-                cx.stream(id, crate::component::StreamOp::Reset("members ask by messages".into()));
+                cx.stream(id, crate::component::StreamOp::Reset("ring members must send messages, not streams".into()));
             }
             StreamInput::Chunk(bytes) => self.client_said(id, bytes, cx),
             StreamInput::Writable(bytes) => self.client_takes(id, bytes, cx),
@@ -166,6 +163,8 @@ impl Ring {
 
     fn signal(&mut self, signal: Signal, cx: Cx<'_, '_>) {
         match signal {
+            Signal::Timer(Timer::Tick) => self.tick(cx),
+            Signal::Timer(Timer::Again) => self.wish_again(cx),
             Signal::Map(open, told) => self.map_answered(open, told, cx),
             Signal::Served(from, got) => self.served(from, got, cx),
             Signal::Inventory(stock) => self.has_inventory(stock, cx),
@@ -178,7 +177,7 @@ impl Ring {
         }
     }
 
-    /// Passes answers on and reads further requests, as long as there are any.
+    /// Dispatches replies and reads further requests until no work is left.
     pub(super) fn advance(&mut self, cx: Cx<'_, '_>) {
         self.hear_answers(cx);
         while self.serve_ready(cx) {
@@ -204,46 +203,51 @@ impl Ring {
     }
 }
 
-/// Answers of other components.
+/// Timers, and answers of other components.
 pub enum Signal {
-    /// The replicated map has answered this question.
-    Map(Open, Result<Told, CallError>),
-    /// The holder has answered the question of a member; `None` if there is no answer.
-    Served(Source, Option<Got>),
-    /// The holder has listed its parts at the start of this node.
-    Inventory(Result<Vec<Stocked>, PartCallError>),
-    /// The holder has carried out a decision of the map.
+    /// A timer has fired.
+    Timer(Timer),
+    /// The replicated map has answered this request.
+    Map(PendingMetadataRequest, Result<MetadataReply, CallError>),
+    /// The part store has answered a member's request; `None` if the call failed.
+    Served(RequestSource, Option<ReplyWithBytes>),
+    /// The part store has listed its parts at the start of this node.
+    Inventory(Result<Vec<StoredPartInfo>, PartCallError>),
+    /// The part store has executed a command of the reconciler.
     Followed(Doing, Result<u16, PartCallError>),
-    /// The holder has listed its parts, to find those that are missing.
-    Counted(Result<Vec<Stocked>, PartCallError>),
-    /// The holder has done a step of the repair of this part.
+    /// The part store has listed its parts for an inventory check.
+    Counted(Result<Vec<StoredPartInfo>, PartCallError>),
+    /// The part store has finished a step of the repair of this part.
     Refilled(PartId, Result<(), PartCallError>),
     /// The log has reported its status.
-    LogStatus(Result<Status, CallError>),
-    /// The holder has listed all contents, to find those that the map does not know.
+    LogStatus(Result<ReplicaStatus, CallError>),
+    /// The part store has listed all contents, for the search for contents that are missing from the map.
     Contents(Result<Vec<FileManifest>, PartCallError>),
-    /// The holder has listed its files for a client that restores them.
+    /// The part store has listed its files for a client that restores them.
     Rebuild(ClientId, Result<Vec<FileManifest>, PartCallError>),
 }
 
-impl NetComponent for Ring {
+impl From<Timer> for Signal {
+    fn from(timer: Timer) -> Self {
+        Signal::Timer(timer)
+    }
+}
+
+impl NetComponent for RingMember {
     const NAME: &'static str = NAME;
     type Message = Message;
     type Signal = Signal;
-    type Timer = Timer;
-    type Job = Infallible;
-    type Done = Infallible;
 
     fn manifest(&self) -> Manifest {
         Manifest {
             provides: vec![NAME],
-            requires: vec!["replicated_map", holder::NAME, "failure_detector"],
-            hears: vec![EventType::of::<Suspicion>(), EventType::of::<LogLeader>()],
-            role: Role::Protocol,
-            dialects: vec![b""],
-            guarantee: "a file that was acknowledged is synced in all its copies and decided by a majority; a byte \
-                        that is read is a byte that was pushed, or the connection is cut; without a majority no \
-                        file is stored, and a read is an error unless older content is accepted",
+            requires: vec!["replicated_map", part_store::NAME, "failure_detector"],
+            subscribes: vec![EventType::of::<Suspicion>(), EventType::of::<LogLeader>()],
+            restart_policy: RestartPolicy::RestartNode,
+            client_protocols: vec![b""],
+            guarantee: "an acknowledged file is synced in all its copies and committed by a majority; a read \
+                        returns the pushed bytes, or the connection is reset; writes need a majority, and so do \
+                        reads unless the client accepts older content",
             memory_ceiling: Some(|_| super::memory::MEMORY_BYTES_MAX),
             ..Manifest::new(NAME)
         }
@@ -255,26 +259,21 @@ impl NetComponent for Ring {
                 self.name = boot.name.clone();
                 self.started = cx.now();
                 self.voters = boot.voters;
-                self.follow(cx);
+                self.start_reconciling(cx);
                 cx.set_timer(Timer::Tick, TICK);
             }
-            Input::Message { from, head, body } => self.heard(from, head, body, cx),
-            Input::Peer(change) => {
-                if let Some(over) = self.peers.changed(change) {
-                    self.asking.ended(over);
-                }
-            }
+            Input::Message { from, head, body } => self.receive_message(from, head, body, cx),
+            Input::Peer(PeerChange::Known { incarnation, .. }) => self.health.restarted(incarnation.node),
+            Input::Peer(&PeerChange::Ended { incarnation: over, .. }) => self.asking.ended(over),
             Input::Event(event) => {
                 if let Some(suspicion) = event.get::<Suspicion>() {
-                    self.peers.suspicion(suspicion.life, suspicion.suspected, cx.now());
+                    self.health.suspicion(suspicion.incarnation, suspicion.suspected, cx.now());
                 }
                 if let Some(leader) = event.get::<LogLeader>() {
                     self.expiry.leads = leader.node == Some(cx.me().node);
                 }
             }
             Input::Signal(signal) => self.signal(signal, cx),
-            Input::Timer(Timer::Tick) => self.tick(cx),
-            Input::Timer(Timer::Again) => self.wish_again(cx),
             Input::Stream { id, input } => self.stream(id, input, cx),
             _ => {}
         }
@@ -286,9 +285,9 @@ impl NetComponent for Ring {
         into.row("clients", self.clients.len());
         into.row("pushes", self.pushes.len());
         into.row("reads", self.readings.len());
-        into.row("asked of holders", self.asking.under_way());
+        into.row("open part requests", self.asking.under_way());
         into.row("members", self.topology.text());
-        into.row("to be done as decided", self.following.waiting());
+        into.row("pending store actions", self.following.waiting());
         into.row("to be repaired", self.refills.waiting());
         into.row("repaired", self.refills.fetched);
     }

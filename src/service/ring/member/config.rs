@@ -6,34 +6,33 @@ use crate::time::Time;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// How a member takes part.
+/// Settings of a ring member.
 #[derive(Clone)]
 pub struct Config {
-    /// Where clients reach this node (`host:port`), set before it starts; without
-    /// it, the node's name stands there.
+    /// The address at which clients reach this node (`host:port`). Set it before the node starts.
+    /// Default: the node's name.
     pub address: Arc<OnceLock<String>>,
-    /// Milliseconds since 1970 at a time of this node's driver.
+    /// Converts a time of this node's driver to milliseconds since 1970.
     pub wall_ms: Arc<dyn Fn(Time) -> u64 + Send + Sync>,
-    /// How many copies of each part there should be: 2.
+    /// The replication factor: how many nodes store each part. Default: 2.
     pub copies: u8,
-    /// Files are cut into fewer parts rather than into ones shorter than this, in
-    /// bytes; but never into fewer than there are copies. 0: always one for each
-    /// node.
+    /// Minimum part size, in bytes. Small files are split into fewer parts, but into at least `copies` parts.
+    /// Default: 0, which means one part per node.
     pub min_part: u64,
-    /// Parts are 1/n of the file to the byte, whatever its size.
+    /// Splits files of any size into parts of exactly 1/n, instead of at block boundaries.
     pub exact: bool,
-    /// What an acknowledgement of a push rests on: strict.
+    /// How safely the copies are stored when a push is acknowledged. Default: strict.
     pub durability: Durability,
-    /// Largest file that is taken, in bytes.
+    /// Maximum file size, in bytes.
     pub size_max: u64,
-    /// How long deleted and overwritten contents can be brought back: 10 min.
+    /// How long deleted and overwritten contents can be restored. Default: 10 min.
     pub undo: Duration,
-    /// Which clients may use the node: those on the same machine, and those that send its token.
+    /// The clients that may use the node: clients on the same machine, and clients that send the node's token.
     pub access: ClientAccess,
     /// `NODE NEXT` connects this node with the ring of a node that was started separately. The program has to act on
     /// [`Meeting`](super::Meeting) events. Default: no.
     pub may_join: bool,
-    #[doc(hidden)]
+    #[cfg(feature = "lab")]
     pub mutant: Option<Mutant>,
 }
 
@@ -50,13 +49,14 @@ impl Default for Config {
             undo: Duration::from_secs(600),
             access: ClientAccess::default(),
             may_join: false,
+            #[cfg(feature = "lab")]
             mutant: None,
         }
     }
 }
 
 /// A planted bug, that tests must catch.
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mutant {
     /// Holders are computed from today's ring, not from the file's own slots.
@@ -67,4 +67,6 @@ pub enum Mutant {
     RepairsUnverified,
     /// A file that is moved takes the place of whatever the file is by then.
     MovesBlindly,
+    /// A read that switches to a newer version of its file keeps the length of the old version.
+    OldLength,
 }

@@ -1,48 +1,48 @@
 //! `NODE DRAIN`: a node leaves the ring, and the client learns when it may be switched off.
 //!
-//! The answer is `OK` only if every part that the node may hold has all its copies on other
-//! nodes. This is checked with the holders themselves:
+//! The reply is `OK` only if every part that the node may store has all its copies on other
+//! nodes. The replica nodes are queried directly to check this:
 //!
 //! ```text
-//!   the ring's record = the node has left         new files avoid it, others fetch its parts
-//!   each file, older content and push under way   (an entry of the map, newest state)
-//!     each part -> today's holders, without the node -> has it? no: one part is left
-//!   none is left: OK          some are left: again, for at most ANSWERED_WITHIN
+//!   membership record = the node has left           new files avoid it, other nodes fetch its parts
+//!   each file, older content and push in progress   (a map entry, read with linearizable consistency)
+//!     each part -> current replica nodes, without the node -> stored there? no: the part remains
+//!   no parts remain: OK          some remain: check again, for at most ANSWERED_WITHIN
 //! ```
 
-use super::asking::Why;
-use super::chores::Chore;
-use super::component::{Cx, Ring};
-use super::mapping::{For, Told, WITHIN, Wish};
-use super::message::{Answer, Ask, Got};
-use super::{ClientId, holder};
+use super::cluster_commands::ClusterCommand;
+use super::component::{Cx, RingMember};
+use super::message::{PartReply, PartRequest, ReplyWithBytes};
+use super::metadata_client::{MetadataCaller, MetadataReply, MetadataRequest, TIMEOUT};
+use super::part_client::ReplyTarget;
+use super::{ClientId, part_store};
 use crate::id::NodeId;
-use crate::protocol::replicated_log::Level;
-use crate::protocol::replicated_map::Entry;
-use crate::service::ring::decide::Known;
-use crate::service::ring::parts_log::{PartId, Place};
+use crate::protocol::replicated_log::Consistency;
+use crate::protocol::replicated_map::KeyValue;
+use crate::service::ring::part_log::{PartId, PartLocation};
 use crate::service::ring::text::reply;
+use crate::service::ring::transactions::Known;
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// After this time the client learns how many parts are left.
-const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
+const ANSWERED_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause before parts that are left are checked again.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
-/// Time in which a holder says whether it has a part.
-const HAS_WITHIN: Duration = Duration::from_secs(3);
-/// Questions that are under way at once.
+/// Timeout for a node to report whether it stores a part.
+const HAS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum number of concurrent part queries.
 const ASKED_AT_ONCE: usize = 32;
 /// Entries of the map that are read at once.
 const PAGE: u32 = 200;
 
-/// One client that waits until a node may be switched off.
+/// The state of a drain command, whose client waits until a node may be switched off.
 pub(super) struct Drain {
     node: NodeId,
     until: Time,
-    /// Copies to ask for, and the nodes that should have them.
+    /// Parts that remain to be checked, each with a node that should store it.
     todo: VecDeque<(NodeId, PartId)>,
     open: usize,
     /// The last key of the map that was read; `None` if no more follow.
@@ -54,20 +54,20 @@ pub(super) struct Drain {
 }
 
 impl Drain {
-    /// Adds what an entry of the map says about parts that the leaving node may hold.
-    fn add(&mut self, entry: &Entry, members: &BTreeSet<NodeId>) {
+    /// Adds the parts of a map entry to the check, if the leaving node is in the entry's placement.
+    fn add(&mut self, entry: &KeyValue, members: &BTreeSet<NodeId>) {
         let (content, under_way) = match Known::read(entry) {
             Some(Known::Content(content)) => (content, false),
             Some(Known::Push(intent)) => (intent, true),
             None => return,
         };
-        if !content.slots.contains(&self.node) {
+        if !content.placement.contains(&self.node) {
             return;
         }
-        let wanted = usize::from(content.copies).min(members.len());
+        let wanted = usize::from(content.replication_factor).min(members.len());
         for part in 1..=content.cuts.parts() {
             let id = PartId { push: content.push, part };
-            let holders = content.holders(part, members);
+            let holders = content.replica_nodes(part, members);
             if under_way || holders.len() < wanted {
                 self.left.insert(id);
             } else {
@@ -77,26 +77,26 @@ impl Drain {
     }
 }
 
-impl Ring {
+impl RingMember {
     /// Answers the client once the parts of `node`, which has left the ring, are elsewhere.
     pub(super) fn wait_for_copies(&mut self, id: ClientId, node: NodeId, cx: Cx<'_, '_>) {
-        let (until, todo, left) = (cx.now() + ANSWERED_WITHIN, VecDeque::new(), BTreeSet::new());
+        let (until, todo, left) = (cx.now() + ANSWERED_TIMEOUT, VecDeque::new(), BTreeSet::new());
         let drain = Drain { node, until, todo, open: 0, after: None, left, again_at: None };
-        self.chores.insert(id, Chore::Drain(drain));
+        self.chores.insert(id, ClusterCommand::Drain(drain));
         self.next_of_drain(id, None, cx);
     }
 
     fn next_of_drain(&mut self, id: ClientId, after: Option<Bytes>, cx: Cx<'_, '_>) {
         let prefix = Bytes::from_static(b"ring/");
-        let wish = Wish::List { prefix, after, limit: PAGE, level: Level::Linearizable };
-        self.wish(For::Client(id), wish, WITHIN, cx);
+        let wish = MetadataRequest::List { prefix, after, limit: PAGE, level: Consistency::Linearizable };
+        self.send_metadata_request(MetadataCaller::Client(id), wish, TIMEOUT, cx);
     }
 
-    /// The map answers.
-    pub(super) fn drain_told(&mut self, id: ClientId, told: &Told, cx: Cx<'_, '_>) {
+    /// Handles a page of map entries for the drain check.
+    pub(super) fn drain_told(&mut self, id: ClientId, told: &MetadataReply, cx: Cx<'_, '_>) {
         let mut members = self.topology.members();
-        let Some(Chore::Drain(drain)) = self.chores.get_mut(&id) else { return };
-        let Told::Page(page) = told else {
+        let Some(ClusterCommand::Drain(drain)) = self.chores.get_mut(&id) else { return };
+        let MetadataReply::Page(page) = told else {
             self.chores.remove(&id);
             return self.answer(id, reply::drain_unknown(), cx);
         };
@@ -106,12 +106,12 @@ impl Ring {
         self.drain_on(id, cx);
     }
 
-    /// A node that should have a copy answers, or does not.
-    pub(super) fn drain_heard(&mut self, id: ClientId, part: PartId, got: Option<Got>, cx: Cx<'_, '_>) {
-        let Some(Chore::Drain(drain)) = self.chores.get_mut(&id) else { return };
+    /// Handles the reply or timeout of a node that should store a copy.
+    pub(super) fn drain_heard(&mut self, id: ClientId, part: PartId, got: Option<ReplyWithBytes>, cx: Cx<'_, '_>) {
+        let Some(ClusterCommand::Drain(drain)) = self.chores.get_mut(&id) else { return };
         drain.open -= 1;
-        let has = |held: &holder::Held| held.place != Place::Quarantine;
-        if !matches!(got, Some(Got { answer: Answer::Held(Ok(held)), .. }) if has(&held)) {
+        let has = |held: &part_store::PartInfo| held.place != PartLocation::Quarantine;
+        if !matches!(got, Some(ReplyWithBytes { answer: PartReply::Held(Ok(held)), .. }) if has(&held)) {
             drain.left.insert(part);
         }
         self.drain_on(id, cx);
@@ -119,13 +119,20 @@ impl Ring {
 
     fn drain_on(&mut self, id: ClientId, cx: Cx<'_, '_>) {
         let now = cx.now();
-        let Some(Chore::Drain(drain)) = self.chores.get_mut(&id) else { return };
+        let Some(ClusterCommand::Drain(drain)) = self.chores.get_mut(&id) else { return };
         let free = ASKED_AT_ONCE.saturating_sub(drain.open).min(drain.todo.len());
         let asks: Vec<(NodeId, PartId)> = drain.todo.drain(..free).collect();
         drain.open += asks.len();
         if drain.open > 0 {
             for (node, part) in asks {
-                self.ask(node, Ask::Has(part), Bytes::new(), Why::Drain(id, part), HAS_WITHIN, cx);
+                self.send_part_request(
+                    node,
+                    PartRequest::Has(part),
+                    Bytes::new(),
+                    ReplyTarget::Drain(id, part),
+                    HAS_TIMEOUT,
+                    cx,
+                );
             }
             return;
         }
@@ -145,7 +152,7 @@ impl Ring {
         let now = cx.now();
         let mut due = Vec::new();
         for (id, chore) in &mut self.chores {
-            if let Chore::Drain(drain) = chore
+            if let ClusterCommand::Drain(drain) = chore
                 && drain.again_at.take_if(|at| *at <= now).is_some()
             {
                 drain.left.clear();

@@ -8,31 +8,31 @@
 //!   OK next=7002   <- when 7002 is a member
 //! ```
 //!
-//! The node with the higher address joins the other one, so that two nodes that are named to each other at the same time
-//! do not exchange their rings. A component cannot restart its node: the program does it, when it sees a [`Meeting`].
+//! The node with the higher address joins the other one. Otherwise two nodes that receive each other's address at the
+//! same time would swap rings. A component cannot restart its node: the program does so when it sees a [`Meeting`].
 
 use super::ClientId;
-use super::component::{Cx, Ring};
-use super::mapping::{For, WITHIN, Wish};
+use super::commands::{PendingCommand, TopologyChange};
+use super::component::{Cx, RingMember};
+use super::metadata_client::{MetadataCaller, MetadataRequest, TIMEOUT};
 use super::topology::place_of;
-use super::verbs::{Order, Verb};
 use crate::event::Event;
-use crate::protocol::replicated_log::Level;
-use crate::protocol::replicated_map::Page;
+use crate::protocol::replicated_log::Consistency;
+use crate::protocol::replicated_map::KeyPage;
 use crate::service::ring::manifest::FILES;
-use crate::service::ring::text::reply::{Code, coded, error};
+use crate::service::ring::text::reply::{ErrorCode, error, error_with_code};
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Time in which an invited node has to become a member.
-const JOINED_WITHIN: Duration = Duration::from_secs(60);
+const JOINED_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request to connect two rings. Published only by nodes that [may join](super::Config::may_join).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Meeting {
-    /// Send `NODE NEXT` with this node's address to the node at this address, so that it joins this ring.
+    /// Invite the node at this address to join this ring, by sending it `NODE NEXT` with the local address.
     Invite(String),
     /// Stop this node, delete its empty ring, and join the ring of this address.
     Join(String),
@@ -52,7 +52,7 @@ impl Invited {
     }
 }
 
-impl Ring {
+impl RingMember {
     /// Connects this ring with the ring of `address`.
     pub(super) fn meet(&mut self, id: ClientId, address: String, cx: Cx<'_, '_>) {
         let own = self.own_address();
@@ -64,24 +64,29 @@ impl Ring {
             return self.answer(id, error(&text), cx);
         }
         if place_of(&address) > place_of(&own) {
-            self.invited.0.insert(id, (address.clone(), cx.now() + JOINED_WITHIN));
+            self.invited.0.insert(id, (address.clone(), cx.now() + JOINED_TIMEOUT));
             return cx.publish(Meeting::Invite(address));
         }
         if self.topology.ring() != [cx.me().node] {
             let text = format!("{address} is not in this ring, and {own} cannot leave it: other nodes need it");
             return self.answer(id, error(&text), cx);
         }
-        self.verbs.insert(id, Verb::Join(address));
-        let wish = Wish::List { prefix: Bytes::from_static(FILES), after: None, limit: 1, level: Level::Linearizable };
-        self.wish(For::Client(id), wish, WITHIN, cx);
+        self.verbs.insert(id, PendingCommand::Join(address));
+        let wish = MetadataRequest::List {
+            prefix: Bytes::from_static(FILES),
+            after: None,
+            limit: 1,
+            level: Consistency::Linearizable,
+        };
+        self.send_metadata_request(MetadataCaller::Client(id), wish, TIMEOUT, cx);
     }
 
     /// The map returned the first file of this ring, if it has one.
-    pub(super) fn join_told(&mut self, id: ClientId, address: String, files: &Page, cx: Cx<'_, '_>) {
+    pub(super) fn join_told(&mut self, id: ClientId, address: String, files: &KeyPage, cx: Cx<'_, '_>) {
         if !files.entries.is_empty() {
             let text =
                 format!("this node has files, and cannot leave its ring for that of {address}: nothing was changed");
-            return self.answer(id, coded(Code::Conflict, &text), cx);
+            return self.answer(id, error_with_code(ErrorCode::Conflict, &text), cx);
         }
         self.answer(id, format!("OK next={address}\n"), cx);
         cx.publish(Meeting::Join(address));
@@ -97,10 +102,10 @@ impl Ring {
         let done: BTreeMap<ClientId, (String, Time)> = done;
         for (id, (address, _)) in done {
             if self.topology.named(&address).is_some() {
-                self.order(id, Order::Next(address), 0, cx);
+                self.order(id, TopologyChange::Next(address), 0, cx);
             } else {
-                let text = format!("{address} did not join this ring within {JOINED_WITHIN:?}: its log says why");
-                self.answer(id, coded(Code::Unavailable, &text), cx);
+                let text = format!("{address} did not join this ring within {JOINED_TIMEOUT:?}: its log says why");
+                self.answer(id, error_with_code(ErrorCode::Unavailable, &text), cx);
             }
         }
     }

@@ -1,30 +1,30 @@
 //! Divides the memory for blocks between the transfers of all clients.
 //!
-//! A push or a read holds blocks of 1 MiB. Only a few may do so at once; further requests wait in a queue. While there is
-//! a queue, each transfer that waits for its client is *suspended*: a read drops its blocks, a push is granted no more
-//! bytes. The transfer continues when the client has moved and there is room. So slow clients keep nobody waiting, and
-//! do not have to be disconnected.
+//! A push or a read holds blocks of 1 MiB. The number of concurrent transfers is limited; further requests wait in a
+//! queue. While requests are queued, each transfer that waits for its client is *suspended*. A suspended read drops its
+//! blocks, and a suspended push gets no more credit. The transfer resumes when the client makes progress and memory is
+//! free. Slow clients can therefore stay connected without blocking other clients.
 
-use super::clients::{CLIENTS_MAX, Client};
-use super::component::{Cx, Ring};
+use super::component::{Cx, RingMember};
+use super::connections::{CLIENTS_MAX, ClientConnection};
 use super::{ClientId, MOVER};
-use crate::service::ring::cuts::BLOCK_BYTES;
+use crate::service::ring::part_layout::BLOCK_BYTES;
 
-/// Transfers that may hold blocks at once. Files smaller than a block count for what they are.
+/// Maximum number of transfers that hold blocks. A push of less than one block counts only with its size.
 const TRANSFERS_MAX: u64 = 6;
 /// Bytes that all transfers share. Each block is held several times over: as it was read, encrypted for each replica node,
 /// and on its way to sockets and disks.
 const SHARED_BYTES: u64 = 10 << 20;
-/// A suspended read continues when its client takes at least so many bytes: a whole block has to be read for them.
+/// A suspended read resumes when its client accepts at least this many bytes, because resuming reads a whole block.
 const RESUMES_WITH_BYTES: u64 = 64 << 10;
-/// Bytes that a pushing client may send before they were asked for. A suspended push may still receive as many.
+/// Maximum credit of a pushing client, in bytes. A suspended push may still receive this many bytes.
 pub(super) const GRANTED_BYTES_MAX: u64 = 512 << 10;
-/// Bytes of all clients at the most.
+/// Maximum memory use of all clients together, in bytes.
 pub(super) const MEMORY_BYTES_MAX: u64 = (80 << 20) + CLIENTS_MAX as u64 * GRANTED_BYTES_MAX;
 
-impl Ring {
+impl RingMember {
     /// Whether a client's transfer may hold blocks now; otherwise it waits in the queue.
-    pub(super) fn permit(&mut self, id: ClientId) -> bool {
+    pub(super) fn admit_or_queue(&mut self, id: ClientId) -> bool {
         let free = self.has_room();
         if !free && !self.queue.contains(&id) {
             self.queue.push_back(id);
@@ -34,18 +34,18 @@ impl Ring {
 
     /// Whether a read may continue. A suspended one needs memory again.
     pub(super) fn read_continues(&mut self, id: ClientId) -> bool {
-        let takes = |client: &mut Client| client.room() >= RESUMES_WITH_BYTES;
+        let takes = |client: &mut ClientConnection| client.room() >= RESUMES_WITH_BYTES;
         !self.is_suspended(id) || self.clients.get(id).is_some_and(takes) && self.resumes(id)
     }
 
     /// Whether a push may receive more bytes than its client was granted. A suspended one needs memory again.
     pub(super) fn push_continues(&mut self, id: ClientId) -> bool {
-        let sent_all = |client: &mut Client| client.body().1 == 0;
+        let sent_all = |client: &mut ClientConnection| client.body().1 == 0;
         !self.is_suspended(id) || self.clients.get(id).is_some_and(sent_all) && self.resumes(id)
     }
 
     fn resumes(&mut self, id: ClientId) -> bool {
-        let free = self.permit(id);
+        let free = self.admit_or_queue(id);
         if free {
             self.suspend(id, false);
         }
@@ -77,7 +77,7 @@ impl Ring {
     }
 
     /// Bytes that each transfer may hold.
-    pub(super) fn share(&self) -> u64 {
+    pub(super) fn bytes_per_transfer(&self) -> u64 {
         SHARED_BYTES / self.needed().div_ceil(BLOCK_BYTES).max(1)
     }
 
@@ -97,8 +97,8 @@ impl Ring {
         }
     }
 
-    /// Suspends the transfers that wait for their clients, if others wait for memory. The time since a client moved does
-    /// not matter: a client that is slow, but never stops, would keep the others waiting for as long as its file lasts.
+    /// Suspends the transfers that wait for their clients, if other transfers wait for memory. Recent progress is
+    /// ignored: otherwise a slow but steady client would block the queue for its whole transfer.
     pub(super) fn memory_tick(&mut self, cx: Cx<'_, '_>) {
         if self.queue.is_empty() {
             return;

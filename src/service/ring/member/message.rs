@@ -1,8 +1,8 @@
-//! What members say to one another.
+//! Messages between ring members.
 //!
 //! ```text
-//!   entry                         holder
-//!   Ask 7 Prepare ------------->  makes room
+//!   entry node                    replica node
+//!   Ask 7 Prepare ------------->  reserves space
 //!                 <-------------  Answer 7 Done
 //!   Ask 8 Write + bytes ------->  writes
 //!                 <-------------  Answer 8 Done
@@ -10,38 +10,38 @@
 //!                 <-------------  Answer 9 Bytes + bytes
 //! ```
 //!
-//! Every question has one answer, or the life that it was put to ends, or its
-//! deadline passes. Whoever asks bounds how much is under way.
+//! Every request ends with one reply, with the end of the receiving incarnation, or at its deadline.
+//! The sender limits the number of requests in flight.
 
-use super::super::cuts::Cuts;
 use super::super::durability::Durability;
-use super::super::holder::{Held, Refusal, Scrubbed};
+use super::super::hashing::Hash;
 use super::super::manifest::PushId;
-use super::super::name::Name;
-use super::super::parts_log::{PartId, Place};
-use super::super::sums::Hash;
+use super::super::name::FileName;
+use super::super::part_layout::PartLayout;
+use super::super::part_log::{PartId, PartLocation};
+use super::super::part_store::{PartInfo, PartStoreError, ScrubResult};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// What travels between members.
+/// A message between ring members.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Message {
-    /// A question; for [`Ask::Write`] the bytes follow.
-    Ask(u64, Ask),
-    /// Its answer; for [`Answer::Bytes`] the bytes follow.
-    Answer(u64, Answer),
+    /// A numbered request; for [`PartRequest::Write`] the bytes follow.
+    Ask(u64, PartRequest),
+    /// The reply to the request with this number; for [`PartReply::Bytes`] the bytes follow.
+    Answer(u64, PartReply),
 }
 
-/// What a member may ask of another's holder: see the calls of [`Holder`](super::super::holder::Holder).
+/// A request to a member's part store. See the calls of [`PartStore`](super::super::part_store::PartStore).
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs)] // each is a call of the holder
-pub enum Ask {
+#[allow(missing_docs)] // each variant is a call of the part store
+pub enum PartRequest {
     Prepare {
         id: PartId,
-        name: Name,
-        cuts: Cuts,
-        role: Place,
-        /// The index of the map at which the push was begun.
+        name: FileName,
+        cuts: PartLayout,
+        role: PartLocation,
+        /// The log index at which the push was registered in the map.
         begun: u64,
     },
     Write {
@@ -62,49 +62,49 @@ pub enum Ask {
     Scrub(PartId),
     /// Of a planted bug.
     Abort(PushId),
-    /// The member looks through all it should hold, and fetches what it lacks.
+    /// Starts an inventory check: the member finds and fetches its missing parts.
     Sweep,
 }
 
-/// What is answered.
+/// The reply to a [`PartRequest`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs)] // the answers of the holder's calls
-pub enum Answer {
-    Done(Result<(), Refusal>),
-    Held(Result<Held, Refusal>),
-    Bytes(Result<(), Refusal>),
-    Scrubbed(Result<Scrubbed, Refusal>),
+#[allow(missing_docs)] // the replies to the part store's calls
+pub enum PartReply {
+    Done(Result<(), PartStoreError>),
+    Held(Result<PartInfo, PartStoreError>),
+    Bytes(Result<(), PartStoreError>),
+    Scrubbed(Result<ScrubResult, PartStoreError>),
 }
 
-/// An answer with its bytes.
+/// A reply with its payload.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Got {
-    pub(super) answer: Answer,
+pub struct ReplyWithBytes {
+    pub(super) answer: PartReply,
     pub(super) bytes: Bytes,
 }
 
-impl From<Answer> for Got {
-    fn from(answer: Answer) -> Self {
-        Got { answer, bytes: Bytes::new() }
+impl From<PartReply> for ReplyWithBytes {
+    fn from(answer: PartReply) -> Self {
+        ReplyWithBytes { answer, bytes: Bytes::new() }
     }
 }
 
-/// The type of an answer.
+/// The type of a reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Form {
+pub(super) enum ReplyKind {
     Done,
     Held,
     Bytes,
     Scrubbed,
 }
 
-impl Ask {
-    pub(super) fn form(&self) -> Form {
+impl PartRequest {
+    pub(super) fn form(&self) -> ReplyKind {
         match self {
-            Ask::Has(_) => Form::Held,
-            Ask::Read { .. } => Form::Bytes,
-            Ask::Scrub(_) => Form::Scrubbed,
-            _ => Form::Done,
+            PartRequest::Has(_) => ReplyKind::Held,
+            PartRequest::Read { .. } => ReplyKind::Bytes,
+            PartRequest::Scrub(_) => ReplyKind::Scrubbed,
+            _ => ReplyKind::Done,
         }
     }
 }

@@ -1,67 +1,66 @@
-//! A member of the ring: what clients say is done here, with the map, this node's
-//! holder and those of the others.
+//! A ring member executes client requests, using the replicated map and the part stores of all nodes.
 //!
-//! | file | what |
+//! | file | contents |
 //! |---|---|
 //! | `config` | settings |
-//! | `component` | inputs come in here |
-//! | `clients` | connections: lines and bodies in, answers out, credit |
+//! | `component` | dispatch of all inputs |
+//! | `connections` | client connections: requests, replies, flow control |
 //! | `caller` | calls: a client inside the process |
-//! | `memory` | which transfers hold memory; slow ones give theirs back |
-//! | `push` `deciding` | a file on its way in; its end |
-//! | `reading` `view` | a file on its way out; its forms |
-//! | `verbs` | what is answered from the map alone |
-//! | `chores` | what is asked of all members: heal, scrub, what-if |
-//! | `meeting` | nodes that were started separately are connected |
+//! | `memory` | memory limits for transfers; suspends slow transfers |
+//! | `push` `push_commit` | receiving a file; committing it |
+//! | `pull_session` `view` | sending a file; reply formats |
+//! | `commands` | commands that need only the map |
+//! | `cluster_commands` | commands that involve all members: heal, scrub, what-if |
+//! | `meeting` | connects nodes that were started separately |
 //! | `drain` | a node leaves, and the client learns when it may be switched off |
-//! | `topology` | the ring's order, who is in it and in which state |
-//! | `following` | what the map decided is done on this node's disk |
+//! | `topology` | the ring's order, its members and their states |
+//! | `reconciler` | makes this node's disk match the map |
 //! | `unknown` | contents on this node's disk that the map does not know |
-//! | `rebalance` `moving` | files move to today's ring: which, how fast, who does it; one of them |
-//! | `expiry` | pushes that nobody goes on with, undo that is over |
-//! | `refill` | what this node should hold and does not |
-//! | `asking` `message` | questions to holders, here and elsewhere |
-//! | `mapping` | questions to the map |
+//! | `rebalance` `file_move` | moving all files to the current ring at a limited rate; moving one file |
+//! | `cleanup` | aborts abandoned pushes, deletes expired versions |
+//! | `repair` | fetches parts that are missing on this node |
+//! | `part_client` `message` | requests to local and remote part stores |
+//! | `metadata_client` | requests to the map |
 
-mod asking;
 mod caller;
-mod chores;
-mod clients;
+mod cleanup;
+mod cluster_commands;
+mod commands;
 mod component;
 mod config;
-mod deciding;
+mod connections;
 mod drain;
-mod expiry;
-mod following;
-mod mapping;
+mod file_move;
 mod meeting;
 mod memory;
 mod message;
-mod moving;
+mod metadata_client;
+mod part_client;
+mod pull_session;
 mod push;
-mod reading;
+mod push_commit;
 mod rebalance;
-mod refill;
+mod reconciler;
+mod repair;
 mod topology;
 mod unknown;
-mod verbs;
 mod view;
 
-use super::holder;
 use super::manifest::PushId;
+use super::part_store;
 
 pub use caller::{Execute, RingCallError, Talk};
-pub use clients::Cut;
-pub use component::{NAME, Ring};
+pub use component::{NAME, RingMember};
 pub use config::Config;
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 pub use config::Mutant;
+pub use connections::ConnectionReset;
 pub use meeting::Meeting;
-pub use message::{Answer, Ask, Message};
+pub use message::{Message, PartReply, PartRequest};
 
-/// One client's connection, or one talk of the node's own user.
+/// Identifies a client connection, or a call from inside the process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct ClientId(u64);
 
-/// Who pushes what is moved: no client, which are counted from 1.
+/// The reserved client id for the push of a file move. Real clients are numbered from 1.
 const MOVER: ClientId = ClientId(0);

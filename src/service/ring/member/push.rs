@@ -1,103 +1,103 @@
-//! A file on its way in.
+//! Receives a file from a client and stores its parts.
 //!
 //! ```text
-//!   begin     ring/t/<push> in the map
-//!   prepare   every holder makes room                 full: again, without that node
-//!   body      each chunk to owner and backups at once; the client may say as much
-//!             as is not yet written everywhere, at most WINDOW bytes
-//!   seal      every holder has its parts whole and synced, or as durably as is configured
-//!   commit    one transaction: that is the decision
-//!   answered  OK, and only then
+//!   begin     write ring/t/<push> to the map
+//!   prepare   every replica node reserves space; if one is full, retry without that node
+//!   body      send each chunk to the owner and the backups in parallel; at most
+//!             WINDOW bytes may be granted but not yet written on all these nodes
+//!   seal      every replica node has complete parts, stored with the configured durability
+//!   commit    one transaction decides the push
+//!   answered  only now the client receives OK
 //! ```
 //!
-//! What fails before the commit is aborted through the map; the bytes go when the
-//! map says so, on every node by itself ([`following`](super::following)).
+//! A push that fails before the commit is aborted through the map. Each node deletes its parts when it sees
+//! the abort in the map ([`reconciler`](super::reconciler)).
 
-use super::asking::Why;
-use super::component::{Cx, Ring};
-use super::mapping::{For, WITHIN, Wish};
+use super::component::{Cx, RingMember};
 use super::memory::GRANTED_BYTES_MAX;
-use super::message::{Answer, Ask, Got};
+use super::message::{PartReply, PartRequest, ReplyWithBytes};
+use super::metadata_client::{MetadataCaller, MetadataRequest, TIMEOUT};
+use super::part_client::ReplyTarget;
 use super::{ClientId, MOVER};
 use crate::id::NodeId;
-use crate::protocol::replicated_log::Level;
-use crate::service::ring::cuts::Cuts;
-use crate::service::ring::decide::{self, File};
-use crate::service::ring::holder::Refusal;
-use crate::service::ring::manifest::{Manifest, Origin, PushId, State};
-use crate::service::ring::name::Name;
-use crate::service::ring::parts_log::{PartId, Place};
-use crate::service::ring::placement::slots;
-use crate::service::ring::sums::{Hash, Sums};
-use crate::service::ring::text::reply::{Code, coded, error};
-use crate::service::ring::text::{Expected, Request};
+use crate::protocol::replicated_log::Consistency;
+use crate::service::ring::hashing::{FileHasher, Hash};
+use crate::service::ring::manifest::{FileManifest, ManifestState, Origin, PushId};
+use crate::service::ring::name::FileName;
+use crate::service::ring::part_layout::PartLayout;
+use crate::service::ring::part_log::{PartId, PartLocation};
+use crate::service::ring::part_store::PartStoreError;
+use crate::service::ring::placement::choose_nodes;
+use crate::service::ring::text::reply::{ErrorCode, error, error_with_code};
+use crate::service::ring::text::{ExpectedVersion, RingRequest};
+use crate::service::ring::transactions::{self, FileState};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Bytes of one push that are granted, here, or not yet written everywhere.
+/// Maximum bytes of one push that are granted, buffered, or not yet written on all replica nodes.
 pub(super) const WINDOW: u64 = 4 << 20;
-/// A holder that does not answer within this time has failed the push.
-pub(super) const HOLDER_WITHIN: Duration = Duration::from_secs(30);
+/// Timeout of a request to a replica node. A timeout fails the push.
+pub(super) const HOLDER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Which answer of a holder.
+/// A request that a push has sent to a replica node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Step {
+pub(super) enum PushRequest {
     Prepare(PushId),
-    /// Of this chunk.
+    /// Writes the chunk with this number.
     Write(PushId, u64),
     Seal(PushId),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Stage {
-    /// What stands there is read, for a push that expects something.
+pub(super) enum PushStage {
+    /// Reads the file's map entries to check the expected version of a conditional push.
     Looking,
     Beginning,
     Preparing,
     Body,
     Sealing,
-    /// What stands there is read, for the commit.
+    /// Reads the file's map entries to build the commit.
     Reading,
     Committing,
 }
 
 pub(super) struct Push {
-    pub(super) intent: Manifest,
-    pub(super) expected: Option<Expected>,
+    pub(super) intent: FileManifest,
+    pub(super) expected: Option<ExpectedVersion>,
     pub(super) size: u64,
-    pub(super) stage: Stage,
-    sums: Sums,
+    pub(super) stage: PushStage,
+    sums: FileHasher,
     /// The version of `ring/t/<push>` in the map.
     pub(super) begun: Option<u64>,
-    /// Answers that are awaited.
+    /// Number of outstanding replies.
     open: usize,
-    /// Chunks that are not yet written everywhere: answers awaited, and bytes.
+    /// Chunks that are not yet written on all replica nodes: outstanding replies, and length in bytes.
     chunks: BTreeMap<u64, (usize, u64)>,
     next_chunk: u64,
     under_way: u64,
     full: BTreeSet<NodeId>,
     pub(super) tries: u32,
-    /// It is a file on its way to other nodes.
-    pub(super) moves: Option<Moves>,
-    /// Its client is granted no more bytes until there is room: see [`memory`](super::memory).
+    /// The source content, if this push moves an existing file.
+    pub(super) moves: Option<MoveSource>,
+    /// The client gets no more credit until memory is free: see [`memory`](super::memory).
     pub(super) suspended: bool,
 }
 
 /// The content that a push moves.
-pub(super) struct Moves {
+pub(super) struct MoveSource {
     pub(super) push: PushId,
     pub(super) root: Hash,
 }
 
 impl Push {
-    fn new(intent: Manifest, expected: Option<Expected>, full: BTreeSet<NodeId>) -> Self {
-        let stage = if expected.is_some() { Stage::Looking } else { Stage::Beginning };
+    fn new(intent: FileManifest, expected: Option<ExpectedVersion>, full: BTreeSet<NodeId>) -> Self {
+        let stage = if expected.is_some() { PushStage::Looking } else { PushStage::Beginning };
         Push {
             expected,
             size: intent.cuts.size(),
             stage,
-            sums: Sums::new(intent.cuts),
+            sums: FileHasher::new(intent.cuts),
             begun: None,
             open: 0,
             chunks: BTreeMap::new(),
@@ -111,104 +111,120 @@ impl Push {
         }
     }
 
-    /// A file that is there already, on its way to other nodes.
-    pub(super) fn moving(intent: Manifest, moves: Moves) -> Self {
+    /// Creates a push that moves an existing file to other nodes.
+    pub(super) fn moving(intent: FileManifest, moves: MoveSource) -> Self {
         Push { moves: Some(moves), ..Push::new(intent, None, BTreeSet::new()) }
     }
 
-    /// Bytes of the file.
+    /// Returns the file size, in bytes.
     pub(super) fn size(&self) -> u64 {
         self.size
     }
 
     pub(super) fn takes_bytes(&self) -> bool {
-        self.stage == Stage::Body
+        self.stage == PushStage::Body
     }
 
-    /// Bytes that are not yet written everywhere.
+    /// Returns the number of bytes that are not yet written on all replica nodes.
     pub(super) fn under_way(&self) -> u64 {
         self.under_way
     }
 
-    /// Who is to hold a part.
+    /// Returns the nodes that will store the part.
     fn holders(&self, part: u16) -> Vec<NodeId> {
-        let all: BTreeSet<NodeId> = self.intent.slots.iter().copied().collect();
-        self.intent.holders(part, &all)
+        let all: BTreeSet<NodeId> = self.intent.placement.iter().copied().collect();
+        self.intent.replica_nodes(part, &all)
     }
 }
 
-impl Ring {
-    /// Whether it is under way here.
+impl RingMember {
+    /// Returns whether the push is running on this node.
     pub(super) fn has_push(&self, push: PushId) -> bool {
         self.pushes.values().any(|under_way| under_way.intent.push == push)
     }
 
-    pub(super) fn push(&mut self, id: ClientId, name: Name, size: u64, expected: Option<Expected>, cx: Cx<'_, '_>) {
+    pub(super) fn push(
+        &mut self,
+        id: ClientId,
+        name: FileName,
+        size: u64,
+        expected: Option<ExpectedVersion>,
+        cx: Cx<'_, '_>,
+    ) {
         if size > self.config.size_max {
-            let text = format!("invalid size for FILE PUSH: at most {} bytes are taken", self.config.size_max);
+            let text = format!("invalid size for FILE PUSH: at most {} bytes are allowed", self.config.size_max);
             return self.answer(id, error(&text), cx);
         }
-        if !self.permit(id) {
-            self.verbs.insert(id, super::verbs::Verb::Push(name, size, expected));
+        if !self.admit_or_queue(id) {
+            self.verbs.insert(id, super::commands::PendingCommand::Push(name, size, expected));
             return;
         }
         let Some(push) = self.planned(name, size, expected, BTreeSet::new(), cx) else {
-            return self.answer(id, coded(Code::Unavailable, "no node that takes files is known yet"), cx);
+            return self.answer(
+                id,
+                error_with_code(ErrorCode::Unavailable, "no node that accepts files is known yet"),
+                cx,
+            );
         };
-        let keys = File::keys(&push.intent.name).to_vec();
-        let looks = push.stage == Stage::Looking;
+        let keys = FileState::keys(&push.intent.name).to_vec();
+        let looks = push.stage == PushStage::Looking;
         self.pushes.insert(id, push);
         if looks {
-            self.wish(For::Client(id), Wish::Get(keys, Level::Linearizable), WITHIN, cx);
+            self.send_metadata_request(
+                MetadataCaller::Client(id),
+                MetadataRequest::Get(keys, Consistency::Linearizable),
+                TIMEOUT,
+                cx,
+            );
         } else {
             self.begin(id, cx);
         }
     }
 
-    /// Slots and an intent for a push; `None` if nobody takes it.
+    /// Chooses the placement and builds the intent of a push. Returns `None` if no node accepts files.
     fn planned(
         &mut self,
-        name: Name,
+        name: FileName,
         size: u64,
-        expected: Option<Expected>,
+        expected: Option<ExpectedVersion>,
         full: BTreeSet<NodeId>,
         cx: Cx<'_, '_>,
     ) -> Option<Push> {
         let (me, now) = (cx.me(), cx.now());
         let ring = self.topology.ring();
-        let takes = |node: NodeId| self.peers.takes(node, me.node, now) && !full.contains(&node);
+        let takes = |node: NodeId| self.health.takes(node, me.node, now, cx.members()) && !full.contains(&node);
         let there = ring.iter().filter(|node| takes(**node)).count() as u16;
         let copies = self.config.copies;
-        let width = Cuts::width(size, there, self.config.min_part).max(u16::from(copies)).min(there.max(1));
-        let slots = slots(&ring, me.node, width, takes);
+        let width = PartLayout::part_count(size, there, self.config.min_part).max(u16::from(copies)).min(there.max(1));
+        let slots = choose_nodes(&ring, me.node, width, takes);
         if slots.is_empty() {
             return None;
         }
         self.pushed += 1;
-        let cuts = Cuts::new(size, slots.len() as u16, self.config.exact);
-        let intent = Manifest {
+        let cuts = PartLayout::new(size, slots.len() as u16, self.config.exact);
+        let intent = FileManifest {
             name,
             version: 1,
-            push: PushId { life: me, number: self.pushed },
+            push: PushId { incarnation: me, number: self.pushed },
             cuts,
             root: Hash::default(),
             digests: vec![Hash::default(); slots.len()],
-            slots,
-            copies,
+            placement: slots,
+            replication_factor: copies,
             mtime_ms: self.wall_ms(cx),
-            state: State::Live,
+            state: ManifestState::Live,
             origin: Origin::default(), // known when the push is committed
         };
         Some(Push::new(intent, expected, full))
     }
 
-    /// Registers the push, unless the ring's members have changed since its nodes were chosen:
-    /// a node that leaves must not get new parts after its own were counted.
+    /// Registers the push, unless the ring's members have changed since its nodes were chosen.
+    /// A leaving node must not get new parts after the drain has counted its parts.
     pub(super) fn begin(&mut self, id: ClientId, cx: Cx<'_, '_>) {
         let Some(push) = self.pushes.get_mut(&id) else { return };
-        push.stage = Stage::Beginning;
-        let begin = self.topology.unchanged(decide::begin(&push.intent));
-        self.transact(For::Client(id), begin, cx);
+        push.stage = PushStage::Beginning;
+        let begin = self.topology.unchanged(transactions::begin(&push.intent));
+        self.transact(MetadataCaller::Client(id), begin, cx);
     }
 
     /// The members have changed: nodes are chosen again, once this node knows the change.
@@ -219,33 +235,40 @@ impl Ring {
         let Some(push) = self.pushes.remove(&id) else { return };
         let (name, size) = (push.intent.name, push.size);
         self.early.push(match push.expected {
-            Some(expected) => (id, Request::PushIf { expected, size, name }),
-            None => (id, Request::Push { size, name }),
+            Some(expected) => (id, RingRequest::PushIf { expected, size, name }),
+            None => (id, RingRequest::Push { size, name }),
         });
     }
 
     pub(super) fn prepare(&mut self, id: ClientId, cx: Cx<'_, '_>) {
         let Some(push) = self.pushes.get_mut(&id) else { return };
-        push.stage = Stage::Preparing;
+        push.stage = PushStage::Preparing;
         let begun = push.begun.unwrap_or(0);
-        let Manifest { push: of, name, cuts, .. } = push.intent.clone();
+        let FileManifest { push: of, name, cuts, .. } = push.intent.clone();
         let mut asks = Vec::new();
         for part in 1..=cuts.parts() {
             for (at, node) in push.holders(part).into_iter().enumerate() {
-                let role = if at == 0 { Place::Content } else { Place::Backup };
-                let ask = Ask::Prepare { id: PartId { push: of, part }, name: name.clone(), cuts, role, begun };
+                let role = if at == 0 { PartLocation::Content } else { PartLocation::Backup };
+                let ask = PartRequest::Prepare { id: PartId { push: of, part }, name: name.clone(), cuts, role, begun };
                 asks.push((node, ask));
             }
         }
         push.open = asks.len();
         for (node, ask) in asks {
-            self.ask(node, ask, Bytes::new(), Why::Push(id, Step::Prepare(of)), HOLDER_WITHIN, cx);
+            self.send_part_request(
+                node,
+                ask,
+                Bytes::new(),
+                ReplyTarget::Push(id, PushRequest::Prepare(of)),
+                HOLDER_TIMEOUT,
+                cx,
+            );
         }
     }
 
     // --- the body ---
 
-    /// The next bytes of the body.
+    /// Hashes the next bytes of the body and sends them to the replica nodes.
     pub(super) fn push_bytes(&mut self, id: ClientId, mut bytes: Bytes, cx: Cx<'_, '_>) {
         let Some(push) = self.pushes.get_mut(&id) else { return };
         let (of, cuts) = (push.intent.push, push.intent.cuts);
@@ -259,60 +282,65 @@ impl Ring {
             push.next_chunk += 1;
             push.chunks.insert(push.next_chunk, (holders.len(), take));
             push.under_way += take;
-            let step = Step::Write(of, push.next_chunk);
+            let step = PushRequest::Write(of, push.next_chunk);
             asks.extend(holders.into_iter().map(|node| {
-                (node, Ask::Write { id: PartId { push: of, part }, offset }, chunk.clone(), Why::Push(id, step))
+                (
+                    node,
+                    PartRequest::Write { id: PartId { push: of, part }, offset },
+                    chunk.clone(),
+                    ReplyTarget::Push(id, step),
+                )
             }));
         }
         for (node, ask, chunk, why) in asks {
-            self.ask(node, ask, chunk, why, HOLDER_WITHIN, cx);
+            self.send_part_request(node, ask, chunk, why, HOLDER_TIMEOUT, cx);
         }
     }
 
-    /// The client may say as much more as the push has room for.
+    /// Grants the client as much credit as the push has room for.
     pub(super) fn push_grants(&mut self, id: ClientId, cx: Cx<'_, '_>) {
         if id == MOVER {
-            return self.move_on(cx);
+            return self.continue_move(cx);
         }
         if !self.push_continues(id) {
             return;
         }
         let Some(push) = self.pushes.get(&id) else { return };
-        let room = WINDOW.min(self.share()).saturating_sub(push.under_way).min(GRANTED_BYTES_MAX);
+        let room = WINDOW.min(self.bytes_per_transfer()).saturating_sub(push.under_way).min(GRANTED_BYTES_MAX);
         if let Some(client) = self.clients.get(id) {
             let (left, _) = client.body();
             client.grant_up_to(left.min(room), cx);
         }
     }
 
-    /// The body is whole.
+    /// Handles the end of the body.
     pub(super) fn push_ends(&mut self, id: ClientId, cx: Cx<'_, '_>) {
         if let Some(client) = self.clients.get(id) {
-            client.at = super::clients::At::Busy;
+            client.at = super::connections::ConnectionState::Busy;
         }
         self.seal(id, cx);
     }
 
-    /// The client ended in the middle of the body.
+    /// Fails the push because the client's input ended in the middle of the body.
     pub(super) fn push_breaks_off(&mut self, id: ClientId, cx: Cx<'_, '_>) {
         let size = self.pushes.get(&id).map_or(0, |push| push.size);
         self.fail_push(id, error(&format!("the body ended before its {size} bytes: nothing was stored")), cx);
     }
 
-    /// Once all is written, all is sealed.
+    /// Seals all parts, once all bytes are written.
     fn seal(&mut self, id: ClientId, cx: Cx<'_, '_>) {
         let Some(push) = self.pushes.get_mut(&id).filter(|push| push.sums.taken() == push.size) else { return };
-        if push.stage != Stage::Body || !push.chunks.is_empty() {
+        if push.stage != PushStage::Body || !push.chunks.is_empty() {
             return;
         }
-        let sums = std::mem::replace(&mut push.sums, Sums::new(push.intent.cuts));
+        let sums = std::mem::replace(&mut push.sums, FileHasher::new(push.intent.cuts));
         let Some((root, digests)) = sums.finish() else { return };
         if push.moves.as_ref().is_some_and(|moves| moves.root != root) {
-            return self.fail_push(id, error("what was read is not the file: nothing was moved"), cx);
+            return self.fail_push(id, error("the data read does not match the file's hash: nothing was moved"), cx);
         }
         push.intent.root = root;
         push.intent.digests = digests;
-        push.stage = Stage::Sealing;
+        push.stage = PushStage::Sealing;
         let (of, durability) = (push.intent.push, self.config.durability);
         let mut asks = Vec::new();
         for (part, digest) in (1..=push.intent.cuts.parts()).zip(push.intent.digests.clone()) {
@@ -320,28 +348,42 @@ impl Ring {
         }
         push.open = asks.len();
         for (node, part, digest) in asks {
-            let ask = Ask::Seal { id: part, digest, durability };
-            self.ask(node, ask, Bytes::new(), Why::Push(id, Step::Seal(of)), HOLDER_WITHIN, cx);
+            let ask = PartRequest::Seal { id: part, digest, durability };
+            self.send_part_request(
+                node,
+                ask,
+                Bytes::new(),
+                ReplyTarget::Push(id, PushRequest::Seal(of)),
+                HOLDER_TIMEOUT,
+                cx,
+            );
         }
     }
 
-    /// A holder answers, or does not.
-    pub(super) fn push_heard(&mut self, id: ClientId, step: Step, node: NodeId, got: Option<Got>, cx: Cx<'_, '_>) {
+    /// Handles the reply or timeout of a replica node.
+    pub(super) fn push_heard(
+        &mut self,
+        id: ClientId,
+        step: PushRequest,
+        node: NodeId,
+        got: Option<ReplyWithBytes>,
+        cx: Cx<'_, '_>,
+    ) {
         let Some(push) = self.pushes.get_mut(&id) else { return };
-        let (Step::Prepare(of) | Step::Write(of, _) | Step::Seal(of)) = step;
+        let (PushRequest::Prepare(of) | PushRequest::Write(of, _) | PushRequest::Seal(of)) = step;
         if of != push.intent.push {
             return;
         }
         let refusal = match got.map(|got| got.answer) {
-            Some(Answer::Done(Ok(()))) => None,
-            Some(Answer::Done(Err(refusal))) => Some(refusal),
-            _ => Some(Refusal::Disk("it does not answer".into())),
+            Some(PartReply::Done(Ok(()))) => None,
+            Some(PartReply::Done(Err(refusal))) => Some(refusal),
+            _ => Some(PartStoreError::Disk("it does not answer".into())),
         };
         if let Some(refusal) = refusal {
             return self.push_refused(id, step, node, &refusal, cx);
         }
         match step {
-            Step::Write(_, chunk) => {
+            PushRequest::Write(_, chunk) => {
                 if let Some((open, bytes)) = push.chunks.get_mut(&chunk) {
                     *open -= 1;
                     if *open == 0 {
@@ -355,35 +397,42 @@ impl Ring {
                     self.push_grants(id, cx);
                 }
             }
-            Step::Prepare(_) | Step::Seal(_) => {
+            PushRequest::Prepare(_) | PushRequest::Seal(_) => {
                 push.open -= 1;
                 if push.open > 0 {
                     return;
                 }
-                if let Step::Seal(_) = step {
+                if let PushRequest::Seal(_) = step {
                     return self.read_for_commit(id, cx);
                 }
-                push.stage = Stage::Body;
+                push.stage = PushStage::Body;
                 if let Some(client) = self.clients.get(id) {
-                    client.at = super::clients::At::Body;
-                    return self.serve(id, cx);
+                    client.at = super::connections::ConnectionState::Body;
+                    return self.process_input(id, cx);
                 }
                 self.push_grants(id, cx);
             }
         }
     }
 
-    fn push_refused(&mut self, id: ClientId, step: Step, node: NodeId, refusal: &Refusal, cx: Cx<'_, '_>) {
+    fn push_refused(
+        &mut self,
+        id: ClientId,
+        step: PushRequest,
+        node: NodeId,
+        refusal: &PartStoreError,
+        cx: Cx<'_, '_>,
+    ) {
         let port = self.topology.port(node);
-        if matches!(refusal, Refusal::Full | Refusal::TooLarge) {
-            // a node that refused only this file still takes others
-            if *refusal == Refusal::Full {
-                self.peers.full(node, cx.now());
+        if matches!(refusal, PartStoreError::Full | PartStoreError::TooLarge) {
+            // A node that rejected only this file as too large still accepts other files.
+            if *refusal == PartStoreError::Full {
+                self.health.full(node, cx.now());
             }
             let Some(push) = self.pushes.get_mut(&id) else { return };
-            let replan = matches!(step, Step::Prepare(_)) && push.moves.is_none();
+            let replan = matches!(step, PushRequest::Prepare(_)) && push.moves.is_none();
             push.full.insert(node);
-            if replan && push.full.len() <= push.intent.slots.len() {
+            if replan && push.full.len() <= push.intent.placement.len() {
                 let (name, size, expected, full) =
                     (push.intent.name.clone(), push.size, push.expected, push.full.clone());
                 self.abort_push(id, cx);
@@ -393,12 +442,12 @@ impl Ring {
                 }
             }
             let text = match refusal {
-                Refusal::Full => format!("the disk of node {port} is full: nothing was stored"),
+                PartStoreError::Full => format!("the disk of node {port} is full: nothing was stored"),
                 _ => format!("the file does not fit on the disk of node {port}: nothing was stored"),
             };
-            return self.fail_push(id, coded(Code::Full, &text), cx);
+            return self.fail_push(id, error_with_code(ErrorCode::Full, &text), cx);
         }
-        let code = if *refusal == Refusal::Busy { Code::Busy } else { Code::Unavailable };
-        self.fail_push(id, coded(code, &format!("node {port}: {refusal}: nothing was stored")), cx);
+        let code = if *refusal == PartStoreError::Busy { ErrorCode::Busy } else { ErrorCode::Unavailable };
+        self.fail_push(id, error_with_code(code, &format!("node {port}: {refusal}: nothing was stored")), cx);
     }
 }

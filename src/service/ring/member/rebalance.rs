@@ -1,100 +1,96 @@
-//! Files move to today's ring, one after the other: after a join, so that the newcomer
-//! has its share.
+//! Rebalancing: moves files to the current ring, one at a time, so that newly joined nodes get their share.
 //!
 //! ```text
 //!   NODE REBALANCE -> ring/rebalance = running, at a rate      any node
 //!   the leader of the log:
-//!     each file in the map -> lies as a push of today would? -> left as it is
-//!                          -> else moved                        (moving)
-//!     all looked at, none left -> ring/rebalance = done
+//!     each file in the map -> placed like a new push? -> unchanged
+//!                          -> else moved                        (file_move)
+//!     all checked, none left -> ring/rebalance = done
 //! ```
 //!
-//! **Guarantee.** The order stands in the map, so it survives every node: whoever leads
-//! the log goes on with it, and what was moved already is seen to lie right. Two that
-//! believe to lead harm nothing, since each move is one compare-and-set. `stop` ends it
-//! with the file under way, which comes to nothing.
+//! **Guarantee.** The rebalance request is stored in the map, so it survives node failures. A new log leader continues
+//! the work and skips files that are already well placed. Two concurrent leaders are harmless, because each move is
+//! one compare-and-set. `stop` ends the rebalance and aborts the current move.
 //!
-//! **Without an order** only files move that would lose copies otherwise: so many of the nodes
-//! that they were pushed to have left the ring that too few remain for all copies. The
-//! leader looks for such files whenever the ring's members change.
+//! **Without a request**, a file moves only if too few nodes of its placement remain in the ring for all copies.
+//! The leader looks for such files whenever the ring's members change.
 //!
-//! By order nothing moves while a member of the ring is down or full: it has not left, and its
-//! parts stay its own.
+//! A requested rebalance pauses while a ring member is down or full. That node is still a member and keeps its parts.
 
 use super::ClientId;
-use super::component::{Cx, Ring};
-use super::mapping::{For, Told, WITHIN, Wish};
-use super::moving::Moving;
-use super::verbs::Verb;
-use crate::protocol::replicated_log::Level;
-use crate::protocol::replicated_map::{Committed, Condition, Entry, Transaction};
-use crate::service::ring::decide::File;
-use crate::service::ring::manifest::{FILES, Manifest, State};
-use crate::service::ring::rebalance::{Progress, Standing, USUAL_RATE};
-use crate::service::ring::text::Rate;
-use crate::service::ring::text::reply::{Code, coded, rebalanced};
+use super::commands::PendingCommand;
+use super::component::{Cx, RingMember};
+use super::file_move::FileMove;
+use super::metadata_client::{MetadataCaller, MetadataReply, MetadataRequest, TIMEOUT};
+use crate::protocol::replicated_log::Consistency;
+use crate::protocol::replicated_map::{Condition, KeyValue, Transaction, TxnOutcome};
+use crate::service::ring::manifest::{FILES, FileManifest, ManifestState};
+use crate::service::ring::rebalance::{RebalanceState, RebalanceStatus, USUAL_RATE};
+use crate::service::ring::text::RebalanceRate;
+use crate::service::ring::text::reply::{ErrorCode, error_with_code, rebalanced};
+use crate::service::ring::transactions::FileState;
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The order's key.
+/// The map key of the rebalance status.
 pub(super) const REBALANCE: &[u8] = b"ring/rebalance";
-/// What may be moved at once after a pause, as a part of a second.
+/// Limits bursts: the budget grows to at most 1/`BURST` of the bytes per second.
 const BURST: u64 = 5;
-/// Entries of the map that are read as one.
+/// Number of map entries that are read per request.
 const PAGE: u32 = 100;
-/// Between two passes, and while members are missing.
+/// Pause between two passes, and between checks while members are missing.
 const PAUSE: Duration = Duration::from_secs(2);
-/// Between two passes without an order.
+/// Pause between two passes when no rebalance was requested.
 const LONG_PAUSE: Duration = Duration::from_secs(10);
-/// How far it has come is written down so often.
+/// Interval at which the progress is saved in the map.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
-/// How often an order is tried against others'.
+/// Maximum number of retries when a rebalance request conflicts with other changes.
 const TRIES_MAX: u32 = 16;
 
-/// What the map was asked for.
-enum Asked {
+/// The pending request to the map.
+enum RebalanceStep {
     Page,
     File,
     Save,
 }
 
-/// Which files move.
+/// Selects the files to move.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Moves {
-    /// All that would be on other nodes if they were pushed today.
+    /// All files that a new push would place differently.
     Ordered,
-    /// Those whose own nodes are too few for all copies.
+    /// Files whose placement has too few remaining nodes for all copies.
     ShortOfNodes,
 }
 
-/// What this node knows of it, and does where it leads.
+/// This node's copy of the rebalance status, and its progress as log leader.
 #[derive(Default)]
 pub(super) struct Rebalance {
-    order: Progress,
-    /// Its version in the map; 0 where there is none.
+    order: RebalanceStatus,
+    /// The version of the status in the map; 0 if the map has no status.
     version: u64,
-    asked: Option<Asked>,
-    todo: VecDeque<Manifest>,
-    /// Where the list goes on; `None` within it: the pass begins, or has ended.
+    asked: Option<RebalanceStep>,
+    todo: VecDeque<FileManifest>,
+    /// The map key after which the listing continues; `None` before and after a pass.
     after: Option<Bytes>,
     listed: bool,
     left: u64,
     again_at: Time,
     saved_at: Time,
-    /// The version of the ring's record for which no file is short of nodes.
+    /// The last version of the membership record for which all files had enough nodes.
     sufficient: u64,
-    /// The version of the ring's record when the pass began.
+    /// The version of the membership record when the pass began.
     pass_of: u64,
-    pub(super) moving: Option<Moving>,
-    /// Bytes that may be moved now; less than none after a block.
+    pub(super) moving: Option<FileMove>,
+    /// Bytes that may be moved now. May be negative after a block was moved.
     pub(super) budget: i64,
     filled_at: Time,
 }
 
 impl Rebalance {
-    /// The map's entry.
+    /// Updates the status from the map's entry, if the entry is newer.
     pub(super) fn seen(&mut self, value: Option<&Bytes>, version: u64) {
         if version > self.version {
             self.version = version;
@@ -103,77 +99,88 @@ impl Rebalance {
     }
 }
 
-fn read(value: &Bytes) -> Progress {
-    // of a newer program, or damaged: nothing is moved
+fn read(value: &Bytes) -> RebalanceStatus {
+    // If the value is damaged or has a newer format, the default status moves no files.
     postcard::from_bytes(value).unwrap_or_default()
 }
 
-fn write(order: &Progress, version: u64) -> Transaction {
+fn write(order: &RebalanceStatus, version: u64) -> Transaction {
     let key = Bytes::from_static(REBALANCE);
     let as_read = match version {
         0 => Condition::Absent(key.clone()),
         version => Condition::Version(key.clone(), version),
     };
-    // of plain values into memory: nothing in it can refuse
+    // Encoding plain values into memory cannot fail.
     Transaction::default().when(as_read).put(key, postcard::to_stdvec(order).unwrap_or_default())
 }
 
-impl Ring {
-    // --- what clients ask ---
+impl RingMember {
+    // --- client requests ---
 
-    pub(super) fn rebalance(&mut self, id: ClientId, rate: Rate, tries: u32, cx: Cx<'_, '_>) {
-        self.verbs.insert(id, Verb::Rebalance(rate, tries, None));
+    pub(super) fn rebalance(&mut self, id: ClientId, rate: RebalanceRate, tries: u32, cx: Cx<'_, '_>) {
+        self.verbs.insert(id, PendingCommand::Rebalance(rate, tries, None));
         let keys = vec![Bytes::from_static(REBALANCE)];
-        self.wish(For::Client(id), Wish::Get(keys, Level::Linearizable), WITHIN, cx);
+        self.send_metadata_request(
+            MetadataCaller::Client(id),
+            MetadataRequest::Get(keys, Consistency::Linearizable),
+            TIMEOUT,
+            cx,
+        );
     }
 
-    /// The map answers a client's order.
+    /// Handles the map's reply for a client's rebalance request.
     pub(super) fn rebalance_told(
         &mut self,
         id: ClientId,
-        (rate, tries): (Rate, u32),
-        ordered: Option<Progress>,
-        told: &Told,
+        (rate, tries): (RebalanceRate, u32),
+        ordered: Option<RebalanceStatus>,
+        told: &MetadataReply,
         cx: Cx<'_, '_>,
     ) {
         match (told, ordered) {
-            (Told::Entries(entries), _) => {
-                let now: Option<&Entry> = entries.first().and_then(Option::as_ref);
+            (MetadataReply::Entries(entries), _) => {
+                let now: Option<&KeyValue> = entries.first().and_then(Option::as_ref);
                 let (before, version) = now.map_or_else(Default::default, |entry| (read(&entry.value), entry.version));
-                let Some(order) = before.ordered(rate) else {
+                let Some(order) = before.apply_request(rate) else {
                     return self.answer(id, rebalanced(&before), cx);
                 };
                 let transaction = write(&order, version);
-                self.verbs.insert(id, Verb::Rebalance(rate, tries, Some(order)));
-                self.transact(For::Client(id), transaction, cx);
+                self.verbs.insert(id, PendingCommand::Rebalance(rate, tries, Some(order)));
+                self.transact(MetadataCaller::Client(id), transaction, cx);
             }
-            (Told::Committed(Some(Committed::Done { .. })), Some(order)) => self.answer(id, rebalanced(&order), cx),
-            (Told::Committed(Some(Committed::Failed { .. })), _) if tries < TRIES_MAX => {
+            (MetadataReply::Committed(Some(TxnOutcome::Done { .. })), Some(order)) => {
+                self.answer(id, rebalanced(&order), cx)
+            }
+            (MetadataReply::Committed(Some(TxnOutcome::Failed { .. })), _) if tries < TRIES_MAX => {
                 self.rebalance(id, rate, tries + 1, cx);
             }
-            _ => self.answer(id, coded(Code::Unavailable, "no quorum: it is not known whether it was ordered"), cx),
+            _ => self.answer(
+                id,
+                error_with_code(ErrorCode::Unavailable, "no quorum: it is not known whether the request was stored"),
+                cx,
+            ),
         }
     }
 
-    // --- what the leader does ---
+    // --- the leader's work ---
 
-    /// Which files this node has to move now, if it leads.
+    /// Returns which files this node must move now. Only the log leader moves files.
     fn moves(&self) -> Option<Moves> {
         if !self.expiry.leads || !self.following.caught_up() {
             return None;
         }
-        let ordered = self.rebalance.order.state == Standing::Running;
+        let ordered = self.rebalance.order.state == RebalanceState::Running;
         let changed = self.rebalance.sufficient != self.topology.version();
         ordered.then_some(Moves::Ordered).or(changed.then_some(Moves::ShortOfNodes))
     }
 
     /// Whether the file can stay on its nodes.
-    fn stays(&self, manifest: &Manifest, moves: Moves, cx: Cx<'_, '_>) -> bool {
+    fn stays(&self, manifest: &FileManifest, moves: Moves, cx: Cx<'_, '_>) -> bool {
         let members = self.topology.members();
-        let left = manifest.slots.iter().filter(|slot| members.contains(slot)).count();
+        let left = manifest.placement.iter().filter(|slot| members.contains(slot)).count();
         match moves {
-            Moves::Ordered => self.lies_right(manifest, cx),
-            Moves::ShortOfNodes => left >= members.len().min(manifest.copies.into()),
+            Moves::Ordered => self.is_placed_well(manifest, cx),
+            Moves::ShortOfNodes => left >= members.len().min(manifest.replication_factor.into()),
         }
     }
 
@@ -186,11 +193,11 @@ impl Ring {
         let most = (rate / BURST).max(1) as i64;
         let more = (rate / 1000).saturating_mul(elapsed).max(1) as i64;
         self.rebalance.budget = self.rebalance.budget.saturating_add(more).min(most);
-        self.move_on(cx);
+        self.continue_move(cx);
         self.rebalance_on(cx);
     }
 
-    /// Another one leads, or it was stopped: the next one begins from the first file.
+    /// Resets the pass after a stop or a loss of leadership. The next pass starts at the first file.
     fn rebalance_rests(&mut self, cx: Cx<'_, '_>) {
         if self.rebalance.moving.take().is_some() {
             self.give_up_push(super::MOVER, cx);
@@ -200,7 +207,7 @@ impl Ring {
         (rebalance.after, rebalance.listed, rebalance.left) = (None, false, 0);
     }
 
-    /// The next thing to be done, if nothing is under way.
+    /// Starts the next step, unless a step is already running.
     pub(super) fn rebalance_on(&mut self, cx: Cx<'_, '_>) {
         let (now, me) = (cx.now(), cx.me().node);
         let Some(moves) = self.moves() else { return };
@@ -209,7 +216,7 @@ impl Ring {
             return;
         }
         let ring = self.topology.ring();
-        let there = ring.iter().filter(|node| self.peers.takes(**node, me, now)).count();
+        let there = ring.iter().filter(|node| self.health.takes(**node, me, now, cx.members())).count();
         let enough = match moves {
             Moves::Ordered => ring.len(),
             Moves::ShortOfNodes => ring.len().min(self.config.copies.into()),
@@ -222,15 +229,20 @@ impl Ring {
             return self.save(cx);
         }
         if self.rebalance.budget <= 0 {
-            return; // the next tick brings more
+            return; // the next tick refills the budget
         }
         while let Some(manifest) = self.rebalance.todo.pop_front() {
             if self.stays(&manifest, moves, cx) {
                 continue;
             }
-            self.rebalance.asked = Some(Asked::File);
-            let keys = File::keys(&manifest.name).to_vec();
-            return self.wish(For::Rebalance, Wish::Get(keys, Level::Linearizable), WITHIN, cx);
+            self.rebalance.asked = Some(RebalanceStep::File);
+            let keys = FileState::keys(&manifest.name).to_vec();
+            return self.send_metadata_request(
+                MetadataCaller::Rebalance,
+                MetadataRequest::Get(keys, Consistency::Linearizable),
+                TIMEOUT,
+                cx,
+            );
         }
         if self.rebalance.listed {
             return self.pass_ends(moves, cx);
@@ -238,9 +250,14 @@ impl Ring {
         if self.rebalance.after.is_none() {
             self.rebalance.pass_of = self.topology.version();
         }
-        self.rebalance.asked = Some(Asked::Page);
+        self.rebalance.asked = Some(RebalanceStep::Page);
         let (prefix, after) = (Bytes::from_static(FILES), self.rebalance.after.clone());
-        self.wish(For::Rebalance, Wish::List { prefix, after, limit: PAGE, level: Level::Stale }, WITHIN, cx);
+        self.send_metadata_request(
+            MetadataCaller::Rebalance,
+            MetadataRequest::List { prefix, after, limit: PAGE, level: Consistency::Stale },
+            TIMEOUT,
+            cx,
+        );
     }
 
     fn pass_ends(&mut self, moves: Moves, cx: Cx<'_, '_>) {
@@ -257,25 +274,25 @@ impl Ring {
         rebalance.order.left = left;
         rebalance.again_at = cx.now() + PAUSE;
         if left == 0 {
-            rebalance.order.state = Standing::Done;
+            rebalance.order.state = RebalanceState::Done;
         }
         self.save(cx);
     }
 
-    /// Writes down how far it has come; a new order that came meanwhile stays.
+    /// Saves the progress in the map, unless a newer request has changed the status.
     fn save(&mut self, cx: Cx<'_, '_>) {
         self.rebalance.saved_at = cx.now();
-        self.rebalance.asked = Some(Asked::Save);
+        self.rebalance.asked = Some(RebalanceStep::Save);
         let transaction = write(&self.rebalance.order, self.rebalance.version);
-        self.transact(For::Rebalance, transaction, cx);
+        self.transact(MetadataCaller::Rebalance, transaction, cx);
     }
 
-    /// A file was moved, or has to be left for now.
+    /// Records the end of a move. `bytes` is `None` if the move failed.
     pub(super) fn moved(&mut self, bytes: Option<u64>, cx: Cx<'_, '_>) {
         self.rebalance.moving = None;
         match bytes {
-            // the order tells only of its own files
-            Some(_) if self.rebalance.order.state != Standing::Running => {}
+            // The status counts only files of a requested rebalance.
+            Some(_) if self.rebalance.order.state != RebalanceState::Running => {}
             Some(bytes) => {
                 self.rebalance.order.moved += 1;
                 self.rebalance.order.bytes += bytes;
@@ -285,32 +302,32 @@ impl Ring {
         self.rebalance_on(cx);
     }
 
-    /// The map answers the leader.
-    pub(super) fn rebalance_heard(&mut self, told: Told, cx: Cx<'_, '_>) {
+    /// Handles the map's reply to a request of the leader.
+    pub(super) fn rebalance_heard(&mut self, told: MetadataReply, cx: Cx<'_, '_>) {
         match (self.rebalance.asked.take(), told) {
-            (Some(Asked::Page), Told::Page(page)) => {
+            (Some(RebalanceStep::Page), MetadataReply::Page(page)) => {
                 let live = page.value.entries.iter().filter_map(|entry| {
-                    let manifest = Manifest::decode(FILES, &entry.key, &entry.value, entry.version).ok()?;
-                    (manifest.state == State::Live).then_some(manifest)
+                    let manifest = FileManifest::decode(FILES, &entry.key, &entry.value, entry.version).ok()?;
+                    (manifest.state == ManifestState::Live).then_some(manifest)
                 });
                 self.rebalance.todo = live.collect();
                 self.rebalance.listed = !page.value.more;
                 self.rebalance.after = page.value.entries.last().map(|entry| entry.key.clone());
             }
-            (Some(Asked::File), Told::Entries(entries)) => {
-                let file = File::read(&entries).unwrap_or_default();
-                match file.live().cloned() {
+            (Some(RebalanceStep::File), MetadataReply::Entries(entries)) => {
+                let file = FileState::read(&entries).unwrap_or_default();
+                match file.current().cloned() {
                     Some(manifest) if self.moves().is_some_and(|moves| !self.stays(&manifest, moves, cx)) => {
                         return self.move_file(manifest, cx);
                     }
                     _ => {}
                 }
             }
-            (Some(Asked::Save), Told::Committed(Some(Committed::Done { version }))) => {
+            (Some(RebalanceStep::Save), MetadataReply::Committed(Some(TxnOutcome::Done { version }))) => {
                 self.rebalance.version = self.rebalance.version.max(version);
             }
-            // somebody ordered something else: the watch tells what
-            (Some(Asked::Save), Told::Committed(Some(Committed::Failed { .. }))) | (None, _) => {}
+            // A newer request has changed the status. The watch will deliver it.
+            (Some(RebalanceStep::Save), MetadataReply::Committed(Some(TxnOutcome::Failed { .. }))) | (None, _) => {}
             _ => self.rebalance.again_at = cx.now() + PAUSE,
         }
         self.rebalance_on(cx);
@@ -323,13 +340,13 @@ mod tests {
 
     #[test]
     fn an_older_sight_of_the_order_changes_nothing() {
-        let order = |rate| Progress { state: Standing::Running, rate, ..Progress::default() };
+        let order = |rate| RebalanceStatus { state: RebalanceState::Running, rate, ..RebalanceStatus::default() };
         let value = |rate| Bytes::from(postcard::to_stdvec(&order(rate)).expect("a value"));
         let mut rebalance = Rebalance::default();
         rebalance.seen(Some(&value(1)), 5);
         rebalance.seen(Some(&value(2)), 4);
         assert_eq!((rebalance.order.rate, rebalance.version), (1, 5));
         rebalance.seen(Some(&Bytes::from_static(b"\xff\xff")), 6);
-        assert_eq!(rebalance.order, Progress::default(), "of a newer program: nothing is moved");
+        assert_eq!(rebalance.order, RebalanceStatus::default(), "of a newer program: nothing is moved");
     }
 }

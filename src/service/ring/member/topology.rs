@@ -1,110 +1,88 @@
-//! The ring's order, who is in it, and in which state.
+//! The ring's order, its members and their states.
 //!
-//! The order is one record of the map, `ring/topology`, numbered by its version
-//! there. A node that starts writes itself in where its address belongs, or where
-//! `NODE NEXT` put it; nobody else moves for that, since files remember the ring
-//! they were pushed to. States are this node's own view: its failure detector's,
-//! and what it saw itself.
+//! The order is stored in one versioned map entry, `ring/topology`: the membership record. A starting node inserts
+//! itself at the position of its address, or keeps the position that `NODE NEXT` gave it. This moves no data, because
+//! each file stores its own placement. Node states are a local view, based on the failure detector and on the results
+//! of this node's requests.
 
-use super::Mutant;
-use super::component::{Cx, Ring};
-use super::mapping::{For, Told};
-use crate::component::PeerChange;
-use crate::id::{Life, NodeId};
+use super::component::{Cx, RingMember};
+use super::metadata_client::{MetadataCaller, MetadataReply};
+use crate::component::Members;
+use crate::id::{Incarnation, NodeId};
 use crate::protocol::replicated_map::{Condition, Transaction};
-use crate::service::ring::manifest::Manifest;
-use crate::service::ring::netmap::{Netmap, Status};
+use crate::service::ring::manifest::FileManifest;
+use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The record's key.
+/// The map key of the membership record.
 pub(super) const TOPOLOGY: &[u8] = b"ring/topology";
-/// A suspicion that lasts so long is a death.
+/// A node that is suspected for this time is reported as `Dead`.
 const DEAD_AFTER: Duration = Duration::from_secs(3);
-/// What this node saw itself counts for so long.
+/// How long a node that did not answer is reported as `Suspect`.
 const DOUBT_LASTS: Duration = Duration::from_secs(2);
-/// A disk that was full is asked again after so long.
+/// How long a node with a full disk is reported as `Full`.
 const FULL_LASTS: Duration = Duration::from_secs(30);
-/// How often this node tries to be in the record.
+/// Interval between this node's attempts to add itself to the record.
 const ENTER_EVERY: Duration = Duration::from_millis(500);
 
 /// A node of the ring.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Member {
+pub(super) struct RingNode {
     pub(super) node: NodeId,
     pub(super) address: String,
-    /// It left, by drain or forget: it holds nothing any more.
+    /// The node has left by drain or forget, and no longer counts as a replica node.
     pub(super) left: bool,
 }
 
-/// The record.
+/// The membership record that is stored in the map.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Record {
-    /// In ring order.
-    pub(super) members: Vec<Member>,
+pub(super) struct RingMembership {
+    /// All current and former members, in ring order.
+    pub(super) members: Vec<RingNode>,
 }
 
-/// The record as it was last seen.
+/// This node's latest copy of the membership record.
 #[derive(Default)]
 pub(super) struct Topology {
-    record: Record,
-    /// Its version in the map; 0 before there is one.
+    record: RingMembership,
+    /// The record's version in the map; 0 until the record exists.
     version: u64,
-    /// Whether anything was heard of it.
+    /// Whether the record, or its absence, was read from the map.
     known: bool,
     entering: bool,
     enter_at: Time,
-    /// Who waits for a change: see [`verbs`](super::verbs).
+    /// Clients that wait for a change of the record: see [`commands`](super::commands).
     pub(super) changing: Vec<super::ClientId>,
 }
 
-/// What this node sees of the others.
+/// This node's view of the other nodes' states.
 #[derive(Default)]
-pub(super) struct Peers {
-    lives: BTreeMap<NodeId, Life>,
+pub(super) struct NodeHealth {
     suspected: BTreeMap<NodeId, Time>,
     doubted: BTreeMap<NodeId, Time>,
     full: BTreeMap<NodeId, Time>,
 }
 
-impl Peers {
-    pub(super) fn life(&self, node: NodeId) -> Option<Life> {
-        self.lives.get(&node).copied()
+impl NodeHealth {
+    /// Forgets the suspicion of a node that has a new incarnation.
+    pub(super) fn restarted(&mut self, node: NodeId) {
+        self.suspected.remove(&node);
     }
 
-    pub(super) fn is_member(&self, life: Life) -> bool {
-        !life.node.is_client() && self.life(life.node) == Some(life)
-    }
-
-    /// The life that is over, if one is.
-    pub(super) fn changed(&mut self, change: &PeerChange) -> Option<Life> {
-        match change {
-            PeerChange::Joined { life, .. } => {
-                self.suspected.remove(&life.node);
-                self.lives.insert(life.node, *life).filter(|before| before != life)
-            }
-            PeerChange::Ended { life, .. } => {
-                if self.life(life.node) == Some(*life) {
-                    self.lives.remove(&life.node);
-                }
-                Some(*life)
-            }
-        }
-    }
-
-    pub(super) fn suspicion(&mut self, life: Life, suspected: bool, now: Time) {
+    pub(super) fn suspicion(&mut self, incarnation: Incarnation, suspected: bool, now: Time) {
         if suspected {
-            self.suspected.entry(life.node).or_insert(now);
+            self.suspected.entry(incarnation.node).or_insert(now);
         } else {
-            self.suspected.remove(&life.node);
-            self.doubted.remove(&life.node);
+            self.suspected.remove(&incarnation.node);
+            self.doubted.remove(&incarnation.node);
         }
     }
 
-    /// It did not answer this node.
+    /// Records that `node` did not answer a request.
     pub(super) fn doubt(&mut self, node: NodeId, now: Time) {
         self.doubted.insert(node, now);
     }
@@ -113,23 +91,23 @@ impl Peers {
         self.full.insert(node, now);
     }
 
-    pub(super) fn status(&self, node: NodeId, me: NodeId, now: Time) -> Status {
+    pub(super) fn status(&self, node: NodeId, me: NodeId, now: Time, members: &Members) -> NodeStatus {
         let since = |times: &BTreeMap<NodeId, Time>| times.get(&node).map(|at| now.since(*at));
         let full = since(&self.full).is_some_and(|age| age < FULL_LASTS);
         match since(&self.suspected) {
             _ if node == me => {}
-            _ if self.life(node).is_none() => return Status::Dead,
-            Some(age) if age >= DEAD_AFTER => return Status::Dead,
-            Some(_) => return Status::Suspect,
-            None if since(&self.doubted).is_some_and(|age| age < DOUBT_LASTS) => return Status::Suspect,
+            _ if members.get(node).is_none() => return NodeStatus::Dead,
+            Some(age) if age >= DEAD_AFTER => return NodeStatus::Dead,
+            Some(_) => return NodeStatus::Suspect,
+            None if since(&self.doubted).is_some_and(|age| age < DOUBT_LASTS) => return NodeStatus::Suspect,
             None => {}
         }
-        if full { Status::Full } else { Status::Alive }
+        if full { NodeStatus::Full } else { NodeStatus::Alive }
     }
 
-    /// Whether new files may lie on it.
-    pub(super) fn takes(&self, node: NodeId, me: NodeId, now: Time) -> bool {
-        self.status(node, me, now) == Status::Alive
+    /// Returns whether new files may be placed on `node`.
+    pub(super) fn takes(&self, node: NodeId, me: NodeId, now: Time, members: &Members) -> bool {
+        self.status(node, me, now, members) == NodeStatus::Alive
     }
 }
 
@@ -139,7 +117,7 @@ impl Topology {
         self.present().map(|member| member.node).collect()
     }
 
-    /// How many nodes are or were in it.
+    /// Returns the number of current and former members.
     pub(super) fn len(&self) -> usize {
         self.record.members.len()
     }
@@ -148,11 +126,11 @@ impl Topology {
         self.present().map(|member| member.node).collect()
     }
 
-    pub(super) fn present(&self) -> impl Iterator<Item = &Member> + Clone {
+    pub(super) fn present(&self) -> impl Iterator<Item = &RingNode> + Clone {
         self.record.members.iter().filter(|member| !member.left)
     }
 
-    /// How a node is called in netmaps: by its port, where that is its own.
+    /// Returns the node's name in netmaps: its port, or its full address if several members use that port.
     pub(super) fn port(&self, node: NodeId) -> String {
         let Some(member) = self.record.members.iter().find(|member| member.node == node) else {
             return node.to_string();
@@ -172,9 +150,9 @@ impl Topology {
         named(text, self.record.members.iter().filter(|member| member.left))
     }
 
-    /// Who stands behind a node.
+    /// Returns the address of the node's successor in the ring.
     pub(super) fn next(&self, node: NodeId) -> Option<&str> {
-        let ring: Vec<&Member> = self.present().collect();
+        let ring: Vec<&RingNode> = self.present().collect();
         let at = ring.iter().position(|member| member.node == node)?;
         let next = ring[(at + 1) % ring.len()];
         (next.node != node).then_some(next.address.as_str())
@@ -190,7 +168,7 @@ impl Topology {
         self.version
     }
 
-    /// Lets `transaction` be done only if the members are still those that this node knows.
+    /// Adds a condition to `transaction`: the membership record must still have the version that this node knows.
     pub(super) fn unchanged(&self, transaction: Transaction) -> Transaction {
         let key = Bytes::from_static(TOPOLOGY);
         transaction.when(match self.version {
@@ -199,15 +177,15 @@ impl Topology {
         })
     }
 
-    /// The record with a change, and the transaction that makes it.
-    pub(super) fn change(&self, change: impl FnOnce(&mut Record)) -> Transaction {
+    /// Returns a transaction that applies `change` to the record.
+    pub(super) fn change(&self, change: impl FnOnce(&mut RingMembership)) -> Transaction {
         let mut record = self.record.clone();
         change(&mut record);
-        // of plain values into memory: nothing in it can refuse
+        // Encoding plain values into memory cannot fail.
         self.unchanged(Transaction::default()).put(TOPOLOGY, postcard::to_stdvec(&record).unwrap_or_default())
     }
 
-    /// The map's record; whether the members changed.
+    /// Updates the record from the map's entry. Returns whether the members changed.
     pub(super) fn seen(&mut self, value: Option<&Bytes>, version: u64) -> bool {
         if self.known && version <= self.version {
             return false;
@@ -222,8 +200,8 @@ impl Topology {
     }
 }
 
-/// The member with this address; else the first one with this port.
-fn named<'a>(text: &str, members: impl Iterator<Item = &'a Member> + Clone) -> Option<NodeId> {
+/// Returns the member with this address, or else the first member with this port.
+fn named<'a>(text: &str, members: impl Iterator<Item = &'a RingNode> + Clone) -> Option<NodeId> {
     let whole = members.clone().find(|member| member.address == text);
     whole.or_else(|| members.clone().find(|member| port_of(&member.address) == text)).map(|member| member.node)
 }
@@ -238,28 +216,28 @@ pub(super) fn place_of(address: &str) -> (&str, u32, &str) {
     (host, port.parse().unwrap_or(u32::MAX), port)
 }
 
-impl Ring {
-    /// Where clients reach this node.
+impl RingMember {
+    /// Returns the address at which clients reach this node.
     pub(super) fn own_address(&self) -> String {
         self.config.address.get().cloned().unwrap_or_else(|| self.name.to_string())
     }
 
-    /// Who may hold parts of a file.
-    pub(super) fn holding(&self, manifest: &Manifest) -> BTreeSet<NodeId> {
+    /// Returns the nodes that may store parts of the file.
+    pub(super) fn holding(&self, manifest: &FileManifest) -> BTreeSet<NodeId> {
         if self.topology.version == 0 {
-            return manifest.slots.iter().copied().collect();
+            return manifest.placement.iter().copied().collect();
         }
         self.topology.members()
     }
 
     pub(super) fn netmap(&self, cx: Cx<'_, '_>) -> Netmap {
         let (me, now) = (cx.me().node, cx.now());
-        let state = |node| self.peers.status(node, me, now);
+        let state = |node| self.health.status(node, me, now, cx.members());
         let ring = self.topology.ring();
         Netmap(ring.into_iter().map(|node| (self.topology.port(node), state(node))).collect())
     }
 
-    /// This node is in the record, at its address; else it tries to be.
+    /// Adds this node to the record if its entry is missing or has an outdated address.
     pub(super) fn topology_tick(&mut self, cx: Cx<'_, '_>) {
         let (me, address) = (cx.me().node, self.own_address());
         let topology = &mut self.topology;
@@ -272,27 +250,28 @@ impl Ring {
         }
         let enter = topology.change(|record| {
             record.members.retain(|member| member.node != me);
-            let behind = |member: &Member| place_of(&member.address) > place_of(&address);
+            let behind = |member: &RingNode| place_of(&member.address) > place_of(&address);
             let at = record.members.iter().position(behind).unwrap_or(record.members.len());
-            record.members.insert(at, Member { node: me, address: address.clone(), left: false });
+            record.members.insert(at, RingNode { node: me, address: address.clone(), left: false });
         });
         topology.entering = true;
         topology.enter_at = cx.now() + ENTER_EVERY;
-        self.transact(For::Topology, enter, cx);
+        self.transact(MetadataCaller::Topology, enter, cx);
     }
 
-    /// Whatever it was told, the watch tells what stands there.
-    pub(super) fn topology_told(&mut self, _: Told, _: Cx<'_, '_>) {
+    /// Ends an attempt to enter the record. The reply is ignored, because the watch delivers the current record.
+    pub(super) fn topology_told(&mut self, _: MetadataReply, _: Cx<'_, '_>) {
         self.topology.entering = false;
     }
 
     /// A planted bug: who holds what is computed from today's ring.
-    pub(super) fn planted_slots(&self, manifest: &mut Manifest) {
-        if self.has(Mutant::TodaysRing) {
+    #[cfg(feature = "lab")]
+    pub(super) fn planted_slots(&self, manifest: &mut FileManifest) {
+        if planted!(self.config.mutant, TodaysRing) {
             let ring = self.topology.ring();
-            if ring.len() >= manifest.slots.len() {
-                let parts = manifest.slots.len();
-                manifest.slots = ring.into_iter().take(parts).collect();
+            if ring.len() >= manifest.placement.len() {
+                let parts = manifest.placement.len();
+                manifest.placement = ring.into_iter().take(parts).collect();
             }
         }
     }

@@ -1,57 +1,60 @@
-//! The forms in which clients read files.
+//! The reply formats of the commands that read files.
 
-use crate::service::ring::manifest::Manifest;
-use crate::service::ring::name::Name;
-use crate::service::ring::text::Chunk;
-use crate::service::ring::text::answer::Ranged;
-use crate::service::ring::text::reply::{self, Code, Reply, RequestError, coded, error};
+use crate::service::ring::manifest::FileManifest;
+use crate::service::ring::name::FileName;
+use crate::service::ring::text::ChunkName;
+use crate::service::ring::text::client_replies::RangeHeader;
+use crate::service::ring::text::reply::{self, ErrorCode, RequestError, RingReply, error, error_with_code};
 use bytes::Bytes;
 
-/// Which bytes of a file a client reads, and which header it gets before them.
+/// Selects the bytes of a file that a client reads, and the header that precedes them.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum View {
+pub(super) enum RingView {
     /// `FILE PULL`: the whole file without a header. The connection ends after the last byte.
     Whole,
     /// `FILE GET`: offset and length.
     Range(u64, u64),
     /// `FILE GET-CHUNK`, `FILE GET-BACKUP-CHUNK`: one part, after a line with its size.
-    Chunk(Chunk),
+    Chunk(ChunkName),
     /// `FILE GET-CHUNK-FOR-BACKUP`: one part, after its size as a number of 8 bytes.
-    CountedChunk(Chunk),
+    CountedChunk(ChunkName),
 }
 
-impl View {
+impl RingView {
     /// Returns offset and length.
-    pub(super) fn bytes(&self, manifest: &Manifest) -> Result<(u64, u64), RequestError> {
+    pub(super) fn bytes(&self, manifest: &FileManifest) -> Result<(u64, u64), RequestError> {
         let (size, parts) = (manifest.cuts.size(), manifest.cuts.parts());
         match self {
-            View::Whole => Ok((0, size)),
-            View::Range(offset, _) if *offset > size => Err(coded(Code::Range, &format!("the file has {size} bytes"))),
-            View::Range(offset, length) => Ok((*offset, (*length).min(size - offset))),
-            View::Chunk(chunk) | View::CountedChunk(chunk)
+            RingView::Whole => Ok((0, size)),
+            RingView::Range(offset, _) if *offset > size => {
+                Err(error_with_code(ErrorCode::Range, &format!("the file has {size} bytes")))
+            }
+            RingView::Range(offset, length) => Ok((*offset, (*length).min(size - offset))),
+            RingView::Chunk(chunk) | RingView::CountedChunk(chunk)
                 if (1..=parts).contains(&chunk.part) && chunk.parts == parts =>
             {
                 Ok((manifest.cuts.start(chunk.part), manifest.cuts.bytes(chunk.part)))
             }
-            View::Chunk(_) | View::CountedChunk(_) => {
-                Err(coded(Code::NotFound, &format!("the file has {parts} parts: part-001-of-{parts:03} is the first")))
-            }
+            RingView::Chunk(_) | RingView::CountedChunk(_) => Err(error_with_code(
+                ErrorCode::NotFound,
+                &format!("the file has {parts} parts: part-001-of-{parts:03} is the first"),
+            )),
         }
     }
 
     /// Returns the header of `length` bytes; `next` is the address of the next node.
-    pub(super) fn header(&self, length: u64, manifest: &Manifest, next: &str) -> Option<Reply> {
+    pub(super) fn header(&self, length: u64, manifest: &FileManifest, next: &str) -> Option<RingReply> {
         match self {
-            View::Whole => None,
-            View::Range(..) => Some(Reply::Ranged(Ranged::of(length, manifest))),
-            View::Chunk(chunk) => Some(reply::chunk(next, length, chunk).into()),
-            View::CountedChunk(_) => Some(Bytes::copy_from_slice(&length.to_be_bytes()).into()),
+            RingView::Whole => None,
+            RingView::Range(..) => Some(RingReply::Ranged(RangeHeader::of(length, manifest))),
+            RingView::Chunk(chunk) => Some(reply::chunk(next, length, chunk).into()),
+            RingView::CountedChunk(_) => Some(Bytes::copy_from_slice(&length.to_be_bytes()).into()),
         }
     }
 
-    pub(super) fn not_found(&self, name: &Name) -> RequestError {
+    pub(super) fn not_found(&self, name: &FileName) -> RequestError {
         match self {
-            View::Range(..) => coded(Code::NotFound, name.as_str()),
+            RingView::Range(..) => error_with_code(ErrorCode::NotFound, name.as_str()),
             _ => error("file not found"),
         }
     }

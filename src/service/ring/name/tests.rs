@@ -2,8 +2,8 @@ use super::*;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-fn name(text: &str) -> Name {
-    Name::from_bytes(text.as_bytes()).expect("is taken")
+fn name(text: &str) -> FileName {
+    FileName::from_bytes(text.as_bytes()).expect("is taken")
 }
 
 #[test]
@@ -30,11 +30,11 @@ fn the_zoo_is_refused() {
         ("c1\u{9b}2J".as_bytes(), NameError::Control(2)),
     ];
     for (bytes, error) in refused {
-        assert_eq!(Name::from_bytes(bytes), Err(error), "{bytes:?}");
+        assert_eq!(FileName::from_bytes(bytes), Err(error), "{bytes:?}");
     }
 }
 
-/// Everything else is kept exactly, under a key of its own.
+/// All valid names are preserved exactly and have distinct keys.
 #[test]
 fn the_zoo_is_kept_exactly() {
     let mut kept: Vec<String> = [
@@ -84,9 +84,9 @@ fn the_zoo_is_kept_exactly() {
         assert!(!key.starts_with('.') && key.len() <= 216, "{key}");
         assert!(name.part_file(u16::MAX, u16::MAX).len() <= 254);
         if !key.contains(CUT) {
-            assert_eq!(Name::from_key(&key), Some(name.clone()), "{key}");
+            assert_eq!(FileName::from_key(&key), Some(name.clone()), "{key}");
         } else {
-            assert_eq!(Name::from_key(&key), None, "a hash is no name");
+            assert_eq!(FileName::from_key(&key), None, "a hash is no name");
         }
         assert!(keys.insert(key), "{text}: a key of its own");
         let map_key = name.map_key(b"ring/f/");
@@ -98,7 +98,7 @@ fn the_zoo_is_kept_exactly() {
 #[test]
 fn what_was_not_made_by_the_encoding_is_no_key() {
     for key in ["", "%2e%2e", "%41", "a/b", "..", ".x", "%2", "%zz", "%00", "a b", "%E9"] {
-        assert_eq!(Name::from_key(key), None, "{key}");
+        assert_eq!(FileName::from_key(key), None, "{key}");
     }
 }
 
@@ -129,11 +129,11 @@ fn text() -> impl Strategy<Value = String> {
 proptest! {
     #[test]
     fn keys_are_plain_and_apart(a in text(), b in text()) {
-        let (a, b) = (Name::from_bytes(a.as_bytes()), Name::from_bytes(b.as_bytes()));
+        let (a, b) = (FileName::from_bytes(a.as_bytes()), FileName::from_bytes(b.as_bytes()));
         if let (Ok(a), Ok(b)) = (a, b) {
             prop_assert_eq!(a == b, a.key() == b.key());
             prop_assert_eq!(a == b, a.map_key(b"f/") == b.map_key(b"f/"));
-            if !a.shares_head(&b) {
+            if !a.has_same_key_prefix(&b) {
                 prop_assert_eq!(a.cmp(&b), a.map_key(b"f/").cmp(&b.map_key(b"f/")));
             }
             prop_assert!(!a.key().contains('/') && !a.key().starts_with('.'));
@@ -144,13 +144,13 @@ proptest! {
 
     #[test]
     fn any_key_names_one_name_or_none(key in "\\PC{0,20}") {
-        if let Some(name) = Name::from_key(&key) {
+        if let Some(name) = FileName::from_key(&key) {
             prop_assert_eq!(name.key(), key);
         }
     }
 
     #[test]
     fn escapes_come_back(bytes in prop::collection::vec(any::<u8>(), 0..60)) {
-        prop_assert_eq!(unpercent(percent(&bytes, true).as_bytes()), Some(bytes));
+        prop_assert_eq!(percent_decode(percent_encode(&bytes, true).as_bytes()), Some(bytes));
     }
 }

@@ -1,6 +1,6 @@
-use super::super::cuts::{BLOCK_BYTES, Cuts};
+use super::super::hashing::{FileHasher, PartHasher};
 use super::super::manifest::tests::manifest;
-use super::super::sums::{PartSums, Sums};
+use super::super::part_layout::{BLOCK_BYTES, PartLayout};
 use super::*;
 use proptest::prelude::*;
 
@@ -11,11 +11,11 @@ pub(super) enum Bug {
     BelievesEveryBlock,
 }
 
-/// How a copy is.
+/// The condition of a copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Copy {
     Right,
-    /// A bit of the last block is another one, the list is the old one.
+    /// One bit of the last block is flipped. The hash list is unchanged.
     Flipped,
     /// Another content of the same length, with its own list.
     Other,
@@ -23,7 +23,7 @@ enum Copy {
     Empty,
     Quarantined,
     Absent,
-    /// Says what it has, and then nothing more.
+    /// Answers the part query, but fails all block requests.
     Dies,
     Dead,
 }
@@ -32,21 +32,22 @@ const COPIES: [Copy; 8] =
     [Copy::Right, Copy::Flipped, Copy::Other, Copy::Empty, Copy::Quarantined, Copy::Absent, Copy::Dies, Copy::Dead];
 
 struct Ring {
-    manifest: Manifest,
+    manifest: FileManifest,
     content: Vec<u8>,
     copies: BTreeMap<(u16, NodeId), Copy>,
 }
 
 impl Ring {
-    /// A file of so many bytes on three nodes, the copies of each part as given.
+    /// Creates a file of `size` bytes on three nodes, with copies in the given conditions.
     fn new(size: u64, exact: bool, copies: &[Copy]) -> Self {
         let content: Vec<u8> = (0..size).map(|at| (at.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40) as u8).collect();
         let mut one = manifest("a", 1, size, &[1, 2, 3]);
-        one.cuts = Cuts::new(size, 3, exact);
-        let mut sums = Sums::new(one.cuts);
+        one.cuts = PartLayout::new(size, 3, exact);
+        let mut sums = FileHasher::new(one.cuts);
         sums.push(&content, |_| {});
         (one.root, one.digests) = sums.finish().expect("is whole");
-        let holders = (1..=3).flat_map(|part| one.holders(part, &members()).into_iter().map(move |node| (part, node)));
+        let holders =
+            (1..=3).flat_map(|part| one.replica_nodes(part, &members()).into_iter().map(move |node| (part, node)));
         let copies = holders.zip(copies.iter().copied().cycle()).collect();
         Ring { manifest: one, content, copies }
     }
@@ -67,20 +68,20 @@ impl Ring {
         bytes
     }
 
-    fn held(&self, part: u16, node: NodeId) -> Option<Held> {
+    fn held(&self, part: u16, node: NodeId) -> Option<PartInfo> {
         let listed = match self.copies[&(part, node)] {
             Copy::Other => self.bytes(part, node),
             _ => self.part(part).to_vec(),
         };
-        let mut sums = PartSums::new(&self.manifest.cuts, part);
+        let mut sums = PartHasher::new(&self.manifest.cuts, part);
         sums.push(&listed);
         let sums = sums.finish();
         let place = match self.copies[&(part, node)] {
             Copy::Absent => return None,
-            Copy::Quarantined => Place::Quarantine,
-            _ => Place::Content,
+            Copy::Quarantined => PartLocation::Quarantine,
+            _ => PartLocation::Content,
         };
-        Some(Held { place, bytes: listed.len() as u64, digest: part_digest(&sums), sums, checked_ms: None })
+        Some(PartInfo { place, bytes: listed.len() as u64, digest: part_digest(&sums), sums, checked_ms: None })
     }
 
     /// Whether the part can be read.
@@ -94,17 +95,17 @@ fn members() -> BTreeSet<NodeId> {
     [1, 2, 3].map(NodeId).into()
 }
 
-/// What a client saw of a pull, and what was reported.
+/// Runs a pull. Returns the client's bytes, the error if any, and the fault reports.
 fn pull(
     ring: &Ring,
     offset: u64,
     length: u64,
     bug: Option<Bug>,
     rng: &mut impl FnMut(usize) -> usize,
-) -> (Vec<u8>, Option<Unavailable>, BTreeSet<Report>) {
+) -> (Vec<u8>, Option<Unavailable>, BTreeSet<FaultReport>) {
     let mut pull = Pull::new(ring.manifest.clone(), &members(), offset, length);
     pull.planted = bug;
-    let mut asks: Vec<(u16, NodeId)> = pull.asks().collect();
+    let mut asks: Vec<(u16, NodeId)> = pull.part_queries().collect();
     let (mut fetches, mut out, mut reports) = (Vec::new(), Vec::new(), BTreeSet::new());
     for step in 0.. {
         assert!(step < 10_000, "it ends");
@@ -115,11 +116,11 @@ fn pull(
         if !asks.is_empty() && (fetches.is_empty() || rng(2) == 0) {
             let (part, node) = asks.swap_remove(rng(asks.len()));
             match ring.copies[&(part, node)] {
-                Copy::Dead => pull.silent(part, node),
-                _ => pull.has(part, node, ring.held(part, node)),
+                Copy::Dead => pull.node_timed_out(part, node),
+                _ => pull.part_info_received(part, node, ring.held(part, node)),
             }
         }
-        while let Some(fetch) = pull.wants(AHEAD_MAX) {
+        while let Some(fetch) = pull.next_fetch(AHEAD_MAX) {
             fetches.push(fetch);
             assert!(fetches.len() <= AHEAD_MAX * 2, "bounded");
         }
@@ -130,19 +131,19 @@ fn pull(
             let bytes = Bytes::copy_from_slice(&bytes[end.min(fetch.offset as usize)..end]);
             match ring.copies[&(fetch.part, fetch.node)] {
                 Copy::Dies | Copy::Dead => pull.failed(fetch),
-                _ => pull.came(fetch, bytes),
+                _ => pull.block_received(fetch, bytes),
             }
         }
         loop {
             match pull.take() {
-                Taken::Bytes(bytes) => out.extend_from_slice(&bytes),
-                Taken::Later => break,
-                Taken::Done if pull.plan() == Some(Ok(())) || out.len() as u64 >= length.min(1) => {
+                PullOutput::Bytes(bytes) => out.extend_from_slice(&bytes),
+                PullOutput::Later => break,
+                PullOutput::Done if pull.plan() == Some(Ok(())) || out.len() as u64 >= length.min(1) => {
                     reports.extend(pull.reports());
                     return (out, None, reports);
                 }
-                Taken::Done => break,
-                Taken::Lost(unavailable) => return (out, Some(unavailable), reports),
+                PullOutput::Done => break,
+                PullOutput::Lost(unavailable) => return (out, Some(unavailable), reports),
             }
         }
     }
@@ -179,14 +180,14 @@ fn a_bad_copy_is_replaced_and_reported() {
     assert_eq!((out == ring.content, lost), (true, None));
     let bad: Vec<(u16, NodeId)> =
         ring.copies.iter().filter(|(_, copy)| **copy == Copy::Flipped).map(|(at, _)| *at).collect();
-    let told = reports.iter().filter(|report| report.what == Fault::Bad).map(|report| (report.part, report.node));
+    let told = reports.iter().filter(|report| report.what == CopyFault::Bad).map(|report| (report.part, report.node));
     assert_eq!(told.collect::<Vec<_>>(), bad);
 }
 
 #[test]
 fn a_part_without_a_source_is_an_error_before_the_first_byte() {
     let mut ring = Ring::new(3000, false, &[Copy::Right]);
-    for node in ring.manifest.holders(3, &members()) {
+    for node in ring.manifest.replica_nodes(3, &members()) {
         ring.copies.insert((3, node), Copy::Dead);
     }
     let (out, lost, _) = pull(&ring, 0, u64::MAX, None, &mut |_| 0);
@@ -196,12 +197,11 @@ fn a_part_without_a_source_is_an_error_before_the_first_byte() {
     assert_eq!((out.len(), lost), (2000, None), "a range that needs it not is served");
 }
 
-/// A part whose last source fell silent ahead of its turn stopped what stands
-/// before it, too: neither bytes nor an end.
+/// Regression test: losing the last source of a later part must not stall the read of the earlier parts.
 #[test]
 fn what_stands_before_a_lost_part_is_read() {
     let mut ring = Ring::new(7 * BLOCK_BYTES + 1, false, &[Copy::Right]);
-    for node in ring.manifest.holders(3, &members()) {
+    for node in ring.manifest.replica_nodes(3, &members()) {
         ring.copies.insert((3, node), Copy::Dies);
     }
     let (out, lost, _) = pull(&ring, 0, u64::MAX, None, &mut |below| below - 1);
@@ -209,26 +209,25 @@ fn what_stands_before_a_lost_part_is_read() {
     assert!(out == ring.content[..ring.manifest.cuts.start(3) as usize], "{} bytes", out.len());
 }
 
-/// The own copy answers first, and a bad one of it once cut the client off although
-/// the other holder had not been heard.
+/// Regression test: if the first copy to answer is corrupt, the pull must wait for the other replica node.
 #[test]
 fn who_has_not_answered_yet_may_have_it() {
     let ring = Ring::new(30, true, &[Copy::Flipped, Copy::Right]);
     let mut pull = Pull::new(ring.manifest.clone(), &members(), 0, 10);
-    let asks: Vec<(u16, NodeId)> = pull.asks().collect();
+    let asks: Vec<(u16, NodeId)> = pull.part_queries().collect();
     assert_eq!(asks.len(), 2, "the owner and a backup of part 1");
     let (bad, right) = match ring.copies[&asks[0]] {
         Copy::Flipped => (asks[0].1, asks[1].1),
         _ => (asks[1].1, asks[0].1),
     };
-    pull.has(1, bad, ring.held(1, bad));
-    let fetch = pull.wants(AHEAD_MAX).expect("it has a source");
-    pull.came(fetch, ring.bytes(1, bad).into());
-    assert_eq!(pull.take(), Taken::Later);
-    pull.has(1, right, ring.held(1, right));
-    let fetch = pull.wants(AHEAD_MAX).expect("another source");
-    pull.came(fetch, ring.bytes(1, right).into());
-    assert!(matches!(pull.take(), Taken::Bytes(_)));
+    pull.part_info_received(1, bad, ring.held(1, bad));
+    let fetch = pull.next_fetch(AHEAD_MAX).expect("it has a source");
+    pull.block_received(fetch, ring.bytes(1, bad).into());
+    assert_eq!(pull.take(), PullOutput::Later);
+    pull.part_info_received(1, right, ring.held(1, right));
+    let fetch = pull.next_fetch(AHEAD_MAX).expect("another source");
+    pull.block_received(fetch, ring.bytes(1, right).into());
+    assert!(matches!(pull.take(), PullOutput::Bytes(_)));
 }
 
 #[test]

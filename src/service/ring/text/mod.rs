@@ -1,4 +1,4 @@
-//! The text protocol: one line a request, `netcat` is a full client.
+//! The text protocol. Each request is one line, so `netcat` is a complete client.
 //!
 //! ```text
 //!   client                                     node
@@ -26,9 +26,9 @@
 //! | `NODE STATUS` | `PORT <host:port>`, `NEXT <host:port>` or `NEXT <unset>`, `OK` |
 //! | `NODE NEXT <address>` | `OK next=<address>` |
 //! | `NODE HEAL` | `OK network healed`, `ERR heal walk canceled`, `ERR heal walk timed out` |
-//! | `NODE REBUILD` | `OK files=<n>`: so many files were restored from this node's disk, after a majority of the nodes lost their logs. A name that the ring knows is not changed |
+//! | `NODE REBUILD` | `OK files=<n>`: the number of files restored from this node's disk, after a majority of the nodes lost their logs. Files that the ring knows are unchanged |
 //! | `NODE WHATIF <port>,<port>` | `files=<n> unreadable=<n> bytes=<n> degraded=<n>`, `OK` |
-//! | `NODE REBALANCE [<bytes a second>\|stop\|status]` | `OK state=<none\|running\|done\|stopped> moved=<files> bytes=<n> left=<files> rate=<n>`: the order is written down, whoever leads the log moves files. A file that was moved has a higher version |
+//! | `NODE REBALANCE [<bytes per second>\|stop\|status]` | `OK state=<none\|running\|done\|stopped> moved=<files> bytes=<n> left=<files> rate=<n>`: the request is stored, and the log leader moves the files. A moved file gets a higher version |
 //! | `NODE DRAIN <address>` | `OK`: the node has left, and all its parts have their copies on other nodes. `ERR BUSY <n> parts are left ...` after 20 s: ask again. `ERR CONFLICT`: too few nodes would remain, nothing was changed |
 //! | `NODE FORGET <address>` | `OK`: the node has left. `ERR CONFLICT` as for `NODE DRAIN` |
 //! | `NETMAP GET` | `<port>=Alive` or `<port>=Dead` for each node, sorted by the port's text, or `(empty)`; `OK` |
@@ -40,7 +40,7 @@
 //! | `FILE PUSH <size> <name>`, then the bytes | `FILE <size> bytes split into <n> chunks and distributed`, `STORED <size> <root> v<version> copies=<n> durability=<level>`, `OK` |
 //! | `FILE PUSH-IF <version\|none> <size> <name>`, then the bytes | the same, or `ERR CONFLICT <text>` |
 //! | `FILE PULL <name>` | the bytes, and closes; `ERR file not found` |
-//! | `FILE GET <offset> <length> <name>` | `OK <length> of <size> v<version>`, then so many bytes |
+//! | `FILE GET <offset> <length> <name>` | `OK <length> of <size> v<version>`, then `<length>` bytes |
 //! | `FILE STAT <name>` | `OK <size> <root> v<version> parts=<n> copies=<n> mtime=<ms> state=<state>` |
 //! | `FILE MANIFEST <name>` | `part <n> start=<offset> size=<bytes> digest=<hex> slot=<port>` for each, `OK` |
 //! | `FILE EXPLAIN <name>` | `part <n> <owner\|backup> <port> <state> verified=<ms\|never>` for each copy, `OK` |
@@ -49,13 +49,12 @@
 //! | `STALE FILE PULL <name>`, and the same before `GET`, `LIST`, `STAT`, `MANIFEST`, `EXPLAIN` | as without `STALE`, but from what this node knows. The answer may be older than the newest file |
 //! | `FILE GET-CHUNK <chunk>`, `FILE GET-BACKUP-CHUNK <chunk>` | `FILE RESP-CHUNK <next> <size> <chunk>`, then the bytes of the part `<name>.part-001-of-003`, from any node. `<next>` is the address of the next node |
 //! | `FILE GET-CHUNK-FOR-BACKUP <chunk>` | the size as a big-endian number of 8 bytes, then the bytes; or an error, whose first byte is never part of a valid size |
-//! | the nodes' own: `NODE HEAL-HOP`, `HEAL-DONE`, `NETMAP HOP`, `DONE`, `SET`, `TOPOLOGY HOP`, `DONE`, `SET`, `FILE TAGS-SET`, `NOTIFY-CHUNK-SAVED`, `RELAY-STREAM` | `ERR node verb`; nodes have a mesh of their own. After the last one, whose bytes have no end, it closes |
+//! | node-to-node commands: `NODE HEAL-HOP`, `HEAL-DONE`, `NETMAP HOP`, `DONE`, `SET`, `TOPOLOGY HOP`, `DONE`, `SET`, `FILE TAGS-SET`, `NOTIFY-CHUNK-SAVED`, `RELAY-STREAM` | `ERR node verb`; nodes use their own mesh instead. `RELAY-STREAM` also closes the connection, because the end of its body is unknown |
 //!
 //! Requests that read files are answered only if a majority of the nodes confirms that this
 //! node knows the newest files. Otherwise the answer is `ERR UNAVAILABLE`, after about 8 s.
 //!
-//! **Refused lines.** The next request is never looked for inside a file or in
-//! another protocol:
+//! **Rejected lines.** File contents and data of other protocols are never parsed as requests:
 //!
 //! | line | after the error |
 //! |---|---|
@@ -65,14 +64,16 @@
 //! | `AUTH` with a wrong token | the connection is closed |
 //! | every other line | the next line is read |
 
-pub mod answer;
+pub mod client_replies;
 mod parse;
-mod reader;
+mod parser;
 pub mod reply;
 mod request;
 #[cfg(test)]
 mod tests;
 
 pub use parse::parse;
-pub use reader::{HEADER_BYTES_MAX, Heard, Reader};
-pub use request::{Chunk, Expected, Listing, Rate, Refused, Request, SIZE_MAX, Then};
+pub use parser::{HEADER_BYTES_MAX, ParsedInput, RequestParser};
+pub use request::{
+    AfterError, ChunkName, ExpectedVersion, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX,
+};

@@ -1,27 +1,29 @@
-//! A line becomes a request, or what is wrong with it.
+//! Parses one line into a request.
 
-use super::super::name::{Name, NameError, parse_part_file, unpercent};
-use super::request::{Chunk, Expected, Listing, Rate, Refused, Request, SIZE_MAX, Then};
+use super::super::name::{FileName, NameError, parse_part_file, percent_decode};
+use super::request::{
+    AfterError, ChunkName, ExpectedVersion, InvalidRequest, ListRequest, RebalanceRate, RingRequest, SIZE_MAX,
+};
 
-/// Most names of one page of a list.
+/// Maximum number of names in one page of a list.
 const LIST_MAX: u32 = 1000;
 
-type Parsed = Result<Request, Refused>;
+type Parsed = Result<RingRequest, InvalidRequest>;
 
-/// Reads a line, its end already taken off.
+/// Parses a line without its line ending.
 ///
 /// # Errors
-/// What is wrong with it.
+/// Returns the error text for the client, and how the connection continues.
 pub fn parse(line: &[u8]) -> Parsed {
     let (noun, rest) = field(line);
     let noun = noun.to_ascii_uppercase();
     let (verb, rest) = match &noun[..] {
-        b"AUTH" => return Ok(Request::Auth(text(rest).filter(|token| !token.is_empty()).ok_or_else(no_token)?)),
+        b"AUTH" => return Ok(RingRequest::Auth(text(rest).filter(|token| !token.is_empty()).ok_or_else(no_token)?)),
         b"STALE" => return stale(rest.unwrap_or_default()),
         b"NODE" | b"NETMAP" | b"TOPOLOGY" | b"FILE" => field(rest.unwrap_or_default()),
         _ => {
             let noun = String::from_utf8_lossy(field(line).0).escape_debug().take(64).collect::<String>();
-            return Err(Refused::unknown(format!("unknown command namespace: '{noun}'")));
+            return Err(InvalidRequest::unknown(format!("unknown command namespace: '{noun}'")));
         }
     };
     let verb = verb.to_ascii_uppercase();
@@ -33,69 +35,71 @@ pub fn parse(line: &[u8]) -> Parsed {
     }
 }
 
-/// Reads the request behind `STALE`. Only requests that read files may follow.
+/// Parses the request after `STALE`. Only requests that read files may follow.
 fn stale(line: &[u8]) -> Parsed {
-    const WRONG: &str = "STALE wants FILE PULL, GET, LIST, STAT, MANIFEST or EXPLAIN";
+    const WRONG: &str = "STALE expects FILE PULL, GET, LIST, STAT, MANIFEST or EXPLAIN";
     if !field(line).0.eq_ignore_ascii_case(b"FILE") {
-        return Err(Refused::unknown(WRONG));
+        return Err(InvalidRequest::unknown(WRONG));
     }
     match parse(line)? {
-        request @ (Request::Pull(_) | Request::Get { .. } | Request::List | Request::ListPage(_)) => {
-            Ok(Request::Stale(request.into()))
+        request @ (RingRequest::Pull(_) | RingRequest::Get { .. } | RingRequest::List | RingRequest::ListPage(_)) => {
+            Ok(RingRequest::Stale(request.into()))
         }
-        request @ (Request::Stat(_) | Request::Manifest(_) | Request::Explain(_)) => Ok(Request::Stale(request.into())),
-        request => Err(Refused { text: WRONG.into(), then: Then::SkipBody(request.body()) }),
+        request @ (RingRequest::Stat(_) | RingRequest::Manifest(_) | RingRequest::Explain(_)) => {
+            Ok(RingRequest::Stale(request.into()))
+        }
+        request => Err(InvalidRequest { text: WRONG.into(), then: AfterError::SkipBody(request.body()) }),
     }
 }
 
 fn node(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
     match verb {
-        b"PING" => nothing("NODE PING", rest, Request::Ping),
-        b"STATUS" => nothing("NODE STATUS", rest, Request::Status),
-        b"HEAL" => nothing("NODE HEAL", rest, Request::Heal),
-        b"REBUILD" => nothing("NODE REBUILD", rest, Request::Rebuild),
-        b"NEXT" => address("NODE NEXT", rest).map(Request::Next),
-        b"DRAIN" => address("NODE DRAIN", rest).map(Request::Drain),
-        b"FORGET" => address("NODE FORGET", rest).map(Request::Forget),
+        b"PING" => nothing("NODE PING", rest, RingRequest::Ping),
+        b"STATUS" => nothing("NODE STATUS", rest, RingRequest::Status),
+        b"HEAL" => nothing("NODE HEAL", rest, RingRequest::Heal),
+        b"REBUILD" => nothing("NODE REBUILD", rest, RingRequest::Rebuild),
+        b"NEXT" => address("NODE NEXT", rest).map(RingRequest::Next),
+        b"DRAIN" => address("NODE DRAIN", rest).map(RingRequest::Drain),
+        b"FORGET" => address("NODE FORGET", rest).map(RingRequest::Forget),
         b"WHATIF" => {
             let ports = text(rest).unwrap_or_default();
             let ports: Vec<String> = ports.split(',').map(|port| port.trim().to_owned()).collect();
             if ports.iter().any(|port| !is_word(port)) {
-                return Err(Refused::line("NODE WHATIF wants ports: NODE WHATIF 7001,7002"));
+                return Err(InvalidRequest::line("NODE WHATIF expects ports: NODE WHATIF 7001,7002"));
             }
-            Ok(Request::WhatIf(ports))
+            Ok(RingRequest::WhatIf(ports))
         }
         b"REBALANCE" => {
             let rate = rest.filter(|rest| !rest.is_empty());
             let rate = match rate {
-                None => Some(Rate::Usual),
-                Some(rest) if rest.eq_ignore_ascii_case(b"stop") => Some(Rate::Stop),
-                Some(rest) if rest.eq_ignore_ascii_case(b"status") => Some(Rate::Status),
-                Some(rest) => number(rest).filter(|bytes| *bytes > 0).map(Rate::Bytes),
+                None => Some(RebalanceRate::Usual),
+                Some(rest) if rest.eq_ignore_ascii_case(b"stop") => Some(RebalanceRate::Stop),
+                Some(rest) if rest.eq_ignore_ascii_case(b"status") => Some(RebalanceRate::Status),
+                Some(rest) => number(rest).filter(|bytes| *bytes > 0).map(RebalanceRate::Bytes),
             };
-            let wrong = || Refused::line("NODE REBALANCE wants bytes a second, or stop, or status, or nothing");
-            rate.map(Request::Rebalance).ok_or_else(wrong)
+            let wrong = || InvalidRequest::line("NODE REBALANCE expects bytes per second, stop, status or no argument");
+            rate.map(RingRequest::Rebalance).ok_or_else(wrong)
         }
-        b"HEAL-HOP" | b"HEAL-DONE" => Err(Refused::line("node verb")),
-        _ => Err(Refused::unknown("unknown NODE command")),
+        b"HEAL-HOP" | b"HEAL-DONE" => Err(InvalidRequest::line("node verb")),
+        _ => Err(InvalidRequest::unknown("unknown NODE command")),
     }
 }
 
 fn netmap(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
     match verb {
-        b"GET" => nothing("NETMAP GET", rest, Request::Netmap { all: false }),
-        b"GET-ALL" => nothing("NETMAP GET-ALL", rest, Request::Netmap { all: true }),
-        b"DISCOVER" => nothing("NETMAP DISCOVER", rest, Request::Discover),
-        b"HOP" | b"DONE" | b"SET" => Err(Refused::line("node verb")),
-        _ => Err(Refused::unknown("unknown NETMAP command")),
+        b"GET" => nothing("NETMAP GET", rest, RingRequest::Netmap { all: false }),
+        b"GET-ALL" => nothing("NETMAP GET-ALL", rest, RingRequest::Netmap { all: true }),
+        b"DISCOVER" => nothing("NETMAP DISCOVER", rest, RingRequest::Discover),
+        b"HOP" | b"DONE" | b"SET" => Err(InvalidRequest::line("node verb")),
+        _ => Err(InvalidRequest::unknown("unknown NETMAP command")),
     }
 }
 
 fn topology(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
     match verb {
-        b"WALK" => nothing("TOPOLOGY WALK", rest, Request::Walk),
-        b"HOP" | b"DONE" | b"SET" => Err(Refused::line("node verb")),
-        _ => Err(Refused::unknown("unknown TOPOLOGY command")),
+        b"WALK" => nothing("TOPOLOGY WALK", rest, RingRequest::Walk),
+        b"HOP" | b"DONE" | b"SET" => Err(InvalidRequest::line("node verb")),
+        _ => Err(InvalidRequest::unknown("unknown TOPOLOGY command")),
     }
 }
 
@@ -105,66 +109,68 @@ fn file(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
         b"PUSH" => {
             let (size, rest) = sized("FILE PUSH", rest)?;
             let name = named("FILE PUSH", rest, size)?;
-            Ok(Request::Push { size, name })
+            Ok(RingRequest::Push { size, name })
         }
         b"PUSH-IF" => {
             let (expected, rest) = field(rest.unwrap_or_default());
             let expected = match expected {
-                none if none.eq_ignore_ascii_case(b"none") => Some(Expected::Nothing),
-                version => number(version).map(Expected::Version),
+                none if none.eq_ignore_ascii_case(b"none") => Some(ExpectedVersion::Nothing),
+                version => number(version).map(ExpectedVersion::Version),
             };
-            let wrong = || Refused::close("invalid version for FILE PUSH-IF: a number, or none");
+            let wrong = || InvalidRequest::close("invalid version for FILE PUSH-IF: a number, or none");
             let expected = expected.ok_or_else(wrong)?;
             let (size, rest) = sized("FILE PUSH-IF", rest)?;
             let name = named("FILE PUSH-IF", rest, size)?;
-            Ok(Request::PushIf { expected, size, name })
+            Ok(RingRequest::PushIf { expected, size, name })
         }
         b"GET" => {
             let (offset, rest) = field(rest.unwrap_or_default());
             let (length, rest) = field(rest.unwrap_or_default());
             let (Some(offset), Some(length)) = (number(offset), number(length)) else {
-                return Err(Refused::line("invalid range for FILE GET: FILE GET <offset> <length> <name>"));
+                return Err(InvalidRequest::line("invalid range for FILE GET: FILE GET <offset> <length> <name>"));
             };
-            Ok(Request::Get { offset, length, name: named("FILE GET", rest, 0)? })
+            Ok(RingRequest::Get { offset, length, name: named("FILE GET", rest, 0)? })
         }
-        b"PULL" => named("FILE PULL", rest, 0).map(Request::Pull),
-        b"STAT" => named("FILE STAT", rest, 0).map(Request::Stat),
-        b"MANIFEST" => named("FILE MANIFEST", rest, 0).map(Request::Manifest),
-        b"EXPLAIN" => named("FILE EXPLAIN", rest, 0).map(Request::Explain),
-        b"DELETE" => named("FILE DELETE", rest, 0).map(Request::Delete),
-        b"UNDO" => named("FILE UNDO", rest, 0).map(Request::Undo),
-        b"SCRUB" if rest.is_none_or(<[u8]>::is_empty) => Ok(Request::Scrub(None)),
-        b"SCRUB" => named("FILE SCRUB", rest, 0).map(|name| Request::Scrub(Some(name))),
-        b"GET-CHUNK" => chunk("FILE GET-CHUNK", rest).map(Request::GetChunk),
-        b"GET-BACKUP-CHUNK" => chunk("FILE GET-BACKUP-CHUNK", rest).map(Request::GetBackupChunk),
-        b"GET-CHUNK-FOR-BACKUP" => chunk("FILE GET-CHUNK-FOR-BACKUP", rest).map(Request::GetChunkForBackup),
-        b"TAGS-SET" | b"NOTIFY-CHUNK-SAVED" => Err(Refused::line("node verb")),
-        b"RELAY-STREAM" => Err(Refused::close("node verb")),
-        _ => Err(Refused::unknown("unknown FILE command")),
+        b"PULL" => named("FILE PULL", rest, 0).map(RingRequest::Pull),
+        b"STAT" => named("FILE STAT", rest, 0).map(RingRequest::Stat),
+        b"MANIFEST" => named("FILE MANIFEST", rest, 0).map(RingRequest::Manifest),
+        b"EXPLAIN" => named("FILE EXPLAIN", rest, 0).map(RingRequest::Explain),
+        b"DELETE" => named("FILE DELETE", rest, 0).map(RingRequest::Delete),
+        b"UNDO" => named("FILE UNDO", rest, 0).map(RingRequest::Undo),
+        b"SCRUB" if rest.is_none_or(<[u8]>::is_empty) => Ok(RingRequest::Scrub(None)),
+        b"SCRUB" => named("FILE SCRUB", rest, 0).map(|name| RingRequest::Scrub(Some(name))),
+        b"GET-CHUNK" => chunk("FILE GET-CHUNK", rest).map(RingRequest::GetChunk),
+        b"GET-BACKUP-CHUNK" => chunk("FILE GET-BACKUP-CHUNK", rest).map(RingRequest::GetBackupChunk),
+        b"GET-CHUNK-FOR-BACKUP" => chunk("FILE GET-CHUNK-FOR-BACKUP", rest).map(RingRequest::GetChunkForBackup),
+        b"TAGS-SET" | b"NOTIFY-CHUNK-SAVED" => Err(InvalidRequest::line("node verb")),
+        b"RELAY-STREAM" => Err(InvalidRequest::close("node verb")),
+        _ => Err(InvalidRequest::unknown("unknown FILE command")),
     }
 }
 
 fn list(rest: Option<&[u8]>) -> Parsed {
-    let Some(rest) = rest.filter(|rest| !rest.is_empty()) else { return Ok(Request::List) };
+    let Some(rest) = rest.filter(|rest| !rest.is_empty()) else { return Ok(RingRequest::List) };
     let fields: Vec<&[u8]> = rest.split(|byte| *byte == b' ').collect();
     let name = |at: usize| match fields.get(at).copied() {
         None | Some(b"-") => Some(Vec::new()),
         Some(b"") => None,
-        Some(text) => unpercent(text),
+        Some(text) => percent_decode(text),
     };
     let limit = match fields.get(2) {
         None => Some(LIST_MAX),
         Some(limit) => number(limit).filter(|limit| *limit > 0).map(|limit| limit.min(LIST_MAX.into()) as u32),
     };
     match (name(0), name(1), limit, fields.len()) {
-        (Some(prefix), Some(after), Some(limit), 1..=3) => Ok(Request::ListPage(Listing { prefix, after, limit })),
-        _ => Err(Refused::line(
-            "FILE LIST wants nothing, or a prefix, a name to begin behind, and a limit: names percent-encoded, - for none",
+        (Some(prefix), Some(after), Some(limit), 1..=3) => {
+            Ok(RingRequest::ListPage(ListRequest { prefix, after, limit }))
+        }
+        _ => Err(InvalidRequest::line(
+            "FILE LIST expects no arguments, or <prefix> <after> <limit>: names percent-encoded, - for none",
         )),
     }
 }
 
-/// Up to the first space, and what stands behind it.
+/// Splits the line at its first space.
 fn field(line: &[u8]) -> (&[u8], Option<&[u8]>) {
     match line.iter().position(|byte| *byte == b' ') {
         Some(space) => (&line[..space], Some(&line[space + 1..])),
@@ -172,7 +178,7 @@ fn field(line: &[u8]) -> (&[u8], Option<&[u8]>) {
     }
 }
 
-/// Digits and nothing else.
+/// Parses a number that consists only of digits.
 fn number(text: &[u8]) -> Option<u64> {
     let digits = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
     std::str::from_utf8(text).ok().filter(|_| digits)?.parse().ok()
@@ -187,53 +193,53 @@ fn is_word(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_graphic() && c != ',')
 }
 
-fn no_token() -> Refused {
-    Refused::line("AUTH the token is missing: AUTH <token>")
+fn no_token() -> InvalidRequest {
+    InvalidRequest::line("AUTH the token is missing: AUTH <token>")
 }
 
-fn nothing(verb: &str, rest: Option<&[u8]>, request: Request) -> Parsed {
+fn nothing(verb: &str, rest: Option<&[u8]>, request: RingRequest) -> Parsed {
     match rest {
-        Some(rest) if !rest.trim_ascii().is_empty() => Err(Refused::line(format!("{verb} takes nothing more"))),
+        Some(rest) if !rest.trim_ascii().is_empty() => Err(InvalidRequest::line(format!("{verb} takes no arguments"))),
         _ => Ok(request),
     }
 }
 
-fn address(verb: &str, rest: Option<&[u8]>) -> Result<String, Refused> {
+fn address(verb: &str, rest: Option<&[u8]>) -> Result<String, InvalidRequest> {
     let address = text(rest).unwrap_or_default();
     let address = address.trim();
     match address {
-        "" => Err(Refused::line(format!("missing address for {verb}"))),
+        "" => Err(InvalidRequest::line(format!("missing address for {verb}"))),
         address if is_word(address) => Ok(address.to_owned()),
-        _ => Err(Refused::line(format!("invalid address for {verb}: host:port"))),
+        _ => Err(InvalidRequest::line(format!("invalid address for {verb}: host:port"))),
     }
 }
 
 /// Reads the size of a push. Without a valid size the end of the body is unknown: the connection is closed, so that the
 /// bytes of a file are never read as requests.
-fn sized<'a>(verb: &str, rest: Option<&'a [u8]>) -> Result<(u64, Option<&'a [u8]>), Refused> {
+fn sized<'a>(verb: &str, rest: Option<&'a [u8]>) -> Result<(u64, Option<&'a [u8]>), InvalidRequest> {
     let (size, rest) = field(rest.unwrap_or_default());
     let size = number(size).filter(|size| *size <= SIZE_MAX);
-    Ok((size.ok_or_else(|| Refused::close(format!("invalid size for {verb}")))?, rest))
+    Ok((size.ok_or_else(|| InvalidRequest::close(format!("invalid size for {verb}")))?, rest))
 }
 
 /// Reads the rest of a line as a file name. `body` is the number of bytes that follow the line, which are skipped if the
 /// name is refused.
-fn named(verb: &str, rest: Option<&[u8]>, body: u64) -> Result<Name, Refused> {
-    Name::from_bytes(rest.unwrap_or_default()).map_err(|error| {
+fn named(verb: &str, rest: Option<&[u8]>, body: u64) -> Result<FileName, InvalidRequest> {
+    FileName::from_bytes(rest.unwrap_or_default()).map_err(|error| {
         let text = match error {
             NameError::Empty => format!("missing file name for {verb}"),
             error => format!("NAME {error}"),
         };
-        Refused { text, then: if body > 0 { Then::SkipBody(body) } else { Then::NextLine } }
+        InvalidRequest { text, then: if body > 0 { AfterError::SkipBody(body) } else { AfterError::NextLine } }
     })
 }
 
-fn chunk(verb: &str, rest: Option<&[u8]>) -> Result<Chunk, Refused> {
+fn chunk(verb: &str, rest: Option<&[u8]>) -> Result<ChunkName, InvalidRequest> {
     let rest = rest.unwrap_or_default();
     if rest.is_empty() {
-        return Err(Refused::line(format!("missing file name for {verb}")));
+        return Err(InvalidRequest::line(format!("missing file name for {verb}")));
     }
-    let wrong = || Refused::line(format!("invalid chunk for {verb}: <name>.part-001-of-003"));
+    let wrong = || InvalidRequest::line(format!("invalid chunk for {verb}: <name>.part-001-of-003"));
     let (name, part, parts) = std::str::from_utf8(rest).ok().and_then(parse_part_file).ok_or_else(wrong)?;
-    Ok(Chunk { name: named(verb, Some(name.as_bytes()), 0)?, part, parts })
+    Ok(ChunkName { name: named(verb, Some(name.as_bytes()), 0)?, part, parts })
 }

@@ -2,13 +2,13 @@
 //! process gets them as values.
 
 use super::super::durability::Durability;
-use super::super::manifest::{Manifest, State};
+use super::super::hashing::Hash;
+use super::super::manifest::{FileManifest, ManifestState};
 use super::super::netmap::Netmap;
-use super::super::rebalance::{Progress, Standing};
-use super::super::sums::Hash;
-use super::super::what_if::Tally;
-use super::answer::{Listed, Pushed, Ranged, Row, Stat};
-use super::request::{Chunk, escaped};
+use super::super::rebalance::{RebalanceState, RebalanceStatus};
+use super::super::what_if::AvailabilitySummary;
+use super::client_replies::{FileRow, FileStat, ListLine, PushReceipt, RangeHeader};
+use super::request::{ChunkName, escaped};
 use crate::error::Effect;
 use crate::id::NodeId;
 use bytes::Bytes;
@@ -20,17 +20,17 @@ pub const CSV_HEADER: &str = "name,start,size,version,parts,copies,mtime,root\n"
 
 /// A reply, or a piece of a long one.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Reply {
+pub enum RingReply {
     /// A push was committed.
-    Pushed(Pushed),
+    Pushed(PushReceipt),
     /// The range of a file whose bytes follow.
-    Ranged(Ranged),
+    Ranged(RangeHeader),
     /// The state of a file.
-    Stat(Stat),
+    Stat(FileStat),
     /// The version that a deletion or an undo made.
     Version(u64),
     /// Lines of a list.
-    Listed(Vec<Listed>),
+    Listed(Vec<ListLine>),
     /// The request failed.
     Error(RequestError),
     /// Bytes of a file, or a reply that has no type of its own.
@@ -40,7 +40,7 @@ pub enum Reply {
 /// These words are in the text of every error after which a request may have had an effect.
 pub const UNKNOWN: &str = "not known whether";
 
-/// Returns whether a request took effect that failed with this text.
+/// Returns whether a request that failed with this error text took effect.
 pub fn effect(text: &str) -> Effect {
     if text.contains(UNKNOWN) { Effect::Unknown } else { Effect::NotDone }
 }
@@ -49,14 +49,15 @@ pub fn effect(text: &str) -> Effect {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub struct RequestError {
     /// For programs; the errors of the first protocol version have none.
-    pub code: Option<Code>,
+    pub code: Option<ErrorCode>,
     /// For people, in one line.
     pub text: String,
 }
 
 /// Why a request failed, for programs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Code {
+#[non_exhaustive]
+pub enum ErrorCode {
     /// Too few nodes answer. The text says whether the request may have had an effect.
     Unavailable,
     /// The file has another version.
@@ -73,20 +74,27 @@ pub enum Code {
     Auth,
 }
 
-impl Code {
+impl ErrorCode {
     /// All codes.
-    pub const ALL: [Code; 7] =
-        [Code::Unavailable, Code::Conflict, Code::Busy, Code::Full, Code::NotFound, Code::Range, Code::Auth];
+    pub const ALL: [ErrorCode; 7] = [
+        ErrorCode::Unavailable,
+        ErrorCode::Conflict,
+        ErrorCode::Busy,
+        ErrorCode::Full,
+        ErrorCode::NotFound,
+        ErrorCode::Range,
+        ErrorCode::Auth,
+    ];
 
     pub(super) fn text(self) -> &'static str {
         match self {
-            Code::Unavailable => "UNAVAILABLE",
-            Code::Conflict => "CONFLICT",
-            Code::Busy => "BUSY",
-            Code::Full => "FULL",
-            Code::NotFound => "NOT-FOUND",
-            Code::Range => "RANGE",
-            Code::Auth => "AUTH",
+            ErrorCode::Unavailable => "UNAVAILABLE",
+            ErrorCode::Conflict => "CONFLICT",
+            ErrorCode::Busy => "BUSY",
+            ErrorCode::Full => "FULL",
+            ErrorCode::NotFound => "NOT-FOUND",
+            ErrorCode::Range => "RANGE",
+            ErrorCode::Auth => "AUTH",
         }
     }
 }
@@ -97,7 +105,7 @@ pub fn error(text: &str) -> RequestError {
 }
 
 /// An error with a code.
-pub fn coded(code: Code, text: &str) -> RequestError {
+pub fn error_with_code(code: ErrorCode, text: &str) -> RequestError {
     RequestError { code: Some(code), ..error(text) }
 }
 
@@ -108,7 +116,7 @@ impl RequestError {
     }
 
     /// The line `ERR <text>` or `ERR <CODE> <text>`, with its end.
-    pub fn line(&self) -> String {
+    pub(crate) fn line(&self) -> String {
         format!("ERR {self}\n")
     }
 }
@@ -122,104 +130,104 @@ impl fmt::Display for RequestError {
     }
 }
 
-impl Reply {
+impl RingReply {
     /// The reply as clients on a connection read it.
     pub fn into_text(self) -> Bytes {
         match self {
-            Reply::Pushed(pushed) => pushed.to_string().into(),
-            Reply::Ranged(ranged) => ranged.to_string().into(),
-            Reply::Stat(stat) => stat.to_string().into(),
-            Reply::Version(version) => format!("OK v{version}\n").into(),
-            Reply::Listed(lines) => lines.iter().fold(String::new(), |text, line| text + &line.to_string()).into(),
-            Reply::Error(error) => error.line().into(),
-            Reply::Bytes(bytes) => bytes,
+            RingReply::Pushed(pushed) => pushed.to_string().into(),
+            RingReply::Ranged(ranged) => ranged.to_string().into(),
+            RingReply::Stat(stat) => stat.to_string().into(),
+            RingReply::Version(version) => format!("OK v{version}\n").into(),
+            RingReply::Listed(lines) => lines.iter().fold(String::new(), |text, line| text + &line.to_string()).into(),
+            RingReply::Error(error) => error.line().into(),
+            RingReply::Bytes(bytes) => bytes,
         }
     }
 }
 
-impl From<RequestError> for Reply {
+impl From<RequestError> for RingReply {
     fn from(error: RequestError) -> Self {
-        Reply::Error(error)
+        RingReply::Error(error)
     }
 }
 
-impl From<Bytes> for Reply {
+impl From<Bytes> for RingReply {
     fn from(bytes: Bytes) -> Self {
-        Reply::Bytes(bytes)
+        RingReply::Bytes(bytes)
     }
 }
 
-impl From<String> for Reply {
+impl From<String> for RingReply {
     fn from(text: String) -> Self {
-        Reply::Bytes(text.into())
+        RingReply::Bytes(text.into())
     }
 }
 
-impl From<&'static str> for Reply {
+impl From<&'static str> for RingReply {
     fn from(text: &'static str) -> Self {
-        Reply::Bytes(text.into())
+        RingReply::Bytes(text.into())
     }
 }
 
-impl Pushed {
+impl PushReceipt {
     /// The reply to a push that was committed.
-    pub fn of(manifest: &Manifest, copies: u8, durability: Durability) -> Self {
+    pub(crate) fn of(manifest: &FileManifest, copies: u8, durability: Durability) -> Self {
         let (size, chunks, root) = (manifest.cuts.size(), manifest.cuts.parts().into(), hex(&manifest.root));
-        Pushed { size, chunks, root, version: manifest.version, copies: copies.into(), durability }
+        PushReceipt { size, chunks, root, version: manifest.version, copies: copies.into(), durability }
     }
 }
 
-impl fmt::Display for Pushed {
+impl fmt::Display for PushReceipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Pushed { size, chunks, root, version, copies, durability } = self;
+        let PushReceipt { size, chunks, root, version, copies, durability } = self;
         writeln!(f, "FILE {size} bytes split into {chunks} chunks and distributed")?;
         writeln!(f, "STORED {size} {root} v{version} copies={copies} durability={durability}")?;
         writeln!(f, "OK")
     }
 }
 
-impl Ranged {
+impl RangeHeader {
     /// `length` bytes of a file.
-    pub fn of(length: u64, manifest: &Manifest) -> Self {
-        Ranged { length, size: manifest.cuts.size(), version: manifest.version }
+    pub fn of(length: u64, manifest: &FileManifest) -> Self {
+        RangeHeader { length, size: manifest.cuts.size(), version: manifest.version }
     }
 }
 
-impl fmt::Display for Ranged {
+impl fmt::Display for RangeHeader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "OK {} of {} v{}", self.length, self.size, self.version)
     }
 }
 
-impl Stat {
+impl FileStat {
     /// The state of a file.
-    pub fn of(manifest: &Manifest) -> Self {
-        let Manifest { version, cuts, root, copies, mtime_ms, state, .. } = manifest;
-        Stat {
+    pub(crate) fn of(manifest: &FileManifest) -> Self {
+        let FileManifest { version, cuts, root, replication_factor: copies, mtime_ms, state, .. } = manifest;
+        FileStat {
             size: cuts.size(),
             root: hex(root),
             version: *version,
             parts: cuts.parts().into(),
             copies: (*copies).into(),
             mtime_ms: *mtime_ms,
-            deleted: *state != State::Live,
+            deleted: *state != ManifestState::Live,
         }
     }
 }
 
-impl fmt::Display for Stat {
+impl fmt::Display for FileStat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Stat { size, root, version, parts, copies, mtime_ms, deleted } = self;
+        let FileStat { size, root, version, parts, copies, mtime_ms, deleted } = self;
         let state = if *deleted { "deleted" } else { "live" };
         writeln!(f, "OK {size} {root} v{version} parts={parts} copies={copies} mtime={mtime_ms} state={state}")
     }
 }
 
-impl Row {
+impl FileRow {
     /// The row of a file; `start` is the port of the node with its first part.
-    pub fn of(manifest: &Manifest, start: String) -> Self {
-        let Manifest { name, version, cuts, root, copies, mtime_ms, .. } = manifest;
-        Row {
+    pub(crate) fn of(manifest: &FileManifest, start: String) -> Self {
+        let FileManifest { name, version, cuts, root, replication_factor: copies, mtime_ms, .. } = manifest;
+        FileRow {
             name: name.as_str().to_owned(),
             start,
             size: cuts.size(),
@@ -233,16 +241,16 @@ impl Row {
 }
 
 /// A line of the CSV, or the last line of a page, which names the file after which the next page starts.
-impl fmt::Display for Listed {
+impl fmt::Display for ListLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Listed::Header => f.write_str(CSV_HEADER),
-            Listed::Row(Row { name, start, size, version, parts, copies, mtime_ms, root }) => {
+            ListLine::Header => f.write_str(CSV_HEADER),
+            ListLine::Row(FileRow { name, start, size, version, parts, copies, mtime_ms, root }) => {
                 let (name, start) = (quoted(name), quoted(start));
                 writeln!(f, "{name},{start},{size},{version},{parts},{copies},{mtime_ms},{root}")
             }
-            Listed::End(None) => writeln!(f, "OK"),
-            Listed::End(Some(name)) => writeln!(f, "OK after={}", escaped(name)),
+            ListLine::End(None) => writeln!(f, "OK"),
+            ListLine::End(Some(name)) => writeln!(f, "OK after={}", escaped(name)),
         }
     }
 }
@@ -251,11 +259,11 @@ impl fmt::Display for Listed {
 pub fn unconfirmed() -> RequestError {
     let text = "no majority of the nodes answers, so this node may not know the newest files: nothing was read. Try \
                 again, or put STALE before the request to read what this node knows";
-    coded(Code::Unavailable, text)
+    error_with_code(ErrorCode::Unavailable, text)
 }
 
-/// The answer to `NODE DRAIN`: so many parts lack a copy on another node.
-pub fn drained(left: usize) -> Reply {
+/// The answer to `NODE DRAIN`. `left` is the number of parts that lack a copy on another node.
+pub fn drained(left: usize) -> RingReply {
     if left == 0 {
         return "OK\n".into();
     }
@@ -263,20 +271,20 @@ pub fn drained(left: usize) -> Reply {
         "{left} parts are left that have too few copies on other nodes: keep the node running, and repeat NODE DRAIN \
          until the answer is OK. The node takes no new files, and copying goes on"
     );
-    coded(Code::Busy, &text).into()
+    error_with_code(ErrorCode::Busy, &text).into()
 }
 
 /// The answer to `NODE DRAIN` while no majority of the nodes answers.
 pub fn drain_unknown() -> RequestError {
-    let text = "no majority of the nodes answers, so it is not known which parts are left: keep the node running, and \
+    let text = "no majority of the nodes answers, so it is not known whether parts are left: keep the node running, and \
                 repeat NODE DRAIN until the answer is OK";
-    coded(Code::Unavailable, text)
+    error_with_code(ErrorCode::Unavailable, text)
 }
 
 /// The answer to `NODE DRAIN` and `NODE FORGET` if too few nodes would remain.
 pub fn too_few_nodes(nodes: usize, copies: u8) -> RequestError {
     let text = format!("the ring has {nodes} nodes and keeps {copies} copies: nothing was changed. Add a node first");
-    coded(Code::Conflict, &text)
+    error_with_code(ErrorCode::Conflict, &text)
 }
 
 /// The answer to `NODE STATUS`.
@@ -297,8 +305,8 @@ pub fn walk(ports: &[String]) -> String {
 }
 
 /// The answer to `FILE MANIFEST`.
-pub fn manifest(manifest: &Manifest, port: impl Fn(NodeId) -> String) -> String {
-    let parts = (1..=manifest.cuts.parts()).zip(manifest.slots.iter().zip(&manifest.digests));
+pub fn manifest(manifest: &FileManifest, port: impl Fn(NodeId) -> String) -> String {
+    let parts = (1..=manifest.cuts.parts()).zip(manifest.placement.iter().zip(&manifest.digests));
     lines(parts.map(|(part, (slot, digest))| {
         let (start, size) = (manifest.cuts.start(part), manifest.cuts.bytes(part));
         format!("part {part} start={start} size={size} digest={} slot={}", hex(digest), port(*slot))
@@ -306,32 +314,32 @@ pub fn manifest(manifest: &Manifest, port: impl Fn(NodeId) -> String) -> String 
 }
 
 /// The answer to `NODE WHATIF`.
-pub fn what_if(tally: &Tally) -> String {
-    let Tally { files, unreadable, unreadable_bytes, degraded } = tally;
+pub fn what_if(tally: &AvailabilitySummary) -> String {
+    let AvailabilitySummary { files, unreadable, unreadable_bytes, degraded } = tally;
     format!("files={files} unreadable={unreadable} bytes={unreadable_bytes} degraded={degraded}\nOK\n")
 }
 
 /// The answer to `NODE REBALANCE`.
-pub fn rebalanced(progress: &Progress) -> String {
-    let Progress { state, rate, moved, bytes, left } = progress;
+pub fn rebalanced(progress: &RebalanceStatus) -> String {
+    let RebalanceStatus { state, rate, moved, bytes, left } = progress;
     let state = match state {
-        Standing::None => "none",
-        Standing::Running => "running",
-        Standing::Done => "done",
-        Standing::Stopped => "stopped",
+        RebalanceState::None => "none",
+        RebalanceState::Running => "running",
+        RebalanceState::Done => "done",
+        RebalanceState::Stopped => "stopped",
     };
     format!("OK state={state} moved={moved} bytes={bytes} left={left} rate={rate}\n")
 }
 
 /// The line before the bytes of `FILE GET-CHUNK`; `next` is the address of the next node.
-pub fn chunk(next: &str, size: u64, chunk: &Chunk) -> String {
+pub fn chunk(next: &str, size: u64, chunk: &ChunkName) -> String {
     format!("FILE RESP-CHUNK {next} {size} {chunk}\n")
 }
 
 /// A hash as `b3sum` prints it.
 pub fn hex(hash: &Hash) -> String {
     hash.iter().fold(String::new(), |mut text, byte| {
-        // into memory: it takes everything
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{byte:02x}");
         text
     })
@@ -342,7 +350,7 @@ fn lines(lines: impl IntoIterator<Item = String>) -> String {
     text + "OK\n"
 }
 
-/// A field of a CSV (RFC 4180). Spaces at its ends are the name's own.
+/// Formats a CSV field (RFC 4180). Quotes preserve leading and trailing spaces, which belong to the name.
 fn quoted(text: &str) -> String {
     if text.contains([',', '"']) || text.starts_with(' ') || text.ends_with(' ') {
         format!("\"{}\"", text.replace('"', "\"\""))

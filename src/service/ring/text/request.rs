@@ -1,59 +1,59 @@
 //! Requests as values, and as the lines that clients write.
 
-use super::super::name::{Name, percent};
+use super::super::name::{FileName, percent_encode};
 use std::fmt;
 
 /// Largest file that a line may announce, in bytes.
 pub const SIZE_MAX: u64 = 1 << 50;
 
-/// A part as the old verbs name it: `<name>.part-002-of-003`.
+/// The name of a part in the older chunk commands: `<name>.part-002-of-003`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Chunk {
+pub struct ChunkName {
     /// The file.
-    pub name: Name,
-    /// The part, from 1.
+    pub name: FileName,
+    /// The part number, from 1.
     pub part: u16,
-    /// Of so many.
+    /// The number of parts of the file.
     pub parts: u16,
 }
 
-/// What a push expects to stand there.
+/// The condition of a conditional push.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Expected {
-    /// No file.
+pub enum ExpectedVersion {
+    /// The file must not exist.
     Nothing,
-    /// This version.
+    /// The file must have this version.
     Version(u64),
 }
 
-/// A page of a list.
+/// A request for one page of the file list.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Listing {
-    /// How names begin.
+pub struct ListRequest {
+    /// Lists only names with this prefix.
     pub prefix: Vec<u8>,
-    /// Only those behind this one.
+    /// Lists only names that sort after this name.
     pub after: Vec<u8>,
-    /// At most so many.
+    /// Maximum number of names in the page.
     pub limit: u32,
 }
 
-/// How fast parts are moved to today's ring.
+/// The argument of `NODE REBALANCE`: how fast files are moved to the current ring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Rate {
-    /// As configured.
+pub enum RebalanceRate {
+    /// The default rate: 32 MiB per second.
     Usual,
-    /// Bytes a second.
+    /// This rate, in bytes per second.
     Bytes(u64),
-    /// Not at all: what is under way ends.
+    /// Stops a running rebalance.
     Stop,
-    /// As it is: how far it has come is asked.
+    /// Only reports the progress.
     Status,
 }
 
-/// A request. [The table](super) says what each is and how it is answered.
+/// A request of the text protocol. [The table](super) describes each request and its reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[allow(missing_docs)] // each is a line of the table
-pub enum Request {
+pub enum RingRequest {
     Auth(String),
     Ping,
     Status,
@@ -61,7 +61,7 @@ pub enum Request {
     Heal,
     Rebuild,
     WhatIf(Vec<String>),
-    Rebalance(Rate),
+    Rebalance(RebalanceRate),
     Drain(String),
     Forget(String),
     Netmap {
@@ -70,47 +70,47 @@ pub enum Request {
     Discover,
     Walk,
     List,
-    ListPage(Listing),
+    ListPage(ListRequest),
     Push {
         size: u64,
-        name: Name,
+        name: FileName,
     },
     PushIf {
-        expected: Expected,
+        expected: ExpectedVersion,
         size: u64,
-        name: Name,
+        name: FileName,
     },
-    Pull(Name),
+    Pull(FileName),
     Get {
         offset: u64,
         length: u64,
-        name: Name,
+        name: FileName,
     },
-    Stat(Name),
-    Manifest(Name),
-    Explain(Name),
-    Delete(Name),
-    Undo(Name),
-    Scrub(Option<Name>),
-    GetChunk(Chunk),
-    GetBackupChunk(Chunk),
-    GetChunkForBackup(Chunk),
-    /// The reading request, answered from what this node knows, without asking a majority.
-    Stale(Box<Request>),
+    Stat(FileName),
+    Manifest(FileName),
+    Explain(FileName),
+    Delete(FileName),
+    Undo(FileName),
+    Scrub(Option<FileName>),
+    GetChunk(ChunkName),
+    GetBackupChunk(ChunkName),
+    GetChunkForBackup(ChunkName),
+    /// A read request that is answered from this node's local state, without confirmation by a majority.
+    Stale(Box<RingRequest>),
 }
 
 /// A line that was refused. Nothing was done.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Refused {
+pub struct InvalidRequest {
     /// The text after `ERR `.
     pub text: String,
     /// How the connection continues.
-    pub then: Then,
+    pub then: AfterError,
 }
 
 /// How a connection continues after a refused line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Then {
+pub enum AfterError {
     /// The next line is read.
     NextLine,
     /// A body of this many bytes is skipped, then the next line is read.
@@ -122,94 +122,94 @@ pub enum Then {
     Close,
 }
 
-impl Refused {
+impl InvalidRequest {
     /// Refuses a request of this protocol. The next line is read.
     pub(super) fn line(text: impl Into<String>) -> Self {
-        Refused { text: text.into(), then: Then::NextLine }
+        InvalidRequest { text: text.into(), then: AfterError::NextLine }
     }
 
     /// Refuses a line that is not a request of this protocol.
     pub(super) fn unknown(text: impl Into<String>) -> Self {
-        Refused { text: text.into(), then: Then::CloseIfFirst }
+        InvalidRequest { text: text.into(), then: AfterError::CloseIfFirst }
     }
 
     /// Refuses a line after which the next request cannot be found.
     pub(super) fn close(text: impl Into<String>) -> Self {
-        Refused { text: text.into(), then: Then::Close }
+        InvalidRequest { text: text.into(), then: AfterError::Close }
     }
 }
 
-impl Request {
+impl RingRequest {
     /// How many bytes follow the line.
     pub fn body(&self) -> u64 {
         match self {
-            Request::Push { size, .. } | Request::PushIf { size, .. } => *size,
+            RingRequest::Push { size, .. } | RingRequest::PushIf { size, .. } => *size,
             _ => 0,
         }
     }
 }
 
-impl fmt::Display for Chunk {
+impl fmt::Display for ChunkName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.part-{:03}-of-{:03}", self.name, self.part, self.parts)
     }
 }
 
-impl fmt::Display for Expected {
+impl fmt::Display for ExpectedVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Expected::Nothing => f.write_str("none"),
-            Expected::Version(version) => write!(f, "{version}"),
+            ExpectedVersion::Nothing => f.write_str("none"),
+            ExpectedVersion::Version(version) => write!(f, "{version}"),
         }
     }
 }
 
-/// The line, without its end.
-impl fmt::Display for Request {
+/// Formats the request line, without a line ending.
+impl fmt::Display for RingRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let field = |bytes: &[u8]| if bytes.is_empty() { "-".into() } else { escaped(bytes) };
         match self {
-            Request::Auth(token) => write!(f, "AUTH {token}"),
-            Request::Ping => f.write_str("NODE PING"),
-            Request::Status => f.write_str("NODE STATUS"),
-            Request::Next(address) => write!(f, "NODE NEXT {address}"),
-            Request::Heal => f.write_str("NODE HEAL"),
-            Request::Rebuild => f.write_str("NODE REBUILD"),
-            Request::WhatIf(ports) => write!(f, "NODE WHATIF {}", ports.join(",")),
-            Request::Rebalance(Rate::Usual) => f.write_str("NODE REBALANCE"),
-            Request::Rebalance(Rate::Bytes(bytes)) => write!(f, "NODE REBALANCE {bytes}"),
-            Request::Rebalance(Rate::Stop) => f.write_str("NODE REBALANCE stop"),
-            Request::Rebalance(Rate::Status) => f.write_str("NODE REBALANCE status"),
-            Request::Drain(address) => write!(f, "NODE DRAIN {address}"),
-            Request::Forget(address) => write!(f, "NODE FORGET {address}"),
-            Request::Netmap { all: false } => f.write_str("NETMAP GET"),
-            Request::Netmap { all: true } => f.write_str("NETMAP GET-ALL"),
-            Request::Discover => f.write_str("NETMAP DISCOVER"),
-            Request::Walk => f.write_str("TOPOLOGY WALK"),
-            Request::List => f.write_str("FILE LIST"),
-            Request::ListPage(Listing { prefix, after, limit }) => {
+            RingRequest::Auth(token) => write!(f, "AUTH {token}"),
+            RingRequest::Ping => f.write_str("NODE PING"),
+            RingRequest::Status => f.write_str("NODE STATUS"),
+            RingRequest::Next(address) => write!(f, "NODE NEXT {address}"),
+            RingRequest::Heal => f.write_str("NODE HEAL"),
+            RingRequest::Rebuild => f.write_str("NODE REBUILD"),
+            RingRequest::WhatIf(ports) => write!(f, "NODE WHATIF {}", ports.join(",")),
+            RingRequest::Rebalance(RebalanceRate::Usual) => f.write_str("NODE REBALANCE"),
+            RingRequest::Rebalance(RebalanceRate::Bytes(bytes)) => write!(f, "NODE REBALANCE {bytes}"),
+            RingRequest::Rebalance(RebalanceRate::Stop) => f.write_str("NODE REBALANCE stop"),
+            RingRequest::Rebalance(RebalanceRate::Status) => f.write_str("NODE REBALANCE status"),
+            RingRequest::Drain(address) => write!(f, "NODE DRAIN {address}"),
+            RingRequest::Forget(address) => write!(f, "NODE FORGET {address}"),
+            RingRequest::Netmap { all: false } => f.write_str("NETMAP GET"),
+            RingRequest::Netmap { all: true } => f.write_str("NETMAP GET-ALL"),
+            RingRequest::Discover => f.write_str("NETMAP DISCOVER"),
+            RingRequest::Walk => f.write_str("TOPOLOGY WALK"),
+            RingRequest::List => f.write_str("FILE LIST"),
+            RingRequest::ListPage(ListRequest { prefix, after, limit }) => {
                 write!(f, "FILE LIST {} {} {limit}", field(prefix), field(after))
             }
-            Request::Push { size, name } => write!(f, "FILE PUSH {size} {name}"),
-            Request::PushIf { expected, size, name } => write!(f, "FILE PUSH-IF {expected} {size} {name}"),
-            Request::Pull(name) => write!(f, "FILE PULL {name}"),
-            Request::Get { offset, length, name } => write!(f, "FILE GET {offset} {length} {name}"),
-            Request::Stat(name) => write!(f, "FILE STAT {name}"),
-            Request::Manifest(name) => write!(f, "FILE MANIFEST {name}"),
-            Request::Explain(name) => write!(f, "FILE EXPLAIN {name}"),
-            Request::Delete(name) => write!(f, "FILE DELETE {name}"),
-            Request::Undo(name) => write!(f, "FILE UNDO {name}"),
-            Request::Scrub(None) => f.write_str("FILE SCRUB"),
-            Request::Scrub(Some(name)) => write!(f, "FILE SCRUB {name}"),
-            Request::GetChunk(chunk) => write!(f, "FILE GET-CHUNK {chunk}"),
-            Request::GetBackupChunk(chunk) => write!(f, "FILE GET-BACKUP-CHUNK {chunk}"),
-            Request::GetChunkForBackup(chunk) => write!(f, "FILE GET-CHUNK-FOR-BACKUP {chunk}"),
-            Request::Stale(request) => write!(f, "STALE {request}"),
+            RingRequest::Push { size, name } => write!(f, "FILE PUSH {size} {name}"),
+            RingRequest::PushIf { expected, size, name } => write!(f, "FILE PUSH-IF {expected} {size} {name}"),
+            RingRequest::Pull(name) => write!(f, "FILE PULL {name}"),
+            RingRequest::Get { offset, length, name } => write!(f, "FILE GET {offset} {length} {name}"),
+            RingRequest::Stat(name) => write!(f, "FILE STAT {name}"),
+            RingRequest::Manifest(name) => write!(f, "FILE MANIFEST {name}"),
+            RingRequest::Explain(name) => write!(f, "FILE EXPLAIN {name}"),
+            RingRequest::Delete(name) => write!(f, "FILE DELETE {name}"),
+            RingRequest::Undo(name) => write!(f, "FILE UNDO {name}"),
+            RingRequest::Scrub(None) => f.write_str("FILE SCRUB"),
+            RingRequest::Scrub(Some(name)) => write!(f, "FILE SCRUB {name}"),
+            RingRequest::GetChunk(chunk) => write!(f, "FILE GET-CHUNK {chunk}"),
+            RingRequest::GetBackupChunk(chunk) => write!(f, "FILE GET-BACKUP-CHUNK {chunk}"),
+            RingRequest::GetChunkForBackup(chunk) => write!(f, "FILE GET-CHUNK-FOR-BACKUP {chunk}"),
+            RingRequest::Stale(request) => write!(f, "STALE {request}"),
         }
     }
 }
 
-/// One field of a line; a lone `-` would be none.
+/// Encodes one field of a line. A single `-` is escaped, because it would mean an empty field.
 pub(super) fn escaped(bytes: &[u8]) -> String {
-    if bytes == b"-" { "%2D".into() } else { percent(bytes, false) }
+    if bytes == b"-" { "%2D".into() } else { percent_encode(bytes, false) }
 }

@@ -1,5 +1,5 @@
-//! What an image's colours mean. Carried from cover to result, never applied:
-//! a colour transform would change what is hidden.
+//! Colour space metadata. It is copied from the cover to the result but never applied, because a colour transform
+//! would corrupt the payload.
 
 /// The colour chunks of an image.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -17,7 +17,7 @@ pub struct ColourChunks {
 }
 
 impl ColourChunks {
-    /// Drops a profile that is for other colours than the image's, and says so.
+    /// Drops an ICC profile whose colour space differs from the image's, and adds a note.
     pub(super) fn fitting(mut self, colours: usize, notes: &mut Vec<&'static str>) -> Self {
         let fits = match self.icc.as_ref().and_then(|icc| icc.get(16..20)) {
             Some(space) => space == if colours == 1 { b"GRAY" } else { b"RGB " },

@@ -1,4 +1,4 @@
-//! Images: native samples kept, read within limits, written without loss.
+//! Decodes images within limits, keeps their native samples, and encodes them losslessly.
 
 mod colour;
 mod orient;
@@ -11,26 +11,25 @@ pub use colour::ColourChunks;
 use super::Error;
 use crate::lsb::Layout;
 
-/// What an image may take. Checked on its header, before anything is made for
-/// its pixels.
+/// Size limits for images. The header is checked before memory for the pixels is allocated.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct Limits {
-    /// Width times height.
+pub struct ImageLimits {
+    /// Maximum width times height.
     pub pixels_max: u64,
-    /// Bytes of all samples, and of what the decoder keeps beside them.
+    /// Maximum bytes for all samples and the decoder's own buffers.
     pub decoded_bytes_max: u64,
-    /// Bytes of a payload after it is inflated.
+    /// Maximum size of a decompressed payload, in bytes.
     pub payload_bytes_max: u64,
 }
 
-impl Default for Limits {
+impl Default for ImageLimits {
     /// 100 megapixels, 512 MiB, 256 MiB.
     fn default() -> Self {
-        Limits { pixels_max: 100_000_000, decoded_bytes_max: 512 << 20, payload_bytes_max: 256 << 20 }
+        ImageLimits { pixels_max: 100_000_000, decoded_bytes_max: 512 << 20, payload_bytes_max: 256 << 20 }
     }
 }
 
-impl Limits {
+impl ImageLimits {
     pub(super) fn check(&self, width: u32, height: u32, pixel_bytes: usize) -> Result<(), Error> {
         if width == 0 || height == 0 {
             return Err(Error::NoPixels);
@@ -46,17 +45,17 @@ impl Limits {
     }
 }
 
-/// How an image is written. All are lossless.
+/// The output encoding of an image. All encodings are lossless.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 pub enum Output {
-    /// PNG, a fast and light compression.
+    /// PNG with fast, light compression.
     #[default]
     Fast,
-    /// PNG, compressed harder: for what is kept.
+    /// PNG with stronger compression, for long-term storage.
     Small,
-    /// PNG, not compressed: for hops inside one machine.
+    /// Uncompressed PNG, for transfers within one machine.
     Store,
-    /// WebP, lossless; 8 bits a sample only.
+    /// Lossless WebP; supports only 8 bits per sample.
     Webp,
 }
 
@@ -67,36 +66,36 @@ pub struct Cover {
     pub width: u32,
     /// In pixels.
     pub height: u32,
-    /// How a pixel lies in `pixels`.
+    /// The layout of one pixel in `pixels`.
     pub layout: Layout,
-    /// Row by row, no padding; of 16-bit samples the greater byte first.
+    /// The samples, row by row without padding. 16-bit samples are big-endian.
     pub pixels: Vec<u8>,
-    /// What its colours mean.
+    /// Colour space metadata.
     pub colour: ColourChunks,
-    /// What was changed when it was read, for the person.
+    /// Notes for the user about conversions during decoding.
     pub notes: Vec<&'static str>,
 }
 
-/// What kind of file it is, by its first bytes.
+/// The file format, detected from the first bytes.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub(super) enum Kind {
+pub(super) enum CoverFormat {
     Png,
-    /// Least significant bits do not survive it.
+    /// A format that destroys the least significant bits.
     Lossy(&'static str),
     Lossless(image::ImageFormat),
 }
 
-impl Kind {
-    pub(super) fn of(bytes: &[u8]) -> Result<Kind, Error> {
+impl CoverFormat {
+    pub(super) fn of(bytes: &[u8]) -> Result<CoverFormat, Error> {
         use image::ImageFormat;
         if bytes.starts_with(b"\x89PNG\r\n\x1a\n") {
-            return Ok(Kind::Png);
+            return Ok(CoverFormat::Png);
         }
         match image::guess_format(bytes) {
-            Ok(ImageFormat::Jpeg) => Ok(Kind::Lossy("JPEG")),
-            Ok(ImageFormat::WebP) if is_lossy_webp(bytes) => Ok(Kind::Lossy("lossy WebP")),
+            Ok(ImageFormat::Jpeg) => Ok(CoverFormat::Lossy("JPEG")),
+            Ok(ImageFormat::WebP) if is_lossy_webp(bytes) => Ok(CoverFormat::Lossy("lossy WebP")),
             Ok(format @ (ImageFormat::WebP | ImageFormat::Bmp | ImageFormat::Gif | ImageFormat::Tiff)) => {
-                Ok(Kind::Lossless(format))
+                Ok(CoverFormat::Lossless(format))
             }
             _ => Err(Error::NotAnImage),
         }
@@ -122,23 +121,23 @@ impl Cover {
     /// A plain image of 8-bit red, green, blue.
     ///
     /// # Panics
-    /// If the bytes are not three a pixel.
+    /// If `pixels` does not have exactly three bytes per pixel.
     pub fn rgb8(width: u32, height: u32, pixels: Vec<u8>) -> Self {
         let layout = Layout { colours: 3, alpha: false, sample_bytes: 1 };
         assert_eq!(pixels.len() as u64, u64::from(width) * u64::from(height) * 3, "three bytes a pixel");
         Cover { width, height, layout, pixels, colour: ColourChunks::default(), notes: Vec::new() }
     }
 
-    /// Reads a PNG, JPEG, WebP, BMP, GIF or TIFF image as a cover: upright as its
-    /// orientation says, native samples kept, palettes and small depths expanded.
+    /// Reads a PNG, JPEG, WebP, BMP, GIF or TIFF image as a cover. Applies the EXIF orientation, keeps native
+    /// samples, and expands palettes and bit depths below 8.
     ///
     /// # Errors
-    /// [`Error::NotAnImage`], [`Error::BadImage`], [`Error::Unusable`], what the
-    /// limits forbid, and [`Error::Animated`] unless `first_frame`.
-    pub fn read(bytes: &[u8], limits: &Limits, first_frame: bool) -> Result<Cover, Error> {
+    /// [`Error::NotAnImage`], [`Error::BadImage`], [`Error::Unusable`], an exceeded limit,
+    /// and [`Error::Animated`] unless `first_frame` is set.
+    pub fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<Cover, Error> {
         let (mut cover, orientation) = Cover::read_as_stored(bytes, limits, first_frame)?;
         if orient::apply(&mut cover, orientation) {
-            cover.notes.push("it was turned upright as its orientation says");
+            cover.notes.push("it was turned upright according to its EXIF orientation");
         }
         Ok(cover)
     }
@@ -148,10 +147,10 @@ impl Cover {
     ///
     /// # Errors
     /// As [`Cover::read`].
-    pub fn decoded_bytes(bytes: &[u8], limits: &Limits) -> Result<u64, Error> {
-        let (width, height, layout) = match Kind::of(bytes)? {
-            Kind::Png => png::header(bytes, limits)?,
-            Kind::Lossy(_) | Kind::Lossless(_) => other::header(bytes, limits)?,
+    pub fn decoded_bytes(bytes: &[u8], limits: &ImageLimits) -> Result<u64, Error> {
+        let (width, height, layout) = match CoverFormat::of(bytes)? {
+            CoverFormat::Png => png::header(bytes, limits)?,
+            CoverFormat::Lossy(_) | CoverFormat::Lossless(_) => other::header(bytes, limits)?,
         };
         limits.check(width, height, layout.pixel_bytes())?;
         // The raw format turns gray into red, green and blue.
@@ -159,20 +158,18 @@ impl Cover {
         Ok(u64::from(width) * u64::from(height) * pixel_bytes as u64)
     }
 
-    /// The same without turning it: for extraction. With its EXIF orientation.
-    pub(super) fn read_as_stored(bytes: &[u8], limits: &Limits, first_frame: bool) -> Result<(Cover, u8), Error> {
-        match Kind::of(bytes)? {
-            Kind::Png => png::read(bytes, limits, first_frame),
-            Kind::Lossy(_) | Kind::Lossless(_) => other::read(bytes, limits, first_frame),
+    /// Reads an image without rotating it, for extraction. Also returns the EXIF orientation.
+    pub(super) fn read_as_stored(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<(Cover, u8), Error> {
+        match CoverFormat::of(bytes)? {
+            CoverFormat::Png => png::read(bytes, limits, first_frame),
+            CoverFormat::Lossy(_) | CoverFormat::Lossless(_) => other::read(bytes, limits, first_frame),
         }
     }
 
-    /// The image as a file. Text, time and camera data of the original are not in
-    /// it; what its colours mean is.
+    /// Encodes the image as a file. Drops the original's text, time and camera data. A PNG keeps the colour metadata.
     ///
     /// # Errors
-    /// [`Error::Options`] for 16 bits in WebP, [`Error::Unusable`] for what the
-    /// encoder refuses.
+    /// [`Error::Options`] for 16-bit or gray samples in WebP; [`Error::Unusable`] if the encoder rejects the image.
     pub fn write(&self, output: Output) -> Result<Vec<u8>, Error> {
         match output {
             Output::Webp => other::write_webp(self),
@@ -180,19 +177,18 @@ impl Cover {
         }
     }
 
-    /// 8-bit colours as existing programs make them: gray three times, 16 bits
-    /// rounded to 8, alpha kept where there is one.
+    /// Converts to 8-bit RGB as existing programs do: repeats gray three times, rounds 16 bits to 8, and keeps alpha.
     pub(super) fn into_rgb8(self) -> Cover {
         let Cover { width, height, layout, pixels, mut colour, mut notes } = self;
         if layout.colours == 3 && layout.sample_bytes == 1 {
             return Cover { width, height, layout, pixels, colour, notes };
         }
         if layout.sample_bytes == 2 {
-            notes.push("16 bits a sample were rounded to 8, as the raw format asks");
+            notes.push("16-bit samples were rounded to 8 bits, as the raw format requires");
         }
         if layout.colours == 1 {
             notes.push("gray became red, green and blue");
-            colour.icc = None; // a gray profile means nothing there
+            colour.icc = None; // a gray profile is invalid for RGB
         }
         let mut out = Vec::with_capacity(pixels.len() / layout.pixel_bytes() * (3 + usize::from(layout.alpha)));
         to_rgb8(layout, &pixels, &mut out);

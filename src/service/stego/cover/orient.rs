@@ -1,8 +1,8 @@
-//! EXIF orientation, applied once at input: the result has none.
+//! Applies the EXIF orientation when a cover is read. The result has no orientation tag.
 
 use super::Cover;
 
-/// Turns the image as orientation 1 to 8 says; whether anything moved.
+/// Rotates or mirrors the image for an orientation from 1 to 8. Returns whether the image was transformed.
 pub(super) fn apply(cover: &mut Cover, orientation: u8) -> bool {
     if !(2..=8).contains(&orientation) {
         return false;

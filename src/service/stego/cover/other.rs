@@ -1,6 +1,6 @@
 //! JPEG, WebP, BMP, GIF and TIFF, by the `image` crate.
 
-use super::{ColourChunks, Cover, Kind, Limits};
+use super::{ColourChunks, Cover, CoverFormat, ImageLimits};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
 use image::codecs::gif::GifDecoder;
@@ -19,7 +19,11 @@ fn fault(error: ImageError) -> Error {
 }
 
 /// Opens the decoder, which reads the header only, and returns it with the layout of its pixels.
-fn open<'a>(bytes: &'a [u8], format: ImageFormat, limits: &Limits) -> Result<(impl ImageDecoder + 'a, Layout), Error> {
+fn open<'a>(
+    bytes: &'a [u8],
+    format: ImageFormat,
+    limits: &ImageLimits,
+) -> Result<(impl ImageDecoder + 'a, Layout), Error> {
     let mut reader = ImageReader::with_format(Cursor::new(bytes), format);
     let mut allowed = image::Limits::default();
     allowed.max_alloc = Some(limits.decoded_bytes_max);
@@ -40,14 +44,14 @@ fn open<'a>(bytes: &'a [u8], format: ImageFormat, limits: &Limits) -> Result<(im
 }
 
 /// Reads the size and the layout from the header, without decoding anything.
-pub(super) fn header(bytes: &[u8], limits: &Limits) -> Result<(u32, u32, Layout), Error> {
+pub(super) fn header(bytes: &[u8], limits: &ImageLimits) -> Result<(u32, u32, Layout), Error> {
     let format = image::guess_format(bytes).map_err(|_| Error::NotAnImage)?;
     let (decoder, layout) = open(bytes, format, limits)?;
     let (width, height) = decoder.dimensions();
     Ok((width, height, layout))
 }
 
-pub(super) fn read(bytes: &[u8], limits: &Limits, first_frame: bool) -> Result<(Cover, u8), Error> {
+pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<(Cover, u8), Error> {
     let format = image::guess_format(bytes).map_err(|_| Error::NotAnImage)?;
     let (mut decoder, layout) = open(bytes, format, limits)?;
     let (width, height) = decoder.dimensions();
@@ -59,8 +63,8 @@ pub(super) fn read(bytes: &[u8], limits: &Limits, first_frame: bool) -> Result<(
         }
         notes.push("only the first frame of its animation was taken");
     }
-    match Kind::of(bytes)? {
-        Kind::Lossy(_) => notes.push("it was compressed with loss; the result is not"),
+    match CoverFormat::of(bytes)? {
+        CoverFormat::Lossy(_) => notes.push("it was compressed with loss; the result is not"),
         _ if format == ImageFormat::Gif => notes.push("its palette was turned into colours"),
         _ => {}
     }
@@ -76,14 +80,14 @@ pub(super) fn read(bytes: &[u8], limits: &Limits, first_frame: bool) -> Result<(
     Ok((Cover { width, height, layout, pixels, colour, notes }, orientation))
 }
 
-fn is_animated(bytes: &[u8], format: ImageFormat, limits: &Limits) -> Result<bool, Error> {
+fn is_animated(bytes: &[u8], format: ImageFormat, limits: &ImageLimits) -> Result<bool, Error> {
     match format {
         ImageFormat::Gif => {
             let mut decoder = GifDecoder::new(Cursor::new(bytes)).map_err(fault)?;
             let mut allowed = image::Limits::default();
             allowed.max_alloc = Some(limits.decoded_bytes_max);
             decoder.set_limits(allowed).map_err(fault)?;
-            // The second frame tells; what is wrong with it tells as well.
+            // A second frame means animation, even if that frame is corrupt.
             Ok(decoder.into_frames().nth(1).is_some())
         }
         ImageFormat::WebP => Ok(WebPDecoder::new(Cursor::new(bytes)).map_err(fault)?.has_animation()),
@@ -93,7 +97,7 @@ fn is_animated(bytes: &[u8], format: ImageFormat, limits: &Limits) -> Result<boo
 
 pub(super) fn write_webp(cover: &Cover) -> Result<Vec<u8>, Error> {
     if cover.layout.sample_bytes != 1 {
-        return Err(Error::Options("WebP has 8 bits a sample, the cover 16: write a PNG"));
+        return Err(Error::Options("WebP has 8 bits per sample, but the cover has 16: write a PNG"));
     }
     let colour = match (cover.layout.colours, cover.layout.alpha) {
         (1, _) => return Err(Error::Options("WebP has no gray: the cover is turned into colours before embedding")),

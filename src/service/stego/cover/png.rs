@@ -1,6 +1,6 @@
 //! PNG, by the `png` crate directly: limits, rows, colour chunks, presets.
 
-use super::{ColourChunks, Cover, Limits, Output};
+use super::{ColourChunks, Cover, ImageLimits, Output};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
 use image::metadata::Orientation;
@@ -8,7 +8,7 @@ use png::{BitDepth, ColorType, DecodingError, Transformations};
 use std::borrow::Cow;
 use std::io::Cursor;
 
-/// A PNG whose rows are decoded as they are asked for.
+/// A PNG whose rows are decoded on demand.
 pub(in super::super) struct PngRows<'a> {
     reader: png::Reader<Cursor<&'a [u8]>>,
     pub(in super::super) width: u32,
@@ -26,7 +26,7 @@ fn fault(error: DecodingError) -> Error {
 }
 
 /// Returns a decoder that has read nothing yet.
-fn decoder<'a>(bytes: &'a [u8], limits: &Limits) -> Result<png::Decoder<Cursor<&'a [u8]>>, Error> {
+fn decoder<'a>(bytes: &'a [u8], limits: &ImageLimits) -> Result<png::Decoder<Cursor<&'a [u8]>>, Error> {
     // The decoder allocates rows as wide as the header says, so the numbers are checked before it starts.
     if let Some(size) = bytes.get(16..24).filter(|_| bytes.get(12..16) == Some(b"IHDR")) {
         let number = |at: usize| size[at..at + 4].iter().fold(0, |number, byte| number << 8 | u32::from(*byte));
@@ -50,7 +50,7 @@ fn layout(reader: &png::Reader<Cursor<&[u8]>>) -> Layout {
 }
 
 /// Reads the size and the layout from the header, without decoding anything.
-pub(super) fn header(bytes: &[u8], limits: &Limits) -> Result<(u32, u32, Layout), Error> {
+pub(super) fn header(bytes: &[u8], limits: &ImageLimits) -> Result<(u32, u32, Layout), Error> {
     let mut decoder = decoder(bytes, limits)?;
     // A colour profile is compressed: reading it here could take much memory.
     decoder.set_ignore_iccp_chunk(true);
@@ -59,7 +59,7 @@ pub(super) fn header(bytes: &[u8], limits: &Limits) -> Result<(u32, u32, Layout)
 }
 
 impl<'a> PngRows<'a> {
-    pub(in super::super) fn open(bytes: &'a [u8], limits: &Limits, first_frame: bool) -> Result<Self, Error> {
+    pub(in super::super) fn open(bytes: &'a [u8], limits: &ImageLimits, first_frame: bool) -> Result<Self, Error> {
         let reader = decoder(bytes, limits)?.read_info().map_err(fault)?;
         let info = reader.info();
         let layout = layout(&reader);
@@ -80,12 +80,12 @@ impl<'a> PngRows<'a> {
         Ok(PngRows { reader, width, height, layout, notes })
     }
 
-    /// Whether rows come in their order; an interlaced image comes whole.
+    /// Returns whether rows can be read in order. An interlaced image must be decoded as a whole.
     pub(in super::super) fn is_in_order(&self) -> bool {
         !self.reader.info().interlaced
     }
 
-    /// The next row, none after the last.
+    /// Returns the next row, or `None` after the last row.
     pub(in super::super) fn next_row(&mut self) -> Result<Option<Cow<'_, [u8]>>, Error> {
         let row = self.reader.next_row().map_err(fault)?;
         Ok(row.map(|row| Cow::Owned(row.data().to_vec())))
@@ -105,7 +105,7 @@ impl<'a> PngRows<'a> {
     }
 }
 
-pub(super) fn read(bytes: &[u8], limits: &Limits, first_frame: bool) -> Result<(Cover, u8), Error> {
+pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<(Cover, u8), Error> {
     let mut rows = PngRows::open(bytes, limits, first_frame)?;
     let pixels = rows.all()?;
     let info = rows.reader.info();

@@ -1,16 +1,15 @@
-//! Which connections may send requests, and which tasks they may acknowledge.
+//! Access control for client requests and task acknowledgements.
 //!
-//! A connection from this machine is admitted at once. One from another machine must first send the server's
-//! token, in a `Hello` of our own dialect or an `Auth` of the JSON dialect. Until then it may send only short
-//! messages.
+//! A local connection is admitted immediately. A remote connection must first send the server's token, in a `Hello`
+//! of the binary protocol or an `Auth` of the JSON protocol. Until then it may send only short messages.
 //!
-//! If there are too many connections, a new one takes the place of an idle one:
+//! At the connection limit, a new connection replaces an idle connection:
 //! [`ConnectionLimit`](crate::connection_limit::ConnectionLimit) decides which.
 
-use super::clients::Client;
+use super::clients::TaskConnection;
 use super::component::{Cx, StegoService};
-use super::dispatch::Waiter;
-use super::request::{Answer, Refused, Request};
+use super::dispatch::ReplyRecipient;
+use super::request::{TaskRejection, TaskReply, TaskRequest};
 use super::task::TaskId;
 use crate::component::{StreamId, StreamOp};
 use crate::connection_limit::NoRoom;
@@ -18,12 +17,12 @@ use crate::time::Time;
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// Most results whose acknowledgement a connection of the JSON dialect can still send.
+/// Maximum number of unacknowledged results remembered per JSON connection.
 const RESULTS_MAX: usize = 64;
 
-/// Results that were sent on one connection of the JSON dialect.
+/// Results that were sent on one connection of the JSON protocol.
 ///
-/// This dialect has no keys. Only the connection that has received a result can acknowledge the task.
+/// This protocol has no keys. Only the connection that has received a result can acknowledge the task.
 #[derive(Default)]
 pub(super) struct Results {
     submitted: Option<TaskId>,
@@ -37,8 +36,8 @@ impl Results {
     }
 
     /// The request of the connection is answered.
-    pub(super) fn answered(&mut self, answer: &Answer) {
-        let Some(task) = self.submitted.take().filter(|_| matches!(answer, Answer::Image(_))) else { return };
+    pub(super) fn answered(&mut self, answer: &TaskReply) {
+        let Some(task) = self.submitted.take().filter(|_| matches!(answer, TaskReply::Image(_))) else { return };
         if self.received.len() == RESULTS_MAX {
             self.received.pop_front();
         }
@@ -61,7 +60,7 @@ impl StegoService {
         if let Some(idle) = idle {
             self.reset_client(idle, "the connection was idle, and another client needs its place", cx);
         }
-        self.clients.open.insert(id, Client::new(admitted, connection));
+        self.clients.open.insert(id, TaskConnection::new(admitted, connection));
         self.read_on(id, cx);
     }
 
@@ -90,28 +89,28 @@ impl StegoService {
     }
 
     /// Handles a request of a client, if the client is admitted.
-    pub(super) fn client_asks(&mut self, id: StreamId, request: Request, deadline: Time, cx: Cx<'_, '_>) {
+    pub(super) fn client_asks(&mut self, id: StreamId, request: TaskRequest, deadline: Time, cx: Cx<'_, '_>) {
         let Some(client) = self.clients.open.get_mut(&id) else { return };
-        if let (false, Request::Hello { token: Some(token) }) = (client.admitted, &request) {
+        if let (false, TaskRequest::Hello { token: Some(token) }) = (client.admitted, &request) {
             client.admitted = self.config.access.admits_token(token);
         }
         if !client.admitted {
             return self.reject_stranger(id, cx);
         }
-        self.ask(request, deadline, Waiter::Client(id), cx);
+        self.ask(request, deadline, ReplyRecipient::Client(id), cx);
     }
 
     /// Closes the connection of a client that has not sent the token.
     pub(super) fn reject_stranger(&mut self, id: StreamId, cx: Cx<'_, '_>) {
         self.stats.unauthorized += 1;
-        self.cut_with(id, Refused::NoToken, cx);
+        self.cut_with(id, TaskRejection::NoToken, cx);
     }
 
-    /// Handles an acknowledgement of the JSON dialect, which has no answer.
+    /// Handles an acknowledgement of the JSON protocol, which has no reply.
     pub(super) fn acknowledged_in_json(&mut self, id: StreamId, task: TaskId, cx: Cx<'_, '_>) {
         let owns = self.clients.open.get_mut(&id).is_some_and(|client| client.results.acknowledge(&task));
         if owns {
-            return self.acknowledge(task, None, Waiter::Nobody, cx);
+            return self.acknowledge(task, None, ReplyRecipient::Nobody, cx);
         }
         self.stats.forged += 1;
         log::info!(target: "nodewright::steganography", "ignored the acknowledgement of {task}: this connection has not received its result");

@@ -1,20 +1,20 @@
-//! Our own dialect: a byte that no JSON begins with, a compact head, and then bytes
-//! as they are. An image is never inside a text.
+//! The binary client protocol. A body has a version byte that cannot start JSON, a compact header, and raw bytes.
+//! Images are never encoded as text.
 
-use super::request::{Answer, Refused, Request, Work};
-use super::stats::Stats;
-use super::task::{Assignment, Fence, ImageHash, OwnerHash, OwnerKey, TaskId};
+use super::request::{TaskInput, TaskRejection, TaskReply, TaskRequest};
+use super::stats::StegoStats;
+use super::task::{Assignment, FencingToken, ImageHash, OwnerHash, OwnerKey, TaskId};
 use crate::codec::{put_head, take_head};
 use crate::service::stego::Format;
 use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The first byte of a body, with the dialect's version.
+/// The first byte of a body: the protocol version.
 pub const VERSION: u8 = 0x02;
 
 #[derive(Serialize, Deserialize)]
-enum Asks {
+enum BinaryRequest {
     Hello(Option<String>),
     Leader,
     Assign {
@@ -26,7 +26,7 @@ enum Asks {
     /// The payload follows, and then the cover.
     Submit {
         task: TaskId,
-        fence: Option<Fence>,
+        fence: Option<FencingToken>,
         payload_bytes: u32,
         is_text: bool,
         boxed: bool,
@@ -43,7 +43,7 @@ enum Asks {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Tells {
+enum BinaryReply {
     Welcome(Time),
     Leader(u64, String, u64),
     Assigned(Assignment),
@@ -52,28 +52,30 @@ enum Tells {
     Failed(String),
     Full,
     Acked(bool),
-    Stats(Box<Stats>),
-    Refused(Refused),
+    Stats(Box<StegoStats>),
+    Refused(TaskRejection),
     Unknown,
 }
 
 /// Encodes a request, which the server ignores after `deadline` on its clock. Returns the head of the
 /// frame's body, and the parts that follow it.
-pub fn encode(request: &Request, deadline: Time) -> (Vec<u8>, Vec<Bytes>) {
+pub fn encode(request: &TaskRequest, deadline: Time) -> (Vec<u8>, Vec<Bytes>) {
     let (head, parts) = match request.clone() {
-        Request::Hello { token } => (Asks::Hello(token), Vec::new()),
-        Request::Leader => (Asks::Leader, Vec::new()),
-        Request::Assign { task, image, refused, owner } => (Asks::Assign { task, image, refused, owner }, Vec::new()),
-        Request::Submit { task, fence, work } => {
-            let Work { cover, payload, is_text, format } = work;
+        TaskRequest::Hello { token } => (BinaryRequest::Hello(token), Vec::new()),
+        TaskRequest::Leader => (BinaryRequest::Leader, Vec::new()),
+        TaskRequest::Assign { task, image, refused, owner } => {
+            (BinaryRequest::Assign { task, image, refused, owner }, Vec::new())
+        }
+        TaskRequest::Submit { task, fence, work } => {
+            let TaskInput { cover, payload, is_text, format } = work;
             let payload_bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
             let boxed = format != Format::Raw;
-            let head = Asks::Submit { task, fence, payload_bytes, is_text, boxed, own_cover: cover.is_none() };
+            let head = BinaryRequest::Submit { task, fence, payload_bytes, is_text, boxed, own_cover: cover.is_none() };
             (head, [Some(payload), cover].into_iter().flatten().collect())
         }
-        Request::Ack { task, key } => (Asks::Ack { task, key }, Vec::new()),
-        Request::Where { task } => (Asks::Where { task }, Vec::new()),
-        Request::Stats | Request::ServerVerb(_) => (Asks::Stats, Vec::new()),
+        TaskRequest::Ack { task, key } => (BinaryRequest::Ack { task, key }, Vec::new()),
+        TaskRequest::Where { task } => (BinaryRequest::Where { task }, Vec::new()),
+        TaskRequest::Stats | TaskRequest::ServerVerb(_) => (BinaryRequest::Stats, Vec::new()),
     };
     (with_head(&(deadline, head)), parts)
 }
@@ -87,74 +89,74 @@ fn with_head<T: Serialize>(head: &T) -> Vec<u8> {
 /// Decodes the body of a request, with its deadline on the server's clock.
 ///
 /// # Errors
-/// [`Refused::Bad`], with the reason.
-pub fn decode(body: &Bytes) -> Result<(Request, Time), Refused> {
-    let bad = |why: &str| Err(Refused::Bad(why.to_string()));
+/// [`TaskRejection::Bad`], with the reason.
+pub fn decode(body: &Bytes) -> Result<(TaskRequest, Time), TaskRejection> {
+    let bad = |why: &str| Err(TaskRejection::Bad(why.to_string()));
     match body.first() {
         Some(&VERSION) => {}
         Some(other) => {
-            return bad(&format!("a body that begins with {other:#04x} is of no dialect that is spoken here"));
+            return bad(&format!("unknown protocol: the body begins with {other:#04x}"));
         }
         None => return bad("an empty frame"),
     }
-    let Some(((deadline, head), at)) = take_head::<(Time, Asks)>(&body[1..]) else {
-        return bad("the head of the frame does not decode");
+    let Some(((deadline, head), at)) = take_head::<(Time, BinaryRequest)>(&body[1..]) else {
+        return bad("cannot decode the frame header");
     };
     let mut rest = body.slice(1 + at..);
     let request = match head {
-        Asks::Hello(token) => Request::Hello { token },
-        Asks::Leader => Request::Leader,
-        Asks::Assign { task, image, refused, owner } => Request::Assign { task, image, refused, owner },
-        Asks::Submit { task, fence, payload_bytes, is_text, boxed, own_cover } => {
+        BinaryRequest::Hello(token) => TaskRequest::Hello { token },
+        BinaryRequest::Leader => TaskRequest::Leader,
+        BinaryRequest::Assign { task, image, refused, owner } => TaskRequest::Assign { task, image, refused, owner },
+        BinaryRequest::Submit { task, fence, payload_bytes, is_text, boxed, own_cover } => {
             if payload_bytes as usize > rest.len() {
                 return bad("the payload is longer than the frame");
             }
             let payload = rest.split_to(payload_bytes as usize);
             let cover = (!own_cover).then(|| std::mem::take(&mut rest));
             let format = if boxed { Format::Boxed } else { Format::Raw };
-            Request::Submit { task, fence, work: Work { cover, payload, is_text, format } }
+            TaskRequest::Submit { task, fence, work: TaskInput { cover, payload, is_text, format } }
         }
-        // Only the JSON dialect acknowledges without a key, on the connection that received the result.
-        Asks::Ack { key: None, .. } => return bad("an acknowledgement needs the key of the task's owner"),
-        Asks::Ack { task, key } => Request::Ack { task, key },
-        Asks::Where { task } => Request::Where { task },
-        Asks::Stats => Request::Stats,
+        // Only the JSON protocol acknowledges without a key, on the connection that received the result.
+        BinaryRequest::Ack { key: None, .. } => return bad("an acknowledgement needs the key of the task's owner"),
+        BinaryRequest::Ack { task, key } => TaskRequest::Ack { task, key },
+        BinaryRequest::Where { task } => TaskRequest::Where { task },
+        BinaryRequest::Stats => TaskRequest::Stats,
     };
-    if rest.is_empty() { Ok((request, deadline)) } else { bad("bytes follow that belong to nothing") }
+    if rest.is_empty() { Ok((request, deadline)) } else { bad("unexpected bytes after the request") }
 }
 
-/// An answer's body: its head, and what follows.
-pub fn encode_answer(answer: Answer) -> (Vec<u8>, Option<Bytes>) {
+/// Encodes a reply. Returns the header and the image that follows it, if any.
+pub fn encode_answer(answer: TaskReply) -> (Vec<u8>, Option<Bytes>) {
     let (head, file) = match answer {
-        Answer::Leader(id, address, epoch) => (Tells::Leader(id, address, epoch), None),
-        Answer::Assigned(assignment) => (Tells::Assigned(assignment), None),
-        Answer::Image(image) => (Tells::Image, Some(image)),
-        Answer::Failed(why) => (Tells::Failed(why), None),
-        Answer::Full => (Tells::Full, None),
-        Answer::Acked(recorded) => (Tells::Acked(recorded), None),
-        Answer::Stats(stats) => (Tells::Stats(stats), None),
-        Answer::Refused(why) => (Tells::Refused(why), None),
-        Answer::Welcome(clock) => (Tells::Welcome(clock), None),
-        Answer::Unknown => (Tells::Unknown, None),
+        TaskReply::Leader(id, address, epoch) => (BinaryReply::Leader(id, address, epoch), None),
+        TaskReply::Assigned(assignment) => (BinaryReply::Assigned(assignment), None),
+        TaskReply::Image(image) => (BinaryReply::Image, Some(image)),
+        TaskReply::Failed(why) => (BinaryReply::Failed(why), None),
+        TaskReply::Full => (BinaryReply::Full, None),
+        TaskReply::Acked(recorded) => (BinaryReply::Acked(recorded), None),
+        TaskReply::Stats(stats) => (BinaryReply::Stats(stats), None),
+        TaskReply::Refused(why) => (BinaryReply::Refused(why), None),
+        TaskReply::Welcome(clock) => (BinaryReply::Welcome(clock), None),
+        TaskReply::Unknown => (BinaryReply::Unknown, None),
     };
     (with_head(&head), file)
 }
 
-/// An answer's body, for clients.
-pub fn decode_answer(body: &Bytes) -> Option<Answer> {
-    let (head, at) = take_head::<Tells>(body.strip_prefix(&[VERSION])?)?;
+/// Decodes the body of a reply, for clients.
+pub fn decode_answer(body: &Bytes) -> Option<TaskReply> {
+    let (head, at) = take_head::<BinaryReply>(body.strip_prefix(&[VERSION])?)?;
     let rest = body.slice(1 + at..);
     Some(match head {
-        Tells::Leader(id, address, epoch) => Answer::Leader(id, address, epoch),
-        Tells::Assigned(assignment) => Answer::Assigned(assignment),
-        Tells::Image => Answer::Image(rest),
-        Tells::Failed(why) => Answer::Failed(why),
-        Tells::Full => Answer::Full,
-        Tells::Acked(recorded) => Answer::Acked(recorded),
-        Tells::Stats(stats) => Answer::Stats(stats),
-        Tells::Refused(why) => Answer::Refused(why),
-        Tells::Welcome(clock) => Answer::Welcome(clock),
-        Tells::Unknown => Answer::Unknown,
+        BinaryReply::Leader(id, address, epoch) => TaskReply::Leader(id, address, epoch),
+        BinaryReply::Assigned(assignment) => TaskReply::Assigned(assignment),
+        BinaryReply::Image => TaskReply::Image(rest),
+        BinaryReply::Failed(why) => TaskReply::Failed(why),
+        BinaryReply::Full => TaskReply::Full,
+        BinaryReply::Acked(recorded) => TaskReply::Acked(recorded),
+        BinaryReply::Stats(stats) => TaskReply::Stats(stats),
+        BinaryReply::Refused(why) => TaskReply::Refused(why),
+        BinaryReply::Welcome(clock) => TaskReply::Welcome(clock),
+        BinaryReply::Unknown => TaskReply::Unknown,
     })
 }
 
@@ -172,17 +174,22 @@ mod tests {
 
     #[test]
     fn what_is_asked_arrives() {
-        let work = Work { cover: Some("a cover".into()), payload: "text".into(), is_text: true, format: Format::Raw };
-        let fence = Some(Fence { epoch: 5, attempt: 2 });
+        let work =
+            TaskInput { cover: Some("a cover".into()), payload: "text".into(), is_text: true, format: Format::Raw };
+        let fence = Some(FencingToken { epoch: 5, attempt: 2 });
         for request in [
-            Request::Hello { token: Some("secret".into()) },
-            Request::Leader,
-            Request::Stats,
-            Request::Assign { task: task(), image: Some([7; 32]), refused: Some(1), owner: Some([8; 32]) },
-            Request::Submit { task: task(), fence, work: work.clone() },
-            Request::Submit { task: task(), fence: None, work: Work { cover: None, format: Format::Boxed, ..work } },
-            Request::Ack { task: task(), key: Some(OwnerKey([9; 32])) },
-            Request::Where { task: task() },
+            TaskRequest::Hello { token: Some("secret".into()) },
+            TaskRequest::Leader,
+            TaskRequest::Stats,
+            TaskRequest::Assign { task: task(), image: Some([7; 32]), refused: Some(1), owner: Some([8; 32]) },
+            TaskRequest::Submit { task: task(), fence, work: work.clone() },
+            TaskRequest::Submit {
+                task: task(),
+                fence: None,
+                work: TaskInput { cover: None, format: Format::Boxed, ..work },
+            },
+            TaskRequest::Ack { task: task(), key: Some(OwnerKey([9; 32])) },
+            TaskRequest::Where { task: task() },
         ] {
             assert_eq!(decode(&joined(encode(&request, Time(70)))), Ok((request, Time(70))));
         }
@@ -190,25 +197,27 @@ mod tests {
 
     #[test]
     fn an_acknowledgement_without_a_key_is_refused() {
-        let request = Request::Ack { task: task(), key: None };
-        assert!(matches!(decode(&joined(encode(&request, Time(1)))), Err(Refused::Bad(why)) if why.contains("key")));
+        let request = TaskRequest::Ack { task: task(), key: None };
+        assert!(
+            matches!(decode(&joined(encode(&request, Time(1)))), Err(TaskRejection::Bad(why)) if why.contains("key"))
+        );
     }
 
     #[test]
     fn junk_is_refused_and_says_why() {
-        let good = joined(encode(&Request::Where { task: task() }, Time(1)));
+        let good = joined(encode(&TaskRequest::Where { task: task() }, Time(1)));
         for length in 0..good.len() {
-            assert!(matches!(decode(&good.slice(..length)), Err(Refused::Bad(_))), "cut at {length}");
+            assert!(matches!(decode(&good.slice(..length)), Err(TaskRejection::Bad(_))), "cut at {length}");
         }
         let longer = Bytes::from([&good[..], b"x"].concat());
-        assert_eq!(decode(&longer), Err(Refused::Bad("bytes follow that belong to nothing".into())));
-        assert!(matches!(decode(&Bytes::from_static(b"\x01")), Err(Refused::Bad(why)) if why.contains("0x01")));
+        assert_eq!(decode(&longer), Err(TaskRejection::Bad("unexpected bytes after the request".into())));
+        assert!(matches!(decode(&Bytes::from_static(b"\x01")), Err(TaskRejection::Bad(why)) if why.contains("0x01")));
         assert!(decode(&Bytes::from_static(b"\x02\x00\xff\xff\xff\xff")).is_err(), "an unknown verb");
     }
 
     #[test]
     fn a_payload_cannot_be_longer_than_its_frame() {
-        let head = Asks::Submit {
+        let head = BinaryRequest::Submit {
             task: task(),
             fence: None,
             payload_bytes: u32::MAX,
@@ -218,7 +227,7 @@ mod tests {
         };
         assert_eq!(
             decode(&with_head(&(Time(1), head)).into()),
-            Err(Refused::Bad("the payload is longer than the frame".into()))
+            Err(TaskRejection::Bad("the payload is longer than the frame".into()))
         );
     }
 }

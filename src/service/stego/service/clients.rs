@@ -1,18 +1,17 @@
-//! Clients' connections: frames in, answers out, one request at a time on each.
+//! Reads requests from client connections. Each connection handles one request at a time.
 //!
-//! A connection reads on only while its frame is wanted: the first 64 KiB freely,
-//! the rest of a longer frame once the sum of what all connections declare has room
-//! for it. A frame that is not whole in time ends its connection, however steadily
-//! it drips.
+//! The first 64 KiB of a frame are always read. The rest of a longer frame is read once its declared length fits
+//! into a budget shared by all connections. If a frame is incomplete at its timeout, the connection is closed,
+//! even if bytes are still arriving.
 
 use super::admission::Results;
 use super::binary;
-use super::component::{Cx, StegoService, Timer};
-use super::dispatch::Waiter;
-use super::frame::{Frames, HEAD_BYTES};
-use super::jobs::Job;
-use super::json::{self, Words};
-use super::request::{Refused, Request};
+use super::component::{Cx, Signal, StegoService, Timer};
+use super::dispatch::ReplyRecipient;
+use super::frame::{FrameBuffer, HEAD_BYTES};
+use super::jobs::StegoJob;
+use super::json::{self, JsonNames};
+use super::request::{TaskRejection, TaskRequest};
 use crate::component::{StreamId, StreamInput, StreamOp};
 use crate::connection_limit::{ConnectionId, ConnectionLimit};
 use crate::time::Time;
@@ -20,65 +19,65 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Bytes that are read ahead without asking anybody.
+/// Bytes that a connection reads ahead without reserving from the shared budget.
 const AHEAD_BYTES: usize = 64 << 10;
-/// A request without progress for this time may be cut, if another client needs its place.
+/// A request without progress for this time may be aborted, if another client needs its place.
 const STALLED_AFTER: Duration = Duration::from_secs(30);
-/// The JSON dialect has no deadlines: its requests are valid whenever they arrive.
+/// The JSON protocol has no deadlines: its requests are valid whenever they arrive.
 const NO_DEADLINE: Time = Time(u64::MAX);
 
-/// In which dialect a request was put.
+/// The client protocol of a request.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Dialect {
     Binary,
-    Json(Words),
+    Json(JsonNames),
 }
 
-pub(super) struct Client {
+pub(super) struct TaskConnection {
     pub(super) connection: ConnectionId,
     /// The client is on this machine or has sent the token.
     pub(super) admitted: bool,
     pub(super) results: Results,
-    pub(super) frames: Frames,
-    /// Granted and not yet arrived.
+    pub(super) frames: FrameBuffer,
+    /// Bytes of read credit that are granted but not yet received.
     granted: usize,
-    /// What the frame under way declares, where that has been made room for.
+    /// Declared length of the current frame, if it is reserved in the shared budget; otherwise 0.
     pub(super) declared: usize,
     /// A request that is not answered yet.
     pub(super) busy: Option<Dialect>,
-    /// A worker reads its request.
+    /// A worker is decoding the request.
     being_read: bool,
     pub(super) out: VecDeque<Bytes>,
     pub(super) writable: u64,
-    /// The client writes no more.
+    /// The client has closed its sending side.
     pub(super) finished: bool,
-    /// Nothing is read any more.
+    /// The connection is closing; further input is ignored.
     pub(super) closing: bool,
-    /// Its frames are being taken, further up the stack.
+    /// `take_frames` is running further up the call stack.
     reading: bool,
-    pub(super) timed: Timed,
+    pub(super) timed: ConnectionTimer,
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, Default)]
-pub(super) enum Timed {
+pub(super) enum ConnectionTimer {
     #[default]
     No,
-    /// The next message.
+    /// Waiting for the next message.
     Idle,
-    /// The rest of a message.
+    /// Waiting for the rest of a message.
     Frame,
-    /// The client reads its answer.
+    /// Waiting for the client to read its reply.
     Answer,
 }
 
-impl Client {
+impl TaskConnection {
     /// A new connection.
     pub(super) fn new(admitted: bool, connection: ConnectionId) -> Self {
-        Client {
+        TaskConnection {
             connection,
             admitted,
             results: Results::default(),
-            frames: Frames::default(),
+            frames: FrameBuffer::default(),
             granted: 0,
             declared: 0,
             busy: None,
@@ -88,27 +87,27 @@ impl Client {
             finished: false,
             closing: false,
             reading: false,
-            timed: Timed::No,
+            timed: ConnectionTimer::No,
         }
     }
 }
 
 /// All connections of clients.
-pub(super) struct Clients {
+pub(super) struct TaskConnections {
     /// Decides which connections are kept.
     pub(super) limit: ConnectionLimit<StreamId>,
-    pub(super) open: BTreeMap<StreamId, Client>,
-    /// Sum of what is declared.
+    pub(super) open: BTreeMap<StreamId, TaskConnection>,
+    /// Sum of the reserved frame lengths, in bytes.
     declared: usize,
-    /// Those whose frame waits for room.
+    /// Connections whose frame waits for room in the budget.
     waiting: VecDeque<StreamId>,
 }
 
-impl Clients {
-    /// No connection yet, and `most` at the same time.
+impl TaskConnections {
+    /// Creates an empty table for at most `most` connections.
     pub(super) fn new(most: usize) -> Self {
         let limit = ConnectionLimit::new(most, STALLED_AFTER);
-        Clients { limit, open: BTreeMap::new(), declared: 0, waiting: VecDeque::new() }
+        TaskConnections { limit, open: BTreeMap::new(), declared: 0, waiting: VecDeque::new() }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -116,10 +115,10 @@ impl Clients {
     }
 
     /// The request id, if this client's task is to be answered in JSON.
-    pub(super) fn task_in_json(&self, waiter: &Waiter) -> Option<u64> {
-        let Waiter::Client(id) = waiter else { return None };
+    pub(super) fn task_in_json(&self, waiter: &ReplyRecipient) -> Option<u64> {
+        let ReplyRecipient::Client(id) = waiter else { return None };
         match self.open.get(id)?.busy {
-            Some(Dialect::Json(Words::Task(request))) => Some(request),
+            Some(Dialect::Json(JsonNames::Task(request))) => Some(request),
             _ => None,
         }
     }
@@ -154,14 +153,19 @@ impl StegoService {
         }
     }
 
-    /// Nothing came in time.
+    /// Disconnects a client whose timer has expired.
     pub(super) fn client_silent(&mut self, id: StreamId, cx: Cx<'_, '_>) {
         let Some(client) = self.clients.open.get(&id) else { return };
-        if client.timed == Timed::Frame {
+        if client.timed == ConnectionTimer::Frame {
             self.stats.cut += 1;
-            log::info!(target: "nodewright::steganography", "a client is cut: {} bytes of a frame within {:?}", client.frames.held(), self.config.frame_within);
+            log::info!(
+                target: "nodewright::steganography",
+                "disconnecting a slow client: only {} bytes of a frame arrived within {:?}",
+                client.frames.held(),
+                self.config.frame_timeout
+            );
         }
-        cx.stream(id, StreamOp::Reset("nothing came in time".into()));
+        cx.stream(id, StreamOp::Reset("the client timed out".into()));
         self.forget_client(id, cx);
     }
 
@@ -169,7 +173,7 @@ impl StegoService {
         cx.cancel_timer(&Timer::Client(id));
         if let Some(client) = self.clients.open.remove(&id) {
             self.clients.limit.closed(client.connection);
-            self.workers.forget(Waiter::Client(id));
+            self.workers.forget(ReplyRecipient::Client(id));
             self.clients.waiting.retain(|waiting| *waiting != id);
             self.give_back(client.declared, cx);
         }
@@ -185,8 +189,8 @@ impl StegoService {
         }
     }
 
-    /// Takes what is whole, and asks for what is not. An answer that is there at
-    /// once comes back here: it must not go deeper with each frame.
+    /// Handles complete frames, and grants credit for more bytes. An immediate reply calls this function again; the
+    /// `reading` flag keeps the stack from growing with each frame.
     pub(super) fn read_on(&mut self, id: StreamId, cx: Cx<'_, '_>) {
         let Some(client) = self.clients.open.get_mut(&id) else { return };
         if !std::mem::replace(&mut client.reading, true) {
@@ -211,22 +215,22 @@ impl StegoService {
                     return self.close(id, cx);
                 }
                 Ok(None) => return self.want_more(id, cx),
-                Err(why) => return self.cut_with(id, Refused::Bad(why.to_string()), cx),
+                Err(why) => return self.cut_with(id, TaskRejection::Bad(why.to_string()), cx),
             }
         }
     }
 
     fn want_more(&mut self, id: StreamId, cx: Cx<'_, '_>) {
         let Some(client) = self.clients.open.get_mut(&id) else { return };
-        let wanted = if client.frames.is_amid() { Timed::Frame } else { Timed::Idle };
-        if wanted == Timed::Idle {
+        let wanted = if client.frames.is_amid() { ConnectionTimer::Frame } else { ConnectionTimer::Idle };
+        if wanted == ConnectionTimer::Idle {
             self.clients.limit.request_ends(client.connection, cx.now());
         }
         if client.timed != wanted {
             client.timed = wanted;
-            let soon = wanted == Timed::Frame || !client.admitted;
-            let within = if soon { self.config.frame_within } else { self.config.idle_within };
-            cx.set_timer(Timer::Client(id), within);
+            let soon = wanted == ConnectionTimer::Frame || !client.admitted;
+            let timeout = if soon { self.config.frame_timeout } else { self.config.idle_timeout };
+            cx.set_timer(Timer::Client(id), timeout);
         }
         let declared = client.frames.declared(self.config.frame_bytes_max).ok().flatten().unwrap_or(0);
         let mut most = AHEAD_BYTES;
@@ -239,8 +243,8 @@ impl StegoService {
                     if !self.clients.waiting.contains(&id) {
                         self.clients.waiting.push_back(id);
                     }
-                    // It is not the client's fault: its time begins when there is room.
-                    client.timed = Timed::No;
+                    // The server causes this wait, so the client's timeout starts when there is room.
+                    client.timed = ConnectionTimer::No;
                     return cx.cancel_timer(&Timer::Client(id));
                 }
                 client.declared = declared;
@@ -257,7 +261,7 @@ impl StegoService {
 
     fn frame(&mut self, id: StreamId, body: Bytes, cx: Cx<'_, '_>) {
         let Some(client) = self.clients.open.get_mut(&id) else { return };
-        client.timed = Timed::No;
+        client.timed = ConnectionTimer::No;
         cx.cancel_timer(&Timer::Client(id));
         if !json::is_json(&body) {
             client.busy = Some(Dialect::Binary);
@@ -270,16 +274,22 @@ impl StegoService {
             return self.client_asks_json(id, json::decode(&body), cx);
         }
         client.being_read = true;
-        let token = cx.job(Job::Read(body, self.config.memory.clone()));
+        let job = StegoJob::Read(body, self.config.memory.clone());
+        let token = cx.job(move || super::jobs::run(job), Signal::Done);
         self.workers.reads(token, id);
     }
 
-    /// A body of the JSON dialect was read.
-    pub(super) fn client_asks_json(&mut self, id: StreamId, read: Result<(Request, Words), Refused>, cx: Cx<'_, '_>) {
+    /// Handles a decoded request of the JSON protocol.
+    pub(super) fn client_asks_json(
+        &mut self,
+        id: StreamId,
+        read: Result<(TaskRequest, JsonNames), TaskRejection>,
+        cx: Cx<'_, '_>,
+    ) {
         let Some(client) = self.clients.open.get_mut(&id) else { return };
         client.being_read = false;
         match read {
-            Ok((Request::Ack { task, .. }, Words::Nothing)) if client.admitted => {
+            Ok((TaskRequest::Ack { task, .. }, JsonNames::Nothing)) if client.admitted => {
                 let declared = std::mem::take(&mut client.declared);
                 self.give_back(declared, cx);
                 self.acknowledged_in_json(id, task, cx);
@@ -287,13 +297,13 @@ impl StegoService {
             }
             Ok((request, words)) => {
                 client.busy = Some(Dialect::Json(words));
-                if let Request::Submit { task, .. } = &request {
+                if let TaskRequest::Submit { task, .. } = &request {
                     client.results.submitted(task.clone());
                 }
                 self.client_asks(id, request, NO_DEADLINE, cx);
             }
             Err(why) => {
-                client.busy = Some(Dialect::Json(Words::Nothing));
+                client.busy = Some(Dialect::Json(JsonNames::Nothing));
                 self.cut_with(id, why, cx);
             }
         }

@@ -1,24 +1,25 @@
-//! The component: what a server knows, and where its inputs go.
+//! The component: the state of a server, and the dispatch of its inputs.
 
-use super::assign::Wanted;
-use super::clients::Clients;
+use super::assignment::Wanted;
+use super::clients::TaskConnections;
 use super::config::Config;
-use super::dispatch::Waiter;
+use super::dispatch::ReplyRecipient;
 use super::forward::Forwarded;
-use super::history::History;
-use super::jobs::{Done, Job};
+use super::history::TaskHistory;
+use super::history_sync::MapAnswer;
+use super::jobs::JobResult;
 use super::message::Message;
-use super::mirror::Signal;
-use super::servers::{Leading, Load, Servers};
-use super::stats::Stats;
+use super::servers::{LeaderState, ServerLoad, StegoServers};
+use super::stats::StegoStats;
 use super::task::TaskId;
 use super::workers::Workers;
 use crate::component::{
-    Context, Input, Inspection, Lane, LoadSample, Manifest, NetComponent, PeerChange, Role, Run, StreamId, To,
+    Context, Input, Inspection, Lane, LoadSample, Manifest, NetComponent, PeerChange, RestartPolicy, RunMode, StreamId,
+    To, Token,
 };
 use crate::error::Fault;
 use crate::event::EventType;
-use crate::id::Life;
+use crate::id::Incarnation;
 use crate::protocol::election::{ActiveTasks, LeaderElected, LeaderLost, score::score};
 use crate::protocol::failure_detector::Suspicion;
 use std::collections::BTreeMap;
@@ -27,19 +28,19 @@ use std::time::Duration;
 
 /// The component's name.
 pub const NAME: &str = "steganography";
-/// First bytes of a client's connection: the greatest byte of a frame's length.
+/// Possible first bytes of a client's connection: the most significant byte of a frame's length.
 const DIALECT: [&[u8]; 8] = [&[0], &[1], &[2], &[3], &[4], &[5], &[6], &[7]];
 
 /// The component's timers.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Timer {
-    /// The own load is due.
+    /// Publishes this server's load.
     Publish,
-    /// Orphans are looked for.
+    /// Checks for tasks of failed servers.
     Look,
-    /// The map is asked again.
+    /// Reads the task history from the map again.
     Again,
-    /// The leader has not answered this.
+    /// A request forwarded to the leader has timed out.
     Forwarded(u64),
     /// Jobs that found no memory run again.
     Memory,
@@ -52,20 +53,20 @@ pub(super) type Cx<'a, 'b> = &'a mut Context<'b, StegoService>;
 /// See [the module](super).
 pub struct StegoService {
     pub(super) config: Config,
-    pub(super) me: Life,
-    pub(super) stats: Stats,
-    pub(super) clients: Clients,
-    pub(super) servers: Servers,
-    pub(super) history: History,
+    pub(super) me: Incarnation,
+    pub(super) stats: StegoStats,
+    pub(super) clients: TaskConnections,
+    pub(super) servers: StegoServers,
+    pub(super) history: TaskHistory,
     pub(super) workers: Workers,
-    /// The leader, as last heard.
+    /// The last known leader.
     pub(super) leader: Option<LeaderElected>,
-    /// This life leads.
-    pub(super) leading: Option<Leading>,
-    /// A watch of the history is under way.
+    /// Set while this incarnation is the leader.
+    pub(super) leading: Option<LeaderState>,
+    /// A watch of the history is in flight.
     pub(super) watches: bool,
-    /// Assignments under way to the map, and who waits for them.
-    pub(super) assigning: BTreeMap<TaskId, super::assign::Assigning>,
+    /// Assignments whose map transactions are in flight, with their waiting callers.
+    pub(super) assigning: BTreeMap<TaskId, super::assignment::PendingAssignment>,
     pub(super) forwarded: Forwarded,
     sample: Option<LoadSample>,
     told_active: u32,
@@ -76,20 +77,20 @@ pub struct StegoService {
 impl StegoService {
     /// A server with these settings.
     pub fn new(config: Config) -> Self {
-        let stats = Stats {
+        let stats = StegoStats {
             address: config.address.clone(),
             queued_max: config.queue_max,
             workers: config.workers,
-            ..Stats::default()
+            ..StegoStats::default()
         };
         StegoService {
-            clients: Clients::new(config.clients_max),
+            clients: TaskConnections::new(config.clients_max),
             workers: Workers::new(config.workers, config.queue_max),
             stats,
             config,
-            me: Life::new(crate::id::NodeId(0), 0),
-            servers: Servers::default(),
-            history: History::default(),
+            me: Incarnation::new(crate::id::NodeId(0), 0),
+            servers: StegoServers::default(),
+            history: TaskHistory::default(),
             leader: None,
             leading: None,
             watches: false,
@@ -107,7 +108,8 @@ impl StegoService {
             return Some((elected, self.config.address.clone()));
         }
         let mut rows = self.servers.rows();
-        rows.find(|(life, ..)| *life == elected.leader).map(|(_, load, _)| (elected, load.address.clone()))
+        rows.find(|(incarnation, ..)| *incarnation == elected.leader)
+            .map(|(_, load, _)| (elected, load.address.clone()))
     }
 
     /// The score without the tasks, in tenths.
@@ -116,14 +118,14 @@ impl StegoService {
         Some((score * 10.0).round() as u16)
     }
 
-    fn load(&self) -> Load {
+    fn load(&self) -> ServerLoad {
         let most = self.config.workers.saturating_add(self.config.queue_max);
-        Load { address: self.config.address.clone(), tenths: self.tenths(), active: self.workers.active(), most }
+        ServerLoad { address: self.config.address.clone(), tenths: self.tenths(), active: self.workers.active(), most }
     }
 
-    pub(super) fn stats(&self) -> Stats {
+    pub(super) fn stats(&self) -> StegoStats {
         let active = self.workers.active();
-        Stats {
+        StegoStats {
             server: self.me.node.0,
             load: self.sample.and_then(|sample| score(&sample, active)),
             running: self.workers.running(),
@@ -136,7 +138,7 @@ impl StegoService {
         }
     }
 
-    /// Tells the others how loaded it is.
+    /// Sends this server's load to the other servers.
     fn publish(&mut self, cx: Cx<'_, '_>) {
         let load = self.load();
         self.servers.hear(self.me, load.clone(), cx.now(), cx.now());
@@ -144,7 +146,7 @@ impl StegoService {
         cx.set_timer(Timer::Publish, self.config.publish_every);
     }
 
-    /// Tells the election, whose score counts them, how many tasks there are.
+    /// Reports the number of active tasks to the election, which includes it in the score.
     fn tell_election(&mut self, cx: Cx<'_, '_>) {
         let active = self.workers.active();
         if active != self.told_active {
@@ -153,9 +155,9 @@ impl StegoService {
         }
     }
 
-    fn message(&mut self, from: Life, message: Message, cx: Cx<'_, '_>) {
+    fn message(&mut self, from: Incarnation, message: Message, cx: Cx<'_, '_>) {
         if from.node.is_client() {
-            self.stats.forged += 1; // a client's link is no server's
+            self.stats.forged += 1; // only servers may send these messages
             return;
         }
         match message {
@@ -163,7 +165,12 @@ impl StegoService {
             Message::Assign { deadline, .. } if self.is_late(deadline, cx) => {}
             Message::Assign { token, task, image, refused, owner, deadline } => {
                 if task.is_sound() {
-                    self.assign(Wanted { task, image, refused, owner }, deadline, Waiter::Peer(from, token), cx);
+                    self.assign(
+                        Wanted { task, image, refused, owner },
+                        deadline,
+                        ReplyRecipient::Peer(from, token),
+                        cx,
+                    );
                 }
             }
             Message::Move { task, attempt } => self.move_on(&task, attempt, cx),
@@ -173,7 +180,7 @@ impl StegoService {
 
     fn event(&mut self, event: &crate::event::AnyEvent, cx: Cx<'_, '_>) {
         if let Some(suspicion) = event.get::<Suspicion>() {
-            self.servers.suspect(suspicion.life, suspicion.suspected);
+            self.servers.suspect(suspicion.incarnation, suspicion.suspected);
             self.look_after(cx);
         } else if let Some(elected) = event.get::<LeaderElected>() {
             if self.leader.as_ref().is_none_or(|leader| leader.leader != elected.leader) {
@@ -184,9 +191,9 @@ impl StegoService {
             if elected.leader != self.me {
                 self.leading = None;
             } else if !again {
-                self.leading = Some(Leading { epoch: elected.epoch, since: cx.now() });
-                // The watch tells of changes only: where there is none behind the epoch,
-                // nobody would say that all before it is known.
+                self.leading = Some(LeaderState { epoch: elected.epoch, since: cx.now() });
+                // The watch reports only changes. List the history to confirm that it is complete up to this epoch,
+                // even if no task changes.
                 self.list_history(None, cx);
             }
             self.look_after(cx);
@@ -200,25 +207,42 @@ impl StegoService {
     }
 }
 
+/// The component's own inputs.
+pub enum Signal {
+    /// A timer has fired.
+    Timer(Timer),
+    /// The replicated map has answered.
+    Answer(MapAnswer),
+    /// A job is done.
+    Done(Token, Option<JobResult>),
+}
+
+impl From<Timer> for Signal {
+    fn from(timer: Timer) -> Self {
+        Signal::Timer(timer)
+    }
+}
+
 impl NetComponent for StegoService {
     const NAME: &'static str = NAME;
     type Message = Message;
     type Signal = Signal;
-    type Timer = Timer;
-    type Job = Job;
-    type Done = Done;
 
     fn manifest(&self) -> Manifest {
         Manifest {
             provides: vec![NAME],
             requires: vec!["replicated_map", "election", "failure_detector"],
-            hears: vec![EventType::of::<Suspicion>(), EventType::of::<LeaderElected>(), EventType::of::<LeaderLost>()],
-            run: Run::Thread,
-            role: Role::Leaf,
+            subscribes: vec![
+                EventType::of::<Suspicion>(),
+                EventType::of::<LeaderElected>(),
+                EventType::of::<LeaderLost>(),
+            ],
+            run_mode: RunMode::Thread,
+            restart_policy: RestartPolicy::RestartComponent,
             wants_load: true,
-            dialects: DIALECT.to_vec(),
+            client_protocols: DIALECT.to_vec(),
             guarantee: "a task that was assigned is done at least once and recorded at most once, while a majority of \
-                        the voters is up in the end and its client asks on; no two leaders assign",
+                        the voters is eventually up and its client keeps retrying; only one leader assigns",
             memory_ceiling: Some(|_| 1 << 30),
             ..Manifest::new(NAME)
         }
@@ -237,24 +261,24 @@ impl NetComponent for StegoService {
             Input::Message { from, head, .. } => self.message(from, head, cx),
             Input::Event(event) => self.event(event, cx),
             // A new peer learns this node's load and clock at once, not at the next period.
-            Input::Peer(PeerChange::Joined { life, .. }) if !life.node.is_client() => {
-                cx.send(To::Life(*life), Lane::Probe, &Message::Load(self.load(), cx.now()));
+            Input::Peer(PeerChange::Known { incarnation, .. }) if !incarnation.node.is_client() => {
+                cx.send(To::Incarnation(*incarnation), Lane::Probe, &Message::Load(self.load(), cx.now()));
             }
-            Input::Peer(PeerChange::Ended { life, .. }) => {
-                self.servers.ended(*life);
+            Input::Peer(PeerChange::Ended { incarnation, .. }) => {
+                self.servers.ended(*incarnation);
                 self.look_after(cx);
             }
-            Input::Timer(Timer::Publish) => self.publish(cx),
-            Input::Timer(Timer::Look) => {
+            Input::Signal(Signal::Timer(Timer::Publish)) => self.publish(cx),
+            Input::Signal(Signal::Timer(Timer::Look)) => {
                 self.look_after(cx);
                 cx.set_timer(Timer::Look, self.config.look_every);
             }
-            Input::Timer(Timer::Again) => self.list_history(None, cx),
-            Input::Timer(Timer::Memory) => self.job_ended(cx),
-            Input::Timer(Timer::Forwarded(token)) => self.leader_silent(token, cx),
-            Input::Timer(Timer::Client(id)) => self.client_silent(id, cx),
-            Input::Signal(signal) => self.map_answered(signal, cx),
-            Input::Done { token, done } => self.job_done(token, done, cx),
+            Input::Signal(Signal::Timer(Timer::Again)) => self.list_history(None, cx),
+            Input::Signal(Signal::Timer(Timer::Memory)) => self.job_ended(cx),
+            Input::Signal(Signal::Timer(Timer::Forwarded(token))) => self.leader_silent(token, cx),
+            Input::Signal(Signal::Timer(Timer::Client(id))) => self.client_silent(id, cx),
+            Input::Signal(Signal::Answer(signal)) => self.map_answered(signal, cx),
+            Input::Signal(Signal::Done(token, done)) => self.job_done(token, done, cx),
             Input::Stream { id, input } => self.client_input(id, input, cx),
             Input::Load(sample) => self.sample = Some(sample),
             _ => {}
@@ -267,10 +291,6 @@ impl NetComponent for StegoService {
         Ok(())
     }
 
-    fn run(job: Job) -> Done {
-        super::jobs::run(job)
-    }
-
     fn inspect(&self, into: &mut Inspection) {
         let stats = self.stats();
         into.row("tasks", format!("{} run, {} wait of {} at most", stats.running, stats.queued, stats.queued_max));
@@ -278,14 +298,15 @@ impl NetComponent for StegoService {
         into.row("open in the history", self.history.len());
         into.row("leads", self.leading.map_or("no".to_string(), |it| format!("since epoch {}", it.epoch)));
         into.row("clients", self.clients.len());
-        for (life, load, up) in self.servers.rows() {
-            let standing = if up { "up" } else { "fallen" };
-            into.row(format!("server {life}"), format!("{standing}, {} active of {}", load.active, load.most));
+        for (incarnation, load, up) in self.servers.rows() {
+            let standing = if up { "up" } else { "failed" };
+            into.row(format!("server {incarnation}"), format!("{standing}, {} active of {}", load.active, load.most));
         }
     }
 }
 
-/// Settings that factories share.
+/// Returns a factory that creates servers with this configuration.
+#[cfg(feature = "lab")]
 pub fn factory(config: Config) -> crate::component::Factory {
     let config = Arc::new(config);
     crate::component::Factory::new(move || StegoService::new((*config).clone()))

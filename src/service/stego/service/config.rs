@@ -1,64 +1,61 @@
 //! Settings of a server.
 
-use super::frame::LIMIT_BYTES_MAX;
 use crate::protocol::client_access::ClientAccess;
-use crate::service::stego::{Limits, MemoryBudget};
+use crate::service::stego::{ImageLimits, MemoryBudget};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// How a server works.
+/// The configuration of a server.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Where clients reach it, `host:port`: what assignments say.
+    /// The `host:port` at which clients reach this server. Assignments contain this address.
     pub address: String,
-    /// Tasks that run at the same time: 4. No more than the node has workers, or
-    /// they wait a second time.
+    /// Number of tasks that run concurrently; default: 4. If the node has fewer worker threads, tasks wait in a second
+    /// queue.
     pub workers: u32,
-    /// Tasks that wait for one of them: 100. A further one is told that there is no
-    /// room, and the leader looks elsewhere.
+    /// Maximum number of tasks waiting for a worker; default: 100. Further tasks are rejected, and the leader assigns
+    /// them to another server.
     pub queue_max: u32,
-    /// How often the own load is told to the others: 250 ms. Longer makes the
-    /// leader's picture older, not wrong: it counts what it assigns itself.
+    /// Interval between load reports to the other servers; default: 250 ms. A longer interval is safe, because the
+    /// leader also counts its own assignments.
     pub publish_every: Duration,
-    /// How often the leader looks for tasks of fallen servers, beside whenever one
-    /// is suspected: 250 ms.
+    /// How often the leader checks for tasks of failed servers; default: 250 ms. Each suspicion also triggers a check.
     pub look_every: Duration,
-    /// How long the leader's answer is awaited: 2 s.
-    pub leader_within: Duration,
-    /// How long after its election a leader waits for the word of a server that it
-    /// has never heard, before it counts as fallen: 2 s.
+    /// Timeout for the leader's reply; default: 2 s.
+    pub leader_timeout: Duration,
+    /// How long a new leader waits for a server's first load report before treating it as failed; default: 2 s.
     pub unheard_after: Duration,
-    /// Tasks that nobody acknowledges leave the history after so long: 10 min, by
-    /// the leader's clock, from when it first saw them.
+    /// Time after which unacknowledged tasks are removed from the history; default: 10 min. The leader measures from
+    /// the moment it first saw the task.
     pub keep: Duration,
-    /// Most open tasks; a further one is refused.
+    /// Maximum number of open tasks; further tasks are rejected.
     pub history_max: usize,
-    /// Longest frame of a client: 100 MiB; at most 128 MiB less one byte.
+    /// Maximum length of a client's frame, in bytes; default: 100 MiB. Must be less than 128 MiB.
     pub frame_bytes_max: usize,
-    /// Bytes that all clients' frames may declare at a time: 1 GiB. Who comes then
-    /// waits. Nothing is allocated for them but what arrives.
+    /// Maximum total declared length of all clients' current frames, in bytes; default: 1 GiB. Further clients wait.
+    /// Memory is allocated only as bytes arrive.
     pub declared_bytes_max: usize,
-    /// How long a frame may take to arrive, from its first byte: 30 s.
-    pub frame_within: Duration,
-    /// How long a connection may be silent between frames: 5 min.
-    pub idle_within: Duration,
-    /// Most connections of clients: 200. A further one takes the place of an idle one.
+    /// How long a frame may take to arrive, from its first byte; default: 30 s.
+    pub frame_timeout: Duration,
+    /// How long a connection may be idle between frames; default: 5 min.
+    pub idle_timeout: Duration,
+    /// Maximum number of client connections; default: 200. At the limit, a new connection replaces an idle connection.
     pub clients_max: usize,
     /// The server's own image, for clients that send only a secret.
     pub cover: Option<Bytes>,
-    /// What an image may take.
-    pub limits: Limits,
+    /// Size limits for images.
+    pub limits: ImageLimits,
     /// Memory for all images that are processed at the same time: 1 GiB. Tasks wait until there is room.
     /// Clones of a configuration share it.
     pub memory: MemoryBudget,
-    /// Which clients may use the server: those on the same machine, and those that send its token.
+    /// Access control: admits local clients, and clients that send the server's token.
     pub access: ClientAccess,
     /// Publishes [`TaskDone`](super::TaskDone) with every result.
     pub publish_results: bool,
-    /// Publishes what checkers ask for.
+    /// Publishes the events that checkers need.
     #[doc(hidden)]
     pub traced: bool,
-    #[doc(hidden)]
+    #[cfg(feature = "lab")]
     pub mutant: Option<Mutant>,
 }
 
@@ -70,59 +67,36 @@ impl Default for Config {
             queue_max: 100,
             publish_every: Duration::from_millis(250),
             look_every: Duration::from_millis(250),
-            leader_within: Duration::from_secs(2),
+            leader_timeout: Duration::from_secs(2),
             unheard_after: Duration::from_secs(2),
             keep: Duration::from_secs(600),
             history_max: 100_000,
             frame_bytes_max: 100 << 20,
             declared_bytes_max: 1 << 30,
-            frame_within: Duration::from_secs(30),
-            idle_within: Duration::from_secs(300),
+            frame_timeout: Duration::from_secs(30),
+            idle_timeout: Duration::from_secs(300),
             clients_max: 200,
             cover: None,
-            limits: Limits::default(),
+            limits: ImageLimits::default(),
             memory: MemoryBudget::new(1 << 30),
             access: ClientAccess::default(),
             publish_results: false,
             traced: false,
+            #[cfg(feature = "lab")]
             mutant: None,
         }
     }
 }
 
-impl Config {
-    /// What is wrong with these values, and what would be right.
-    pub fn fault(&self) -> Option<String> {
-        if self.workers == 0 {
-            return Some("no worker: take at least one".into());
-        }
-        if self.frame_bytes_max > LIMIT_BYTES_MAX || self.frame_bytes_max < 64 << 10 {
-            let most = LIMIT_BYTES_MAX;
-            return Some(format!("frames of {} bytes: take 65536 to {most}", self.frame_bytes_max));
-        }
-        if self.declared_bytes_max < self.frame_bytes_max {
-            return Some("less room for all frames than for one".into());
-        }
-        let least = Duration::from_millis(10);
-        if self.publish_every < least || self.look_every < least {
-            return Some(format!(
-                "{:?} or {:?} between two looks: take at least {least:?}",
-                self.publish_every, self.look_every
-            ));
-        }
-        None
-    }
-}
-
 /// Bugs for the tests to catch.
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Mutant {
     /// A leader assigns whether or not its epoch is over.
     NoFence,
     /// An acknowledgement is recorded whether or not an earlier one was.
     RecordedTwice,
-    /// What a fallen server had is not assigned anew.
+    /// Tasks of a failed server are not assigned again.
     OrphansForgotten,
     /// A server does a task whatever the fence that comes with it.
     FenceUnchecked,

@@ -21,12 +21,12 @@ impl RemoteClock {
     }
 
     /// Returns the time on the other clock after which a request has no effect, for a sender that
-    /// waits for `within` from `now` on.
+    /// waits for `timeout` from `now` on.
     ///
     /// The reading took some time to arrive, so the deadline is earlier than the sender's own, never
     /// later. This holds while both clocks run at the same speed.
-    pub fn deadline(&self, now: Time, within: Duration) -> Time {
-        self.reading + now.since(self.arrived) + within
+    pub fn deadline(&self, now: Time, timeout: Duration) -> Time {
+        self.reading + now.since(self.arrived) + timeout
     }
 }
 
@@ -41,7 +41,7 @@ mod tests {
         for delay in [Duration::ZERO, second, second * 5] {
             let clock = RemoteClock::new(reading, sent + delay);
             let asked = sent + delay + second * 10;
-            // What the other clock shows when the sender stops waiting.
+            // The time on the other clock when the sender stops waiting.
             let given_up = reading + delay + second * 10 + second * 2;
             assert!(clock.deadline(asked, second * 2) <= given_up);
             assert_eq!(clock.deadline(asked, second * 2) + delay, given_up);

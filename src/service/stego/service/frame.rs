@@ -1,35 +1,33 @@
-//! Frames on a client's connection: a 4-byte length, the greatest byte first, and
-//! the body.
+//! Frames on a client's connection: a 4-byte big-endian length, then the body.
 
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
 
-/// Bytes of a frame's head.
+/// Size of a frame's header in bytes.
 pub const HEAD_BYTES: usize = 4;
-/// The greatest limit that may be set: the first byte of a longer frame's length
-/// would be none by which the node's port knows this dialect.
+/// The largest configurable frame limit. The node's port recognises this protocol by the first byte of the
+/// length, which must be at most 7.
 pub const LIMIT_BYTES_MAX: usize = 0x07ff_ffff;
 
 /// A frame that is longer than the limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a frame of {declared} bytes is over the limit of {limit}")]
 pub struct TooLong {
-    /// As its head says.
+    /// The length in the frame's header, in bytes.
     pub declared: usize,
-    /// Bytes.
+    /// The limit in bytes.
     pub limit: usize,
 }
 
-/// Takes chunks in and gives frames out. Holds what has arrived and nothing more:
-/// a declared length makes no room.
+/// Assembles frames from chunks. Stores only received bytes: a declared length never causes an allocation.
 #[derive(Default)]
-pub struct Frames {
+pub struct FrameBuffer {
     chunks: VecDeque<Bytes>,
     held: usize,
 }
 
-impl Frames {
-    /// More has arrived.
+impl FrameBuffer {
+    /// Appends received bytes.
     pub fn push(&mut self, chunk: Bytes) {
         self.held += chunk.len();
         if !chunk.is_empty() {
@@ -37,20 +35,20 @@ impl Frames {
         }
     }
 
-    /// Bytes that are held.
+    /// Returns the number of buffered bytes.
     pub fn held(&self) -> usize {
         self.held
     }
 
-    /// Whether a frame has begun and is not whole.
+    /// Returns whether any bytes of a frame are buffered.
     pub fn is_amid(&self) -> bool {
         self.held > 0
     }
 
-    /// The length that the head at the front declares, once it is there.
+    /// Returns the declared length of the next frame, once its header has arrived.
     ///
     /// # Errors
-    /// It is over the limit.
+    /// Fails if the length exceeds `limit`.
     pub fn declared(&self, limit: usize) -> Result<Option<usize>, TooLong> {
         if self.held < HEAD_BYTES {
             return Ok(None);
@@ -62,10 +60,10 @@ impl Frames {
         if declared > limit { Err(TooLong { declared, limit }) } else { Ok(Some(declared)) }
     }
 
-    /// The next whole frame's body.
+    /// Removes the next complete frame and returns its body.
     ///
     /// # Errors
-    /// It is over the limit; nothing that follows can be trusted.
+    /// Fails if the length exceeds `limit`. The rest of the stream is then unusable.
     pub fn next(&mut self, limit: usize) -> Result<Option<Bytes>, TooLong> {
         match self.declared(limit)? {
             Some(length) if self.held >= HEAD_BYTES + length => {
@@ -76,7 +74,7 @@ impl Frames {
         }
     }
 
-    /// The next so many bytes; without a copy where one chunk has them all.
+    /// Removes the next `wanted` bytes. Avoids a copy if they are in a single chunk.
     fn take(&mut self, wanted: usize) -> Bytes {
         self.held -= wanted;
         if let Some(front) = self.chunks.front_mut()
@@ -87,7 +85,7 @@ impl Frames {
         if self.chunks.front().is_some_and(|front| front.len() == wanted) {
             return self.chunks.pop_front().unwrap_or_default();
         }
-        let mut whole = BytesMut::with_capacity(wanted); // all of it is here
+        let mut whole = BytesMut::with_capacity(wanted); // these bytes have already arrived
         while whole.len() < wanted {
             let Some(mut chunk) = self.chunks.pop_front() else { break };
             let part = chunk.len().min(wanted - whole.len());
@@ -101,7 +99,7 @@ impl Frames {
     }
 }
 
-/// A frame's head.
+/// Encodes a frame's header.
 pub fn head(length: usize) -> [u8; HEAD_BYTES] {
     u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes()
 }
@@ -119,7 +117,7 @@ mod tests {
         let bodies: [&[u8]; 4] = [b"one", b"", b"three and more", b"4"];
         let all = framed(&bodies);
         for step in 1..=all.len() {
-            let (mut frames, mut out) = (Frames::default(), Vec::new());
+            let (mut frames, mut out) = (FrameBuffer::default(), Vec::new());
             for chunk in all.chunks(step) {
                 frames.push(Bytes::copy_from_slice(chunk));
                 while let Some(body) = frames.next(100).expect("short") {
@@ -133,11 +131,11 @@ mod tests {
 
     #[test]
     fn a_declared_length_makes_no_room_and_one_over_the_limit_is_refused() {
-        let mut frames = Frames::default();
+        let mut frames = FrameBuffer::default();
         frames.push(Bytes::copy_from_slice(&head(100)));
         assert_eq!(frames.next(100), Ok(None));
         assert_eq!(frames.held(), 4);
-        let mut frames = Frames::default();
+        let mut frames = FrameBuffer::default();
         frames.push(Bytes::copy_from_slice(&head(101)));
         assert_eq!(frames.next(100), Err(TooLong { declared: 101, limit: 100 }));
     }

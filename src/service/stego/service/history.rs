@@ -1,6 +1,5 @@
-//! The task history as one server knows it: a picture of the replicated map that a
-//! watch keeps up, and the server's own transactions before the watch tells them.
-//! Pure.
+//! A server's local copy of the task history in the replicated map. A watch keeps the copy up to date. The
+//! server's own transactions are applied before the watch reports them. This module does no I/O.
 
 use super::task::{Assignment, OwnerHash, TaskId};
 use crate::id::NodeId;
@@ -12,10 +11,10 @@ use std::time::Duration;
 /// that was sent before the task was finished cannot start it again.
 const FINISHED_KEEP: Duration = Duration::from_secs(10);
 
-/// What is known of a task, as of one index of the log.
+/// The state of a task at one log index.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Known {
-    /// None: not in the history any more.
+struct KnownTask {
+    /// `None` if the task was removed from the history.
     assignment: Option<Assignment>,
     version: u64,
     since: Time,
@@ -23,51 +22,51 @@ struct Known {
 
 /// A task in the history.
 #[derive(Copy, Clone, Debug)]
-pub(super) struct Held<'a> {
+pub(super) struct TaskEntry<'a> {
     pub(super) assignment: &'a Assignment,
-    /// The log's index that wrote it.
+    /// Log index of the entry's last write.
     pub(super) version: u64,
-    /// Since when this server knows it so.
+    /// Time at which this server first saw this version.
     pub(super) since: Time,
 }
 
-/// See the module.
+/// The local copy of the task history.
 #[derive(Default)]
-pub(super) struct History {
-    known: BTreeMap<TaskId, Known>,
+pub(super) struct TaskHistory {
+    known: BTreeMap<TaskId, KnownTask>,
     open: BTreeMap<NodeId, u32>,
     tasks: usize,
-    /// Tasks that have left the history a short time ago, their owners, and when.
+    /// Recently removed tasks, with their owners and removal times.
     finished: BTreeMap<TaskId, (OwnerHash, Time)>,
-    /// All through this index is known; `None` before the first list.
+    /// The copy is complete up to this log index; `None` before the first listing.
     pub(super) through: Option<u64>,
 }
 
-impl History {
+impl TaskHistory {
     /// The task, if it is open.
-    pub(super) fn get(&self, task: &TaskId) -> Option<Held<'_>> {
-        let Known { assignment, version, since } = self.known.get(task)?;
-        assignment.as_ref().map(|assignment| Held { assignment, version: *version, since: *since })
+    pub(super) fn get(&self, task: &TaskId) -> Option<TaskEntry<'_>> {
+        let KnownTask { assignment, version, since } = self.known.get(task)?;
+        assignment.as_ref().map(|assignment| TaskEntry { assignment, version: *version, since: *since })
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&TaskId, Held<'_>)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&TaskId, TaskEntry<'_>)> {
         self.known.iter().filter_map(|(task, known)| {
             let assignment = known.assignment.as_ref()?;
-            Some((task, Held { assignment, version: known.version, since: known.since }))
+            Some((task, TaskEntry { assignment, version: known.version, since: known.since }))
         })
     }
 
-    /// How many are open.
+    /// Returns the number of open tasks.
     pub(super) fn len(&self) -> usize {
         self.tasks
     }
 
-    /// How many are open at one server.
+    /// Returns the number of open tasks assigned to `node`.
     pub(super) fn open(&self, node: NodeId) -> u32 {
         self.open.get(&node).copied().unwrap_or(0)
     }
 
-    /// It is so from this index on. Whether that is news.
+    /// Records the task's state at log index `version`. Returns whether this is newer than the stored state.
     pub(super) fn set(&mut self, task: TaskId, assignment: Option<Assignment>, version: u64, now: Time) -> bool {
         let before = self.known.get(&task);
         if before.is_some_and(|before| before.version >= version) {
@@ -86,13 +85,12 @@ impl History {
             self.tasks += 1;
             *self.open.entry(new.server.node).or_insert(0) += 1;
         }
-        // One that left is remembered until the watch is past it, so that what the
-        // watch still has to tell of it is not news.
-        self.known.insert(task, Known { assignment, version, since: now });
+        // A removed task stays as a tombstone until the watch has passed its index, so older changes are ignored.
+        self.known.insert(task, KnownTask { assignment, version, since: now });
         true
     }
 
-    /// Returns whether this client has finished the task a short time ago. Clients of the JSON dialect have
+    /// Returns whether this client has finished the task a short time ago. Clients of the JSON protocol have
     /// no key: they may use a request id again at once.
     pub(super) fn has_finished(&self, task: &TaskId, owner: Option<OwnerHash>, now: Time) -> bool {
         let finished = self.finished.get(task);
@@ -104,13 +102,13 @@ impl History {
         self.finished.retain(|_, (_, at)| now.since(*at) < FINISHED_KEEP);
     }
 
-    /// All through this index was told.
+    /// Marks the copy as complete up to `index`, and drops the tombstones up to that index.
     pub(super) fn told_through(&mut self, index: u64) {
         self.through = self.through.max(Some(index));
         self.known.retain(|_, known| known.assignment.is_some() || known.version > index);
     }
 
-    /// Those that a list as of `applied` does not have, have left.
+    /// Removes older tasks that are missing from a listing taken at index `applied`.
     pub(super) fn keep_listed(&mut self, listed: &std::collections::BTreeSet<TaskId>, applied: u64, now: Time) {
         let gone = self.iter().filter(|(task, held)| held.version < applied && !listed.contains(*task));
         let gone: Vec<TaskId> = gone.map(|(task, _)| task.clone()).collect();
@@ -123,7 +121,7 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::Life;
+    use crate::id::Incarnation;
     use crate::protocol::election::Epoch;
 
     fn task(request: u64) -> TaskId {
@@ -131,14 +129,14 @@ mod tests {
     }
 
     fn at(node: u64) -> Option<Assignment> {
-        let server = Life::new(NodeId(node), 1);
+        let server = Incarnation::new(NodeId(node), 1);
         let epoch = Epoch { number: 1, leader: NodeId(1) };
         Some(Assignment { server, address: String::new(), epoch, attempt: 1, image: None, owner: None })
     }
 
     #[test]
     fn what_the_watch_tells_late_is_no_news() {
-        let (mut history, now) = (History::default(), Time::ZERO);
+        let (mut history, now) = (TaskHistory::default(), Time::ZERO);
         assert!(history.set(task(1), at(2), 5, now), "the own transaction");
         assert!(!history.set(task(1), at(2), 5, now), "the watch");
         assert_eq!((history.len(), history.open(NodeId(2))), (1, 1));
@@ -152,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_finished_task_is_remembered_while_late_requests_are_valid() {
-        let (mut history, now) = (History::default(), Time::ZERO);
+        let (mut history, now) = (TaskHistory::default(), Time::ZERO);
         let (owner, other) = (Some([7; 32]), Some([8; 32]));
         history.set(task(1), at(1).map(|it| Assignment { owner, ..it }), 3, now);
         history.set(task(2), at(1), 4, now);
@@ -169,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_list_removes_what_it_does_not_have() {
-        let (mut history, now) = (History::default(), Time::ZERO);
+        let (mut history, now) = (TaskHistory::default(), Time::ZERO);
         history.set(task(1), at(1), 3, now);
         history.set(task(2), at(1), 4, now);
         history.set(task(3), at(1), 8, now);

@@ -1,10 +1,10 @@
-//! The JSON dialect of existing clients: an externally tagged enum, image bytes as
-//! arrays of numbers. Spoken on the same port; always format `raw`.
+//! The JSON protocol of existing clients: an externally tagged enum, with image bytes as arrays of numbers.
+//! It shares the port with the binary protocol, and always uses the format `raw`.
 //!
-//! What the dialect has no words for (no leader yet, no such task) is said by
-//! closing the connection, which those clients take as "ask another server".
+//! The protocol lacks replies for some errors, such as a missing leader or an unknown task. The server then closes
+//! the connection, which makes these clients try another server.
 
-use super::request::{Answer, Refused, Request, Work};
+use super::request::{TaskInput, TaskRejection, TaskReply, TaskRequest};
 use super::task::TaskId;
 use crate::service::stego::Format;
 use bytes::Bytes;
@@ -12,17 +12,17 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-/// Bodies beyond this are read by a worker.
+/// Bodies longer than this number of bytes are decoded by a worker.
 pub const LONG_BYTES: usize = 16 << 10;
 
 #[derive(Deserialize)]
-enum Message {
+enum JsonMessage {
     Auth(Auth),
     LeaderQuery,
-    TaskAssignmentRequest(Named),
+    TaskAssignmentRequest(NamedField),
     TaskRequest(Task),
-    TaskAck(Named),
-    TaskStatusQuery(Named),
+    TaskAck(NamedField),
+    TaskStatusQuery(NamedField),
     Election(IgnoredAny),
     Alive(IgnoredAny),
     Coordinator(IgnoredAny),
@@ -35,19 +35,19 @@ enum Message {
     TaskStatusResponse(IgnoredAny),
 }
 
-/// Clients on other machines send it first. Existing clients do not know it.
+/// The first message of a client on another machine. Existing clients do not send this message.
 #[derive(Deserialize)]
 struct Auth {
     token: String,
 }
 
 #[derive(Deserialize)]
-struct Named {
+struct NamedField {
     client_name: String,
     request_id: u64,
 }
 
-/// Both shapes: an image and a text for it, or a secret for the server's image.
+/// A task in either form: an image with a text to embed, or a secret to embed in the server's image.
 #[derive(Deserialize)]
 struct Task {
     client_name: String,
@@ -61,9 +61,9 @@ struct Task {
     assigned_by_leader: u32,
 }
 
-/// In what words the answer is expected.
+/// The type of JSON reply that the client expects.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum Words {
+pub enum JsonNames {
     /// `AuthResponse`.
     Auth,
     /// `LeaderResponse`.
@@ -72,86 +72,86 @@ pub enum Words {
     Assignment(u64),
     /// `TaskResponse`.
     Task(u64),
-    /// None at all.
+    /// The client expects no reply.
     Nothing,
     /// `TaskStatusResponse`.
     Status(u64),
 }
 
-impl Named {
+impl NamedField {
     fn task(self) -> TaskId {
         TaskId { client: self.client_name, request: self.request_id }
     }
 }
 
-/// Whether a body is of this dialect.
+/// Returns whether a body belongs to the JSON protocol.
 pub fn is_json(body: &[u8]) -> bool {
     matches!(body.first(), Some(b'{' | b'"'))
 }
 
-/// A body, and how it is to be answered.
+/// Decodes a body into a request and the expected reply type.
 ///
 /// # Errors
-/// Why it is no request: an unknown variant, a field that is missing or of
-/// another type.
-pub fn decode(body: &[u8]) -> Result<(Request, Words), Refused> {
-    let message = serde_json::from_slice(body).map_err(|error| Refused::Bad(error.to_string()))?;
-    let verb = |verb| Ok((Request::ServerVerb(verb), Words::Nothing));
+/// Fails on invalid JSON, an unknown variant, a missing field, or a field of the wrong type.
+pub fn decode(body: &[u8]) -> Result<(TaskRequest, JsonNames), TaskRejection> {
+    let message = serde_json::from_slice(body).map_err(|error| TaskRejection::Bad(error.to_string()))?;
+    let verb = |verb| Ok((TaskRequest::ServerVerb(verb), JsonNames::Nothing));
     match message {
-        Message::Auth(Auth { token }) => Ok((Request::Hello { token: Some(token) }, Words::Auth)),
-        Message::LeaderQuery => Ok((Request::Leader, Words::Leader)),
-        Message::TaskAssignmentRequest(named) => {
-            let words = Words::Assignment(named.request_id);
-            Ok((Request::Assign { task: named.task(), image: None, refused: None, owner: None }, words))
+        JsonMessage::Auth(Auth { token }) => Ok((TaskRequest::Hello { token: Some(token) }, JsonNames::Auth)),
+        JsonMessage::LeaderQuery => Ok((TaskRequest::Leader, JsonNames::Leader)),
+        JsonMessage::TaskAssignmentRequest(named) => {
+            let words = JsonNames::Assignment(named.request_id);
+            Ok((TaskRequest::Assign { task: named.task(), image: None, refused: None, owner: None }, words))
         }
-        Message::TaskRequest(task) => asked(task),
-        Message::TaskAck(named) => Ok((Request::Ack { task: named.task(), key: None }, Words::Nothing)),
-        Message::TaskStatusQuery(named) => {
-            let words = Words::Status(named.request_id);
-            Ok((Request::Where { task: named.task() }, words))
+        JsonMessage::TaskRequest(task) => asked(task),
+        JsonMessage::TaskAck(named) => Ok((TaskRequest::Ack { task: named.task(), key: None }, JsonNames::Nothing)),
+        JsonMessage::TaskStatusQuery(named) => {
+            let words = JsonNames::Status(named.request_id);
+            Ok((TaskRequest::Where { task: named.task() }, words))
         }
-        Message::Election(_) => verb("Election"),
-        Message::Alive(_) => verb("Alive"),
-        Message::Coordinator(_) => verb("Coordinator"),
-        Message::Heartbeat(_) => verb("Heartbeat"),
-        Message::HistoryAdd(_) => verb("HistoryAdd"),
-        Message::HistoryRemove(_) => verb("HistoryRemove"),
-        Message::LeaderResponse(_) => verb("LeaderResponse"),
-        Message::TaskAssignmentResponse(_) => verb("TaskAssignmentResponse"),
-        Message::TaskResponse(_) => verb("TaskResponse"),
-        Message::TaskStatusResponse(_) => verb("TaskStatusResponse"),
+        JsonMessage::Election(_) => verb("Election"),
+        JsonMessage::Alive(_) => verb("Alive"),
+        JsonMessage::Coordinator(_) => verb("Coordinator"),
+        JsonMessage::Heartbeat(_) => verb("Heartbeat"),
+        JsonMessage::HistoryAdd(_) => verb("HistoryAdd"),
+        JsonMessage::HistoryRemove(_) => verb("HistoryRemove"),
+        JsonMessage::LeaderResponse(_) => verb("LeaderResponse"),
+        JsonMessage::TaskAssignmentResponse(_) => verb("TaskAssignmentResponse"),
+        JsonMessage::TaskResponse(_) => verb("TaskResponse"),
+        JsonMessage::TaskStatusResponse(_) => verb("TaskStatusResponse"),
     }
 }
 
-fn asked(task: Task) -> Result<(Request, Words), Refused> {
+fn asked(task: Task) -> Result<(TaskRequest, JsonNames), TaskRejection> {
     let Task { client_name, request_id, image_data, text_to_embed, secret_image_data, .. } = task;
     let (cover, payload, is_text) = match (image_data, text_to_embed, secret_image_data) {
         (Some(image), Some(text), None) => (Some(Bytes::from(image)), Bytes::from(text), true),
         (None, None, Some(secret)) => (None, Bytes::from(secret), false),
         _ => {
             let why = "a TaskRequest has image_data and text_to_embed, or else secret_image_data";
-            return Err(Refused::Bad(why.to_string()));
+            return Err(TaskRejection::Bad(why.to_string()));
         }
     };
-    let work = Work { cover, payload, is_text, format: Format::Raw };
+    let work = TaskInput { cover, payload, is_text, format: Format::Raw };
     let task = TaskId { client: client_name, request: request_id };
-    Ok((Request::Submit { task, fence: None, work }, Words::Task(request_id)))
+    Ok((TaskRequest::Submit { task, fence: None, work }, JsonNames::Task(request_id)))
 }
 
-/// An answer's body; `None` where the dialect has no words for it.
-pub fn encode_answer(answer: &Answer, words: Words) -> Option<Bytes> {
+/// Encodes a reply; returns `None` if the JSON protocol cannot express it.
+pub fn encode_answer(answer: &TaskReply, words: JsonNames) -> Option<Bytes> {
     let told = match (answer, words) {
-        (Answer::Welcome(_), Words::Auth) => json!({ "AuthResponse": { "success": true } }),
-        (Answer::Leader(id, ..), Words::Leader) => json!({ "LeaderResponse": { "leader_id": short(*id) } }),
-        (Answer::Assigned(assignment), Words::Assignment(request) | Words::Status(request)) => {
-            let name = if matches!(words, Words::Status(_)) { "TaskStatusResponse" } else { "TaskAssignmentResponse" };
+        (TaskReply::Welcome(_), JsonNames::Auth) => json!({ "AuthResponse": { "success": true } }),
+        (TaskReply::Leader(id, ..), JsonNames::Leader) => json!({ "LeaderResponse": { "leader_id": short(*id) } }),
+        (TaskReply::Assigned(assignment), JsonNames::Assignment(request) | JsonNames::Status(request)) => {
+            let name =
+                if matches!(words, JsonNames::Status(_)) { "TaskStatusResponse" } else { "TaskAssignmentResponse" };
             let server = short(assignment.server.node.0);
             let address = &assignment.address;
             json!({ name: { "request_id": request, "assigned_server_id": server, "assigned_server_address": address } })
         }
-        (Answer::Image(image), Words::Task(request)) => return Some(result(request, image)),
-        (Answer::Failed(why), Words::Task(request)) => failed(request, why),
-        (Answer::Refused(why @ (Refused::Bad(_) | Refused::OtherImage)), Words::Task(request)) => {
+        (TaskReply::Image(image), JsonNames::Task(request)) => return Some(result(request, image)),
+        (TaskReply::Failed(why), JsonNames::Task(request)) => failed(request, why),
+        (TaskReply::Refused(why @ (TaskRejection::Bad(_) | TaskRejection::OtherImage)), JsonNames::Task(request)) => {
             failed(request, &why.to_string())
         }
         _ => return None,
@@ -164,7 +164,7 @@ fn failed(request: u64, why: &str) -> serde_json::Value {
         { "request_id": request, "encrypted_image_data": [], "success": false, "error_message": why } })
 }
 
-/// Ids have 32 bits in this dialect; greater ones, made of names, are cut.
+/// Ids have 32 bits in this protocol. Larger ids, which are derived from names, are truncated.
 fn short(id: u64) -> u32 {
     id as u32
 }
@@ -198,7 +198,7 @@ mod tests {
 
     fn refused(text: &str) -> String {
         match decode(text.as_bytes()) {
-            Err(Refused::Bad(why)) => why,
+            Err(TaskRejection::Bad(why)) => why,
             other => panic!("{text}: {other:?}"),
         }
     }
@@ -206,17 +206,18 @@ mod tests {
     #[test]
     fn requests_of_existing_clients_are_understood() {
         let (request, words) = decode(b"\"LeaderQuery\"").expect("a unit variant");
-        assert_eq!((request, words), (Request::Leader, Words::Leader));
+        assert_eq!((request, words), (TaskRequest::Leader, JsonNames::Leader));
         let text = r#"{"TaskRequest":{"client_name":"C","request_id":3,"image_data":[137,80],"image_name":"a.png",
             "text_to_embed":"hi","assigned_by_leader":1,"later":{"unknown":[1]}}}"#;
         let task = TaskId { client: "C".into(), request: 3 };
-        let work = Work { cover: Some(vec![137, 80].into()), payload: "hi".into(), is_text: true, format: Format::Raw };
-        let asked = Request::Submit { task: task.clone(), fence: None, work };
-        assert_eq!(decode(text.as_bytes()), Ok((asked, Words::Task(3))));
+        let work =
+            TaskInput { cover: Some(vec![137, 80].into()), payload: "hi".into(), is_text: true, format: Format::Raw };
+        let asked = TaskRequest::Submit { task: task.clone(), fence: None, work };
+        assert_eq!(decode(text.as_bytes()), Ok((asked, JsonNames::Task(3))));
         let text =
             r#"{"TaskRequest":{"client_name":"C","request_id":3,"secret_image_data":[1],"assigned_by_leader":1}}"#;
-        let work = Work { cover: None, payload: vec![1].into(), is_text: false, format: Format::Raw };
-        assert_eq!(decode(text.as_bytes()), Ok((Request::Submit { task, fence: None, work }, Words::Task(3))));
+        let work = TaskInput { cover: None, payload: vec![1].into(), is_text: false, format: Format::Raw };
+        assert_eq!(decode(text.as_bytes()), Ok((TaskRequest::Submit { task, fence: None, work }, JsonNames::Task(3))));
     }
 
     #[test]
@@ -239,19 +240,19 @@ mod tests {
             (r#"{"HistoryRemove":{"client_name":"C","request_id":1}}"#, "HistoryRemove"),
             (r#"{"Election":{"from_id":1,"priority":0.0}}"#, "Election"),
         ] {
-            assert_eq!(decode(text.as_bytes()), Ok((Request::ServerVerb(name), Words::Nothing)));
+            assert_eq!(decode(text.as_bytes()), Ok((TaskRequest::ServerVerb(name), JsonNames::Nothing)));
         }
     }
 
     #[test]
     fn a_result_is_an_array_of_numbers() {
         let image: Vec<u8> = (0..=255).collect();
-        let body = encode_answer(&Answer::Image(image.clone().into()), Words::Task(9)).expect("has words");
+        let body = encode_answer(&TaskReply::Image(image.clone().into()), JsonNames::Task(9)).expect("has words");
         let value: Value = serde_json::from_slice(&body).expect("JSON");
         let told = &value["TaskResponse"];
         let bytes: Vec<u8> = serde_json::from_value(told["encrypted_image_data"].clone()).expect("bytes");
         assert_eq!((bytes, &told["success"], &told["request_id"]), (image, &Value::Bool(true), &json!(9)));
         assert!(told["error_message"].is_null());
-        assert!(encode_answer(&Answer::Refused(Refused::NoLeader), Words::Assignment(1)).is_none());
+        assert!(encode_answer(&TaskReply::Refused(TaskRejection::NoLeader), JsonNames::Assignment(1)).is_none());
     }
 }

@@ -1,32 +1,32 @@
 //! Messages between servers, and the events of a server.
 
-use super::request::Refused;
-use super::servers::Load;
+use super::request::TaskRejection;
+use super::servers::ServerLoad;
 use super::task::{Assignment, ImageHash, OwnerHash, TaskId};
 use crate::event::Event;
-use crate::id::Life;
+use crate::id::Incarnation;
 use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// Between two servers, over their authenticated links.
+/// A message between two servers, sent over their authenticated link.
 ///
 /// ```text
-///   Load(address, score, active)      ->  all         now and then
+///   Load(address, score, active)      ->  all         periodically
 ///   Assign(token, task)  -> leader    <-  Assigned(token, assignment)
 ///   Move(task, attempt)  -> leader                    from a server whose queue is full
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Message {
     /// The sender's load, and the time on its clock.
-    Load(Load, Time),
-    /// A client of the sender asks for this.
+    Load(ServerLoad, Time),
+    /// An assignment request that the sender forwards for a client.
     Assign {
-        /// The sender's, for the answer.
+        /// Chosen by the sender to match the reply.
         token: u64,
         /// The task.
         task: TaskId,
-        /// Its image.
+        /// Hash of the task's cover.
         image: Option<ImageHash>,
         /// The attempt whose server was full.
         refused: Option<u32>,
@@ -45,20 +45,20 @@ pub enum Message {
     },
     /// The leader's decision.
     Assigned {
-        /// As in the question.
+        /// The token of the request.
         token: u64,
         /// The server that does the task, or the reason why the request was refused.
-        decision: Result<Assignment, Refused>,
+        decision: Result<Assignment, TaskRejection>,
     },
 }
 
-/// A result was given, with the image; only where
-/// [`Config::publish_results`](super::Config::publish_results) asks for it.
+/// A task has produced its image. Published only if
+/// [`publish_results`](crate::stego::Steganography::publish_results) is set.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TaskDone {
     /// The task.
     pub task: TaskId,
-    /// A whole PNG.
+    /// The resulting PNG file.
     pub image: Bytes,
 }
 
@@ -66,14 +66,14 @@ impl Event for TaskDone {
     const NAME: &'static str = "task_done";
 }
 
-/// A task was assigned, by this node; for checkers.
+/// This node assigned a task; published for checkers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TaskAssigned {
     /// The task.
     pub task: TaskId,
-    /// To whom.
+    /// The chosen server and the attempt.
     pub assignment: Assignment,
-    /// The log's index.
+    /// Log index of the assignment.
     pub version: u64,
 }
 
@@ -81,27 +81,27 @@ impl Event for TaskAssigned {
     const NAME: &'static str = "task_assigned";
 }
 
-/// A server took a task in; for checkers.
+/// A server accepted a task; published for checkers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TaskTaken {
     /// The task.
     pub task: TaskId,
-    /// The attempt that came with it.
+    /// The attempt number in the client's request.
     pub attempt: u32,
-    /// By what the server's picture of the history says: to whom it is assigned.
-    pub known: Option<(Life, u32)>,
+    /// The assigned server and attempt, according to the local history.
+    pub known: Option<(Incarnation, u32)>,
 }
 
 impl Event for TaskTaken {
     const NAME: &'static str = "task_taken";
 }
 
-/// An acknowledgement was recorded, by this node; for checkers.
+/// This node recorded an acknowledgement; published for checkers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TaskRecorded {
     /// The task.
     pub task: TaskId,
-    /// As of which index of the log it was in the history.
+    /// Version (log index) of the removed history entry.
     pub version: u64,
 }
 

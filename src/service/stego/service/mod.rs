@@ -1,48 +1,46 @@
-//! The fault-tolerant steganography service: servers that take images from clients,
-//! and see to it that each task is done although they fall.
+//! The fault-tolerant steganography service. Servers embed payloads for clients, and each task is completed
+//! even if servers fail.
 //!
 //! ```text
-//!   client --Assign(task, hash)--> any --> leader      one entry of the log: who does it
+//!   client --Assign(task, hash)--> any --> leader      one log entry names the server
 //!   client --Submit(fence, cover, payload)--> that server --> queue --> worker
 //!   client <--Image--
 //!   client --Ack(task)--> any                          the entry is deleted: recorded
 //! ```
 //!
-//! **Guarantee.** A task that was assigned is done at least once and its
-//! acknowledgement is recorded at most once, under crashes of any server, the leader
-//! and the assigned one together, partitions, pauses and restarts; while in the end
-//! a majority of the voters is up, and the client asks on. No two leaders assign.
-//! The image stays with the client until it has its result: servers that fall
-//! together lose work, never a task. No server writes an image to a file.
+//! **Guarantee.** An assigned task runs at least once, and its acknowledgement is recorded at most once. This holds
+//! under partitions, pauses, restarts and crashes, even if the leader and the assigned server crash together.
+//! The guarantee assumes that a majority of the voters is eventually up and that the client keeps retrying.
+//! Only one leader can assign tasks. The client keeps the image until it has the result, so server failures lose
+//! work but never a task. Servers never write images to files.
 //!
-//! **One image's way.** The client asks any server who is to do its task. That one
-//! looks into its picture of the history (`mirror`, `history`), and hands the
-//! question on to the leader (`component`). The leader picks the least loaded server
-//! (`servers`: what each says of itself, and what the leader itself assigned since)
-//! and commits one transaction (`assign`): *if the election's key is as I wrote it,
-//! and the task's key is not there, then put* (server, epoch, attempt, hash). The
-//! first condition is the fence: a leader that was deposed assigns nothing. The client
-//! sends cover and payload to that server, with the assignment's fence (`clients`,
-//! `frame`, `binary`). The server compares fence and hash with the history, asks the
-//! map where its picture is older than the fence (`tasks`), and puts the task into its
-//! queue (`workers`), or says that it is full, and has the leader look elsewhere. A
-//! worker embeds; the PNG goes back as it is. The client extracts, compares, and
-//! acknowledges to any server, which deletes the entry *as of its version*: one of
-//! two acknowledgements finds it.
+//! **The steps of a task.**
 //!
-//! **When the server falls** the leader's detector suspects it, and every entry that
-//! it had is put again with a higher attempt. The client, whose connection broke, asks
-//! who has it now (`errand`: what a client does, without a socket). A server that
-//! was only slow finds the higher attempt in its history, and refuses. **When the
-//! leader falls** another one is elected; it assigns nothing before it has read the
-//! history up to its own epoch.
+//! 1. The client requests an assignment from any server. That server checks its local history (`history`,
+//!    `history_sync`) and forwards the request to the leader (`forward`).
+//! 2. The leader picks the least loaded server, based on load reports and its own assignments (`servers`).
+//! 3. The leader stores (server, epoch, attempt, hash) in one transaction (`assignment`). The election key must be
+//!    unchanged, and the task's key must be absent. The first condition is the fence: it stops a deposed leader.
+//! 4. The client sends the cover, the payload and the fencing token to the assigned server (`clients`, `frame`,
+//!    `binary`).
+//! 5. The server checks token and hash against its history, and reads the map if the history is older than the
+//!    token (`tasks`). Then it queues the task (`workers`). A full server rejects the task and requests a
+//!    reassignment.
+//! 6. A worker embeds the payload, and the server returns the PNG as raw bytes.
+//! 7. The client extracts and verifies the payload, then sends an acknowledgement to any server. That server
+//!    deletes the entry *only at its known version*, so a duplicate acknowledgement has no effect.
 //!
-//! **Why a leader, and no hash table over the servers.** An assignment is one entry of
-//! the log, not a walk over all servers: some thousands fit into a second (`nodewright
-//! bench stego` measures it), while a server's core does some hundred images. A table
-//! would spread what is no bottleneck, and would know nothing of load.
+//! **When a server fails**, the leader's failure detector suspects it. The leader reassigns the server's tasks with
+//! a higher attempt number. The client loses its connection and polls for the new assignment (`task_client`).
+//! A server that was only slow finds the higher attempt in its history and rejects the task.
+//! **When the leader fails**, a new leader is elected. It reads the history up to its own epoch before it assigns
+//! tasks.
 //!
-//! **Who may do what.** Clients on the same machine need no token; others send it first
+//! **Why a leader instead of a distributed hash table.** An assignment costs only one log entry. The log handles
+//! thousands per second (`nodewright bench stego` measures this), while one core processes a few hundred images.
+//! So assignment is not a bottleneck, and a hash table would ignore the servers' load.
+//!
+//! **Access control.** Clients on the same machine need no token; others send it first
 //! ([`ClientAccess`](crate::protocol::client_access::ClientAccess)). Each client has a secret key. A task is
 //! stored with the key's hash, and only a client that knows the key can acknowledge the task.
 //!
@@ -51,58 +49,60 @@
 //! receiver ([`RemoteClock`]), and has no effect after it. Servers remember finished tasks for longer than a
 //! request is valid. If a client gets no answer in time, the outcome is reported as unknown.
 //!
-//! **Two dialects on the node's port.** [`binary`], ours; [`json`], that of existing
-//! clients. Messages between servers are rejected in both. The JSON dialect has neither keys nor deadlines: the
+//! **Two client protocols on the node's port.** [`binary`] is the native protocol; [`json`] serves existing
+//! clients. Messages between servers are rejected in both. The JSON protocol has neither keys nor deadlines: the
 //! connection that received a result acknowledges it, and a late request can start a task again.
 //!
-//! | file | what |
+//! | file | contents |
 //! |---|---|
-//! | `task` `request` `stats` `message` | plain values: what is held, asked, told |
-//! | `frame` `binary` `json` | bytes |
+//! | `task` `request` `stats` `message` | data types: tasks, requests, statistics, messages |
+//! | `frame` `binary` `json` | wire formats |
 //! | `admission` | which connections may send requests, and which tasks they may acknowledge |
 //! | `clients` `replies` | connections: limits, timeouts, one request at a time; answers |
 //! | `component` `dispatch` | where inputs, requests and their answers go |
-//! | `servers` `assign` | the leader's picture of the servers, and its decisions |
+//! | `servers` `assignment` | the leader's view of the servers, and its decisions |
 //! | `forward` `deadline` | requests that are forwarded to the leader, and until when they are valid |
-//! | `history` `mirror` | a server's picture of the history, kept up by a watch |
+//! | `history` `history_sync` | the local copy of the history, updated by a watch |
 //! | `workers` `jobs` `tasks` | the queue, the work and its memory, acknowledgements |
-//! | `errand` | a client's side, pure: what to ask whom next |
+//! | `task_client` | the client's state machine, without I/O |
 
 mod admission;
-mod assign;
+mod assignment;
 pub mod binary;
 mod clients;
 mod component;
 mod config;
 mod deadline;
 mod dispatch;
-pub mod errand;
 mod forward;
 pub mod frame;
 mod history;
+mod history_sync;
 mod jobs;
 pub mod json;
 mod message;
-mod mirror;
 mod replies;
 mod request;
 mod servers;
 mod stats;
 mod task;
+pub mod task_client;
 mod tasks;
 #[cfg(test)]
 mod tests;
 mod workers;
 
-pub use component::{NAME, StegoService, Timer, factory};
+#[cfg(feature = "lab")]
+pub use component::factory;
+pub use component::{NAME, StegoService, Timer};
 pub use config::Config;
-#[doc(hidden)]
+#[cfg(feature = "lab")]
 pub use config::Mutant;
 pub use deadline::RemoteClock;
-pub use errand::{Errand, Step, Told};
-pub use jobs::{Done, Job};
+pub use jobs::{JobResult, StegoJob};
 pub use message::{Message, TaskAssigned, TaskDone, TaskRecorded, TaskTaken};
-pub use request::{Answer, Refused, Request, Work};
-pub use servers::Load;
-pub use stats::Stats;
-pub use task::{Assignment, CLIENT_BYTES_MAX, Fence, ImageHash, OwnerHash, OwnerKey, PREFIX, TaskId};
+pub use request::{TaskInput, TaskRejection, TaskReply, TaskRequest};
+pub use servers::ServerLoad;
+pub use stats::StegoStats;
+pub use task::{Assignment, CLIENT_BYTES_MAX, FencingToken, ImageHash, OwnerHash, OwnerKey, PREFIX, TaskId};
+pub use task_client::{ClientAction, ClientEvent, TaskClient};

@@ -1,26 +1,26 @@
-//! Answers to clients, in the dialect of the request.
+//! Sends replies to clients, in the protocol of the request.
 
-use super::clients::{Dialect, Timed};
+use super::clients::{ConnectionTimer, Dialect};
 use super::component::{Cx, StegoService, Timer};
 use super::frame::head;
-use super::request::{Answer, Refused};
+use super::request::{TaskRejection, TaskReply};
 use super::{binary, json};
 use crate::component::{StreamId, StreamOp};
 use bytes::Bytes;
 use std::time::Duration;
 
 /// How long a client has to read the last answer and close its side.
-const CLOSE_WITHIN: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl StegoService {
-    /// Tells a client why its message is rejected, and closes the connection.
-    pub(super) fn cut_with(&mut self, id: StreamId, why: Refused, cx: Cx<'_, '_>) {
+    /// Sends the reason for a rejection to a client, and closes the connection.
+    pub(super) fn cut_with(&mut self, id: StreamId, why: TaskRejection, cx: Cx<'_, '_>) {
         self.stats.cut += 1;
-        log::info!(target: "nodewright::steganography", "a client is cut: {why}");
+        log::info!(target: "nodewright::steganography", "disconnecting a client: {why}");
         let Some(client) = self.clients.open.get_mut(&id) else { return };
         let text = match client.busy {
             Some(Dialect::Json(_)) => serde_json::json!({ "Error": { "message": why.to_string() } }).to_string().into(),
-            _ => Bytes::from(binary::encode_answer(Answer::Refused(why)).0),
+            _ => Bytes::from(binary::encode_answer(TaskReply::Refused(why)).0),
         };
         client.busy = None;
         client.closing = true;
@@ -29,7 +29,7 @@ impl StegoService {
     }
 
     /// Answers the open request of a client. `text` is the answer in JSON, if a worker has written it.
-    pub(super) fn answer_client(&mut self, id: StreamId, answer: Answer, text: Option<Bytes>, cx: Cx<'_, '_>) {
+    pub(super) fn answer_client(&mut self, id: StreamId, answer: TaskReply, text: Option<Bytes>, cx: Cx<'_, '_>) {
         let Some(client) = self.clients.open.get_mut(&id) else { return };
         let Some(dialect) = client.busy.take() else { return };
         client.results.answered(&answer);
@@ -69,15 +69,15 @@ impl StegoService {
         if client.out.is_empty() && client.closing {
             self.close(id, cx);
         } else if client.out.is_empty() {
-            if client.timed == Timed::Answer {
-                client.timed = Timed::No;
+            if client.timed == ConnectionTimer::Answer {
+                client.timed = ConnectionTimer::No;
                 cx.cancel_timer(&Timer::Client(id));
             }
             self.read_on(id, cx);
         } else {
             // A client that reads nothing of its answer for this time is disconnected.
-            client.timed = Timed::Answer;
-            cx.set_timer(Timer::Client(id), self.config.frame_within);
+            client.timed = ConnectionTimer::Answer;
+            cx.set_timer(Timer::Client(id), self.config.frame_timeout);
         }
     }
 
@@ -89,9 +89,9 @@ impl StegoService {
             return self.forget_client(id, cx); // both sides are done
         }
         client.closing = true;
-        client.timed = Timed::Idle;
+        client.timed = ConnectionTimer::Idle;
         let declared = std::mem::take(&mut client.declared);
-        cx.set_timer(Timer::Client(id), CLOSE_WITHIN);
+        cx.set_timer(Timer::Client(id), CLOSE_TIMEOUT);
         self.give_back(declared, cx);
     }
 }

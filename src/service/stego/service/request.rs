@@ -1,7 +1,7 @@
-//! What clients ask and what they are told, whatever dialect they speak.
+//! Client requests and their replies, independent of the client protocol.
 
-use super::stats::Stats;
-use super::task::{Assignment, Fence, ImageHash, OwnerHash, OwnerKey, TaskId};
+use super::stats::StegoStats;
+use super::task::{Assignment, FencingToken, ImageHash, OwnerHash, OwnerKey, TaskId};
 use crate::service::stego::Format;
 use crate::time::Time;
 use bytes::Bytes;
@@ -12,73 +12,73 @@ use serde::{Deserialize, Serialize};
 /// ```text
 ///   Hello(token)         ->  any     Welcome(clock)               first on each connection
 ///   Assign(task, image)  ->  any     Assigned(server, fence)      one entry of the log
-///   Submit(fence, cover) ->  server  Image, or Failed: the payload does not fit, say
+///   Submit(fence, cover) ->  server  Image, or Failed: for example, the payload does not fit
 ///   Ack(task, key)       ->  any     Acked: the task leaves the history, it is recorded
-///   Where(task)          ->  any     Assigned: after the server fell, to another one
+///   Where(task)          ->  any     Assigned: the new server, if the old server failed
 /// ```
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Request {
+pub enum TaskRequest {
     /// Begins a connection. Clients on other machines must send the server's token.
     Hello {
         /// The token, if the client has one.
         token: Option<String>,
     },
-    /// Who leads?
+    /// Requests the current leader.
     Leader,
-    /// Who is to do this task? The same until it is acknowledged, unless its server
-    /// fell or (`refused`) had no room.
+    /// Requests a server for a task. The assignment stays the same until the task is acknowledged, unless the server
+    /// fails or is full (`refused`).
     Assign {
         /// The task.
         task: TaskId,
-        /// Its image.
+        /// Hash of the task's cover.
         image: Option<ImageHash>,
         /// The attempt whose server was full.
         refused: Option<u32>,
-        /// Hash of the key that will acknowledge the task; `None` for clients of the JSON dialect.
+        /// Hash of the key that will acknowledge the task; `None` for clients of the JSON protocol.
         owner: Option<OwnerHash>,
     },
-    /// Do it.
+    /// Submits a task to its server for processing.
     Submit {
         /// The task.
         task: TaskId,
-        /// By which assignment; clients of the JSON dialect do not say.
-        fence: Option<Fence>,
-        /// What to do.
-        work: Work,
+        /// The assignment's fencing token; `None` for clients of the JSON protocol.
+        fence: Option<FencingToken>,
+        /// The cover and the payload.
+        work: TaskInput,
     },
-    /// The client has its result and has verified it, or the task has failed for good.
+    /// The client has its result and has verified it, or the task has failed permanently.
     Ack {
         /// The task.
         task: TaskId,
-        /// The key of the task's owner. `None` for clients of the JSON dialect, which have no key: their
+        /// The key of the task's owner. `None` for clients of the JSON protocol, which have no key: their
         /// connection must have received the result.
         key: Option<OwnerKey>,
     },
-    /// Who is to do this task now?
+    /// Requests the current assignment of a task.
     Where {
         /// The task.
         task: TaskId,
     },
-    /// How does this server do? Answered by every one by itself.
+    /// Requests this server's statistics. Each server answers locally.
     Stats,
-    /// What only servers say to one another, over links that are authenticated.
+    /// A client sent a message that only servers may send, over authenticated links. Always rejected.
     ServerVerb(&'static str),
 }
 
-/// What is to be embedded in what.
+/// The input of a task: a payload and its cover.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Work {
-    /// An image file; none for the server's own.
+pub struct TaskInput {
+    /// An image file; `None` selects the server's own cover.
     pub cover: Option<Bytes>,
-    /// What is hidden.
+    /// The data to embed.
     pub payload: Bytes,
     /// Whether the payload is text.
     pub is_text: bool,
-    /// How it lies in the image; not sealed, for no password travels.
+    /// The payload format: raw or boxed. Sealed is unsupported, because passwords stay with the client.
     pub format: Format,
 }
 
-impl Work {
+impl TaskInput {
     /// Returns the hash of everything that determines the result. `image` is the hash of the cover.
     pub(super) fn digest(&self, image: Option<&ImageHash>) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new();
@@ -89,39 +89,38 @@ impl Work {
     }
 }
 
-/// The answer to a [`Request`].
+/// The answer to a [`TaskRequest`].
 #[derive(Clone, PartialEq, Debug)]
-pub enum Answer {
+pub enum TaskReply {
     /// The client may send requests. Their deadlines refer to the server's clock, which shows this time.
     Welcome(Time),
-    /// Who leads: its id, where clients reach it, its epoch.
+    /// The leader's id, its address for clients, and its epoch.
     Leader(u64, String, u64),
-    /// Who does the task.
+    /// The current assignment of the task.
     Assigned(Assignment),
-    /// The result: a whole PNG.
+    /// The resulting PNG file.
     Image(Bytes),
-    /// There is none, and another server would say the same.
+    /// The task failed permanently; retrying on another server gives the same error.
     Failed(String),
-    /// This server has no room now: have it assigned to another one.
+    /// This server's queue is full: request a new assignment.
     Full,
-    /// Recorded: by this very acknowledgement, or (`false`) by an earlier one.
+    /// The acknowledgement is recorded; `false` if an earlier acknowledgement was recorded first.
     Acked(bool),
-    /// How this server does.
-    Stats(Box<Stats>),
-    /// Not done, and why.
-    Refused(Refused),
-    /// Sent to the other servers, but no answer arrived in time: it may or may not have been done. The
-    /// same request can be sent again.
+    /// This server's statistics.
+    Stats(Box<StegoStats>),
+    /// The request was rejected and had no effect.
+    Refused(TaskRejection),
+    /// The other servers did not answer in time, so the outcome is unknown. The request is safe to repeat.
     Unknown,
 }
 
-/// Why something was not done.
+/// The reason why a request was rejected.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
-pub enum Refused {
-    /// Nothing of it is known: it was never assigned, or is acknowledged.
+pub enum TaskRejection {
+    /// The task is unknown: it was never assigned, or is already acknowledged.
     #[error("no such task: it was never assigned, or its result is acknowledged")]
     NoSuchTask,
-    /// No leader is known here: ask again.
+    /// This server cannot reach a leader: retry the request.
     #[error("no leader answers now (not done): ask again")]
     NoLeader,
     /// The same client uses the request id for another image or payload.
@@ -147,13 +146,13 @@ pub enum Refused {
     /// network looks the same, so it must not start the task again.
     #[error("not done: a task with this request id was finished a moment ago; take a new id, or ask again in 10 s")]
     JustFinished,
-    /// As many tasks are open as the history holds.
-    #[error("as many tasks are open as the history holds (not done): ask again later")]
+    /// The history has reached its limit of open tasks.
+    #[error("too many tasks are open (not done): try again later")]
     Busy,
-    /// What only servers may say, over links that are authenticated.
-    #[error("'{0}' is for servers alone, over their authenticated links: not done")]
+    /// A client sent a message that only servers may send, over authenticated links.
+    #[error("only servers may send '{0}', over their authenticated links: not done")]
     ServerVerb(String),
-    /// It is nothing that is understood.
+    /// The request is malformed.
     #[error("not understood: {0}")]
     Bad(String),
 }

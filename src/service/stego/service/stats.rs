@@ -1,15 +1,15 @@
-//! How one server does, as it says itself.
+//! The statistics that a server reports.
 
 use serde::{Deserialize, Serialize};
 
-/// Answered by every server by itself, without any election.
+/// Statistics of one server. They are available even without a leader.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub struct Stats {
+pub struct StegoStats {
     /// The server's id.
     pub server: u64,
-    /// Its name.
+    /// The server's name.
     pub name: String,
-    /// Where clients reach it.
+    /// The server's address for clients.
     pub address: String,
     /// The load score, 0 to 100; none before the first sample.
     pub load: Option<f64>,
@@ -17,33 +17,33 @@ pub struct Stats {
     pub running: u32,
     /// Tasks that wait for a worker.
     pub queued: u32,
-    /// Most tasks that may wait.
+    /// Maximum number of waiting tasks.
     pub queued_max: u32,
     /// Worker threads.
     pub workers: u32,
-    /// Results given.
+    /// Tasks that completed successfully.
     pub served: u64,
-    /// Tasks for which there is no result: the payload does not fit, say.
+    /// Tasks that failed, for example because the payload did not fit.
     pub failed: u64,
-    /// Tasks that found no room here.
+    /// Tasks rejected because the queue was full.
     pub full: u64,
-    /// Tasks that came with a fence that was over, or that had moved on.
+    /// Tasks rejected because of a stale fencing token or a reassignment.
     pub fenced: u64,
     /// Acknowledgements that this server recorded.
     pub recorded: u64,
-    /// What this server assigned while it led.
+    /// Tasks that this server assigned as the leader.
     pub assigned: u64,
-    /// What it assigned anew: its server fell or was full.
+    /// Tasks that this server reassigned because their server failed or was full.
     pub reassigned: u64,
     /// Open tasks in the history.
     pub open: u64,
     /// The leader's id, as known here.
     pub leader: Option<u64>,
-    /// Its epoch.
+    /// The leader's epoch.
     pub epoch: Option<u64>,
     /// Connected clients.
     pub clients: u64,
-    /// Connections that were cut: no frame in time, a frame beyond the limit, junk.
+    /// Aborted connections, for example after a late, oversized or malformed frame.
     pub cut: u64,
     /// Messages that a client may not send: those of servers, and acknowledgements of other clients' tasks.
     pub forged: u64,

@@ -1,22 +1,22 @@
-//! Tasks: their names, and to whom one is assigned.
+//! Task ids and assignments.
 
-use crate::id::Life;
+use crate::id::Incarnation;
 use crate::protocol::election::Epoch;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Longest name of a client, in bytes; none is empty.
+/// Maximum length of a client's name, in bytes. A name must not be empty.
 pub const CLIENT_BYTES_MAX: usize = 128;
-/// How the history's keys begin in the replicated map.
+/// Key prefix of the task history in the replicated map.
 pub const PREFIX: &[u8] = b"stego/task/";
 
-/// A task: whose, and which of theirs. Chosen by the client.
+/// Identifies a task by client name and request number. Chosen by the client.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct TaskId {
     /// The client's name.
     pub client: String,
-    /// Its number for it.
+    /// The client's number for this request.
     pub request: u64,
 }
 
@@ -27,17 +27,17 @@ impl fmt::Display for TaskId {
 }
 
 impl TaskId {
-    /// Whether a history may hold it.
+    /// Returns whether the client's name has a valid length.
     pub fn is_sound(&self) -> bool {
         !self.client.is_empty() && self.client.len() <= CLIENT_BYTES_MAX
     }
 
-    /// Its key in the history.
+    /// Returns the task's key in the replicated map.
     pub(super) fn key(&self) -> Bytes {
         [PREFIX, &self.request.to_be_bytes(), self.client.as_bytes()].concat().into()
     }
 
-    /// The task of a key.
+    /// Parses a key of the replicated map.
     pub(super) fn of_key(key: &[u8]) -> Option<Self> {
         let (request, client) = key.strip_prefix(PREFIX)?.split_first_chunk()?;
         let client = String::from_utf8(client.to_vec()).ok()?;
@@ -45,10 +45,10 @@ impl TaskId {
     }
 }
 
-/// BLAKE3 of a cover as the client has it.
+/// BLAKE3 hash of the client's cover file.
 pub type ImageHash = [u8; 32];
 
-/// Secret that a client chooses for its tasks. Only a client that knows it can acknowledge them.
+/// A secret that a client chooses for its tasks. Acknowledging a task requires this key.
 #[derive(Copy, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnerKey(pub [u8; 32]);
 
@@ -69,41 +69,40 @@ impl fmt::Debug for OwnerKey {
     }
 }
 
-/// Whose turn it is with a task: rises with every assignment of it. Whoever comes
-/// with a lower one is refused.
+/// A token that increases with each assignment of a task. Servers reject submissions with a stale token.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-pub struct Fence {
-    /// The epoch of the leader that assigned.
+pub struct FencingToken {
+    /// The epoch of the assigning leader.
     pub epoch: u64,
     /// How often the task has been assigned, from 1.
     pub attempt: u32,
 }
 
-/// What the history holds of a task that is not over.
+/// The history's entry for an open task.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Assignment {
-    /// The life that is to do it.
-    pub server: Life,
-    /// Where clients reach that.
+    /// The server incarnation that must run the task.
+    pub server: Incarnation,
+    /// The server's address for clients.
     pub address: String,
     /// The leader's epoch.
     pub epoch: Epoch,
-    /// From 1.
+    /// Number of this assignment, counted from 1.
     pub attempt: u32,
-    /// What the image is; not known of clients that do not say so.
+    /// Hash of the cover, if the client provided a hash.
     pub image: Option<ImageHash>,
-    /// Hash of the key that acknowledges the task; `None` for clients of the JSON dialect.
+    /// Hash of the key that acknowledges the task; `None` for clients of the JSON protocol.
     pub owner: Option<OwnerHash>,
 }
 
 impl Assignment {
-    /// Its fence.
-    pub fn fence(&self) -> Fence {
-        Fence { epoch: self.epoch.number, attempt: self.attempt }
+    /// Returns the fencing token of this assignment.
+    pub fn fence(&self) -> FencingToken {
+        FencingToken { epoch: self.epoch.number, attempt: self.attempt }
     }
 
     pub(super) fn encoded(&self) -> Bytes {
-        postcard::to_stdvec(self).unwrap_or_default().into() // of plain values: cannot fail
+        postcard::to_stdvec(self).unwrap_or_default().into() // serializing plain values cannot fail
     }
 
     pub(super) fn decoded(value: &[u8]) -> Option<Self> {
@@ -112,7 +111,7 @@ impl Assignment {
         postcard::from_bytes(value).or_else(|_| without_owner()).ok()
     }
 
-    /// Whether this client's image is another one.
+    /// Returns whether both image hashes are known and differ.
     pub(super) fn is_of_other(&self, image: Option<&ImageHash>) -> bool {
         matches!((&self.image, image), (Some(mine), Some(theirs)) if mine != theirs)
     }
@@ -134,7 +133,7 @@ mod tests {
     #[test]
     fn assignments_of_earlier_versions_are_read() {
         let epoch = Epoch { number: 7, leader: crate::id::NodeId(1) };
-        let server = Life::new(crate::id::NodeId(2), 3);
+        let server = Incarnation::new(crate::id::NodeId(2), 3);
         let assignment =
             Assignment { server, address: "a:1".into(), epoch, attempt: 2, image: Some([9; 32]), owner: None };
         let encoded = assignment.encoded();

@@ -1,28 +1,27 @@
-//! One server, whose connections are driven by hand.
+//! Tests of a single server with manually driven connections.
 
-use super::binary;
 use super::component::StegoService;
 use super::frame::{HEAD_BYTES, head};
-use super::{Answer, Config, Refused, Request};
-use crate::component::{Effect, Item, StreamId, StreamInput, StreamOp};
-use crate::id::{Life, NodeId};
+use super::{Config, TaskRejection, TaskReply, TaskRequest, binary};
+use crate::component::{ComponentEffect, ErasedInput, StreamId, StreamInput, StreamOp};
+use crate::id::{Incarnation, NodeId};
 use crate::protocol::client_access::ClientAccess;
-use crate::protocol::driven::{Did, Driven};
+use crate::protocol::test_driver::{Did, TestDriver};
 use crate::time::Time;
 use bytes::Bytes;
 
 const TOKEN: &str = "0123456789abcdef";
 
-struct Server(Driven<StegoService>);
+struct Server(TestDriver<StegoService>);
 
 impl Server {
     fn start(access: ClientAccess) -> Self {
         let config = Config { address: "10.0.0.1:8001".into(), access, ..Config::default() };
-        Server(Driven::start(StegoService::new(config), Life::new(NodeId(1), 1), 1, true))
+        Server(TestDriver::start(StegoService::new(config), Incarnation::new(NodeId(1), 1), 1, true))
     }
 
     fn input(&mut self, client: u64, input: StreamInput) -> Did {
-        self.0.give(Item::Stream { id: StreamId(client), input })
+        self.0.give(ErasedInput::Stream { id: StreamId(client), input })
     }
 
     fn connect(&mut self, client: u64, address: &str) -> Did {
@@ -37,31 +36,31 @@ impl Server {
         let (mut written, mut closed) = (Vec::new(), false);
         for effect in did.0 {
             match effect {
-                Effect::Stream(_, StreamOp::Write(bytes)) => written.extend_from_slice(&bytes),
-                Effect::Stream(_, StreamOp::Finish | StreamOp::Reset(_)) => closed = true,
+                ComponentEffect::Stream(_, StreamOp::Write(bytes)) => written.extend_from_slice(&bytes),
+                ComponentEffect::Stream(_, StreamOp::Finish | StreamOp::Reset(_)) => closed = true,
                 _ => {}
             }
         }
         (Bytes::from(written.split_off(HEAD_BYTES.min(written.len()))), closed)
     }
 
-    fn ask(&mut self, client: u64, request: &Request) -> (Answer, bool) {
+    fn ask(&mut self, client: u64, request: &TaskRequest) -> (TaskReply, bool) {
         let (answer, closed) = self.send(client, &binary::encode(request, Time(u64::MAX)).0);
         (binary::decode_answer(&answer).expect("an answer"), closed)
     }
 }
 
-fn hello(token: Option<&str>) -> Request {
-    Request::Hello { token: token.map(Into::into) }
+fn hello(token: Option<&str>) -> TaskRequest {
+    TaskRequest::Hello { token: token.map(Into::into) }
 }
 
 #[test]
 fn a_client_on_another_machine_is_rejected_without_the_token() {
     let mut server = Server::start(ClientAccess::with_token(TOKEN));
-    let requests = [Request::Stats, hello(None), hello(Some("another token of it"))];
+    let requests = [TaskRequest::Stats, hello(None), hello(Some("another token of it"))];
     for (client, request) in (1..).zip(&requests) {
         server.connect(client, "10.0.0.9:5000");
-        assert_eq!(server.ask(client, request), (Answer::Refused(Refused::NoToken), true), "{request:?}");
+        assert_eq!(server.ask(client, request), (TaskReply::Refused(TaskRejection::NoToken), true), "{request:?}");
     }
     server.connect(7, "10.0.0.9:5000");
     let (text, closed) = server.send(7, br#"{"TaskAssignmentRequest":{"client_name":"C","request_id":1}}"#);
@@ -69,20 +68,20 @@ fn a_client_on_another_machine_is_rejected_without_the_token() {
     // A server without a token has no clients on other machines.
     let mut server = Server::start(ClientAccess::default());
     server.connect(1, "10.0.0.9:5000");
-    assert_eq!(server.ask(1, &hello(Some(TOKEN))).0, Answer::Refused(Refused::NoToken));
+    assert_eq!(server.ask(1, &hello(Some(TOKEN))).0, TaskReply::Refused(TaskRejection::NoToken));
 }
 
 #[test]
 fn a_client_on_another_machine_is_served_with_the_token_and_one_on_this_machine_without() {
     let mut server = Server::start(ClientAccess::with_token(TOKEN));
     server.connect(1, "10.0.0.9:5000");
-    assert!(matches!(server.ask(1, &hello(Some(TOKEN))), (Answer::Welcome(_), false)));
-    assert!(matches!(server.ask(1, &Request::Stats), (Answer::Stats(_), false)));
+    assert!(matches!(server.ask(1, &hello(Some(TOKEN))), (TaskReply::Welcome(_), false)));
+    assert!(matches!(server.ask(1, &TaskRequest::Stats), (TaskReply::Stats(_), false)));
     server.connect(2, "10.0.0.9:5001");
     let (text, closed) = server.send(2, format!(r#"{{"Auth":{{"token":"{TOKEN}"}}}}"#).as_bytes());
     assert_eq!((&text[..], closed), (&br#"{"AuthResponse":{"success":true}}"#[..], false));
     server.connect(3, "127.0.0.1:5002");
-    assert!(matches!(server.ask(3, &Request::Stats), (Answer::Stats(_), false)));
+    assert!(matches!(server.ask(3, &TaskRequest::Stats), (TaskReply::Stats(_), false)));
 }
 
 #[test]
@@ -92,9 +91,9 @@ fn connections_without_a_token_take_no_place_of_others() {
         server.connect(client, "10.0.0.9:5000");
     }
     server.connect(301, "10.0.0.8:5000");
-    assert!(matches!(server.ask(301, &hello(Some(TOKEN))), (Answer::Welcome(_), false)));
+    assert!(matches!(server.ask(301, &hello(Some(TOKEN))), (TaskReply::Welcome(_), false)));
     server.connect(302, "127.0.0.1:5000");
-    assert!(matches!(server.ask(302, &Request::Stats), (Answer::Stats(_), false)));
+    assert!(matches!(server.ask(302, &TaskRequest::Stats), (TaskReply::Stats(_), false)));
 }
 
 #[test]
@@ -102,5 +101,5 @@ fn a_long_message_is_not_read_before_the_token() {
     let mut server = Server::start(ClientAccess::with_token(TOKEN));
     server.connect(1, "10.0.0.9:5000");
     let did = server.input(1, StreamInput::Chunk(Bytes::copy_from_slice(&head(1 << 20))));
-    assert!(did.0.iter().any(|effect| matches!(effect, Effect::Stream(_, StreamOp::Finish))));
+    assert!(did.0.iter().any(|effect| matches!(effect, ComponentEffect::Stream(_, StreamOp::Finish))));
 }

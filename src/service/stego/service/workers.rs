@@ -1,54 +1,54 @@
-//! A bounded queue in front of so many workers. The component asks for jobs; the driver has the threads.
+//! A bounded task queue for a fixed number of workers. The component submits jobs; the driver owns the threads.
 //!
 //! A job that finds no memory waits until another job has ended. Meanwhile no new job starts, so a large
 //! image is not overtaken for ever by small ones.
 
-use super::dispatch::Waiter;
-use super::jobs::Job;
-use super::request::{Refused, Work};
+use super::dispatch::ReplyRecipient;
+use super::jobs::StegoJob;
+use super::request::{TaskInput, TaskRejection};
 use super::task::{ImageHash, TaskId};
 use crate::component::{StreamId, Token};
 use std::collections::{BTreeMap, VecDeque};
 
 /// A task that waits for a worker.
 #[derive(Clone)]
-pub struct Queued {
+pub struct QueuedTask {
     pub(super) task: TaskId,
     pub(super) attempt: u32,
-    pub(super) work: Work,
+    pub(super) work: TaskInput,
     /// Hash of the cover.
     pub(super) image: Option<ImageHash>,
     /// Hash of everything that determines the result.
     pub(super) digest: [u8; 32],
-    pub(super) waiter: Waiter,
-    /// The same client, by further connections.
-    pub(super) joined: Vec<Waiter>,
+    pub(super) waiter: ReplyRecipient,
+    /// Further connections that submitted the same task.
+    pub(super) joined: Vec<ReplyRecipient>,
 }
 
-impl Queued {
-    pub(super) fn waiters(&self) -> impl Iterator<Item = Waiter> {
+impl QueuedTask {
+    pub(super) fn waiters(&self) -> impl Iterator<Item = ReplyRecipient> {
         std::iter::once(&self.waiter).chain(&self.joined).cloned()
     }
 }
 
-/// A task that a worker has.
-pub(super) struct Running {
+/// A task that a worker is running.
+pub(super) struct RunningTask {
     pub(super) task: TaskId,
-    /// See [`Queued::digest`].
+    /// See [`QueuedTask::digest`].
     pub(super) digest: [u8; 32],
-    pub(super) waiters: Vec<Waiter>,
+    pub(super) waiters: Vec<ReplyRecipient>,
 }
 
-/// See the module.
+/// The queued and running jobs of a server.
 pub(super) struct Workers {
     threads: u32,
     queue_max: u32,
-    queue: VecDeque<Queued>,
-    running: BTreeMap<Token, Running>,
-    /// Jobs that read a message, and the connection that it came from.
+    queue: VecDeque<QueuedTask>,
+    running: BTreeMap<Token, RunningTask>,
+    /// Jobs that decode a message, each with the client's connection.
     reading: BTreeMap<Token, StreamId>,
     /// Jobs that found no memory. They still count as running or reading.
-    no_memory: VecDeque<(Token, Job)>,
+    no_memory: VecDeque<(Token, StegoJob)>,
 }
 
 impl Workers {
@@ -75,8 +75,8 @@ impl Workers {
         self.running() + self.queued()
     }
 
-    /// Puts a task behind the others, if there is room: whether there was.
-    pub(super) fn push(&mut self, queued: Queued) -> bool {
+    /// Appends a task to the queue. Returns `false` if the queue is full.
+    pub(super) fn push(&mut self, queued: QueuedTask) -> bool {
         let room = self.running() < self.threads || self.queued() < self.queue_max;
         if room {
             self.queue.push_back(queued);
@@ -85,24 +85,24 @@ impl Workers {
     }
 
     /// Returns the next task if a worker is free and no job waits for memory.
-    pub(super) fn next(&mut self) -> Option<Queued> {
+    pub(super) fn next(&mut self) -> Option<QueuedTask> {
         let free = self.running() < self.threads && self.no_memory.is_empty();
         if free { self.queue.pop_front() } else { None }
     }
 
     /// Keeps a job that found no memory. Returns whether no other job is running, whose end would start it
     /// again: the memory was returned meanwhile, or another node of this process uses it.
-    pub(super) fn wait_for_memory(&mut self, token: Token, job: Job) -> bool {
+    pub(super) fn wait_for_memory(&mut self, token: Token, job: StegoJob) -> bool {
         self.no_memory.push_back((token, job));
         self.no_memory.len() == self.running.len() + self.reading.len()
     }
 
     /// Takes the jobs that found no memory, to run them again. The oldest comes first.
-    pub(super) fn take_waiting(&mut self) -> VecDeque<(Token, Job)> {
+    pub(super) fn take_waiting(&mut self) -> VecDeque<(Token, StegoJob)> {
         std::mem::take(&mut self.no_memory)
     }
 
-    /// A job was started again: what was known under `old` is known under `new`.
+    /// Replaces the token of a restarted job.
     pub(super) fn restarted(&mut self, old: Token, new: Token) {
         if let Some(running) = self.running.remove(&old) {
             self.running.insert(new, running);
@@ -121,11 +121,11 @@ impl Workers {
         self.reading.remove(&token)
     }
 
-    pub(super) fn runs(&mut self, token: Token, running: Running) {
+    pub(super) fn runs(&mut self, token: Token, running: RunningTask) {
         self.running.insert(token, running);
     }
 
-    pub(super) fn ended(&mut self, token: Token) -> Option<Running> {
+    pub(super) fn ended(&mut self, token: Token) -> Option<RunningTask> {
         self.running.remove(&token)
     }
 
@@ -133,7 +133,12 @@ impl Workers {
     ///
     /// The result is shared only if cover and payload are the same. Otherwise a client that uses the name
     /// of another one would get the other client's result.
-    pub(super) fn join(&mut self, task: &TaskId, digest: &[u8; 32], waiter: &Waiter) -> Option<Result<(), Refused>> {
+    pub(super) fn join(
+        &mut self,
+        task: &TaskId,
+        digest: &[u8; 32],
+        waiter: &ReplyRecipient,
+    ) -> Option<Result<(), TaskRejection>> {
         let queued = self.queue.iter_mut().find(|queued| queued.task == *task);
         let running = self.running.values_mut().find(|running| running.task == *task);
         let (here, waiters) = match (queued, running) {
@@ -142,7 +147,7 @@ impl Workers {
             (None, None) => return None,
         };
         if here != *digest {
-            return Some(Err(Refused::OtherImage));
+            return Some(Err(TaskRejection::OtherImage));
         }
         if !waiters.contains(waiter) {
             waiters.push(waiter.clone());
@@ -150,22 +155,21 @@ impl Workers {
         Some(Ok(()))
     }
 
-    /// A task that waits is taken out: another server has it.
-    pub(super) fn take_out(&mut self, task: &TaskId, before: u32) -> Option<Queued> {
+    /// Removes a queued task whose attempt is lower than `before`, because the task was reassigned.
+    pub(super) fn take_out(&mut self, task: &TaskId, before: u32) -> Option<QueuedTask> {
         let at = self.queue.iter().position(|queued| queued.task == *task && queued.attempt < before)?;
         self.queue.remove(at)
     }
 
-    /// A client went: nobody waits for what it alone asked for, and what has not
-    /// begun is not begun.
-    pub(super) fn forget(&mut self, gone: Waiter) {
+    /// Removes a disconnected client from all tasks. Drops queued tasks that have no waiting client left.
+    pub(super) fn forget(&mut self, gone: ReplyRecipient) {
         for queued in &mut self.queue {
             queued.joined.retain(|waiter| *waiter != gone);
             if queued.waiter == gone {
-                queued.waiter = queued.joined.pop().unwrap_or(Waiter::Nobody);
+                queued.waiter = queued.joined.pop().unwrap_or(ReplyRecipient::Nobody);
             }
         }
-        self.queue.retain(|queued| queued.waiter != Waiter::Nobody);
+        self.queue.retain(|queued| queued.waiter != ReplyRecipient::Nobody);
         for running in self.running.values_mut() {
             running.waiters.retain(|waiter| *waiter != gone);
         }

@@ -1,13 +1,13 @@
-//! Covers of every kind, and what of them is kept.
+//! Tests all cover formats, and the properties that embedding preserves.
 
 use super::*;
 use image::codecs::{bmp, gif, jpeg, tiff, webp};
 use image::{ExtendedColorType, ImageEncoder};
 
-fn hides_and_finds(cover: &[u8]) -> Embedded {
+fn hides_and_finds(cover: &[u8]) -> StegoImage {
     let payload = Payload::Text("of any kind".into());
-    let hidden = embed(cover, &payload, &Options::default(), None, &mut random(1)).expect("is a cover");
-    assert_eq!(extract(&hidden.image, &Reading::default(), None).expect("is there").payload, payload);
+    let hidden = embed(cover, &payload, &EmbedOptions::default(), None, &mut random(1)).expect("is a cover");
+    assert_eq!(extract(&hidden.image, &ExtractOptions::default(), None).expect("is there").payload, payload);
     hidden
 }
 
@@ -24,7 +24,7 @@ fn every_file_format_is_a_cover() {
         .expect("is written");
     files.iter().for_each(|file| drop(hides_and_finds(file)));
     for lossless in [0, 2, 3] {
-        let cover = Cover::read(&files[lossless], &Limits::default(), false).expect("is read");
+        let cover = Cover::read(&files[lossless], &ImageLimits::default(), false).expect("is read");
         assert_eq!(cover.pixels, pixels);
     }
 }
@@ -35,7 +35,7 @@ fn sixteen_bits_of_a_tiff_stay_sixteen() {
     let mut file = std::io::Cursor::new(Vec::new());
     let native: Vec<u8> = samples.iter().flat_map(|sample| sample.to_ne_bytes()).collect();
     tiff::TiffEncoder::new(&mut file).write_image(&native, 40, 30, ExtendedColorType::L16).expect("is written");
-    let cover = Cover::read(file.get_ref(), &Limits::default(), false).expect("is read");
+    let cover = Cover::read(file.get_ref(), &ImageLimits::default(), false).expect("is read");
     assert_eq!(cover.layout, LAYOUTS[4]);
     assert_eq!(cover.pixels, samples.iter().flat_map(|sample| sample.to_be_bytes()).collect::<Vec<u8>>());
     hides_and_finds(file.get_ref());
@@ -57,14 +57,14 @@ fn an_animation_is_refused_unless_its_first_frame_is_asked_for() {
     (0..2).for_each(|seed| writer.write_image_data(&noise(seed, 2700)).expect("is written"));
     writer.finish().expect("is written");
     for file in [&gif, &apng] {
-        assert_eq!(Cover::read(file, &Limits::default(), false), Err(Error::Animated));
-        let cover = Cover::read(file, &Limits::default(), true).expect("its first frame");
+        assert_eq!(Cover::read(file, &ImageLimits::default(), false), Err(Error::Animated));
+        let cover = Cover::read(file, &ImageLimits::default(), true).expect("its first frame");
         assert_eq!((cover.width, cover.height), (30, 30));
-        let options = Options { first_frame: true, ..Options::default() };
+        let options = EmbedOptions { first_frame: true, ..EmbedOptions::default() };
         let hidden = embed(file, &Payload::Text("still".into()), &options, None, &mut random(1)).expect("fits");
         assert!(hidden.notes.iter().any(|note| note.contains("first frame")));
         assert_eq!(
-            extract(&hidden.image, &Reading::default(), None).expect("is there").payload,
+            extract(&hidden.image, &ExtractOptions::default(), None).expect("is there").payload,
             Payload::Text("still".into())
         );
     }
@@ -91,7 +91,7 @@ fn orientation_is_applied_once() {
     jpeg::JpegEncoder::new(&mut jpeg)
         .write_image(&noise(1, 40 * 30 * 3), 40, 30, ExtendedColorType::Rgb8)
         .expect("is written");
-    // EXIF behind the first two bytes: one entry, orientation 6.
+    // Insert EXIF data after the first two bytes: one entry, orientation 6.
     let exif = b"Exif\0\0MM\0\x2a\0\0\0\x08\0\x01\x01\x12\0\x03\0\0\0\x01\0\x06\0\0\0\0\0\0";
     let mut turned = jpeg[..2].to_vec();
     turned.extend([0xff, 0xe1]);
@@ -100,7 +100,7 @@ fn orientation_is_applied_once() {
     turned.extend(&jpeg[2..]);
     let hidden = hides_and_finds(&turned);
     assert!(hidden.notes.iter().any(|note| note.contains("upright")), "{:?}", hidden.notes);
-    let result = Cover::read(&hidden.image, &Limits::default(), false).expect("an image");
+    let result = Cover::read(&hidden.image, &ImageLimits::default(), false).expect("an image");
     assert_eq!((result.width, result.height), (30, 40));
     assert!(result.notes.is_empty(), "it is upright now");
 }
@@ -116,11 +116,11 @@ fn what_colours_mean_is_carried() {
     cover.colour.code_points = Some([9, 16, 0, 1]);
     let file = cover.write(Output::Fast).expect("is written");
     let hidden = hides_and_finds(&file);
-    let result = Cover::read(&hidden.image, &Limits::default(), false).expect("an image");
+    let result = Cover::read(&hidden.image, &ImageLimits::default(), false).expect("an image");
     assert_eq!(result.colour, cover.colour);
     cover.colour = Default::default();
     cover.colour.srgb = Some(1);
     let hidden = hides_and_finds(&cover.write(Output::Fast).expect("is written"));
-    let result = Cover::read(&hidden.image, &Limits::default(), false).expect("an image");
+    let result = Cover::read(&hidden.image, &ImageLimits::default(), false).expect("an image");
     assert_eq!(result.colour.srgb, Some(1));
 }

@@ -1,4 +1,4 @@
-//! Images written by earlier versions are read for ever.
+//! Images written by earlier versions must stay readable.
 
 use super::*;
 use std::path::PathBuf;
@@ -7,17 +7,17 @@ fn folder() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden/stego")
 }
 
-fn options(name: &str) -> Options {
-    let plain = Options::default();
+fn options(name: &str) -> EmbedOptions {
+    let plain = EmbedOptions::default();
     match name.split('-').next() {
-        Some("raw") => Options { format: Format::Raw, ..plain },
+        Some("raw") => EmbedOptions { format: Format::Raw, ..plain },
         Some("boxed") => plain,
-        Some("bits") => Options {
+        Some("bits") => EmbedOptions {
             bits: Bits::new(3).expect("1 to 4"),
             channels: Channels::from_letters("gb").expect("a set"),
             ..plain
         },
-        _ => Options { format: Format::Sealed, ..plain },
+        _ => EmbedOptions { format: Format::Sealed, ..plain },
     }
 }
 
@@ -38,17 +38,20 @@ fn kept_images_are_read() {
         let image = std::fs::read(folder().join(format!("{name}.png"))).expect("is kept");
         let sealed = options(name).format == Format::Sealed;
         let mut session = sealed.then(session);
-        let found =
-            extract(&image, &Reading { format: Some(options(name).format), ..Reading::default() }, session.as_mut());
+        let found = extract(
+            &image,
+            &ExtractOptions { format: Some(options(name).format), ..ExtractOptions::default() },
+            session.as_mut(),
+        );
         assert_eq!(found.expect("is there").payload, payload(name), "{name}");
     }
 }
 
-/// Raw, by the plainest reading of its rules.
+/// Decodes the raw format by hand, directly from its specification.
 #[test]
 fn the_kept_raw_image_holds_what_the_rules_say() {
     let image = std::fs::read(folder().join("raw-text.png")).expect("is kept");
-    let pixels = Cover::read(&image, &Limits::default(), false).expect("an image").pixels;
+    let pixels = Cover::read(&image, &ImageLimits::default(), false).expect("an image").pixels;
     let bits: Vec<u8> = pixels.iter().map(|sample| sample & 1).collect();
     let byte = |at: usize| bits[at * 8..at * 8 + 8].iter().fold(0u8, |byte, bit| byte << 1 | bit);
     let wanted = payload("raw-text").bytes().to_vec();
@@ -56,7 +59,7 @@ fn the_kept_raw_image_holds_what_the_rules_say() {
     assert_eq!((4..4 + wanted.len()).map(byte).collect::<Vec<u8>>(), wanted);
 }
 
-/// Writes what is not there yet, and never what is.
+/// Writes missing golden images and leaves existing files unchanged.
 #[test]
 #[ignore = "writes into tests/golden"]
 fn new_golden_images_are_written() {

@@ -1,4 +1,4 @@
-//! What is embedded is extracted; what cannot be is refused and says why.
+//! Tests of embedding and extraction, and their shared helpers.
 
 mod bad_input;
 mod covers;
@@ -51,29 +51,29 @@ pub(super) const LAYOUTS: [Layout; 8] = [
     layout(3, true, 2),
 ];
 
-pub(super) fn session() -> Session {
-    Session::new("open sesame").expect("a password").with_cost(Cost::LOW)
+pub(super) fn session() -> PasswordSession {
+    PasswordSession::new("open sesame").expect("a password").with_cost(Cost::LOW)
 }
 
-/// Embeds and extracts with sessions of their own, which are kept.
+/// Embeds and extracts with two separate, reused sessions.
 pub(super) struct Pair {
-    pub(super) options: Options,
-    writer: Option<Session>,
-    reader: Option<Session>,
+    pub(super) options: EmbedOptions,
+    writer: Option<PasswordSession>,
+    reader: Option<PasswordSession>,
 }
 
 impl Pair {
-    pub(super) fn new(options: Options) -> Self {
+    pub(super) fn new(options: EmbedOptions) -> Self {
         let sealed = options.format == Format::Sealed;
         Pair { options, writer: sealed.then(session), reader: sealed.then(session) }
     }
 
-    pub(super) fn embed(&mut self, cover: &[u8], payload: &Payload) -> Result<Embedded, Error> {
+    pub(super) fn embed(&mut self, cover: &[u8], payload: &Payload) -> Result<StegoImage, Error> {
         embed(cover, payload, &self.options, self.writer.as_mut(), &mut random(9))
     }
 
     pub(super) fn extract(&mut self, image: &[u8]) -> Result<Extracted, Error> {
-        let reading = Reading { format: Some(self.options.format), ..Reading::default() };
+        let reading = ExtractOptions { format: Some(self.options.format), ..ExtractOptions::default() };
         extract(image, &reading, self.reader.as_mut())
     }
 }

@@ -1,11 +1,10 @@
-//! A crash leaves what was synced, and of the rest what some of its writes
-//! explain.
+//! After a crash, a file contains its synced data and the effect of some unsynced writes.
 
 use super::*;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 
-/// Unsynced writes of a file at most: all that they explain is tried.
+/// Maximum number of unsynced writes per file. The test tries all their combinations.
 const UNSYNCED_MAX: usize = 4;
 
 #[derive(Clone, Debug)]
@@ -17,7 +16,7 @@ enum Step {
 }
 
 impl Step {
-    /// The operation, whose bytes tell which step wrote them.
+    /// Returns the disk operation. The written bytes identify the step.
     fn op(&self, number: usize) -> DiskOp {
         let name = NAME.to_owned();
         let bytes = |length: usize| Bytes::from(vec![number as u8 + 1; length]);
@@ -99,10 +98,10 @@ fn is_torn(content: &[u8], offset: usize, bytes: &[u8], part: &[u8]) -> bool {
     })
 }
 
-/// Whether some fate of the writes in `rest` leads from `content` to `found`.
+/// Returns whether keeping, tearing or losing the writes in `rest` can turn `content` into `found`.
 fn explains(content: Vec<u8>, rest: &[Plain], found: &[u8]) -> bool {
     let Some((write, rest)) = rest.split_first() else { return content == found };
-    // the last one that is left may be torn: after it, all are lost
+    // The last surviving write may be torn; all later writes are lost.
     let ends: Vec<usize> = rest.iter().filter_map(end).collect();
     let torn = matches!(write, Plain::Bytes(offset, bytes) if (0..=found.len()).any(|cut| {
         (cut == found.len() || ends.contains(&found.len()))
@@ -121,7 +120,7 @@ proptest! {
         steps in prop::collection::vec(step(), 1..14),
         seed in any::<u64>(),
     ) {
-        let mut disk = Disk::default();
+        let mut disk = SimDisk::default();
         append(&mut disk, NAME, b"");
         sync_dir(&mut disk, "");
         let (mut synced, mut seen, mut unsynced) = (Vec::new(), Vec::new(), Vec::new());
@@ -149,11 +148,11 @@ proptest! {
     }
 }
 
-/// What a crash leaves of three unsynced writes, over many seeds.
-fn outcomes(faults: &DiskFaults) -> (BTreeSet<Vec<u8>>, Loss) {
-    let (mut outcomes, mut losses) = (BTreeSet::new(), Loss::default());
+/// Returns the file contents after a crash with three unsynced writes, over many seeds.
+fn outcomes(faults: &DiskFaults) -> (BTreeSet<Vec<u8>>, CrashLoss) {
+    let (mut outcomes, mut losses) = (BTreeSet::new(), CrashLoss::default());
     for seed in 0..300 {
-        let mut disk = Disk::default();
+        let mut disk = SimDisk::default();
         append(&mut disk, NAME, b"ab");
         sync(&mut disk, NAME);
         sync_dir(&mut disk, "");
@@ -201,7 +200,7 @@ fn writes_are_lost_torn_and_reordered() {
 #[test]
 fn a_write_of_many_sectors_is_torn_in_the_middle_too() {
     let hole = (0..100).any(|seed| {
-        let mut disk = Disk::default();
+        let mut disk = SimDisk::default();
         append(&mut disk, NAME, b"");
         sync_dir(&mut disk, "");
         append(&mut disk, NAME, &[7; 2048]);

@@ -1,15 +1,15 @@
-//! What a disk refuses, and in which state it leaves the file.
+//! Tests of failing disk operations and the file state that they leave.
 
 use super::*;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 
-fn try_append(disk: &mut Disk, bytes: &'static [u8], room: Option<u64>, seed: u64) -> io::Result<DiskDone> {
+fn try_append(disk: &mut SimDisk, bytes: &'static [u8], room: Option<u64>, seed: u64) -> io::Result<DiskDone> {
     let op = DiskOp::Append { name: NAME.into(), bytes: Bytes::from_static(bytes) };
     disk.perform(op, room, &mut Rng::with_seed(seed))
 }
 
-fn try_sync(disk: &mut Disk, seed: u64) -> io::Result<DiskDone> {
+fn try_sync(disk: &mut SimDisk, seed: u64) -> io::Result<DiskDone> {
     disk.perform(DiskOp::Sync { name: NAME.into() }, None, &mut Rng::with_seed(seed))
 }
 
@@ -21,7 +21,7 @@ fn is_eio<T>(result: &io::Result<T>) -> bool {
 fn a_failed_sync_drops_writes_and_the_next_one_says_nothing_of_them() {
     let (mut seen, mut left) = (BTreeSet::new(), BTreeSet::new());
     for seed in 0..100 {
-        let mut disk = Disk::default();
+        let mut disk = SimDisk::default();
         append(&mut disk, NAME, b"old");
         sync(&mut disk, NAME);
         sync_dir(&mut disk, "");
@@ -40,7 +40,7 @@ fn a_failed_sync_drops_writes_and_the_next_one_says_nothing_of_them() {
 #[test]
 fn what_is_written_after_a_failed_sync_is_durable_over_a_hole() {
     let holes = (0..100).filter(|seed| {
-        let mut disk = Disk::default();
+        let mut disk = SimDisk::default();
         append(&mut disk, NAME, b"old");
         sync(&mut disk, NAME);
         sync_dir(&mut disk, "");
@@ -61,7 +61,7 @@ fn what_is_written_after_a_failed_sync_is_durable_over_a_hole() {
 fn a_directory_s_failed_sync_drops_names() {
     let survivals: BTreeSet<bool> = (0..50)
         .map(|seed| {
-            let mut disk = Disk::default();
+            let mut disk = SimDisk::default();
             append(&mut disk, NAME, b"");
             disk.arm(DiskFault::Sync);
             let op = DiskOp::SyncDir { name: String::new() };
@@ -79,7 +79,7 @@ fn a_directory_s_failed_sync_drops_names() {
 fn a_failed_write_leaves_any_part_of_it() {
     let parts: BTreeSet<usize> = (0..200)
         .map(|seed| {
-            let mut disk = Disk::default();
+            let mut disk = SimDisk::default();
             disk.arm(DiskFault::Write);
             assert!(is_eio(&try_append(&mut disk, b"abc", None, seed)));
             let left = read(&mut disk, NAME).expect("it was made");
@@ -96,7 +96,7 @@ fn a_failed_replacement_leaves_the_old_or_the_new() {
     for fault in [DiskFault::Write, DiskFault::Sync] {
         let outcomes: BTreeSet<_> = (0..100)
             .map(|seed| {
-                let mut disk = Disk::default();
+                let mut disk = SimDisk::default();
                 let replace = |text: &'static str| DiskOp::Replace {
                     name: NAME.into(),
                     bytes: Bytes::from_static(text.as_bytes()),
@@ -120,7 +120,7 @@ fn a_failed_replacement_leaves_the_old_or_the_new() {
 
 #[test]
 fn a_full_disk_takes_the_part_that_fits_and_overwrites_for_nothing() {
-    let mut disk = Disk::default();
+    let mut disk = SimDisk::default();
     append(&mut disk, NAME, b"four");
     let full = try_append(&mut disk, b"more", Some(3), 0);
     assert_eq!(full.expect_err("no room").kind(), ErrorKind::StorageFull);
@@ -145,7 +145,7 @@ fn a_full_disk_takes_the_part_that_fits_and_overwrites_for_nothing() {
 
 #[test]
 fn a_bit_flips_in_what_is_durable_and_stays_flipped() {
-    let mut disk = Disk::default();
+    let mut disk = SimDisk::default();
     append(&mut disk, NAME, b"A");
     sync(&mut disk, NAME);
     sync_dir(&mut disk, "");
@@ -158,7 +158,7 @@ fn a_bit_flips_in_what_is_durable_and_stays_flipped() {
 
 #[test]
 fn files_without_names_are_forgotten_unless_a_stream_reads_them() {
-    let mut disk = Disk::default();
+    let mut disk = SimDisk::default();
     for _ in 0..10 {
         ok(&mut disk, DiskOp::Replace { name: NAME.into(), bytes: Bytes::from_static(b"state") });
     }

@@ -1,5 +1,4 @@
-//! A crash leaves the names that were synced, and of the others those that
-//! some of their changes explain.
+//! After a crash, a directory contains its synced names and the effect of some unsynced changes.
 
 use super::*;
 use proptest::prelude::*;
@@ -27,13 +26,13 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What is known of a name without any model: whom it leads to, whether that
-/// is durable for sure, and whom else it may lead to after a crash (0: nobody).
+/// The expected state of a name, tracked independently of the disk model. `now` is its current file, and `maybe` lists
+/// the other files that it may refer to after a crash (0: no file).
 #[derive(Clone, Default)]
 struct Known {
     now: u8,
     maybe: Vec<u8>,
-    /// Directories that must be synced before it is sure.
+    /// Directories that must be synced before the name is durable.
     waits_for: Vec<&'static str>,
 }
 
@@ -60,7 +59,7 @@ proptest! {
         steps in prop::collection::vec(step(), 1..20),
         seed in any::<u64>(),
     ) {
-        let mut disk = Disk::default();
+        let mut disk = SimDisk::default();
         append(&mut disk, "d/keep", b"");
         let mut known: BTreeMap<&str, Known> = NAMES.map(|name| (name, Known::default())).into();
         // files that had a durable name and were neither removed nor replaced
@@ -120,7 +119,7 @@ proptest! {
 #[test]
 fn a_new_name_is_lost_without_a_sync_of_its_directory() {
     for synced in [false, true] {
-        let mut disk = Disk::default();
+        let mut disk = SimDisk::default();
         append(&mut disk, NAME, b"one");
         sync(&mut disk, NAME);
         if synced {
@@ -135,7 +134,7 @@ fn a_new_name_is_lost_without_a_sync_of_its_directory() {
 #[test]
 fn replace_is_durable_at_once_and_never_half() {
     for seed in 0..100 {
-        let mut disk = Disk::default();
+        let mut disk = SimDisk::default();
         let replace =
             |text: &'static str| DiskOp::Replace { name: "d/state".into(), bytes: Bytes::from_static(text.as_bytes()) };
         ok(&mut disk, replace("old"));
@@ -149,7 +148,7 @@ fn replace_is_durable_at_once_and_never_half() {
 fn a_renaming_may_survive_without_the_content_or_come_undone() {
     let mut outcomes = std::collections::BTreeSet::new();
     for seed in 0..200 {
-        let mut disk = Disk::default();
+        let mut disk = SimDisk::default();
         ok(&mut disk, DiskOp::Replace { name: "state".into(), bytes: Bytes::from_static(b"old") });
         append(&mut disk, "next", b"new");
         ok(&mut disk, DiskOp::Rename { from: "next".into(), to: "state".into() });
@@ -166,7 +165,7 @@ fn a_renaming_may_survive_without_the_content_or_come_undone() {
 #[test]
 fn a_renaming_to_another_directory_may_leave_the_old_name_until_both_are_synced() {
     let moved = |synced: &[&str], seed| {
-        let mut disk = Disk::default();
+        let mut disk = SimDisk::default();
         append(&mut disk, "a", b"moved");
         append(&mut disk, "d/keep", b"");
         sync(&mut disk, "a");
@@ -188,7 +187,7 @@ fn a_renaming_to_another_directory_may_leave_the_old_name_until_both_are_synced(
 #[test]
 fn a_former_file_s_name_may_become_a_directory_s() {
     for seed in 0..50 {
-        let mut disk = Disk::default();
+        let mut disk = SimDisk::default();
         append(&mut disk, "a", b"file");
         append(&mut disk, "d/keep", b"");
         sync(&mut disk, "a");

@@ -1,5 +1,5 @@
-//! A measured process, seen from inside: says that it is ready, answers line
-//! by line, ends with its standard input.
+//! The child side of a benchmark. A measured process reports that it is ready, answers commands line by line,
+//! and exits when its standard input is closed.
 
 use std::io::{self, BufRead, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,7 +25,7 @@ fn say(line: &str) -> io::Result<()> {
     out.flush()
 }
 
-/// The most memory that was ever resident.
+/// Returns the peak resident memory of this process, in bytes.
 fn resident_bytes_max() -> io::Result<u64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -33,30 +33,29 @@ fn resident_bytes_max() -> io::Result<u64> {
     kib.map(|kib| kib * 1024).ok_or_else(|| io::Error::other("the kernel does not say how much memory is resident"))
 }
 
-/// Binds this process's threads, those to come included, to one core.
+/// Pins the calling thread, and all threads that it starts later, to one core.
 pub(super) fn pin() -> io::Result<()> {
     let mut cores = rustix::thread::CpuSet::new();
     cores.set(0);
     Ok(rustix::thread::sched_setaffinity(None, &cores)?)
 }
 
-/// What a receiving process has counted. One thread counts, so that a message
-/// costs no locked instruction; the thread that answers reads along.
-pub(super) struct Tally {
+/// Counts received messages. Only one thread writes, so a message costs no locked instruction.
+/// The thread that answers the parent only reads.
+pub(super) struct ReceiveCounter {
     received: AtomicU64,
-    /// Of all sequence numbers: together with the count it tells a lost or
-    /// repeated message, in whatever order they came.
+    /// Sum of all sequence numbers. Together with the count, it reveals lost or duplicate messages,
+    /// regardless of their order.
     sum: AtomicU64,
     since: Instant,
 }
 
-impl Tally {
+impl ReceiveCounter {
     pub(super) fn new() -> Self {
-        Tally { received: AtomicU64::new(0), sum: AtomicU64::new(0), since: Instant::now() }
+        ReceiveCounter { received: AtomicU64::new(0), sum: AtomicU64::new(0), since: Instant::now() }
     }
 
-    /// Counts messages whose sequence numbers add up to `sum`. Only one thread
-    /// may call it.
+    /// Counts messages whose sequence numbers add up to `sum`. All calls must come from the same thread.
     pub(super) fn add(&self, received: u64, sum: u64) {
         self.received.store(self.received.load(Ordering::Relaxed) + received, Ordering::Relaxed);
         self.sum.store(self.sum.load(Ordering::Relaxed).wrapping_add(sum), Ordering::Relaxed);
@@ -88,7 +87,7 @@ pub(super) struct Flood {
 }
 
 impl Flood {
-    /// `send` sends while it is on and returns how many messages it ever sent.
+    /// `send` must send while the flag is set, and then return the total number of messages sent so far.
     pub(super) fn new(mut send: impl FnMut(&AtomicBool) -> io::Result<u64> + Send + 'static) -> Self {
         let on = Arc::new(AtomicBool::new(false));
         let (start, starts) = mpsc::channel();
@@ -104,7 +103,7 @@ impl Flood {
         Flood { on, start, stopped }
     }
 
-    /// Answers `start` and `stop`; the latter with the messages ever sent.
+    /// Handles `start` and `stop`. The reply to `stop` is the total number of messages sent.
     pub(super) fn answer(&self, question: &str) -> io::Result<String> {
         let gone = || io::Error::other("the sending thread panicked");
         match question {

@@ -1,6 +1,5 @@
-//! The measured processes, seen from the one that measures: this executable
-//! run again with a hidden subcommand, asked line by line over its pipes. A
-//! child ends when its standard input does, so none outlives the parent.
+//! The parent side of a benchmark. Starts this executable again with a hidden subcommand and sends it commands
+//! through a pipe. A child exits when its standard input is closed, so it cannot outlive the parent.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Write};
@@ -9,13 +8,13 @@ use std::process::{Child as Process, ChildStdin, ChildStdout, Command, Stdio};
 /// The hidden subcommand.
 pub const SUBCOMMAND: &str = "bench-child";
 
-/// A child that has said that it is ready.
+/// A measured child process.
 pub(super) struct Child {
     what: String,
     process: Process,
     asks: ChildStdin,
     answers: BufReader<ChildStdout>,
-    /// What it said with `ready`.
+    /// The text that followed `ready` in the child's first line.
     pub(super) greeting: String,
 }
 
@@ -26,7 +25,7 @@ impl Child {
         Child::spawn(arguments)?.ready()
     }
 
-    /// Starts a child without waiting: several that wait for one another.
+    /// Starts a child without waiting until it is ready. Needed for children that wait for each other.
     pub(super) fn spawn<S: Into<OsString>>(arguments: impl IntoIterator<Item = S>) -> io::Result<Child> {
         let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
         let what = arguments.join(" ".as_ref()).to_string_lossy().into_owned();
@@ -51,7 +50,7 @@ impl Child {
         Ok(self)
     }
 
-    /// Says something and waits for the one line of the answer.
+    /// Sends a command and waits for its one-line reply.
     pub(super) fn ask(&mut self, question: &str) -> io::Result<String> {
         writeln!(self.asks, "{question}").and_then(|()| self.asks.flush()).map_err(|error| self.failed(&error))?;
         let answer = self.line()?;
@@ -61,7 +60,7 @@ impl Child {
         }
     }
 
-    /// Asks for numbers, separated by blanks.
+    /// Sends a command whose reply consists of `N` numbers, separated by spaces.
     pub(super) fn numbers<const N: usize>(&mut self, question: &str) -> io::Result<[u64; N]> {
         let answer = self.ask(question)?;
         let numbers: Vec<u64> = answer.split_whitespace().map_while(|word| word.parse().ok()).collect();
@@ -84,7 +83,7 @@ impl Child {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        // It may hang in what is measured; nothing of it is worth keeping.
+        // Kill the child: it may hang in the measured code, and it has no state worth keeping.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }

@@ -1,14 +1,13 @@
-//! Clients on threads of one process, each with one thing under way.
+//! Benchmark clients on the threads of one process, each with one operation in flight.
 
 use super::children::Child;
 use super::figure::quantile;
-use super::rounds::{Measured, Sample};
+use super::rounds::{Measured, TimedSample};
 use std::io;
 use std::time::{Duration, Instant};
 
-/// Answers `clients N MS`: median and 99th percentile of the time that one took
-/// (nanoseconds), how many were done, and in which time. The first tenth is not
-/// counted. `make` makes each client.
+/// Handles `clients N MS`, with clients created by `make`. Replies with the median and 99th percentile latency,
+/// the number of operations and the elapsed time. Times are in nanoseconds. The warm-up takes another tenth of `MS`.
 pub(super) fn measure<C: FnMut() -> io::Result<()> + Send>(
     question: &str,
     mut make: impl FnMut(usize) -> C,
@@ -46,16 +45,16 @@ pub(super) fn measure<C: FnMut() -> io::Result<()> + Send>(
     Ok(format!("{} {} {} {took}", quantile(&nanos, 0.5), quantile(&nanos, 0.99), nanos.len()))
 }
 
-/// A child with so many clients; how much they get done in a second.
-pub(super) struct Clients<'a> {
+/// Measures the operations per second of `clients` clients in a child process.
+pub(super) struct ClientLoad<'a> {
     pub(super) child: &'a mut Child,
     pub(super) clients: usize,
 }
 
-impl Measured for Clients<'_> {
-    fn measure(&mut self, time: Duration) -> io::Result<Sample> {
+impl Measured for ClientLoad<'_> {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
         let question = format!("clients {} {}", self.clients, time.as_millis());
         let [_, p99, done, nanos] = self.child.numbers(&question)?;
-        Ok(Sample { value: done as f64 / (nanos as f64 / 1e9), p99_us: Some(p99 as f64 / 1e3) })
+        Ok(TimedSample { value: done as f64 / (nanos as f64 / 1e9), p99_us: Some(p99 as f64 / 1e3) })
     }
 }

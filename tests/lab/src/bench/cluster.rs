@@ -1,5 +1,4 @@
-//! Ours, seen from the parent: nodes in processes of their own, with a secret
-//! made for the run.
+//! The measured cluster, as the parent controls it: one process per node, with a secret generated for the run.
 
 use super::children::Child;
 use nodewright::protocol::delivery::Delivery;
@@ -9,39 +8,39 @@ use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
 
-/// Nodes that are all linked to one another.
-pub(super) struct Cluster {
+/// A fully connected cluster of node processes.
+pub(super) struct MeshCluster {
     pub(super) nodes: Vec<Child>,
     dir: PathBuf,
 }
 
 /// How the nodes are started.
 #[derive(Copy, Clone)]
-pub(super) struct Plan {
+pub(super) struct ClusterOptions {
     pub(super) nodes: usize,
     pub(super) delivery: Delivery,
     pub(super) size: usize,
-    /// What is sent goes to the first node only.
+    /// Send messages to the first node only.
     pub(super) to_first: bool,
-    /// All on one core.
+    /// Pin all nodes to the same core.
     pub(super) pinned: bool,
-    /// All that happens is recorded.
+    /// Record a trace on every node.
     pub(super) traced: bool,
 }
 
-impl Plan {
-    /// `delivery` to all, from wherever, unrecorded.
+impl ClusterOptions {
+    /// Returns options for broadcasts with `delivery`, without pinning or tracing.
     pub(super) fn new(nodes: usize, delivery: Delivery, size: usize) -> Self {
-        Plan { nodes, delivery, size, to_first: false, pinned: false, traced: false }
+        ClusterOptions { nodes, delivery, size, to_first: false, pinned: false, traced: false }
     }
 }
 
-impl Cluster {
-    pub(super) fn start(plan: &Plan) -> io::Result<Cluster> {
+impl MeshCluster {
+    pub(super) fn start(plan: &ClusterOptions) -> io::Result<MeshCluster> {
         let ports = free_ports(plan.nodes)?;
         let dir = std::env::temp_dir().join(format!("nodewright-bench-{}-{}", std::process::id(), ports[0]));
         std::fs::create_dir_all(&dir)?;
-        let mut cluster = Cluster { nodes: Vec::new(), dir };
+        let mut cluster = MeshCluster { nodes: Vec::new(), dir };
         let secret = cluster.dir.join("cluster.secret");
         ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(io::Error::other)?;
         let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
@@ -65,27 +64,27 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Where their files are.
+    /// Returns the directory with the nodes' files.
     pub(super) fn dir(&self) -> &std::path::Path {
         &self.dir
     }
 
-    /// The most memory that any node ever held.
+    /// Returns the highest peak resident memory of all nodes, in bytes.
     pub(super) fn resident_bytes_max(&mut self) -> io::Result<u64> {
         let each = self.nodes.iter_mut().map(|node| node.numbers("rss").map(|[bytes]| bytes));
         each.collect::<io::Result<Vec<u64>>>().map(|all| all.into_iter().max().unwrap_or(0))
     }
 }
 
-impl Drop for Cluster {
+impl Drop for MeshCluster {
     fn drop(&mut self) {
-        self.nodes.clear(); // they end before their secret goes
+        self.nodes.clear(); // stop the nodes before their secret is deleted
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
-/// Ports that were free a moment ago. All must be known before the first node
-/// starts; should another program take one in between, that node says so.
+/// Returns ports that were free a moment ago. All ports must be known before the first node starts.
+/// If another program takes a port in the meantime, the affected node reports an error.
 fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let listeners = (0..count).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
     let listeners = listeners.collect::<io::Result<Vec<_>>>()?;

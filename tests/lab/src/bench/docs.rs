@@ -1,14 +1,13 @@
-//! The document store beside a bare log of three processes; and how long it takes to
-//! go on without a leader.
+//! Compares the document store with a baseline log of three processes, and measures the leader failover time.
 
 use super::children::Child;
-use super::figure::{Figure, median, quantile};
+use super::figure::{Measurement, median, quantile};
 use super::plain_log::PlainLog;
-use super::rounds::{Measured, Sample};
+use super::rounds::{Measured, TimedSample};
 use super::{Bench, bytes};
-use nodewright::cli::docs::up::Cluster as Processes;
+use nodewright::cli::docs::up::DocsCluster as Processes;
 use nodewright::cli::terminal::Terminal;
-use nodewright::http::Client;
+use nodewright::http::HttpClient;
 use nodewright::transport::keys::ClusterSecret;
 use serde_json::json;
 use std::ffi::OsString;
@@ -19,22 +18,22 @@ use std::time::{Duration, Instant};
 
 /// Clients that add batches.
 const BATCH_CLIENTS: usize = 8;
-/// How long a cluster has to go on.
+/// Time limit for the cluster to recover.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-struct Cluster {
+struct StoreCluster {
     nodes: Vec<Child>,
     dir: PathBuf,
 }
 
-impl Cluster {
+impl StoreCluster {
     fn start(size: usize) -> io::Result<Self> {
         let listeners = (0..3).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<io::Result<Vec<_>>>()?;
         let ports = listeners.iter().map(|it| Ok(it.local_addr()?.port())).collect::<io::Result<Vec<u16>>>()?;
         drop(listeners);
         let dir = std::env::temp_dir().join(format!("nodewright-bench-docs-{}-{}", std::process::id(), ports[0]));
         std::fs::create_dir_all(&dir)?;
-        let mut cluster = Cluster { nodes: Vec::new(), dir };
+        let mut cluster = StoreCluster { nodes: Vec::new(), dir };
         let secret = cluster.dir.join("cluster.secret");
         ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(io::Error::other)?;
         let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
@@ -58,41 +57,47 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for StoreCluster {
     fn drop(&mut self) {
-        self.nodes.clear(); // they end before their files go
+        self.nodes.clear(); // stop the nodes before their files are deleted
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
-/// A child's clients: how much they get done in a second, times so much each.
-struct Asked<'a> {
+/// Measures the operations per second of a child's clients, multiplied by `each`.
+struct ClientThroughput<'a> {
     child: &'a mut Child,
-    /// With `MS` where the time goes.
+    /// The command for the child, with `MS` as a placeholder for the duration.
     question: String,
     each: f64,
 }
 
-impl Measured for Asked<'_> {
-    fn measure(&mut self, time: Duration) -> io::Result<Sample> {
+impl Measured for ClientThroughput<'_> {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
         let question = self.question.replace("MS", &time.as_millis().to_string());
         let [_, p99, done, nanos] = self.child.numbers(&question)?;
-        Ok(Sample { value: done as f64 * self.each / (nanos as f64 / 1e9), p99_us: Some(p99 as f64 / 1e3) })
+        Ok(TimedSample { value: done as f64 * self.each / (nanos as f64 / 1e9), p99_us: Some(p99 as f64 / 1e3) })
     }
 }
 
 impl Bench<'_> {
-    /// Writes and reads by so many clients each, and batches.
-    pub(super) fn docs(&self, size: usize, clients: &[usize], batch: usize, show: &dyn Fn(Figure)) -> io::Result<()> {
-        let mut cluster = Cluster::start(size)?;
+    /// Measures writes for each client count, reads for the highest count, and batches.
+    pub(super) fn docs(
+        &self,
+        size: usize,
+        clients: &[usize],
+        batch: usize,
+        show: &dyn Fn(Measurement),
+    ) -> io::Result<()> {
+        let mut cluster = StoreCluster::start(size)?;
         let mut limit = PlainLog::start(size, cluster.dir.join("plain"))?;
         let mut take = |figure: String, ours: String, plain: String, limit: &mut Child, clients: usize, each: f64| {
-            let mut ours = Asked { child: &mut cluster.nodes[0], question: ours, each };
-            let mut plain = Asked { child: limit, question: plain, each };
+            let mut ours = ClientThroughput { child: &mut cluster.nodes[0], question: ours, each };
+            let mut plain = ClientThroughput { child: limit, question: plain, each };
             let paired = self.pair(&figure, &mut ours, &mut plain)?;
             let rss_bytes_max = Some(cluster.resident_bytes_max()?);
             let figure = self.figure(figure, "1/s", 3, &paired);
-            show(Figure { rss_bytes_max, p50_us: None, clients: Some(clients), ..figure });
+            show(Measurement { rss_bytes_max, p50_us: None, clients: Some(clients), ..figure });
             io::Result::Ok(())
         };
         for &count in clients {
@@ -112,9 +117,9 @@ impl Bench<'_> {
         take("docs batch".into(), batches, writes, &mut limit.first, BATCH_CLIENTS, batch as f64)
     }
 
-    /// How long an indexed search for one of many takes, and what a document takes.
+    /// Measures the latency of an indexed search for one document, and the memory used per document.
     pub(super) fn docs_find(&self, size: usize, documents: u64, terminal: &Terminal, json: bool) -> io::Result<()> {
-        let mut cluster = Cluster::start(size)?;
+        let mut cluster = StoreCluster::start(size)?;
         terminal.progress(&format!("loading {documents} documents"));
         cluster.nodes[0].ask(&format!("load {documents}"))?;
         terminal.progress_done();
@@ -137,7 +142,7 @@ impl Bench<'_> {
     }
 }
 
-/// Kills the leader again and again: from each kill to the next acknowledged write.
+/// Kills the leader repeatedly and measures the time from each kill to the next acknowledged write.
 pub(super) fn failover(kills: usize, terminal: &Terminal, json: bool) -> io::Result<()> {
     let dir = std::env::temp_dir().join(format!("nodewright-bench-failover-{}", std::process::id()));
     let figure = measured_failover(kills, &dir, terminal);
@@ -159,13 +164,13 @@ pub(super) fn failover(kills: usize, terminal: &Terminal, json: bool) -> io::Res
 }
 
 fn measured_failover(kills: usize, dir: &std::path::Path, terminal: &Terminal) -> io::Result<Vec<u64>> {
-    let failed = |failure: nodewright::cli::Failure| io::Error::other(failure.message);
+    let failed = |failure: nodewright::cli::CliError| io::Error::other(failure.message);
     let mut cluster = Processes::open(dir, 3, None).map_err(failed)?;
     for number in 0..cluster.node_count() {
         cluster.start(number)?;
     }
     cluster.ready().map_err(failed)?;
-    let mut client = Client::new(cluster.addresses()).within(PATIENCE);
+    let mut client = HttpClient::new(cluster.addresses()).timeout(PATIENCE);
     client.create_collection("failover").map_err(io::Error::other)?;
     let mut nanos = Vec::new();
     for kill in 0..kills {
@@ -180,7 +185,7 @@ fn measured_failover(kills: usize, dir: &std::path::Path, terminal: &Terminal) -
             match cluster.leader() {
                 Some(leader) => break leader,
                 None if Instant::now() > until => return Err(io::Error::other("there is no leader")),
-                None => std::thread::sleep(Duration::from_millis(20)), // between two looks
+                None => std::thread::sleep(Duration::from_millis(20)), // polling interval
             }
         };
         let begin = Instant::now();

@@ -1,9 +1,9 @@
-//! A node with a document store, seen from inside: clients on its threads.
+//! A child process that runs a node with a document store, and clients on its own threads.
 
 use super::child::serve;
 use super::clients::measure;
 use nodewright::id::NodeId;
-use nodewright::node::{Batch, Documents, DocumentsHandle, Node, Running};
+use nodewright::node::{Documents, DocumentsHandle, Node, Running, WriteBatch};
 use nodewright::service::documents::query::Filter;
 use nodewright::service::documents::{Find, IndexSpec, Write};
 use serde_json::{Value, json};
@@ -12,16 +12,16 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long anything of a run may take before it counts as failed.
+/// Timeout for each operation of a run.
 const PATIENCE: Duration = Duration::from_secs(60);
 const COLLECTION: &str = "bench";
 /// Documents that reads choose from.
 const READ_FROM: u64 = 10_000;
 
-/// One of the nodes of a run.
+/// Arguments of a measured document store node.
 #[derive(clap::Args)]
 pub(super) struct Args {
-    /// Which of `ports` is this one's
+    /// Index of this node's port in `ports`
     #[arg(long)]
     index: usize,
     /// Ports of all nodes
@@ -30,10 +30,10 @@ pub(super) struct Args {
     /// The file with the cluster secret
     #[arg(long)]
     secret: PathBuf,
-    /// Bytes of a document
+    /// Document size in bytes
     #[arg(long)]
     size: usize,
-    /// Where it keeps everything
+    /// Data directory
     #[arg(long)]
     dir: PathBuf,
 }
@@ -53,9 +53,14 @@ fn other(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(error.to_string())
 }
 
-/// Runs the node: `clients N MS` adds documents, `reads N MS` reads them
-/// linearizably, `batches N MS SIZE` adds them by batches, `load N` fills it, `finds
-/// MS` looks one up by an index, `bytes` tells what a document takes in memory.
+/// Runs the node and handles the parent's commands:
+///
+/// - `clients N MS` inserts documents.
+/// - `reads N MS` performs linearizable reads.
+/// - `batches N MS SIZE` inserts documents in batches.
+/// - `load N` fills the store.
+/// - `finds MS` looks up single documents through an index.
+/// - `bytes` reports the memory used per document.
 pub(super) fn run(args: &Args) -> io::Result<()> {
     let peers = args.ports.iter().map(|port| format!("127.0.0.1:{port}"));
     let mut node = Node::new(name(args.index), args.ports[args.index], 16);
@@ -63,7 +68,7 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
         .has_peers(peers)
         .has_documents(Documents::from(args.dir.join(name(args.index))).bytes_max(8 << 30));
     let running = node.start().map_err(other)?;
-    let documents = running.documents().within(PATIENCE);
+    let documents = running.documents().timeout(PATIENCE);
     if args.index == 0 {
         begin(&running, &documents, args)?;
     }
@@ -110,7 +115,7 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
                 move || {
                     at = (at * 7 + 13) % READ_FROM;
                     let filter = Filter::parse(&json!({ "n": at })).map_err(other)?;
-                    let page = documents.find(COLLECTION, Find::matching(filter).demanding_index()).map_err(other)?;
+                    let page = documents.find(COLLECTION, Find::matching(filter).require_index()).map_err(other)?;
                     if page.value.documents.len() == 1 { Ok(()) } else { Err(io::Error::other("not found once")) }
                 }
             }),
@@ -127,11 +132,11 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
     })
 }
 
-/// Leads, and holds what reads choose from.
+/// Creates the collection, makes this node the leader and loads the documents for the read benchmarks.
 fn begin(running: &Running, documents: &DocumentsHandle, args: &Args) -> io::Result<()> {
     documents.create_collection(COLLECTION).map_err(other)?;
     documents.create_index(COLLECTION, IndexSpec::over(["n"])).map_err(other)?;
-    let me: NodeId = running.life().node;
+    let me: NodeId = running.incarnation().node;
     running.log_transfer(me, PATIENCE).map_err(other)?;
     load(documents, 0, READ_FROM, args.size)
 }
@@ -148,7 +153,7 @@ fn load(documents: &DocumentsHandle, first: u64, count: u64, size: usize) -> io:
 }
 
 fn batch_of(documents: &DocumentsHandle, ids: std::ops::Range<u64>, size: usize) -> io::Result<()> {
-    let mut batch = Batch::new();
+    let mut batch = WriteBatch::new();
     for id in ids {
         batch.push(COLLECTION, Write::Insert(document(id, size).try_into().map_err(other)?));
     }

@@ -1,26 +1,25 @@
-//! One measured figure and how it is shown.
+//! Benchmark results and their output formats.
 
-use nodewright::cli::terminal::{Paint, Terminal};
+use nodewright::cli::terminal::{Colour, Terminal};
 use serde::Serialize;
 
-/// A figure beside its limit from the same run. Keys that do not apply are
-/// left out.
+/// A benchmark result with its baseline from the same run. Fields that do not apply are omitted from the JSON.
 #[derive(Serialize, Clone, Debug, Default)]
-pub struct Figure {
+pub struct Measurement {
     pub figure: String,
     /// In `unit`: the median of the rounds.
     pub value: f64,
     /// `1/s`, `B/s`, `us` or `ms`.
     pub unit: &'static str,
-    /// The limit, in the same unit: the median of the rounds.
+    /// The baseline, in the same unit: the median of the rounds.
     pub roofline: f64,
-    /// The median of the rounds' own ratios, value to roofline.
+    /// The median of the per-round ratios of value to baseline.
     pub ratio: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p50_us: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p99_us: Option<f64>,
-    /// The most resident memory of any of the measured nodes, until the end.
+    /// The highest peak resident memory of all measured nodes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rss_bytes_max: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,13 +30,13 @@ pub struct Figure {
     pub runs: usize,
 }
 
-impl Figure {
+impl Measurement {
     pub fn heading(terminal: &Terminal) {
         let text = format!("{:<22} {:>14} {:>14} {:>6}  rest", "figure", "value", "roofline", "ratio");
-        terminal.line(&terminal.paint(Paint::Dim, &text));
+        terminal.line(&terminal.paint(Colour::Dim, &text));
     }
 
-    /// As a table's row, or as one JSON object.
+    /// Prints the result as a table row or as a JSON object.
     pub fn show(&self, terminal: &Terminal, json: bool) {
         if json {
             return terminal.json(self);
@@ -75,13 +74,13 @@ fn quantity(value: f64, unit: &str) -> String {
     format!("{scaled:.2} {prefix}{}", unit.trim_start_matches('1'))
 }
 
-/// The middle value; of an even number, the lower middle's upper neighbour.
+/// Returns the median. For an even number of values, returns the higher of the two middle values.
 pub fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-/// The value below which a part `q` of the sorted samples lie.
+/// Returns the `q` quantile (0 to 1) of the sorted samples.
 pub fn quantile(sorted: &[u64], q: f64) -> u64 {
     let at = ((sorted.len() as f64 * q) as usize).min(sorted.len().saturating_sub(1));
     sorted.get(at).copied().unwrap_or(0)

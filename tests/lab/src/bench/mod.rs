@@ -1,31 +1,30 @@
-//! `nodewright-lab bench`: figures beside their limits.
+//! `nodewright-lab bench`: benchmarks, each compared with a baseline.
 //!
-//! Machines are shared and noisy, so a figure alone says little: each is taken
-//! in turn with its *roofline*, the plainest program that could do it, on
-//! processes that stay up for the run, and the median of the rounds' ratios is
-//! what counts.
+//! Machines are shared and noisy, so an absolute number means little. Each measurement therefore alternates with its
+//! *baseline* (`roofline` in the output): the simplest program that could do the same work.
+//! The processes keep running between rounds. The main result is the median of the per-round ratios.
 //!
-//! | figure | ours, over secured links | roofline, plain TCP |
+//! | figure | Nodewright, over encrypted links | baseline, plain TCP |
 //! |---|---|---|
 //! | `link` | best effort to one peer | 64 KiB writes to one peer |
 //! | `broadcast`, `reliable` | one node to all others | 64 KiB writes to three peers |
-//! | `reliable of broadcast` | reliable from one node to all others | best effort, by nodes of ours |
+//! | `reliable of broadcast` | reliable from one node to all others | Nodewright's best-effort broadcast |
 //! | `uniform` | all nodes to all | 64 KiB writes to three peers |
 //! | `uniform one at a time` | broadcast, wait for its delivery | four ping-pongs |
 //! | `request` | request and reply | ping-pong |
-//! | `traced uniform`, `traced one at a time` | the same, all of it recorded | nodes of ours that record nothing |
-//! | `log` | synced on two of three, by so many clients | bare group commit, two of three synced |
+//! | `traced uniform`, `traced one at a time` | uniform broadcast with tracing | Nodewright without tracing |
+//! | `log` | writes of 1, 16 and 64 clients, synced on two of three nodes | bare group commit, two of three synced |
 //! | `stego embed`, `stego extract` | bits into and out of the carriers of 12 megapixels | copying as many bytes |
 //! | `stego 800x600 jpeg` and others | cover in, 100 kB embedded, PNG out; time of one core | the same with nothing embedded |
 //! | `stego service` | images of 800x600 through one server, assigned, done and acknowledged; per second of the server's cores | the library alone, per second of its core |
-//! | `stego service 2 workers` | the same by the clock, two workers | twice what one worker does |
+//! | `stego service 2 workers` | the same with two workers, in wall-clock time | twice the rate of one worker |
 //! | `stego assignments` | tasks assigned by the leader of three and acknowledged, two entries of the log each | bare group commit, two of three synced |
-//! | `docs write` `docs read` `docs batch` | documents by so many clients of the node that leads, three processes | the same bare group commit, of as many bytes |
+//! | `docs write` `docs read` `docs batch` | clients on the leader of three nodes | bare group commit, same sizes |
 //! | `ring ...` | files pushed to and pulled from five processes | bare processes that do the same work: see `ring` |
 //! | `sim` | simulated worlds on one core | an event queue with as many events, and nothing to do |
 //!
-//! Every message is handed to a callback by itself, which checks its sequence
-//! number; a run in which one is missing, twice or out of place is no figure.
+//! Each message is passed separately to a callback, which counts it and adds up the sequence numbers.
+//! A run fails if the count or the sum reveals a lost or duplicate message.
 
 mod child;
 mod children;
@@ -51,53 +50,52 @@ mod stego_service;
 
 pub use children::SUBCOMMAND as CHILD;
 use clap::ValueEnum;
-use cluster::{Cluster, Plan};
-use figure::Figure;
+use cluster::{ClusterOptions, MeshCluster};
+use figure::Measurement;
 use nodewright::cli::terminal::Terminal;
-use nodewright::cli::{Failure, values};
+use nodewright::cli::{CliError, values};
 use nodewright::protocol::delivery::Delivery;
 use plain_ping::PlainPing;
 use plain_stream::PlainStream;
-use rounds::{Measured, Paired, Rate, RecordedRate, RoundTrip, pair};
+use rounds::{Measured, Paired, RecordedRate, RoundTrip, Throughput, pair};
 use std::io;
 use std::time::Duration;
 
-/// What to measure.
+/// The available benchmarks.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, ValueEnum)]
-enum What {
-    /// Messages a second over one link.
+enum BenchCommand {
+    /// Messages per second over one link.
     Link,
-    /// Best effort broadcasts a second.
+    /// Best-effort broadcasts per second.
     Broadcast,
-    /// Reliable broadcasts a second; and beside best effort.
+    /// Reliable broadcasts per second, also compared with best effort.
     Reliable,
-    /// Uniform broadcasts a second, all nodes sending; and one at a time.
+    /// Uniform broadcasts per second with all nodes sending, and the latency of a single broadcast.
     Uniform,
-    /// Requests and their replies.
+    /// Round-trip time of a request.
     Request,
-    /// What recording a trace costs.
+    /// Overhead of recording a trace.
     Trace,
-    /// Total-order broadcasts a second, each synced on two of three disks, by 1, 16
-    /// and 64 clients of one node.
+    /// Total-order broadcasts per second from 1, 16 and 64 clients of one node, synced on two of three disks.
     Log,
-    /// Steganography: kernels beside memory, and whole images in and out.
+    /// Steganography: embedding and extraction compared with a memory copy, and processing of whole images.
     Stego,
-    /// Documents written, read and added by batches a second, three processes.
+    /// Document writes, reads and batch inserts per second, on three processes.
     Docs,
-    /// An indexed search for one of a million documents, and what one takes in memory.
+    /// Latency of an indexed search in a million documents, and memory per document.
     DocsFind,
-    /// Files in and out of a ring of five processes, what a node takes in memory, and from the
-    /// kill of one to the file read without it.
+    /// Pushes and pulls on a ring of five processes, memory per node, and the time to read a file after a node is
+    /// killed.
     Ring,
-    /// From the kill of a leader to the next acknowledged write.
+    /// Time from killing the leader to the next acknowledged write.
     Failover,
-    /// From the kill of a leader to the next assignment of a task.
+    /// Time from killing the leader to the next task assignment.
     FailoverStego,
-    /// Simulated worlds a second: broadcast cores alone, and whole stacks.
+    /// Simulated worlds per second, for broadcast cores alone and for whole stacks.
     Sim,
 }
 
-/// Measures a part of the system beside its limit.
+/// Measures a part of the system and compares it with a baseline.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -108,50 +106,50 @@ Examples:
   nodewright-lab bench failover
   nodewright-lab bench sim --json")]
 pub struct Args {
-    /// What to measure
-    what: What,
-    /// Bytes of a message; without it 64, for `link` 1 KiB as well, for `log` 256
+    /// The benchmark to run
+    what: BenchCommand,
+    /// Message size in bytes; default: 64, for `link` also 1 KiB, for `log`, `docs` and `docs-find` 256
     #[arg(long, value_parser = clap::value_parser!(u32).range(16..=60_000))]
     size: Option<u32>,
-    /// Nodes of a broadcast
+    /// Number of nodes in broadcast benchmarks
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(2..=16))]
     nodes: u16,
-    /// How long ours is measured for a figure, over all rounds; the roofline as long again
+    /// Measuring time for each figure, over all rounds; the baseline takes the same time again
     #[arg(long = "for", default_value = "5s", value_parser = values::duration)]
     time: Duration,
-    /// Rounds in which ours and the roofline take turns
+    /// Number of rounds; each round measures both Nodewright and the baseline
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..=1000))]
     rounds: u16,
-    /// Clients of `docs`, each figure by so many
+    /// Client counts for `docs`; writes are measured once for each count
     #[arg(long, value_delimiter = ',', default_value = "1,16,64")]
     clients: Vec<usize>,
-    /// Documents of a batch of `docs`
+    /// Documents per batch for `docs`
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     batch: u16,
-    /// Documents of `docs-find`
+    /// Number of documents for `docs-find`
     #[arg(long, default_value_t = 1_000_000)]
     documents: u64,
-    /// The file of `ring`; its large one is eight times that
+    /// File size for `ring` in MiB; the large file is eight times this size
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u64).range(1..=65_536))]
     file_mib: u64,
-    /// Leaders killed by `failover` and `failover-stego`; nodes by `ring`, at most 10
+    /// Number of leaders that `failover` and `failover-stego` kill, or of nodes that `ring` kills (at most 10)
     #[arg(long, default_value_t = 20)]
     kills: usize,
-    /// One JSON object a figure
+    /// Print one JSON object per figure
     #[arg(long)]
     json: bool,
 }
 
-/// What a child process does: one measured part, see [`children`].
+/// Arguments of a measured child process; see [`children`].
 #[derive(clap::Args)]
 #[command(hide = true, after_help = "Example: started by `nodewright-lab bench` only")]
 pub struct ChildArgs {
     #[command(subcommand)]
-    part: Part,
+    part: ChildCommand,
 }
 
 #[derive(clap::Subcommand)]
-enum Part {
+enum ChildCommand {
     /// Receives plain frames
     Sink,
     /// Sends plain frames to the sinks on these ports
@@ -160,13 +158,13 @@ enum Part {
     Echo { size: usize, pinned: u8 },
     /// Makes plain round trips
     Ping { size: usize, port: u16, pinned: u8 },
-    /// Syncs what a plain leader sends
+    /// Syncs the batches from the baseline leader to disk
     LogFollower { path: std::path::PathBuf },
     /// Bare group commit with the followers on these ports
     LogLeader { path: std::path::PathBuf, size: usize, ports: Vec<u16> },
-    /// A bare node of a ring
+    /// A node of the baseline ring
     Ring(plain_ring::Args),
-    /// What is bare in a gateway's place, in front of this node
+    /// A baseline gateway that relays bytes to the node on this port
     RingRelay { node: u16 },
     /// A node with a document store
     Docs(docs_node::Args),
@@ -175,223 +173,224 @@ enum Part {
 }
 
 /// Runs a measured part until the parent goes away.
-pub fn run_child(args: &ChildArgs) -> Result<(), Failure> {
+pub fn run_child(args: &ChildArgs) -> Result<(), CliError> {
     let done = match &args.part {
-        Part::Sink => plain_stream::sink(),
-        Part::Source { size, ports } => plain_stream::source(*size, ports),
-        Part::Echo { size, pinned } => plain_ping::echo(*size, *pinned != 0),
-        Part::Ping { size, port, pinned } => plain_ping::ping(*size, *port, *pinned != 0),
-        Part::LogFollower { path } => plain_log::follower(path),
-        Part::LogLeader { path, size, ports } => plain_log::leader(path, *size, ports),
-        Part::Docs(args) => docs_node::run(args),
-        Part::Ring(args) => plain_ring::node(args.clone()),
-        Part::RingRelay { node } => plain_ring::relay(*node),
-        Part::Node(args) => node::run(args),
+        ChildCommand::Sink => plain_stream::sink(),
+        ChildCommand::Source { size, ports } => plain_stream::source(*size, ports),
+        ChildCommand::Echo { size, pinned } => plain_ping::echo(*size, *pinned != 0),
+        ChildCommand::Ping { size, port, pinned } => plain_ping::ping(*size, *port, *pinned != 0),
+        ChildCommand::LogFollower { path } => plain_log::follower(path),
+        ChildCommand::LogLeader { path, size, ports } => plain_log::leader(path, *size, ports),
+        ChildCommand::Docs(args) => docs_node::run(args),
+        ChildCommand::Ring(args) => plain_ring::node(args.clone()),
+        ChildCommand::RingRelay { node } => plain_ring::relay(*node),
+        ChildCommand::Node(args) => node::run(args),
     };
-    done.map_err(Failure::failed)
+    done.map_err(CliError::failed)
 }
 
-/// Measures and shows.
-pub fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+/// Runs the benchmark and prints its results.
+pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if !args.json {
-        Figure::heading(terminal);
+        Measurement::heading(terminal);
     }
     let bench = Bench { rounds: args.rounds.into(), time: args.time / args.rounds.into(), terminal };
     let size = args.size.unwrap_or(64) as usize;
-    let show = |figure: Figure| figure.show(terminal, args.json);
+    let show = |figure: Measurement| figure.show(terminal, args.json);
     let measure = || -> io::Result<()> {
         match args.what {
-            What::Link => {
+            BenchCommand::Link => {
                 show(bench.link(size)?);
                 if args.size.is_none() {
                     show(bench.link(1024)?);
                 }
             }
-            What::Broadcast => show(bench.spread("broadcast", Delivery::BestEffort, args.nodes.into(), size)?),
-            What::Reliable => {
+            BenchCommand::Broadcast => {
+                show(bench.spread("broadcast", Delivery::BestEffort, args.nodes.into(), size)?)
+            }
+            BenchCommand::Reliable => {
                 show(bench.spread("reliable", Delivery::Reliable, args.nodes.into(), size)?);
                 show(bench.beside_best_effort(args.nodes.into(), size)?);
             }
-            What::Uniform => {
+            BenchCommand::Uniform => {
                 show(bench.spread("uniform", Delivery::Uniform, args.nodes.into(), size)?);
                 show(bench.one_at_a_time(args.nodes.into(), size)?);
             }
-            What::Request => {
+            BenchCommand::Request => {
                 show(bench.request(size, false)?);
                 show(bench.request(size, true)?);
             }
-            What::Trace => {
+            BenchCommand::Trace => {
                 show(bench.traced(args.nodes.into(), size)?);
                 show(bench.traced_one_at_a_time(args.nodes.into(), size)?);
             }
-            What::Log => {
+            BenchCommand::Log => {
                 let size = args.size.unwrap_or(256) as usize;
                 for clients in [1, 16, 64] {
                     show(bench.log(size, clients)?);
                 }
             }
-            What::Stego => {
+            BenchCommand::Stego => {
                 for figure in &stego::FIGURES {
                     show(bench.stego(figure)?);
                 }
                 bench.stego_service(&show)?;
             }
-            What::Docs => {
+            BenchCommand::Docs => {
                 let size = args.size.unwrap_or(256) as usize;
                 bench.docs(size, &args.clients, args.batch.into(), &show)?;
             }
-            What::DocsFind => {
+            BenchCommand::DocsFind => {
                 bench.docs_find(args.size.unwrap_or(256) as usize, args.documents, terminal, args.json)?;
             }
-            What::Ring => bench.ring(args.file_mib << 20, args.kills.min(10), args.json, &show)?,
-            What::Failover => docs::failover(args.kills, terminal, args.json)?,
-            What::FailoverStego => stego_service::failover(args.kills, terminal, args.json)?,
-            What::Sim => {
+            BenchCommand::Ring => bench.ring(args.file_mib << 20, args.kills.min(10), args.json, &show)?,
+            BenchCommand::Failover => docs::failover(args.kills, terminal, args.json)?,
+            BenchCommand::FailoverStego => stego_service::failover(args.kills, terminal, args.json)?,
+            BenchCommand::Sim => {
                 show(bench.simulator("sim core", "core.reliable")?);
                 show(bench.simulator("sim stack", "reliable")?);
             }
         }
         Ok(())
     };
-    measure().map_err(Failure::failed)
+    measure().map_err(CliError::failed)
 }
 
-/// How figures are taken.
+/// Settings shared by all measurements.
 struct Bench<'a> {
     rounds: usize,
-    /// Of one measurement.
+    /// Duration of one measurement.
     time: Duration,
     terminal: &'a Terminal,
 }
 
 impl Bench<'_> {
-    /// One node to one other.
-    fn link(&self, size: usize) -> io::Result<Figure> {
-        let plan = Plan { to_first: true, ..Plan::new(2, Delivery::BestEffort, size) };
-        let mut cluster = Cluster::start(&plan)?;
+    /// Measures the message rate from one node to another.
+    fn link(&self, size: usize) -> io::Result<Measurement> {
+        let plan = ClusterOptions { to_first: true, ..ClusterOptions::new(2, Delivery::BestEffort, size) };
+        let mut cluster = MeshCluster::start(&plan)?;
         let mut limit = PlainStream::start(1, size)?;
         let figure = format!("link {}", bytes(size));
-        let mut ours = Rate { children: &mut cluster.nodes, sources: 1..2, sinks: 0..1 };
+        let mut ours = Throughput { children: &mut cluster.nodes, sources: 1..2, sinks: 0..1 };
         let paired = self.pair(&figure, &mut ours, &mut limit.rate())?;
-        Ok(Figure { rss_bytes_max: Some(cluster.resident_bytes_max()?), ..self.figure(figure, "1/s", 2, &paired) })
+        Ok(Measurement { rss_bytes_max: Some(cluster.resident_bytes_max()?), ..self.figure(figure, "1/s", 2, &paired) })
     }
 
-    /// One node, or with uniform delivery every node, to all.
-    fn spread(&self, name: &str, delivery: Delivery, nodes: usize, size: usize) -> io::Result<Figure> {
-        let mut cluster = Cluster::start(&Plan::new(nodes, delivery, size))?;
+    /// Measures the broadcast rate. With uniform delivery all nodes send; otherwise only one node sends.
+    fn spread(&self, name: &str, delivery: Delivery, nodes: usize, size: usize) -> io::Result<Measurement> {
+        let mut cluster = MeshCluster::start(&ClusterOptions::new(nodes, delivery, size))?;
         let mut limit = PlainStream::start(nodes - 1, size)?;
         let figure = format!("{name} {}", bytes(size));
         let senders = if delivery == Delivery::Uniform { nodes } else { 1 };
-        let mut ours = Rate { children: &mut cluster.nodes, sources: 0..senders, sinks: 0..nodes };
+        let mut ours = Throughput { children: &mut cluster.nodes, sources: 0..senders, sinks: 0..nodes };
         let paired = self.pair(&figure, &mut ours, &mut limit.rate())?;
         let rss_bytes_max = Some(cluster.resident_bytes_max()?);
-        Ok(Figure { rss_bytes_max, ..self.figure(figure, "1/s", nodes, &paired) })
+        Ok(Measurement { rss_bytes_max, ..self.figure(figure, "1/s", nodes, &paired) })
     }
 
-    /// Reliable and best effort, one node to all, in turn.
-    fn beside_best_effort(&self, nodes: usize, size: usize) -> io::Result<Figure> {
-        let start = |delivery| Cluster::start(&Plan::new(nodes, delivery, size));
+    /// Compares the rates of reliable and best-effort broadcasts from one sender.
+    fn beside_best_effort(&self, nodes: usize, size: usize) -> io::Result<Measurement> {
+        let start = |delivery| MeshCluster::start(&ClusterOptions::new(nodes, delivery, size));
         let (mut reliable, mut best_effort) = (start(Delivery::Reliable)?, start(Delivery::BestEffort)?);
         let figure = format!("reliable of broadcast {}", bytes(size));
-        let mut ours = Rate { children: &mut reliable.nodes, sources: 0..1, sinks: 0..nodes };
-        let mut limit = Rate { children: &mut best_effort.nodes, sources: 0..1, sinks: 0..nodes };
+        let mut ours = Throughput { children: &mut reliable.nodes, sources: 0..1, sinks: 0..nodes };
+        let mut limit = Throughput { children: &mut best_effort.nodes, sources: 0..1, sinks: 0..nodes };
         let paired = self.pair(&figure, &mut ours, &mut limit)?;
         let rss_bytes_max = Some(reliable.resident_bytes_max()?);
-        Ok(Figure { rss_bytes_max, ..self.figure(figure, "1/s", nodes, &paired) })
+        Ok(Measurement { rss_bytes_max, ..self.figure(figure, "1/s", nodes, &paired) })
     }
 
-    /// Uniform broadcasts, each after the delivery of the one before.
-    fn one_at_a_time(&self, nodes: usize, size: usize) -> io::Result<Figure> {
-        let plan = Plan::new(nodes, Delivery::Uniform, size);
-        let mut cluster = Cluster::start(&plan)?;
+    /// Measures the latency of uniform broadcasts, with one broadcast in flight.
+    fn one_at_a_time(&self, nodes: usize, size: usize) -> io::Result<Measurement> {
+        let plan = ClusterOptions::new(nodes, Delivery::Uniform, size);
+        let mut cluster = MeshCluster::start(&plan)?;
         let mut limit = PlainPing::start(size, false)?;
         let figure = "uniform one at a time".to_string();
         let mut ours = RoundTrip { asker: &mut cluster.nodes[0], question: "go", times: 1.0 };
         let mut four_pings = RoundTrip { asker: &mut limit.ping, question: "go", times: 4.0 };
         let paired = self.pair(&figure, &mut ours, &mut four_pings)?;
         let rss_bytes_max = Some(cluster.resident_bytes_max()?);
-        Ok(Figure { rss_bytes_max, ..self.figure(figure, "us", nodes, &paired) })
+        Ok(Measurement { rss_bytes_max, ..self.figure(figure, "us", nodes, &paired) })
     }
 
-    /// Uniform from all to all, recorded and not, in turn.
-    fn traced(&self, nodes: usize, size: usize) -> io::Result<Figure> {
+    /// Compares the rate of uniform broadcasts with and without tracing. All nodes send.
+    fn traced(&self, nodes: usize, size: usize) -> io::Result<Measurement> {
         let [mut traced, mut plain] = self.traced_and_not(nodes, size)?;
         let figure = format!("traced uniform {}", bytes(size));
         let dir = traced.dir().to_owned();
-        let rate = Rate { children: &mut traced.nodes, sources: 0..nodes, sinks: 0..nodes };
+        let rate = Throughput { children: &mut traced.nodes, sources: 0..nodes, sinks: 0..nodes };
         let mut ours = RecordedRate { rate, dir: &dir };
-        let mut limit = Rate { children: &mut plain.nodes, sources: 0..nodes, sinks: 0..nodes };
+        let mut limit = Throughput { children: &mut plain.nodes, sources: 0..nodes, sinks: 0..nodes };
         let paired = self.pair(&figure, &mut ours, &mut limit)?;
         let rss_bytes_max = Some(traced.resident_bytes_max()?);
-        Ok(Figure { rss_bytes_max, ..self.figure(figure, "1/s", nodes, &paired) })
+        Ok(Measurement { rss_bytes_max, ..self.figure(figure, "1/s", nodes, &paired) })
     }
 
-    /// The same, each broadcast after the delivery of the one before.
-    fn traced_one_at_a_time(&self, nodes: usize, size: usize) -> io::Result<Figure> {
+    /// Compares the latency of uniform broadcasts with and without tracing.
+    fn traced_one_at_a_time(&self, nodes: usize, size: usize) -> io::Result<Measurement> {
         let [mut traced, mut plain] = self.traced_and_not(nodes, size)?;
         let figure = "traced one at a time".to_string();
         let mut ours = RoundTrip { asker: &mut traced.nodes[0], question: "go", times: 1.0 };
         let mut limit = RoundTrip { asker: &mut plain.nodes[0], question: "go", times: 1.0 };
         let paired = self.pair(&figure, &mut ours, &mut limit)?;
         let rss_bytes_max = Some(traced.resident_bytes_max()?);
-        Ok(Figure { rss_bytes_max, ..self.figure(figure, "us", nodes, &paired) })
+        Ok(Measurement { rss_bytes_max, ..self.figure(figure, "us", nodes, &paired) })
     }
 
-    fn traced_and_not(&self, nodes: usize, size: usize) -> io::Result<[Cluster; 2]> {
-        let plan = Plan::new(nodes, Delivery::Uniform, size);
-        Ok([Cluster::start(&Plan { traced: true, ..plan })?, Cluster::start(&plan)?])
+    fn traced_and_not(&self, nodes: usize, size: usize) -> io::Result<[MeshCluster; 2]> {
+        let plan = ClusterOptions::new(nodes, Delivery::Uniform, size);
+        Ok([MeshCluster::start(&ClusterOptions { traced: true, ..plan })?, MeshCluster::start(&plan)?])
     }
 
-    /// Requests, each after the reply to the one before.
-    fn request(&self, size: usize, pinned: bool) -> io::Result<Figure> {
-        let plan = Plan { to_first: true, pinned, ..Plan::new(2, Delivery::BestEffort, size) };
-        let mut cluster = Cluster::start(&plan)?;
+    /// Measures the round-trip time of requests, with one request in flight.
+    fn request(&self, size: usize, pinned: bool) -> io::Result<Measurement> {
+        let plan = ClusterOptions { to_first: true, pinned, ..ClusterOptions::new(2, Delivery::BestEffort, size) };
+        let mut cluster = MeshCluster::start(&plan)?;
         let mut limit = PlainPing::start(size, pinned)?;
         let figure = format!("request {} {}", bytes(size), if pinned { "pinned" } else { "free" });
         let mut ours = RoundTrip { asker: &mut cluster.nodes[1], question: "ask go", times: 1.0 };
         let mut ping = RoundTrip { asker: &mut limit.ping, question: "go", times: 1.0 };
         let paired = self.pair(&figure, &mut ours, &mut ping)?;
         let rss_bytes_max = Some(cluster.resident_bytes_max()?);
-        Ok(Figure { rss_bytes_max, clients: Some(1), ..self.figure(figure, "us", 2, &paired) })
+        Ok(Measurement { rss_bytes_max, clients: Some(1), ..self.figure(figure, "us", 2, &paired) })
     }
 
-    /// Broadcasts of three nodes' log, by clients of the one that leads; each waits
-    /// for its receipt.
-    fn log(&self, size: usize, clients: usize) -> io::Result<Figure> {
-        let plan = Plan::new(3, Delivery::Total, size);
-        let mut cluster = Cluster::start(&plan)?;
+    /// Measures total-order broadcasts on three nodes. The clients run on the leader and wait for each receipt.
+    fn log(&self, size: usize, clients: usize) -> io::Result<Measurement> {
+        let plan = ClusterOptions::new(3, Delivery::Total, size);
+        let mut cluster = MeshCluster::start(&plan)?;
         let mut limit = plain_log::PlainLog::start(size, cluster.dir().join("plain"))?;
         let figure = format!("log {}, {clients} client{}", bytes(size), if clients == 1 { "" } else { "s" });
-        let mut ours = clients::Clients { child: &mut cluster.nodes[0], clients };
-        let mut plain = clients::Clients { child: &mut limit.first, clients };
+        let mut ours = clients::ClientLoad { child: &mut cluster.nodes[0], clients };
+        let mut plain = clients::ClientLoad { child: &mut limit.first, clients };
         let paired = self.pair(&figure, &mut ours, &mut plain)?;
         let rss_bytes_max = Some(cluster.resident_bytes_max()?);
         let figure = self.figure(figure, "1/s", 3, &paired);
-        Ok(Figure { rss_bytes_max, p50_us: None, clients: Some(clients), ..figure })
+        Ok(Measurement { rss_bytes_max, p50_us: None, clients: Some(clients), ..figure })
     }
 
-    /// Worlds of five nodes with twenty broadcasts, one after the other.
-    fn simulator(&self, figure: &str, scenario: &str) -> io::Result<Figure> {
+    /// Simulates worlds sequentially, each with five nodes and twenty broadcasts.
+    fn simulator(&self, figure: &str, scenario: &str) -> io::Result<Measurement> {
         let mut worlds = simulator::Worlds::new(scenario)?;
         let mut queue = simulator::EmptyQueue { events: worlds.events_each()? };
         let paired = self.pair(figure, &mut worlds, &mut queue)?;
         Ok(self.figure(figure.to_string(), "1/s", worlds.nodes(), &paired))
     }
 
-    /// Pixels and whole images, in this process.
-    fn stego(&self, what: &stego::What) -> io::Result<Figure> {
+    /// Runs a steganography benchmark in this process.
+    fn stego(&self, what: &stego::StegoBenchmark) -> io::Result<Measurement> {
         let [mut ours, mut limit] = what.pair()?;
         let paired = self.pair(what.name, &mut *ours, &mut *limit)?;
         let rss_bytes_max = stego::resident_bytes_max();
-        Ok(Figure { rss_bytes_max, nodes: None, ..self.figure(what.name.to_string(), what.unit, 1, &paired) })
+        Ok(Measurement { rss_bytes_max, nodes: None, ..self.figure(what.name.to_string(), what.unit, 1, &paired) })
     }
 
     fn pair(&self, what: &str, ours: &mut dyn Measured, limit: &mut dyn Measured) -> io::Result<Paired> {
         pair(what, self.rounds, self.time, ours, limit, self.terminal)
     }
 
-    fn figure(&self, figure: String, unit: &'static str, nodes: usize, paired: &Paired) -> Figure {
-        Figure {
+    fn figure(&self, figure: String, unit: &'static str, nodes: usize, paired: &Paired) -> Measurement {
+        Measurement {
             figure,
             value: paired.ours,
             unit,
@@ -401,7 +400,7 @@ impl Bench<'_> {
             p99_us: paired.p99_us,
             nodes: Some(nodes),
             runs: self.rounds,
-            ..Figure::default()
+            ..Measurement::default()
         }
     }
 }

@@ -1,7 +1,6 @@
-//! Ours, seen from inside: a node over secured links whose callback counts the
-//! messages one by one.
+//! A child process that runs a measured node with encrypted links. Its callback counts each message.
 
-use super::child::{Flood, Tally, pin, sequence, serve};
+use super::child::{Flood, ReceiveCounter, pin, sequence, serve};
 use super::plain_ping::measure;
 use nodewright::id::NodeId;
 use nodewright::node::{MessageBody, MessageType, Node, Running};
@@ -13,17 +12,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-/// How long anything of a run may take before it counts as failed.
+/// Timeout for each operation of a run.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Recording is to go on for the whole run.
+/// Trace size limit, large enough to record the whole run.
 const TRACE_BYTES_MAX: u64 = 4 << 30;
-/// Messages appended between two looks at the switch.
+/// Messages sent between two checks of the stop flag.
 const BURST: usize = 1024;
 
-/// One of the nodes of a run.
+/// Arguments of a measured node.
 #[derive(clap::Args)]
 pub(super) struct Args {
-    /// Which of `ports` is this one's
+    /// Index of this node's port in `ports`
     #[arg(long)]
     index: usize,
     /// Ports of all nodes
@@ -35,34 +34,34 @@ pub(super) struct Args {
     /// The delivery that carries the messages
     #[arg(long)]
     delivery: Delivery,
-    /// Bytes of a message
+    /// Message size in bytes
     #[arg(long)]
     size: usize,
-    /// Sends to the first node only, in place of all
+    /// Send to the first node only, instead of broadcasting
     #[arg(long)]
     to_first: bool,
-    /// Stays on one core
+    /// Pin the process to one core
     #[arg(long)]
     pinned: bool,
-    /// Records all that happens into this directory
+    /// Record a trace in this directory
     #[arg(long)]
     trace: Option<PathBuf>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Ask(Vec<u8>);
+struct BenchRequest(Vec<u8>);
 
-impl MessageBody for Ask {
+impl MessageBody for BenchRequest {
     const KIND: &'static str = "bench.ask";
 }
 
-/// Runs the node: `start` and `stop` flood, `mark` tells what was delivered,
-/// `go MS` makes round trips of one broadcast, `ask MS` of one request.
+/// Runs the node. `start` and `stop` control the flood of messages, and `mark` reports the delivered messages.
+/// `go MS` measures broadcast latency, and `ask go MS` measures request latency.
 pub(super) fn run(args: &Args) -> io::Result<()> {
     if args.pinned {
         pin()?;
     }
-    let tally = Arc::new(Tally::new());
+    let tally = Arc::new(ReceiveCounter::new());
     let (joined, joins) = mpsc::channel();
     let counted = tally.clone();
     let mut node = Node::new(name(args.index), args.ports[args.index], args.ports.len());
@@ -80,7 +79,7 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
         .on_receive_message(MessageType::JoinedNode, move |_| {
             let _ = joined.send(());
         })
-        .on_short_request(|ask: nodewright::node::Asked<Ask>| Ok(Ask(ask.value.0)));
+        .on_short_request(|ask: nodewright::node::TypedRequest<BenchRequest>| Ok(BenchRequest(ask.value.0)));
     if let Some(dir) = &args.trace {
         node.trace(dir).trace_bytes_max(TRACE_BYTES_MAX);
     }
@@ -101,8 +100,8 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
         }),
         ask if ask.starts_with("ask ") => measure(ask.trim_start_matches("ask "), || {
             let first = NodeId::from_name(&name(0));
-            let ask = Ask(std::mem::take(&mut payload));
-            let answer: Ask = running.request(first, &ask, PATIENCE).map_err(io::Error::other)?;
+            let ask = BenchRequest(std::mem::take(&mut payload));
+            let answer: BenchRequest = running.request(first, &ask, PATIENCE).map_err(io::Error::other)?;
             payload = answer.0;
             Ok(())
         }),
@@ -117,9 +116,9 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
     })
 }
 
-/// Has this node lead, as the limit's first process does.
+/// Makes this node the leader, like the first process of the baseline.
 fn lead(running: &Running) -> io::Result<()> {
-    running.log_transfer(running.life().node, PATIENCE).map_err(io::Error::other)
+    running.log_transfer(running.incarnation().node, PATIENCE).map_err(io::Error::other)
 }
 
 fn name(index: usize) -> String {

@@ -1,7 +1,7 @@
-//! The limit of a replicated log: bare group commit. The first process takes what its
-//! clients ask for, by a question or a byte on its port, sends it to the others, and
-//! all write it to a preallocated file and sync; done is what a majority has synced.
-//! No consensus, no checksum, no memory of anything.
+//! Baseline for the replicated log: bare group commit, without consensus, checksums or state.
+//!
+//! The leader accepts writes from its client threads, or as single bytes on its port, and sends them to the followers.
+//! All processes write to a preallocated file and sync it. A write is done when a majority has synced it.
 
 use super::child::serve;
 use super::children::Child;
@@ -18,14 +18,14 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// All processes, and their files.
 pub(super) struct PlainLog {
-    /// Answers `clients N MS`; greets with a port, where each byte is answered by one.
+    /// The leader. Handles `clients N MS`. Its greeting is a port on which each request and each reply is one byte.
     pub(super) first: Child,
     _others: Vec<Child>,
     dir: PathBuf,
 }
 
 impl PlainLog {
-    /// Three of them.
+    /// Starts three processes.
     pub(super) fn start(size: usize, dir: PathBuf) -> io::Result<Self> {
         PlainLog::of(3, size, dir)
     }
@@ -47,18 +47,18 @@ impl Drop for PlainLog {
     }
 }
 
-/// A preallocated file, written round and round.
-pub(super) struct Log {
+/// A preallocated file that is used as a circular buffer.
+pub(super) struct BaselineLog {
     file: File,
     at: u64,
 }
 
-impl Log {
+impl BaselineLog {
     pub(super) fn new(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().write(true).create(true).truncate(true).open(path)?;
         file.write_all_at(&vec![0; FILE_BYTES as usize], 0)?;
         file.sync_all()?;
-        Ok(Log { file, at: 0 })
+        Ok(BaselineLog { file, at: 0 })
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -71,9 +71,9 @@ impl Log {
     }
 }
 
-/// One of the others: greets with its port.
+/// Runs a follower, which reports its port to the parent.
 pub(super) fn follower(path: &Path) -> io::Result<()> {
-    let mut log = Log::new(path)?;
+    let mut log = BaselineLog::new(path)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = listener.local_addr()?.port();
     std::thread::spawn(move || -> io::Result<()> {
@@ -92,7 +92,7 @@ pub(super) fn follower(path: &Path) -> io::Result<()> {
     serve(&port.to_string(), |_| Ok(String::new()))
 }
 
-/// The first one: answers `clients N MS`.
+/// Runs the leader, which handles `clients N MS`.
 pub(super) fn leader(path: &Path, size: usize, ports: &[u16]) -> io::Result<()> {
     let (asks, asked) = channel::<Sender<()>>();
     let (acks, acked) = channel::<(usize, u64)>();
@@ -110,7 +110,7 @@ pub(super) fn leader(path: &Path, size: usize, ports: &[u16]) -> io::Result<()> 
         });
         others.push(stream);
     }
-    let log = Log::new(path)?;
+    let log = BaselineLog::new(path)?;
     std::thread::spawn(move || commit(log, size, &asked, others, &acked));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let (port, by_bytes) = (listener.local_addr()?.port(), asks.clone());
@@ -143,15 +143,15 @@ fn answer(mut client: TcpStream, asks: &Sender<Sender<()>>) -> io::Result<()> {
     }
 }
 
-/// What was asked for during one sync joins the next.
+/// Runs the group commit loop. Requests that arrive during a sync form the next batch.
 pub(super) fn commit(
-    mut log: Log,
+    mut log: BaselineLog,
     size: usize,
     asked: &Receiver<Sender<()>>,
     mut others: Vec<TcpStream>,
     acked: &Receiver<(usize, u64)>,
 ) -> io::Result<()> {
-    // this one is of the majority too
+    // The leader counts towards the majority too.
     let (mut synced, needed) = (vec![0; others.len()], others.len().div_ceil(2));
     for number in 1.. {
         let Ok(first) = asked.recv() else { break };

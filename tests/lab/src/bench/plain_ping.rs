@@ -1,4 +1,4 @@
-//! The limit of round trips: a blocking TCP ping-pong between two processes.
+//! Baseline for round trips: a blocking TCP ping-pong between two processes.
 
 use super::child::{pin, serve};
 use super::children::Child;
@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-/// Both sides.
+/// The client and the echo server.
 pub(super) struct PlainPing {
     /// Answers `go MS`.
     pub(super) ping: Child,
@@ -23,7 +23,7 @@ impl PlainPing {
     }
 }
 
-/// The answering side: greets with its port, echoes messages of `size` bytes.
+/// Runs the server, which reports its port and echoes messages of `size` bytes.
 pub(super) fn echo(size: usize, pinned: bool) -> io::Result<()> {
     if pinned {
         pin()?;
@@ -42,7 +42,7 @@ pub(super) fn echo(size: usize, pinned: bool) -> io::Result<()> {
     serve(&port.to_string(), |_| Ok(String::new()))
 }
 
-/// The asking side: answers `go MS` with [`RoundTrips`].
+/// Runs the client, which handles `go MS` with [`measure`].
 pub(super) fn ping(size: usize, port: u16, pinned: bool) -> io::Result<()> {
     if pinned {
         pin()?;
@@ -58,9 +58,8 @@ pub(super) fn ping(size: usize, port: u16, pinned: bool) -> io::Result<()> {
     })
 }
 
-/// Repeats `round_trip` for the time that `go MS` asks for, after a tenth of
-/// it unmeasured; answers the median, the 99th percentile (nanoseconds) and
-/// the number of round trips.
+/// Handles `go MS`: repeats `round_trip` for `MS` milliseconds, after a warm-up of a tenth of that time.
+/// Replies with the median and 99th percentile in nanoseconds, and the number of round trips.
 pub(super) fn measure(question: &str, mut round_trip: impl FnMut() -> io::Result<()>) -> io::Result<String> {
     let asked = question.strip_prefix("go ").and_then(|ms| ms.parse().ok());
     let wanted = Duration::from_millis(asked.ok_or_else(|| io::Error::other(format!("'{question}' is no question")))?);

@@ -1,16 +1,17 @@
-//! The limit of the ring: bare processes that do the same work for the same clients.
-//! The same hops, each member's link sealed, one BLAKE3 of all bytes at the entry node,
-//! the same files written, named and synced, and twice a majority of bare logs asked for
-//! its sync. No placement, no windows, no versions, no memory of anything.
+//! Baseline for the ring: minimal processes that do the same work for the same clients.
+//!
+//! Data takes the same hops over encrypted links, and the entry node hashes it once with BLAKE3.
+//! The same files are written, renamed and synced. Each push waits twice for a majority of the baseline log.
+//! Placement, windows, versions and metadata are left out.
 //!
 //! ```text
-//!   client -> entry: hashes, seals for each holder -> holders: open, write
-//!                    asks the log                     sync, rename, sync the directory, log
-//!          <- OK     asks the log                     log, rename, sync two directories
+//!   client -> entry: hashes, encrypts per replica -> replicas: decrypt, write
+//!                    writes to the log               sync, rename, sync the directory, log
+//!          <- OK     writes to the log               log, rename, sync two directories
 //! ```
 
 use super::child::serve;
-use super::plain_log::Log;
+use super::plain_log::BaselineLog;
 use super::sealed::{Receiver, Sender, link};
 use nodewright::service::ring::durability::Durability;
 use serde::{Deserialize, Serialize};
@@ -24,45 +25,45 @@ use std::sync::mpsc::{self, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// Blocks on their way to one member.
+/// Maximum number of blocks in flight to one member.
 pub(super) const AHEAD: usize = 4;
-/// What is copied at once by the relay, in bytes.
+/// Size of the relay's copy buffer, in bytes.
 pub(super) const COPY_BYTES: usize = 256 << 10;
-/// What was only written is synced so often.
-const GROUP_WITHIN: Duration = Duration::from_millis(100);
+/// Interval between syncs with group durability.
+const GROUP_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// One of the bare nodes.
+/// Arguments of a baseline node.
 #[derive(clap::Args, Clone)]
 pub(super) struct Args {
-    /// Where its files are
+    /// Data directory
     #[arg(long)]
     dir: PathBuf,
-    /// Which of them it is
+    /// Index of this node in the ring
     #[arg(long)]
     pub(super) index: usize,
     /// How many parts a file has
     #[arg(long)]
     pub(super) parts: u16,
-    /// Copies are synced: strict, group or none
+    /// When copies are synced: strict, group or none
     #[arg(long)]
     level: Durability,
-    /// Where the log is asked
+    /// Port of the baseline log
     #[arg(long)]
     pub(super) log: u16,
 }
 
-/// What members say to one another.
+/// Messages between baseline nodes.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Head {
+pub(super) enum BaselineRequest {
     Write {
         file: String,
         whole: u64,
         offset: u64,
         bytes: u32,
     },
-    /// The file is whole: answered once it is as durable as it is to be.
+    /// The file is complete. The reply is sent when the file has the configured durability.
     Seal(String),
-    /// It is committed.
+    /// The file is committed.
     Settle(String),
     Read {
         file: String,
@@ -73,15 +74,15 @@ pub(super) enum Head {
     Data(u32),
 }
 
-pub(super) struct Node {
+pub(super) struct BaselineNode {
     pub(super) args: Args,
-    /// Of all nodes, once the parent has told them.
+    /// The ports of all nodes, once the parent has sent them.
     ports: OnceLock<Vec<u16>>,
     log: mpsc::Sender<mpsc::Sender<()>>,
     unsynced: Mutex<Vec<PathBuf>>,
 }
 
-/// A node: greets with its port, is told `ports P,P,..`.
+/// Runs a node, which reports its port and then expects `ports P,P,..` from the parent.
 pub(super) fn node(args: Args) -> io::Result<()> {
     for directory in ["stage", "content"] {
         std::fs::create_dir_all(args.dir.join(directory))?;
@@ -89,9 +90,9 @@ pub(super) fn node(args: Args) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = listener.local_addr()?.port();
     let (asks, asked) = mpsc::channel();
-    let log = Log::new(&args.dir.join("parts.log"))?;
+    let log = BaselineLog::new(&args.dir.join("parts.log"))?;
     std::thread::spawn(move || super::plain_log::commit(log, 256, &asked, Vec::new(), &mpsc::channel().1));
-    let node = Arc::new(Node { args, ports: OnceLock::new(), log: asks, unsynced: Mutex::default() });
+    let node = Arc::new(BaselineNode { args, ports: OnceLock::new(), log: asks, unsynced: Mutex::default() });
     let accepts = node.clone();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -106,7 +107,7 @@ pub(super) fn node(args: Args) -> io::Result<()> {
     let syncs = node.clone();
     std::thread::spawn(move || {
         loop {
-            std::thread::sleep(GROUP_WITHIN); // the level's own time
+            std::thread::sleep(GROUP_TIMEOUT); // the sync interval of group durability
             if let Err(error) = syncs.sync_group() {
                 log::error!("a bare node cannot sync: {error}");
             }
@@ -119,7 +120,7 @@ pub(super) fn node(args: Args) -> io::Result<()> {
     })
 }
 
-/// A gateway: greets with its port, copies to the node on `node`.
+/// Runs a gateway, which reports its port and relays connections to the port `node`.
 pub(super) fn relay(node: u16) -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = listener.local_addr()?.port();
@@ -144,8 +145,8 @@ fn copy(mut from: TcpStream, mut to: TcpStream) -> io::Result<()> {
     }
 }
 
-impl Node {
-    /// A client, or with its first byte 0 another member.
+impl BaselineNode {
+    /// Serves a connection. The first byte is 0 for a member, and anything else for a client.
     fn connection(&self, stream: TcpStream) -> io::Result<()> {
         let mut first = [0];
         stream.peek(&mut first)?;
@@ -164,17 +165,17 @@ impl Node {
         link(stream, true)
     }
 
-    // --- a holder ---
+    // --- part store ---
 
     fn member(&self, sender: Sender, mut receiver: Receiver) -> io::Result<()> {
-        let (said, hears) = sync_channel(AHEAD);
+        let (said, subscriptions) = sync_channel(AHEAD);
         let (used, free) = mpsc::channel();
         std::thread::scope(move |scope| {
-            scope.spawn(move || self.hold(sender, hears, &used));
+            scope.spawn(move || self.hold(sender, subscriptions, &used));
             loop {
                 let head = receiver.head()?;
                 let mut body = free.try_recv().unwrap_or_default();
-                if let Head::Write { bytes, .. } = &head {
+                if let BaselineRequest::Write { bytes, .. } = &head {
                     receiver.body(*bytes as usize, &mut body)?;
                 }
                 said.send((head, body)).map_err(|_| io::Error::other("a bare disk failed"))?;
@@ -182,29 +183,31 @@ impl Node {
         })
     }
 
-    /// Does what a member says, while its next bytes are opened; gives buffers back.
+    /// Executes a member's requests while another thread decrypts the next ones. Returns buffers through `used`.
     fn hold(
         &self,
         mut sender: Sender,
-        said: mpsc::Receiver<(Head, Vec<u8>)>,
+        said: mpsc::Receiver<(BaselineRequest, Vec<u8>)>,
         used: &mpsc::Sender<Vec<u8>>,
     ) -> io::Result<()> {
         let mut open = HashMap::new();
         for (head, mut body) in said {
             match head {
-                Head::Write { file, whole, offset, .. } => self.write(&mut open, file, whole, offset, &body)?,
-                Head::Read { file, offset, bytes } => {
+                BaselineRequest::Write { file, whole, offset, .. } => {
+                    self.write(&mut open, file, whole, offset, &body)?
+                }
+                BaselineRequest::Read { file, offset, bytes } => {
                     self.read(&file, offset, bytes, &mut body)?;
-                    sender.send(&Head::Data(bytes), &body)?;
+                    sender.send(&BaselineRequest::Data(bytes), &body)?;
                 }
-                Head::Seal(file) => {
+                BaselineRequest::Seal(file) => {
                     self.seal(&mut open, &file)?;
-                    sender.send(&Head::Done, &[])?;
+                    sender.send(&BaselineRequest::Done, &[])?;
                 }
-                Head::Settle(file) => self.settle(&file)?,
-                Head::Done | Head::Data(_) => break,
+                BaselineRequest::Settle(file) => self.settle(&file)?,
+                BaselineRequest::Done | BaselineRequest::Data(_) => break,
             }
-            let _ = used.send(body); // the other side has ended
+            let _ = used.send(body); // the receiving thread may have ended
         }
         Ok(())
     }

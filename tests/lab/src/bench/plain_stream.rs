@@ -1,10 +1,9 @@
-//! The limit of rates: plain blocking TCP, frames of a length and a payload
-//! copied into 64 KiB writes, to one peer or to several one after the other;
-//! the receiver finds every frame and looks at its sequence number.
+//! Baseline for message rates: plain blocking TCP. The sender copies length-prefixed frames into 64 KiB writes,
+//! and writes to each peer in turn. The receiver parses every frame and reads its sequence number.
 
-use super::child::{Flood, Tally, sequence, serve};
+use super::child::{Flood, ReceiveCounter, sequence, serve};
 use super::children::Child;
-use super::rounds::Rate;
+use super::rounds::Throughput;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -29,17 +28,17 @@ impl PlainStream {
         Ok(PlainStream { children })
     }
 
-    pub(super) fn rate(&mut self) -> Rate<'_> {
+    pub(super) fn rate(&mut self) -> Throughput<'_> {
         let sinks = 1..self.children.len();
-        Rate { children: &mut self.children, sources: 0..1, sinks }
+        Throughput { children: &mut self.children, sources: 0..1, sinks }
     }
 }
 
-/// A receiver: greets with its port, answers `mark`.
+/// Runs a receiver, which reports its port and handles `mark`.
 pub(super) fn sink() -> io::Result<()> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let port = listener.local_addr()?.port();
-    let tally = Arc::new(Tally::new());
+    let tally = Arc::new(ReceiveCounter::new());
     let counts = tally.clone();
     std::thread::spawn(move || match listener.accept() {
         Ok((stream, _)) => receive(stream, &counts),
@@ -48,7 +47,7 @@ pub(super) fn sink() -> io::Result<()> {
     serve(&port.to_string(), |_| Ok(tally.mark()))
 }
 
-fn receive(mut stream: TcpStream, tally: &Tally) {
+fn receive(mut stream: TcpStream, tally: &ReceiveCounter) {
     let mut buffer = vec![0u8; READ_BYTES];
     let mut filled = 0;
     while let Ok(read) = stream.read(&mut buffer[filled..]) {

@@ -1,29 +1,29 @@
-//! Clients of a ring, ours or the bare one: the same requests, the same bytes.
+//! Ring clients. They send the same requests and data to the real ring and to the baseline.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// What is said and heard at once, in bytes; each piece begins with its number.
+/// Size of each read and write, in bytes. Each piece starts with its number.
 const PIECE_BYTES: usize = 1 << 20;
-/// How long anything may stall.
+/// Timeout for socket reads and writes.
 const STALL: Duration = Duration::from_secs(60);
 /// Bytes of a small file.
 pub(super) const SMALL_BYTES: usize = 1 << 10;
 
 /// One connection.
-pub(super) struct Client {
+pub(super) struct RingClient {
     stream: BufReader<TcpStream>,
 }
 
-impl Client {
+impl RingClient {
     pub(super) fn open(address: &str) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(STALL))?;
         stream.set_write_timeout(Some(STALL))?;
-        Ok(Client { stream: BufReader::with_capacity(PIECE_BYTES, stream) })
+        Ok(RingClient { stream: BufReader::with_capacity(PIECE_BYTES, stream) })
     }
 
     fn say(&mut self, bytes: &[u8]) -> io::Result<()> {
@@ -39,7 +39,7 @@ impl Client {
         }
     }
 
-    /// All lines of an answer, up to one that begins with `OK`.
+    /// Sends a request and returns the reply lines, up to the first line that starts with `OK`.
     pub(super) fn ask(&mut self, request: &str) -> io::Result<Vec<String>> {
         self.say(format!("{request}\n").as_bytes())?;
         let mut lines = vec![self.line()?];
@@ -49,7 +49,7 @@ impl Client {
         Ok(lines)
     }
 
-    /// A file of numbered pieces, until it is acknowledged.
+    /// Pushes a file of numbered pieces and waits for the acknowledgement.
     pub(super) fn push(&mut self, name: &str, size: u64) -> io::Result<()> {
         let mut piece: Vec<u8> = (0..PIECE_BYTES as u64).map(|at| (at.wrapping_mul(0x9E37_79B9) >> 24) as u8).collect();
         self.say(format!("FILE PUSH {size} {name}\n").as_bytes())?;
@@ -77,7 +77,7 @@ impl Client {
         }
     }
 
-    /// A small file.
+    /// Pushes a small file.
     pub(super) fn push_small(&mut self, name: &str) -> io::Result<()> {
         let mut said = format!("FILE PUSH {SMALL_BYTES} {name}\n").into_bytes();
         said.resize(said.len() + SMALL_BYTES, 0x5a);
@@ -85,8 +85,8 @@ impl Client {
         self.pushed(SMALL_BYTES as u64)
     }
 
-    /// A file, whose pieces have to be numbered so. The request may say more than the
-    /// name: the bare ring knows no sizes.
+    /// Pulls a file and checks the numbers of its pieces. For the baseline ring, which stores no sizes,
+    /// `request` contains the size after the name.
     pub(super) fn pull(mut self, request: &str, size: u64) -> io::Result<()> {
         self.say(format!("FILE PULL {request}\n").as_bytes())?;
         let (mut piece, mut got) = (vec![0; PIECE_BYTES], 0u64);
@@ -111,8 +111,8 @@ impl Client {
     }
 }
 
-/// So many clients push small files for a while, each at one of the addresses: how many
-/// were acknowledged, in which time, and the 99th percentile of one in nanoseconds.
+/// Pushes small files for `time`, with the clients spread over `addresses`. Returns the number of acknowledged
+/// pushes, the elapsed time, and the 99th percentile latency in nanoseconds.
 pub(super) fn small(
     addresses: &[String],
     clients: usize,
@@ -125,7 +125,7 @@ pub(super) fn small(
         let running: Vec<_> = (0..clients)
             .map(|number| {
                 scope.spawn(move || -> io::Result<Vec<u64>> {
-                    let mut client = Client::open(&addresses[number % addresses.len()])?;
+                    let mut client = RingClient::open(&addresses[number % addresses.len()])?;
                     let mut nanos = Vec::new();
                     while begun.elapsed() < time || nanos.is_empty() {
                         let at = Instant::now();

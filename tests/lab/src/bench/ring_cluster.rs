@@ -1,8 +1,8 @@
-//! Rings as processes, to be measured: ours with its gateway, and the bare one.
+//! Starts the processes of the ring benchmarks: the real ring with its gateway, and the baseline.
 
 use super::children::Child;
 use super::plain_log::PlainLog;
-use super::ring_client::Client;
+use super::ring_client::RingClient;
 use nodewright::cli::supervise::{LOOK, Supervised, keep};
 use nodewright::service::ring::durability::Durability;
 use nodewright::transport::keys::ClusterSecret;
@@ -14,14 +14,14 @@ use std::time::{Duration, Instant};
 
 /// Nodes of a ring.
 pub(super) const NODES: usize = 5;
-/// How long a ring has to be ready, and to have all copies again.
+/// Time limit for a ring to become ready or to restore all copies.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 /// Bytes of an entry of the log, about as many as a manifest of five parts has.
 const ENTRY_BYTES: usize = 512;
 
-/// Ours.
-pub(super) struct Cluster {
-    /// Keep the ports, also while a node is down.
+/// The real ring: five nodes and a gateway.
+pub(super) struct RingCluster {
+    /// Sockets that reserve the ports, also while a node is down.
     _ports: Vec<socket2::Socket>,
     pub(super) addresses: Vec<String>,
     nodes: Vec<Option<Supervised>>,
@@ -32,8 +32,8 @@ pub(super) struct Cluster {
     min_part: u64,
 }
 
-impl Cluster {
-    /// Five nodes and a gateway, ready.
+impl RingCluster {
+    /// Starts five nodes and a gateway, and waits until they are ready.
     pub(super) fn start(level: Durability, min_part: u64) -> io::Result<Self> {
         let kept = (0..=NODES).map(|_| keep((Ipv4Addr::LOCALHOST, 0).into())).collect::<io::Result<Vec<_>>>()?;
         let (ports, addresses): (Vec<_>, Vec<_>) = kept.into_iter().unzip();
@@ -44,7 +44,8 @@ impl Cluster {
         let secret = dir.join("cluster.secret");
         ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(io::Error::other)?;
         let nodes = (0..NODES).map(|_| None).collect();
-        let mut cluster = Cluster { _ports: ports, addresses, nodes, gateway: None, at_gateway, dir, level, min_part };
+        let mut cluster =
+            RingCluster { _ports: ports, addresses, nodes, gateway: None, at_gateway, dir, level, min_part };
         for number in 0..NODES {
             cluster.start_node(number)?;
         }
@@ -56,7 +57,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// From the main thread only: the process dies with the thread that started it.
+    /// Starts a node. Call this from the main thread only: the process dies with the thread that started it.
     pub(super) fn start_node(&mut self, number: usize) -> io::Result<()> {
         let address = &self.addresses[number];
         let mut command = Command::new(std::env::current_exe()?);
@@ -77,11 +78,11 @@ impl Cluster {
         self.nodes[number].take().map_or(Ok(()), |mut node| node.kill())
     }
 
-    /// Waits until each knows all others and the map answers.
+    /// Waits until every node sees all nodes as alive and can read the map.
     pub(super) fn ready(&self) -> io::Result<()> {
         for address in &self.addresses {
             within("ready", || {
-                let mut client = Client::open(address)?;
+                let mut client = RingClient::open(address)?;
                 let lines = client.ask("NETMAP GET-ALL")?;
                 client.ask("FILE LIST - - 1")?;
                 Ok(lines.iter().filter(|line| line.ends_with("=Alive")).count() == NODES)
@@ -92,7 +93,7 @@ impl Cluster {
 
     /// Deletes a file, and waits until its bytes have left all disks.
     pub(super) fn forget(&self, name: &str) -> io::Result<()> {
-        Client::open(&self.addresses[0])?.ask(&format!("FILE DELETE {name}"))?;
+        RingClient::open(&self.addresses[0])?.ask(&format!("FILE DELETE {name}"))?;
         let gone = |number: usize| {
             let files = |directory| std::fs::read_dir(self.dir.join(number.to_string()).join(directory));
             let none = |directory| files(directory).map_or(0, Iterator::count) == 0;
@@ -101,7 +102,7 @@ impl Cluster {
         within("empty", || Ok((0..NODES).all(gone)))
     }
 
-    /// The most that one of the nodes ever had in memory.
+    /// Returns the highest peak resident memory of the running nodes, in bytes.
     pub(super) fn resident_bytes_max(&self) -> Option<u64> {
         let each = self.nodes.iter().flatten().filter_map(|node| {
             let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).ok()?;
@@ -112,16 +113,16 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for RingCluster {
     fn drop(&mut self) {
-        self.gateway = None; // they end before their files go
+        self.gateway = None; // stop the processes before their files are deleted
         self.nodes.clear();
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
-/// The bare one.
-pub(super) struct Bare {
+/// The baseline ring, with its relay and log.
+pub(super) struct BaselineRing {
     nodes: Vec<Child>,
     _relay: Child,
     _log: PlainLog,
@@ -130,7 +131,7 @@ pub(super) struct Bare {
     pub(super) dir: PathBuf,
 }
 
-impl Bare {
+impl BaselineRing {
     pub(super) fn start(level: Durability, parts: usize) -> io::Result<Self> {
         let dir = dir("bare", level.name());
         let log = PlainLog::of(NODES, ENTRY_BYTES, dir.join("log"))?;
@@ -149,12 +150,12 @@ impl Bare {
         let relay = Child::start(["ring-relay", ports[0].as_str()])?;
         let address = |port: &String| format!("127.0.0.1:{port}");
         let (addresses, at_relay) = (ports.iter().map(address).collect(), address(&relay.greeting));
-        Ok(Bare { nodes, _relay: relay, _log: log, addresses, at_relay, dir })
+        Ok(BaselineRing { nodes, _relay: relay, _log: log, addresses, at_relay, dir })
     }
 }
 
-impl Bare {
-    /// Removes all files of it. What was committed is in its place soon afterwards.
+impl BaselineRing {
+    /// Waits until the committed parts have left `stage`, then deletes all stored files.
     pub(super) fn forget(&self) -> io::Result<()> {
         let files = |number: usize, directory| std::fs::read_dir(self.dir.join(number.to_string()).join(directory));
         within("settled", || Ok((0..NODES).all(|node| files(node, "stage").map_or(0, Iterator::count) == 0)))?;
@@ -166,9 +167,9 @@ impl Bare {
     }
 }
 
-impl Drop for Bare {
+impl Drop for BaselineRing {
     fn drop(&mut self) {
-        self.nodes.clear(); // they end before their files go
+        self.nodes.clear(); // stop the nodes before their files are deleted
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
@@ -178,7 +179,7 @@ fn dir(whose: &str, of: &str) -> PathBuf {
     std::env::temp_dir().join(name)
 }
 
-/// Tries until it is so.
+/// Polls `so` until it returns true. Fails after `PATIENCE`.
 pub(super) fn within(what: &str, mut so: impl FnMut() -> io::Result<bool>) -> io::Result<()> {
     let until = Instant::now() + PATIENCE;
     loop {
@@ -187,7 +188,7 @@ pub(super) fn within(what: &str, mut so: impl FnMut() -> io::Result<bool>) -> io
             other if Instant::now() > until => {
                 return Err(io::Error::other(format!("the ring is not {what} within {PATIENCE:?}: {other:?}")));
             }
-            _ => std::thread::sleep(LOOK), // between two looks
+            _ => std::thread::sleep(LOOK), // polling interval
         }
     }
 }

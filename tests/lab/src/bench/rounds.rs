@@ -1,5 +1,5 @@
-//! Paired rounds: what is measured and its limit take turns in one run, on
-//! processes that stay, so that a machine's mood touches both alike.
+//! Paired rounds: the measured system and its baseline take turns, so that load on the machine affects both equally.
+//! Their processes keep running between rounds.
 
 use super::child::sum_of;
 use super::children::Child;
@@ -11,21 +11,21 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// How long what was sent may take to arrive after the senders stopped.
+/// Time limit for messages in flight to arrive after the senders have stopped.
 const DRAIN: Duration = Duration::from_secs(30);
-/// A recording that has not grown for so long has been written.
+/// A trace file that keeps its size for this long counts as completely written.
 const RECORDED_LOOK: Duration = Duration::from_millis(200);
 
-/// One measurement, again and again.
+/// A measurement that can be repeated.
 pub(super) trait Measured {
     /// Measures for about `time`.
-    fn measure(&mut self, time: Duration) -> io::Result<Sample>;
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample>;
 }
 
-/// What one measurement brought.
+/// The result of one measurement.
 #[derive(Copy, Clone, Debug)]
-pub(super) struct Sample {
-    /// Messages a second, or the median round trip in microseconds.
+pub(super) struct TimedSample {
+    /// Messages per second, or the median round trip in microseconds.
     pub(super) value: f64,
     /// The 99th percentile in microseconds, of round trips.
     pub(super) p99_us: Option<f64>,
@@ -51,7 +51,7 @@ pub(super) fn pair(
     let mut samples = Vec::new();
     for round in 0..rounds {
         terminal.progress(&format!("{what}: round {} of {rounds}", round + 1));
-        // Who begins changes, so that neither always follows the other's heat.
+        // Alternate the order, so that after-effects of a measurement hit both sides equally.
         let (a, b) = if round % 2 == 0 {
             let a = ours.measure(time)?;
             (a, roofline.measure(time)?)
@@ -63,7 +63,7 @@ pub(super) fn pair(
         samples.push((a, b));
     }
     terminal.progress_done();
-    let of = |pick: &dyn Fn(&(Sample, Sample)) -> f64| median(samples.iter().map(pick).collect());
+    let of = |pick: &dyn Fn(&(TimedSample, TimedSample)) -> f64| median(samples.iter().map(pick).collect());
     let p99s: Vec<f64> = samples.iter().filter_map(|(a, _)| a.p99_us).collect();
     Ok(Paired {
         ours: of(&|(a, _)| a.value),
@@ -73,17 +73,16 @@ pub(super) fn pair(
     })
 }
 
-/// Children of which some flood and some count; the rate is that of the
-/// slowest that counts.
-pub(super) struct Rate<'a> {
+/// Measures the message rate from sending to receiving children. The result is the rate of the slowest receiver.
+pub(super) struct Throughput<'a> {
     pub(super) children: &'a mut [Child],
-    /// Which of them answer `start` and `stop`.
+    /// Indexes of the senders, which handle `start` and `stop`.
     pub(super) sources: Range<usize>,
-    /// Which of them answer `mark`.
+    /// Indexes of the receivers, which handle `mark`.
     pub(super) sinks: Range<usize>,
 }
 
-impl Rate<'_> {
+impl Throughput<'_> {
     fn marks(&mut self) -> io::Result<Vec<[u64; 3]>> {
         self.children[self.sinks.clone()].iter_mut().map(|sink| sink.numbers("mark")).collect()
     }
@@ -103,13 +102,13 @@ impl Rate<'_> {
                     format!("{sent} messages were sent, the receivers have {counts:?} (or others than were sent)");
                 return Err(io::Error::other(why));
             }
-            sleep(Duration::from_millis(2)); // between two looks, not instead of one
+            sleep(Duration::from_millis(2)); // polling interval
         }
     }
 }
 
-impl Measured for Rate<'_> {
-    fn measure(&mut self, time: Duration) -> io::Result<Sample> {
+impl Measured for Throughput<'_> {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
         for source in &mut self.children[self.sources.clone()] {
             source.ask("start")?;
         }
@@ -118,7 +117,7 @@ impl Measured for Rate<'_> {
         let deadline = Instant::now() + time + DRAIN;
         let after = loop {
             sleep(time);
-            // On a machine so busy that a receiver got nothing, measure on.
+            // On a busy machine, a receiver may have received nothing yet. Keep measuring in that case.
             let after = self.marks()?;
             if before.iter().zip(&after).all(|(b, a)| a[0] > b[0]) {
                 break after;
@@ -135,15 +134,15 @@ impl Measured for Rate<'_> {
         }
         self.drain(sent, sum)?;
         let rates = before.iter().zip(&after).map(|(b, a)| (a[0] - b[0]) as f64 / ((a[2] - b[2]) as f64 / 1e9));
-        Ok(Sample { value: rates.fold(f64::INFINITY, f64::min), p99_us: None })
+        Ok(TimedSample { value: rates.fold(f64::INFINITY, f64::min), p99_us: None })
     }
 }
 
-/// The same, all of it recorded: a round ends when what is recorded has been
-/// written, so that the other side's round does not pay for it.
+/// Measures the message rate with tracing. A round ends when the traces are written, so that writing them
+/// does not slow down the other side's round.
 pub(super) struct RecordedRate<'a> {
-    pub(super) rate: Rate<'a>,
-    /// Where the recordings are.
+    pub(super) rate: Throughput<'a>,
+    /// Directory of the trace files.
     pub(super) dir: &'a Path,
 }
 
@@ -161,11 +160,11 @@ impl RecordedRate<'_> {
 }
 
 impl Measured for RecordedRate<'_> {
-    fn measure(&mut self, time: Duration) -> io::Result<Sample> {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
         let sample = self.rate.measure(time)?;
         let (deadline, mut before) = (Instant::now() + DRAIN, 0);
         loop {
-            sleep(RECORDED_LOOK); // between two looks: longer than a recording lies unwritten
+            sleep(RECORDED_LOOK); // longer than trace records stay buffered
             let now = self.recorded_bytes()?;
             if now == before {
                 return Ok(sample);
@@ -183,13 +182,13 @@ pub(super) struct RoundTrip<'a> {
     /// Answers `question MS`.
     pub(super) asker: &'a mut Child,
     pub(super) question: &'static str,
-    /// How many of its round trips make one of the limit's.
+    /// Factor for the median, if several round trips count as one operation.
     pub(super) times: f64,
 }
 
 impl Measured for RoundTrip<'_> {
-    fn measure(&mut self, time: Duration) -> io::Result<Sample> {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
         let [p50, p99, _] = self.asker.numbers(&format!("{} {}", self.question, time.as_millis()))?;
-        Ok(Sample { value: p50 as f64 / 1e3 * self.times, p99_us: Some(p99 as f64 / 1e3) })
+        Ok(TimedSample { value: p50 as f64 / 1e3 * self.times, p99_us: Some(p99 as f64 / 1e3) })
     }
 }

@@ -1,5 +1,5 @@
-//! A bare sealed link: Noise records over plain TCP, as ours has them, and nothing else:
-//! no numbers, no acknowledgements, no windows but TCP's own.
+//! A minimal encrypted link: Noise records over plain TCP, as in the real transport.
+//! Sequence numbers and acknowledgements are left out, and only TCP provides flow control.
 
 use serde::{Serialize, de::DeserializeOwned};
 use snow::params::NoiseParams;
@@ -9,13 +9,13 @@ use std::io::{self, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-/// Most bytes of a record before it is sealed.
+/// Maximum plaintext size of a record, in bytes.
 const PLAIN_MAX: usize = 65_519;
 const TAG: usize = 16;
-/// What is read at once, in bytes.
+/// Size of the read buffer, in bytes.
 const READ_BYTES: usize = 256 << 10;
 
-/// What says things.
+/// The sending half of a link.
 pub(super) struct Sender {
     stream: TcpStream,
     state: Arc<StatelessTransportState>,
@@ -23,7 +23,7 @@ pub(super) struct Sender {
     out: Vec<u8>,
 }
 
-/// What hears them.
+/// The receiving half of a link.
 pub(super) struct Receiver {
     stream: BufReader<TcpStream>,
     state: Arc<StatelessTransportState>,
@@ -35,7 +35,7 @@ fn broken(error: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("the sealed link broke: {error}"))
 }
 
-/// Both ends of one link, after a handshake.
+/// Performs the handshake and returns both halves of the link.
 pub(super) fn link(mut stream: TcpStream, dials: bool) -> io::Result<(Sender, Receiver)> {
     stream.set_nodelay(true)?;
     let params: NoiseParams = "Noise_NN_25519_AESGCM_BLAKE2s".parse().map_err(broken)?;
@@ -69,7 +69,7 @@ pub(super) fn link(mut stream: TcpStream, dials: bool) -> io::Result<(Sender, Re
 }
 
 impl Sender {
-    /// A head, and the bytes that it says follow.
+    /// Sends a header, followed by the body that it announces.
     pub(super) fn send(&mut self, head: &impl Serialize, body: &[u8]) -> io::Result<()> {
         self.out.clear();
         self.seal(&postcard::to_stdvec(head).map_err(broken)?)?;
@@ -90,14 +90,14 @@ impl Sender {
 }
 
 impl Receiver {
-    /// The next head.
+    /// Reads the next header.
     pub(super) fn head<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         let mut plain = [0; PLAIN_MAX + TAG];
         let length = self.open(&mut plain)?;
         postcard::from_bytes(&plain[..length]).map_err(broken)
     }
 
-    /// The bytes that it says follow, as many as `body` has room for and a tag behind.
+    /// Reads a body of `length` bytes into `body`.
     pub(super) fn body(&mut self, length: usize, body: &mut Vec<u8>) -> io::Result<()> {
         body.resize(length + TAG, 0);
         let mut at = 0;

@@ -1,23 +1,21 @@
-//! How fast the simulator is, beside an event queue with nothing to do.
+//! Compares the speed of the simulator with an event queue that does no work.
 //!
-//! `sim core` is a broadcast core on each of five nodes, over perfect queues,
-//! with a scripted detector; `sim stack` the whole stack: links, detectors,
-//! membership, delivery, with every fault. Both make twenty broadcasts and judge
-//! what happened. The limit takes as many events, in the order of their times,
-//! through a binary heap, and does nothing with them: no world is faster.
+//! `sim core` runs a broadcast core on each of five nodes, over perfect queues and with a scripted detector.
+//! `sim stack` runs links, detectors, membership and delivery, with all faults. Both make twenty broadcasts and
+//! check the result. The baseline only passes the same number of events through a binary heap, ordered by time.
 
-use super::rounds::{Measured, Sample};
+use super::rounds::{Measured, TimedSample};
 use crate::scenario::{self, Scenario};
-use nodewright::sim::{Outcome, Setup};
+use nodewright::sim::{RunResult, Setup};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::hint::black_box;
 use std::io;
 use std::time::{Duration, Instant};
 
-/// Worlds whose events are counted for the limit.
+/// Number of worlds whose events are counted for the baseline.
 const COUNTED: u64 = 64;
-/// Events that are planned at any time in the limit's queue.
+/// Number of pending events in the baseline's queue.
 const PLANNED: u64 = 64;
 
 /// Worlds of one scenario, seed after seed.
@@ -28,7 +26,7 @@ pub(super) struct Worlds {
 
 impl Worlds {
     pub(super) fn new(scenario: &str) -> io::Result<Self> {
-        log::set_max_level(log::LevelFilter::Off); // nodes of worlds, that pause and fall
+        log::set_max_level(log::LevelFilter::Off); // simulated nodes would log their pauses and failures
         Ok(Worlds { scenario: scenario::find(scenario).map_err(io::Error::other)?, seed: 0 })
     }
 
@@ -45,7 +43,7 @@ impl Worlds {
         Ok(events / COUNTED)
     }
 
-    fn next(&mut self) -> io::Result<Outcome> {
+    fn next(&mut self) -> io::Result<RunResult> {
         let setup = Setup::default().seeded(self.seed);
         self.seed += 1;
         let outcome = self.scenario.run(&setup, None);
@@ -59,18 +57,18 @@ impl Worlds {
 }
 
 impl Measured for Worlds {
-    fn measure(&mut self, time: Duration) -> io::Result<Sample> {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
         rate(time, || self.next().map(drop))
     }
 }
 
-/// As many events as a world has, for nothing.
+/// The baseline: queues as many events as a world has, and discards them.
 pub(super) struct EmptyQueue {
     pub(super) events: u64,
 }
 
 impl Measured for EmptyQueue {
-    fn measure(&mut self, time: Duration) -> io::Result<Sample> {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
         rate(time, || {
             let mut rng = fastrand::Rng::with_seed(1);
             let mut queue = BinaryHeap::new();
@@ -87,11 +85,11 @@ impl Measured for EmptyQueue {
 }
 
 /// How often `run` runs in a second.
-fn rate(time: Duration, mut run: impl FnMut() -> io::Result<()>) -> io::Result<Sample> {
+fn rate(time: Duration, mut run: impl FnMut() -> io::Result<()>) -> io::Result<TimedSample> {
     let (began, mut runs) = (Instant::now(), 0u64);
     while runs == 0 || began.elapsed() < time {
         run()?;
         runs += 1;
     }
-    Ok(Sample { value: runs as f64 / began.elapsed().as_secs_f64(), p99_us: None })
+    Ok(TimedSample { value: runs as f64 / began.elapsed().as_secs_f64(), p99_us: None })
 }

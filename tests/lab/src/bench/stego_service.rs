@@ -1,19 +1,18 @@
-//! The steganography service as processes: what a core of a server does beside the
-//! library alone, what a second worker adds, how fast a leader assigns, and how long
-//! it takes to have another one.
+//! Benchmarks of steganography server processes. Measures the throughput per core compared with the library,
+//! the gain from a second worker, the assignment rate and the failover time.
 
 use super::Bench;
-use super::clients::Clients;
-use super::figure::{Figure, median, quantile};
+use super::clients::ClientLoad;
+use super::figure::{Measurement, median, quantile};
 use super::plain_log::PlainLog;
-use super::rounds::{Measured, Sample};
+use super::rounds::{Measured, TimedSample};
 use super::stego::{PAYLOAD_BYTES, cover, thread_time};
 use bytes::Bytes;
-use nodewright::cli::stego::up::{Cluster, Pace};
+use nodewright::cli::stego::up::{PollInterval, StegoCluster};
 use nodewright::cli::terminal::Terminal;
 use nodewright::node::StegoClient;
-use nodewright::service::stego::service::{Answer, OwnerKey, Request, TaskId, Work};
-use nodewright::service::stego::{Format, Options, Payload, embed};
+use nodewright::service::stego::service::{OwnerKey, TaskId, TaskInput, TaskReply, TaskRequest};
+use nodewright::service::stego::{EmbedOptions, Format, Payload, embed};
 use serde_json::json;
 use std::io;
 use std::path::PathBuf;
@@ -22,30 +21,30 @@ use std::time::{Duration, Instant};
 
 /// Scheduler ticks of `/proc/PID/stat` in a second: fixed by Linux's ABI.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// Clients that assign.
+/// Number of clients that request assignments.
 const ASSIGNING: usize = 16;
-/// How long a cluster has to go on.
+/// Time limit for the cluster to make progress.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Key of the tasks that are assigned and acknowledged without any work.
 const KEY: OwnerKey = OwnerKey([1; 32]);
-/// Leaders killed with the slow settings of existing servers' files, at most.
+/// Maximum number of leaders killed with the slow settings from existing server configuration files.
 const SLOW_KILLS: usize = 5;
 
-/// A cluster of processes in a folder that goes with it.
+/// A cluster of server processes. Its directory is deleted on drop.
 struct Service {
-    cluster: Cluster,
+    cluster: StegoCluster,
     dir: PathBuf,
     leader: usize,
 }
 
-fn failed(failure: nodewright::cli::Failure) -> io::Error {
+fn failed(failure: nodewright::cli::CliError) -> io::Error {
     io::Error::other(failure.message)
 }
 
 impl Service {
-    fn start(name: &str, servers: u16, workers: u32, pace: Pace) -> io::Result<Self> {
+    fn start(name: &str, servers: u16, workers: u32, pace: PollInterval) -> io::Result<Self> {
         let dir = std::env::temp_dir().join(format!("nodewright-bench-{name}-{}", std::process::id()));
-        let cluster = Cluster::open(&dir, servers, None, workers, pace).map_err(failed)?;
+        let cluster = StegoCluster::open(&dir, servers, None, workers, pace).map_err(failed)?;
         let mut service = Service { cluster, dir, leader: 0 };
         for number in 0..service.cluster.server_count() {
             service.cluster.start(number)?;
@@ -54,7 +53,7 @@ impl Service {
         Ok(service)
     }
 
-    /// Seconds that all servers have run on cores.
+    /// Returns the total CPU time of all servers, in seconds.
     fn cpu_seconds(&self) -> io::Result<f64> {
         let mut ticks = 0u64;
         for pid in (0..self.cluster.server_count()).filter_map(|number| self.cluster.pid(number)) {
@@ -65,7 +64,7 @@ impl Service {
         Ok(ticks as f64 / TICKS_PER_SECOND)
     }
 
-    /// The most that one of them had in memory.
+    /// Returns the highest peak resident memory of all servers, in bytes.
     fn resident_bytes_max(&self) -> Option<u64> {
         let pids = (0..self.cluster.server_count()).filter_map(|number| self.cluster.pid(number));
         let each = pids.filter_map(|pid| {
@@ -76,8 +75,8 @@ impl Service {
         each.max()
     }
 
-    /// Lets so many clients do `each` with numbers of their own for a while: how often
-    /// it was done, and in how long.
+    /// Runs `clients` clients for `time`, which repeatedly call `each` with a new task id.
+    /// Returns the number of completed calls and the elapsed time.
     fn load(
         &self,
         clients: usize,
@@ -103,7 +102,7 @@ impl Service {
                 })
                 .collect();
             while begun.elapsed() < time || (done.load(Ordering::Relaxed) == 0 && begun.elapsed() < PATIENCE) {
-                std::thread::sleep(Duration::from_millis(5)); // between two looks at the time
+                std::thread::sleep(Duration::from_millis(5)); // polling interval
             }
             over.store(true, Ordering::Relaxed);
             let broken = |_| Err(io::Error::other("a client fell over"));
@@ -117,26 +116,26 @@ impl Service {
 impl Drop for Service {
     fn drop(&mut self) {
         for number in 0..self.cluster.server_count() {
-            let _ = self.cluster.kill(number); // before its files go
+            let _ = self.cluster.kill(number); // before its files are deleted
         }
         let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
-/// Asks as long as there is no leader; others' answers are faults here.
+/// Tries the servers in turn until the task is assigned, and returns the assigned address. Fails after `PATIENCE`.
 fn assigned(client: &mut StegoClient, servers: &[String], task: &TaskId) -> io::Result<String> {
     let until = Instant::now() + PATIENCE;
-    let request = Request::Assign { task: task.clone(), image: None, refused: None, owner: Some(KEY.hash()) };
+    let request = TaskRequest::Assign { task: task.clone(), image: None, refused: None, owner: Some(KEY.hash()) };
     loop {
         for server in servers {
-            if let Ok(Answer::Assigned(assignment)) = client.ask(server, &request) {
+            if let Ok(TaskReply::Assigned(assignment)) = client.ask(server, &request) {
                 return Ok(assignment.address);
             }
         }
         if Instant::now() > until {
             return Err(io::Error::other(format!("nothing is assigned within {PATIENCE:?}")));
         }
-        std::thread::sleep(Duration::from_millis(5)); // nobody tells of the next leader
+        std::thread::sleep(Duration::from_millis(5)); // clients are not notified of a new leader
     }
 }
 
@@ -145,24 +144,24 @@ struct Tasks<'a> {
     service: &'a Service,
     clients: usize,
     cover: Bytes,
-    /// Images a second of the servers' cores, or (`None`) of the clock, times this.
+    /// `Some(factor)`: measure images per wall-clock second, times `factor`. `None`: images per server CPU second.
     by_clock: Option<f64>,
 }
 
 impl Measured for Tasks<'_> {
-    fn measure(&mut self, time: Duration) -> io::Result<Sample> {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
         let servers = self.service.cluster.addresses();
         let payload = Bytes::from(vec![0x3c; PAYLOAD_BYTES]);
         let task = |client: &mut StegoClient, task: TaskId| {
             let at = assigned(client, &servers, &task)?;
             let (cover, payload) = (Some(self.cover.clone()), payload.clone());
-            let work = Work { cover, payload, is_text: false, format: Format::Boxed };
-            match client.ask(&at, &Request::Submit { task: task.clone(), fence: None, work })? {
-                Answer::Image(_) => {}
+            let work = TaskInput { cover, payload, is_text: false, format: Format::Boxed };
+            match client.ask(&at, &TaskRequest::Submit { task: task.clone(), fence: None, work })? {
+                TaskReply::Image(_) => {}
                 other => return Err(io::Error::other(format!("no image, but {other:?}"))),
             }
-            match client.ask(&at, &Request::Ack { task, key: Some(KEY) })? {
-                Answer::Acked(true) => Ok(()),
+            match client.ask(&at, &TaskRequest::Ack { task, key: Some(KEY) })? {
+                TaskReply::Acked(true) => Ok(()),
                 other => Err(io::Error::other(format!("not recorded, but {other:?}"))),
             }
         };
@@ -173,23 +172,23 @@ impl Measured for Tasks<'_> {
             Some(factor) => done as f64 / took.as_secs_f64() * factor,
             None => done as f64 / cores,
         };
-        Ok(Sample { value, p99_us: None })
+        Ok(TimedSample { value, p99_us: None })
     }
 }
 
-/// The library alone, on this thread: images a second of its core.
-struct Alone(Bytes);
+/// Measures the library alone on this thread, in images per CPU second.
+struct LibraryBaseline(Bytes);
 
-impl Measured for Alone {
-    fn measure(&mut self, time: Duration) -> io::Result<Sample> {
+impl Measured for LibraryBaseline {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
         let payload = Payload::Bytes(vec![0x3c; PAYLOAD_BYTES]);
         let (begun, before, mut done) = (Instant::now(), thread_time()?, 0u32);
         while done == 0 || begun.elapsed() < time || thread_time()? == before {
-            let hidden = embed(&self.0, &payload, &Options::default(), None, &mut |bytes| bytes.fill(0));
+            let hidden = embed(&self.0, &payload, &EmbedOptions::default(), None, &mut |bytes| bytes.fill(0));
             std::hint::black_box(hidden).map_err(io::Error::other)?;
             done += 1;
         }
-        Ok(Sample { value: f64::from(done) / (thread_time()? - before).as_secs_f64(), p99_us: None })
+        Ok(TimedSample { value: f64::from(done) / (thread_time()? - before).as_secs_f64(), p99_us: None })
     }
 }
 
@@ -197,51 +196,51 @@ impl Measured for Alone {
 struct Assignments<'a>(&'a Service);
 
 impl Measured for Assignments<'_> {
-    fn measure(&mut self, time: Duration) -> io::Result<Sample> {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
         let leader = [self.0.cluster.addresses()[self.0.leader].clone()];
         let each = |client: &mut StegoClient, task: TaskId| {
             assigned(client, &leader, &task)?;
-            client.ask(&leader[0], &Request::Ack { task, key: Some(KEY) }).map(drop)
+            client.ask(&leader[0], &TaskRequest::Ack { task, key: Some(KEY) }).map(drop)
         };
         let (done, took) = self.0.load(ASSIGNING, time, &each)?;
-        Ok(Sample { value: done as f64 / took.as_secs_f64(), p99_us: None })
+        Ok(TimedSample { value: done as f64 / took.as_secs_f64(), p99_us: None })
     }
 }
 
 impl Bench<'_> {
-    /// The service beside the library, beside itself, and beside a bare log.
-    pub(super) fn stego_service(&self, show: &dyn Fn(Figure)) -> io::Result<()> {
+    /// Compares the service with the library, two workers with one, and assignments with the baseline log.
+    pub(super) fn stego_service(&self, show: &dyn Fn(Measurement)) -> io::Result<()> {
         let cover = Bytes::from(cover(800, 600, false)?);
-        let one = Service::start("stego-one", 1, 1, Pace::QUICK)?;
+        let one = Service::start("stego-one", 1, 1, PollInterval::QUICK)?;
         let tasks = |service, clients, by_clock| Tasks { service, clients, cover: cover.clone(), by_clock };
-        let paired = self.pair("stego service", &mut tasks(&one, 2, None), &mut Alone(cover.clone()))?;
+        let paired = self.pair("stego service", &mut tasks(&one, 2, None), &mut LibraryBaseline(cover.clone()))?;
         let rss_bytes_max = one.resident_bytes_max();
-        show(Figure { rss_bytes_max, clients: Some(2), ..self.figure("stego service".into(), "1/s", 1, &paired) });
+        show(Measurement { rss_bytes_max, clients: Some(2), ..self.figure("stego service".into(), "1/s", 1, &paired) });
 
-        let two = Service::start("stego-two", 1, 2, Pace::QUICK)?;
+        let two = Service::start("stego-two", 1, 2, PollInterval::QUICK)?;
         let name = "stego service 2 workers";
         let paired = self.pair(name, &mut tasks(&two, 4, Some(1.0)), &mut tasks(&one, 4, Some(2.0)))?;
         let rss_bytes_max = two.resident_bytes_max();
-        show(Figure { rss_bytes_max, clients: Some(4), ..self.figure(name.into(), "1/s", 1, &paired) });
+        show(Measurement { rss_bytes_max, clients: Some(4), ..self.figure(name.into(), "1/s", 1, &paired) });
         drop((one, two));
 
-        let three = Service::start("stego-three", 3, 1, Pace::QUICK)?;
+        let three = Service::start("stego-three", 3, 1, PollInterval::QUICK)?;
         let mut limit = PlainLog::start(256, three.dir.join("plain"))?;
-        let mut plain = Clients { child: &mut limit.first, clients: ASSIGNING };
+        let mut plain = ClientLoad { child: &mut limit.first, clients: ASSIGNING };
         let paired = self.pair("stego assignments", &mut Assignments(&three), &mut plain)?;
         let rss_bytes_max = three.resident_bytes_max();
         let figure = self.figure("stego assignments".into(), "1/s", 3, &paired);
-        show(Figure { rss_bytes_max, p50_us: None, p99_us: None, clients: Some(ASSIGNING), ..figure });
+        show(Measurement { rss_bytes_max, p50_us: None, p99_us: None, clients: Some(ASSIGNING), ..figure });
         Ok(())
     }
 }
 
-/// Kills the leader again and again: from each kill to the next assignment, with the
-/// settings of `stego up` and with those of existing servers' files.
+/// Kills the leader repeatedly and measures the time from each kill to the next assignment.
+/// Runs with the settings of `stego up`, then with the settings from existing server configuration files.
 pub(super) fn failover(kills: usize, terminal: &Terminal, json: bool) -> io::Result<()> {
     for (name, pace, kills) in [
-        ("failover stego", Pace::QUICK, kills),
-        ("failover stego as in files", Pace::AS_IN_FILES, kills.min(SLOW_KILLS)),
+        ("failover stego", PollInterval::QUICK, kills),
+        ("failover stego as in files", PollInterval::AS_IN_FILES, kills.min(SLOW_KILLS)),
     ] {
         let mut nanos = measured_failover(name, pace, kills, terminal)?;
         nanos.sort_unstable();
@@ -260,7 +259,7 @@ pub(super) fn failover(kills: usize, terminal: &Terminal, json: bool) -> io::Res
     Ok(())
 }
 
-fn measured_failover(name: &str, pace: Pace, kills: usize, terminal: &Terminal) -> io::Result<Vec<u64>> {
+fn measured_failover(name: &str, pace: PollInterval, kills: usize, terminal: &Terminal) -> io::Result<Vec<u64>> {
     let mut service = Service::start("stego-failover", 3, 1, pace)?;
     let addresses = service.cluster.addresses();
     let mut nanos = Vec::new();

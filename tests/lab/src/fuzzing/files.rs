@@ -1,10 +1,10 @@
-//! What people and disks hand in.
+//! Fuzz targets for configuration, history and trace files.
 
 use nodewright::cli::records;
 use nodewright::node::Config;
 use nodewright::trace::Trace;
 
-/// TOML, then after a NUL variables of the environment, one a line.
+/// Parses the input as TOML, followed by a NUL byte and one environment variable per line.
 pub(super) fn config(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     let (toml, environment) = text.split_once('\0').unwrap_or((&text, ""));
@@ -23,13 +23,13 @@ pub(super) fn config(input: &[u8]) {
     }
 }
 
-/// A history as a node leaves it, and a trace.
+/// Parses the input as a node's history file and as a trace.
 pub(super) fn history(input: &[u8]) {
     let mut whole = 0u64;
     let tail = records::read(input, |_| whole += 1);
-    // A whole record has a head of eight bytes.
+    // A complete record has a header of eight bytes.
     assert!(whole <= input.len() as u64 / 8);
-    assert!(tail.is_err() || whole > 0 || input.len() < 8 || matches!(tail, Ok(records::Tail::Torn)));
+    assert!(tail.is_err() || whole > 0 || input.len() < 8 || matches!(tail, Ok(records::HistoryEnd::Torn)));
     if let Ok(trace) = Trace::load(input) {
         let saved = trace.save(Vec::new()).expect("memory takes it");
         let again = Trace::load(&saved[..]).expect("what was written is read");

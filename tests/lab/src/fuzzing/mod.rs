@@ -1,18 +1,18 @@
-//! What a fuzzer runs: one body for each kind of input that a stranger can
-//! write. A body gets any bytes and panics where a promise is broken.
+//! Fuzz targets, one for each kind of untrusted input. A target accepts arbitrary bytes and panics if a property
+//! is violated.
 //!
-//! | body | promise |
+//! | target | property |
 //! |---|---|
-//! | `frames` | any split of a stream gives the same frames; room is made for what arrived, never for what is declared |
-//! | `records` | the same over a socket, through the records that frames are sealed in |
-//! | `handshake` | whatever the other side writes is refused or agreed on; what was altered on the way is never agreed on by both |
-//! | `messages` | decoding never panics; what decodes encodes to what decodes to the same |
-//! | `config` | any text is a configuration, or a list of what is wrong with it |
-//! | `history` | any file is a history or a trace, or is refused |
-//! | `query` | a filter lets pass what a naive one does, indexes hide nothing, bytes are in the order of values |
-//! | `images` | any file is an image within the limits, whose samples survive being written, or is refused |
-//! | `stego` | any low bits are a payload or refused, in every format; what fits comes back |
-//! | `ring` | any bytes are lines, records and values of a ring or are refused, the same however they are cut; what is read prints as it reads |
+//! | `frames` | any split of a stream gives the same frames; allocations follow received bytes, not declared lengths |
+//! | `records` | the same over a socket, through the encrypted records that carry the frames |
+//! | `handshake` | any input is accepted or rejected; a handshake altered in transit never succeeds on both sides |
+//! | `messages` | decoding never panics; a decoded message is unchanged after encoding and decoding it again |
+//! | `config` | any text gives a configuration or a list of problems |
+//! | `history` | any file is read as a history or a trace, or is rejected |
+//! | `query` | filters agree with a naive filter, indexes miss no document, encoded keys sort like their values |
+//! | `images` | any file is rejected, or is an image within the limits whose samples survive being written |
+//! | `stego` | in every format, any low bits give a payload or an error; a payload that fits can be extracted |
+//! | `ring` | lines, records and values parse or fail regardless of how the input is split, and survive printing |
 //! | `simulation` | no choice of scenario, seed, size and faults breaks a property |
 //!
 //! Tests run them over a small corpus (`tests/corpus`), `fuzz/run.sh` over random inputs.
@@ -20,29 +20,29 @@
 mod files;
 mod simulation;
 
-/// Judges one input.
-pub type Body = fn(&[u8]);
+/// A function that checks one input.
+pub type FuzzTarget = fn(&[u8]);
 
-/// All bodies by name.
-pub const BODIES: &[(&str, Body)] = &[
+/// All fuzz targets by name.
+pub const BODIES: &[(&str, FuzzTarget)] = &[
     ("frames", nodewright::transport::fuzzing::frames),
     ("records", nodewright::transport::fuzzing::records),
     ("handshake", nodewright::transport::fuzzing::handshake),
     ("messages", messages),
     ("config", files::config),
     ("history", files::history),
-    ("query", nodewright::service::documents::query::naive::fuzzed),
+    ("query", nodewright::service::documents::query::reference::fuzzed),
     ("images", nodewright::service::stego::fuzzing::images),
     ("stego", nodewright::service::stego::fuzzing::hidden),
     ("ring", ring),
     ("simulation", simulation::simulation),
 ];
 
-/// Finds a body.
+/// Returns the fuzz target with this name.
 ///
 /// # Panics
-/// If there is none of this name.
-pub fn body(name: &str) -> Body {
+/// Panics if the name is unknown.
+pub fn body(name: &str) -> FuzzTarget {
     let found = BODIES.iter().find(|(known, _)| *known == name);
     found.unwrap_or_else(|| panic!("no body is called {name}")).1
 }
@@ -55,7 +55,7 @@ fn messages(input: &[u8]) {
     use nodewright::codec::fuzzing::stays_itself;
     nodewright::protocol::delivery::fuzzing::messages(input);
     nodewright::transport::fuzzing::hellos(input);
-    stays_itself::<nodewright::protocol::membership::Claims>(input);
+    stays_itself::<nodewright::protocol::membership::MembershipMessage>(input);
     stays_itself::<nodewright::protocol::failure_detector::Heartbeat>(input);
     stays_itself::<nodewright::protocol::request::Message>(input);
 }

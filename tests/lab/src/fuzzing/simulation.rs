@@ -23,6 +23,9 @@ pub(super) fn simulation(input: &[u8]) {
         chaos: u32::from(byte(3)) % 151,
     };
     if let Err(violation) = scenario.run(&setup, None).result {
-        panic!("{violation}\nreplay: cargo run --release -p nodewright-lab -- sim --what {} {setup}", scenario.name());
+        panic!(
+            "{violation}\nreplay: cargo run --release -p nodewright-lab -- sim --scenario {} {setup}",
+            scenario.name()
+        );
     }
 }

@@ -1,17 +1,16 @@
-//! What the drivers of the scenarios strike with beside the drawn faults, and how they
-//! end them.
+//! Helpers for scenarios that inject faults in addition to the random fault plan, and end the chaos phase.
 
-use nodewright::sim::{Counts, NodeIndex, World};
+use nodewright::sim::{EventCounts, NodeIndex, World};
 
-/// All nodes lose their memory at one moment.
-pub(super) fn crash_all(world: &mut World, counts: &mut Counts) {
+/// Crashes all nodes at the same moment and restarts them with their disks.
+pub(super) fn crash_all(world: &mut World, counts: &mut EventCounts) {
     let all: Vec<NodeIndex> = world.all().collect();
     all.iter().for_each(|node| world.crash(*node));
     all.iter().for_each(|node| world.restart(*node, true));
     counts.insert("all crashed at once", 1);
 }
 
-/// Faults stop, and all that are down begin again.
+/// Stops all faults and restarts the nodes that are down.
 pub(super) fn end(world: &mut World) {
     world.heal();
     for node in world.all() {
@@ -19,7 +18,7 @@ pub(super) fn end(world: &mut World) {
     }
 }
 
-/// Runs in slices, so that answers are taken soon after they are there.
+/// Runs the world in time slices and calls `after` after each slice, so that replies are collected promptly.
 pub(super) fn run_sliced(
     world: &mut World,
     mut time: std::time::Duration,

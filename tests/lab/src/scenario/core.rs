@@ -1,29 +1,27 @@
-//! A rung of the delivery ladder alone: the broadcast cores over perfect
-//! queues, with a detector that is part of the script.
+//! Tests one delivery guarantee in isolation: broadcast cores over perfect queues, with a scripted failure detector.
 //!
-//! No links and no stack, so that many more schedules are seen: arrivals,
-//! crashes between effects, restarts, suspicions (also mistaken ones) and
-//! decisions come in any order. Then all that is down restarts, everything
-//! arrives, and each broadcasts once more; judged like the whole stack.
+//! Without links and other components, the runs cover many more schedules. Arrivals, crashes between effects,
+//! restarts, true and false suspicions, and exclusions happen in any order. Then crashed nodes restart,
+//! all messages arrive, and each node broadcasts once more. The checks are the same as for the whole stack.
 
 use super::delivery::{about, judge, mutant, name, planted};
 use super::stacks::{NAMES, millis, missing};
-use super::{Goal, Planted, Scenario};
-use crate::cores::Cores;
-use nodewright::component::{Factory, Item};
+use super::{Goal, PlantedBug, Scenario};
+use crate::isolated_cluster::IsolatedCluster;
+use nodewright::component::{ErasedInput, Factory};
 use nodewright::event::AnyEvent;
-use nodewright::id::Life;
+use nodewright::id::Incarnation;
 use nodewright::protocol::delivery::{Broadcast, Config, Delivery, Guarantee, Mutant};
 use nodewright::protocol::failure_detector::Suspicion;
-use nodewright::sim::check::{History, SETTLED, Violation};
-use nodewright::sim::{Counts, FaultClass, Outcome, Setup, What};
+use nodewright::sim::check::{DeliveryHistory, SETTLED, Violation};
+use nodewright::sim::{EventCounts, FaultClass, RunResult, Setup, SimTraceEvent};
 
-/// A scenario for each rung.
+/// Returns one scenario for each delivery guarantee.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    Delivery::ALL.into_iter().map(|rung| Box::new(Core { rung }) as Box<dyn Scenario>).collect()
+    Delivery::ALL.into_iter().map(|rung| Box::new(BroadcastCore { rung }) as Box<dyn Scenario>).collect()
 }
 
-struct Core {
+struct BroadcastCore {
     rung: Delivery,
 }
 
@@ -37,10 +35,10 @@ const GOALS: [Goal; 6] = [
     Goal { what: "cuts", by: &[FaultClass::Cut, FaultClass::Partition] },
 ];
 
-/// Most steps until everything has arrived.
+/// Maximum number of steps until all messages have arrived.
 const STEPS_MAX: usize = 60_000;
 
-impl Scenario for Core {
+impl Scenario for BroadcastCore {
     fn name(&self) -> String {
         format!("core.{}", name(self.rung))
     }
@@ -53,11 +51,11 @@ impl Scenario for Core {
         &GOALS
     }
 
-    fn mutants(&self) -> &'static [Planted] {
+    fn mutants(&self) -> &'static [PlantedBug] {
         planted(self.rung)
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome {
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut script = Script::new(self.rung, setup, mutant(planted));
         script.chaos();
         let settled = script.settle();
@@ -65,19 +63,19 @@ impl Scenario for Core {
         let mut counts = script.counts;
         counts.insert("events", script.cores.steps);
         counts.insert("crashes between effects", script.cores.crashes_between_effects);
-        Outcome { result, counts, trace: script.cores.trace }
+        RunResult { result, counts, trace: script.cores.trace }
     }
 }
 
 struct Script<'a> {
     rung: Delivery,
     setup: &'a Setup,
-    cores: Cores,
-    /// Lives that crashed.
-    fallen: Vec<Life>,
-    /// Who suspects whom by mistake.
+    cores: IsolatedCluster,
+    /// Incarnations that crashed.
+    fallen: Vec<Incarnation>,
+    /// False suspicions, as pairs of suspecting and suspected node.
     mistaken: Vec<(usize, usize)>,
-    counts: Counts,
+    counts: EventCounts,
 }
 
 impl<'a> Script<'a> {
@@ -87,11 +85,11 @@ impl<'a> Script<'a> {
             Some(mutant) => Broadcast::mutant(config(), mutant),
             None => Broadcast::new(config()),
         });
-        let mut cores = Cores::new(setup.seed, &NAMES[..setup.nodes], factory);
+        let mut cores = IsolatedCluster::new(setup.seed, &NAMES[..setup.nodes], factory);
         for node in 0..setup.nodes {
             cores.start(node);
         }
-        let counts = Counts::new();
+        let counts = EventCounts::new();
         let mut script = Script { rung, setup, cores, fallen: Vec::new(), mistaken: Vec::new(), counts };
         if script.cores.rng.u32(0..4) > 0 {
             script.link_all();
@@ -131,7 +129,7 @@ impl<'a> Script<'a> {
             0..70 => _ = self.cores.arrive(3),
             70..82 => _ = self.cores.link(node, other),
             82..85 if self.has(FaultClass::Crash) => self.strike(node),
-            // all-ack: a new life holds nothing, and no majority vouches for it
+            // No restarts with all-ack: a new incarnation is empty, and no majority is guaranteed to store the batches.
             85..90 if !self.cores.is_up(node) && self.rung.guarantee() != Guarantee::UniformAllAck => {
                 self.cores.start(node);
                 self.count("restarts");
@@ -144,8 +142,10 @@ impl<'a> Script<'a> {
             92..95 => self.suspect_fallen(node),
             95..96 if self.rung.guarantee() != Guarantee::UniformAllAck => self.mistake(node, other),
             96..98 => {
-                if let Some(life) = self.some_fallen().filter(|life| self.cores.is_linked(node, *life)) {
-                    self.cores.end(node, life);
+                if let Some(incarnation) =
+                    self.some_fallen().filter(|incarnation| self.cores.is_linked(node, *incarnation))
+                {
+                    self.cores.end(node, incarnation);
                     self.count("decisions");
                 }
             }
@@ -154,9 +154,9 @@ impl<'a> Script<'a> {
         }
         let down: Vec<usize> = (0..self.setup.nodes).filter(|node| !self.cores.is_up(*node)).collect();
         for node in down {
-            let life = self.cores.life(node);
-            if !self.fallen.contains(&life) {
-                self.fallen.push(life); // a crash between effects comes with a later step
+            let incarnation = self.cores.incarnation(node);
+            if !self.fallen.contains(&incarnation) {
+                self.fallen.push(incarnation); // a crash between effects comes with a later step
             }
         }
     }
@@ -177,7 +177,7 @@ impl<'a> Script<'a> {
         }
     }
 
-    /// How many of the others have failed: down, about to be, or not joined.
+    /// Counts the other nodes that are down, about to crash, or not yet joined.
     fn doomed_or_weak(&mut self, node: usize) -> usize {
         let others = (0..self.setup.nodes).filter(|other| *other != node);
         let weak: Vec<usize> = others.collect();
@@ -190,39 +190,39 @@ impl<'a> Script<'a> {
         fit && (!votes || self.cores.inspect_row(node, "joined").is_none_or(|row| row == "yes"))
     }
 
-    fn some_fallen(&mut self) -> Option<Life> {
+    fn some_fallen(&mut self) -> Option<Incarnation> {
         let fallen = self.fallen.len();
         (fallen > 0).then(|| self.fallen[self.cores.rng.usize(0..fallen)])
     }
 
     fn suspect_fallen(&mut self, node: usize) {
-        if let Some(life) = self.some_fallen().filter(|life| self.cores.is_linked(node, *life)) {
-            self.opinion(node, life, true);
+        if let Some(incarnation) = self.some_fallen().filter(|incarnation| self.cores.is_linked(node, *incarnation)) {
+            self.opinion(node, incarnation, true);
             self.count("suspicions");
         }
     }
 
-    /// Suspects who is up, or takes that back.
+    /// Toggles the false suspicion of the running node `other` by `node`.
     fn mistake(&mut self, node: usize, other: usize) {
-        let life = self.cores.life(other);
-        if node == other || !self.cores.is_up(other) || !self.cores.is_linked(node, life) {
+        let incarnation = self.cores.incarnation(other);
+        if node == other || !self.cores.is_up(other) || !self.cores.is_linked(node, incarnation) {
             return;
         }
         match self.mistaken.iter().position(|pair| *pair == (node, other)) {
             Some(at) => {
                 self.mistaken.swap_remove(at);
-                self.opinion(node, life, false);
+                self.opinion(node, incarnation, false);
             }
             None => {
                 self.mistaken.push((node, other));
-                self.opinion(node, life, true);
+                self.opinion(node, incarnation, true);
             }
         }
     }
 
-    fn opinion(&mut self, node: usize, life: Life, suspected: bool) {
-        let event = AnyEvent::new(Suspicion { life, name: "peer".into(), suspected });
-        self.cores.give(node, Item::Event(event));
+    fn opinion(&mut self, node: usize, incarnation: Incarnation, suspected: bool) {
+        let event = AnyEvent::new(Suspicion { incarnation, name: "peer".into(), suspected });
+        self.cores.give(node, ErasedInput::Event(event));
     }
 
     fn link_all(&mut self) {
@@ -233,7 +233,7 @@ impl<'a> Script<'a> {
         }
     }
 
-    /// Everyone is up and linked, nobody suspects anybody, everything arrives.
+    /// Starts and connects all nodes, withdraws false suspicions, and delivers all messages.
     fn settle(&mut self) -> Result<(), Violation> {
         let restless = || Violation::new("termination", "after all faults stopped, it does not come to rest");
         for a in 0..self.setup.nodes {
@@ -245,8 +245,8 @@ impl<'a> Script<'a> {
         }
         self.link_all();
         for (node, other) in std::mem::take(&mut self.mistaken) {
-            let life = self.cores.life(other);
-            self.opinion(node, life, false);
+            let incarnation = self.cores.incarnation(other);
+            self.opinion(node, incarnation, false);
         }
         if !self.cores.run_for(millis(5000), STEPS_MAX) {
             return Err(restless());
@@ -256,8 +256,8 @@ impl<'a> Script<'a> {
                 return Err(Violation::new("termination", format!("{} never joins", self.cores.name(node))));
             }
         }
-        let (now, first) = (self.cores.now, self.cores.life(0));
-        self.cores.trace.push(now, first, What::Marked(SETTLED));
+        let (now, first) = (self.cores.now, self.cores.incarnation(0));
+        self.cores.trace.push(now, first, SimTraceEvent::Marked(SETTLED));
         for node in 0..self.setup.nodes {
             self.cores.broadcast(node, &format!("last of {node}"));
         }
@@ -265,10 +265,10 @@ impl<'a> Script<'a> {
     }
 
     fn judge(&self) -> Result<(), Violation> {
-        if let Some((life, fault)) = &self.cores.fault {
-            return Err(Violation::new("no fault", format!("{life}: {fault}")));
+        if let Some((incarnation, fault)) = &self.cores.fault {
+            return Err(Violation::new("no fault", format!("{incarnation}: {fault}")));
         }
         let trace = &self.cores.trace;
-        judge(self.rung, &History::of(trace, self.rung.kind()).reporting(trace, &missing))
+        judge(self.rung, &DeliveryHistory::of(trace, self.rung.kind()).reporting(trace, &missing))
     }
 }

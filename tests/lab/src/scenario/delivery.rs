@@ -1,27 +1,27 @@
-//! A rung of the delivery ladder under all faults.
+//! Tests one delivery guarantee under all faults.
 //!
-//! Broadcasts in a chaos phase, then all faults stop, all that is down restarts
-//! without its memory, and each voter broadcasts once more. In a third of the
-//! worlds a listener joins through a sponsor; in half of these it changes the
-//! sponsor. In a quarter of the uniform worlds nodes restart one after the
-//! other without disk, as fast as the rule of joining lets them, while others
-//! are cut off: what an amnesiac acknowledges would be counted there.
+//! Nodes broadcast during a chaos phase. Then the faults stop, crashed nodes restart without their state,
+//! and each voter broadcasts once more. In a third of the worlds an observer joins, and half of these observers
+//! change their sync source.
+//!
+//! In a quarter of the uniform worlds, nodes restart in turn without a disk, as fast as they can join,
+//! while others are partitioned. This reveals whether acknowledgements count although their sender lost its state.
 
 use super::stacks::{NAMES, against, joined, last_words, millis, missing, no_fault, stack};
-use super::{Goal, Planted, Scenario};
+use super::{Goal, PlantedBug, Scenario};
 use nodewright::id::Kind;
 use nodewright::protocol::delivery::{Delivery, Guarantee, Mutant, Order};
-use nodewright::sim::check::{self, History, Violation};
-use nodewright::sim::{Counts, FaultClass, Faults, NodeIndex, Outcome, Setup, Spell, World};
+use nodewright::sim::check::{self, DeliveryHistory, Violation};
+use nodewright::sim::{EventCounts, FaultClass, FaultPlan, NodeIndex, RecurringFault, RunResult, Setup, World};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// A scenario for each rung.
+/// Returns one scenario for each delivery guarantee.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    Delivery::ALL.into_iter().map(|rung| Box::new(Ladder { rung }) as Box<dyn Scenario>).collect()
+    Delivery::ALL.into_iter().map(|rung| Box::new(DeliveryScenario { rung }) as Box<dyn Scenario>).collect()
 }
 
-struct Ladder {
+struct DeliveryScenario {
     rung: Delivery,
 }
 
@@ -37,11 +37,11 @@ const GOALS: [Goal; 9] = [
     Goal { what: "sponsors changed", by: &[] },
 ];
 
-/// What can happen under synchrony.
+/// The goals that are reachable in a synchronous network.
 const SYNCHRONOUS_GOALS: [Goal; 4] = [GOALS[1], GOALS[2], Goal { by: &[FaultClass::Crash], ..GOALS[4] }, GOALS[7]];
 
-/// The bugs that can be planted, in which rungs they show.
-pub(super) const fn planted(rung: Delivery) -> &'static [Planted] {
+/// Returns the mutants that violate this delivery guarantee.
+pub(super) const fn planted(rung: Delivery) -> &'static [PlantedBug] {
     match rung {
         Delivery::BestEffort | Delivery::BestEffortFifo => &[SELF_SKIPPED, FIRST_ERROR],
         Delivery::Reliable => &[NO_RELAY, DEDUPE, INCARNATION],
@@ -54,40 +54,43 @@ pub(super) const fn planted(rung: Delivery) -> &'static [Planted] {
     }
 }
 
-const SELF_SKIPPED: Planted =
-    Planted { name: "self-skipped", property: "validity", about: "a broadcast does not reach its own sender" };
-const FIRST_ERROR: Planted = Planted {
+const SELF_SKIPPED: PlantedBug =
+    PlantedBug { name: "self-skipped", property: "validity", about: "a broadcast does not reach its own sender" };
+const FIRST_ERROR: PlantedBug = PlantedBug {
     name: "first-error-stops",
     property: "validity",
     about: "the loop over the peers stops at the first that is not there",
 };
-const DEDUPE: Planted =
-    Planted { name: "dedupe-dropped", property: "no duplication", about: "every copy is delivered" };
-const NO_RELAY: Planted =
-    Planted { name: "no-relay-no-pull", property: "agreement", about: "neither relays nor asks for what is missing" };
-const INCARNATION: Planted = Planted {
+const DEDUPE: PlantedBug =
+    PlantedBug { name: "dedupe-dropped", property: "no duplication", about: "every copy is delivered" };
+const NO_RELAY: PlantedBug = PlantedBug {
+    name: "no-relay-no-pull",
+    property: "agreement",
+    about: "neither relays nor asks for what is missing",
+};
+const INCARNATION: PlantedBug = PlantedBug {
     name: "incarnation-forgotten",
     property: "no creation",
     about: "a node's new life is taken for the old one",
 };
-const FIRST_COPY: Planted =
-    Planted { name: "first-copy", property: "uniform agreement", about: "delivers at the first copy" };
-const AMNESIAC: Planted = Planted {
+const FIRST_COPY: PlantedBug =
+    PlantedBug { name: "first-copy", property: "uniform agreement", about: "delivers at the first copy" };
+const AMNESIAC: PlantedBug = PlantedBug {
     name: "amnesiac-acks",
     property: "uniform agreement",
     about: "a life without memory acknowledges at once, and what earlier lives acknowledged still counts",
 };
-const ARRIVAL_FIFO: Planted =
-    Planted { name: "on-arrival", property: "FIFO order", about: "delivers in the order of arrival" };
-const ARRIVAL_CAUSAL: Planted = Planted { property: "causal order", ..ARRIVAL_FIFO };
-const LAMPORT: Planted = Planted {
+const ARRIVAL_FIFO: PlantedBug =
+    PlantedBug { name: "on-arrival", property: "FIFO order", about: "delivers in the order of arrival" };
+const ARRIVAL_CAUSAL: PlantedBug = PlantedBug { property: "causal order", ..ARRIVAL_FIFO };
+const LAMPORT: PlantedBug = PlantedBug {
     name: "lamport-for-vectors",
     property: "causal order",
     about: "waits for as many deliveries as the sender had, of whomever",
 };
 
 /// Which bug a name stands for.
-pub(super) fn mutant(planted: Option<&Planted>) -> Option<Mutant> {
+pub(super) fn mutant(planted: Option<&PlantedBug>) -> Option<Mutant> {
     Some(match planted?.name {
         "self-skipped" => Mutant::SkipSelf,
         "first-error-stops" => Mutant::StopAtFirstError,
@@ -102,7 +105,7 @@ pub(super) fn mutant(planted: Option<&Planted>) -> Option<Mutant> {
     })
 }
 
-/// What the scenario of a rung is called: `uniform.all-ack`.
+/// Returns the scenario name for a delivery guarantee, for example `uniform.all-ack`.
 pub(super) fn name(rung: Delivery) -> String {
     rung.name().replace('_', "-")
 }
@@ -116,7 +119,7 @@ pub(super) fn about(rung: Delivery) -> &'static str {
     }
 }
 
-impl Scenario for Ladder {
+impl Scenario for DeliveryScenario {
     fn name(&self) -> String {
         name(self.rung)
     }
@@ -136,34 +139,33 @@ impl Scenario for Ladder {
         2..=NAMES.len()
     }
 
-    fn mutants(&self) -> &'static [Planted] {
+    fn mutants(&self) -> &'static [PlantedBug] {
         planted(self.rung)
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome {
-        let mut run = Run::new(self.rung, setup, mutant(planted));
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+        let mut run = DeliveryRun::new(self.rung, setup, mutant(planted));
         run.chaos();
         let result = run.settle().and_then(|()| run.judge());
-        let mut outcome = Outcome::from((run.world, result));
+        let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
         outcome
     }
 }
 
-struct Run<'a> {
+struct DeliveryRun<'a> {
     rung: Delivery,
     via: Kind,
     setup: &'a Setup,
     mutant: Option<Mutant>,
     exclude_after: Duration,
     world: World,
-    /// Before which of the calls a listener joins, and before which it changes
-    /// its sponsor.
+    /// The number of the call before which an observer joins, and of the call before which it changes its sync source.
     listens: Option<(usize, Option<usize>)>,
-    counts: Counts,
+    counts: EventCounts,
 }
 
-impl<'a> Run<'a> {
+impl<'a> DeliveryRun<'a> {
     fn new(rung: Delivery, setup: &'a Setup, mutant: Option<Mutant>) -> Self {
         let mut world = World::new(setup.seed);
         let mut drawn = world.rng().fork();
@@ -172,12 +174,12 @@ impl<'a> Run<'a> {
         for name in &NAMES[..setup.nodes] {
             world.add_node(name, stack(rung, mutant, exclude_after));
         }
-        world.ready_when(move |world, node| joined(world, node, rung));
+        world.set_ready_check(move |world, node| joined(world, node, rung));
         let (joins, changes) = (drawn.usize(0..=setup.calls), drawn.usize(0..=setup.calls));
         let listens = (drawn.u32(0..3) == 0).then(|| (joins, drawn.bool().then_some(joins.max(changes))));
         world.run_for(millis(100));
         world.set_faults(faults);
-        Run { rung, via: rung.kind(), setup, mutant, exclude_after, world, listens, counts: Counts::new() }
+        DeliveryRun { rung, via: rung.kind(), setup, mutant, exclude_after, world, listens, counts: EventCounts::new() }
     }
 
     fn any_voter(&mut self) -> NodeIndex {
@@ -186,18 +188,18 @@ impl<'a> Run<'a> {
 
     fn chaos(&mut self) {
         let longest = self.setup.chaos(millis(500)).as_nanos() as u64;
-        let mut listener = None;
+        let mut observer = None;
         for n in 0..=self.setup.calls {
             if let Some((joins, changes)) = self.listens {
                 if n == joins {
-                    let sponsor = self.any_voter();
+                    let sync_source = self.any_voter();
                     let stack = stack(self.rung, self.mutant, self.exclude_after);
-                    listener = Some(self.world.add_listener("ear", stack, sponsor));
+                    observer = Some(self.world.add_observer("ear", stack, sync_source));
                     self.counts.insert("listeners joined", 1);
                 }
-                if let (Some(listener), true) = (listener, changes == Some(n)) {
-                    let sponsor = self.any_voter();
-                    self.world.change_sponsor(listener, sponsor);
+                if let (Some(observer), true) = (observer, changes == Some(n)) {
+                    let sync_source = self.any_voter();
+                    self.world.change_sync_source(observer, sync_source);
                     self.counts.insert("sponsors changed", 1);
                 }
             }
@@ -212,8 +214,8 @@ impl<'a> Run<'a> {
         self.world.restart_all();
     }
 
-    /// After all faults have stopped, everyone joins, nobody is ended any more,
-    /// and everything is delivered.
+    /// After the faults have stopped, waits until all nodes have joined and exclusions have ceased.
+    /// Then sends the final broadcasts.
     fn settle(&mut self) -> Result<(), Violation> {
         for _ in 0..40 {
             self.world.run_for(millis(500));
@@ -238,14 +240,14 @@ impl<'a> Run<'a> {
         no_fault(&self.world)?;
         let trace = self.world.trace();
         let told = self.rung.guarantee() != Guarantee::BestEffort;
-        let history = History::of(trace, self.via).reporting(trace, &missing);
-        judge(self.rung, &history.listening(self.world.listeners(), told))?;
+        let history = DeliveryHistory::of(trace, self.via).reporting(trace, &missing);
+        judge(self.rung, &history.listening(self.world.observers(), told))?;
         check::decided_by_majority(trace, &self.world.voters(), &against)
     }
 }
 
-/// What the rung promises.
-pub(super) fn judge(rung: Delivery, history: &History) -> Result<(), Violation> {
+/// Checks the properties of the delivery guarantee.
+pub(super) fn judge(rung: Delivery, history: &DeliveryHistory) -> Result<(), Violation> {
     check::no_creation(history)?;
     check::no_duplication(history)?;
     match rung.order() {
@@ -261,8 +263,8 @@ pub(super) fn judge(rung: Delivery, history: &History) -> Result<(), Violation> 
     check::validity(history)
 }
 
-/// The faults under which a rung keeps its promise.
-fn faults(rung: Delivery, setup: &Setup, rng: &mut fastrand::Rng) -> Faults {
+/// Draws a plan of faults that the delivery guarantee tolerates.
+fn faults(rung: Delivery, setup: &Setup, rng: &mut fastrand::Rng) -> FaultPlan {
     let (all_but_one, minority) = (setup.nodes - 1, (setup.nodes - 1) / 2);
     match rung.guarantee() {
         Guarantee::BestEffort | Guarantee::Reliable => setup.draw(rng, all_but_one),
@@ -270,22 +272,22 @@ fn faults(rung: Delivery, setup: &Setup, rng: &mut fastrand::Rng) -> Faults {
             let drawn = setup.draw(rng, minority);
             if rng.u32(0..4) > 0 { drawn } else { setup.faults.allow(rolling(drawn, minority, rng)) }
         }
-        // Synchrony: nothing is slower than the detector's timeout. And crashes
-        // that last: a new life holds nothing of what was delivered before, and
-        // no majority vouches for it, so it must not be the only one to stay.
+        // All-ack assumes synchrony: every delay is below the detector's timeout. Crashes last for the whole chaos
+        // phase, because a new incarnation must not be the only survivor. It has lost the earlier messages,
+        // and no majority is guaranteed to store them.
         Guarantee::UniformAllAck => {
             let drawn = setup.draw(rng, all_but_one);
             let delay = (drawn.delay.0, drawn.delay.1.min(millis(20)));
-            let crashes = drawn.crashes.map(|spell| Spell { lasting: Duration::from_secs(100_000), ..spell });
-            Faults { delay, loss: 0.0, cuts: None, partitions: None, pauses: None, jumps: None, crashes, ..drawn }
+            let crashes = drawn.crashes.map(|spell| RecurringFault { lasting: Duration::from_secs(100_000), ..spell });
+            FaultPlan { delay, loss: 0.0, cuts: None, partitions: None, pauses: None, jumps: None, crashes, ..drawn }
         }
     }
 }
 
-/// Restarts without disk, one as soon as the one before has joined again.
-fn rolling(drawn: Faults, down_max: usize, rng: &mut fastrand::Rng) -> Faults {
-    let often = |every: u64, lasting: u64| Some(Spell { every: millis(every), lasting: millis(lasting) });
-    Faults {
+/// Returns a plan of rolling restarts without disks: a node crashes as soon as the previous node has rejoined.
+fn rolling(drawn: FaultPlan, down_max: usize, rng: &mut fastrand::Rng) -> FaultPlan {
+    let often = |every: u64, lasting: u64| Some(RecurringFault { every: millis(every), lasting: millis(lasting) });
+    FaultPlan {
         crashes: often(rng.u64(60..300), 100),
         partitions: often(rng.u64(200..1500), 800),
         cuts: None,

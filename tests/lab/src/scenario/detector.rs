@@ -1,41 +1,40 @@
-//! Failure detectors and membership under all faults: complete, eventually
-//! accurate, and no life ended but by a majority.
+//! Tests failure detectors and membership under all faults: completeness, eventual accuracy, and that only
+//! a majority excludes a peer.
 //!
-//! Chaos, then peace; in half of the worlds frames are slow in peace too, below
-//! a bound that no detector was told. Then one node falls for good: it crashes,
-//! or its components hang while its links go on acknowledging what the others
-//! keep sending.
+//! A calm phase follows the chaos phase. In half of the worlds, frames stay slow, below a bound that is unknown
+//! to the detectors. Then one node fails permanently: it crashes, or its components hang while its links keep
+//! acknowledging incoming frames.
 
+use super::block_sender::{BlockSender, say};
 use super::stacks::{NAMES, chosen, millis};
-use super::talker::{Talker, say};
-use super::{Goal, Planted, Scenario};
-use nodewright::component::{Factory, Stack};
+use super::{Goal, PlantedBug, Scenario};
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::event::AnyEvent;
-use nodewright::id::Life;
+use nodewright::id::Incarnation;
 use nodewright::protocol::failure_detector::{Algorithm, Config, Detector, Suspicion};
 use nodewright::protocol::membership::{self, Membership};
-use nodewright::sim::{FaultClass, Faults, NodeIndex, Outcome, Setup, World, check};
+use nodewright::sim::{FaultClass, FaultPlan, NodeIndex, RunResult, Setup, World, check};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Each algorithm by itself, and all three in turn.
+/// Returns one scenario for each algorithm, and one that picks the algorithm by seed.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
     let each = (0..3).map(Some).chain([None]);
-    each.map(|algorithm| Box::new(Detectors { algorithm }) as Box<dyn Scenario>).collect()
+    each.map(|algorithm| Box::new(DetectorScenario { algorithm }) as Box<dyn Scenario>).collect()
 }
 
-struct Detectors {
-    /// Which of [`configs`]; none for one after the other, as the seed has it.
+struct DetectorScenario {
+    /// Index into [`configs`]. With `None`, the seed selects the algorithm.
     algorithm: Option<usize>,
 }
 
 const NAMES_OF: [&str; 3] = ["detector.fixed", "detector.growing", "detector.phi"];
 const PERIOD: Duration = Duration::from_millis(200);
-/// The bound on delays in peace that no detector is told.
+/// Maximum delay in the calm phase; unknown to the detectors.
 const SLOWEST: Duration = Duration::from_millis(900);
 
-/// The growing timeout is mistaken at once where frames are slow, and exceeds
-/// the bound after one mistake.
+/// Returns the detector configurations. With slow frames, the growing timeout soon causes a false suspicion,
+/// and then exceeds the maximum delay.
 fn configs() -> [Config; 3] {
     [Config::fixed(millis(1500), PERIOD), Config::growing(millis(300), millis(1000), PERIOD), Config::phi(8.0, PERIOD)]
 }
@@ -51,35 +50,38 @@ const GOALS: [Goal; 8] = [
     Goal { what: "lives ended by decision", by: &[] },
 ];
 
-const NEVER_GROWS: Planted = Planted {
+const NEVER_GROWS: PlantedBug = PlantedBug {
     name: "timeout-never-grows",
     property: "eventual accuracy",
     about: "a mistake makes the next one no rarer",
 };
-const ACKS_HEARD: Planted = Planted {
+const ACKS_HEARD: PlantedBug = PlantedBug {
     name: "acks-feed-the-estimator",
     property: "completeness",
     about: "a link's acknowledgements count as signs of life",
 };
-const ONE_OPINION: Planted =
-    Planted { name: "one-opinion-ends", property: "ended by majority", about: "one voter's opinion ends a life" };
+const ONE_OPINION: PlantedBug =
+    PlantedBug { name: "one-opinion-ends", property: "ended by majority", about: "one voter's opinion ends a life" };
 
-const MUTANTS: [(Planted, Bug); 3] =
-    [(ACKS_HEARD, Bug::AcksHeard), (ONE_OPINION, Bug::OneOpinion), (NEVER_GROWS, Bug::NeverGrows)];
+const MUTANTS: [(PlantedBug, DetectorMutant); 3] = [
+    (ACKS_HEARD, DetectorMutant::AcksHeard),
+    (ONE_OPINION, DetectorMutant::OneOpinion),
+    (NEVER_GROWS, DetectorMutant::NeverGrows),
+];
 
 #[derive(Copy, Clone, PartialEq, Eq)]
-enum Bug {
+enum DetectorMutant {
     NeverGrows,
     AcksHeard,
     OneOpinion,
 }
 
 /// Reads a detector's opinion.
-fn opinion(event: &AnyEvent) -> Option<(Life, bool)> {
-    event.get::<Suspicion>().map(|it| (it.life, it.suspected))
+fn opinion(event: &AnyEvent) -> Option<(Incarnation, bool)> {
+    event.get::<Suspicion>().map(|it| (it.incarnation, it.suspected))
 }
 
-impl Scenario for Detectors {
+impl Scenario for DetectorScenario {
     fn name(&self) -> String {
         self.algorithm.map_or("detector", |at| NAMES_OF[at]).to_string()
     }
@@ -96,19 +98,19 @@ impl Scenario for Detectors {
         &GOALS
     }
 
-    fn mutants(&self) -> &'static [Planted] {
+    fn mutants(&self) -> &'static [PlantedBug] {
         match self.algorithm {
             Some(1) => &[ACKS_HEARD, ONE_OPINION, NEVER_GROWS],
             _ => &[ACKS_HEARD, ONE_OPINION],
         }
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome {
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let bug = chosen(&MUTANTS, planted);
         let algorithm = self.algorithm.unwrap_or((setup.seed % 3) as usize);
         let mut world = World::new(setup.seed);
-        if bug == Some(Bug::AcksHeard) {
-            world.plant_acks_are_heard();
+        if bug == Some(DetectorMutant::AcksHeard) {
+            world.set_ack_mutant();
         }
         for name in &NAMES[..setup.nodes] {
             world.add_node(name, stack(configs()[algorithm], bug));
@@ -120,7 +122,7 @@ impl Scenario for Detectors {
         world.run_for(setup.chaos(millis(8000)));
         world.heal();
         if slow {
-            world.set_faults(Faults { delay: (millis(0), SLOWEST), ..Faults::none() });
+            world.set_faults(FaultPlan { delay: (millis(0), SLOWEST), ..FaultPlan::none() });
         }
         world.run_for(millis(1000));
         world.restart_all();
@@ -142,12 +144,11 @@ impl Scenario for Detectors {
     }
 }
 
-/// The others go on talking to a node whose components hang. It is ended and
-/// comes back as a new life, about which the others know nothing yet: frames
-/// are quick from here on.
+/// Freezes the components of a node while its peers keep sending to it. The node is excluded and restarts.
+/// The detectors have no history for the new incarnation, so frames are no longer delayed.
 fn hang(world: &mut World, fallen: NodeIndex) {
     world.heal();
-    world.hang(fallen);
+    world.freeze_components(fallen);
     for _ in 0..32 {
         let others: Vec<NodeIndex> = world.all().filter(|node| *node != fallen).collect();
         others.into_iter().for_each(|node| say(world, node));
@@ -155,19 +156,22 @@ fn hang(world: &mut World, fallen: NodeIndex) {
     }
 }
 
-fn stack(detector: Config, bug: Option<Bug>) -> Stack {
+fn stack(detector: Config, bug: Option<DetectorMutant>) -> ComponentStack {
     let detector = match detector.algorithm {
-        Algorithm::GrowingTimeout { initial, .. } if bug == Some(Bug::NeverGrows) => {
+        Algorithm::GrowingTimeout { initial, .. } if bug == Some(DetectorMutant::NeverGrows) => {
             Config { algorithm: Algorithm::GrowingTimeout { initial, step: Duration::ZERO }, ..detector }
         }
         _ => detector,
     };
     let config = membership::Config::new(millis(3000));
     let membership = move || match bug {
-        Some(Bug::OneOpinion) => Membership::one_opinion_ends(config),
+        Some(DetectorMutant::OneOpinion) => Membership::one_opinion_ends(config),
         _ => Membership::new(config),
     };
-    let factories =
-        vec![Factory::new(move || Detector::new(detector)), Factory::new(membership), Factory::new(Talker::default)];
-    Stack { factories }
+    let factories = vec![
+        Factory::new(move || Detector::new(detector)),
+        Factory::new(membership),
+        Factory::new(BlockSender::default),
+    ];
+    ComponentStack { factories }
 }

@@ -1,36 +1,37 @@
 //! Election of a leader under all faults, in textbook and in safe mode.
 //!
-//! While the network parts, nodes pause and crash, and loads change, whoever leads
-//! commands the others, and each receiver has a fence. Then all faults stop: within
-//! three timeouts one leader is known to all. It is killed, and again one is found;
-//! it comes back, and nothing changes.
+//! The leader sends commands to the other nodes, which check its fencing token. Meanwhile the network partitions,
+//! nodes pause and crash, and loads change. When the faults stop, all nodes must agree on a leader within three
+//! timeouts. They must agree again after this leader is killed, and after it restarts.
 
-mod commander;
 mod judge;
+mod leader_commands;
 
 use super::stacks::{NAMES, chosen, millis};
-use super::{Goal, Planted, Scenario};
-use commander::Commander;
-use nodewright::component::{Factory, LoadSample, Stack};
-use nodewright::protocol::election::{By, Config, Election, LeaderElected, Mode, Mutant, ReadStatus, Status};
+use super::{Goal, PlantedBug, Scenario};
+use leader_commands::Commander;
+use nodewright::component::{ComponentStack, Factory, LoadSample};
+use nodewright::protocol::election::{
+    Config, Election, ElectionMode, ElectionStatus, LeaderElected, Mutant, RankBy, ReadElectionStatus,
+};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::sim::check::Violation;
-use nodewright::sim::{Counts, FaultClass, NodeIndex, Outcome, Setup, World};
+use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Each mode by itself, and both in turn.
+/// Returns one scenario for each mode, and one that picks the mode by seed.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    let modes = [Some(Mode::Textbook), Some(Mode::Safe), None];
-    modes.into_iter().map(|mode| Box::new(Elections { mode }) as Box<dyn Scenario>).collect()
+    let modes = [Some(ElectionMode::Textbook), Some(ElectionMode::Safe), None];
+    modes.into_iter().map(|mode| Box::new(ElectionScenario { mode }) as Box<dyn Scenario>).collect()
 }
 
-struct Elections {
-    /// None for one after the other, as the seed has it.
-    mode: Option<Mode>,
+struct ElectionScenario {
+    /// With `None`, the seed selects the mode.
+    mode: Option<ElectionMode>,
 }
 
-/// As by default: a crash is suspected in about as long.
+/// The default election timeout. Detecting a crash takes about the same time.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 const GOALS: [Goal; 7] = [
@@ -45,68 +46,74 @@ const GOALS: [Goal; 7] = [
 
 /// A bug of the election, or of those whom the leader commands.
 #[derive(Copy, Clone, PartialEq, Eq)]
-enum Bug {
+enum ElectionMutant {
     Of(Mutant),
     NoFence,
 }
 
-const EPOCH_REUSED: Planted = Planted {
+const EPOCH_REUSED: PlantedBug = PlantedBug {
     name: "epoch-reused",
     property: "one leader an epoch",
     about: "a winner leads in the number of the last epoch",
 };
-const OLD_ACCEPTED: Planted = Planted {
+const OLD_ACCEPTED: PlantedBug = PlantedBug {
     name: "old-coordinator-accepted",
     property: "lower epochs refused",
     about: "a Coordinator of an earlier epoch is believed",
 };
-const NO_FENCE: Planted =
-    Planted { name: "no-fence", property: "lower epochs refused", about: "commands are obeyed whatever their epoch" };
-const NOT_FROZEN: Planted = Planted {
+const NO_FENCE: PlantedBug = PlantedBug {
+    name: "no-fence",
+    property: "lower epochs refused",
+    about: "commands are obeyed whatever their epoch",
+};
+const NOT_FROZEN: PlantedBug = PlantedBug {
     name: "score-not-frozen",
     property: "one rank an election",
     about: "a node's rank in an election is that of the moment",
 };
-const NOT_PERSISTED: Planted =
-    Planted { name: "epoch-not-persisted", property: "epochs only rise", about: "a new life forgets the last epoch" };
+const NOT_PERSISTED: PlantedBug = PlantedBug {
+    name: "epoch-not-persisted",
+    property: "epochs only rise",
+    about: "a new life forgets the last epoch",
+};
 
-const MUTANTS: [(Planted, Bug); 5] = [
-    (EPOCH_REUSED, Bug::Of(Mutant::EpochReused)),
-    (OLD_ACCEPTED, Bug::Of(Mutant::OldCoordinatorAccepted)),
-    (NO_FENCE, Bug::NoFence),
-    (NOT_FROZEN, Bug::Of(Mutant::ScoreNotFrozen)),
-    (NOT_PERSISTED, Bug::Of(Mutant::EpochNotPersisted)),
+const MUTANTS: [(PlantedBug, ElectionMutant); 5] = [
+    (EPOCH_REUSED, ElectionMutant::Of(Mutant::EpochReused)),
+    (OLD_ACCEPTED, ElectionMutant::Of(Mutant::OldCoordinatorAccepted)),
+    (NO_FENCE, ElectionMutant::NoFence),
+    (NOT_FROZEN, ElectionMutant::Of(Mutant::ScoreNotFrozen)),
+    (NOT_PERSISTED, ElectionMutant::Of(Mutant::EpochNotPersisted)),
 ];
 
-fn stack(config: Config, bug: Option<Bug>) -> Stack {
-    let mutant = if let Some(Bug::Of(mutant)) = bug { Some(mutant) } else { None };
+fn stack(config: Config, bug: Option<ElectionMutant>) -> ComponentStack {
+    let mutant = if let Some(ElectionMutant::Of(mutant)) = bug { Some(mutant) } else { None };
     let config = Config { traced: true, mutant, ..config };
-    let fenced = bug != Some(Bug::NoFence);
+    let fenced = bug != Some(ElectionMutant::NoFence);
     let mut factories = vec![Factory::new(|| Detector::new(detector::Config::phi(8.0, millis(200))))];
-    if config.mode == Mode::Safe {
+    if config.mode == ElectionMode::Safe {
         factories.extend(map());
     }
     factories.push(Factory::new(move || Election::new(config)));
     factories.push(Factory::new(move || Commander::new(fenced)));
-    Stack { factories }
+    ComponentStack { factories }
 }
 
 fn map() -> Vec<Factory> {
     use nodewright::protocol::replicated_log::{self as log, ReplicatedLog};
-    use nodewright::protocol::replicated_map::{CHANNEL, ReplicatedMap, Table};
+    use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
     let config = || {
         let small = log::Config { segment_bytes: 4096, snapshot_bytes: 2500, ..log::Config::default() };
-        small.machine(CHANNEL, || Box::new(Table::default()))
+        small.machine(CHANNEL, || Box::new(MapState::default()))
     };
     vec![Factory::new(move || ReplicatedLog::new(config())), Factory::new(ReplicatedMap::default)]
 }
 
-impl Scenario for Elections {
+impl Scenario for ElectionScenario {
     fn name(&self) -> String {
         match self.mode {
             None => "election",
-            Some(Mode::Textbook) => "election.textbook",
-            Some(Mode::Safe) => "election.safe",
+            Some(ElectionMode::Textbook) => "election.textbook",
+            Some(ElectionMode::Safe) => "election.safe",
         }
         .to_string()
     }
@@ -123,55 +130,55 @@ impl Scenario for Elections {
         &GOALS
     }
 
-    fn mutants(&self) -> &'static [Planted] {
+    fn mutants(&self) -> &'static [PlantedBug] {
         match self.mode {
-            // there the epoch is an index of the log, which keeps it
-            Some(Mode::Safe) => &[EPOCH_REUSED, OLD_ACCEPTED, NO_FENCE, NOT_FROZEN],
+            // In safe mode the epoch is a log index, so the log persists it.
+            Some(ElectionMode::Safe) => &[EPOCH_REUSED, OLD_ACCEPTED, NO_FENCE, NOT_FROZEN],
             _ => &[EPOCH_REUSED, OLD_ACCEPTED, NO_FENCE, NOT_FROZEN, NOT_PERSISTED],
         }
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome {
-        let alternate = if setup.seed.is_multiple_of(2) { Mode::Textbook } else { Mode::Safe };
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+        let alternate = if setup.seed.is_multiple_of(2) { ElectionMode::Textbook } else { ElectionMode::Safe };
         let mode = self.mode.unwrap_or(alternate);
-        let mut run = Run::new(setup, mode, chosen(&MUTANTS, planted));
+        let mut run = ElectionRun::new(setup, mode, chosen(&MUTANTS, planted));
         run.chaos();
         let settled = run.settle();
         let result = judge::judge(&run.world, mode).and(settled).and_then(|()| no_fault(&run.world));
-        let mut outcome = Outcome::from((run.world, result));
+        let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
         outcome
     }
 }
 
-/// No component stopped, but a log whose disk failed.
+/// Checks that no component failed, except a log whose disk failed.
 fn no_fault(world: &World) -> Result<(), Violation> {
     let mut faults = world.all().flat_map(|node| world.component_faults(node));
     match faults.find(|(_, fault)| !fault.to_string().contains("the log's disk failed")) {
-        Some((life, fault)) => Err(Violation::new("no fault", format!("{life}: {fault}"))),
+        Some((incarnation, fault)) => Err(Violation::new("no fault", format!("{incarnation}: {fault}"))),
         None => Ok(()),
     }
 }
 
-struct Run<'a> {
+struct ElectionRun<'a> {
     setup: &'a Setup,
-    mode: Mode,
+    mode: ElectionMode,
     world: World,
-    counts: Counts,
+    counts: EventCounts,
 }
 
-impl<'a> Run<'a> {
-    fn new(setup: &'a Setup, mode: Mode, bug: Option<Bug>) -> Self {
+impl<'a> ElectionRun<'a> {
+    fn new(setup: &'a Setup, mode: ElectionMode, bug: Option<ElectionMutant>) -> Self {
         let mut world = World::new(setup.seed);
         let mut drawn = world.rng().fork();
-        let by = if drawn.u32(0..3) == 0 { By::Id } else { By::Load };
+        let by = if drawn.u32(0..3) == 0 { RankBy::Id } else { RankBy::Load };
         let pre_emption = drawn.u32(0..4) == 0;
         let config = Config {
             by,
             mode,
             timeout: TIMEOUT,
             pre_emption,
-            // short, so that a run sees it
+            // Short, so that it expires during a run.
             tenure: millis(3000),
             sustained: millis(1500),
             ..Config::default()
@@ -179,7 +186,7 @@ impl<'a> Run<'a> {
         for name in &NAMES[..setup.nodes] {
             world.add_node(name, stack(config, bug));
         }
-        let mut run = Run { setup, mode, world, counts: Counts::new() };
+        let mut run = ElectionRun { setup, mode, world, counts: EventCounts::new() };
         run.world.all().for_each(|node| run.load(node));
         run.world.run_for(millis(drawn.u64(0..6000)));
         let faults = setup.draw(&mut drawn, setup.nodes);
@@ -187,7 +194,7 @@ impl<'a> Run<'a> {
         run
     }
 
-    /// Another load, now and then one that is none.
+    /// Gives the node a random load, which is sometimes NaN.
     fn load(&mut self, node: NodeIndex) {
         let rng = self.world.rng();
         let mut percent = || if rng.u32(0..40) == 0 { f64::NAN } else { rng.f64() * 100.0 };
@@ -205,7 +212,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// After all faults have stopped one leads, and again after it fell.
+    /// Stops the faults and checks that the nodes agree on a leader, also after that leader crashes and restarts.
     fn settle(&mut self) -> Result<(), Violation> {
         self.world.heal();
         for node in self.world.all() {
@@ -228,13 +235,13 @@ impl<'a> Run<'a> {
     }
 
     fn place(&self, elected: &LeaderElected) -> NodeIndex {
-        let of = |node: &NodeIndex| self.world.life(*node).node == elected.leader.node;
+        let of = |node: &NodeIndex| self.world.incarnation(*node).node == elected.leader.node;
         self.world.all().find(of).unwrap_or(NodeIndex(0))
     }
 
-    /// The log that safe mode stands on has its own bound on this.
+    /// In safe mode, waits until the replicated log has a leader. This has a separate time limit.
     fn log_has_a_leader(&mut self) -> Result<(), Violation> {
-        if self.mode == Mode::Safe {
+        if self.mode == ElectionMode::Safe {
             use nodewright::protocol::replicated_log as log;
             for _ in 0..300 {
                 self.world.run_for(millis(100));
@@ -243,7 +250,7 @@ impl<'a> Run<'a> {
                     let status = self.world.call(node, log::ReadStatus, millis(100));
                     leaders.push(status.ok().and_then(|status| status.leader));
                 }
-                let up: Vec<_> = self.up().into_iter().map(|node| self.world.life(node).node).collect();
+                let up: Vec<_> = self.up().into_iter().map(|node| self.world.incarnation(node).node).collect();
                 if leaders[0].is_some_and(|leader| up.contains(&leader)) && leaders.iter().all(|it| *it == leaders[0]) {
                     return Ok(());
                 }
@@ -257,7 +264,7 @@ impl<'a> Run<'a> {
         self.world.all().filter(|node| self.world.is_up(*node)).collect()
     }
 
-    /// One leader, up and known to all that are, within three timeouts.
+    /// Waits up to three timeouts until all running nodes agree on a running leader.
     fn one_leads(&mut self, when: &str) -> Result<LeaderElected, Violation> {
         let end = self.world.now() + 3 * TIMEOUT;
         loop {
@@ -273,19 +280,19 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn known(&mut self) -> Vec<(NodeIndex, Option<Status>)> {
+    fn known(&mut self) -> Vec<(NodeIndex, Option<ElectionStatus>)> {
         let mut known = Vec::new();
         for node in self.up() {
-            known.push((node, self.world.call(node, ReadStatus, millis(20)).ok()));
+            known.push((node, self.world.call(node, ReadElectionStatus, millis(20)).ok()));
         }
         known
     }
 
-    fn agreed(&self, known: &[(NodeIndex, Option<Status>)]) -> Option<LeaderElected> {
+    fn agreed(&self, known: &[(NodeIndex, Option<ElectionStatus>)]) -> Option<LeaderElected> {
         let leader = known.first()?.1.as_ref()?.leader.as_ref()?;
         let same = known.iter().all(|(_, status)| status.as_ref().is_some_and(|it| it.leader.as_ref() == Some(leader)));
         let leading: Vec<_> =
             known.iter().filter(|(_, it)| it.as_ref().is_some_and(|it| it.leads)).map(|(node, _)| *node).collect();
-        (same && leading.len() == 1 && self.world.life(leading[0]) == leader.leader).then(|| leader.clone())
+        (same && leading.len() == 1 && self.world.incarnation(leading[0]) == leader.leader).then(|| leader.clone())
     }
 }

@@ -1,24 +1,23 @@
-//! Perfect links between lives, under all that a network and crashes do.
+//! Tests perfect links between incarnations, under network faults and crashes.
 //!
-//! Nothing but links: each node says numbered blocks to the lives that it is
-//! linked with, on the three lanes that promise something. After the faults
-//! have stopped, what is owed arrives.
+//! Each node sends numbered blocks to its connected peers, on the three reliable lanes.
+//! After the faults have stopped, all outstanding blocks must arrive.
 
+use super::block_sender::{BlockSender, say};
 use super::stacks::{NAMES, chosen, millis};
-use super::talker::{Talker, say};
-use super::{Goal, Planted, Scenario};
-use nodewright::component::{Factory, Stack};
+use super::{Goal, PlantedBug, Scenario};
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::link::{Config, Mutant};
 use nodewright::sim::recorded::passed;
-use nodewright::sim::{FaultClass, NodeIndex, Outcome, Setup, World, check};
+use nodewright::sim::{FaultClass, NodeIndex, RunResult, Setup, World, check};
 use std::time::Duration;
 
 /// The one scenario.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    vec![Box::new(Links)]
+    vec![Box::new(LinkScenario)]
 }
 
-struct Links;
+struct LinkScenario;
 
 const GOALS: [Goal; 6] = [
     Goal { what: "retransmissions", by: &[FaultClass::Loss] },
@@ -29,54 +28,58 @@ const GOALS: [Goal; 6] = [
     Goal { what: "block", by: &[] },
 ];
 
-const MUTANTS: [(Planted, Bug); 5] = [
+const MUTANTS: [(PlantedBug, LinkMutant); 5] = [
     (
-        Planted {
+        PlantedBug {
             name: "dedupe-dropped",
             property: "link no duplication",
             about: "a block that comes again is delivered again",
         },
-        Bug::Link(Mutant::DedupeDropped),
+        LinkMutant::Link(Mutant::DedupeDropped),
     ),
     (
-        Planted {
+        PlantedBug {
             name: "incarnation-forgotten",
             property: "link no creation",
             about: "a new life goes on with the old one's numbers and queue",
         },
-        Bug::Link(Mutant::IncarnationForgotten),
+        LinkMutant::Link(Mutant::IncarnationForgotten),
     ),
     (
-        Planted {
+        PlantedBug {
             name: "earlier-life-heard",
             property: "link no creation",
             about: "frames of sessions that are over are taken, also those of an earlier life",
         },
-        Bug::Link(Mutant::EarlierLifeHeard),
+        LinkMutant::Link(Mutant::EarlierIncarnationHeard),
     ),
     (
-        Planted { name: "early-taken", property: "link order", about: "a block is delivered before its predecessors" },
-        Bug::Link(Mutant::EarlyTaken),
+        PlantedBug {
+            name: "early-taken",
+            property: "link order",
+            about: "a block is delivered before its predecessors",
+        },
+        LinkMutant::Link(Mutant::EarlyTaken),
     ),
     (
-        Planted {
+        PlantedBug {
             name: "never-resent",
             property: "link reliable delivery",
             about: "what was lost is sent again after a reconnect only",
         },
-        Bug::NeverResent,
+        LinkMutant::NeverResent,
     ),
 ];
 
-const PLANTED: [Planted; 5] = [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0];
+const PLANTED: [PlantedBug; 5] = [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0];
 
 #[derive(Copy, Clone)]
-enum Bug {
+enum LinkMutant {
     Link(Mutant),
     NeverResent,
 }
 
-impl Scenario for Links {
+impl Scenario for LinkScenario {
     fn name(&self) -> String {
         "link".to_string()
     }
@@ -89,25 +92,25 @@ impl Scenario for Links {
         &GOALS
     }
 
-    fn mutants(&self) -> &'static [Planted] {
+    fn mutants(&self) -> &'static [PlantedBug] {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome {
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut world = World::new(setup.seed);
         let resend_after = match chosen(&MUTANTS, planted) {
-            Some(Bug::NeverResent) => Duration::from_secs(3600),
-            Some(Bug::Link(mutant)) => {
-                world.plant_in_links(mutant);
+            Some(LinkMutant::NeverResent) => Duration::from_secs(3600),
+            Some(LinkMutant::Link(mutant)) => {
+                world.set_link_mutant(mutant);
                 millis(200)
             }
             None => millis(200),
         };
         world.set_link_config(Config { resend_after, ..Config::default() });
         for name in &NAMES[..setup.nodes] {
-            world.add_node(name, Stack { factories: vec![Factory::new(Talker::default)] });
+            world.add_node(name, ComponentStack { factories: vec![Factory::new(BlockSender::default)] });
         }
-        world.ready_when(|world, node| world.is_up(node));
+        world.set_ready_check(|world, node| world.is_up(node));
         let faults = setup.draw(&mut world.rng().fork(), setup.nodes - 1);
         world.run_for(millis(20));
         world.set_faults(faults);

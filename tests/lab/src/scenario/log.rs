@@ -1,39 +1,39 @@
 //! The replicated log under all faults, disks among them.
 //!
-//! Users propose at all nodes, broadcast and read while the network parts, nodes
-//! pause and crash, one, a majority, all, and disks tear, lose and refuse; now and
-//! then a disk is wiped. In half of the worlds a node that nobody's list has joins
-//! meanwhile, in some of these a second one; they crash as the others do. Then all
-//! faults stop, and everything must come right.
+//! Users propose, broadcast and read on all nodes. Meanwhile the network partitions, and any number of nodes pause
+//! and crash. Disks tear, lose and reject writes, and are sometimes wiped. In half of the worlds, one or two new
+//! nodes join and crash like the initial members. Then the faults stop, and the cluster must recover.
 //!
-//! What is proposed is a *register*: a machine that appends each command to its
-//! list. So a read shows all that was ever done, and in which order.
+//! The state machine is a *register* that appends each command to a list.
+//! A read therefore returns all applied commands in their order.
 
 pub(super) mod judge;
 mod register;
 
 use super::stacks::{NAMES, chosen, millis};
-use super::{Goal, Planted, Scenario, chaos};
+use super::{Goal, PlantedBug, Scenario, chaos};
 use bytes::Bytes;
-use nodewright::component::{Factory, Stack};
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::error::CallError;
 use nodewright::id::{Kind, NodeId};
 use nodewright::protocol::replicated_log::{
-    Config, Level, Mutant, Propose, Query, ReadStatus, Remove, ReplicatedLog, Status, VOTERS_MAX,
+    Config, Consistency, Mutant, Propose, Query, ReadStatus, RemoveMember, ReplicaStatus, ReplicatedLog, VOTERS_MAX,
 };
 use nodewright::sim::check::Violation;
-use nodewright::sim::{Counts, DiskKept, FaultClass, Faults, NodeIndex, Outcome, Pending, Setup, Spell, World};
+use nodewright::sim::{
+    CallTicket, EventCounts, FaultClass, FaultPlan, NodeIndex, RecurringFault, RunResult, Setup, SurvivingDisk, World,
+};
 use nodewright::time::Time;
-use register::Register;
+use register::CommandRegister;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The one scenario.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    vec![Box::new(Log)]
+    vec![Box::new(LogScenario)]
 }
 
-struct Log;
+struct LogScenario;
 
 const CRASHING: &[FaultClass] = &[FaultClass::Crash];
 
@@ -56,9 +56,9 @@ const GOALS: [Goal; 16] = [
     Goal { what: "partitions", by: &[FaultClass::Partition] },
 ];
 
-const MUTANTS: [(Planted, Mutant); 7] = [
+const MUTANTS: [(PlantedBug, Mutant); 7] = [
     (
-        Planted {
+        PlantedBug {
             name: "sync-dropped",
             property: "terms only rise",
             about: "what rests on a sync leaves before it, also acknowledgements",
@@ -66,7 +66,7 @@ const MUTANTS: [(Planted, Mutant); 7] = [
         Mutant::SyncDropped,
     ),
     (
-        Planted {
+        PlantedBug {
             name: "vote-not-persisted",
             property: "votes are kept",
             about: "a vote is not written, so that a new life votes once more",
@@ -74,11 +74,15 @@ const MUTANTS: [(Planted, Mutant); 7] = [
         Mutant::VoteNotPersisted,
     ),
     (
-        Planted { name: "lease-read", property: "linearizability", about: "a leader reads without asking a majority" },
+        PlantedBug {
+            name: "lease-read",
+            property: "linearizability",
+            about: "a leader reads without asking a majority",
+        },
         Mutant::LeaseRead,
     ),
     (
-        Planted {
+        PlantedBug {
             name: "applied-twice",
             property: "no duplication",
             about: "a proposal that comes again is done again",
@@ -86,7 +90,7 @@ const MUTANTS: [(Planted, Mutant); 7] = [
         Mutant::ApplyTwice,
     ),
     (
-        Planted {
+        PlantedBug {
             name: "ack-before-majority",
             property: "durability",
             about: "a leader acknowledges what it alone has",
@@ -94,7 +98,7 @@ const MUTANTS: [(Planted, Mutant); 7] = [
         Mutant::AckBeforeMajority,
     ),
     (
-        Planted {
+        PlantedBug {
             name: "snapshot-unsynced",
             property: "honest disks serve",
             about: "the log is truncated behind a snapshot that was not synced",
@@ -102,55 +106,55 @@ const MUTANTS: [(Planted, Mutant); 7] = [
         Mutant::SnapshotUnsynced,
     ),
     (
-        Planted { name: "term-forgotten", property: "terms only rise", about: "a new life forgets term and vote" },
+        PlantedBug { name: "term-forgotten", property: "terms only rise", about: "a new life forgets term and vote" },
         Mutant::TermForgotten,
     ),
 ];
 
-const PLANTED: [Planted; 7] =
+const PLANTED: [PlantedBug; 7] =
     [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0, MUTANTS[5].0, MUTANTS[6].0];
 
-/// Who joins.
+/// Names of the joining nodes.
 const JOINERS: [&str; 2] = ["zeta", "eta"];
 
 /// How long users wait for an answer.
-const WITHIN: Duration = millis(3000);
+const TIMEOUT: Duration = millis(3000);
 
 /// The channel of the register.
 const CHANNEL: Kind = Kind::of("register");
 
-/// A node with a log, settled for quick runs: small segments, many snapshots.
-pub fn stack(mutant: Option<Mutant>) -> Stack {
+/// Returns the components of a log node, tuned for short runs: small segments, many snapshots.
+pub fn stack(mutant: Option<Mutant>) -> ComponentStack {
     let config = move || {
         let base = Config { segment_bytes: 4096, snapshot_bytes: 2500, traced: true, mutant, ..Config::default() };
-        base.machine(CHANNEL, || Box::new(Register::default()))
+        base.machine(CHANNEL, || Box::new(CommandRegister::default()))
     };
-    Stack { factories: vec![Factory::new(move || ReplicatedLog::new(config()))] }
+    ComponentStack { factories: vec![Factory::new(move || ReplicatedLog::new(config()))] }
 }
 
 /// A call that is not answered yet.
 enum Open {
-    Append(Pending<Propose>),
-    Read(Pending<Query>),
+    Append(CallTicket<Propose>),
+    Read(CallTicket<Query>),
 }
 
-/// What a user asked for, and what became of it.
-pub(super) struct Operation {
+/// A user's call and its outcome.
+pub(super) struct LogOperation {
     at: NodeIndex,
     open: Option<Open>,
     asked: Time,
     answered: Time,
-    what: Asked,
+    what: UserCall,
 }
 
-pub(super) enum Asked {
-    /// A command, by its number; known to be done, not done, or neither.
+pub(super) enum UserCall {
+    /// The number of a command, and the reply if one was received.
     Append(u64, Option<Result<u64, CallError>>),
-    /// What the register held.
+    /// The content of the register, if the read succeeded.
     Read(Option<Vec<u64>>),
 }
 
-impl Scenario for Log {
+impl Scenario for LogScenario {
     fn name(&self) -> String {
         "log".to_string()
     }
@@ -167,37 +171,37 @@ impl Scenario for Log {
         1..=5
     }
 
-    fn mutants(&self) -> &'static [Planted] {
+    fn mutants(&self) -> &'static [PlantedBug] {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome {
-        let mut run = Run::new(setup, chosen(&MUTANTS, planted));
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+        let mut run = LogRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let settled = run.settle();
         let result = judge::judge(&run.world, &run.operations, &run.wiped).and(settled);
-        let mut outcome = Outcome::from((run.world, result));
+        let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
         outcome
     }
 }
 
-struct Run<'a> {
+struct LogRun<'a> {
     setup: &'a Setup,
     world: World,
-    operations: Vec<Operation>,
+    operations: Vec<LogOperation>,
     next: u64,
-    counts: Counts,
+    counts: EventCounts,
     /// Nodes whose disk was wiped.
     wiped: Vec<NodeIndex>,
     /// A node that is being removed.
     leaving: Option<NodeIndex>,
     mutant: Option<Mutant>,
-    /// Before which of the calls a node joins.
+    /// The numbers of the calls before which a node joins.
     joins: Vec<usize>,
 }
 
-impl<'a> Run<'a> {
+impl<'a> LogRun<'a> {
     fn new(setup: &'a Setup, mutant: Option<Mutant>) -> Self {
         let mut world = World::new(setup.seed);
         let mut drawn = world.rng().fork();
@@ -211,8 +215,8 @@ impl<'a> Run<'a> {
         if world.rng().bool() {
             joins = (0..world.rng().usize(1..=2)).map(|_| world.rng().usize(0..=setup.calls)).collect();
         }
-        let (counts, wiped, operations) = (Counts::new(), Vec::new(), Vec::new());
-        Run { setup, world, operations, next: 1, counts, wiped, leaving: None, mutant, joins }
+        let (counts, wiped, operations) = (EventCounts::new(), Vec::new(), Vec::new());
+        LogRun { setup, world, operations, next: 1, counts, wiped, leaving: None, mutant, joins }
     }
 
     fn chaos(&mut self) {
@@ -241,7 +245,7 @@ impl<'a> Run<'a> {
         chaos::end(&mut self.world);
     }
 
-    /// Nodes that are in nobody's list join.
+    /// Adds the nodes that are scheduled to join before this call.
     fn join(&mut self, call: usize) {
         for _ in self.joins.extract_if(.., |at| *at == call) {
             let name = JOINERS[self.world.all().count() - self.setup.nodes];
@@ -250,7 +254,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// A machine loses its memory between a write to its disk and the sync of this write.
+    /// Crashes a node between a disk write and its sync.
     fn crash_before_sync(&mut self) {
         let there = self.world.all().count();
         let node = NodeIndex(self.world.rng().usize(0..there));
@@ -260,44 +264,43 @@ impl<'a> Run<'a> {
         self.world.restart(node, true);
     }
 
-    /// One node loses its disk: no more than one in a world, since a majority of
-    /// the disks must keep what it synced.
+    /// Erases a node's disk, at most once per world, because a majority must keep its synced data.
     fn wipe(&mut self) {
         let there = self.world.all().count();
         let node = NodeIndex(self.world.rng().usize(0..there));
         if self.wiped.is_empty() && self.setup.nodes >= 3 {
             self.wiped.push(node);
             self.world.crash(node);
-            self.world.restart_with(node, DiskKept::Nothing);
+            self.world.restart_with(node, SurvivingDisk::Nothing);
         }
     }
 
-    /// One node is to leave the group; its disk will be wiped.
+    /// Requests the removal of a node from the group. Its disk is wiped later.
     fn remove(&mut self) {
         let there = self.world.all().count();
         let (leaving, by) = (self.world.rng().usize(0..there), self.world.rng().usize(0..there));
         if self.wiped.is_empty() && self.setup.nodes >= 3 {
             self.wiped.push(NodeIndex(leaving));
             self.leaving = Some(NodeIndex(leaving));
-            let node = self.world.life(NodeIndex(leaving)).node;
-            self.world.call_later(NodeIndex(by), Remove { node }, WITHIN);
+            let node = self.world.incarnation(NodeIndex(leaving)).node;
+            self.world.call_later(NodeIndex(by), RemoveMember { node }, TIMEOUT);
         }
     }
 
     /// A node that has left comes back with an empty disk.
     fn replace(&mut self) {
         let Some(leaving) = self.leaving else { return };
-        let node = self.world.life(leaving).node;
+        let node = self.world.incarnation(leaving).node;
         for other in self.world.all().filter(|other| *other != leaving) {
             let status = status(&mut self.world, other);
             let members = status.iter().flat_map(|status| status.voters.iter().chain(&status.learners));
-            // what a replica has applied is so, however long ago
+            // An applied removal is final, even if this replica lags behind.
             let (known, there) = members.fold((false, false), |(_, there), it| (true, there || it.node == node));
             if known && !there {
                 self.leaving = None;
                 self.counts.insert("members replaced", 1);
                 self.world.crash(leaving);
-                self.world.restart_with(leaving, DiskKept::Nothing);
+                self.world.restart_with(leaving, SurvivingDisk::Nothing);
                 return;
             }
         }
@@ -310,31 +313,31 @@ impl<'a> Run<'a> {
         let mut command = number.to_le_bytes().to_vec();
         command.resize(length, number as u8);
         let propose = Propose { channel: CHANNEL, command: command.into(), key: None };
-        let open = Open::Append(self.world.call_later(at, propose, WITHIN));
-        self.opened(at, open, Asked::Append(number, None));
+        let open = Open::Append(self.world.call_later(at, propose, TIMEOUT));
+        self.opened(at, open, UserCall::Append(number, None));
     }
 
     fn read(&mut self, at: NodeIndex) {
-        let query = Query { channel: CHANNEL, query: Bytes::new(), level: Level::Linearizable };
-        let open = Open::Read(self.world.call_later(at, query, WITHIN));
-        self.opened(at, open, Asked::Read(None));
+        let query = Query { channel: CHANNEL, query: Bytes::new(), level: Consistency::Linearizable };
+        let open = Open::Read(self.world.call_later(at, query, TIMEOUT));
+        self.opened(at, open, UserCall::Read(None));
     }
 
-    fn opened(&mut self, at: NodeIndex, open: Open, what: Asked) {
+    fn opened(&mut self, at: NodeIndex, open: Open, what: UserCall) {
         let asked = self.world.now();
-        self.operations.push(Operation { at, open: Some(open), asked, answered: asked, what });
+        self.operations.push(LogOperation { at, open: Some(open), asked, answered: asked, what });
     }
 
-    /// Takes the answers that are there.
+    /// Collects the available replies.
     fn collect(&mut self) {
         let now = self.world.now();
         for operation in &mut self.operations {
             let there = match (&operation.open, &mut operation.what) {
-                (Some(Open::Append(pending)), Asked::Append(_, outcome)) => {
+                (Some(Open::Append(pending)), UserCall::Append(_, outcome)) => {
                     *outcome = self.world.outcome(pending).map(|answer| answer.map(|done| done.index));
                     outcome.is_some()
                 }
-                (Some(Open::Read(pending)), Asked::Read(seen)) => {
+                (Some(Open::Read(pending)), UserCall::Read(seen)) => {
                     let answer = self.world.outcome(pending);
                     let there = answer.is_some();
                     *seen = answer.and_then(Result::ok).map(|it| register::numbers(&it.reply));
@@ -348,13 +351,12 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// After all faults have stopped, a leader is found, all take part, and what
-    /// is asked is done.
+    /// After the faults have stopped, checks that a leader is elected, all replicas rejoin, and requests succeed.
     fn settle(&mut self) -> Result<(), Violation> {
         let nodes: Vec<NodeIndex> = self.world.all().collect();
         let mut whole = false;
         if self.leaving.is_some() {
-            self.world.run_for(millis(3000)); // nobody asks for the removal any longer
+            self.world.run_for(millis(3000)); // let the removal request time out
         }
         for _ in 0..60 {
             self.world.run_for(millis(500));
@@ -387,25 +389,24 @@ impl<'a> Run<'a> {
         let last = self.operations.iter().rev().take(3 * nodes.len());
         for operation in last {
             match &operation.what {
-                Asked::Append(_, Some(Ok(_))) | Asked::Read(Some(_)) => {}
-                Asked::Append(number, outcome) => {
+                UserCall::Append(_, Some(Ok(_))) | UserCall::Read(Some(_)) => {}
+                UserCall::Append(number, outcome) => {
                     return Err(Violation::new("termination", format!("{number} at {:?}: {outcome:?}", operation.at)));
                 }
-                Asked::Read(None) => {
+                UserCall::Read(None) => {
                     return Err(Violation::new("termination", format!("a read at {:?} is not answered", operation.at)));
                 }
             }
         }
-        let count = |wanted: fn(&Asked) -> bool| self.operations.iter().filter(|it| wanted(&it.what)).count() as u64;
-        self.counts.insert("acknowledged", count(|it| matches!(it, Asked::Append(_, Some(Ok(_))))));
-        self.counts.insert("reads", count(|it| matches!(it, Asked::Read(Some(_)))));
-        let unknown = |it: &Asked| matches!(it, Asked::Append(_, None | Some(Err(_))));
+        let count = |wanted: fn(&UserCall) -> bool| self.operations.iter().filter(|it| wanted(&it.what)).count() as u64;
+        self.counts.insert("acknowledged", count(|it| matches!(it, UserCall::Append(_, Some(Ok(_))))));
+        self.counts.insert("reads", count(|it| matches!(it, UserCall::Read(Some(_)))));
+        let unknown = |it: &UserCall| matches!(it, UserCall::Append(_, None | Some(Err(_))));
         self.counts.insert("unknown outcomes", count(unknown));
         Ok(())
     }
 
-    /// Whether all nodes vote, as many as may, the others learn, and all have
-    /// applied the same.
+    /// Returns whether up to `VOTERS_MAX` nodes are voters, the rest are learners, and all have the same state.
     fn is_whole(&mut self, nodes: &[NodeIndex]) -> bool {
         let mut seen = Vec::new();
         let voters = nodes.len().min(VOTERS_MAX);
@@ -415,7 +416,8 @@ impl<'a> Run<'a> {
                 _ => return false,
             }
         }
-        let joined: Vec<NodeId> = nodes[self.setup.nodes..].iter().map(|node| self.world.life(*node).node).collect();
+        let joined: Vec<NodeId> =
+            nodes[self.setup.nodes..].iter().map(|node| self.world.incarnation(*node).node).collect();
         let vote = joined.iter().filter(|node| seen[0].voters.iter().any(|it| it.node == **node)).count();
         self.counts.insert("joiners vote", vote as u64);
         self.counts.insert("joiners learn", (joined.len() - vote) as u64);
@@ -427,7 +429,7 @@ impl<'a> Run<'a> {
 }
 
 /// Returns what `node` knows about the log, or `None` while the node is down or paused.
-pub(super) fn status(world: &mut World, node: NodeIndex) -> Option<Status> {
+pub(super) fn status(world: &mut World, node: NodeIndex) -> Option<ReplicaStatus> {
     // A call to a paused node would let the world run until the deadline.
     if !world.is_up(node) || world.is_paused(node) {
         return None;
@@ -435,13 +437,12 @@ pub(super) fn status(world: &mut World, node: NodeIndex) -> Option<Status> {
     world.call(node, ReadStatus, millis(100)).ok()
 }
 
-/// Crashes of as many nodes as there are: disks keep what they synced, and that
-/// is all that the log rests on.
-pub(super) fn faults(setup: &Setup, rng: &mut fastrand::Rng) -> Faults {
+/// Draws a fault plan in which all nodes may crash. The log relies only on disks keeping their synced data.
+pub(super) fn faults(setup: &Setup, rng: &mut fastrand::Rng) -> FaultPlan {
     let drawn = setup.draw(rng, setup.nodes);
     let faults = match rng.u32(0..3) {
-        0 => Faults {
-            crashes: Some(Spell { every: millis(rng.u64(300..1500)), lasting: millis(300) }),
+        0 => FaultPlan {
+            crashes: Some(RecurringFault { every: millis(rng.u64(300..1500)), lasting: millis(300) }),
             crashes_between_effects: true,
             down_max: setup.nodes,
             ..drawn

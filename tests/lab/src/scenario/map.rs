@@ -1,20 +1,21 @@
-//! The replicated map under all faults: users compare and set, read and list a few
-//! keys at all nodes, and what they are told must be linearizable.
+//! Tests the replicated map under all faults. Users compare-and-set, read and list a few keys on all nodes.
+//! The results must be linearizable.
 //!
-//! Each write has a number of its own and happens only where its writer's last
-//! sight of the key still holds, so an order of the calls can be searched for.
+//! Each write has a unique value and is conditional on the value that its user saw last.
+//! This makes the search for a valid order feasible.
 
 use super::stacks::{NAMES, chosen, millis};
-use super::{Goal, Planted, Scenario};
+use super::{Goal, PlantedBug, Scenario};
 use bytes::Bytes;
-use nodewright::component::{Call, Factory, Stack};
+use nodewright::component::{Call, ComponentStack, Factory};
 use nodewright::error::CallError;
-use nodewright::protocol::replicated_log::{At, Config, Level, Machine, Queried, ReplicatedLog};
+use nodewright::protocol::replicated_log::{Config, Consistency, LogId, QueryOutcome, ReplicatedLog, StateMachine};
 use nodewright::protocol::replicated_map::{
-    CHANNEL, Commit, Committed, Condition, Entry, Get, Got, List, Page, ReplicatedMap, Table, Transaction,
+    CHANNEL, Commit, Condition, Get, KeyPage, KeyValue, List, MapState, ReadResult, ReplicatedMap, Transaction,
+    TxnOutcome,
 };
-use nodewright::sim::check::{Object, Timed, Violation, linearizable};
-use nodewright::sim::{Counts, FaultClass, NodeIndex, Outcome, Pending, Setup, World};
+use nodewright::sim::check::{Object, TimedCall, Violation, linearizable};
+use nodewright::sim::{CallTicket, EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
 use nodewright::time::Time;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -22,10 +23,10 @@ use std::time::Duration;
 
 /// The one scenario.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    vec![Box::new(Map)]
+    vec![Box::new(MapScenario)]
 }
 
-struct Map;
+struct MapScenario;
 
 const GOALS: [Goal; 7] = [
     Goal { what: "swaps done", by: &[] },
@@ -37,9 +38,9 @@ const GOALS: [Goal; 7] = [
     Goal { what: "partitions", by: &[FaultClass::Partition] },
 ];
 
-/// What is wrong, for the check to find.
+/// Mutants that the linearizability check must find.
 #[derive(Copy, Clone, PartialEq)]
-enum Bug {
+enum MapMutant {
     ConditionsIgnored,
     ListFromOne,
 }
@@ -47,60 +48,63 @@ enum Bug {
 /// States that the search for an order of one key's calls may visit.
 const STATES_MAX: usize = 1_000_000;
 
-/// One key, which holds a number or nothing.
-struct Register;
+/// Models a single key as a register with an optional number.
+struct MapRegister;
 
-/// What a user did to it, or saw.
+/// An operation on the register.
 #[derive(Debug)]
-enum Did {
-    /// It held the first and holds the second from then on.
+enum RegisterOperation {
+    /// A compare-and-set from the first value to the second value.
     Swapped(Option<u64>, u64),
-    /// It held this.
+    /// A read that returned this value.
     Read(Option<u64>),
 }
 
-impl Object for Register {
+impl Object for MapRegister {
     type State = Option<u64>;
-    type Call = Did;
+    type Call = RegisterOperation;
 
     fn begin() -> Option<u64> {
         None
     }
 
-    fn step(state: &Option<u64>, call: &Did) -> Option<Option<u64>> {
+    fn step(state: &Option<u64>, call: &RegisterOperation) -> Option<Option<u64>> {
         match call {
-            Did::Swapped(from, to) => (from == state).then_some(Some(*to)),
-            Did::Read(seen) => (seen == state).then_some(*state),
+            RegisterOperation::Swapped(from, to) => (from == state).then_some(Some(*to)),
+            RegisterOperation::Read(seen) => (seen == state).then_some(*state),
         }
     }
 }
 
 const PROPERTY: &str = "linearizability";
 
-const MUTANTS: [(Planted, Bug); 2] = [
+const MUTANTS: [(PlantedBug, MapMutant); 2] = [
     (
-        Planted {
+        PlantedBug {
             name: "conditions-ignored",
             property: PROPERTY,
             about: "a transaction is done whatever its conditions",
         },
-        Bug::ConditionsIgnored,
+        MapMutant::ConditionsIgnored,
     ),
-    (Planted { name: "list-from-one", property: PROPERTY, about: "a list is what one replica has" }, Bug::ListFromOne),
+    (
+        PlantedBug { name: "list-from-one", property: PROPERTY, about: "a list is what one replica has" },
+        MapMutant::ListFromOne,
+    ),
 ];
 
-const PLANTED: [Planted; 2] = [MUTANTS[0].0, MUTANTS[1].0];
+const PLANTED: [PlantedBug; 2] = [MUTANTS[0].0, MUTANTS[1].0];
 
 /// A table that compares nothing.
-struct Careless(Table);
+struct UncheckedTable(MapState);
 
-impl Machine for Careless {
-    fn apply(&mut self, at: At, command: &[u8]) -> Bytes {
+impl StateMachine for UncheckedTable {
+    fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
         let asked = postcard::from_bytes::<Transaction>(command).unwrap_or_default();
         let done = postcard::to_stdvec(&Transaction { conditions: Vec::new(), ..asked }).unwrap_or_default();
         self.0.apply(at, &done)
     }
-    fn query(&self, applied: u64, query: &[u8]) -> Queried {
+    fn query(&self, applied: u64, query: &[u8]) -> QueryOutcome {
         self.0.query(applied, query)
     }
     fn snapshot(&self, out: &mut Vec<u8>) {
@@ -114,17 +118,17 @@ impl Machine for Careless {
     }
 }
 
-/// A node with a log and a map, settled for quick runs.
-fn stack(bug: Option<Bug>) -> Stack {
+/// Returns the components of a node with a log and a map, tuned for short runs.
+fn stack(bug: Option<MapMutant>) -> ComponentStack {
     let config = move || {
         let small = Config { segment_bytes: 4096, snapshot_bytes: 2500, ..Config::default() };
         small.machine(CHANNEL, move || match bug {
-            Some(Bug::ConditionsIgnored) => Box::new(Careless(Table::default())),
-            _ => Box::new(Table::default()),
+            Some(MapMutant::ConditionsIgnored) => Box::new(UncheckedTable(MapState::default())),
+            _ => Box::new(MapState::default()),
         })
     };
     let log = Factory::new(move || ReplicatedLog::new(config()));
-    Stack { factories: vec![log, Factory::new(ReplicatedMap::default)] }
+    ComponentStack { factories: vec![log, Factory::new(ReplicatedMap::default)] }
 }
 
 const KEYS: u64 = 3;
@@ -134,11 +138,11 @@ fn key(n: u64) -> Bytes {
     Bytes::from(format!("{PREFIX}{n}"))
 }
 
-fn number(entry: &Entry) -> u64 {
+fn number(entry: &KeyValue) -> u64 {
     std::str::from_utf8(&entry.value).ok().and_then(|text| text.parse().ok()).unwrap_or(u64::MAX)
 }
 
-impl Scenario for Map {
+impl Scenario for MapScenario {
     fn name(&self) -> String {
         "map".to_string()
     }
@@ -155,57 +159,57 @@ impl Scenario for Map {
         1..=5
     }
 
-    fn mutants(&self) -> &'static [Planted] {
+    fn mutants(&self) -> &'static [PlantedBug] {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome {
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let bug = chosen(&MUTANTS, planted);
         let mut world = World::new(setup.seed);
         for name in &NAMES[..setup.nodes] {
             world.add_node(name, stack(bug));
         }
-        let mut users = Users {
-            listed: if bug == Some(Bug::ListFromOne) { Level::Stale } else { Level::Linearizable },
-            ..Users::default()
+        let mut users = MapUsers {
+            listed: if bug == Some(MapMutant::ListFromOne) { Consistency::Stale } else { Consistency::Linearizable },
+            ..MapUsers::default()
         };
         let settled = users.drive(&mut world, setup);
-        let judged = users.history.values().try_for_each(|calls| linearizable::<Register>(calls, STATES_MAX));
+        let judged = users.history.values().try_for_each(|calls| linearizable::<MapRegister>(calls, STATES_MAX));
         let counts = std::mem::take(&mut users.counts);
-        let mut outcome = Outcome::from((world, judged.and(settled)));
+        let mut outcome = RunResult::from((world, judged.and(settled)));
         outcome.counts.extend(counts);
         outcome
     }
 }
 
-enum What {
-    Swap(Pending<Commit>, u64, Option<u64>, u64),
-    Read(Pending<Get>, u64),
-    List(Pending<List>),
+enum MapOperation {
+    Swap(CallTicket<Commit>, u64, Option<u64>, u64),
+    Read(CallTicket<Get>, u64),
+    List(CallTicket<List>),
 }
 
-/// A call, of which user, and when.
-struct Asked {
+/// A call that is waiting for its reply, with its node and start time.
+struct PendingMapCall {
     at: NodeIndex,
     when: Time,
-    what: What,
+    what: MapOperation,
 }
 
-/// What users asked for, and what they were told.
+/// Simulated users of the map, with their requests and the replies.
 #[derive(Default)]
-struct Users {
-    open: Vec<Asked>,
-    /// What each node's user last saw of each key.
+struct MapUsers {
+    open: Vec<PendingMapCall>,
+    /// The last value of each key that each node's user saw.
     seen: BTreeMap<(NodeIndex, u64), Option<u64>>,
-    history: BTreeMap<u64, Vec<Timed<Did>>>,
+    history: BTreeMap<u64, Vec<TimedCall<RegisterOperation>>>,
     next: u64,
-    listed: Level,
-    counts: Counts,
+    listed: Consistency,
+    counts: EventCounts,
 }
 
-const WITHIN: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
-impl Users {
+impl MapUsers {
     fn drive(&mut self, world: &mut World, setup: &Setup) -> Result<(), Violation> {
         let faults = setup.draw(&mut world.rng().fork(), setup.nodes);
         world.run_for(millis(4000));
@@ -227,8 +231,8 @@ impl Users {
             self.collect(world);
         }
         for asked in std::mem::take(&mut self.open) {
-            if let What::Swap(_, on, from, to) = asked.what {
-                self.add(&asked, on, None, Did::Swapped(from, to)); // nobody will say
+            if let MapOperation::Swap(_, on, from, to) = asked.what {
+                self.add(&asked, on, None, RegisterOperation::Swapped(from, to)); // the outcome stays unknown
             }
         }
         let before = self.told();
@@ -259,7 +263,7 @@ impl Users {
             1 => {
                 let (prefix, level) = (Bytes::from(PREFIX), self.listed);
                 let list = List { prefix, after: None, limit: 100, level };
-                self.ask_for(world, at, list, What::List);
+                self.ask_for(world, at, list, MapOperation::List);
             }
             _ => {
                 self.next += 1;
@@ -270,41 +274,51 @@ impl Users {
                 };
                 let transaction = Transaction::default().when(condition).put(key(on), to.to_string());
                 let commit = Commit { transaction, key: None };
-                self.ask_for(world, at, commit, |pending| What::Swap(pending, on, from, to));
+                self.ask_for(world, at, commit, |pending| MapOperation::Swap(pending, on, from, to));
             }
         }
     }
 
     fn read(&mut self, world: &mut World, at: NodeIndex, on: u64) {
-        let get = Get { keys: vec![key(on)], level: Level::Linearizable };
-        self.ask_for(world, at, get, |pending| What::Read(pending, on));
+        let get = Get { keys: vec![key(on)], level: Consistency::Linearizable };
+        self.ask_for(world, at, get, |pending| MapOperation::Read(pending, on));
     }
 
-    fn ask_for<Q: Call>(&mut self, world: &mut World, at: NodeIndex, call: Q, what: impl FnOnce(Pending<Q>) -> What) {
-        let what = what(world.call_later(at, call, WITHIN));
-        self.open.push(Asked { at, when: world.now(), what });
+    fn ask_for<Q: Call>(
+        &mut self,
+        world: &mut World,
+        at: NodeIndex,
+        call: Q,
+        what: impl FnOnce(CallTicket<Q>) -> MapOperation,
+    ) {
+        let what = what(world.call_later(at, call, TIMEOUT));
+        self.open.push(PendingMapCall { at, when: world.now(), what });
     }
 
-    fn add(&mut self, asked: &Asked, on: u64, answered: Option<Time>, did: Did) {
-        self.history.entry(on).or_default().push(Timed { asked: asked.when, answered, call: did });
+    fn add(&mut self, asked: &PendingMapCall, on: u64, answered: Option<Time>, did: RegisterOperation) {
+        self.history.entry(on).or_default().push(TimedCall { asked: asked.when, answered, call: did });
     }
 
-    /// The user of a node was told what a key holds.
-    fn told_of(&mut self, asked: &Asked, on: u64, now: Time, held: Option<u64>) {
+    /// Records that a user saw the value `held` for the key `on`.
+    fn told_of(&mut self, asked: &PendingMapCall, on: u64, now: Time, held: Option<u64>) {
         self.seen.insert((asked.at, on), held);
-        self.add(asked, on, Some(now), Did::Read(held));
+        self.add(asked, on, Some(now), RegisterOperation::Read(held));
     }
 
-    /// Takes the answers that are there.
+    /// Collects the available replies.
     fn collect(&mut self, world: &mut World) {
         let now = world.now();
         for asked in std::mem::take(&mut self.open) {
             let there = match &asked.what {
-                What::Swap(pending, on, from, to) => {
+                MapOperation::Swap(pending, on, from, to) => {
                     world.outcome(pending).map(|answer| self.swapped(&asked, *on, *from, *to, now, answer))
                 }
-                What::Read(pending, on) => world.outcome(pending).map(|answer| self.was_read(&asked, *on, now, answer)),
-                What::List(pending) => world.outcome(pending).map(|answer| self.was_listed(&asked, now, answer)),
+                MapOperation::Read(pending, on) => {
+                    world.outcome(pending).map(|answer| self.was_read(&asked, *on, now, answer))
+                }
+                MapOperation::List(pending) => {
+                    world.outcome(pending).map(|answer| self.was_listed(&asked, now, answer))
+                }
             };
             if there.is_none() {
                 self.open.push(asked);
@@ -314,40 +328,46 @@ impl Users {
 
     fn swapped(
         &mut self,
-        asked: &Asked,
+        asked: &PendingMapCall,
         on: u64,
         from: Option<u64>,
         to: u64,
         now: Time,
-        answer: Result<Committed, CallError>,
+        answer: Result<TxnOutcome, CallError>,
     ) {
         match answer {
-            Ok(Committed::Done { .. }) => {
+            Ok(TxnOutcome::Done { .. }) => {
                 self.count("swaps done");
                 self.seen.insert((asked.at, on), Some(to));
-                self.add(asked, on, Some(now), Did::Swapped(from, to));
+                self.add(asked, on, Some(now), RegisterOperation::Swapped(from, to));
             }
-            Ok(Committed::Failed { found, .. }) => {
+            Ok(TxnOutcome::Failed { found, .. }) => {
                 self.count("swaps refused");
                 self.told_of(asked, on, now, found.as_ref().map(number));
             }
-            // not done, as it says
-            Ok(Committed::Refused(_)) | Err(CallError::Refused(_) | CallError::NotReady) => {}
+            // These replies guarantee that the write had no effect.
+            Ok(TxnOutcome::Refused(_)) | Err(CallError::Refused(_) | CallError::NotReady) => {}
             Err(_) => {
                 self.count("unknown outcomes");
-                self.add(asked, on, None, Did::Swapped(from, to));
+                self.add(asked, on, None, RegisterOperation::Swapped(from, to));
             }
         }
     }
 
-    fn was_read(&mut self, asked: &Asked, on: u64, now: Time, answer: Result<Got<Vec<Option<Entry>>>, CallError>) {
+    fn was_read(
+        &mut self,
+        asked: &PendingMapCall,
+        on: u64,
+        now: Time,
+        answer: Result<ReadResult<Vec<Option<KeyValue>>>, CallError>,
+    ) {
         if let Ok(got) = answer {
             self.count("reads");
             self.told_of(asked, on, now, got.value.first().and_then(Option::as_ref).map(number));
         }
     }
 
-    fn was_listed(&mut self, asked: &Asked, now: Time, answer: Result<Got<Page>, CallError>) {
+    fn was_listed(&mut self, asked: &PendingMapCall, now: Time, answer: Result<ReadResult<KeyPage>, CallError>) {
         if let Ok(got) = answer {
             self.count("lists");
             for on in 0..KEYS {

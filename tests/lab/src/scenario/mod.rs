@@ -1,84 +1,82 @@
-//! The shipped scenarios: whole runs of what the simulator knows nothing of,
-//! judged by [`nodewright::sim::check`].
+//! Scenarios: simulated runs of the real protocols and services, checked by [`nodewright::sim::check`].
 //!
-//! A [`Scenario`] builds a world for a [`Setup`], drives it through a chaos and
-//! a heal phase, and judges what happened. The command `nodewright-lab sim` runs
-//! them, so do the tests and the checks of every change; there is no second
-//! copy. One file a family, one line in [`scenarios`].
+//! A [`Scenario`] builds a world for a [`Setup`], drives it through a chaos phase and a recovery phase,
+//! and checks the result. The command `nodewright-lab sim`, the tests and CI all run the same scenarios.
+//! Each family of scenarios has its own module and is registered in [`scenarios`].
 //!
 //! | file | what |
 //! |---|---|
-//! | `delivery` | each rung of the ladder under all faults, on whole stacks |
-//! | `core` | the same rungs alone, over perfect queues, with a scripted detector: many seeds |
+//! | `delivery` | each delivery guarantee under all faults, on whole stacks |
+//! | `core` | the same guarantees in isolation, over perfect queues, with a scripted detector: many seeds |
 //! | `detector` | detectors and membership |
 //! | `election` | one leader, in textbook and in safe mode |
-//! | `link` | perfect links between lives |
+//! | `link` | perfect links between incarnations |
 //! | `log` | the replicated log on faulty disks |
 //! | `documents` | the document store on it: users, sessions, watches, pages |
 //! | `ring` | the ring's file store: pushes, reads, repair |
 //! | `map` | compare-and-set, reads and lists of the replicated map |
-//! | `steering` | the log's leader by load |
-//! | `stego` | the steganography service: tasks, leaders, fallen servers |
+//! | `leader_balancer` | the log's leader by load |
+//! | `stego` | the steganography service: tasks, leaders, crashed servers |
 //! | `voters` | a delivery's voters change as entries of the log |
-//! | `chaos` `stacks` | what those on the log strike with; the nodes that these are made of |
+//! | `chaos` `stacks` | shared helpers: fault injection, and the components of simulated nodes |
 //!
-//! The planted bugs ([`Planted`]) are for a person who wants to see a failure
+//! The planted bugs ([`PlantedBug`]) are for a person who wants to see a failure
 //! and for the tests that must catch them.
 
+mod block_sender;
 mod chaos;
 mod core;
 mod delivery;
 mod detector;
 mod documents;
 mod election;
+mod leader_balancer;
 mod link;
 mod log;
 mod map;
 mod ring;
 pub mod stacks;
-mod steering;
 pub mod stego;
-mod talker;
 mod voters;
 
-use nodewright::sim::{FaultClass, Outcome, Setup, Smallest};
+use nodewright::sim::{FaultClass, RunResult, Setup, Smallest};
 use std::ops::RangeInclusive;
 
-/// A run that can be had with any [`Setup`].
+/// A simulation that can run with any [`Setup`].
 pub trait Scenario: Send + Sync {
-    /// As people write it: `uniform.fifo`.
+    /// Returns the name used on the command line, for example `uniform.fifo`.
     fn name(&self) -> String;
-    /// What it shows, in a line.
+    /// Returns a one-line description of the tested property.
     fn about(&self) -> &'static str;
-    /// How many nodes it can have.
+    /// Returns the supported cluster sizes.
     fn nodes(&self) -> RangeInclusive<usize> {
         2..=stacks::NAMES.len()
     }
-    /// What must happen at least once in a batch.
+    /// Returns the events that must occur at least once in a batch of seeds.
     fn goals(&self) -> &'static [Goal];
-    /// Bugs that can be planted in it.
-    fn mutants(&self) -> &'static [Planted];
-    /// Runs it and judges it. The same setup gives the same trace.
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome;
+    /// Returns the mutants that this scenario must detect.
+    fn mutants(&self) -> &'static [PlantedBug];
+    /// Runs the scenario and checks its properties. The same setup gives the same trace.
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult;
 
-    /// How small shrinking may make it.
+    /// Returns the lower limits for shrinking.
     fn smallest(&self) -> Smallest {
         Smallest { nodes: *self.nodes().start(), calls: 1 }
     }
 }
 
-/// Something that must happen sometimes: a name of [`Outcome::counts`].
+/// A coverage goal: an event that must occur in some runs.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct Goal {
-    /// What.
+    /// The name of a counter in [`RunResult::counts`].
     pub what: &'static str,
-    /// Any of these classes of faults makes it happen; if the setup has none of
-    /// them, it is no goal. Empty for what always happens.
+    /// The fault classes that can cause the event. The goal applies if the setup enables any of these classes.
+    /// An empty list means that the goal always applies.
     pub by: &'static [FaultClass],
 }
 
 impl Goal {
-    /// Whether it is one with this setup.
+    /// Returns whether the goal applies to `setup`.
     pub fn applies(&self, setup: &Setup) -> bool {
         self.by.is_empty() || self.by.iter().any(|class| setup.faults.has(*class))
     }
@@ -86,12 +84,12 @@ impl Goal {
 
 /// A bug that can be planted.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub struct Planted {
+pub struct PlantedBug {
     /// As people write it: `no-relay-no-pull`.
     pub name: &'static str,
     /// The property that it breaks.
     pub property: &'static str,
-    /// What is wrong with it.
+    /// A description of the bug.
     pub about: &'static str,
 }
 
@@ -105,17 +103,17 @@ pub fn scenarios() -> Vec<Box<dyn Scenario>> {
     all.extend(log::scenarios());
     all.extend(documents::scenarios());
     all.extend(map::scenarios());
-    all.extend(steering::scenarios());
+    all.extend(leader_balancer::scenarios());
     all.extend(voters::scenarios());
     all.extend(ring::scenarios());
     all.extend(stego::scenarios());
     all
 }
 
-/// The scenario with this name; `_` and `-` are the same.
+/// Returns the scenario with this name; `_` and `-` are equivalent.
 ///
 /// # Errors
-/// The names that there are.
+/// If the name is unknown, returns a message that lists the valid names.
 pub fn find(name: &str) -> Result<Box<dyn Scenario>, String> {
     let wanted = name.replace('_', "-");
     scenarios().into_iter().find(|scenario| scenario.name() == wanted).ok_or_else(|| {

@@ -1,28 +1,28 @@
 //! The nodes of the scenarios. Their timeouts are short, so that runs are quick.
 
-use super::Planted;
-use nodewright::component::{Factory, Stack};
+use super::PlantedBug;
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::id::Kind;
 use nodewright::protocol::delivery::{Broadcast, Config, Delivery, Guarantee, Mutant};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::membership::{self, Membership};
 use nodewright::sim::check::{SETTLED, Violation};
 pub use nodewright::sim::recorded::{against, missing};
-use nodewright::sim::{NodeIndex, What, World};
+use nodewright::sim::{NodeIndex, SimTraceEvent, World};
 use std::time::Duration;
 
 /// Names of voters.
 pub const NAMES: [&str; 9] = ["alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta", "theta", "iota"];
-/// How long a life must be suspected before it is accused.
+/// How long a voter suspects a peer before it votes to exclude the peer.
 pub const EXCLUDE_AFTER: Duration = Duration::from_millis(3000);
 
-/// So many milliseconds.
+/// Returns a duration of `n` milliseconds.
 pub const fn millis(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-/// A node with this rung, a detector and membership.
-pub fn stack(rung: Delivery, mutant: Option<Mutant>, exclude_after: Duration) -> Stack {
+/// Returns the components of a node with this delivery guarantee, a failure detector and membership.
+pub fn stack(rung: Delivery, mutant: Option<Mutant>, exclude_after: Duration) -> ComponentStack {
     let config = move || Config { absent_after: millis(60_000), ..Config::new(rung) };
     let detector = match rung.guarantee() {
         Guarantee::UniformAllAck => detector::Config::fixed(millis(1000), millis(200)).assuming_synchrony(),
@@ -33,7 +33,7 @@ pub fn stack(rung: Delivery, mutant: Option<Mutant>, exclude_after: Duration) ->
         None => Broadcast::new(config()),
     });
     let membership = Factory::new(move || Membership::new(membership::Config::new(exclude_after)));
-    Stack { factories: vec![Factory::new(move || Detector::new(detector)), membership, broadcast] }
+    ComponentStack { factories: vec![Factory::new(move || Detector::new(detector)), membership, broadcast] }
 }
 
 /// Whether a node's delivery is up and counts in majorities.
@@ -44,8 +44,8 @@ pub fn joined(world: &mut World, node: NodeIndex, rung: Delivery) -> bool {
     }
 }
 
-/// Marks that all has settled, and has the first `voters` nodes broadcast once more. Given
-/// eight seconds, or less if all is there before; a second more shows what comes twice.
+/// Marks the trace as settled and lets the first `voters` nodes broadcast once more.
+/// Waits up to eight seconds for the deliveries, then another second to reveal duplicates.
 pub(super) fn last_words(world: &mut World, voters: usize, via: Kind) {
     world.mark(SETTLED);
     let from = world.trace().records().len();
@@ -57,7 +57,8 @@ pub(super) fn last_words(world: &mut World, voters: usize, via: Kind) {
         world.run_for(millis(100));
         let records = world.trace().records()[from..].iter();
         let last = |body: &[u8]| body.starts_with(b"last");
-        let there = records.filter(|it| matches!(&it.what, What::Delivered { body, .. } if last(body))).count();
+        let there =
+            records.filter(|it| matches!(&it.what, SimTraceEvent::Delivered { body, .. } if last(body))).count();
         if there >= wanted {
             break;
         }
@@ -65,19 +66,19 @@ pub(super) fn last_words(world: &mut World, voters: usize, via: Kind) {
     world.run_for(millis(1000));
 }
 
-/// That no component stopped with a fault, except that its life was ended.
+/// Checks that no component failed, except through the exclusion of its node.
 pub(super) fn no_fault(world: &World) -> Result<(), Violation> {
     let faults = world.all().flat_map(|node| world.component_faults(node));
-    for (life, fault) in faults {
-        if !matches!(fault, nodewright::error::Fault::LifeEnded(_)) {
-            return Err(Violation::new("no fault", format!("{life}: {fault}")));
+    for (incarnation, fault) in faults {
+        if !matches!(fault, nodewright::error::Fault::Excluded(_)) {
+            return Err(Violation::new("no fault", format!("{incarnation}: {fault}")));
         }
     }
     Ok(())
 }
 
 /// The bug of a component that `planted` stands for, of those in `table`.
-pub(super) fn chosen<M: Copy>(table: &[(Planted, M)], planted: Option<&Planted>) -> Option<M> {
+pub(super) fn chosen<M: Copy>(table: &[(PlantedBug, M)], planted: Option<&PlantedBug>) -> Option<M> {
     let planted = planted?;
     table.iter().find(|(it, _)| it == planted).map(|(_, mutant)| *mutant)
 }

@@ -1,31 +1,32 @@
 //! The voters of a delivery change as entries of the log, under all faults.
 //!
-//! Three nodes begin; the others are in nobody's list and join in the middle of it, and
-//! a voter is removed now and then, and taken in again with an empty disk. All that
-//! vote broadcast meanwhile. Then the faults stop, all nodes vote, and each broadcasts
-//! once more.
+//! The cluster starts with three nodes, and the other nodes join during the run. Sometimes a voter is removed and
+//! added again with an empty disk. Meanwhile the voters broadcast. Then the faults stop, all nodes become voters,
+//! and each node broadcasts once more.
 
 use super::delivery::judge;
 use super::log::status;
 use super::stacks::{EXCLUDE_AFTER, NAMES, against, chosen, joined, last_words, millis, missing, no_fault};
-use super::{Goal, Planted, Scenario, chaos};
-use nodewright::component::{Factory, Stack};
+use super::{Goal, PlantedBug, Scenario, chaos};
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::id::Kind;
 use nodewright::protocol::delivery::{Broadcast, Config, Delivery, Mutant};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
-use nodewright::protocol::membership::{self, Membership, VoterList};
-use nodewright::protocol::replicated_log::{self as log, Propose, Remove, ReplicatedLog};
-use nodewright::sim::check::{self, History, Violation};
-use nodewright::sim::{Counts, DiskFaults, DiskKept, FaultClass, Faults, NodeIndex, Outcome, Setup, World};
+use nodewright::protocol::membership::{self, Membership, VoterSet};
+use nodewright::protocol::replicated_log::{self as log, Propose, RemoveMember, ReplicatedLog};
+use nodewright::sim::check::{self, DeliveryHistory, Violation};
+use nodewright::sim::{
+    DiskFaults, EventCounts, FaultClass, FaultPlan, NodeIndex, RunResult, Setup, SurvivingDisk, World,
+};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The one scenario.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    vec![Box::new(Voters)]
+    vec![Box::new(VotersScenario)]
 }
 
-struct Voters;
+struct VotersScenario;
 
 const GOALS: [Goal; 7] = [
     Goal { what: "lists of voters", by: &[] },
@@ -37,27 +38,27 @@ const GOALS: [Goal; 7] = [
     Goal { what: "partitions", by: &[FaultClass::Partition] },
 ];
 
-const MUTANTS: [(Planted, Mutant); 1] = [(
-    Planted { name: "first-copy", property: "uniform agreement", about: "delivers at the first copy" },
+const MUTANTS: [(PlantedBug, Mutant); 1] = [(
+    PlantedBug { name: "first-copy", property: "uniform agreement", about: "delivers at the first copy" },
     Mutant::DeliverFirstCopy,
 )];
 
-const PLANTED: [Planted; 1] = [MUTANTS[0].0];
+const PLANTED: [PlantedBug; 1] = [MUTANTS[0].0];
 
-/// Who joins.
+/// Names of the joining nodes.
 const JOINERS: [&str; 2] = ["zeta", "eta"];
-/// So many begin, and below so many none is removed: each list has to bear one failure.
+/// The initial and minimum number of voters. Every voter set must tolerate one failure.
 const VOTERS_MIN: usize = 3;
 
-fn stack(rung: Delivery, mutant: Option<Mutant>) -> Stack {
-    let config = move || Config { absent_after: millis(60_000), voters_by_log: true, ..Config::new(rung) };
+fn stack(rung: Delivery, mutant: Option<Mutant>) -> ComponentStack {
+    let config = move || Config { absent_after: millis(60_000), voters_from_log: true, ..Config::new(rung) };
     let broadcast = Factory::new(move || match mutant {
         Some(mutant) => Broadcast::mutant(config(), mutant),
         None => Broadcast::new(config()),
     });
-    let members = membership::Config { voters_by_log: true, ..membership::Config::new(EXCLUDE_AFTER) };
+    let members = membership::Config { voters_from_log: true, ..membership::Config::new(EXCLUDE_AFTER) };
     let small = || log::Config { segment_bytes: 4096, snapshot_bytes: 2500, ..log::Config::default() };
-    Stack {
+    ComponentStack {
         factories: vec![
             Factory::new(|| Detector::new(detector::Config::phi(8.0, millis(200)))),
             Factory::new(move || Membership::new(members)),
@@ -67,7 +68,7 @@ fn stack(rung: Delivery, mutant: Option<Mutant>) -> Stack {
     }
 }
 
-impl Scenario for Voters {
+impl Scenario for VotersScenario {
     fn name(&self) -> String {
         "voters".into()
     }
@@ -84,36 +85,36 @@ impl Scenario for Voters {
         &GOALS
     }
 
-    fn mutants(&self) -> &'static [Planted] {
+    fn mutants(&self) -> &'static [PlantedBug] {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome {
-        let mut run = Run::new(setup, chosen(&MUTANTS, planted));
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+        let mut run = VotersRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let result = run.settle().and_then(|()| run.judge());
-        let lists = run.world.all().map(|node| run.world.events::<VoterList>(node).count() as u64).max();
+        let lists = run.world.all().map(|node| run.world.events::<VoterSet>(node).count() as u64).max();
         run.counts.insert("lists of voters", lists.unwrap_or(0).saturating_sub(1));
-        let mut outcome = Outcome::from((run.world, result));
+        let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
         outcome
     }
 }
 
-struct Run<'a> {
+struct VotersRun<'a> {
     setup: &'a Setup,
     rung: Delivery,
     mutant: Option<Mutant>,
     world: World,
-    counts: Counts,
-    /// Before which of the calls a node joins.
+    counts: EventCounts,
+    /// The numbers of the calls before which a node joins.
     joins: Vec<usize>,
-    /// Who is being removed, and comes back.
+    /// The node that is being removed and will be added again.
     leaving: Option<NodeIndex>,
     removed: bool,
 }
 
-impl<'a> Run<'a> {
+impl<'a> VotersRun<'a> {
     fn new(setup: &'a Setup, mutant: Option<Mutant>) -> Self {
         let mut world = World::new(setup.seed);
         let mut drawn = world.rng().fork();
@@ -122,17 +123,17 @@ impl<'a> Run<'a> {
         for name in &NAMES[..VOTERS_MIN] {
             world.add_node(name, stack(rung, mutant));
         }
-        // a node fails whose life is not joined by the list that it is in
-        world.ready_when(move |world, node| match world.inspect_row(node, rung.name(), "joined") {
+        // A voter counts as failed until it has joined under its current voter set.
+        world.set_ready_check(move |world, node| match world.inspect_row(node, rung.name(), "joined") {
             Some(row) => row == "yes" || row.ends_with("does not vote"),
             None => false,
         });
-        // disks fail by whole lives only: a failed one ends a life beside those that may fail
-        let drawn_faults = Faults { disk: DiskFaults::none(), disk_kept: 1.0, ..setup.draw(&mut drawn, 1) };
+        // No disk faults: they would end incarnations in addition to the tolerated crashes.
+        let drawn_faults = FaultPlan { disk: DiskFaults::none(), disk_kept: 1.0, ..setup.draw(&mut drawn, 1) };
         world.run_for(millis(3000));
         world.set_faults(drawn_faults);
         let joins = (VOTERS_MIN..setup.nodes).map(|_| drawn.usize(0..=setup.calls)).collect();
-        Run { setup, rung, mutant, world, counts: Counts::new(), joins, leaving: None, removed: false }
+        VotersRun { setup, rung, mutant, world, counts: EventCounts::new(), joins, leaving: None, removed: false }
     }
 
     fn any(&mut self) -> NodeIndex {
@@ -180,13 +181,13 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// So that snapshots take the place of entries.
+    /// Proposes filler data, so that the log gets compacted into snapshots.
     fn fill_log(&mut self) {
         let (at, command) = (self.any(), vec![7; 600].into());
         self.world.call_later(at, Propose { channel: Kind::of("nobody"), command, key: None }, millis(3000));
     }
 
-    /// A voter is to go, where enough others are joined.
+    /// Requests the removal of a voter, if enough other voters have joined.
     fn remove(&mut self) {
         let (leaving, by) = (self.any(), self.any());
         if self.leaving.is_some() {
@@ -199,15 +200,15 @@ impl<'a> Run<'a> {
         if voters > VOTERS_MIN && counted >= VOTERS_MIN {
             (self.leaving, self.removed) = (Some(leaving), true);
             *self.counts.entry("removed").or_insert(0) += 1;
-            let node = self.world.life(leaving).node;
-            self.world.call_later(by, Remove { node }, millis(3000));
+            let node = self.world.incarnation(leaving).node;
+            self.world.call_later(by, RemoveMember { node }, millis(3000));
         }
     }
 
-    /// One that has left comes back with an empty disk.
+    /// Restarts a removed node with an empty disk.
     fn take_in_again(&mut self) {
         let Some(leaving) = self.leaving else { return };
-        let node = self.world.life(leaving).node;
+        let node = self.world.incarnation(leaving).node;
         let others: Vec<NodeIndex> = self.world.all().filter(|other| *other != leaving).collect();
         for other in others {
             let Some(status) = status(&mut self.world, other) else { continue };
@@ -216,13 +217,13 @@ impl<'a> Run<'a> {
                 self.leaving = None;
                 *self.counts.entry("taken in again").or_insert(0) += 1;
                 self.world.crash(leaving);
-                self.world.restart_with(leaving, DiskKept::Nothing);
+                self.world.restart_with(leaving, SurvivingDisk::Nothing);
                 return;
             }
         }
     }
 
-    /// All vote in the end, and are joined.
+    /// Waits until all nodes are voters and have joined, then sends the final broadcasts.
     fn settle(&mut self) -> Result<(), Violation> {
         for _ in 0..60 {
             self.world.run_for(millis(500));
@@ -255,10 +256,10 @@ impl<'a> Run<'a> {
     fn judge(&self) -> Result<(), Violation> {
         no_fault(&self.world)?;
         let trace = self.world.trace();
-        let history = History::of(trace, self.rung.kind()).reporting(trace, &missing);
-        judge(self.rung, &history.listening(self.world.listeners(), true))?;
+        let history = DeliveryHistory::of(trace, self.rung.kind()).reporting(trace, &missing);
+        judge(self.rung, &history.listening(self.world.observers(), true))?;
         if self.removed {
-            return Ok(()); // who does not vote any more is ended by each for itself
+            return Ok(()); // each node excludes a removed voter on its own, without a majority
         }
         check::decided_by_majority(trace, &self.world.voters(), &against)
     }

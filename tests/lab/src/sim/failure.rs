@@ -1,61 +1,60 @@
 //! A seed that fails, the command that replays it, and the smallest run that
 //! fails in the same way.
 
-use crate::scenario::{Planted, Scenario};
-use nodewright::cli::terminal::{Paint, Terminal};
+use crate::scenario::{PlantedBug, Scenario};
+use nodewright::cli::terminal::{Colour, Terminal};
 use nodewright::sim::check::Violation;
-use nodewright::sim::{Outcome, Setup, shrink};
+use nodewright::sim::{RunResult, Setup, shrink};
 use serde_json::json;
 
-/// Runs that shrinking may take.
+/// Maximum number of runs for shrinking.
 const RUNS_MAX: usize = 1500;
-/// Lines of a transcript that are shown, its last ones; the whole is had by
-/// replaying.
+/// Number of lines shown from the end of a transcript. A replay prints the whole transcript.
 const LINES_MAX: usize = 60;
 
-/// What is run again and again.
-pub(super) struct Command<'a> {
+/// The scenario and the optional mutant that run for each seed.
+pub(super) struct ReplayCommand<'a> {
     pub(super) scenario: &'a dyn Scenario,
-    pub(super) planted: Option<&'a Planted>,
+    pub(super) planted: Option<&'a PlantedBug>,
 }
 
-impl Command<'_> {
-    pub(super) fn run(&self, setup: &Setup) -> Outcome {
+impl ReplayCommand<'_> {
+    pub(super) fn run(&self, setup: &Setup) -> RunResult {
         self.scenario.run(setup, self.planted)
     }
 
-    /// As it is typed.
+    /// Returns the command line that replays `setup`.
     fn replay(&self, setup: &Setup) -> String {
         let mutant = self.planted.map(|planted| format!(" --mutant {}", planted.name)).unwrap_or_default();
-        format!("cargo run --release -p nodewright-lab -- sim --what {} {setup}{mutant}", self.scenario.name())
+        format!("cargo run --release -p nodewright-lab -- sim --scenario {} {setup}{mutant}", self.scenario.name())
     }
 }
 
 /// A run in which a property does not hold.
-pub(super) struct Failed<'a> {
-    pub(super) command: &'a Command<'a>,
+pub(super) struct FailedSeed<'a> {
+    pub(super) command: &'a ReplayCommand<'a>,
     pub(super) setup: Setup,
     pub(super) violation: &'a Violation,
 }
 
-impl Failed<'_> {
-    /// Says what is wrong and how to replay it.
+impl FailedSeed<'_> {
+    /// Prints the violation and the replay command.
     pub(super) fn tell(&self, json: bool, terminal: &Terminal) {
-        let Failed { command, setup, violation } = self;
+        let FailedSeed { command, setup, violation } = self;
         let replay = command.replay(setup);
         if json {
             let Violation { property, what } = violation;
             return terminal
                 .json(&json!({"seed": setup.seed, "property": property, "violation": what, "replay": replay}));
         }
-        terminal.line(&format!("seed {}: {}", setup.seed, terminal.paint(Paint::Red, &violation.to_string())));
+        terminal.line(&format!("seed {}: {}", setup.seed, terminal.paint(Colour::Red, &violation.to_string())));
         terminal.line(&format!("replay: {replay}"));
     }
 
-    /// Says so, shrinks the run, and shows what is left of it.
+    /// Prints the violation, shrinks the run, and prints the shrunk run.
     pub(super) fn show(&self, json: bool, terminal: &Terminal) {
         self.tell(json, terminal);
-        let Failed { command, setup, violation } = self;
+        let FailedSeed { command, setup, violation } = self;
         terminal.progress("shrinking");
         let smallest = command.scenario.smallest();
         let shrunk = shrink(*setup, violation.property, smallest, RUNS_MAX, |setup| command.run(setup));
@@ -65,7 +64,7 @@ impl Failed<'_> {
         };
         let Err(violation) = &shrunk.outcome.result else { return };
         let replay = command.replay(&shrunk.setup);
-        let events = |outcome: &Outcome| outcome.trace.records().len();
+        let events = |outcome: &RunResult| outcome.trace.records().len();
         let (before, after) = (events(&command.run(setup)), events(&shrunk.outcome));
         if json {
             let text = shrunk.outcome.trace.transcript();
@@ -76,7 +75,7 @@ impl Failed<'_> {
         }
         let steps = shrunk.steps.len();
         terminal.line(&format!("shrunk from {before} to {after} events in {steps} steps, {} runs", shrunk.runs));
-        terminal.line(&format!("    {}", terminal.paint(Paint::Red, &violation.to_string())));
+        terminal.line(&format!("    {}", terminal.paint(Colour::Red, &violation.to_string())));
         terminal.line(&format!("replay: {replay}"));
         let text = shrunk.outcome.trace.transcript();
         let before = text.lines().count().saturating_sub(LINES_MAX);
@@ -84,7 +83,7 @@ impl Failed<'_> {
             terminal.line(&format!("... {before} before this: replay it"));
         }
         for line in text.lines().skip(before) {
-            terminal.line(&terminal.paint(Paint::Dim, line));
+            terminal.line(&terminal.paint(Colour::Dim, line));
         }
     }
 }

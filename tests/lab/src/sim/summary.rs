@@ -1,8 +1,8 @@
 //! The last line of a batch.
 
-use super::failure::Command;
-use nodewright::cli::terminal::{Paint, Terminal};
-use nodewright::sim::{Setup, Tally};
+use super::failure::ReplayCommand;
+use nodewright::cli::terminal::{Colour, Terminal};
+use nodewright::sim::{SeedSummary, Setup};
 use serde::Serialize;
 use serde_json::json;
 
@@ -19,7 +19,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub(super) fn new(command: &Command<'_>, setup: &Setup, tally: &Tally, seconds: f64) -> Self {
+    pub(super) fn new(command: &ReplayCommand<'_>, setup: &Setup, tally: &SeedSummary, seconds: f64) -> Self {
         Summary {
             what: command.scenario.name(),
             nodes: setup.nodes,
@@ -31,7 +31,7 @@ impl Summary {
         }
     }
 
-    pub(super) fn show(&self, tally: &Tally, missed: &[&str], json: bool, terminal: &Terminal) {
+    pub(super) fn show(&self, tally: &SeedSummary, missed: &[&str], json: bool, terminal: &Terminal) {
         if json {
             if !missed.is_empty() {
                 terminal.json(&json!({"goals_missed": missed}));
@@ -40,16 +40,16 @@ impl Summary {
         }
         if !missed.is_empty() {
             let text = format!("never happened in {} worlds: {}", self.seeds, missed.join(", "));
-            terminal.line(&terminal.paint(Paint::Red, &text));
+            terminal.line(&terminal.paint(Colour::Red, &text));
         }
         if tally.seeds > 1 {
             let counts: Vec<_> = tally.counts.iter().map(|(what, count)| format!("{what} {count}")).collect();
-            terminal.line(&terminal.paint(Paint::Dim, &format!("happened: {}", counts.join(", "))));
+            terminal.line(&terminal.paint(Colour::Dim, &format!("happened: {}", counts.join(", "))));
         }
         let verdict = match (tally.violations, missed.is_empty()) {
-            (0, true) => terminal.paint(Paint::Green, "ok"),
-            (0, false) => terminal.paint(Paint::Red, "goals missed"),
-            (bad, _) => terminal.paint(Paint::Red, &format!("{bad} worlds violate a property")),
+            (0, true) => terminal.paint(Colour::Green, "ok"),
+            (0, false) => terminal.paint(Colour::Red, "goals missed"),
+            (bad, _) => terminal.paint(Colour::Red, &format!("{bad} worlds violate a property")),
         };
         let Summary { what, nodes, seeds, seeds_per_s, trace_hash, .. } = self;
         let worlds = if *seeds == 1 { "world" } else { "worlds" };

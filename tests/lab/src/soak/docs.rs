@@ -1,16 +1,15 @@
 //! `nodewright-lab soak docs`: a cluster of processes under load, killed again and again.
 //!
-//! Each client adds documents with ids of its own and counts them in one document by
-//! `$inc`; every write has its key, and is tried through all nodes. At the end every
-//! id that was acknowledged is there, none that was refused, and each counter stands
-//! between what was acknowledged and what may have been done: a write done twice
-//! would show.
+//! Each client inserts documents with unique ids and increments its counter document with `$inc`.
+//! Every write has an idempotency key and is retried on all nodes. At the end, acknowledged ids must exist and
+//! rejected ids must be absent. A counter may exceed its acknowledged increments only by the increments with an
+//! unknown outcome. This reveals writes that were applied twice.
 
-use nodewright::cli::Failure;
-use nodewright::cli::docs::up::Cluster;
-use nodewright::cli::terminal::{Paint, Terminal};
+use nodewright::cli::CliError;
+use nodewright::cli::docs::up::DocsCluster;
+use nodewright::cli::terminal::{Colour, Terminal};
 use nodewright::error::Effect;
-use nodewright::http::{Client, Problem};
+use nodewright::http::{HttpClient, Problem};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -18,43 +17,43 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long a write is tried.
-const WRITE_WITHIN: Duration = Duration::from_secs(5);
-/// How long a killed cluster has to serve again.
-const AGAIN_WITHIN: Duration = Duration::from_secs(60);
+/// Timeout of a write, including retries.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for the cluster to serve requests again after a kill.
+const AGAIN_TIMEOUT: Duration = Duration::from_secs(60);
 const COLLECTION: &str = "soak";
 const COUNTERS: &str = "counters";
 
-/// A cluster of three processes, killed (one, a majority, all) in turn under load
+/// Run a document store under load, and kill one node, a majority and all nodes in turn
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   nodewright-lab soak docs --rounds 100
   nodewright-lab soak docs --rounds 6 --json | tail -n 1")]
 pub struct Args {
-    /// How often nodes are killed
+    /// Number of rounds in which nodes are killed
     #[arg(long, default_value_t = 30)]
     rounds: u32,
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=5))]
     nodes: u16,
-    /// Clients that write
+    /// Number of writing clients
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     clients: u16,
-    /// Chooses who is killed
+    /// Seed for choosing the nodes to kill
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Where the nodes keep everything (default: a temporary directory)
+    /// Data directory of the nodes (default: a temporary directory)
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// One JSON object a line, the verdict last
+    /// Print one JSON object per line, with the verdict last
     #[arg(long)]
     json: bool,
 }
 
-/// What a client knows of its writes.
+/// The outcomes of one client's writes.
 #[derive(Default)]
-struct Wrote {
+struct SoakWrite {
     acknowledged: BTreeSet<String>,
     unknown: BTreeSet<String>,
     refused: BTreeSet<String>,
@@ -64,7 +63,7 @@ struct Wrote {
 }
 
 #[derive(Serialize, Default, Debug)]
-struct Verdict {
+struct SoakVerdict {
     verdict: &'static str,
     rounds: u32,
     nodes: usize,
@@ -81,18 +80,18 @@ struct Verdict {
     problems: Vec<String>,
 }
 
-struct Shared {
+struct SoakState {
     addresses: Vec<String>,
     stop: AtomicBool,
     acknowledged: AtomicU64,
 }
 
-fn client(addresses: &[String]) -> Client {
-    Client::new(addresses.iter().cloned()).within(WRITE_WITHIN)
+fn client(addresses: &[String]) -> HttpClient {
+    HttpClient::new(addresses.iter().cloned()).timeout(WRITE_TIMEOUT)
 }
 
-fn write(shared: &Shared, number: u16) -> Wrote {
-    let (mut wrote, mut client) = (Wrote::default(), client(&shared.addresses));
+fn write(shared: &SoakState, number: u16) -> SoakWrite {
+    let (mut wrote, mut client) = (SoakWrite::default(), client(&shared.addresses));
     let counter = format!("c{number}");
     for count in 0u64.. {
         if shared.stop.load(Ordering::Relaxed) {
@@ -121,8 +120,8 @@ fn write(shared: &Shared, number: u16) -> Wrote {
     wrote
 }
 
-impl Wrote {
-    /// In a soak nothing but absence of a majority is a reason.
+impl SoakWrite {
+    /// Records unexpected errors. Only errors caused by unavailable nodes are expected.
     fn note(&mut self, problem: &Problem) {
         let expected = ["unreachable", "unavailable", "unknown", "connections"].contains(&problem.code.as_str());
         if !expected && self.odd.len() < 5 {
@@ -131,18 +130,18 @@ impl Wrote {
     }
 }
 
-pub fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
+pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let made = std::env::temp_dir().join(format!("nodewright-soak-docs-{}", std::process::id()));
     let dir = args.dir.clone().unwrap_or_else(|| made.clone());
     let verdict = soak(args, &dir, terminal);
     if args.dir.is_none() && verdict.as_ref().is_ok_and(|verdict| verdict.verdict == "ok") {
-        let _ = std::fs::remove_dir_all(&made); // what is left is in a temporary directory
+        let _ = std::fs::remove_dir_all(&made); // leftovers in a temporary directory are harmless
     }
     let verdict = verdict?;
     if args.json {
         terminal.json(&verdict);
     } else {
-        let paint = if verdict.verdict == "ok" { Paint::Green } else { Paint::Red };
+        let paint = if verdict.verdict == "ok" { Colour::Green } else { Colour::Red };
         terminal.line(&format!(
             "{}: {} rounds, {} acknowledged, {} unknown, {} not done; lost {}, duplicated {}, unasked {}; again after {} ms (median)",
             terminal.paint(paint, verdict.verdict), verdict.rounds, verdict.acknowledged, verdict.unknown,
@@ -150,23 +149,23 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), Failure> {
         ));
         verdict.problems.iter().for_each(|problem| terminal.line(problem));
     }
-    if verdict.verdict == "ok" { Ok(()) } else { Err(Failure::told()) }
+    if verdict.verdict == "ok" { Ok(()) } else { Err(CliError::told()) }
 }
 
-fn soak(args: &Args, dir: &std::path::Path, terminal: &Terminal) -> Result<Verdict, Failure> {
-    let mut cluster = Cluster::open(dir, args.nodes, None)?;
+fn soak(args: &Args, dir: &std::path::Path, terminal: &Terminal) -> Result<SoakVerdict, CliError> {
+    let mut cluster = DocsCluster::open(dir, args.nodes, None)?;
     for number in 0..cluster.node_count() {
-        cluster.start(number).map_err(Failure::failed)?;
+        cluster.start(number).map_err(CliError::failed)?;
     }
     cluster.ready()?;
     let shared =
-        Shared { addresses: cluster.addresses(), stop: AtomicBool::new(false), acknowledged: AtomicU64::new(0) };
-    let mut asking = client(&shared.addresses).within(AGAIN_WITHIN);
+        SoakState { addresses: cluster.addresses(), stop: AtomicBool::new(false), acknowledged: AtomicU64::new(0) };
+    let mut asking = client(&shared.addresses).timeout(AGAIN_TIMEOUT);
     for name in [COLLECTION, COUNTERS] {
-        asking.create_collection(name).map_err(Failure::failed)?;
+        asking.create_collection(name).map_err(CliError::failed)?;
     }
     for number in 0..args.clients {
-        asking.insert(COUNTERS, &json!({ "_id": format!("c{number}"), "n": 0 })).map_err(Failure::failed)?;
+        asking.insert(COUNTERS, &json!({ "_id": format!("c{number}"), "n": 0 })).map_err(CliError::failed)?;
     }
     let (rounds, wrote) = std::thread::scope(|scope| {
         let writers: Vec<_> = (0..args.clients)
@@ -179,7 +178,7 @@ fn soak(args: &Args, dir: &std::path::Path, terminal: &Terminal) -> Result<Verdi
             .collect();
         let rounds = rounds(args, &mut cluster, &shared, &mut asking, terminal);
         shared.stop.store(true, Ordering::Relaxed);
-        let wrote: Vec<Wrote> = writers.into_iter().filter_map(|writer| writer.join().ok()).collect();
+        let wrote: Vec<SoakWrite> = writers.into_iter().filter_map(|writer| writer.join().ok()).collect();
         (rounds, wrote)
     });
     let mut again = rounds?;
@@ -195,19 +194,18 @@ fn soak(args: &Args, dir: &std::path::Path, terminal: &Terminal) -> Result<Verdi
     Ok(verdict)
 }
 
-/// Kills and restarts; how long it took each time until a write was acknowledged
-/// again, in milliseconds.
+/// Kills and restarts nodes. Returns the time of each round until writes were acknowledged again, in milliseconds.
 fn rounds(
     args: &Args,
-    cluster: &mut Cluster,
-    shared: &Shared,
-    asking: &mut Client,
+    cluster: &mut DocsCluster,
+    shared: &SoakState,
+    asking: &mut HttpClient,
     terminal: &Terminal,
-) -> Result<Vec<u64>, Failure> {
+) -> Result<Vec<u64>, CliError> {
     let mut random = fastrand::Rng::with_seed(args.seed);
     let (nodes, mut again) = (cluster.node_count(), Vec::new());
     for round in 0..args.rounds {
-        // Some load between two strikes.
+        // Let some writes succeed between two kills.
         wait_for(shared, 20)?;
         let count = match round % 3 {
             0 => 1,
@@ -222,23 +220,23 @@ fn rounds(
         }
         let struck = &order[..count.min(nodes)];
         for number in struck {
-            cluster.kill(*number).map_err(Failure::failed)?;
+            cluster.kill(*number).map_err(CliError::failed)?;
         }
         let begin = Instant::now();
         if count <= nodes - (nodes / 2 + 1) {
             wait_for(shared, 5)?; // a majority is left: writes go on
         }
         for number in struck {
-            cluster.start(*number).map_err(Failure::failed)?;
+            cluster.start(*number).map_err(CliError::failed)?;
         }
         wait_for(shared, 1)?;
         let took = begin.elapsed().as_millis() as u64;
         again.push(took);
-        // What was acknowledged by now is there.
+        // All documents acknowledged so far must exist.
         let before = shared.acknowledged.load(Ordering::Relaxed);
-        let there = asking.count(COLLECTION, &json!({})).map_err(Failure::failed)?;
+        let there = asking.count(COLLECTION, &json!({})).map_err(CliError::failed)?;
         if there < before {
-            return Err(Failure::failed(format!("round {round}: {before} were acknowledged, {there} are there")));
+            return Err(CliError::failed(format!("round {round}: {before} were acknowledged, {there} are there")));
         }
         if args.json {
             terminal.json(&json!({ "round": round, "killed": count, "again_ms": took, "acknowledged": before }));
@@ -254,24 +252,24 @@ fn rounds(
     Ok(again)
 }
 
-/// Waits for so many more acknowledgements.
-fn wait_for(shared: &Shared, more: u64) -> Result<(), Failure> {
-    let (until, from) = (Instant::now() + AGAIN_WITHIN, shared.acknowledged.load(Ordering::Relaxed));
+/// Waits for `more` further acknowledgements.
+fn wait_for(shared: &SoakState, more: u64) -> Result<(), CliError> {
+    let (until, from) = (Instant::now() + AGAIN_TIMEOUT, shared.acknowledged.load(Ordering::Relaxed));
     while shared.acknowledged.load(Ordering::Relaxed) < from + more {
         if Instant::now() > until {
-            return Err(Failure::failed(format!("nothing was acknowledged within {AGAIN_WITHIN:?}")));
+            return Err(CliError::failed(format!("nothing was acknowledged within {AGAIN_TIMEOUT:?}")));
         }
-        std::thread::sleep(Duration::from_millis(2)); // between two looks
+        std::thread::sleep(Duration::from_millis(2)); // polling interval
     }
     Ok(())
 }
 
-fn judge(wrote: &[Wrote], asking: &mut Client) -> Result<Verdict, Failure> {
-    let mut verdict = Verdict::default();
+fn judge(wrote: &[SoakWrite], asking: &mut HttpClient) -> Result<SoakVerdict, CliError> {
+    let mut verdict = SoakVerdict::default();
     let mut there = BTreeSet::new();
     let mut query = json!({ "limit": 1000, "projection": ["_id"] });
     loop {
-        let page = asking.find(COLLECTION, &query).map_err(Failure::failed)?;
+        let page = asking.find(COLLECTION, &query).map_err(CliError::failed)?;
         for found in page["documents"].as_array().into_iter().flatten() {
             let id = found["id"].as_str().unwrap_or_default().to_string();
             verdict.duplicated += u64::from(!there.insert(id));
@@ -290,7 +288,7 @@ fn judge(wrote: &[Wrote], asking: &mut Client) -> Result<Verdict, Failure> {
         verdict.unasked += wrote.refused.intersection(&there).count() as u64;
         accounted += there.intersection(&wrote.acknowledged).count() + there.intersection(&wrote.unknown).count();
         verdict.problems.extend(wrote.odd.iter().cloned());
-        let counter = asking.get(COUNTERS, &format!("c{number}")).map_err(Failure::failed)?;
+        let counter = asking.get(COUNTERS, &format!("c{number}")).map_err(CliError::failed)?;
         let count = counter.and_then(|it| it.document["n"].as_u64()).unwrap_or(0);
         verdict.lost += wrote.counted.saturating_sub(count);
         verdict.duplicated += count.saturating_sub(wrote.counted + wrote.maybe_counted);

@@ -1,4 +1,4 @@
-//! Best effort: what it promises holds, and agreement does not.
+//! Best-effort broadcast: its guarantees hold, but agreement can be violated.
 
 use super::checked::{AGREEMENT, breaks, hold};
 use super::scope::Scope;

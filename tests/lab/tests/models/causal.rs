@@ -1,6 +1,5 @@
-//! Causal: what happened before is delivered before. What that is, the checker
-//! knows by itself: for every broadcast, the set of all that its sender had
-//! delivered (which is what a vector clock abbreviates).
+//! Causal order: a message is delivered after its causal predecessors. The checker tracks them independently of
+//! vector clocks: for each broadcast, it records the messages that the sender had delivered.
 
 use super::checked::hold;
 use super::scope::Scope;

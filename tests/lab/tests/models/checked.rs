@@ -1,9 +1,9 @@
-//! A scope as a model: its properties, how it is checked, what is printed.
+//! Turns a scope into a model, checks its properties and prints the result.
 
 use super::is_full;
 use super::scope::Scope;
 use super::step::Action;
-use super::world::{Broken, Msg, Node, Run, World, life_name, name};
+use super::world::{Broken, Msg, Node, Run, World, incarnation_name, name};
 use nodewright::protocol::delivery::{Guarantee, Order};
 use nodewright::sim::kept;
 use stateright::{Checker, HasDiscoveries, Model, Property};
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::hash::Hash;
 use std::time::Instant;
 
-/// A scope, with the properties that are to hold in it.
+/// A scope and the properties to check.
 #[derive(Clone, Debug)]
 pub struct Checked {
     pub scope: Scope,
@@ -26,7 +26,7 @@ pub const VALIDITY: &str = "validity";
 pub const AGREEMENT: &str = "agreement";
 pub const UNIFORM_AGREEMENT: &str = "uniform agreement";
 
-/// What `rung` promises, by name.
+/// Returns the property names of the scope's delivery guarantee.
 fn promised(scope: &Scope) -> Vec<&'static str> {
     let mut properties = vec![NO_DUPLICATION, NO_CREATION, REST, VALIDITY];
     if scope.rung.order() != Order::None {
@@ -41,7 +41,7 @@ fn promised(scope: &Scope) -> Vec<&'static str> {
 }
 
 impl Checked {
-    /// A scope with all that its rung promises.
+    /// Creates a model with all properties of the scope's delivery guarantee.
     pub fn promises(scope: Scope) -> Self {
         Checked { properties: promised(&scope), scope }
     }
@@ -52,12 +52,12 @@ impl Checked {
         Checked { properties: vec![property], scope: Scope { uniform, ..scope } }
     }
 
-    /// Where a quiet world comes to rest.
+    /// Returns the settled state of a world without messages in flight.
     fn rest(&self, world: &World) -> Option<World> {
         if world.is_quiet() { world.settled(&self.scope) } else { None }
     }
 
-    /// At rest, what `owed` picks is delivered by every life that is up.
+    /// Returns whether, after settling, every running incarnation has delivered the messages that `owed` selects.
     fn all_deliver(&self, world: &World, owed: impl Fn(&World) -> BTreeSet<Msg>) -> bool {
         let Some(rest) = self.rest(world) else { return true };
         let has = |node: &Node, msg: &Msg| node.delivered.contains(msg) || node.excused(*msg, &self.scope);
@@ -77,7 +77,7 @@ impl Model for Checked {
     type State = World;
     type Action = Action;
 
-    /// All are up, linked and joined, and nothing is on its way.
+    /// Initially, all nodes are running, connected and joined, with no messages in flight.
     fn init_states(&self) -> Vec<World> {
         let mut world = World::empty(&self.scope);
         for n in 0..world.places.len() {
@@ -116,25 +116,24 @@ fn property(name: &'static str) -> Property<Checked> {
     Property::always(name, condition)
 }
 
-/// What a check came to.
+/// The result of a model check.
 #[derive(Clone, Debug)]
 pub struct Outcome<A> {
     pub states: usize,
-    /// The property that failed, and a way there.
+    /// The violated property, and the actions that lead to the violation.
     pub found: Option<(&'static str, Vec<A>)>,
 }
 
-/// Looks at every state, the nearest first, until a property fails. The way to
-/// a failure is a shortest one if the model has that property alone. Looks no
-/// further than `steps`, where that is given.
+/// Explores all states breadth-first until a property fails, to a depth of `steps` if given.
+/// If the model has a single property, the counterexample is as short as possible.
 pub fn check<M>(name: &str, model: &M, steps: Option<usize>) -> Outcome<M::Action>
 where
     M: Model<State: Clone + PartialEq + Hash + Send + Sync, Action: Clone + PartialEq> + Clone + Send + Sync + 'static,
 {
     let began = Instant::now();
-    // One thread: with more, another way might be found first.
+    // A single thread makes the counterexample deterministic.
     let checker = model.clone().checker().finish_when(HasDiscoveries::Any);
-    // Its depth counts states, and it does not look at the last.
+    // The checker measures depth in states and skips the last level, hence `+ 2`.
     let checker = checker.target_max_depth(steps.map_or(usize::MAX, |steps| steps + 2)).spawn_bfs().join();
     let found = checker.discoveries().into_iter().map(|(name, path)| (name, path.into_actions())).next();
     let (states, depth) = (checker.unique_state_count(), checker.max_depth());
@@ -144,7 +143,7 @@ where
     Outcome { states, found }
 }
 
-/// Everything that a scope's rung promises holds in all its states.
+/// Asserts that the scope's delivery guarantee holds in all states.
 pub fn holds(scope: Scope) {
     let model = Checked::promises(scope);
     let outcome = check(&model.scope.to_string(), &model, model.scope.depth);
@@ -168,8 +167,7 @@ pub fn hold(small: Scope, full: impl IntoIterator<Item = Scope>) {
     }
 }
 
-/// A property that is not promised fails; the shortest way there is kept as a
-/// text file.
+/// Asserts that a property outside the guarantee is violated. The shortest counterexample is stored in `file`.
 pub fn breaks(scope: Scope, property: &'static str, file: &str) {
     let model = Checked::one(scope, property);
     let outcome = check(&model.scope.to_string(), &model, model.scope.depth);
@@ -179,7 +177,7 @@ pub fn breaks(scope: Scope, property: &'static str, file: &str) {
     kept(&(head + &transcript(&model, &way)), file).unwrap_or_else(|differs| panic!("{differs}"));
 }
 
-/// A counterexample for people.
+/// Formats a counterexample as readable text.
 pub fn transcript(model: &Checked, way: &[Action]) -> String {
     let mut world = model.init_states().remove(0);
     let mut lines = Vec::new();
@@ -192,7 +190,7 @@ pub fn transcript(model: &Checked, way: &[Action]) -> String {
     for (_, node) in rest.up() {
         let delivered: Vec<_> = node.delivered.iter().map(|msg| name(*msg)).collect();
         let said = if delivered.is_empty() { "nothing".into() } else { delivered.join(", ") };
-        lines.push(format!("in the end {} has delivered {said}", life_name(node.life)));
+        lines.push(format!("in the end {} has delivered {said}", incarnation_name(node.incarnation)));
     }
     for msg in &rest.ghosts {
         lines.push(format!("a life that crashed had delivered {}", name(*msg)));

@@ -1,37 +1,32 @@
-//! The election of three nodes, over every order of what arrives.
+//! Model of an election among three nodes, with every order of message arrival.
 //!
-//! **Scope.** Three voters, linked, none with a leader. Any timer of an election
-//! fires at any time, also before messages that are on their way: that is every
-//! timing at once. One crash, before any step or between any two effects of one,
-//! with what was being written on the disk or not; a new life with that disk; the
-//! crashed life is suspected by each at its own time, and one that is up, too, by
-//! mistake. How many of each stands at the checks.
+//! **Scope.** Three connected voters start without a leader. Election timers can fire at any time, even with messages
+//! in flight, which covers all timings. One node can crash, before any step or between any two effects of a step.
+//! A pending disk write may survive or be lost, and the node restarts with that disk. Each node suspects the crashed
+//! incarnation at its own time, and may falsely suspect a running node. Each test sets limits for these events.
 //!
-//! **Safe mode** stands on a register with a compare-and-set in the place of the
-//! log and the map: an index, a key, its version. What is asked of it is done at
-//! any time, or answered as unknown and done later or never; the answer comes at
-//! any time after. That is what the log promises, and no more.
+//! **Safe mode** uses a compare-and-set register instead of the log and the map: an index, a key and its version.
+//! A request takes effect at any time, and its reply arrives at any later time. A request with an unknown outcome
+//! takes effect later or never. These are exactly the guarantees of the log.
 //!
-//! **Properties.** *One leader an epoch*, *epochs only rise* (a node follows no
-//! lower one, over all its lives) at each step. *One leader at rest*: wherever
-//! nothing is on its way, faults stop and the nodes run on, timers included, until
-//! all that are up know one leader that is up. There the timers of the best fire
-//! first: an answer is awaited shorter than a leadership.
+//! **Properties.** *One leader an epoch* and *epochs only rise* (also across restarts) are checked at each step.
+//! *One leader at rest* is checked in every state without messages in flight. Faults stop, and the nodes and their
+//! timers run until all running nodes agree on a running leader. In this phase the best node's timers fire first,
+//! because the timeout for an answer is shorter than the timeout for a leader.
 //!
-//! **Abstracted.** Links are queues, as in the models of the deliveries. Time
-//! stands still, so leases never end: an old leader believes in itself for ever,
-//! which is worse than what a lease allows. A leader does not repeat itself and
-//! does not confirm: nothing is lost here. Ranks are ids.
+//! **Abstractions.** Links are queues, as in the delivery models. Time stands still, so leases never expire and an
+//! old leader considers itself leader forever. This is worse than a real lease allows. Messages are never lost,
+//! so the leader's repetitions and confirmations are left out. Nodes are ranked by id.
 
 use super::checked::check;
 use nodewright::codec::{put_item, take_head};
 use nodewright::component::{
-    Adapter, AnyComponent, Boot, DiskDone, DiskOp, Effect, Effects, EndedWhy, Item, Lane, PeerChange, PeerRole, To,
-    Token,
+    Adapter, AnyComponent, ComponentEffect, DiskDone, DiskOp, Effects, EndReason, ErasedInput, Lane, PeerChange,
+    PeerRole, StartInfo, To, Token,
 };
 use nodewright::event::AnyEvent;
-use nodewright::id::{Life, NodeId};
-use nodewright::protocol::election::{Config, Election, Epoch, LeaderElected, Message, Mode, Mutant, Timer};
+use nodewright::id::{Incarnation, NodeId};
+use nodewright::protocol::election::{Config, Election, ElectionMode, Epoch, LeaderElected, Message, Mutant, Timer};
 use nodewright::protocol::failure_detector::Suspicion;
 use nodewright::time::Time;
 use stateright::{Model, Property};
@@ -41,16 +36,16 @@ use std::time::Duration;
 
 const NODES: usize = 3;
 
-/// How much may happen.
+/// The scope of an election model: limits for each kind of event.
 #[derive(Clone, Debug)]
 pub struct Elections {
-    pub mode: Mode,
+    pub mode: ElectionMode,
     pub mutant: Option<Mutant>,
-    /// Timers that fire, beside those at rest.
+    /// Maximum number of fired timers, excluding the settling phase.
     pub timers: u8,
     pub crashes: u8,
     pub restarts: u8,
-    /// Suspicions of lives that are up.
+    /// Maximum number of false suspicions.
     pub mistakes: u8,
     /// Outcomes that stay unknown (safe mode).
     pub unknown: u8,
@@ -72,26 +67,26 @@ struct Left {
 pub struct World {
     places: [Place; NODES],
     /// By sender, receiver and lane.
-    queues: BTreeMap<(Life, Life, Lane), VecDeque<Message>>,
+    queues: BTreeMap<(Incarnation, Incarnation, Lane), VecDeque<Message>>,
     register: Register,
     left: Left,
-    /// Who led in which epoch.
-    led: BTreeMap<Epoch, Life>,
+    /// The leader of each epoch.
+    led: BTreeMap<Epoch, Incarnation>,
     broken: Option<usize>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Place {
-    incarnation: u64,
+    incarnation_number: u64,
     up: Option<Adapter<Election>>,
     file: Option<Vec<u8>>,
     disk: VecDeque<(Token, Wanted)>,
     asked: Vec<(Token, Asked)>,
     suspects: [bool; NODES],
-    /// Over all lives.
+    /// The last epoch that the node followed, across all incarnations.
     followed: Option<Epoch>,
-    /// This life's last word on who leads.
-    leader: Option<Life>,
+    /// The leader that the current incarnation reported last.
+    leader: Option<Incarnation>,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -105,9 +100,9 @@ enum Wanted {
 struct Register {
     index: u64,
     /// The holder, and at which index it was written.
-    key: Option<(Life, u64)>,
-    /// Claims of which nobody waits for the outcome any more.
-    limbo: Vec<(Option<u64>, Life)>,
+    key: Option<(Incarnation, u64)>,
+    /// Abandoned claims that may still take effect.
+    limbo: Vec<(Option<u64>, Incarnation)>,
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
@@ -118,26 +113,26 @@ enum Asked {
     },
     Claim {
         version: Option<u64>,
-        life: Life,
+        incarnation: Incarnation,
     },
-    /// Done or read, not answered yet: the key's state, whether a claim was done.
+    /// Executed, but not yet answered. Stores the key's state and whether a claim succeeded.
     Got {
-        key: Option<(Life, u64)>,
+        key: Option<(Incarnation, u64)>,
         index: u64,
     },
     Told {
-        key: (Life, u64),
+        key: (Incarnation, u64),
         index: u64,
     },
     Claimed {
         done: Option<u64>,
-        key: Option<(Life, u64)>,
+        key: Option<(Incarnation, u64)>,
     },
 }
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Act {
-    Arrive(Life, Life, Lane),
+    Arrive(Incarnation, Incarnation, Lane),
     Fire(usize, Timer),
     Disk(usize),
     Perform(usize, Token),
@@ -149,8 +144,8 @@ pub enum Act {
     Restart(usize),
 }
 
-/// What happens, and after how many of its effects the node crashes; and whether
-/// what it was writing is on the disk then.
+/// A step with an optional crash. `cut` is the number of effects before the crash,
+/// and whether the pending disk write survives.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct Action {
     act: Act,
@@ -158,36 +153,36 @@ pub struct Action {
 }
 
 impl Register {
-    fn claim(&mut self, version: Option<u64>, life: Life) -> Option<u64> {
+    fn claim(&mut self, version: Option<u64>, incarnation: Incarnation) -> Option<u64> {
         self.index += 1;
         (self.key.map(|(_, at)| at) == version).then(|| {
-            self.key = Some((life, self.index));
+            self.key = Some((incarnation, self.index));
             self.index
         })
     }
 }
 
 impl World {
-    fn life(&self, at: usize) -> Life {
-        Life::new(NodeId(at as u64 + 1), self.places[at].incarnation)
+    fn incarnation(&self, at: usize) -> Incarnation {
+        Incarnation::new(NodeId(at as u64 + 1), self.places[at].incarnation_number)
     }
 
-    fn at(life: Life) -> usize {
-        life.node.0 as usize - 1
+    fn at(incarnation: Incarnation) -> usize {
+        incarnation.node.0 as usize - 1
     }
 
-    fn is_current(&self, life: Life) -> bool {
-        let at = World::at(life);
-        self.places[at].up.is_some() && self.life(at) == life
+    fn is_current(&self, incarnation: Incarnation) -> bool {
+        let at = World::at(incarnation);
+        self.places[at].up.is_some() && self.incarnation(at) == incarnation
     }
 
-    fn give(&mut self, at: usize, item: Item, scope: &Elections, cut: Option<(usize, bool)>) {
+    fn give(&mut self, at: usize, item: ErasedInput, scope: &Elections, cut: Option<(usize, bool)>) {
         let Some(adapter) = &mut self.places[at].up else { return };
         let mut out = Effects::default();
         adapter.step(item, Time::ZERO, &mut out).expect("no fault");
         adapter.flush(Time::ZERO, &mut out).expect("no fault");
         let most = cut.map_or(usize::MAX, |(most, _)| most);
-        let visible = out.list.into_iter().filter(|effect| !matches!(effect, Effect::Timer(..)));
+        let visible = out.list.into_iter().filter(|effect| !matches!(effect, ComponentEffect::Timer(..)));
         for effect in visible.take(most) {
             self.perform(at, effect, scope);
         }
@@ -196,24 +191,24 @@ impl World {
         }
     }
 
-    fn perform(&mut self, at: usize, effect: Effect, scope: &Elections) {
-        let me = self.life(at);
+    fn perform(&mut self, at: usize, effect: ComponentEffect, scope: &Elections) {
+        let me = self.incarnation(at);
         match effect {
-            Effect::Send { to: To::Life(to), lane, message } => {
+            ComponentEffect::Send { to: To::Incarnation(to), lane, message } => {
                 let (head, _) = take_head::<Message>(&message).expect("well-formed");
                 if self.is_current(to) {
                     self.queues.entry((me, to, lane)).or_default().push_back(head);
                 }
             }
-            Effect::Publish(event) => self.published(at, &event, scope),
-            Effect::Disk(token, op) => {
+            ComponentEffect::Publish(event) => self.published(at, &event, scope),
+            ComponentEffect::Disk(token, op) => {
                 let wanted = match op {
                     DiskOp::Replace { bytes, .. } => Wanted::Replace(bytes.to_vec()),
                     _ => Wanted::Read,
                 };
                 self.places[at].disk.push_back((token, wanted));
             }
-            Effect::Call { token, call, .. } => {
+            ComponentEffect::Call { token, call, .. } => {
                 let asked = asked(call, me);
                 self.places[at].asked.push((token, asked));
             }
@@ -224,8 +219,8 @@ impl World {
     fn published(&mut self, at: usize, event: &AnyEvent, scope: &Elections) {
         if let Some(LeaderElected { epoch, leader, .. }) = event.get::<LeaderElected>() {
             let key = match scope.mode {
-                Mode::Safe => Epoch { leader: NodeId(0), ..*epoch },
-                Mode::Textbook => *epoch,
+                ElectionMode::Safe => Epoch { leader: NodeId(0), ..*epoch },
+                ElectionMode::Textbook => *epoch,
             };
             if *self.led.entry(key).or_insert(*leader) != *leader {
                 self.broken = self.broken.or(Some(0));
@@ -242,7 +237,7 @@ impl World {
     }
 
     fn crash(&mut self, at: usize, flushed: bool) {
-        let life = self.life(at);
+        let incarnation = self.incarnation(at);
         let place = &mut self.places[at];
         place.up = None;
         for (_, wanted) in std::mem::take(&mut place.disk) {
@@ -251,46 +246,46 @@ impl World {
             }
         }
         for (_, asked) in std::mem::take(&mut place.asked) {
-            if let Asked::Claim { version, life } = asked {
-                self.register.limbo.push((version, life));
+            if let Asked::Claim { version, incarnation } = asked {
+                self.register.limbo.push((version, incarnation));
             }
         }
         (place.leader, place.suspects) = (None, [false; NODES]);
-        self.queues.retain(|(_, to, _), _| *to != life);
+        self.queues.retain(|(_, to, _), _| *to != incarnation);
     }
 
     fn start(&mut self, at: usize, scope: &Elections) {
-        let old = self.life(at);
+        let old = self.incarnation(at);
         self.queues.retain(|(from, ..), _| *from != old);
         let place = &mut self.places[at];
-        place.incarnation += 1;
+        place.incarnation_number += 1;
         let config =
             Config { mode: scope.mode, mutant: scope.mutant, start_delay: Duration::ZERO, ..Config::default() };
         place.up = Some(Adapter::new(Election::new(config), 1));
-        let me = self.life(at);
-        let boot = Boot { me, name: "node".into(), voters: NODES, voter: true };
-        self.give(at, Item::Started(boot), scope, None);
+        let me = self.incarnation(at);
+        let boot = StartInfo { me, name: "node".into(), voters: NODES, voter: true };
+        self.give(at, ErasedInput::Started(boot), scope, None);
         for other in (0..NODES).filter(|other| *other != at) {
             if self.places[other].up.is_none() {
                 continue;
             }
-            let life = self.life(other);
-            for (who, of) in [(at, life), (other, me)] {
-                if who == other && old.incarnation.0 > 0 {
+            let incarnation = self.incarnation(other);
+            for (who, of) in [(at, incarnation), (other, me)] {
+                if who == other && old.number.0 > 0 {
                     self.places[other].suspects[at] = false;
-                    let ended = PeerChange::Ended { life: old, why: EndedWhy::Succeeded };
-                    self.give(other, Item::Peer(ended), scope, None);
+                    let ended = PeerChange::Ended { incarnation: old, why: EndReason::Restarted };
+                    self.give(other, ErasedInput::Peer(ended), scope, None);
                 }
-                let joined = PeerChange::Joined { life: of, role: PeerRole::Voter, name: "node".into() };
-                self.give(who, Item::Peer(joined), scope, None);
+                let joined = PeerChange::Known { incarnation: of, role: PeerRole::Voter, name: "node".into() };
+                self.give(who, ErasedInput::Peer(joined), scope, None);
             }
         }
     }
 
     fn suspect(&mut self, at: usize, other: usize, suspected: bool, scope: &Elections, cut: Option<(usize, bool)>) {
         self.places[at].suspects[other] = suspected;
-        let suspicion = Suspicion { life: self.life(other), name: "node".into(), suspected };
-        self.give(at, Item::Event(AnyEvent::new(suspicion)), scope, cut);
+        let suspicion = Suspicion { incarnation: self.incarnation(other), name: "node".into(), suspected };
+        self.give(at, ErasedInput::Event(AnyEvent::new(suspicion)), scope, cut);
     }
 
     fn after(&self, Action { act, cut }: Action, scope: &Elections) -> World {
@@ -309,13 +304,13 @@ impl World {
                 let head = self.queues.get_mut(&(from, to, lane)).and_then(VecDeque::pop_front).expect("on its way");
                 let mut block = Vec::new();
                 put_item(&mut block, |out| nodewright::codec::put_head(out, &head));
-                self.give(World::at(to), Item::Messages { from, block: block.into() }, scope, cut);
+                self.give(World::at(to), ErasedInput::Messages { from, block: block.into() }, scope, cut);
             }
             Act::Fire(at, timer) => {
                 self.left.timers = self.left.timers.saturating_sub(1);
                 let set = self.places[at].up.as_ref().expect("is up").timers();
                 let (_, id) = set.into_iter().find(|(set, _)| *set == timer).expect("is set");
-                self.give(at, Item::Timer(id), scope, cut);
+                self.give(at, ErasedInput::Timer(id), scope, cut);
             }
             Act::Disk(at) => {
                 let (token, wanted) = self.places[at].disk.pop_front().expect("is asked");
@@ -327,14 +322,14 @@ impl World {
                         Ok(DiskDone::Ok)
                     }
                 };
-                self.give(at, Item::Disk { token, result }, scope, cut);
+                self.give(at, ErasedInput::Disk { token, result }, scope, cut);
             }
             Act::Perform(at, token) => {
                 let asked = self.places[at].asked.iter_mut().find(|(it, _)| *it == token).expect("is asked");
                 let register = &mut self.register;
                 asked.1 = match asked.1 {
-                    Asked::Claim { version, life } => {
-                        let done = register.claim(version, life);
+                    Asked::Claim { version, incarnation } => {
+                        let done = register.claim(version, incarnation);
                         Asked::Claimed { done, key: register.key }
                     }
                     Asked::Watch { .. } => {
@@ -345,18 +340,18 @@ impl World {
             }
             Act::Answer(at, token) => {
                 let asked = self.take(at, token);
-                self.give(at, Item::Reply { token, value: Ok(answer(asked)) }, scope, cut);
+                self.give(at, ErasedInput::Reply { token, value: Ok(answer(asked)) }, scope, cut);
             }
             Act::Lose(at, token) => {
                 self.left.unknown -= 1;
-                if let Asked::Claim { version, life } = self.take(at, token) {
-                    self.register.limbo.push((version, life));
+                if let Asked::Claim { version, incarnation } = self.take(at, token) {
+                    self.register.limbo.push((version, incarnation));
                 }
-                self.give(at, Item::Reply { token, value: Ok(lost()) }, scope, cut);
+                self.give(at, ErasedInput::Reply { token, value: Ok(lost()) }, scope, cut);
             }
             Act::Limbo(which) => {
-                let (version, life) = self.register.limbo.remove(which);
-                self.register.claim(version, life);
+                let (version, incarnation) = self.register.limbo.remove(which);
+                self.register.claim(version, incarnation);
             }
             Act::Suspect(at, other, suspected) => {
                 if self.places[other].up.is_some() && suspected {
@@ -378,7 +373,7 @@ impl World {
         place.asked.remove(which).1
     }
 
-    /// What is on its way.
+    /// Returns the steps for all pending messages and requests.
     fn under_way(&self) -> Vec<Act> {
         let mut acts: Vec<Act> = self.queues.keys().map(|(from, to, lane)| Act::Arrive(*from, *to, *lane)).collect();
         for (at, place) in self.places.iter().enumerate().filter(|(_, place)| place.up.is_some()) {
@@ -435,7 +430,7 @@ impl World {
         acts
     }
 
-    /// Where this act is done, and a crash may cut it.
+    /// Returns the node that performs `act` and may crash during it.
     fn doer(act: Act) -> Option<usize> {
         match act {
             Act::Arrive(_, to, _) => Some(World::at(to)),
@@ -453,7 +448,7 @@ impl World {
             sent + world.places[at].disk.len() + world.places[at].asked.len()
         };
         let own = match act {
-            Act::Disk(_) | Act::Answer(..) => 1, // is taken away by the act
+            Act::Disk(_) | Act::Answer(..) => 1, // the step consumes one pending item
             _ => 0,
         };
         let before = count(&world);
@@ -461,7 +456,7 @@ impl World {
         (count(&world) + own).saturating_sub(before)
     }
 
-    /// Faults stop, all that is up runs on; whether one leader is known to all.
+    /// Continues without faults, and returns whether all running nodes agree on a leader.
     fn comes_to_one_leader(&self, scope: &Elections) -> bool {
         let mut world = self.clone();
         world.left = Left { timers: u8::MAX, ..Left::default() };
@@ -497,20 +492,22 @@ impl World {
 }
 
 mod map {
-    use super::{Asked, Life};
+    use super::{Asked, Incarnation};
     use nodewright::component::{AnyCall, Erased, answer_to};
     use nodewright::error::CallError;
     use nodewright::protocol::election::KEY;
-    use nodewright::protocol::replicated_map::{Change, Commit, Committed, Condition, Entry, Get, Got, Watch, Watched};
+    use nodewright::protocol::replicated_map::{
+        Commit, Condition, Get, KeyChange, KeyValue, MapChanges, ReadResult, TxnOutcome, Watch,
+    };
 
-    pub fn asked(call: AnyCall, me: Life) -> Asked {
+    pub fn asked(call: AnyCall, me: Incarnation) -> Asked {
         let call = match call.downcast::<Commit>() {
             Ok(Commit { transaction, .. }) => {
                 let version = match transaction.conditions[..] {
                     [Condition::Version(_, version)] => Some(version),
                     _ => None,
                 };
-                return Asked::Claim { version, life: me };
+                return Asked::Claim { version, incarnation: me };
             }
             Err(call) => call,
         };
@@ -523,22 +520,27 @@ mod map {
         }
     }
 
-    fn entry((life, version): (Life, u64)) -> Entry {
-        let value = postcard::to_stdvec(&life).expect("two numbers").into();
-        Entry { key: KEY.into(), value, version }
+    fn entry((incarnation, version): (Incarnation, u64)) -> KeyValue {
+        let value = postcard::to_stdvec(&incarnation).expect("two numbers").into();
+        KeyValue { key: KEY.into(), value, version }
     }
 
     pub fn answer(asked: Asked) -> Erased {
         match asked {
-            Asked::Got { key, index } => answer_to::<Get>(Ok(Got { applied: index, value: vec![key.map(entry)] })),
-            Asked::Told { key, index } => {
-                let Entry { key, value, version } = entry(key);
-                let changes = vec![Change { index: version, key, value: Some(value) }];
-                answer_to::<Watch>(Ok(Got { applied: index, value: Watched::Changes { changes, through: index } }))
+            Asked::Got { key, index } => {
+                answer_to::<Get>(Ok(ReadResult { applied: index, value: vec![key.map(entry)] }))
             }
-            Asked::Claimed { done: Some(version), .. } => answer_to::<Commit>(Ok(Committed::Done { version })),
+            Asked::Told { key, index } => {
+                let KeyValue { key, value, version } = entry(key);
+                let changes = vec![KeyChange { index: version, key, value: Some(value) }];
+                answer_to::<Watch>(Ok(ReadResult {
+                    applied: index,
+                    value: MapChanges::Changes { changes, through: index },
+                }))
+            }
+            Asked::Claimed { done: Some(version), .. } => answer_to::<Commit>(Ok(TxnOutcome::Done { version })),
             Asked::Claimed { done: None, key } => {
-                answer_to::<Commit>(Ok(Committed::Failed { at: 0, condition: 0, found: key.map(entry) }))
+                answer_to::<Commit>(Ok(TxnOutcome::Failed { at: 0, condition: 0, found: key.map(entry) }))
             }
             other => unreachable!("{other:?} is not answered yet"),
         }
@@ -557,7 +559,7 @@ impl Model for Elections {
 
     fn init_states(&self) -> Vec<World> {
         let place = Place {
-            incarnation: 0,
+            incarnation_number: 0,
             up: None,
             file: None,
             disk: VecDeque::new(),
@@ -576,7 +578,7 @@ impl Model for Elections {
             broken: None,
         };
         (0..NODES).for_each(|at| world.start(at, self));
-        // all have read their disk, or the map
+        // Let all nodes read their disk or the map.
         while let Some(act) = world.under_way().first() {
             world.act(*act, self, None);
         }
@@ -616,8 +618,8 @@ impl Model for Elections {
 }
 
 impl Elections {
-    pub fn of(mode: Mode) -> Self {
-        let unknown = u8::from(mode == Mode::Safe);
+    pub fn of(mode: ElectionMode) -> Self {
+        let unknown = u8::from(mode == ElectionMode::Safe);
         Elections {
             mode,
             mutant: None,
@@ -641,12 +643,12 @@ fn holds(scope: &Elections) {
 
 #[test]
 fn textbook_mode() {
-    let scope = Elections { timers: 2, restarts: 0, ..Elections::of(Mode::Textbook) };
+    let scope = Elections { timers: 2, restarts: 0, ..Elections::of(ElectionMode::Textbook) };
     holds(&scope);
 }
 
 #[test]
 fn safe_mode() {
-    let scope = Elections { timers: 2, restarts: 0, unknown: 0, ..Elections::of(Mode::Safe) };
+    let scope = Elections { timers: 2, restarts: 0, unknown: 0, ..Elections::of(ElectionMode::Safe) };
     holds(&Elections { timers: 1, ..scope });
 }

@@ -1,4 +1,4 @@
-//! FIFO: each sender's messages in its order, whichever way they come.
+//! FIFO order: each sender's messages are delivered in sending order, regardless of their route.
 
 use super::checked::hold;
 use super::scope::Scope;

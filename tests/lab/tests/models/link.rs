@@ -1,19 +1,16 @@
-//! The link core between two nodes, over every network.
+//! Model of the link core between two nodes, with every possible network behaviour.
 //!
-//! **Scope.** Two nodes that push a few blocks on the control and the data lane,
-//! each at any time, before the first contact too; a new life pushes what is
-//! left. One or two sessions, noticed by each side at its own time, cut by the
-//! next one or noticed as closed before, and one restart of either node as a
-//! new life, with a session more; the other may be told before that the old
-//! life is ended. How many of each stands at the checks: all of it at once is
-//! too much, so each check has all of some.
+//! **Scope.** Two nodes push a few blocks on the control and data lanes at any time, even before the first contact.
+//! A new incarnation pushes the remaining blocks. There are one or two sessions, which each side notices at its own
+//! time. A session is closed or replaced by the next session. Either node may restart once, which adds a session.
+//! Its peer may first learn that the old incarnation was excluded. Combining all events gives too many states,
+//! so each test explores a subset exhaustively.
 //!
-//! **Properties.** The perfect link's, judged at each delivery. *Reliable
-//! delivery* is asked of every state: if faults stop now and a session lasts,
-//! all that was pushed between the two lives is delivered and credited, and
-//! nothing is left in a queue.
+//! **Properties.** The perfect link properties are checked at each delivery. *Reliable delivery* is checked in every
+//! state by continuing without faults in a stable session. All blocks between the two incarnations must then be
+//! delivered and credited, and all queues must be empty.
 //!
-//! **Abstracted.**
+//! **Abstractions.**
 //! - The network is a *set*: a frame, once written, may arrive any number of
 //!   times, in any order, at any time, or never. That is every loss, every
 //!   duplication and every order at once.
@@ -22,19 +19,17 @@
 //!   less.
 //! - One frame with a block is written at a time; acknowledgements are written
 //!   with it or alone, whenever the writer runs.
-//! - Frames of sessions that their receiver has left are taken away, after a
-//!   copy of the receiver was seen to refuse them. An acknowledgement of what
-//!   was acknowledged is taken away too: acknowledgements only rise.
+//! - Frames of a session that the receiver has left are removed, after checking that a copy of the receiver
+//!   rejects them. Outdated acknowledgements are removed too, because acknowledged numbers only increase.
 //!
-//! **Not covered.** Windows that fill, turns between lanes under load, probes,
-//! bytes that are no frames: those have tests of their own.
+//! **Not covered.** Full windows, lane scheduling under load, probes and malformed frames have their own tests.
 
 use super::checked::check;
 use super::is_full;
 use bytes::Bytes;
 use nodewright::component::Lane;
-use nodewright::id::{Kind, Life, NodeId};
-use nodewright::protocol::link::{Accept, Config, FrameHeader, Link, Mutant, Opened, What};
+use nodewright::id::{Incarnation, Kind, NodeId};
+use nodewright::protocol::link::{Config, FrameHeader, FrameKind, FrameVerdict, Link, Mutant, SessionKind};
 use nodewright::time::Time;
 use stateright::{Model, Property};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,8 +40,8 @@ const NOW: Time = Time::ZERO;
 const BLOCK_BYTES: u64 = 5;
 const LANES: [Lane; 2] = [Lane::Control, Lane::Data];
 
-/// Who, to whom (nobody before the first contact), on which lane.
-type Flow = (Life, Option<Life>, Lane);
+/// Sender, receiver (`None` before the first contact) and lane.
+type Flow = (Incarnation, Option<Incarnation>, Lane);
 
 /// Session, header, block.
 type Frame = (u64, [u8; FrameHeader::BYTES], Bytes);
@@ -63,14 +58,14 @@ pub struct Links {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Side {
-    life: Life,
+    incarnation: Incarnation,
     link: Link,
-    /// The newest session that it opened.
+    /// The newest session that this side has opened.
     opened: u64,
     left: [u8; 2],
-    /// Blocks to the current life of the other that were acknowledged, by lane.
+    /// Number of blocks acknowledged by the peer's current incarnation, per lane.
     acked: [u64; 2],
-    /// Frames on their way to it.
+    /// Frames in flight to this side.
     frames: BTreeSet<Frame>,
 }
 
@@ -89,7 +84,7 @@ pub struct World {
     restarts: u8,
     pushed: BTreeMap<Flow, Vec<Bytes>>,
     delivered: BTreeMap<Flow, usize>,
-    credited: BTreeMap<(Life, Option<Life>), u64>,
+    credited: BTreeMap<(Incarnation, Option<Incarnation>), u64>,
     broken: Option<Broken>,
 }
 
@@ -120,7 +115,7 @@ pub enum Action {
     Restart {
         at: usize,
     },
-    /// The other's crashed life is over by decision.
+    /// The peer's crashed incarnation is excluded.
     End {
         at: usize,
     },
@@ -136,9 +131,9 @@ impl World {
     fn push(&mut self, at: usize, lane: usize) {
         let side = &mut self.sides[at];
         side.left[lane] -= 1;
-        let name = format!("{}{}{}.{}", at, side.life.incarnation.0, lane, side.left[lane]);
+        let name = format!("{}{}{}.{}", at, side.incarnation.number.0, lane, side.left[lane]);
         let block = Bytes::from(name);
-        let flow = (side.life, side.link.peer().filter(|_| !side.link.ended()), LANES[lane]);
+        let flow = (side.incarnation, side.link.peer().filter(|_| !side.link.ended()), LANES[lane]);
         if !side.link.ended() {
             self.pushed.entry(flow).or_default().push(block.clone());
         }
@@ -147,18 +142,18 @@ impl World {
     }
 
     fn open(&mut self, at: usize) {
-        let peer = self.sides[1 - at].life;
+        let peer = self.sides[1 - at].incarnation;
         let side = &mut self.sides[at];
         side.opened = self.session;
         let opened = side.link.session(NOW, peer, self.session);
-        if matches!(opened, Opened::NewLife { .. }) || opened == Opened::First {
+        if matches!(opened, SessionKind::NodeRestarted { .. }) || opened == SessionKind::First {
             side.acked = [0; 2];
         }
-        if opened == Opened::First {
-            // what waited for the first contact now is this life's
+        if opened == SessionKind::First {
+            // Blocks queued before the first contact now go to this incarnation.
             for lane in LANES {
-                if let Some(waited) = self.pushed.remove(&(side.life, None, lane)) {
-                    self.pushed.insert((side.life, Some(peer), lane), waited);
+                if let Some(waited) = self.pushed.remove(&(side.incarnation, None, lane)) {
+                    self.pushed.insert((side.incarnation, Some(peer), lane), waited);
                 }
             }
         }
@@ -181,12 +176,12 @@ impl World {
         let accept = side.link.receive(frame.0, &header, NOW, &mut credits);
         for (lane, bytes) in credits {
             side.acked[lane.0 as usize] += bytes / BLOCK_BYTES;
-            *self.credited.entry((side.life, from)).or_default() += bytes;
+            *self.credited.entry((side.incarnation, from)).or_default() += bytes;
         }
-        if accept != Accept::Deliver {
+        if accept != FrameVerdict::Deliver {
             return;
         }
-        let flow = (from.unwrap_or(side.life), Some(side.life), header.lane);
+        let flow = (from.unwrap_or(side.incarnation), Some(side.incarnation), header.lane);
         let place = self.delivered.entry(flow).or_default();
         let pushed = self.pushed.get(&flow).and_then(|pushed| pushed.iter().position(|block| *block == frame.2));
         let broken = match pushed {
@@ -201,7 +196,7 @@ impl World {
 
     fn restart(&mut self, at: usize, model: &Links) {
         let side = &mut self.sides[at];
-        side.life.incarnation.0 += 1;
+        side.incarnation.number.0 += 1;
         side.link = model.link();
         side.acked = [0; 2];
         side.frames.clear();
@@ -209,8 +204,7 @@ impl World {
         self.restarts += 1;
     }
 
-    /// Takes away what can make no difference any more: frames of sessions that
-    /// their receiver has left, and acknowledgements of what was acknowledged.
+    /// Removes frames that can no longer have an effect: frames of old sessions, and outdated acknowledgements.
     fn tidy(&mut self) {
         for at in 0..2 {
             let (newest, side) = (self.session, &mut self.sides[at]);
@@ -221,13 +215,13 @@ impl World {
                     let mut copy = side.link.clone();
                     let accept = copy.receive(frame.0, &header, NOW, &mut Vec::new());
                     assert!(
-                        accept == Accept::Stale && copy == side.link,
+                        accept == FrameVerdict::Stale && copy == side.link,
                         "a frame of a session that is over was taken"
                     );
                     continue;
                 }
                 if !ahead && header.ack <= side.acked[header.lane as usize - 1] {
-                    if header.what != What::Block {
+                    if header.what != FrameKind::Block {
                         continue;
                     }
                     header.ack = 0;
@@ -238,7 +232,7 @@ impl World {
         }
     }
 
-    /// No faults any more: a session that lasts, until nothing is owed.
+    /// Returns the state after a stable session without faults has transferred all outstanding blocks.
     fn healed(&self) -> World {
         let mut world = self.clone();
         world.session += 1;
@@ -261,13 +255,13 @@ impl World {
         world
     }
 
-    /// After that, everything pushed between the two lives was delivered and
-    /// credited, and nothing is queued.
+    /// Returns whether, after healing, all blocks between the two incarnations are delivered and credited,
+    /// and all queues are empty.
     fn delivers_all(&self) -> bool {
         let healed = self.healed();
         (0..2).all(|at| {
             let side = &healed.sides[at];
-            let pair = (side.life, Some(healed.sides[1 - at].life));
+            let pair = (side.incarnation, Some(healed.sides[1 - at].incarnation));
             let mut pushed_bytes = 0;
             let complete = LANES.into_iter().all(|lane| {
                 let flow = (pair.0, pair.1, lane);
@@ -285,10 +279,10 @@ impl Model for Links {
     type State = World;
     type Action = Action;
 
-    /// The two never met.
+    /// Initially, the two nodes have never been connected.
     fn init_states(&self) -> Vec<World> {
         let side = |at: usize| Side {
-            life: Life::new(NodeId(at as u64), 1),
+            incarnation: Incarnation::new(NodeId(at as u64), 1),
             link: self.link(),
             opened: 0,
             left: self.blocks[at],
@@ -326,7 +320,7 @@ impl Model for Links {
             if world.restarts < self.restarts && world.session > 0 {
                 actions.push(Action::Restart { at });
             }
-            let other = world.sides[1 - at].life;
+            let other = world.sides[1 - at].incarnation;
             if side.link.peer().is_some_and(|peer| peer < other) && !side.link.ended() {
                 actions.push(Action::End { at });
             }

@@ -1,56 +1,49 @@
-//! Exhaustive models: every state that the real cores can come to in a small
-//! scope, looked at one by one.
+//! Exhaustive model checks: explore every state that the real protocol cores can reach in a small scope.
 //!
-//! Each test prints what it looked at: scope, states, depth, seconds. By itself
-//! it takes a small scope; `NODEWRIGHT_MODELS=full` takes all, in release:
+//! Each test prints its scope, number of states, depth and duration. By default only a small scope is checked.
+//! `NODEWRIGHT_MODELS=full` checks all scopes; use a release build:
 //!
 //! ```text
 //! NODEWRIGHT_MODELS=full cargo test --release --test lab models:: -- --nocapture
 //! ```
 //!
-//! **What runs** is the delivery core, the ordering in it, the adapter and the
-//! codec around it, and the link core: the code of a node, not a model of it.
+//! **Code under test.** The models run production code: the delivery core with its ordering, adapter and codec,
+//! and the link core.
 //!
-//! **Scope above the link.** Three voters, all linked and joined at first.
-//! Broadcasts at any time. One crash (two in the rolling restart), before any
-//! step or between any two effects of one that others can see; what the crashed
-//! life had sent arrives as far as it likes, and the rest of it is lost. Then,
-//! where the scope says so: a new life without memory; suspicions, also of
-//! lives that are up; the end of the crashed life by decision, of which each is
-//! told at its own time.
+//! **Scope above the link.** Three voters start connected and joined, and broadcast at any time.
+//! One node crashes (two in the rolling restart), before any step or between any two visible effects of a step.
+//! An arbitrary prefix of its sent messages arrives, and the rest is lost. A scope may also allow a restart without
+//! state, true and false suspicions, and the exclusion of the crashed incarnation.
+//! Each node learns of an exclusion at its own time.
 //!
-//! **Abstracted, and why that is sound.**
-//! - Links are first-in first-out queues for each pair of lives and lane: what
-//!   the link's own model shows. A queue's head arrives alone or the whole queue
-//!   in one block; blocks of some messages between these are left out.
-//! - Time stands still. The core reads it for timers only, and a timer fires
-//!   here when nothing is on its way, in any order with the others. That is how
-//!   they are set (patience is many round trips), not a law: scopes with
-//!   *hurried* timers let one fire before messages that are on their way.
-//! - Suspicion and decision are an oracle's: any detector is one of its moods.
-//!   Only crashed lives are ended.
-//! - Nobody is slow: windows, pauses and credit are never reached. No clocks,
-//!   no listeners. What a core only counts is not compared (`Uncompared`).
-//! - Word of a new life is dropped when its reader knows it already.
-//! - The order of deliveries is judged when they happen and then forgotten.
+//! **Abstractions, and why they are sound.**
+//! - Links are FIFO queues for each pair of incarnations and each lane, as the link model verifies.
+//!   A block contains either the first message of a queue or the whole queue. Sizes in between are left out.
+//! - Time stands still, because the core uses it only for timers. Timers fire in any order when no message is
+//!   in flight, since real timeouts span many round trips. This is not guaranteed, so scopes with *hurried* timers
+//!   also fire a timer while messages are in flight.
+//! - An oracle makes suspicions and exclusions, and covers the behaviour of any detector.
+//!   Only crashed incarnations are excluded.
+//! - Consumers are fast, so flow control never applies. Clocks and observers are left out.
+//!   State comparison ignores statistics counters (`Uncompared`).
+//! - A restart notification is dropped if its receiver already knows the new incarnation.
+//! - Delivery order is checked at each delivery and is not kept in the state.
 //!
-//! **Properties.** No duplication, no creation and order are judged at each
-//! delivery. Liveness is safety at rest: wherever nothing is on its way, faults
-//! stop, and the nodes run on, timers included, until nothing changes or the
-//! same comes again; then what is promised must be delivered. A life that began
-//! later may instead have been told a gap, or know that all was settled.
+//! **Properties.** Each delivery is checked for duplication, creation and order. Liveness is checked in every state
+//! without messages in flight. Faults stop, and the nodes and their timers run until the state repeats.
+//! All guaranteed messages must then be delivered. A later incarnation may instead report a gap,
+//! or know that the messages were already settled.
 //!
-//! **Not covered.** More than three nodes or one crash at a time: among three, a
-//! new life joins through both others, so that word of it which others pass on
-//! (`NewLife`) cannot matter; with five it does, and a schedule of the
-//! delivery's own tests tells that story. Two senders across a restart, and the
-//! reliable rungs across a restart beyond nine steps: too many states.
-//! Listeners; a life that is ended although it is up; the all-ack rung, whose
-//! detector must be accurate.
+//! **Not covered.**
+//! - More than three nodes, or concurrent crashes. With three nodes, a new incarnation joins through both peers,
+//!   so forwarded restart notifications (`NodeRestarted`) have no effect. They matter with five nodes,
+//!   which a schedule in the delivery module's tests covers.
+//! - Two senders across a restart, and reliable delivery across a restart beyond nine steps: too many states.
+//! - Observers, and the exclusion of a running incarnation.
+//! - All-ack delivery, which needs an accurate detector.
 //!
-//! **What cannot be seen here.** Above perfect links nothing arrives twice or
-//! early by itself: duplicates come of relays and pulls, early arrivals of new
-//! lives. Best effort has neither, so its own filter is not tested by these.
+//! **Blind spots.** Above perfect links, only relays and pulls cause duplicates, and only restarts cause early
+//! arrivals. Best effort has neither effect, so its filter is untested here.
 
 mod best_effort;
 mod causal;
@@ -66,7 +59,7 @@ mod step;
 mod uniform;
 mod world;
 
-/// Whether all scopes are asked for.
+/// Returns whether all scopes should be checked.
 fn is_full() -> bool {
     std::env::var("NODEWRIGHT_MODELS").is_ok_and(|size| size == "full")
 }

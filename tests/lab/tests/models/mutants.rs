@@ -1,4 +1,4 @@
-//! Planted bugs that the models must catch, and what it takes.
+//! Mutants that the models must detect, and the scopes needed to detect them.
 
 use super::checked::{AGREEMENT, Checked, NO_CREATION, NO_DUPLICATION, ORDER, UNIFORM_AGREEMENT, VALIDITY, check};
 use super::link::{Links, PROMISES};
@@ -9,7 +9,7 @@ use nodewright::protocol::link;
 
 /// Every planted bug in a scope in which it shows, with the property it breaks.
 pub fn rows() -> Vec<Row> {
-    // What was before a new life comes to it by another way than what follows.
+    // A new incarnation receives earlier and later messages by different routes.
     let restart = |rung| Scope { broadcasts: [2, 0, 0], restarts: 1, ..Scope::new(rung) };
     let deliveries = [
         ("best effort: validity", VALIDITY, Mutant::SkipSelf, Scope::new(Delivery::BestEffort)),

@@ -1,5 +1,5 @@
-//! Reliable: all that stay up deliver the same. What a node delivered that
-//! crashed is not promised to anyone.
+//! Reliable broadcast: all correct nodes deliver the same messages.
+//! Messages that only a crashed node delivered may be lost.
 
 use super::checked::{UNIFORM_AGREEMENT, breaks, hold};
 use super::scope::Scope;

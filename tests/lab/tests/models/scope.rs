@@ -1,33 +1,31 @@
-//! What a model looks at, beside every order of arrivals.
+//! Scopes: the events that a model explores, in addition to every order of message arrival.
 
 use nodewright::protocol::delivery::{Delivery, Guarantee, Mutant};
 use std::fmt;
 
-/// How much may happen in a model of a delivery.
+/// Limits for each kind of event in a delivery model.
 #[derive(Clone, Debug)]
 pub struct Scope {
     pub rung: Delivery,
     pub mutant: Option<Mutant>,
     /// How often each node broadcasts, at any time.
     pub broadcasts: [u8; 3],
-    /// Crashes, each before a step or between any two effects of one; at most
-    /// one node at a time is down or has not joined again.
+    /// Maximum number of crashes, each before a step or between two effects of a step.
+    /// At most one node at a time is down or still rejoining.
     pub crashes: u8,
-    /// Crashed nodes that come back as a new life without memory, at any time.
+    /// Maximum number of restarts without state, at any time.
     pub restarts: u8,
-    /// Whether a crashed life may be ended by decision; each life is told at
-    /// its own time.
+    /// Whether a crashed incarnation may be excluded. Each node learns of the exclusion at its own time.
     pub ends: bool,
-    /// Whether a crashed life may be suspected, by each at its own time.
+    /// Whether a crashed incarnation may be suspected, by each node at its own time.
     pub suspicions: bool,
-    /// Suspicions, taken back at any time, of lives that are up.
+    /// Maximum number of false suspicions. They can be withdrawn at any time.
     pub mistakes: u8,
-    /// Timers that fire although messages are on their way; all others wait
-    /// until none is.
+    /// Maximum number of timers that fire while messages are in flight. Other timers wait for all messages to arrive.
     pub hurried: u8,
-    /// Only what so many steps can come to: then a check is no proof.
+    /// Maximum search depth in steps. With a limit, the check is not exhaustive.
     pub depth: Option<usize>,
-    /// Whether agreement is to hold with what crashed lives delivered.
+    /// Whether agreement also covers messages that crashed incarnations delivered.
     pub uniform: bool,
 }
 

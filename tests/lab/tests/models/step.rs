@@ -1,24 +1,24 @@
-//! What can happen next in a [`World`].
+//! The state transitions of a [`World`].
 
 use super::scope::Scope;
-use super::world::{NODES, Run, World, life_name};
+use super::world::{NODES, Run, World, incarnation_name};
 use bytes::Bytes;
-use nodewright::component::{EndedWhy, Item, Lane, PeerChange, PeerRole};
+use nodewright::component::{EndReason, ErasedInput, Lane, PeerChange, PeerRole};
 use nodewright::event::AnyEvent;
-use nodewright::id::Life;
+use nodewright::id::Incarnation;
 use nodewright::protocol::failure_detector::Suspicion;
 
-/// What a node knows of another.
+/// A node's connection state for one peer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Peer {
-    /// Never met; what is sent to all waits for the first life.
+    /// Never connected. Broadcasts are queued for the peer's first incarnation.
     Unmet(Vec<(Lane, Bytes)>),
-    Met(Life),
-    /// Ended by decision; what is sent to all is dropped.
-    Ended(Life),
+    Met(Incarnation),
+    /// Excluded. Broadcasts to this peer are dropped.
+    Ended(Incarnation),
 }
 
-/// One step of one node, or of the world around it.
+/// A single step of a node or its environment.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Step {
     Broadcast {
@@ -26,20 +26,20 @@ pub enum Step {
     },
     /// The first message of a queue arrives, or all of it in one block.
     Arrive {
-        from: Life,
-        to: Life,
+        from: Incarnation,
+        to: Incarnation,
         lane: Lane,
         all: bool,
     },
-    /// A node learns that another's newest life is there.
+    /// A node connects to the newest incarnation of another node.
     Meet {
         at: usize,
         other: usize,
     },
-    /// A node is told that a majority ended this life.
+    /// A node learns that a majority excluded this incarnation.
     Told {
         at: usize,
-        life: Life,
+        incarnation: Incarnation,
     },
     /// A node's detector changes its opinion.
     Opinion {
@@ -47,18 +47,18 @@ pub enum Step {
         of: usize,
         suspected: bool,
     },
-    /// The timer at this place of those that are set fires.
+    /// The active timer with index `which` fires.
     Timer {
         at: usize,
         which: usize,
     },
 }
 
-/// What the checker chooses from.
+/// A transition that the model checker can choose.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Action {
     Step(Step),
-    /// A crash after so many effects of a step that others can see.
+    /// A crash after the given number of visible effects of a step.
     Cut(Step, usize),
     Crash {
         at: usize,
@@ -66,19 +66,19 @@ pub enum Action {
     Restart {
         at: usize,
     },
-    /// What a crashed life had sent to another and has not arrived is lost.
+    /// The messages in flight from a crashed incarnation to a peer are lost.
     Lose {
-        from: Life,
-        to: Life,
+        from: Incarnation,
+        to: Incarnation,
     },
-    /// A majority ends a crashed life.
+    /// A majority excludes a crashed incarnation.
     Decide {
-        life: Life,
+        incarnation: Incarnation,
     },
 }
 
 impl World {
-    /// The steps that will come if nothing fails any more, timers apart.
+    /// Returns the steps that will happen without further faults, except for timers.
     fn pending(&self) -> Vec<Step> {
         let mut steps = Vec::new();
         for (from, to, lane) in self.queues() {
@@ -91,20 +91,24 @@ impl World {
             for (other, peer) in self.up().filter(|(other, _)| *other != at) {
                 let new = match &node.peers[other] {
                     Peer::Unmet(_) => true,
-                    Peer::Met(life) | Peer::Ended(life) => *life < peer.life,
+                    Peer::Met(incarnation) | Peer::Ended(incarnation) => *incarnation < peer.incarnation,
                 };
                 if new {
                     steps.push(Step::Meet { at, other });
                 }
             }
-            for life in self.ended.iter().filter(|life| life.node != node.life.node && !node.told.contains(life)) {
-                steps.push(Step::Told { at, life: *life });
+            for incarnation in self
+                .ended
+                .iter()
+                .filter(|incarnation| incarnation.node != node.incarnation.node && !node.told.contains(incarnation))
+            {
+                steps.push(Step::Told { at, incarnation: *incarnation });
             }
         }
         steps
     }
 
-    /// Nothing is on its way; only timers, users and faults can go on.
+    /// Returns whether only timers, users and faults can cause further steps.
     pub fn is_quiet(&self) -> bool {
         self.pending().is_empty()
     }
@@ -124,8 +128,8 @@ impl World {
                 steps.push(Step::Broadcast { at });
             }
             for (of, suspected) in node.suspects.iter().copied().enumerate().filter(|(of, _)| *of != at) {
-                let Peer::Met(life) = node.peers[of] else { continue };
-                let allowed = if self.is_up(life) {
+                let Peer::Met(incarnation) = node.peers[of] else { continue };
+                let allowed = if self.is_up(incarnation) {
                     suspected || self.mistakes < scope.mistakes
                 } else {
                     scope.suspicions && !suspected
@@ -154,9 +158,9 @@ impl World {
             if self.restarts < scope.restarts {
                 actions.push(Action::Restart { at });
             }
-            let life = self.life(at);
-            if scope.ends && !self.ended.contains(&life) {
-                actions.push(Action::Decide { life });
+            let incarnation = self.incarnation(at);
+            if scope.ends && !self.ended.contains(&incarnation) {
+                actions.push(Action::Decide { incarnation });
             }
         }
         let mut lost: Vec<_> = self.queues().filter(|(from, ..)| !self.is_up(*from)).collect();
@@ -164,9 +168,9 @@ impl World {
         actions.extend(lost.into_iter().map(|(from, to, _)| Action::Lose { from, to }));
     }
 
-    /// At most a minority is down or has not joined again at any time.
+    /// Returns whether another crash is allowed. Only a minority may be down or still rejoining.
     fn may_crash(&self, scope: &Scope) -> bool {
-        let counted_on = |(_, node): &(usize, &super::world::Node)| node.life.incarnation.0 == 1 || node.joined();
+        let counted_on = |(_, node): &(usize, &super::world::Node)| node.incarnation.number.0 == 1 || node.joined();
         self.crashes < scope.crashes && self.up().filter(counted_on).count() == NODES
     }
 
@@ -186,12 +190,12 @@ impl World {
                 next.start(at, scope, run);
             }
             Action::Lose { from, to } => {
-                run.say(|| format!("what {} had sent to {} is lost", life_name(from), life_name(to)));
+                run.say(|| format!("what {} had sent to {} is lost", incarnation_name(from), incarnation_name(to)));
                 next.lose(from, to);
             }
-            Action::Decide { life } => {
-                run.say(|| format!("a majority ends {}", life_name(life)));
-                next.ended.insert(life);
+            Action::Decide { incarnation } => {
+                run.say(|| format!("a majority ends {}", incarnation_name(incarnation)));
+                next.ended.insert(incarnation);
             }
         }
         next.forget_the_undeliverable();
@@ -204,61 +208,70 @@ impl World {
     pub fn perform(&mut self, step: Step, scope: &Scope, run: &mut Run<'_>) {
         match step {
             Step::Broadcast { at } => {
-                run.say(|| format!("{} broadcasts", life_name(self.life(at))));
+                run.say(|| format!("{} broadcasts", incarnation_name(self.incarnation(at))));
                 self.broadcast(at, scope, run);
             }
             Step::Arrive { from, to, lane, all } => self.arrive((from, to, lane), all, scope, run),
             Step::Meet { at, other } => self.meet(at, other, scope, run),
-            Step::Told { at, life } => {
-                run.say(|| format!("{} is told that {} is ended", life_name(self.life(at)), life_name(life)));
+            Step::Told { at, incarnation } => {
+                run.say(|| {
+                    format!(
+                        "{} is told that {} is ended",
+                        incarnation_name(self.incarnation(at)),
+                        incarnation_name(incarnation)
+                    )
+                });
                 self.change(at, |node| {
-                    node.told.insert(life);
-                    if node.peers[life.node.0 as usize] == Peer::Met(life) {
-                        node.peers[life.node.0 as usize] = Peer::Ended(life);
+                    node.told.insert(incarnation);
+                    if node.peers[incarnation.node.0 as usize] == Peer::Met(incarnation) {
+                        node.peers[incarnation.node.0 as usize] = Peer::Ended(incarnation);
                     }
                 });
-                self.give(at, ended(life, EndedWhy::Decided), scope, run);
+                self.give(at, ended(incarnation, EndReason::Excluded), scope, run);
             }
             Step::Opinion { at, of, suspected } => {
-                let Some(Peer::Met(life)) = self.node(at).map(|node| node.peers[of].clone()) else { return };
+                let Some(Peer::Met(incarnation)) = self.node(at).map(|node| node.peers[of].clone()) else { return };
                 let how = if suspected { "suspects" } else { "trusts" };
-                run.say(|| format!("{} {how} {}", life_name(self.life(at)), life_name(life)));
-                self.mistakes += u8::from(suspected && self.is_up(life));
+                run.say(|| {
+                    format!("{} {how} {}", incarnation_name(self.incarnation(at)), incarnation_name(incarnation))
+                });
+                self.mistakes += u8::from(suspected && self.is_up(incarnation));
                 self.change(at, |node| node.suspects[of] = suspected);
-                let event = AnyEvent::new(Suspicion { life, name: life_name(life).into(), suspected });
-                self.give(at, Item::Event(event), scope, run);
+                let event =
+                    AnyEvent::new(Suspicion { incarnation, name: incarnation_name(incarnation).into(), suspected });
+                self.give(at, ErasedInput::Event(event), scope, run);
             }
             Step::Timer { at, which } => {
                 self.hurried += u8::from(scope.hurried > 0 && !self.is_quiet());
                 let Some((timer, id)) = self.node(at).and_then(|node| node.adapter.timers().get(which).cloned()) else {
                     return;
                 };
-                run.say(|| format!("{}'s timer {timer:?} fires", life_name(self.life(at))));
-                self.give(at, Item::Timer(id), scope, run);
+                run.say(|| format!("{}'s timer {timer:?} fires", incarnation_name(self.incarnation(at))));
+                self.give(at, ErasedInput::Timer(id), scope, run);
             }
         }
     }
 
     fn meet(&mut self, at: usize, other: usize, scope: &Scope, run: &mut Run<'_>) {
-        let (me, life) = (self.life(at), self.life(other));
-        run.say(|| format!("{} meets {}", life_name(me), life_name(life)));
+        let (me, incarnation) = (self.incarnation(at), self.incarnation(other));
+        run.say(|| format!("{} meets {}", incarnation_name(me), incarnation_name(incarnation)));
         let mut before = None;
         self.change(at, |node| {
             node.suspects[other] = false;
-            before = Some(std::mem::replace(&mut node.peers[other], Peer::Met(life)));
+            before = Some(std::mem::replace(&mut node.peers[other], Peer::Met(incarnation)));
         });
         match before {
-            Some(Peer::Unmet(waiting)) => self.queue(me, life, waiting),
-            Some(Peer::Met(old)) => self.give(at, ended(old, EndedWhy::Succeeded), scope, run),
+            Some(Peer::Unmet(waiting)) => self.queue(me, incarnation, waiting),
+            Some(Peer::Met(old)) => self.give(at, ended(old, EndReason::Restarted), scope, run),
             Some(Peer::Ended(_)) | None => {}
         }
-        let joined = PeerChange::Joined { life, role: PeerRole::Voter, name: life_name(life).into() };
-        self.give(at, Item::Peer(joined), scope, run);
+        let joined =
+            PeerChange::Known { incarnation, role: PeerRole::Voter, name: incarnation_name(incarnation).into() };
+        self.give(at, ErasedInput::Peer(joined), scope, run);
     }
 
-    /// Nothing fails any more: what is pending happens, in one order, then the
-    /// timers, until nothing changes or the same comes again. `None` if it
-    /// never comes to that.
+    /// Continues without faults: runs the pending steps in a fixed order, then the timers, until the state repeats.
+    /// Returns `None` if the world does not settle.
     pub fn settled(&self, scope: &Scope) -> Option<World> {
         let mut world = self.clone();
         let mut rests = vec![];
@@ -279,6 +292,6 @@ impl World {
     }
 }
 
-fn ended(life: Life, why: EndedWhy) -> Item {
-    Item::Peer(PeerChange::Ended { life, why })
+fn ended(incarnation: Incarnation, why: EndReason) -> ErasedInput {
+    ErasedInput::Peer(PeerChange::Ended { incarnation, why })
 }

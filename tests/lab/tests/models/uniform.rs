@@ -1,9 +1,8 @@
-//! Uniform: what anyone delivered, also one that crashed, all that stay up
-//! deliver. A life without memory acknowledges nothing until it has joined, and
-//! what an earlier life acknowledged is void: without that a rolling restart
-//! loses a message (the table of planted bugs shows it).
+//! Uniform broadcast: if any node delivers a message, even a node that later crashes, all correct nodes deliver it.
+//! A new incarnation sends acknowledgements only after it has joined, and those of earlier incarnations are void.
+//! Without this rule, a rolling restart loses a message, as the mutant table shows.
 //!
-//! Suspicions are left out: this rung's core does not read them.
+//! Suspicions are left out, because uniform delivery ignores them.
 
 use super::checked::hold;
 use super::scope::Scope;

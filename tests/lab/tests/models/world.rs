@@ -1,20 +1,18 @@
 //! Three nodes with one delivery component each, as a value: the state of the
 //! models above the link.
 //!
-//! What runs is the delivery core itself, in its adapter, fed with encoded
-//! messages. Around it stand perfect links (a queue for each pair of lives and
-//! lane; the link's own model says why that may be assumed), an oracle for
-//! suspicions and decisions, and the checker's own book of what was broadcast
-//! and delivered.
+//! The real delivery core runs in its adapter and receives encoded messages. Links are perfect queues, one per pair
+//! of incarnations and lane, as the link model justifies. An oracle makes suspicions and exclusions.
+//! The checker keeps its own record of broadcasts and deliveries.
 
 use super::scope::Scope;
 use super::step::{Peer, Step};
 use bytes::Bytes;
 use nodewright::codec::{BatchBuilder, put_item, take_head};
 use nodewright::component::{
-    Adapter, AnyComponent, Boot, Effect, Effects, Inspection, Item, Lane, NetComponent, Target, To,
+    Adapter, AnyComponent, ComponentEffect, Effects, ErasedInput, Lane, NetComponent, StartInfo, Target, To,
 };
-use nodewright::id::{Kind, Life, MessageId, NodeId};
+use nodewright::id::{Incarnation, Kind, MessageId, NodeId};
 use nodewright::protocol::delivery::{Broadcast, Config, Gap, Order};
 use nodewright::time::Time;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -24,13 +22,13 @@ use std::sync::Arc;
 pub const NODES: usize = 3;
 const CHANNEL: Kind = Kind(7);
 
-/// A message: who broadcast it, and which of its broadcasts it is.
-pub type Msg = (Life, u64);
+/// Identifies a message by its origin and sequence number.
+pub type Msg = (Incarnation, u64);
 
-/// From whom, to whom, on which lane.
-pub type Queue = (Life, Life, Lane);
+/// Identifies a queue by sender, receiver and lane.
+pub type Queue = (Incarnation, Incarnation, Lane);
 
-/// What must never happen.
+/// A safety violation.
 #[derive(Copy, Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Broken {
     Duplicated,
@@ -38,46 +36,46 @@ pub enum Broken {
     Disordered,
 }
 
-/// All that can still make a difference.
+/// The model state. Contains only data that can affect later steps or checks.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct World {
     pub places: [Place; NODES],
     queues: BTreeMap<Queue, VecDeque<Bytes>>,
-    /// What was broadcast; for causal order, after which deliveries.
+    /// All broadcasts. For causal order, each maps to the messages that its sender had delivered.
     pub sent: BTreeMap<Msg, BTreeSet<Msg>>,
-    /// What lives delivered that crashed since, where that counts.
+    /// Messages delivered by incarnations that crashed later, if uniform agreement is checked.
     pub ghosts: BTreeSet<Msg>,
     pub broken: Option<Broken>,
-    /// Lives that a majority has ended; every life will be told.
-    pub ended: BTreeSet<Life>,
+    /// Incarnations that a majority has excluded. Every running node will be notified.
+    pub ended: BTreeSet<Incarnation>,
     pub crashes: u8,
     pub restarts: u8,
-    /// Lives that were suspected although they were up.
+    /// Number of false suspicions so far.
     pub mistakes: u8,
-    /// Timers that fired before messages that were on their way arrived.
+    /// Number of timers that fired while messages were in flight.
     pub hurried: u8,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Place {
-    pub incarnation: u64,
+    pub incarnation_number: u64,
     pub broadcasts: u8,
     up: Option<Arc<Node>>,
 }
 
-/// A life that is up. Most steps change one of three, so each knows its hash.
+/// A running incarnation. Caches its hash, because most steps change only one of the three nodes.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub adapter: Adapter<Broadcast>,
-    pub life: Life,
+    pub incarnation: Incarnation,
     pub peers: [Peer; NODES],
     pub suspects: [bool; NODES],
-    /// Decisions that it was told.
-    pub told: BTreeSet<Life>,
-    /// In no order: that was judged when they were delivered.
+    /// Exclusions that this node has learned of.
+    pub told: BTreeSet<Incarnation>,
+    /// Delivered messages. Their order was checked at delivery and is not kept.
     pub delivered: Vec<Msg>,
-    /// What it was told that it will never have.
-    gaps: BTreeSet<(Life, u64, u64)>,
+    /// Reported gaps: ranges of batches that this node will never deliver.
+    gaps: BTreeSet<(Incarnation, u64, u64)>,
     hash: u64,
 }
 
@@ -106,39 +104,38 @@ impl Node {
         self.hash = hasher.finish();
     }
 
-    /// Whether it may be counted on: a new life of a uniform rung joins first.
+    /// Returns whether the node counts for majorities. With uniform delivery, a new incarnation must join first.
     pub fn joined(&self) -> bool {
-        let mut rows = Inspection::default();
-        self.adapter.component().inspect(&mut rows);
+        let rows = self.adapter.inspect();
         rows.rows.iter().all(|(name, value)| name != "joined" || value == "yes")
     }
 
-    /// Whether a life that began later is not owed `msg`: it was told so, or
-    /// all that was left of its sender had been settled before.
+    /// Returns whether a restarted node may skip `msg`: the message is in a reported gap,
+    /// or its origin's remaining messages were already settled.
     pub fn excused(&self, msg: Msg, scope: &Scope) -> bool {
-        let told = |(origin, from, to): &(Life, u64, u64)| *origin == msg.0 && (*from..=*to).contains(&msg.1);
+        let told = |(origin, from, to): &(Incarnation, u64, u64)| *origin == msg.0 && (*from..=*to).contains(&msg.1);
         let id = MessageId { origin: msg.0, delivery: scope.rung.kind(), batch: msg.1, index: 0 };
-        let account = self.adapter.component().explain(id).unwrap_or_default();
-        self.life.incarnation.0 > 1 && (self.gaps.iter().any(told) || account.starts_with("its sender's life is over"))
+        let account = self.adapter.explain(id).unwrap_or_default();
+        self.incarnation.number.0 > 1 && (self.gaps.iter().any(told) || account.starts_with("its sender has ended"))
     }
 }
 
-/// `a1` is the first broadcast of the first life of n0, `a'1` of its second.
+/// Returns a short name: `a1` is the first broadcast of n0's first incarnation, `a'1` that of its second.
 pub fn name(msg: Msg) -> String {
     let letter = char::from(b'a' + msg.0.node.0 as u8);
-    let primes = "'".repeat(msg.0.incarnation.0 as usize - 1);
+    let primes = "'".repeat(msg.0.number.0 as usize - 1);
     format!("{letter}{primes}{}", msg.1)
 }
 
-pub fn life_name(life: Life) -> String {
-    format!("n{}{}", life.node.0, "'".repeat(life.incarnation.0 as usize - 1))
+pub fn incarnation_name(incarnation: Incarnation) -> String {
+    format!("n{}{}", incarnation.node.0, "'".repeat(incarnation.number.0 as usize - 1))
 }
 
-/// How much of a step is performed, and who writes down what it does.
+/// Controls the execution of a step: an optional crash point and an optional log.
 pub struct Run<'a> {
-    /// A crash falls after this many effects that others can see.
+    /// The node crashes after this many visible effects.
     pub crash_after: Option<usize>,
-    /// Such effects so far.
+    /// Number of visible effects so far.
     pub seen: usize,
     pub log: Option<&'a mut Vec<String>>,
 }
@@ -160,9 +157,9 @@ impl Run<'_> {
 }
 
 impl World {
-    /// Nobody is up yet.
+    /// Creates a world in which all nodes are down.
     pub fn empty(scope: &Scope) -> Self {
-        let place = |n: usize| Place { incarnation: 0, broadcasts: scope.broadcasts[n], up: None };
+        let place = |n: usize| Place { incarnation_number: 0, broadcasts: scope.broadcasts[n], up: None };
         World {
             places: std::array::from_fn(place),
             queues: BTreeMap::new(),
@@ -185,13 +182,13 @@ impl World {
         self.places.iter().enumerate().filter_map(|(n, place)| Some((n, place.up.as_deref()?)))
     }
 
-    /// The newest life of a node.
-    pub fn life(&self, n: usize) -> Life {
-        Life::new(NodeId(n as u64), self.places[n].incarnation)
+    /// Returns the newest incarnation of a node.
+    pub fn incarnation(&self, n: usize) -> Incarnation {
+        Incarnation::new(NodeId(n as u64), self.places[n].incarnation_number)
     }
 
-    pub fn is_up(&self, life: Life) -> bool {
-        self.node(life.node.0 as usize).is_some_and(|node| node.life == life)
+    pub fn is_up(&self, incarnation: Incarnation) -> bool {
+        self.node(incarnation.node.0 as usize).is_some_and(|node| node.incarnation == incarnation)
     }
 
     pub fn queues(&self) -> impl Iterator<Item = Queue> {
@@ -199,8 +196,8 @@ impl World {
     }
 
     pub fn start(&mut self, n: usize, scope: &Scope, run: &mut Run<'_>) {
-        self.places[n].incarnation += 1;
-        let life = self.life(n);
+        self.places[n].incarnation_number += 1;
+        let incarnation = self.incarnation(n);
         let config = Config::new(scope.rung);
         let component = match scope.mutant {
             Some(mutant) => Broadcast::mutant(config, mutant),
@@ -208,7 +205,7 @@ impl World {
         };
         let node = Node {
             adapter: Adapter::new(component, 1),
-            life,
+            incarnation,
             peers: std::array::from_fn(|_| Peer::Unmet(Vec::new())),
             suspects: [false; NODES],
             told: BTreeSet::new(),
@@ -217,13 +214,13 @@ impl World {
             hash: 0,
         };
         self.places[n].up = Some(Arc::new(node));
-        let name = life_name(life).into();
-        self.give(n, Item::Started(Boot { me: life, name, voters: NODES, voter: true }), scope, run);
+        let name = incarnation_name(incarnation).into();
+        self.give(n, ErasedInput::Started(StartInfo { me: incarnation, name, voters: NODES, voter: true }), scope, run);
     }
 
     pub fn crash(&mut self, n: usize, scope: &Scope, run: &mut Run<'_>) {
         let Some(node) = self.places[n].up.take() else { return };
-        run.say(|| format!("{} crashes", life_name(node.life)));
+        run.say(|| format!("{} crashes", incarnation_name(node.incarnation)));
         if scope.uniform {
             self.ghosts.extend(node.delivered.iter().copied());
         }
@@ -232,9 +229,9 @@ impl World {
 
     pub fn broadcast(&mut self, n: usize, scope: &Scope, run: &mut Run<'_>) {
         self.places[n].broadcasts -= 1;
-        let life = self.life(n);
-        let number = self.sent.keys().filter(|msg| msg.0 == life).count() as u64 + 1;
-        let msg = (life, number);
+        let incarnation = self.incarnation(n);
+        let number = self.sent.keys().filter(|msg| msg.0 == incarnation).count() as u64 + 1;
+        let msg = (incarnation, number);
         let causes = match (scope.rung.order(), self.node(n)) {
             (Order::Causal, Some(node)) => node.delivered.iter().copied().collect(),
             _ => BTreeSet::new(),
@@ -243,7 +240,7 @@ impl World {
         let mut batch = BatchBuilder::default();
         batch.push(|out| out.extend_from_slice(name(msg).as_bytes()));
         let batch = batch.take().expect("one message");
-        self.give(n, Item::Request { from: CHANNEL, target: Target::All, batch }, scope, run);
+        self.give(n, ErasedInput::Request { from: CHANNEL, target: Target::All, batch }, scope, run);
     }
 
     /// The first message of a queue arrives, or all of it in one block.
@@ -253,17 +250,17 @@ impl World {
         let some = if all { messages.len() } else { 1 };
         let mut block = Vec::new();
         for message in messages.drain(..some) {
-            run.say(|| format!("{} receives {} of {}", life_name(to), what(&message), life_name(from)));
+            run.say(|| format!("{} receives {} of {}", incarnation_name(to), what(&message), incarnation_name(from)));
             put_item(&mut block, |out| out.extend_from_slice(&message));
         }
-        self.give(to.node.0 as usize, Item::Messages { from, block: Bytes::from(block) }, scope, run);
+        self.give(to.node.0 as usize, ErasedInput::Messages { from, block: Bytes::from(block) }, scope, run);
     }
 
     pub fn queued(&self, queue: Queue) -> usize {
         self.queues.get(&queue).map_or(0, VecDeque::len)
     }
 
-    pub fn lose(&mut self, from: Life, to: Life) {
+    pub fn lose(&mut self, from: Incarnation, to: Incarnation) {
         self.queues.retain(|(sender, receiver, _), _| (*sender, *receiver) != (from, to));
     }
 
@@ -273,8 +270,8 @@ impl World {
         }
     }
 
-    /// One input and a flush; then its effects in order, as far as they come.
-    pub fn give(&mut self, n: usize, item: Item, scope: &Scope, run: &mut Run<'_>) {
+    /// Passes an input to a node and flushes. Then performs the effects in order, up to the crash point.
+    pub fn give(&mut self, n: usize, item: ErasedInput, scope: &Scope, run: &mut Run<'_>) {
         if run.falls() {
             return; // it crashed in the first half of this step
         }
@@ -286,12 +283,12 @@ impl World {
         node.adapter.flush(Time::ZERO, &mut out).expect("no fault");
         for effect in out.list {
             match effect {
-                Effect::Send { to, lane, message } => self.send(node, to, lane, message, run),
-                Effect::Deliver(_, delivered) => {
+                ComponentEffect::Send { to, lane, message } => self.send(node, to, lane, message, run),
+                ComponentEffect::Deliver(_, delivered) => {
                     for (index, body) in delivered.batch.iter().enumerate() {
                         let msg = (delivered.id.origin, delivered.id.batch + index as u64);
                         self.judge(node, msg, body, scope);
-                        run.say(|| format!("    {} delivers {}", life_name(node.life), name(msg)));
+                        run.say(|| format!("    {} delivers {}", incarnation_name(node.incarnation), name(msg)));
                         node.delivered.push(msg);
                         node.delivered.sort_unstable();
                         run.seen += 1;
@@ -300,7 +297,7 @@ impl World {
                         }
                     }
                 }
-                Effect::Publish(event) => {
+                ComponentEffect::Publish(event) => {
                     if let Some(gap) = event.get::<Gap>() {
                         node.gaps.insert((gap.origin, gap.from, gap.to));
                     }
@@ -323,19 +320,29 @@ impl World {
             if run.falls() {
                 return;
             }
-            if other == node.life.node.0 as usize || matches!(to, To::Life(life) if life.node.0 as usize != other) {
+            if other == node.incarnation.node.0 as usize
+                || matches!(to, To::Incarnation(incarnation) if incarnation.node.0 as usize != other)
+            {
                 continue;
             }
-            let current = self.life(other);
+            let current = self.incarnation(other);
             match (&mut node.peers[other], to) {
                 (Peer::Unmet(waiting), To::All) => waiting.push((lane, message.clone())),
-                (Peer::Met(life), to) if to == To::All || to == To::Life(*life) => {
+                (Peer::Met(incarnation), to) if to == To::All || to == To::Incarnation(*incarnation) => {
                     run.say(|| {
-                        format!("    {} sends {} to {}", life_name(node.life), what(&message), life_name(*life))
+                        format!(
+                            "    {} sends {} to {}",
+                            incarnation_name(node.incarnation),
+                            what(&message),
+                            incarnation_name(*incarnation)
+                        )
                     });
                     run.seen += 1;
-                    if *life == current && self.places[other].up.is_some() {
-                        self.queues.entry((node.life, *life, lane)).or_default().push_back(message.clone());
+                    if *incarnation == current && self.places[other].up.is_some() {
+                        self.queues
+                            .entry((node.incarnation, *incarnation, lane))
+                            .or_default()
+                            .push_back(message.clone());
                     }
                 }
                 _ => {}
@@ -343,16 +350,16 @@ impl World {
         }
     }
 
-    /// What was queued before the first contact goes to the first life.
-    pub fn queue(&mut self, from: Life, to: Life, waiting: Vec<(Lane, Bytes)>) {
+    /// Queues the messages from before the first contact for the peer's first incarnation.
+    pub fn queue(&mut self, from: Incarnation, to: Incarnation, waiting: Vec<(Lane, Bytes)>) {
         for (lane, message) in waiting {
             self.queues.entry((from, to, lane)).or_default().push_back(message);
         }
     }
 
-    /// The checker's word on a delivery that is about to happen.
+    /// Checks the safety properties for a delivery that is about to happen.
     fn judge(&mut self, node: &Node, msg: Msg, body: &[u8], scope: &Scope) {
-        let original = node.life.incarnation.0 == 1;
+        let original = node.incarnation.number.0 == 1;
         let has = |msg: &Msg| node.delivered.contains(msg);
         let broken = if !self.sent.contains_key(&msg) || body != name(msg).as_bytes() {
             Some(Broken::Created)
@@ -372,24 +379,24 @@ impl World {
         self.broken = self.broken.or(broken);
     }
 
-    /// Drops what can never arrive any more, so that it makes no difference.
+    /// Drops messages that can never arrive, so that equivalent states compare equal.
     pub fn forget_the_undeliverable(&mut self) {
         let places = &self.places;
         self.queues.retain(|(from, to, _), queue| {
-            let receiver = places[to.node.0 as usize].up.as_deref().filter(|node| node.life == *to);
-            let sender = places[from.node.0 as usize].up.as_deref().is_some_and(|node| node.life == *from);
+            let receiver = places[to.node.0 as usize].up.as_deref().filter(|node| node.incarnation == *to);
+            let sender = places[from.node.0 as usize].up.as_deref().is_some_and(|node| node.incarnation == *from);
             let arrives = receiver.is_some_and(|node| match &node.peers[from.node.0 as usize] {
                 Peer::Unmet(_) => sender,
-                Peer::Met(life) => life == from || (sender && life < from),
-                Peer::Ended(life) => sender && life < from,
+                Peer::Met(incarnation) => incarnation == from || (sender && incarnation < from),
+                Peer::Ended(incarnation) => sender && incarnation < from,
             });
             arrives && !queue.is_empty()
         });
     }
 
-    /// Drops word of a life that its reader knows of already: it changes
-    /// nothing, now (which is tried) or later (what is known of lives only
-    /// grows). Without this, each order in which nothing happens is a state.
+    /// Drops restart notifications whose receiver already knows the incarnation. A trial delivery confirms that they
+    /// have no effect, and this stays true because knowledge of incarnations only grows.
+    /// Otherwise, each order of these redundant messages would be a separate state.
     pub fn drop_known(&mut self, scope: &Scope) {
         let mut known = Vec::new();
         for (queue, messages) in &self.queues {
@@ -397,7 +404,8 @@ impl World {
             let at = to.node.0 as usize;
             let met = |node: &&Node| node.peers[from.node.0 as usize] == Peer::Met(from);
             let Some(node) = self.node(at).filter(met) else { continue };
-            for (index, message) in messages.iter().enumerate().rev().filter(|(_, message)| is_new_life(message)) {
+            for (index, message) in messages.iter().enumerate().rev().filter(|(_, message)| is_new_incarnation(message))
+            {
                 let mut trial = World { places: self.places.clone(), ..World::empty(scope) };
                 trial.queues.insert(*queue, VecDeque::from([message.clone()]));
                 trial.arrive(*queue, false, scope, &mut Run::whole());
@@ -420,16 +428,16 @@ impl World {
     }
 }
 
-/// Whether it is word of a new life. The variant's number comes first; reading
-/// the name of every message would take longer than all else.
-fn is_new_life(message: &Bytes) -> bool {
-    const NEW_LIFE: u8 = 3;
-    let is = message.first() == Some(&NEW_LIFE);
-    assert!(!is || what(message) == "NewLife", "the messages were numbered anew");
+/// Returns whether the message is a restart notification. Checks the variant number in the first byte,
+/// because decoding every message would dominate the run time.
+fn is_new_incarnation(message: &Bytes) -> bool {
+    const NEW_INCARNATION: u8 = 3;
+    let is = message.first() == Some(&NEW_INCARNATION);
+    assert!(!is || what(message) == "NodeRestarted", "the messages were numbered anew");
     is
 }
 
-/// What a message is, for people.
+/// Returns a readable description of a message.
 fn what(message: &Bytes) -> String {
     let Some((head, body)) = take_head::<<Broadcast as NetComponent>::Message>(message) else {
         return "junk".into();

@@ -42,7 +42,7 @@ fn a_drain_says_how_many_parts_are_left_until_all_copies_are_elsewhere() {
     for (at, name) in FILES.into_iter().enumerate() {
         ring.store(at % 4, name, name.as_bytes());
     }
-    // nobody can copy to or from this one
+    // Copies to or from the crashed node fail.
     let (drained, deaf) = (0, 2);
     ring.crash(&[deaf]);
     let drain = format!("NODE DRAIN {}\n", address(drained));

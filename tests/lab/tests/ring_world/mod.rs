@@ -6,13 +6,13 @@ mod returns;
 mod room;
 
 use bytes::Bytes;
-use nodewright::component::{Factory, Stack};
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::replicated_log::{Config as LogConfig, ReplicatedLog};
-use nodewright::protocol::replicated_map::{CHANNEL, ReplicatedMap, Table};
-use nodewright::service::ring::holder::Holder;
-use nodewright::service::ring::member::{Config, Ring, Talk};
-use nodewright::sim::{NodeIndex, Pending, World};
+use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
+use nodewright::service::ring::member::{Config, RingMember, Talk};
+use nodewright::service::ring::part_store::PartStore;
+use nodewright::sim::{CallTicket, NodeIndex, World};
 use std::time::Duration;
 
 const NAMES: [&str; 6] = ["alpha", "beta", "gamma", "delta", "epsilon", "zeta"];
@@ -24,18 +24,18 @@ pub(crate) struct RingWorld {
     pub(crate) world: World,
 }
 
-fn stack(config: Config) -> Stack {
+fn stack(config: Config) -> ComponentStack {
     let log = || {
         let small = LogConfig { segment_bytes: 1 << 20, snapshot_bytes: 1 << 20, ..LogConfig::default() };
-        ReplicatedLog::new(small.machine(CHANNEL, || Box::new(Table::default())))
+        ReplicatedLog::new(small.machine(CHANNEL, || Box::new(MapState::default())))
     };
-    Stack {
+    ComponentStack {
         factories: vec![
             Factory::new(|| Detector::new(detector::Config::phi(8.0, Duration::from_millis(200)))),
             Factory::new(log),
             Factory::new(ReplicatedMap::default),
-            Factory::new(Holder::default),
-            Factory::new(move || Ring::new(config.clone())),
+            Factory::new(PartStore::default),
+            Factory::new(move || RingMember::new(config.clone())),
         ],
     }
 }
@@ -50,7 +50,7 @@ impl RingWorld {
         ring
     }
 
-    /// Waits until the first node reports so many nodes as alive.
+    /// Waits until the first node reports `nodes` nodes as alive.
     #[track_caller]
     pub(crate) fn until_alive(&mut self, nodes: usize) {
         self.until(0, "NETMAP GET\n", |netmap| netmap.matches("=Alive").count() == nodes);
@@ -63,13 +63,13 @@ impl RingWorld {
     }
 
     /// Sends `request` to a node, and does not wait for the answer.
-    pub(crate) fn begin(&mut self, node: usize, request: Vec<u8>) -> Pending<Talk> {
+    pub(crate) fn begin(&mut self, node: usize, request: Vec<u8>) -> CallTicket<Talk> {
         self.world.call_later(NodeIndex(node), Talk(request.into()), DEADLINE)
     }
 
     /// Waits for the answer to a request.
     #[track_caller]
-    pub(crate) fn end(&mut self, pending: &Pending<Talk>) -> String {
+    pub(crate) fn end(&mut self, pending: &CallTicket<Talk>) -> String {
         loop {
             if let Some(answer) = self.world.outcome(pending) {
                 return String::from_utf8_lossy(&answer.expect("a complete answer")).into_owned();

@@ -1,8 +1,8 @@
 //! Nodes that return after files were deleted and forgotten.
 
 use super::RingWorld;
-use nodewright::service::ring::holder::Inventory;
 use nodewright::service::ring::member::Config;
+use nodewright::service::ring::part_store::Inventory;
 use nodewright::sim::NodeIndex;
 use std::time::Duration;
 

@@ -1,21 +1,32 @@
-//! What must hold of the store, whatever happened. By the numbers of the design: (1)
-//! exactly once, (2) and (3) linearizability, (4) one holder and atomicity, (5)
-//! sessions, (6) watch, (7) pages, (8) indexes, (9) and (10) replicas.
+//! Properties that the document store must have in every run. They are numbered as in the design:
+//!
+//! - (1) exactly once
+//! - (2) and (3) linearizability
+//! - (4) uniqueness and atomicity
+//! - (5) sessions, (6) watch, (7) pages, (8) indexes
+//! - (9) and (10) replicas
 
-use super::users::{ACCOUNTS, EACH, Outcome, Reading, Seen, Users, Wrote, amount, by_id, retag, value_of};
-use super::watcher::{State, Watcher};
+use super::collection_watcher::{WatchedState, Watcher};
+use super::users::{
+    ACCOUNTS, EACH, ReadKind, ReadRecord, StoreUsers, UserWrite, WriteRecord, amount, by_id, retag, value_of,
+};
 use crate::scenario::log::judge::replicas;
 use nodewright::error::Effect;
-use nodewright::service::documents::{Document, Found, Refusal};
-use nodewright::sim::check::{Object, Timed, Violation, linearizable};
+use nodewright::service::documents::{Document, FoundDocument, StoreError};
+use nodewright::sim::check::{Object, TimedCall, Violation, linearizable};
 use nodewright::sim::{NodeIndex, World};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// States that the search for an order may visit.
 const STATES_MAX: usize = 200_000;
 
-/// Every property.
-pub(super) fn judge(world: &World, users: &Users, watcher: &Watcher, wiped: &[NodeIndex]) -> Result<(), Violation> {
+/// Checks all properties.
+pub(super) fn judge(
+    world: &World,
+    users: &StoreUsers,
+    watcher: &Watcher,
+    wiped: &[NodeIndex],
+) -> Result<(), Violation> {
     atomicity(users)?;
     one_holder(users)?;
     exactly_once(users)?;
@@ -33,9 +44,9 @@ fn fail(property: &'static str, why: String) -> Result<(), Violation> {
     Err(Violation::new(property, why))
 }
 
-/// What accounts hold together is always the same.
-fn atomicity(users: &Users) -> Result<(), Violation> {
-    for seen in users.seen.iter().filter(|seen| matches!(seen.reading, Reading::Bank)) {
+/// Checks that the sum of all account balances is constant.
+fn atomicity(users: &StoreUsers) -> Result<(), Violation> {
+    for seen in users.seen.iter().filter(|seen| matches!(seen.reading, ReadKind::Bank)) {
         let sum: u64 = seen.found.iter().map(amount).sum();
         if !seen.found.is_empty() && (sum, seen.found.len()) != (ACCOUNTS as u64 * EACH, ACCOUNTS) {
             return fail("atomicity", format!("the sum is {sum} at {}: {:?}", seen.at, seen.found));
@@ -44,9 +55,9 @@ fn atomicity(users: &Users) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Of a unique index no two documents have the same values.
-fn one_holder(users: &Users) -> Result<(), Violation> {
-    for seen in users.seen.iter().filter(|seen| matches!(seen.reading, Reading::People)) {
+/// Checks that all documents have different values in a unique index.
+fn one_holder(users: &StoreUsers) -> Result<(), Violation> {
+    for seen in users.seen.iter().filter(|seen| matches!(seen.reading, ReadKind::People)) {
         let mails: BTreeSet<String> = seen.found.iter().map(|it| it.document.value()["mail"].to_string()).collect();
         if mails.len() < seen.found.len() {
             return fail("one holder", format!("at {}: {:?}", seen.at, seen.found));
@@ -55,14 +66,14 @@ fn one_holder(users: &Users) -> Result<(), Violation> {
     Ok(())
 }
 
-fn appended(found: &Found) -> Vec<u64> {
+fn appended(found: &FoundDocument) -> Vec<u64> {
     let value = found.document.value();
     let by = value["by"].as_array().cloned().unwrap_or_default();
     by.iter().filter_map(serde_json::Value::as_u64).collect()
 }
 
-/// Every acknowledged append is there once, and nothing that was refused.
-fn exactly_once(users: &Users) -> Result<(), Violation> {
+/// Checks that every acknowledged append is stored exactly once, and that rejected appends are absent.
+fn exactly_once(users: &StoreUsers) -> Result<(), Violation> {
     let counters = users.seen.iter().flat_map(|seen| seen.found.iter().map(move |it| (seen, it)));
     let counters: Vec<_> = counters.filter(|(_, found)| found.id == "counter").collect();
     for (seen, counter) in &counters {
@@ -76,7 +87,7 @@ fn exactly_once(users: &Users) -> Result<(), Violation> {
     let mut done = BTreeSet::new();
     let mut refused = BTreeSet::new();
     for outcome in &users.outcomes {
-        let Wrote::Append(number) = &outcome.wrote else { continue };
+        let UserWrite::Append(number) = &outcome.wrote else { continue };
         match &outcome.result {
             Ok(index) if *index <= last.at => _ = done.insert(*number),
             // done, though its answer is lost
@@ -88,13 +99,13 @@ fn exactly_once(users: &Users) -> Result<(), Violation> {
     if let Some(lost) = done.difference(&there).next() {
         return fail("durability", format!("{lost} was acknowledged, and is not there at {}", last.at));
     }
-    // one that was asked twice, by key, may be refused once and done once
+    // A write sent twice with the same idempotency key may be rejected once and succeed once.
     let asked_once = |number: &u64| {
-        users.outcomes.iter().filter(|it| matches!(&it.wrote, Wrote::Append(it) if it == number)).count() == 1
+        users.outcomes.iter().filter(|it| matches!(&it.wrote, UserWrite::Append(it) if it == number)).count() == 1
     };
     match refused.intersection(&there).find(|number| asked_once(number)) {
         Some(number) => fail("not done", {
-            let told = users.outcomes.iter().filter(|it| matches!(&it.wrote, Wrote::Append(it) if it == number));
+            let told = users.outcomes.iter().filter(|it| matches!(&it.wrote, UserWrite::Append(it) if it == number));
             format!("{number} was refused, and is there: {:?}", told.map(|it| &it.result).collect::<Vec<_>>())
         }),
         None => Ok(()),
@@ -102,9 +113,9 @@ fn exactly_once(users: &Users) -> Result<(), Violation> {
 }
 
 /// A user sees nothing older than what it saw or wrote before.
-fn sessions(users: &Users) -> Result<(), Violation> {
+fn sessions(users: &StoreUsers) -> Result<(), Violation> {
     for seen in &users.seen {
-        if let Reading::Session(user, token) = &seen.reading
+        if let ReadKind::Session(user, token) = &seen.reading
             && seen.at < *token
         {
             return fail("sessions", format!("user {user} knew {token}, and reads at {}", seen.at));
@@ -113,18 +124,19 @@ fn sessions(users: &Users) -> Result<(), Violation> {
     Ok(())
 }
 
-/// What anybody was told before, a linearizable call is behind.
-fn known(users: &Users) -> Result<(), Violation> {
-    let linearizable = |seen: &&Seen| match &seen.reading {
-        Reading::Page(..) | Reading::Session(..) => false,
+/// Checks that a linearizable call takes effect after every index that a user had seen before the call.
+fn known(users: &StoreUsers) -> Result<(), Violation> {
+    let linearizable = |seen: &&ReadRecord| match &seen.reading {
+        ReadKind::Page(..) | ReadKind::Session(..) => false,
         _ => seen.at < seen.known,
     };
     if let Some(seen) = users.seen.iter().find(linearizable) {
         let why = format!("{:?} at index {} when {} was known", seen.reading, seen.at, seen.known);
         return fail("linearizability", why);
     }
-    let early = |it: &&Outcome| {
-        !matches!(it.wrote, Wrote::Append(_) | Wrote::Other) && it.result.as_ref().is_ok_and(|index| *index <= it.known)
+    let early = |it: &&WriteRecord| {
+        !matches!(it.wrote, UserWrite::Append(_) | UserWrite::Other)
+            && it.result.as_ref().is_ok_and(|index| *index <= it.known)
     };
     match users.outcomes.iter().find(early) {
         Some(it) => fail("linearizability", format!("{:?} is done before it was asked: {}", it.wrote, it.known)),
@@ -132,87 +144,89 @@ fn known(users: &Users) -> Result<(), Violation> {
     }
 }
 
-/// A document by itself; 0 where there is none.
-struct Register;
+/// Models a single document as a register; 0 means that the document does not exist.
+struct DocumentRegister;
 
 #[derive(Debug)]
-enum Call {
+enum RegisterCall {
     Put(u64),
-    /// From, to, and whether it was done, where that is known.
+    /// Compare-and-set: expected value, new value, and whether it succeeded (`None` if unknown).
     Swap(u64, u64, Option<bool>),
     Delete,
     Read(u64),
 }
 
-impl Object for Register {
+impl Object for DocumentRegister {
     type State = u64;
-    type Call = Call;
+    type Call = RegisterCall;
 
     fn begin() -> u64 {
         0
     }
 
-    fn step(state: &u64, call: &Call) -> Option<u64> {
+    fn step(state: &u64, call: &RegisterCall) -> Option<u64> {
         match call {
-            Call::Put(value) => Some(*value),
-            Call::Delete => Some(0),
-            Call::Swap(from, to, Some(true)) => (state == from).then_some(*to),
-            Call::Swap(from, _, Some(false)) => (state != from).then_some(*state),
-            Call::Swap(from, to, None) => Some(if state == from { *to } else { *state }),
-            Call::Read(value) => (state == value).then_some(*state),
+            RegisterCall::Put(value) => Some(*value),
+            RegisterCall::Delete => Some(0),
+            RegisterCall::Swap(from, to, Some(true)) => (state == from).then_some(*to),
+            RegisterCall::Swap(from, _, Some(false)) => (state != from).then_some(*state),
+            RegisterCall::Swap(from, to, None) => Some(if state == from { *to } else { *state }),
+            RegisterCall::Read(value) => (state == value).then_some(*state),
         }
     }
 }
 
 /// Each document by itself is linearizable.
-fn registers(users: &Users) -> Result<(), Violation> {
-    let mut histories: BTreeMap<u64, Vec<Timed<Call>>> = BTreeMap::new();
+fn registers(users: &StoreUsers) -> Result<(), Violation> {
+    let mut histories: BTreeMap<u64, Vec<TimedCall<RegisterCall>>> = BTreeMap::new();
     for outcome in &users.outcomes {
         let fate = outcome.result.as_ref().err().map(|error| error.effect());
         let judged = match &outcome.result {
             Ok(_) => Some(true),
-            Err(error) if matches!(error.refusal(), Some(Refusal::Revision { .. } | Refusal::NoDocument { .. })) => {
+            Err(error)
+                if matches!(error.refusal(), Some(StoreError::Revision { .. } | StoreError::NoDocument { .. })) =>
+            {
                 Some(false)
             }
             Err(_) => None,
         };
         let (id, call) = match &outcome.wrote {
-            Wrote::Put(id, value) => (id, Call::Put(*value)),
-            Wrote::Delete(id) => (id, Call::Delete),
-            Wrote::Swap(id, from, to) => (id, Call::Swap(*from, *to, judged)),
+            UserWrite::Put(id, value) => (id, RegisterCall::Put(*value)),
+            UserWrite::Delete(id) => (id, RegisterCall::Delete),
+            UserWrite::Swap(id, from, to) => (id, RegisterCall::Swap(*from, *to, judged)),
             _ => continue,
         };
         if fate == Some(Effect::NotDone) && judged != Some(false) {
             continue;
         }
         let answered = judged.map(|_| outcome.answered);
-        histories.entry(*id).or_default().push(Timed { asked: outcome.asked, answered, call });
+        histories.entry(*id).or_default().push(TimedCall { asked: outcome.asked, answered, call });
     }
     for seen in &users.seen {
-        if let Reading::Register(id) = &seen.reading {
-            let call = Call::Read(seen.found.first().map_or(0, value_of));
+        if let ReadKind::Register(id) = &seen.reading {
+            let call = RegisterCall::Read(seen.found.first().map_or(0, value_of));
             let answered = Some(seen.answered);
-            histories.entry(*id).or_default().push(Timed { asked: seen.asked, answered, call });
+            histories.entry(*id).or_default().push(TimedCall { asked: seen.asked, answered, call });
         }
     }
     for (id, history) in histories {
-        linearizable::<Register>(&history, STATES_MAX)
+        linearizable::<DocumentRegister>(&history, STATES_MAX)
             .map_err(|violation| Violation::new(violation.property, format!("d{id}: {}", violation.what)))?;
     }
     Ok(())
 }
 
 /// Reads of the whole list are linearizable: it only grows.
-fn list(users: &Users) -> Result<(), Violation> {
-    let reads: Vec<(&Seen, BTreeSet<u64>)> = users
+fn list(users: &StoreUsers) -> Result<(), Violation> {
+    let reads: Vec<(&ReadRecord, BTreeSet<u64>)> = users
         .seen
         .iter()
-        .filter(|seen| matches!(seen.reading, Reading::List))
+        .filter(|seen| matches!(seen.reading, ReadKind::List))
         .map(|seen| (seen, seen.found.iter().filter_map(|it| it.id[1..].parse().ok()).collect()))
         .collect();
     for (seen, numbers) in &reads {
         for outcome in &users.outcomes {
-            let Wrote::Append(number) = &outcome.wrote else { continue };
+            let UserWrite::Append(number) = &outcome.wrote else { continue };
             let there = numbers.contains(number);
             if outcome.result.is_ok() && outcome.answered < seen.asked && !there {
                 let why = format!("a read at {} lacks {number}, acknowledged before it was asked", seen.at);
@@ -243,14 +257,14 @@ fn watch_order(watcher: &Watcher) -> Result<(), Violation> {
     Ok(())
 }
 
-/// What is read at an index is what was told of that index.
-fn states(users: &Users, watcher: &Watcher) -> Result<(), Violation> {
+/// Checks that a read at an index matches the state that the watcher reconstructed for that index.
+fn states(users: &StoreUsers, watcher: &Watcher) -> Result<(), Violation> {
     for seen in &users.seen {
         let Some(state) = watcher.state_at(seen.at) else { continue };
-        let (property, expected): (_, State) = match &seen.reading {
-            Reading::Session(..) => ("watch without gap", state),
-            Reading::Page(..) => ("pages show one state", state),
-            Reading::Tagged(tag) => {
+        let (property, expected): (_, WatchedState) = match &seen.reading {
+            ReadKind::Session(..) => ("watch without gap", state),
+            ReadKind::Page(..) => ("pages show one state", state),
+            ReadKind::Tagged(tag) => {
                 let has = |(_, document): &(u64, _)| tagged(document, tag);
                 ("index and scan agree", state.into_iter().filter(|(_, it)| has(it)).collect())
             }
@@ -266,9 +280,9 @@ fn states(users: &Users, watcher: &Watcher) -> Result<(), Violation> {
 }
 
 /// A write by filter changes the documents that match at its index, each once, and no others.
-fn by_filter(users: &Users, watcher: &Watcher) -> Result<(), Violation> {
+fn by_filter(users: &StoreUsers, watcher: &Watcher) -> Result<(), Violation> {
     for outcome in &users.outcomes {
-        let (Wrote::Retag(from, to), Ok(index)) = (&outcome.wrote, &outcome.result) else { continue };
+        let (UserWrite::Retag(from, to), Ok(index)) = (&outcome.wrote, &outcome.result) else { continue };
         let (Some(mut expected), Some(after)) = (watcher.state_at(index - 1), watcher.state_at(*index)) else {
             continue;
         };

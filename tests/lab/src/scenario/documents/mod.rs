@@ -1,36 +1,35 @@
-//! The document store under all faults: users write, read, page, watch and ask again
-//! at all nodes, while networks part, nodes crash and disks tear. Then all faults
-//! stop, and everything must come right.
+//! Tests the document store under all faults. Users write, read, page, watch and retry on all nodes, during
+//! partitions, crashes and torn disk writes. Then the faults stop, and the cluster must recover.
 //!
 //! | file | what |
 //! |---|---|
-//! | `users` | what they ask, and what they were told |
-//! | `watcher` | one who watches, and what the collection was at each index by that |
-//! | `judge` | what must hold |
+//! | `users` | simulated users, their requests and the replies |
+//! | `collection_watcher` | reconstructs the collection at each index from watched changes |
+//! | `judge` | the checked properties |
 
+mod collection_watcher;
 mod judge;
 mod users;
-mod watcher;
 
 use super::log::faults;
 use super::stacks::{NAMES, chosen, millis};
-use super::{Goal, Planted, Scenario, chaos};
-use nodewright::component::{Factory, Stack};
+use super::{Goal, PlantedBug, Scenario, chaos};
+use collection_watcher::Watcher;
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::replicated_log::{self as log, Config, ReplicatedLog};
-use nodewright::service::documents::{CHANNEL, DocumentStore, IndexSpec, Limits, Mutant, Store};
+use nodewright::service::documents::{CHANNEL, DocumentState, DocumentStore, IndexSpec, Mutant, StoreLimits};
 use nodewright::sim::check::Violation;
-use nodewright::sim::{Counts, DiskKept, FaultClass, NodeIndex, Outcome, Setup, World};
+use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, SurvivingDisk, World};
 use std::ops::RangeInclusive;
 use std::time::Duration;
-use users::Users;
-use watcher::Watcher;
+use users::StoreUsers;
 
 /// The one scenario.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    vec![Box::new(Documents)]
+    vec![Box::new(DocumentsScenario)]
 }
 
-struct Documents;
+struct DocumentsScenario;
 
 const CRASHING: &[FaultClass] = &[FaultClass::Crash];
 
@@ -55,80 +54,84 @@ const GOALS: [Goal; 16] = [
 
 /// A bug in the store (on all nodes, or on the first one alone), or under it.
 #[derive(Clone, Copy)]
-pub(super) enum Bug {
+pub(super) enum StoreMutant {
     Store(Mutant),
     OfOne(Mutant),
     Log(log::Mutant),
 }
 
-const MUTANTS: [(Planted, Bug); 11] = [
+const MUTANTS: [(PlantedBug, StoreMutant); 11] = [
     (
-        Planted {
+        PlantedBug {
             name: "read-without-quorum",
             property: "linearizability",
             about: "a read is answered from whatever its node has",
         },
-        Bug::Store(Mutant::ReadStale),
+        StoreMutant::Store(Mutant::ReadStale),
     ),
     (
-        Planted { name: "lease-read", property: "linearizability", about: "a leader reads without asking a majority" },
-        Bug::Log(log::Mutant::LeaseRead),
+        PlantedBug {
+            name: "lease-read",
+            property: "linearizability",
+            about: "a leader reads without asking a majority",
+        },
+        StoreMutant::Log(log::Mutant::LeaseRead),
     ),
     (
-        Planted { name: "applied-twice", property: "exactly once", about: "a write that comes again is done again" },
-        Bug::Log(log::Mutant::ApplyTwice),
+        PlantedBug { name: "applied-twice", property: "exactly once", about: "a write that comes again is done again" },
+        StoreMutant::Log(log::Mutant::ApplyTwice),
     ),
     (
-        Planted {
+        PlantedBug {
             name: "index-not-updated",
             property: "index and scan agree",
             about: "an index is not kept up when a document is patched",
         },
-        Bug::Store(Mutant::IndexStale),
+        StoreMutant::Store(Mutant::IndexStale),
     ),
     (
-        Planted { name: "watch-late", property: "watch without gap", about: "a watch resumes one index late" },
-        Bug::Store(Mutant::WatchLate),
+        PlantedBug { name: "watch-late", property: "watch without gap", about: "a watch resumes one index late" },
+        StoreMutant::Store(Mutant::WatchLate),
     ),
     (
-        Planted { name: "unique-blind", property: "one holder", about: "a unique index keeps nothing out" },
-        Bug::Store(Mutant::UniqueBlind),
+        PlantedBug { name: "unique-blind", property: "one holder", about: "a unique index keeps nothing out" },
+        StoreMutant::Store(Mutant::UniqueBlind),
     ),
     (
-        Planted { name: "half-a-batch", property: "atomicity", about: "a batch that is refused is not taken back" },
-        Bug::Store(Mutant::HalfBatch),
+        PlantedBug { name: "half-a-batch", property: "atomicity", about: "a batch that is refused is not taken back" },
+        StoreMutant::Store(Mutant::HalfBatch),
     ),
     (
-        Planted {
+        PlantedBug {
             name: "cursor-unpinned",
             property: "pages show one state",
             about: "later pages show the state as it is by then",
         },
-        Bug::Store(Mutant::CursorUnpinned),
+        StoreMutant::Store(Mutant::CursorUnpinned),
     ),
     (
-        Planted { name: "one-replica-differs", property: "log agreement", about: "one node takes no batch back" },
-        Bug::OfOne(Mutant::HalfBatch),
+        PlantedBug { name: "one-replica-differs", property: "log agreement", about: "one node takes no batch back" },
+        StoreMutant::OfOne(Mutant::HalfBatch),
     ),
     (
-        Planted {
+        PlantedBug {
             name: "snapshot-unsynced",
             property: "honest disks serve",
             about: "the log is truncated behind a snapshot that was not synced",
         },
-        Bug::Log(log::Mutant::SnapshotUnsynced),
+        StoreMutant::Log(log::Mutant::SnapshotUnsynced),
     ),
     (
-        Planted {
+        PlantedBug {
             name: "filter-unchecked",
             property: "writes by filter",
             about: "a write by filter ignores documents that changed since the filter was evaluated",
         },
-        Bug::Store(Mutant::FilterUnchecked),
+        StoreMutant::Store(Mutant::FilterUnchecked),
     ),
 ];
 
-const PLANTED: [Planted; 11] = [
+const PLANTED: [PlantedBug; 11] = [
     MUTANTS[0].0,
     MUTANTS[1].0,
     MUTANTS[2].0,
@@ -142,27 +145,33 @@ const PLANTED: [Planted; 11] = [
     MUTANTS[10].0,
 ];
 
-/// A node with a store, settled for quick runs.
-fn stack(bug: Option<Bug>, first: bool, history_max: usize) -> Stack {
+/// Returns the components of a document store node, with small limits for short runs.
+fn stack(bug: Option<StoreMutant>, first: bool, history_max: usize) -> ComponentStack {
     let (store, log) = match bug {
-        Some(Bug::Store(mutant)) => (Some(mutant), None),
-        Some(Bug::OfOne(mutant)) => (first.then_some(mutant), None),
-        Some(Bug::Log(mutant)) => (None, Some(mutant)),
+        Some(StoreMutant::Store(mutant)) => (Some(mutant), None),
+        Some(StoreMutant::OfOne(mutant)) => (first.then_some(mutant), None),
+        Some(StoreMutant::Log(mutant)) => (None, Some(mutant)),
         None => (None, None),
     };
-    let limits =
-        Limits { history_max, build_step: 3, examined_in_place: 4, pins_max: 3, mutant: store, ..Limits::default() };
+    let limits = StoreLimits {
+        history_max,
+        build_step: 3,
+        examined_in_place: 4,
+        pins_max: 3,
+        mutant: store,
+        ..StoreLimits::default()
+    };
     let config = move || {
         let small =
             Config { segment_bytes: 16384, snapshot_bytes: 8000, traced: true, mutant: log, ..Config::default() };
-        small.machine(CHANNEL, move || Box::new(Store::new(limits)))
+        small.machine(CHANNEL, move || Box::new(DocumentState::new(limits)))
     };
     let names = users::COLLECTIONS.map(str::to_string).to_vec();
     let service = Factory::new(move || DocumentStore::new(names.clone()).planted(store));
-    Stack { factories: vec![Factory::new(move || ReplicatedLog::new(config())), service] }
+    ComponentStack { factories: vec![Factory::new(move || ReplicatedLog::new(config())), service] }
 }
 
-impl Scenario for Documents {
+impl Scenario for DocumentsScenario {
     fn name(&self) -> String {
         "documents".to_string()
     }
@@ -179,34 +188,34 @@ impl Scenario for Documents {
         1..=5
     }
 
-    fn mutants(&self) -> &'static [Planted] {
+    fn mutants(&self) -> &'static [PlantedBug] {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome {
-        let mut run = Run::new(setup, chosen(&MUTANTS, planted));
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+        let mut run = DocumentsRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let settled = run.settle();
         let watched = run.watcher.last_known(&run.users);
         let result = judge::judge(&run.world, &run.users, &run.watcher, &run.wiped).and(settled).and(watched);
         run.count();
-        let mut outcome = Outcome::from((run.world, result));
+        let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
         outcome
     }
 }
 
-struct Run<'a> {
+struct DocumentsRun<'a> {
     setup: &'a Setup,
     world: World,
-    users: Users,
+    users: StoreUsers,
     watcher: Watcher,
-    counts: Counts,
+    counts: EventCounts,
     wiped: Vec<NodeIndex>,
 }
 
-impl<'a> Run<'a> {
-    fn new(setup: &'a Setup, bug: Option<Bug>) -> Self {
+impl<'a> DocumentsRun<'a> {
+    fn new(setup: &'a Setup, bug: Option<StoreMutant>) -> Self {
         let mut world = World::new(setup.seed);
         let mut drawn = world.rng().fork();
         let history_max = if world.rng().bool() { 8 } else { 4096 };
@@ -215,10 +224,10 @@ impl<'a> Run<'a> {
         }
         let drawn = faults(setup, &mut drawn);
         world.run_for(millis(4000));
-        let mut users = Users::new(setup.nodes);
+        let mut users = StoreUsers::new(setup.nodes);
         users.open(&mut world);
         world.set_faults(drawn);
-        Run { setup, world, users, watcher: Watcher::default(), counts: Counts::new(), wiped: Vec::new() }
+        DocumentsRun { setup, world, users, watcher: Watcher::default(), counts: EventCounts::new(), wiped: Vec::new() }
     }
 
     fn chaos(&mut self) {
@@ -249,17 +258,17 @@ impl<'a> Run<'a> {
         });
     }
 
-    /// One disk a world: a majority keeps what it synced.
+    /// Erases a node's disk, at most once per world, so that a majority keeps its synced data.
     fn wipe(&mut self) {
         let node = NodeIndex(self.world.rng().usize(0..self.setup.nodes));
         if self.wiped.is_empty() && self.setup.nodes >= 3 {
             self.wiped.push(node);
             self.world.crash(node);
-            self.world.restart_with(node, DiskKept::Nothing);
+            self.world.restart_with(node, SurvivingDisk::Nothing);
         }
     }
 
-    /// After all faults have stopped all take part, and what is asked is done.
+    /// After the faults have stopped, checks that all replicas rejoin and answer requests.
     fn settle(&mut self) -> Result<(), Violation> {
         let nodes: Vec<NodeIndex> = self.world.all().collect();
         let mut whole = false;
@@ -273,7 +282,7 @@ impl<'a> Run<'a> {
                 break;
             }
         }
-        self.run_for(millis(4000)); // what is open comes to its end
+        self.run_for(millis(4000)); // let pending calls finish
         if !whole {
             let told: Vec<String> = nodes.iter().map(|node| format!("{:?}", self.world.inspect(*node))).collect();
             let why = format!("after all faults stopped, the group is not whole: {told:#?}");

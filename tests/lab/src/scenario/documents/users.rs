@@ -1,21 +1,21 @@
-//! Users of the store: what they ask, and what they were told.
+//! Simulated users of the store. Records their requests and the replies.
 //!
-//! - *registers* `d0..` of `docs`: put, compare-and-set, deleted, read one by one;
+//! - *registers* `d0..` of `docs`: put, compare-and-set, delete, and single reads;
 //! - *tagged* documents `e0..` of `docs`: patched, found by an index, paged;
 //! - *the list*: each append is a document of `list` and an element of one counter, in
 //!   one batch;
 //! - *the bank*: transfers between accounts, compare-and-set on two revisions;
-//! - *people*: a unique field that several want.
+//! - *people*: documents that compete for the values of a unique field.
 
 use crate::scenario::stacks::millis;
 use nodewright::error::Effect;
-use nodewright::protocol::replicated_log::Level;
+use nodewright::protocol::replicated_log::Consistency;
 use nodewright::service::documents::query::{Filter, Patch, Projection, Sort};
 use nodewright::service::documents::{
-    Answer, Command, Document, DocumentError, Find, Found, Got, IndexSpec, Question, Refusal, RunCommand, RunQuery,
-    Step, Write,
+    BatchWrite, Document, DocumentError, Find, FoundDocument, IndexSpec, QueryAnswer, RunCommand, RunQuery,
+    StoreCommand, StoreError, StoreQuery, StoreReadResult, Write,
 };
-use nodewright::sim::{Counts, NodeIndex, Pending, World};
+use nodewright::sim::{CallTicket, EventCounts, NodeIndex, World};
 use nodewright::time::Time;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -27,20 +27,20 @@ pub(super) const EACH: u64 = 100;
 const REGISTERS: u64 = 3;
 const TAGGED: u64 = 8;
 const MAILS: u64 = 3;
-const WITHIN: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What was asked, when, and what anybody knew by then.
-pub(super) struct Asked<Q, T> {
-    pending: Pending<Q>,
+/// A call that is waiting for its reply.
+pub(super) struct PendingStoreCall<Q, T> {
+    pending: CallTicket<Q>,
     pub(super) asked: Time,
-    /// The newest index that anybody had been told.
+    /// The highest index that any user had seen when the call started.
     pub(super) known: u64,
     pub(super) about: T,
 }
 
 /// A write.
 #[derive(Clone, Debug)]
-pub(super) enum Wrote {
+pub(super) enum UserWrite {
     Append(u64),
     Put(u64, u64),
     Swap(u64, u64, u64),
@@ -52,45 +52,45 @@ pub(super) enum Wrote {
 
 /// A read.
 #[derive(Clone, Debug)]
-pub(super) enum Reading {
+pub(super) enum ReadKind {
     Register(u64),
     Bank,
     List,
     People,
-    /// All of `docs`, at least as new as this user's last.
+    /// A read of all of `docs`, at least as recent as the last index that this user saw.
     Session(usize, u64),
     Tagged(String),
-    /// A page, and those before it.
-    Page(Find, Vec<Found>),
+    /// A paged query, and the documents of its earlier pages.
+    Page(Find, Vec<FoundDocument>),
 }
 
-/// What became of a write.
+/// A finished write and its outcome.
 #[derive(Clone, Debug)]
-pub(super) struct Outcome {
+pub(super) struct WriteRecord {
     pub(super) asked: Time,
     pub(super) answered: Time,
     pub(super) known: u64,
-    pub(super) wrote: Wrote,
-    /// The index, or why not.
+    pub(super) wrote: UserWrite,
+    /// The log index of the write, or the error.
     pub(super) result: Result<u64, DocumentError>,
 }
 
 /// An answered read.
-pub(super) struct Seen {
+pub(super) struct ReadRecord {
     pub(super) asked: Time,
     pub(super) answered: Time,
     pub(super) known: u64,
-    pub(super) reading: Reading,
+    pub(super) reading: ReadKind,
     pub(super) at: u64,
-    pub(super) found: Vec<Found>,
+    pub(super) found: Vec<FoundDocument>,
 }
 
-pub(super) struct Users {
+pub(super) struct StoreUsers {
     nodes: usize,
-    writes: Vec<Asked<RunCommand, Wrote>>,
-    reads: Vec<Asked<RunQuery, Reading>>,
-    pub(super) outcomes: Vec<Outcome>,
-    pub(super) seen: Vec<Seen>,
+    writes: Vec<PendingStoreCall<RunCommand, UserWrite>>,
+    reads: Vec<PendingStoreCall<RunQuery, ReadKind>>,
+    pub(super) outcomes: Vec<WriteRecord>,
+    pub(super) seen: Vec<ReadRecord>,
     pub(super) known: u64,
     sessions: [u64; 2],
     next: u64,
@@ -102,8 +102,8 @@ fn text(value: &Value) -> Document {
     Document::new(value).expect("a document of ours")
 }
 
-fn step(collection: &str, write: Write) -> Step {
-    Step { collection: collection.to_string(), write }
+fn step(collection: &str, write: Write) -> BatchWrite {
+    BatchWrite { collection: collection.to_string(), write }
 }
 
 fn filter(value: &Value) -> Filter {
@@ -115,9 +115,9 @@ pub(super) fn retag(tag: &str) -> Patch {
     Patch::parse(&json!({"$set": {"tag": tag}, "$inc": {"moves": 1}})).expect("a patch of ours")
 }
 
-impl Users {
+impl StoreUsers {
     pub(super) fn new(nodes: usize) -> Self {
-        Users {
+        StoreUsers {
             nodes,
             writes: Vec::new(),
             reads: Vec::new(),
@@ -140,7 +140,7 @@ impl Users {
         self.next
     }
 
-    /// What is there from the beginning.
+    /// Creates the initial documents and the unique index.
     pub(super) fn open(&mut self, world: &mut World) {
         let mut steps = vec![step("docs", Write::Upsert(text(&json!({"_id": "counter", "by": []}))))];
         for n in 0..ACCOUNTS {
@@ -152,34 +152,34 @@ impl Users {
         }
         self.create_index(world, "people", IndexSpec::over(["mail"]).unique());
         for _ in 0..40 {
-            let upsert = RunCommand { command: Command::Write(steps.clone()), key: Some(1) };
-            if world.call(NodeIndex(0), upsert, WITHIN).is_ok() {
+            let upsert = RunCommand { command: StoreCommand::Write(steps.clone()), key: Some(1) };
+            if world.call(NodeIndex(0), upsert, TIMEOUT).is_ok() {
                 break;
             }
-            world.run_for(millis(100)); // its collections are being made
+            world.run_for(millis(100)); // the collections are still being created
         }
     }
 
     pub(super) fn create_index(&mut self, world: &mut World, collection: &str, spec: IndexSpec) {
         let at = self.somewhere(world);
-        self.write(world, at, Command::CreateIndex(collection.into(), spec), None, Wrote::Other);
+        self.write(world, at, StoreCommand::CreateIndex(collection.into(), spec), None, UserWrite::Other);
     }
 
-    fn write(&mut self, world: &mut World, at: NodeIndex, command: Command, key: Option<u128>, about: Wrote) {
-        let pending = world.call_later(at, RunCommand { command, key }, WITHIN);
-        self.writes.push(Asked { pending, asked: world.now(), known: self.known, about });
+    fn write(&mut self, world: &mut World, at: NodeIndex, command: StoreCommand, key: Option<u128>, about: UserWrite) {
+        let pending = world.call_later(at, RunCommand { command, key }, TIMEOUT);
+        self.writes.push(PendingStoreCall { pending, asked: world.now(), known: self.known, about });
     }
 
-    fn read(&mut self, world: &mut World, at: NodeIndex, query: Question, level: Level, about: Reading) {
-        let pending = world.call_later(at, RunQuery { query, level }, WITHIN);
-        self.reads.push(Asked { pending, asked: world.now(), known: self.known, about });
+    fn read(&mut self, world: &mut World, at: NodeIndex, query: StoreQuery, level: Consistency, about: ReadKind) {
+        let pending = world.call_later(at, RunQuery { query, level }, TIMEOUT);
+        self.reads.push(PendingStoreCall { pending, asked: world.now(), known: self.known, about });
     }
 
-    fn find(&mut self, world: &mut World, at: NodeIndex, collection: &str, find: Find, about: Reading) {
-        self.read(world, at, Question::Find(collection.into(), find), Level::Linearizable, about);
+    fn find(&mut self, world: &mut World, at: NodeIndex, collection: &str, find: Find, about: ReadKind) {
+        self.read(world, at, StoreQuery::Find(collection.into(), find), Consistency::Linearizable, about);
     }
 
-    /// One call of any kind, at any node.
+    /// Starts a random call on a random node.
     pub(super) fn ask_something(&mut self, world: &mut World) {
         let at = self.somewhere(world);
         match world.rng().u32(0..18) {
@@ -187,12 +187,12 @@ impl Users {
             3..=4 => {
                 let (id, value) = (world.rng().u64(0..REGISTERS), self.number());
                 let put = Write::Upsert(text(&json!({"_id": format!("d{id}"), "v": value})));
-                self.write(world, at, Command::Write(vec![step("docs", put)]), None, Wrote::Put(id, value));
+                self.write(world, at, StoreCommand::Write(vec![step("docs", put)]), None, UserWrite::Put(id, value));
             }
             5 => {
                 let id = world.rng().u64(0..REGISTERS);
                 let delete = step("docs", Write::Delete(format!("d{id}"), None));
-                self.write(world, at, Command::Write(vec![delete]), None, Wrote::Delete(id));
+                self.write(world, at, StoreCommand::Write(vec![delete]), None, UserWrite::Delete(id));
             }
             6..=7 => self.read_register(world, at),
             8..=9 => self.tag_one(world, at),
@@ -203,15 +203,15 @@ impl Users {
                     0 => Write::Delete(id, None),
                     _ => Write::Upsert(text(&json!({"_id": id, "mail": mail}))),
                 };
-                self.write(world, at, Command::Write(vec![step("people", write)]), None, Wrote::Other);
-                self.find(world, at, "people", Find::default(), Reading::People);
+                self.write(world, at, StoreCommand::Write(vec![step("people", write)]), None, UserWrite::Other);
+                self.find(world, at, "people", Find::default(), ReadKind::People);
             }
-            11 => self.find(world, at, "list", Find::default().limit(1000), Reading::List),
-            12..=13 => self.find(world, at, "bank", Find::default(), Reading::Bank),
+            11 => self.find(world, at, "list", Find::default().limit(1000), ReadKind::List),
+            12..=13 => self.find(world, at, "bank", Find::default(), ReadKind::Bank),
             16..=17 => {
                 let [from, to] = [(); 2].map(|()| format!("t{}", world.rng().u32(0..3)));
                 let retag = Write::PatchWhere(filter(&json!({ "tag": from })), retag(&to));
-                self.write(world, at, Command::Write(vec![step("docs", retag)]), None, Wrote::Retag(from, to));
+                self.write(world, at, StoreCommand::Write(vec![step("docs", retag)]), None, UserWrite::Retag(from, to));
                 // may be done after the filter was evaluated and before the write
                 let other = self.somewhere(world);
                 self.tag_one(world, other);
@@ -219,16 +219,16 @@ impl Users {
             14 => {
                 let user = world.rng().usize(0..self.sessions.len());
                 let (token, find) = (self.sessions[user], Find::default().limit(1000));
-                let question = Question::Find("docs".into(), find);
-                self.read(world, at, question, Level::AtLeast(token), Reading::Session(user, token));
+                let question = StoreQuery::Find("docs".into(), find);
+                self.read(world, at, question, Consistency::AtLeast(token), ReadKind::Session(user, token));
             }
             _ => {
                 let tag = format!("t{}", world.rng().u32(0..3));
                 let tagged = Find::matching(filter(&json!({ "tag": tag })));
-                self.find(world, at, "docs", tagged, Reading::Tagged(tag));
+                self.find(world, at, "docs", tagged, ReadKind::Tagged(tag));
                 let order = if world.rng().bool() { json!(["tag"]) } else { json!([]) };
                 let find = Find::default().sorted(Sort::parse(&order).expect("a sort of ours")).limit(3);
-                self.find(world, at, "docs", find.clone(), Reading::Page(find, Vec::new()));
+                self.find(world, at, "docs", find.clone(), ReadKind::Page(find, Vec::new()));
             }
         }
     }
@@ -241,11 +241,11 @@ impl Users {
         let patch = Write::Patch { id: "counter".into(), patch: push, revision: None, upsert: false };
         let steps = vec![step("docs", patch), step("list", Write::Upsert(document))];
         let key = world.rng().bool().then(|| u128::from(number) << 64);
-        self.write(world, at, Command::Write(steps.clone()), key, Wrote::Append(number));
+        self.write(world, at, StoreCommand::Write(steps.clone()), key, UserWrite::Append(number));
         if key.is_some() && world.rng().bool() {
             let other = self.somewhere(world);
             self.again += 1;
-            self.write(world, other, Command::Write(steps), key, Wrote::Append(number));
+            self.write(world, other, StoreCommand::Write(steps), key, UserWrite::Append(number));
         }
     }
 
@@ -255,7 +255,7 @@ impl Users {
         let patch = Patch::parse(&patch).expect("a patch of ours");
         let id = format!("e{}", world.rng().u64(0..TAGGED));
         let patch = step("docs", Write::Patch { id, patch, revision: None, upsert: false });
-        self.write(world, at, Command::Write(vec![patch]), None, Wrote::Other);
+        self.write(world, at, StoreCommand::Write(vec![patch]), None, UserWrite::Other);
     }
 
     fn read_register(&mut self, world: &mut World, at: NodeIndex) {
@@ -265,26 +265,26 @@ impl Users {
 
     fn get(&mut self, world: &mut World, at: NodeIndex, id: u64) {
         let ids = vec![format!("d{id}")];
-        let question = Question::Get { collection: "docs".into(), ids, projection: Projection::default() };
-        self.read(world, at, question, Level::Linearizable, Reading::Register(id));
+        let question = StoreQuery::Get { collection: "docs".into(), ids, projection: Projection::default() };
+        self.read(world, at, question, Consistency::Linearizable, ReadKind::Register(id));
     }
 
-    /// Everything once more, at one node.
+    /// Appends once more and reads all collections, on the node `at`.
     pub(super) fn ask_all(&mut self, world: &mut World, at: NodeIndex) {
         self.append(world, at);
         (0..REGISTERS).for_each(|id| self.get(world, at, id));
-        self.find(world, at, "list", Find::default().limit(1000), Reading::List);
-        self.find(world, at, "bank", Find::default(), Reading::Bank);
-        self.find(world, at, "people", Find::default(), Reading::People);
-        let question = Question::Find("docs".into(), Find::default().limit(1000));
-        self.read(world, at, question, Level::Linearizable, Reading::Session(0, 0));
+        self.find(world, at, "list", Find::default().limit(1000), ReadKind::List);
+        self.find(world, at, "bank", Find::default(), ReadKind::Bank);
+        self.find(world, at, "people", Find::default(), ReadKind::People);
+        let question = StoreQuery::Find("docs".into(), Find::default().limit(1000));
+        self.read(world, at, question, Consistency::Linearizable, ReadKind::Session(0, 0));
     }
 
     pub(super) fn is_waiting(&self) -> bool {
         !self.writes.is_empty() || !self.reads.is_empty()
     }
 
-    /// Takes the answers that are there; some lead to the next question.
+    /// Collects the available replies. Some replies trigger a follow-up request.
     pub(super) fn collect(&mut self, world: &mut World) {
         let now = world.now();
         for asked in std::mem::take(&mut self.writes) {
@@ -297,8 +297,8 @@ impl Users {
                         let user = index as usize % self.sessions.len();
                         self.sessions[user] = self.sessions[user].max(index);
                     }
-                    let Asked { asked, known, about: wrote, .. } = asked;
-                    self.outcomes.push(Outcome { asked, answered: now, known, wrote, result });
+                    let PendingStoreCall { asked, known, about: wrote, .. } = asked;
+                    self.outcomes.push(WriteRecord { asked, answered: now, known, wrote, result });
                 }
             }
         }
@@ -313,50 +313,56 @@ impl Users {
     fn answered(
         &mut self,
         world: &mut World,
-        asked: Asked<RunQuery, Reading>,
-        answer: Result<Got<Answer>, DocumentError>,
+        asked: PendingStoreCall<RunQuery, ReadKind>,
+        answer: Result<StoreReadResult<QueryAnswer>, DocumentError>,
     ) {
         let got = match answer {
             Ok(got) => got,
             Err(error) => {
-                let expired = matches!(error.refusal(), Some(Refusal::CursorExpired { .. }));
+                let expired = matches!(error.refusal(), Some(StoreError::CursorExpired { .. }));
                 self.expired += u64::from(expired);
                 return;
             }
         };
-        let Asked { asked, known, about: reading, .. } = asked;
+        let PendingStoreCall { asked, known, about: reading, .. } = asked;
         let (mut at, mut cursor) = (got.applied, None);
-        let mut found: Vec<Found> = match got.value {
-            Answer::Documents(found) => found.into_iter().flatten().collect(),
-            Answer::Page(page) => {
+        let mut found: Vec<FoundDocument> = match got.value {
+            QueryAnswer::Documents(found) => found.into_iter().flatten().collect(),
+            QueryAnswer::Page(page) => {
                 (at, cursor) = (page.at, page.cursor);
                 page.documents
             }
             _ => return,
         };
         match &reading {
-            Reading::Page(find, before) => {
+            ReadKind::Page(find, before) => {
                 found = before.iter().cloned().chain(found).collect();
                 if let Some(cursor) = cursor {
-                    // now and then through another node, which may know nothing of it
-                    let (to, next) = (self.somewhere(world), find.clone().after(cursor));
-                    let question = Question::Find("docs".into(), next);
-                    return self.read(world, to, question, Level::AtLeast(at), Reading::Page(find.clone(), found));
+                    // Request the next page from a random node, which may not know the cursor.
+                    let (to, next) = (self.somewhere(world), find.clone().resume_at(cursor));
+                    let question = StoreQuery::Find("docs".into(), next);
+                    return self.read(
+                        world,
+                        to,
+                        question,
+                        Consistency::AtLeast(at),
+                        ReadKind::Page(find.clone(), found),
+                    );
                 }
             }
-            Reading::Session(user, _) => self.sessions[*user] = self.sessions[*user].max(at),
-            Reading::Bank => self.transfer(world, &found),
-            Reading::Register(id) => self.swap(world, *id, &found),
+            ReadKind::Session(user, _) => self.sessions[*user] = self.sessions[*user].max(at),
+            ReadKind::Bank => self.transfer(world, &found),
+            ReadKind::Register(id) => self.swap(world, *id, &found),
             _ => {}
         }
-        if !matches!(reading, Reading::Page(..)) {
+        if !matches!(reading, ReadKind::Page(..)) {
             self.known = self.known.max(at);
         }
-        self.seen.push(Seen { asked, answered: world.now(), known, reading, at, found });
+        self.seen.push(ReadRecord { asked, answered: world.now(), known, reading, at, found });
     }
 
-    /// Moves an amount from one account to another, if both are still as they were.
-    fn transfer(&mut self, world: &mut World, accounts: &[Found]) {
+    /// Transfers an amount between two accounts, if both revisions are unchanged.
+    fn transfer(&mut self, world: &mut World, accounts: &[FoundDocument]) {
         if accounts.len() < 2 {
             return;
         }
@@ -365,28 +371,28 @@ impl Users {
         if from == to || much == 0 {
             return;
         }
-        let replace = |account: &Found, amount: u64| {
+        let replace = |account: &FoundDocument, amount: u64| {
             let document = text(&json!({"_id": account.id, "amount": amount}));
             step("bank", Write::Replace(document, Some(account.revision)))
         };
         let (less, more) = (amount(&accounts[from]) - much, amount(&accounts[to]) + much);
         let steps = vec![replace(&accounts[from], less), replace(&accounts[to], more)];
         let at = self.somewhere(world);
-        self.write(world, at, Command::Write(steps), None, Wrote::Other);
+        self.write(world, at, StoreCommand::Write(steps), None, UserWrite::Other);
     }
 
-    /// Now and then, what was read is replaced if it is still so.
-    fn swap(&mut self, world: &mut World, id: u64, found: &[Found]) {
+    /// Follows half of the register reads with a compare-and-set on the revision that was read.
+    fn swap(&mut self, world: &mut World, id: u64, found: &[FoundDocument]) {
         if let (Some(found), true) = (found.first(), world.rng().bool()) {
             let (at, value) = (self.somewhere(world), self.number());
             let document = text(&json!({"_id": found.id, "v": value}));
             let replace = step("docs", Write::Replace(document, Some(found.revision)));
-            let wrote = Wrote::Swap(id, value_of(found), value);
-            self.write(world, at, Command::Write(vec![replace]), None, wrote);
+            let wrote = UserWrite::Swap(id, value_of(found), value);
+            self.write(world, at, StoreCommand::Write(vec![replace]), None, wrote);
         }
     }
 
-    pub(super) fn count(&self, counts: &mut Counts) {
+    pub(super) fn count(&self, counts: &mut EventCounts) {
         let outcomes = |wanted: fn(&Result<u64, DocumentError>) -> bool| {
             self.outcomes.iter().filter(|it| wanted(&it.result)).count() as u64
         };
@@ -394,27 +400,27 @@ impl Users {
         counts.insert("writes refused", outcomes(|it| it.as_ref().is_err_and(|it| it.effect() == Effect::NotDone)));
         counts.insert("writes unknown", outcomes(|it| it.as_ref().is_err_and(|it| it.effect() == Effect::Unknown)));
         counts.insert("asked again by key", self.again);
-        let by_filter = self.outcomes.iter().filter(|it| matches!(it.wrote, Wrote::Retag(..)) && it.result.is_ok());
+        let by_filter = self.outcomes.iter().filter(|it| matches!(it.wrote, UserWrite::Retag(..)) && it.result.is_ok());
         counts.insert("writes by filter", by_filter.count() as u64);
-        let seen = |wanted: fn(&Reading) -> bool| self.seen.iter().filter(|it| wanted(&it.reading)).count() as u64;
+        let seen = |wanted: fn(&ReadKind) -> bool| self.seen.iter().filter(|it| wanted(&it.reading)).count() as u64;
         counts.insert("reads", self.seen.len() as u64);
-        counts.insert("session reads", seen(|it| matches!(it, Reading::Session(..))));
-        counts.insert("reads by index", seen(|it| matches!(it, Reading::Tagged(_))));
-        counts.insert("further pages", seen(|it| matches!(it, Reading::Page(_, before) if !before.is_empty())));
+        counts.insert("session reads", seen(|it| matches!(it, ReadKind::Session(..))));
+        counts.insert("reads by index", seen(|it| matches!(it, ReadKind::Tagged(_))));
+        counts.insert("further pages", seen(|it| matches!(it, ReadKind::Page(_, before) if !before.is_empty())));
         counts.insert("cursors expired", self.expired);
     }
 }
 
-pub(super) fn amount(account: &Found) -> u64 {
+pub(super) fn amount(account: &FoundDocument) -> u64 {
     account.document.value()["amount"].as_u64().unwrap_or(u64::MAX)
 }
 
 /// A register's value.
-pub(super) fn value_of(found: &Found) -> u64 {
+pub(super) fn value_of(found: &FoundDocument) -> u64 {
     found.document.value()["v"].as_u64().unwrap_or_default()
 }
 
 /// Documents by id, with revisions.
-pub(super) fn by_id(found: &[Found]) -> BTreeMap<String, (u64, Document)> {
+pub(super) fn by_id(found: &[FoundDocument]) -> BTreeMap<String, (u64, Document)> {
     found.iter().map(|it| (it.id.clone(), (it.revision, it.document.clone()))).collect()
 }

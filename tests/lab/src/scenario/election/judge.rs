@@ -1,26 +1,26 @@
-//! What must hold of elections, whatever happened.
+//! Properties that elections must have in every run.
 
-use super::commander::Obeyed;
-use nodewright::id::Life;
-use nodewright::protocol::election::{ElectionRank, Epoch, LeaderElected, Mode};
+use super::leader_commands::CommandDone;
+use nodewright::id::Incarnation;
+use nodewright::protocol::election::{ElectionMode, ElectionRank, Epoch, LeaderElected};
 use nodewright::sim::World;
 use nodewright::sim::check::Violation;
 use std::collections::BTreeMap;
 
-/// Every property.
-pub(super) fn judge(world: &World, mode: Mode) -> Result<(), Violation> {
+/// Checks all properties.
+pub(super) fn judge(world: &World, mode: ElectionMode) -> Result<(), Violation> {
     one_rank_an_election(world)?;
     one_leader_an_epoch(world, mode)?;
     lower_epochs_refused(world)?;
     epochs_only_rise(world)
 }
 
-/// No two lives lead in one epoch; in safe mode its number alone tells it.
-fn one_leader_an_epoch(world: &World, mode: Mode) -> Result<(), Violation> {
-    let mut leaders: BTreeMap<(u64, u64), Life> = BTreeMap::new();
+/// Checks that each epoch has at most one leader. In safe mode, the number alone identifies an epoch.
+fn one_leader_an_epoch(world: &World, mode: ElectionMode) -> Result<(), Violation> {
+    let mut leaders: BTreeMap<(u64, u64), Incarnation> = BTreeMap::new();
     for node in world.all() {
         for (at, by, LeaderElected { epoch, leader, .. }) in world.events::<LeaderElected>(node) {
-            let of = if mode == Mode::Safe { 0 } else { epoch.leader.0 };
+            let of = if mode == ElectionMode::Safe { 0 } else { epoch.leader.0 };
             let first = *leaders.entry((epoch.number, of)).or_insert(*leader);
             if first != *leader {
                 let why = format!("{first} and {leader} lead in epoch {epoch}, says {by} at {at:?}");
@@ -31,22 +31,22 @@ fn one_leader_an_epoch(world: &World, mode: Mode) -> Result<(), Violation> {
     Ok(())
 }
 
-/// No life follows, or obeys, an epoch that is lower than one before.
+/// Checks that the epochs that an incarnation follows or obeys never decrease.
 fn lower_epochs_refused(world: &World) -> Result<(), Violation> {
     for node in world.all() {
         let followed = world.events::<LeaderElected>(node).map(|(at, by, it)| (at, by, it.epoch));
         rises(followed.collect(), "follows")?;
-        let obeyed = world.events::<Obeyed>(node).map(|(at, by, it)| (at, by, it.0));
+        let obeyed = world.events::<CommandDone>(node).map(|(at, by, it)| (at, by, it.0));
         rises(obeyed.collect(), "obeys")?;
     }
     Ok(())
 }
 
-fn rises(epochs: Vec<(nodewright::time::Time, Life, Epoch)>, does: &str) -> Result<(), Violation> {
-    let mut last: Option<(Life, Epoch)> = None;
+fn rises(epochs: Vec<(nodewright::time::Time, Incarnation, Epoch)>, does: &str) -> Result<(), Violation> {
+    let mut last: Option<(Incarnation, Epoch)> = None;
     for (at, by, epoch) in epochs {
-        if let Some((life, before)) = last
-            && life == by
+        if let Some((incarnation, before)) = last
+            && incarnation == by
             && epoch < before
         {
             let why = format!("{by} {does} epoch {epoch} after {before}, at {at:?}");
@@ -57,7 +57,7 @@ fn rises(epochs: Vec<(nodewright::time::Time, Life, Epoch)>, does: &str) -> Resu
     Ok(())
 }
 
-/// Nor does a node's next life.
+/// Checks that the epoch that a node follows never decreases, even across restarts.
 fn epochs_only_rise(world: &World) -> Result<(), Violation> {
     for node in world.all() {
         let mut last: Option<Epoch> = None;
@@ -72,9 +72,9 @@ fn epochs_only_rise(world: &World) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A life takes part in an election with one rank.
+/// Checks that an incarnation keeps the same rank throughout an election.
 fn one_rank_an_election(world: &World) -> Result<(), Violation> {
-    let mut ranks: BTreeMap<(Life, u64), Option<u8>> = BTreeMap::new();
+    let mut ranks: BTreeMap<(Incarnation, u64), Option<u8>> = BTreeMap::new();
     for node in world.all() {
         for (at, by, ElectionRank { number, bucket }) in world.events::<ElectionRank>(node) {
             let first = *ranks.entry((by, *number)).or_insert(*bucket);

@@ -1,18 +1,18 @@
-//! A machine whose state is all that was done to it.
+//! A state machine that stores the list of applied commands.
 
 use bytes::Bytes;
-use nodewright::protocol::replicated_log::{At, Machine, Queried};
+use nodewright::protocol::replicated_log::{LogId, QueryOutcome, StateMachine};
 
 /// Commands by their number, in the order in which they were applied.
 #[derive(Default)]
-pub(super) struct Register(Vec<u64>, u64);
+pub(super) struct CommandRegister(Vec<u64>, u64);
 
-/// What a query of it is answered with.
+/// Decodes a query reply or a snapshot into command numbers.
 pub(super) fn numbers(bytes: &[u8]) -> Vec<u64> {
     bytes.chunks_exact(8).filter_map(|it| it.try_into().ok()).map(u64::from_le_bytes).collect()
 }
 
-impl Register {
+impl CommandRegister {
     fn bytes(&self) -> Vec<u8> {
         self.0.iter().flat_map(|number| number.to_le_bytes()).collect()
     }
@@ -23,15 +23,15 @@ impl Register {
     }
 }
 
-impl Machine for Register {
-    fn apply(&mut self, _: At, command: &[u8]) -> Bytes {
+impl StateMachine for CommandRegister {
+    fn apply(&mut self, _: LogId, command: &[u8]) -> Bytes {
         let number = command.first_chunk().map_or(0, |number| u64::from_le_bytes(*number));
         self.push(number);
         Bytes::copy_from_slice(&number.to_le_bytes())
     }
 
-    fn query(&self, _: u64, _: &[u8]) -> Queried {
-        Queried::Now(self.bytes().into())
+    fn query(&self, _: u64, _: &[u8]) -> QueryOutcome {
+        QueryOutcome::Now(self.bytes().into())
     }
 
     fn snapshot(&self, out: &mut Vec<u8>) {
@@ -39,7 +39,7 @@ impl Machine for Register {
     }
 
     fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
-        *self = Register::default();
+        *self = CommandRegister::default();
         numbers(snapshot).into_iter().for_each(|number| self.push(number));
         Ok(())
     }

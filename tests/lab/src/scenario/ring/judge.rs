@@ -1,18 +1,18 @@
-//! What must hold once all faults have stopped.
+//! Properties that the ring must have after the faults have stopped.
 
-use super::{Run, millis};
+use super::{RingRun, millis};
 use bytes::Bytes;
-use nodewright::service::ring::holder;
-use nodewright::service::ring::manifest::Manifest;
+use nodewright::service::ring::manifest::FileManifest;
 use nodewright::service::ring::member::Talk;
+use nodewright::service::ring::part_store;
 use nodewright::sim::check::Violation;
 use nodewright::sim::{NodeIndex, World};
 
 /// A byte that is read is a byte that was pushed.
 pub(super) const NO_CREATION: &str = "no wrong byte";
-/// What was acknowledged is there.
+/// Acknowledged files are stored.
 pub(super) const DURABLE: &str = "durability";
-/// What the list names can be read, at every node.
+/// Every listed file can be read through every node.
 pub(super) const READABLE: &str = "what is listed can be read";
 /// Versions are acknowledged once.
 pub(super) const ONE_ORDER: &str = "one order of versions";
@@ -24,23 +24,23 @@ pub(super) const NOTHING_STAGED: &str = "nothing is left in stage";
 pub(super) const NOTHING_RETURNS: &str = "deleted files are gone";
 /// Every part has its copies, and they are right.
 pub(super) const REDUNDANT: &str = "copies are whole";
-/// It answers.
+/// Requests get a reply.
 pub(super) const TERMINATION: &str = "termination";
 
 /// A row of a list.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Row {
+struct ListedFile {
     name: String,
     version: u64,
     root: String,
 }
 
-pub(super) fn judge(run: &mut Run<'_>) -> Result<(), Violation> {
+pub(super) fn judge(run: &mut RingRun<'_>) -> Result<(), Violation> {
     if let Some(wrong) = run.users.wrong.take() {
         return Err(wrong);
     }
     let nodes: Vec<NodeIndex> = run.world.all().collect();
-    // read before anything is repaired by being looked at
+    // Read the files before the scrub can repair them.
     let rows = lists(&mut run.world, &nodes)?;
     readable(run, &nodes, &rows)?;
     durable(run, &rows)?;
@@ -61,14 +61,14 @@ pub(super) fn judge(run: &mut Run<'_>) -> Result<(), Violation> {
     }
 }
 
-/// No disk has a part of a file that nobody can bring back any more.
-fn deleted(world: &mut World, nodes: &[NodeIndex], rows: &[Row]) -> Result<(), Violation> {
+/// Checks that the parts of deleted files are gone from all disks after the undo time.
+fn deleted(world: &mut World, nodes: &[NodeIndex], rows: &[ListedFile]) -> Result<(), Violation> {
     for node in nodes {
-        let contents = world.call(*node, holder::Contents, millis(5000));
+        let contents = world.call(*node, part_store::Contents, millis(5000));
         let Ok(contents) = contents else {
             return Err(Violation::new(TERMINATION, format!("{node:?}: the holder does not answer: {contents:?}")));
         };
-        let listed = |content: &&Manifest| rows.iter().any(|row| row.name == content.name.as_str());
+        let listed = |content: &&FileManifest| rows.iter().any(|row| row.name == content.name.as_str());
         if let Some(content) = contents.iter().find(|content| !listed(content)) {
             return Err(Violation::new(NOTHING_RETURNS, format!("{node:?} still stores {content:?}")));
         }
@@ -81,19 +81,19 @@ pub(super) fn talk(world: &mut World, node: NodeIndex, text: &str) -> Result<Byt
     answer.map_err(|error| Violation::new(TERMINATION, format!("{node:?}: {:?}: {error:?}", text.trim_end())))
 }
 
-fn lists(world: &mut World, nodes: &[NodeIndex]) -> Result<Vec<Row>, Violation> {
-    let mut first: Option<Vec<Row>> = None;
+fn lists(world: &mut World, nodes: &[NodeIndex]) -> Result<Vec<ListedFile>, Violation> {
+    let mut first: Option<Vec<ListedFile>> = None;
     for node in nodes {
         let text = String::from_utf8_lossy(&talk(world, *node, "FILE LIST\n")?).into_owned();
         let row = |line: &str| {
             let fields: Vec<&str> = line.split(',').collect();
-            Some(Row {
+            Some(ListedFile {
                 name: (*fields.first()?).to_owned(),
                 version: fields.get(3)?.parse().ok()?,
                 root: (*fields.last()?).to_owned(),
             })
         };
-        let rows: Vec<Row> = text.lines().skip(1).filter_map(row).collect();
+        let rows: Vec<ListedFile> = text.lines().skip(1).filter_map(row).collect();
         match &first {
             None => first = Some(rows),
             Some(before) if *before != rows => {
@@ -107,14 +107,14 @@ fn lists(world: &mut World, nodes: &[NodeIndex]) -> Result<Vec<Row>, Violation> 
 
 /// Whether a file's copies may all be gone: it was acknowledged with fewer than
 /// there should be, and a disk was lost or rotted.
-fn may_be_lost(run: &Run<'_>, name: &str) -> bool {
+fn may_be_lost(run: &RingRun<'_>, name: &str) -> bool {
     let struck = u64::from(run.lost.is_some()) + u64::from(run.rotted > 0);
     let contents = run.users.contents.get(name).into_iter().flatten();
     contents.filter_map(|content| content.acknowledged).any(|(_, copies)| copies <= struck)
         || struck > 0 && run.users.unsure.contains(name)
 }
 
-fn readable(run: &mut Run<'_>, nodes: &[NodeIndex], rows: &[Row]) -> Result<(), Violation> {
+fn readable(run: &mut RingRun<'_>, nodes: &[NodeIndex], rows: &[ListedFile]) -> Result<(), Violation> {
     for row in rows {
         let Some(file) = run.users.contents.keys().copied().find(|file| *file == row.name) else {
             return Err(Violation::new(NO_CREATION, format!("{row:?} is listed, and nobody pushed it")));
@@ -138,9 +138,8 @@ fn readable(run: &mut Run<'_>, nodes: &[NodeIndex], rows: &[Row]) -> Result<(), 
     Ok(())
 }
 
-/// The newest that anybody was told of a file is what it is, or what came later and
-/// nobody was told of.
-fn durable(run: &Run<'_>, rows: &[Row]) -> Result<(), Violation> {
+/// Checks that each file is in its newest acknowledged state, or was changed by a write with an unknown outcome.
+fn durable(run: &RingRun<'_>, rows: &[ListedFile]) -> Result<(), Violation> {
     for (file, (version, content)) in &run.users.newest {
         let row = rows.iter().find(|row| row.name == *file);
         let unsure = run.users.unsure.contains(file);
@@ -148,7 +147,7 @@ fn durable(run: &Run<'_>, rows: &[Row]) -> Result<(), Violation> {
             (None, Some(_)) => !unsure,
             (Some(row), _) if row.version < *version => true,
             (Some(row), Some(nth)) if row.version == *version => !is_content(run, file, *nth, row),
-            // files move to other nodes, and have the next version then
+            // Moving a file to other nodes increases its version.
             (Some(row), Some(nth)) => !unsure && !is_content(run, file, *nth, row),
             (Some(_), None) => !unsure,
             (None, None) => false,
@@ -161,13 +160,13 @@ fn durable(run: &Run<'_>, rows: &[Row]) -> Result<(), Violation> {
     Ok(())
 }
 
-fn is_content(run: &Run<'_>, file: &str, nth: usize, row: &Row) -> bool {
+fn is_content(run: &RingRun<'_>, file: &str, nth: usize, row: &ListedFile) -> bool {
     let content = run.users.contents.get(file).and_then(|all| all.get(nth));
     content.is_some_and(|content| blake3::hash(&content.bytes).to_hex().as_str() == row.root)
 }
 
-/// All copies are read whole; what is wrong is repaired, and then none is.
-fn scrubbed(run: &mut Run<'_>) -> Result<(), Violation> {
+/// Scrubs repeatedly and checks that all corrupt copies get repaired.
+fn scrubbed(run: &mut RingRun<'_>) -> Result<(), Violation> {
     let mut last = String::new();
     for _ in 0..12 {
         let at = NodeIndex(run.world.rng().usize(0..run.setup.nodes));

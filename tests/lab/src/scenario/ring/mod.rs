@@ -1,39 +1,39 @@
-//! The ring's file store under all faults: users push, read, delete, bring back and
-//! list at all nodes, while networks part, nodes crash, disks tear, fill, and rot.
-//! Then all faults stop, and everything must come right.
+//! Tests the file ring under all faults. Users push, read, delete, restore and list files on all nodes.
+//! Meanwhile the network partitions, nodes crash, and disks tear writes, fill up and corrupt data.
+//! Then the faults stop, and the ring must recover.
 //!
 //! | file | what |
 //! |---|---|
-//! | `users` | what they ask, and what they were told |
-//! | `judge` | what must hold |
+//! | `users` | simulated users, their requests and the replies |
+//! | `judge` | the checked properties |
 //!
-//! A disk rots on one node of a world at the most, and one is lost at the most, and
-//! both only where there are three copies: so there is a copy that is right.
+//! In each world, at most one disk corrupts data and at most one disk is lost. Both faults occur together only
+//! with a replication factor of three, so an intact copy always remains.
 
 mod judge;
 mod users;
 
 use super::log::faults;
 use super::stacks::{NAMES, chosen, millis};
-use super::{Goal, Planted, Scenario, chaos};
-use nodewright::component::{Factory, Stack};
+use super::{Goal, PlantedBug, Scenario, chaos};
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::replicated_log::{Config as LogConfig, ReplicatedLog};
-use nodewright::protocol::replicated_map::{CHANNEL, ReplicatedMap, Table};
-use nodewright::service::ring::holder::{self, Holder};
-use nodewright::service::ring::member::{Config, Mutant, Ring};
+use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
+use nodewright::service::ring::member::{Config, Mutant, RingMember};
+use nodewright::service::ring::part_store::{self, PartStore};
 use nodewright::sim::check::Violation;
-use nodewright::sim::{Counts, DiskKept, FaultClass, NodeIndex, Outcome, Setup, World};
+use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, SurvivingDisk, World};
 use std::ops::RangeInclusive;
 use std::time::Duration;
-use users::Users;
+use users::RingUsers;
 
 /// The one scenario.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    vec![Box::new(OfFiles)]
+    vec![Box::new(RingScenario)]
 }
 
-struct OfFiles;
+struct RingScenario;
 
 const CRASHING: &[FaultClass] = &[FaultClass::Crash];
 
@@ -51,59 +51,67 @@ const GOALS: [Goal; 11] = [
     Goal { what: "all crashed at once", by: CRASHING },
 ];
 
-/// A bug in the member, or in its holder.
+/// A mutant of the ring member or of its part store.
 #[derive(Clone, Copy)]
-pub(super) enum Bug {
+pub(super) enum RingMutant {
     Member(Mutant),
-    Holder(holder::Mutant),
+    Holder(part_store::Mutant),
 }
 
-const MUTANTS: [(Planted, Bug); 2] = [
+const MUTANTS: [(PlantedBug, RingMutant); 3] = [
     (
-        Planted {
+        PlantedBug {
             name: "todays-ring",
             property: judge::READABLE,
             about: "who holds a part is computed from today's ring, not from the file's own",
         },
-        Bug::Member(Mutant::TodaysRing),
+        RingMutant::Member(Mutant::TodaysRing),
     ),
     (
-        Planted {
+        PlantedBug {
             name: "ack-before-sync",
             property: judge::NOTHING_STAGED,
             about: "a holder acknowledges a part before it is synced",
         },
-        Bug::Holder(holder::Mutant::AckBeforeSync),
+        RingMutant::Holder(part_store::Mutant::AckBeforeSync),
+    ),
+    (
+        PlantedBug {
+            name: "old-length",
+            property: judge::NO_CREATION,
+            about: "a read of a replaced file keeps the old length",
+        },
+        RingMutant::Member(Mutant::OldLength),
     ),
 ];
 
-const PLANTED: [Planted; 2] = [MUTANTS[0].0, MUTANTS[1].0];
+const PLANTED: [PlantedBug; 3] = [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0];
 
-/// A node of the ring, settled for quick runs.
-fn stack(bug: Option<Bug>, copies: u8, undo: Duration) -> Stack {
+/// Returns the components of a ring node, tuned for short runs.
+fn stack(bug: Option<RingMutant>, copies: u8, undo: Duration) -> ComponentStack {
     let (member, holder) = match bug {
-        Some(Bug::Member(mutant)) => (Some(mutant), None),
-        Some(Bug::Holder(mutant)) => (None, Some(mutant)),
+        Some(RingMutant::Member(mutant)) => (Some(mutant), None),
+        Some(RingMutant::Holder(mutant)) => (None, Some(mutant)),
         None => (None, None),
     };
     let log = || {
         let small = LogConfig { segment_bytes: 16384, snapshot_bytes: 20_000, ..LogConfig::default() };
-        ReplicatedLog::new(small.machine(CHANNEL, || Box::new(Table::default())))
+        ReplicatedLog::new(small.machine(CHANNEL, || Box::new(MapState::default())))
     };
     let config = Config { copies, undo, mutant: member, ..Config::default() };
     let detector = detector::Config::phi(8.0, millis(200));
-    Stack {
+    ComponentStack {
         factories: vec![
             Factory::new(move || Detector::new(detector)),
             Factory::new(log),
             Factory::new(ReplicatedMap::default),
-            Factory::new(move || Holder::planted(holder)),
-            Factory::new(move || Ring::new(config.clone())),
+            Factory::new(move || PartStore::planted(holder)),
+            Factory::new(move || RingMember::new(config.clone())),
         ],
     }
 }
 
-impl Scenario for OfFiles {
+impl Scenario for RingScenario {
     fn name(&self) -> String {
         "ring".to_string()
     }
@@ -120,42 +128,42 @@ impl Scenario for OfFiles {
         3..=5
     }
 
-    fn mutants(&self) -> &'static [Planted] {
+    fn mutants(&self) -> &'static [PlantedBug] {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome {
-        let mut run = Run::new(setup, chosen(&MUTANTS, planted));
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+        let mut run = RingRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let result = run.settle().and_then(|()| judge::judge(&mut run));
         run.users.count(&mut run.counts);
-        let mut outcome = Outcome::from((run.world, result));
+        let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
         outcome
     }
 }
 
-pub(super) struct Run<'a> {
+pub(super) struct RingRun<'a> {
     setup: &'a Setup,
     world: World,
-    users: Users,
-    counts: Counts,
+    users: RingUsers,
+    counts: EventCounts,
     copies: u8,
-    /// The node whose disk rots.
+    /// The node whose disk corrupts data.
     rots: NodeIndex,
     lost: Option<NodeIndex>,
     /// Parts that are known to be damaged.
     rotted: u64,
     /// Whether a part may be damaged. Also set if the node did not answer in time.
     may_be_rotten: bool,
-    /// One that is in the ring only later.
+    /// A node that starts late.
     late: Option<NodeIndex>,
-    /// Deleted files can be brought back for 10 s only, and are forgotten before the end.
+    /// Whether the undo time is only 10 s, so that deleted files expire before the run ends.
     short_undo: bool,
 }
 
-impl<'a> Run<'a> {
-    fn new(setup: &'a Setup, bug: Option<Bug>) -> Self {
+impl<'a> RingRun<'a> {
+    fn new(setup: &'a Setup, bug: Option<RingMutant>) -> Self {
         let mut world = World::new(setup.seed);
         let mut drawn = world.rng().fork();
         let copies = world.rng().u8(2..=3);
@@ -166,20 +174,20 @@ impl<'a> Run<'a> {
         }
         let drawn = faults(setup, &mut drawn);
         let rots = NodeIndex(world.rng().usize(0..setup.nodes));
-        // one of five may come when files are there: its place is in mid-ring
+        // With more than three nodes, a node at any ring position may start after the first files were pushed.
         let late = (setup.nodes > 3 && world.rng().bool()).then(|| NodeIndex(world.rng().usize(0..setup.nodes)));
         if let Some(late) = late {
             world.crash(late);
         }
         world.run_for(millis(4000));
-        let mut users = Users::new(setup.nodes);
+        let mut users = RingUsers::new(setup.nodes);
         users.first(&mut world, late);
         world.set_faults(drawn);
-        Run {
+        RingRun {
             setup,
             world,
             users,
-            counts: Counts::new(),
+            counts: EventCounts::new(),
             copies,
             rots,
             lost: None,
@@ -224,25 +232,27 @@ impl<'a> Run<'a> {
         if self.lost.is_none() && bears {
             self.lost = Some(node);
             self.world.crash(node);
-            self.world.restart_with(node, DiskKept::Nothing);
+            self.world.restart_with(node, SurvivingDisk::Nothing);
             self.counts.insert("disks lost", 1);
+        } else if self.lost.is_none() && self.rotted == 0 {
+            self.counts.insert("disks kept because of unreported damage", 1);
         }
     }
 
-    /// A byte of a part is another one from now on.
+    /// Corrupts one byte of a stored part.
     fn rot(&mut self) {
         if self.lost.is_some() && self.copies < 3 || self.lost == Some(self.rots) {
             return;
         }
         let nth = self.world.rng().usize(0..64);
-        let rotted = self.world.call(self.rots, holder::Rot(nth), millis(200));
+        let rotted = self.world.call(self.rots, part_store::Rot(nth), millis(200));
         self.rotted += u64::from(rotted == Ok(true));
         // A node that crashes before it answers may have damaged the part.
         self.may_be_rotten |= rotted != Ok(false);
         self.counts.insert("parts rotted", self.rotted);
     }
 
-    /// After all faults have stopped what is asked is done.
+    /// After the faults have stopped, lets pending requests, rebalancing and cleanup finish.
     fn settle(&mut self) -> Result<(), Violation> {
         let nodes: Vec<NodeIndex> = self.world.all().collect();
         for _ in 0..20 {
@@ -252,8 +262,8 @@ impl<'a> Run<'a> {
             }
         }
         judge::talk(&mut self.world, nodes[0], "NODE REBALANCE 50000000\n")?;
-        self.run_for(millis(45_000)); // what nobody goes on with is given up
-        // nothing is to move while it is judged
+        self.run_for(millis(45_000)); // abandoned pushes are aborted
+        // Files must stay in place during the checks.
         let told = judge::talk(&mut self.world, nodes[0], "NODE REBALANCE stop\n")?;
         let told = String::from_utf8_lossy(&told).into_owned();
         let moved = told.split(' ').find_map(|word| word.strip_prefix("moved=")?.parse().ok());

@@ -1,26 +1,26 @@
-//! What users ask of the ring, and what they were told.
+//! Simulated users of the ring. Records their requests and the replies.
 
 use super::millis;
 use bytes::Bytes;
 use nodewright::service::ring::member::{RingCallError, Talk};
 use nodewright::sim::check::Violation;
-use nodewright::sim::{Counts, NodeIndex, Pending, World};
+use nodewright::sim::{CallTicket, EventCounts, NodeIndex, World};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const FILES: [&str; 4] = ["a", "b c", "d/e", ".f"];
-/// What a user waits for an answer.
-const WITHIN: Duration = Duration::from_secs(40);
+/// Timeout of a user's request.
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A content that somebody pushed.
 #[derive(Clone)]
-pub(super) struct Content {
+pub(super) struct PushedContent {
     pub(super) bytes: Bytes,
     /// The version and the copies that it was acknowledged with.
     pub(super) acknowledged: Option<(u64, u64)>,
 }
 
-enum What {
+enum RingOperation {
     Push(usize),
     Pull,
     Delete,
@@ -30,33 +30,32 @@ enum What {
     Rebuild,
 }
 
-struct Asked {
-    pending: Pending<Talk>,
+struct PendingRingCall {
+    pending: CallTicket<Talk>,
     file: &'static str,
-    what: What,
+    what: RingOperation,
 }
 
 #[derive(Default)]
-pub(super) struct Users {
+pub(super) struct RingUsers {
     nodes: usize,
-    open: Vec<Asked>,
-    pub(super) contents: BTreeMap<&'static str, Vec<Content>>,
-    /// The newest version of each file that anybody was told of, and whether the file
-    /// was there in it.
+    open: Vec<PendingRingCall>,
+    pub(super) contents: BTreeMap<&'static str, Vec<PushedContent>>,
+    /// For each file: the newest acknowledged version, and its index in `contents` (`None` after a delete or undo).
     pub(super) newest: BTreeMap<&'static str, (u64, Option<usize>)>,
-    /// Files that somebody changed without being told of which outcome.
+    /// Files that had a write with an unknown outcome.
     pub(super) unsure: BTreeSet<&'static str>,
     told: BTreeSet<(&'static str, u64)>,
     pub(super) wrong: Option<Violation>,
-    counts: Counts,
+    counts: EventCounts,
 }
 
-impl Users {
+impl RingUsers {
     pub(super) fn new(nodes: usize) -> Self {
-        Users { nodes, ..Users::default() }
+        RingUsers { nodes, ..RingUsers::default() }
     }
 
-    pub(super) fn count(&mut self, counts: &mut Counts) {
+    pub(super) fn count(&mut self, counts: &mut EventCounts) {
         counts.append(&mut self.counts);
     }
 
@@ -64,7 +63,7 @@ impl Users {
         *self.counts.entry(what).or_insert(0) += 1;
     }
 
-    /// Files that are there before anything goes wrong.
+    /// Pushes the initial files, before the faults start.
     pub(super) fn first(&mut self, world: &mut World, but: Option<NodeIndex>) {
         let at = world.all().find(|node| Some(*node) != but).unwrap_or(NodeIndex(0));
         self.push(world, at, FILES[0]);
@@ -80,21 +79,21 @@ impl Users {
         let file = FILES[world.rng().usize(0..FILES.len())];
         match world.rng().u32(0..15) {
             0..=4 => self.push(world, at, file),
-            5..=8 => self.say(world, at, file, What::Pull, format!("FILE GET 0 9999999999 {file}\n").into()),
-            9 => self.say(world, at, file, What::Delete, format!("FILE DELETE {file}\n").into()),
-            10 => self.say(world, at, file, What::Undo, format!("FILE UNDO {file}\n").into()),
-            11 => self.say(world, at, file, What::List, "FILE LIST\n".into()),
+            5..=8 => self.say(world, at, file, RingOperation::Pull, format!("FILE GET 0 9999999999 {file}\n").into()),
+            9 => self.say(world, at, file, RingOperation::Delete, format!("FILE DELETE {file}\n").into()),
+            10 => self.say(world, at, file, RingOperation::Undo, format!("FILE UNDO {file}\n").into()),
+            11 => self.say(world, at, file, RingOperation::List, "FILE LIST\n".into()),
             // no majority loses its logs here, so there is nothing to restore
-            12 => self.say(world, at, file, What::Rebuild, "NODE REBUILD\n".into()),
-            13 => self.say(world, at, file, What::Rebalance, "NODE REBALANCE stop\n".into()),
-            _ => self.say(world, at, file, What::Rebalance, "NODE REBALANCE 50000000\n".into()),
+            12 => self.say(world, at, file, RingOperation::Rebuild, "NODE REBUILD\n".into()),
+            13 => self.say(world, at, file, RingOperation::Rebalance, "NODE REBALANCE stop\n".into()),
+            _ => self.say(world, at, file, RingOperation::Rebalance, "NODE REBALANCE 50000000\n".into()),
         }
     }
 
     fn push(&mut self, world: &mut World, at: NodeIndex, file: &'static str) {
         let sizes = [0, 1, 2, 3, 700, 30_000, if world.rng().u32(0..8) == 0 { 5_300_000 } else { 50 }];
         let size = sizes[world.rng().usize(0..sizes.len())];
-        // each its own, so that a read tells which it is
+        // Number each content, so that a read shows which push it came from.
         let number: usize = self.contents.values().map(Vec::len).sum();
         let mut content = vec![0; size];
         world.rng().fill(&mut content);
@@ -104,17 +103,17 @@ impl Users {
         let mut bytes = format!("FILE PUSH {size} {file}\n").into_bytes();
         bytes.extend_from_slice(&content);
         let all = self.contents.entry(file).or_default();
-        all.push(Content { bytes: content.into(), acknowledged: None });
+        all.push(PushedContent { bytes: content.into(), acknowledged: None });
         let nth = all.len() - 1;
-        self.say(world, at, file, What::Push(nth), bytes.into());
+        self.say(world, at, file, RingOperation::Push(nth), bytes.into());
     }
 
-    fn say(&mut self, world: &mut World, at: NodeIndex, file: &'static str, what: What, bytes: Bytes) {
-        let pending = world.call_later(at, Talk(bytes), WITHIN);
-        self.open.push(Asked { pending, file, what });
+    fn say(&mut self, world: &mut World, at: NodeIndex, file: &'static str, what: RingOperation, bytes: Bytes) {
+        let pending = world.call_later(at, Talk(bytes), TIMEOUT);
+        self.open.push(PendingRingCall { pending, file, what });
     }
 
-    /// Takes the answers that are there.
+    /// Collects the available replies.
     pub(super) fn collect(&mut self, world: &mut World) {
         for asked in std::mem::take(&mut self.open) {
             match world.outcome(&asked.pending) {
@@ -124,19 +123,19 @@ impl Users {
         }
     }
 
-    fn told(&mut self, asked: &Asked, answer: Result<Bytes, RingCallError>) {
+    fn told(&mut self, asked: &PendingRingCall, answer: Result<Bytes, RingCallError>) {
         let Ok(bytes) = answer else {
             match asked.what {
-                What::Pull | What::List | What::Rebalance | What::Rebuild => {}
-                What::Push(_) => {
+                RingOperation::Pull | RingOperation::List | RingOperation::Rebalance | RingOperation::Rebuild => {}
+                RingOperation::Push(_) => {
                     self.counted("pushes unknown");
                     self.unsure.insert(asked.file);
                 }
-                What::Delete | What::Undo => _ = self.unsure.insert(asked.file),
+                RingOperation::Delete | RingOperation::Undo => _ = self.unsure.insert(asked.file),
             }
             return;
         };
-        if let What::Pull = asked.what {
+        if let RingOperation::Pull = asked.what {
             return self.read(asked.file, &bytes);
         }
         let text = String::from_utf8_lossy(&bytes).into_owned();
@@ -145,7 +144,7 @@ impl Users {
         let told = text.lines().rfind(|line| *line != "OK").unwrap_or_default();
         let number = |key: &str| told.split(' ').find_map(|word| word.strip_prefix(key)?.parse::<u64>().ok());
         match (&asked.what, last.starts_with("OK"), number("v")) {
-            (What::Push(nth), true, Some(version)) => {
+            (RingOperation::Push(nth), true, Some(version)) => {
                 let copies = number("copies=").unwrap_or(0);
                 self.counted("pushes acknowledged");
                 if let Some(content) = self.contents.get_mut(asked.file).and_then(|all| all.get_mut(*nth)) {
@@ -153,32 +152,34 @@ impl Users {
                 }
                 self.version(asked.file, version, Some(*nth));
             }
-            (What::Push(_), ..) => {
+            (RingOperation::Push(_), ..) => {
                 self.counted("pushes refused");
                 if text.contains("not known") {
                     self.unsure.insert(asked.file);
                 }
             }
-            (What::Delete, true, Some(version)) => {
+            (RingOperation::Delete, true, Some(version)) => {
                 self.counted("deletions");
                 self.version(asked.file, version, None);
             }
-            (What::Undo, true, Some(version)) => {
+            (RingOperation::Undo, true, Some(version)) => {
                 self.counted("brought back");
                 self.version(asked.file, version, None);
-                // it is one of the earlier contents, and the user was not told which
+                // The reply does not show which earlier content was restored.
                 self.unsure.insert(asked.file);
             }
-            (What::Rebuild, true, _) if last != "OK files=0" => {
+            (RingOperation::Rebuild, true, _) if last != "OK files=0" => {
                 let why = format!("a rebuild changed files that were deleted or replaced: {last}");
                 self.wrong.get_or_insert(Violation::new(super::judge::NOTHING_RETURNS, why));
             }
-            (What::Delete | What::Undo, ..) if text.contains("not known") => _ = self.unsure.insert(asked.file),
+            (RingOperation::Delete | RingOperation::Undo, ..) if text.contains("not known") => {
+                _ = self.unsure.insert(asked.file)
+            }
             _ => {}
         }
     }
 
-    /// A version that somebody was told of: only one may be told it.
+    /// Records an acknowledged version, and checks that each version is acknowledged only once.
     fn version(&mut self, file: &'static str, version: u64, content: Option<usize>) {
         if !self.told.insert((file, version)) {
             let why = format!("version {version} of {file:?} was acknowledged twice");
@@ -190,7 +191,7 @@ impl Users {
         }
     }
 
-    /// Bytes that were read: some content that was pushed, whole.
+    /// Checks that a read returned the complete content of some push.
     pub(super) fn read(&mut self, file: &'static str, answer: &Bytes) {
         let Some(end) = answer.iter().position(|byte| *byte == b'\n') else { return };
         if answer.starts_with(b"ERR") {

@@ -1,40 +1,38 @@
-//! The steganography service under all faults: clients have payloads embedded, look
-//! at what comes back and acknowledge it, while networks part, servers pause, crash
-//! and come back, the leader and the assigned one together. Then all faults stop, one
-//! server stays down for good, and every task must come right.
+//! Tests the steganography service under all faults. Clients submit payloads, verify the results and acknowledge them.
+//! Meanwhile the network partitions, and servers pause, crash and restart. Sometimes the leader and the assigned
+//! server crash together. Then the faults stop, one server stays down, and every task must finish correctly.
 //!
 //! | file | what |
 //! |---|---|
-//! | `clients` | what clients do: the shipped [errand](nodewright::service::stego::service::errand), and what they were told |
-//! | `judge` | what must hold |
+//! | `clients` | simulated clients that run the real [task client](nodewright::service::stego::service::task_client) |
+//! | `judge` | the checked properties |
 
 mod clients;
 pub mod judge;
 
 use super::stacks::{NAMES, chosen, millis};
-use super::{Goal, Planted, Scenario, chaos};
-use clients::Clients;
-use nodewright::component::{Factory, LoadSample, Stack};
-use nodewright::protocol::election::{self, By, Election, Mode};
+use super::{Goal, PlantedBug, Scenario, chaos};
+use clients::SimulatedClients;
+use nodewright::component::{ComponentStack, Factory, LoadSample};
+use nodewright::protocol::election::{self, Election, ElectionMode, RankBy};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::replicated_log::{self as log, ReplicatedLog};
-use nodewright::protocol::replicated_map::{CHANNEL, ReplicatedMap, Table};
+use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
 use nodewright::service::stego::service::{Config, Mutant, factory};
 use nodewright::sim::check::Violation;
-use nodewright::sim::{Counts, FaultClass, NodeIndex, Outcome, Setup, Spell, World};
+use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RecurringFault, RunResult, Setup, World};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// The one scenario.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
-    vec![Box::new(Stego)]
+    vec![Box::new(StegoScenario)]
 }
 
-struct Stego;
+struct StegoScenario;
 
-/// In calm every task is done within this, and what nobody wants has left the history
-/// a while after [`KEEP`].
-const CALM_WITHIN: Duration = Duration::from_secs(25);
+/// Time limit for all tasks to finish after the faults stop. Abandoned tasks leave the history soon after [`KEEP`].
+const CALM_TIMEOUT: Duration = Duration::from_secs(25);
 const KEEP: Duration = Duration::from_secs(35);
 
 const CRASHING: &[FaultClass] = &[FaultClass::Crash];
@@ -53,9 +51,9 @@ const GOALS: [Goal; 11] = [
     Goal { what: "servers down for good", by: &[] },
 ];
 
-const MUTANTS: [(Planted, Mutant); 7] = [
+const MUTANTS: [(PlantedBug, Mutant); 7] = [
     (
-        Planted {
+        PlantedBug {
             name: "no-fence",
             property: "no assignment of a lower epoch",
             about: "a leader assigns although its epoch is over",
@@ -63,7 +61,7 @@ const MUTANTS: [(Planted, Mutant); 7] = [
         Mutant::NoFence,
     ),
     (
-        Planted {
+        PlantedBug {
             name: "recorded-twice",
             property: "recorded at most once",
             about: "an acknowledgement is recorded whether or not an earlier one was",
@@ -71,7 +69,7 @@ const MUTANTS: [(Planted, Mutant); 7] = [
         Mutant::RecordedTwice,
     ),
     (
-        Planted {
+        PlantedBug {
             name: "orphans-forgotten",
             property: "no orphans",
             about: "what a fallen server had is not assigned anew",
@@ -79,7 +77,7 @@ const MUTANTS: [(Planted, Mutant); 7] = [
         Mutant::OrphansForgotten,
     ),
     (
-        Planted {
+        PlantedBug {
             name: "fence-unchecked",
             property: "lower attempts refused",
             about: "a server does a task that it knows to be another's by now",
@@ -87,7 +85,7 @@ const MUTANTS: [(Planted, Mutant); 7] = [
         Mutant::FenceUnchecked,
     ),
     (
-        Planted {
+        PlantedBug {
             name: "overflow-dropped",
             property: "no task dropped silently",
             about: "a task that finds no room is dropped without a word",
@@ -95,7 +93,7 @@ const MUTANTS: [(Planted, Mutant); 7] = [
         Mutant::OverflowDropped,
     ),
     (
-        Planted {
+        PlantedBug {
             name: "remembered-by-number",
             property: "right results",
             about: "a result is given again for another client's request of the same number",
@@ -103,7 +101,7 @@ const MUTANTS: [(Planted, Mutant); 7] = [
         Mutant::RememberedByNumber,
     ),
     (
-        Planted {
+        PlantedBug {
             name: "late-requests-accepted",
             property: "no finished task begins again",
             about: "requests have an effect although they arrive after their deadline",
@@ -112,30 +110,30 @@ const MUTANTS: [(Planted, Mutant); 7] = [
     ),
 ];
 
-const PLANTED: [Planted; 7] =
+const PLANTED: [PlantedBug; 7] =
     [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0, MUTANTS[5].0, MUTANTS[6].0];
 
-/// A server, settled for quick runs: one worker and little room.
-pub fn stack(name: &str, bug: Option<Mutant>) -> Stack {
+/// Returns the components of a server, tuned for short runs: one worker and a short queue.
+pub fn stack(name: &str, bug: Option<Mutant>) -> ComponentStack {
     let config = Config {
         address: name.to_string(),
         workers: 1,
         queue_max: 1,
         publish_every: millis(200),
         look_every: millis(200),
-        leader_within: millis(1000),
+        leader_timeout: millis(1000),
         unheard_after: millis(1000),
         keep: KEEP,
         traced: true,
         mutant: bug,
         ..Config::default()
     };
-    let election = election::Config { by: By::Load, mode: Mode::Safe, ..election::Config::default() };
+    let election = election::Config { by: RankBy::Load, mode: ElectionMode::Safe, ..election::Config::default() };
     let log = || {
         let small = log::Config { segment_bytes: 16384, snapshot_bytes: 8000, ..log::Config::default() };
-        small.machine(CHANNEL, || Box::new(Table::default()))
+        small.machine(CHANNEL, || Box::new(MapState::default()))
     };
-    Stack {
+    ComponentStack {
         factories: vec![
             Factory::new(|| Detector::new(detector::Config::phi(8.0, millis(200)))),
             Factory::new(move || ReplicatedLog::new(log())),
@@ -146,7 +144,7 @@ pub fn stack(name: &str, bug: Option<Mutant>) -> Stack {
     }
 }
 
-impl Scenario for Stego {
+impl Scenario for StegoScenario {
     fn name(&self) -> String {
         "stego".to_string()
     }
@@ -163,31 +161,31 @@ impl Scenario for Stego {
         &GOALS
     }
 
-    fn mutants(&self) -> &'static [Planted] {
+    fn mutants(&self) -> &'static [PlantedBug] {
         &PLANTED
     }
 
-    fn run(&self, setup: &Setup, planted: Option<&Planted>) -> Outcome {
-        let mut run = Run::new(setup, chosen(&MUTANTS, planted));
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+        let mut run = StegoRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let settled = run.settle();
         let result = judge::judge(&run.world, &run.clients).and(settled);
         run.clients.count(&mut run.counts);
         judge::count(&run.world, &mut run.counts);
-        let mut outcome = Outcome::from((run.world, result));
+        let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
         outcome
     }
 }
 
-struct Run<'a> {
+struct StegoRun<'a> {
     setup: &'a Setup,
     world: World,
-    clients: Clients,
-    counts: Counts,
+    clients: SimulatedClients,
+    counts: EventCounts,
 }
 
-impl<'a> Run<'a> {
+impl<'a> StegoRun<'a> {
     fn new(setup: &'a Setup, bug: Option<Mutant>) -> Self {
         let mut world = World::new(setup.seed);
         let mut drawn = world.rng().fork();
@@ -197,9 +195,10 @@ impl<'a> Run<'a> {
         let mut faults = setup.draw(&mut drawn, setup.nodes);
         if drawn.u32(0..3) == 0 && setup.faults.has(FaultClass::Partition) {
             // Leaders that are cut off while they assign.
-            faults.partitions = Some(Spell { every: millis(1200), lasting: millis(2500) });
+            faults.partitions = Some(RecurringFault { every: millis(1200), lasting: millis(2500) });
         }
-        let mut run = Run { setup, world, clients: Clients::new(setup.nodes), counts: Counts::new() };
+        let mut run =
+            StegoRun { setup, world, clients: SimulatedClients::new(setup.nodes), counts: EventCounts::new() };
         run.world.all().for_each(|node| run.load(node));
         run.world.run_for(millis(3000));
         run.world.set_faults(faults);
@@ -236,7 +235,7 @@ impl<'a> Run<'a> {
         chaos::run_sliced(&mut self.world, time, millis(20), |world| self.clients.go_on(world));
     }
 
-    /// The two that a task rests on, in the same moment.
+    /// Crashes the leader and a task's assigned server at the same moment.
     fn strike_leader_and_server(&mut self) {
         let leader = judge::leader(&self.world).filter(|leader| self.world.is_up(*leader));
         let server = self.clients.assigned(&self.world).filter(|server| self.world.is_up(*server));
@@ -251,8 +250,8 @@ impl<'a> Run<'a> {
         *self.counts.entry("leader and server crashed together").or_insert(0) += 1;
     }
 
-    /// Faults have stopped. One server falls with what it has, and stays down; then
-    /// every task comes to its end, and the history is empty.
+    /// After the faults have stopped, crashes a busy server permanently.
+    /// Checks that every task finishes and that the history becomes empty.
     fn settle(&mut self) -> Result<(), Violation> {
         self.run_for(millis(1000));
         let mut down = None;
@@ -270,12 +269,12 @@ impl<'a> Run<'a> {
         self.world.crash(down);
         *self.counts.entry("servers down for good").or_insert(0) += 1;
         let (calm, mut open) = (self.world.now(), usize::MAX);
-        while open > 0 && self.world.now().since(calm) < CALM_WITHIN + 2 * KEEP {
+        while open > 0 && self.world.now().since(calm) < CALM_TIMEOUT + 2 * KEEP {
             self.run_for(millis(500));
             for node in self.world.all().filter(|node| *node != down) {
                 self.world.restart(node, true); // nodes that gave up are started again
             }
-            if self.world.now().since(calm) > CALM_WITHIN
+            if self.world.now().since(calm) > CALM_TIMEOUT
                 && let Some(stuck) = self.clients.stuck(&self.world, down)
             {
                 return Err(stuck);

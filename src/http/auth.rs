@@ -1,0 +1,209 @@
+//! Access control for HTTP requests.
+
+use super::problem::Problem;
+use crate::error::Effect;
+use axum::http::{HeaderMap, StatusCode, header};
+use std::fmt;
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use thiserror::Error;
+
+/// Shortest token, in bytes.
+const TOKEN_BYTES_MIN: usize = 16;
+const TOKEN_BYTES_MAX: usize = 512;
+/// The header in which a browser says which site a request comes from.
+const SEC_FETCH_SITE: &str = "sec-fetch-site";
+
+/// A bearer token, which grants full access.
+#[derive(Clone, PartialEq, Eq)]
+pub struct BearerToken(String);
+
+/// Why a token cannot be loaded or created.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum TokenError {
+    /// The file cannot be read or made.
+    #[error("{}: {error}", path.display())]
+    File {
+        /// Path of the token file.
+        path: PathBuf,
+        /// The underlying I/O error.
+        error: io::Error,
+    },
+    /// The text is not a valid token.
+    #[error("{0} is not a valid token: expected {TOKEN_BYTES_MIN} to {TOKEN_BYTES_MAX} visible ASCII characters")]
+    Malformed(String),
+}
+
+impl TokenError {
+    /// Returns [`Effect::NotDone`]: this error never changes data.
+    pub fn effect(&self) -> Effect {
+        Effect::NotDone
+    }
+}
+
+impl BearerToken {
+    /// A token of 16 to 512 visible ASCII characters.
+    ///
+    /// # Errors
+    /// The text has a wrong length or contains other characters.
+    pub fn new(text: impl Into<String>) -> Result<Self, TokenError> {
+        let text = text.into();
+        let fits = (TOKEN_BYTES_MIN..=TOKEN_BYTES_MAX).contains(&text.len());
+        if fits && text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            Ok(BearerToken(text))
+        } else {
+            Err(TokenError::Malformed("that".into()))
+        }
+    }
+
+    /// Reads a token from a file, ignoring surrounding whitespace.
+    ///
+    /// # Errors
+    /// The file cannot be read, or does not contain a valid token.
+    pub fn load(path: impl AsRef<Path>) -> Result<Self, TokenError> {
+        let path = path.as_ref();
+        let text = std::fs::read_to_string(path).map_err(|error| TokenError::File { path: path.into(), error })?;
+        BearerToken::new(text.trim()).map_err(|_| TokenError::Malformed(path.display().to_string()))
+    }
+
+    /// The text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Compares tokens of equal length in constant time, to prevent timing attacks.
+    pub(crate) fn is(&self, other: &[u8]) -> bool {
+        let own = self.0.as_bytes();
+        own.len() == other.len() && own.iter().zip(other).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
+    }
+}
+
+/// Hides the token's text.
+impl fmt::Debug for BearerToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Token(..)")
+    }
+}
+
+/// The reason for denying access to a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub(crate) enum AccessError {
+    #[error("a token is missing")]
+    NoToken,
+    #[error("the token does not match this node's token")]
+    WrongToken,
+    #[error("the request comes from a page in a browser")]
+    Browser,
+    #[error("the request names a host that is not this machine")]
+    ForeignHost,
+}
+
+impl AccessError {
+    /// Returns advice for the user.
+    pub(crate) fn hint(self) -> &'static str {
+        match self {
+            AccessError::NoToken | AccessError::WrongToken => {
+                "send the header 'Authorization: Bearer TOKEN', the token of the node's token file"
+            }
+            AccessError::Browser | AccessError::ForeignHost => {
+                "this node has no token: ask from a program on its machine, by its loopback address"
+            }
+        }
+    }
+
+    /// Returns whether the correct token would grant access.
+    pub(crate) fn wants_token(self) -> bool {
+        matches!(self, AccessError::NoToken | AccessError::WrongToken)
+    }
+}
+
+/// Checks access, and converts a denial to an HTTP error.
+pub(super) fn check(token: Option<&BearerToken>, headers: &HeaderMap) -> Result<(), Problem> {
+    admit(token, headers).map_err(|stranger| {
+        let (status, code) = match stranger.wants_token() {
+            true => (StatusCode::UNAUTHORIZED, "unauthorized"),
+            false => (StatusCode::FORBIDDEN, "foreign"),
+        };
+        Problem::new(status, code, stranger.to_string(), stranger.hint())
+    })
+}
+
+/// Checks whether a request with these headers has access.
+pub(crate) fn admit(token: Option<&BearerToken>, headers: &HeaderMap) -> Result<(), AccessError> {
+    let Some(token) = token else { return from_this_machine(headers) };
+    let given = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
+    match given.and_then(|value| value.strip_prefix(b"Bearer ").or_else(|| value.strip_prefix(b"bearer "))) {
+        Some(given) if token.is(given) => Ok(()),
+        given => Err(if given.is_some() { AccessError::WrongToken } else { AccessError::NoToken }),
+    }
+}
+
+/// Without a token, only programs on this machine have access. Refuses requests that a web page makes from a browser on
+/// this machine:
+/// - Scripts and forms send `Origin`.
+/// - Images, links and simple GET requests send no `Origin`, but all current browsers send `Sec-Fetch-Site`. Its value
+///   is `none` if the user typed the address. Another port on this machine is `same-site`, so this value is refused too.
+/// - DNS rebinding reaches this machine by a foreign host name.
+fn from_this_machine(headers: &HeaderMap) -> Result<(), AccessError> {
+    let site = headers.get(SEC_FETCH_SITE).map(|site| site.as_bytes());
+    if headers.contains_key(header::ORIGIN) || site.is_some_and(|site| site != b"none" && site != b"same-origin") {
+        return Err(AccessError::Browser);
+    }
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let name = match host.strip_prefix('[') {
+        Some(rest) => rest.split(']').next().unwrap_or_default(),
+        None => host.rsplit_once(':').map_or(host, |(name, _)| name),
+    };
+    match name.parse::<IpAddr>() {
+        Ok(address) if address.is_loopback() => Ok(()),
+        Err(_) if name == "localhost" => Ok(()),
+        _ => Err(AccessError::ForeignHost),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(pairs: &[(header::HeaderName, &'static str)]) -> HeaderMap {
+        pairs.iter().map(|(name, value)| (name.clone(), value.parse().expect("a value"))).collect()
+    }
+
+    #[test]
+    fn without_a_token_only_programs_of_this_machine_get_in() {
+        let may = |pairs: &[_]| check(None, &headers(pairs)).is_ok();
+        for host in ["127.0.0.1:80", "localhost", "localhost:1", "[::1]:80", "127.9.9.9"] {
+            assert!(may(&[(header::HOST, host)]), "{host}");
+        }
+        for host in ["evil.example:80", "10.0.0.1:80", "", "localhost.evil.example"] {
+            assert!(!may(&[(header::HOST, host)]), "{host}");
+        }
+        assert!(!may(&[(header::HOST, "127.0.0.1"), (header::ORIGIN, "http://evil.example")]));
+    }
+
+    #[test]
+    fn a_web_page_cannot_make_requests_without_an_origin() {
+        let from = |site| [(header::HOST, "127.0.0.1:80"), (header::HeaderName::from_static(SEC_FETCH_SITE), site)];
+        for site in ["cross-site", "same-site", "anything else"] {
+            assert_eq!(admit(None, &headers(&from(site))), Err(AccessError::Browser), "{site}");
+        }
+        assert!(admit(None, &headers(&from("none"))).is_ok(), "the user typed the address");
+        assert!(admit(None, &headers(&from("same-origin"))).is_ok());
+    }
+
+    #[test]
+    fn with_a_token_it_alone_counts() {
+        let token = BearerToken::new("0123456789abcdef").expect("one");
+        let may = |value| check(Some(&token), &headers(&[(header::AUTHORIZATION, value)])).is_ok();
+        assert!(may("Bearer 0123456789abcdef"));
+        for wrong in ["Bearer 0123456789abcdeg", "Bearer 0123456789abcde", "0123456789abcdef", "Basic 0123456789abcdef"]
+        {
+            assert!(!may(wrong), "{wrong}");
+        }
+        assert_eq!(check(Some(&token), &HeaderMap::new()).expect_err("refused").status, 401);
+        assert!(BearerToken::new("short").is_err() && BearerToken::new("with a blank in it").is_err());
+        assert_eq!(format!("{token:?}"), "Token(..)");
+    }
+}

@@ -1,0 +1,363 @@
+//! The component `app`: hosts the user's callbacks.
+//!
+//! `app` is an ordinary component. Callbacks run on its thread (inline in the simulator), in order per origin and
+//! channel. A panic in a callback is caught and counted. A slow callback delays other callbacks, and slows down
+//! senders through flow control. Heartbeats are not delayed.
+
+use super::callback_watchdog::CallbackTimer;
+use super::callbacks::{CallbackOutcome, Callbacks};
+use super::closure_slot::{BorrowedClosures, ClosureSlot};
+use super::message::{MessageBatch, MessageType};
+use super::online::Online;
+use super::peer_directory::PeerDirectory;
+use super::send_window::{SendWindows, as_callback};
+use super::sender::{NodeSender, Outgoing, Recipient};
+use crate::component::{
+    Context, Delivered, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, StartInfo, Target, Timestamps,
+};
+use crate::envelope::Content;
+use crate::error::Fault;
+use crate::event::{AnyEvent, Event};
+use crate::id::{Incarnation, Kind, MessageId, NodeId};
+use crate::protocol::delivery::Delivery;
+use crate::protocol::election::LeaderView;
+use crate::protocol::failure_detector::Suspicion;
+use crate::protocol::membership::Member;
+use bytes::Bytes;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The component's name.
+pub const NAME: &str = "app";
+
+/// The callbacks of one batch or event took longer than
+/// [`Node::slow_callback_after`](super::Node::slow_callback_after).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SlowCallback {
+    /// How long the callbacks ran.
+    pub took: Duration,
+    /// Describes the batch or event that the callbacks handled.
+    pub on: String,
+}
+
+impl Event for SlowCallback {
+    const NAME: &'static str = "slow_callback";
+}
+
+/// State that the component shares with the node's handle.
+pub(super) struct NodeState {
+    pub(super) windows: SendWindows,
+    pub(super) peer_directory: PeerDirectory,
+    pub(super) busy: CallbackTimer,
+    /// The current leader, if the node takes part in an election.
+    pub(super) leader: LeaderView,
+    pub(super) sender: NodeSender,
+    /// See [`Node::slow_callback_after`](super::Node::slow_callback_after).
+    pub(super) slow_after: Duration,
+}
+
+/// The data from which the component is created for each incarnation.
+#[derive(Clone)]
+pub(super) struct CallbackHostFactory {
+    pub(super) manifest: Manifest,
+    pub(super) shelf: ClosureSlot<Callbacks>,
+    pub(super) shared: Arc<NodeState>,
+    /// Whether callbacks are timed. False in the simulator, where a callback takes no time.
+    pub(super) timed: bool,
+    /// The delivery that carries private messages.
+    pub(super) private: Delivery,
+}
+
+/// The component that runs the user's callbacks.
+pub(super) struct CallbackHost {
+    recipe: CallbackHostFactory,
+    hosted: BorrowedCallbacks,
+    me: Incarnation,
+    batch: BatchInfo,
+    counted: CallbackCounts,
+    /// When the callbacks of the present batch began.
+    began: Option<Instant>,
+    /// Whether a peer changed since the last flush.
+    peers_changed: bool,
+    /// The last published list.
+    online: Online,
+}
+
+/// Data shared by all messages of a batch.
+struct BatchInfo {
+    id: MessageId,
+    delivery: Option<Delivery>,
+    origin_name: Arc<str>,
+    /// Shared by the messages that callbacks receive. Dropped in each flush, so that an idle node
+    /// keeps no bytes of its last batch.
+    messages: Option<Arc<MessageBatch>>,
+}
+
+/// Counters shown by `inspect`.
+#[derive(Default)]
+struct CallbackCounts {
+    delivered: u64,
+    unknown: u64,
+    undecodable: u64,
+    slow: u64,
+}
+
+/// The callbacks, borrowed by this incarnation.
+struct BorrowedCallbacks {
+    callbacks: BorrowedClosures<Callbacks>,
+    panicked: u64,
+}
+
+impl BorrowedCallbacks {
+    /// Runs callbacks. A panic is caught, counted and logged.
+    fn call<R>(&mut self, what: &str, run: impl FnOnce(&mut Callbacks) -> R) -> Option<R> {
+        let callbacks = self.callbacks.get();
+        let result = as_callback(|| catch_unwind(AssertUnwindSafe(|| run(callbacks))));
+        if result.is_err() {
+            self.panicked += 1;
+            log::error!(target: "nodewright::app", "a callback panicked on {what} ({} so far)", self.panicked);
+        }
+        result.ok()
+    }
+}
+
+impl CallbackHost {
+    pub(super) fn new(recipe: CallbackHostFactory) -> Self {
+        let me = Incarnation::new(NodeId(0), 0);
+        let id = MessageId { origin: me, delivery: Kind(0), batch: 0, index: 0 };
+        let batch = BatchInfo { id, delivery: None, origin_name: "".into(), messages: None };
+        let hosted = BorrowedCallbacks { callbacks: BorrowedClosures::of(&recipe.shelf), panicked: 0 };
+        CallbackHost {
+            recipe,
+            hosted,
+            me,
+            batch,
+            counted: CallbackCounts::default(),
+            began: None,
+            peers_changed: false,
+            online: Online::default(),
+        }
+    }
+
+    fn started(&mut self, start_info: &StartInfo) {
+        self.me = start_info.me;
+        self.batch.id.origin = start_info.me;
+        self.batch.origin_name = start_info.name.clone();
+        self.recipe.shared.peer_directory.begin(start_info.me.node, &start_info.name);
+        self.peers_changed = true;
+        self.recipe.shared.windows.open(start_info.me);
+    }
+
+    /// Begins a batch: looks up the origin's name and the delivery once for all its messages.
+    fn begin(&mut self, delivered: &Delivered<'_>, cx: &mut Context<'_, Self>) {
+        self.lap(cx);
+        if self.batch.id.origin.node != delivered.id.origin.node {
+            self.batch.origin_name = self.recipe.shared.peer_directory.name(delivered.id.origin.node);
+        }
+        if self.batch.id.delivery != delivered.via {
+            self.batch.delivery = Delivery::of_kind(delivered.via);
+        }
+        self.batch.id = MessageId { delivery: delivered.via, ..delivered.id };
+        self.batch.messages = self.batch.delivery.map(|delivery| {
+            Arc::new(MessageBatch {
+                message_type: match Content::is_private(delivered.body) {
+                    true => MessageType::PrivateMessage,
+                    false => MessageType::of(delivery),
+                },
+                receiver: self.me,
+                origin_name: self.batch.origin_name.clone(),
+                delivery: Some(delivery),
+                first: delivered.id,
+                stamp: delivered.stamp.clone(),
+                bytes: delivered.batch.run().clone(),
+                sender: self.recipe.shared.sender.clone(),
+            })
+        });
+    }
+
+    fn delivered(&mut self, delivered: &Delivered<'_>, cx: &mut Context<'_, Self>) {
+        let last = &self.batch.id;
+        let same = (last.batch, last.origin, last.delivery) == (delivered.id.batch, delivered.id.origin, delivered.via);
+        if !same || self.batch.messages.is_none() {
+            self.begin(delivered, cx);
+        }
+        self.counted.delivered += 1;
+        let (Some(batch), Some(content)) = (&self.batch.messages, Content::take(delivered.body)) else {
+            self.counted.undecodable += 1;
+            return;
+        };
+        let index = delivered.id.index;
+        let heard = match content {
+            Content::Bytes(body) => {
+                self.hosted.call("a message", |callbacks| callbacks.message(batch, index, body));
+                None
+            }
+            Content::Typed(envelope, body) => {
+                self.hosted.call("a typed message", |callbacks| callbacks.typed(batch, index, envelope, body))
+            }
+        };
+        match heard {
+            Some(CallbackOutcome::Unknown) => self.counted.unknown += 1,
+            Some(CallbackOutcome::Undecodable) => self.counted.undecodable += 1,
+            Some(CallbackOutcome::Called) | None => {}
+        }
+    }
+
+    /// Calls the callbacks for a notification about a node. `what` becomes the body of their message.
+    fn news(&mut self, message_type: MessageType, incarnation: Incarnation, name: &Arc<str>, what: &'static str) {
+        let batch = Arc::new(MessageBatch {
+            message_type,
+            receiver: self.me,
+            origin_name: name.clone(),
+            delivery: None,
+            first: MessageId { origin: incarnation, delivery: Kind(0), batch: 0, index: 0 },
+            stamp: Timestamps::default(),
+            bytes: Bytes::from_static(what.as_bytes()),
+            sender: self.recipe.shared.sender.clone(),
+        });
+        self.hosted.call(what, |callbacks| callbacks.message(&batch, 0, &batch.bytes));
+    }
+
+    fn peer(&mut self, change: &PeerChange) {
+        self.recipe.shared.peer_directory.change(change);
+        self.peers_changed = true;
+        // The origin of the last batch may have just connected, so its name may be known now.
+        self.batch.origin_name = self.recipe.shared.peer_directory.name(self.batch.id.origin.node);
+        match change {
+            PeerChange::Known { incarnation, name, .. } => {
+                self.news(MessageType::JoinedNode, *incarnation, name, "joined")
+            }
+            PeerChange::Connected(_) | PeerChange::Disconnected(_) => {}
+            PeerChange::Ended { incarnation, why } => {
+                let name = self.recipe.shared.peer_directory.name(incarnation.node);
+                let what = match why {
+                    EndReason::Restarted => "ended: the node restarted",
+                    EndReason::Excluded => "excluded by the voters",
+                    EndReason::Left => "left",
+                };
+                self.news(MessageType::EndedNode, *incarnation, &name, what);
+            }
+        }
+    }
+
+    fn event(&mut self, event: &AnyEvent) {
+        if let Some(suspicion @ Suspicion { incarnation, name, suspected }) = event.get() {
+            self.recipe.shared.peer_directory.suspect(suspicion);
+            self.peers_changed = true;
+            match suspected {
+                true => self.news(MessageType::FailedNode, *incarnation, name, "failed: suspected"),
+                false => self.news(MessageType::RestoredNode, *incarnation, name, "restored"),
+            }
+        }
+        self.hosted.call(event.event_type().name, |callbacks| callbacks.event(event));
+    }
+
+    /// Reports the callbacks since the last lap if they were slow. The clock
+    /// is read once a batch, not once a message.
+    fn lap(&mut self, cx: &mut Context<'_, Self>) {
+        if !self.recipe.timed {
+            return;
+        }
+        let (now, slow_after) = (Instant::now(), self.recipe.shared.slow_after);
+        self.recipe.shared.busy.begin(now);
+        if let Some(took) = self.began.replace(now).map(|began| now - began).filter(|took| *took >= slow_after) {
+            self.counted.slow += 1;
+            let on = format!("a batch or event of {}", self.batch.origin_name);
+            log::warn!(target: "nodewright::app", "callbacks took {took:?} on {on}; other callbacks wait meanwhile");
+            cx.publish(SlowCallback { took, on });
+        }
+    }
+}
+
+impl CallbackHost {
+    /// Publishes the list of online nodes if it is new.
+    fn publish_online(&mut self, cx: &mut Context<'_, Self>) {
+        let peer_directory = &self.recipe.shared.peer_directory;
+        let me = Member { incarnation: self.me, name: peer_directory.name(self.me.node) };
+        let online = Online::new(me, peer_directory.list());
+        if self.online != online {
+            self.online = online.clone();
+            cx.publish(online);
+        }
+    }
+
+    /// Sends the messages of callbacks in the simulator, where the node has no handle.
+    fn send_waiting(&self, cx: &mut Context<'_, Self>) {
+        for Outgoing { to, message } in self.recipe.shared.sender.take_waiting() {
+            let to_one = |node| (self.recipe.private, Target::Node(node));
+            let (via, target) = match to {
+                Recipient::All(delivery) => (delivery, Target::All),
+                Recipient::Id(node) => to_one(node),
+                Recipient::Name(name) => match self.recipe.shared.peer_directory.named(&name) {
+                    Some(node) => to_one(node),
+                    None => {
+                        log::warn!(target: "nodewright::app", "a callback sends to '{name}', which was never connected");
+                        continue;
+                    }
+                },
+            };
+            cx.request(via.kind(), target, |out| out.extend_from_slice(&message));
+        }
+    }
+}
+
+impl NetComponent for CallbackHost {
+    const NAME: &'static str = NAME;
+    type Message = ();
+    type Signal = ();
+
+    fn manifest(&self) -> Manifest {
+        self.recipe.manifest.clone()
+    }
+
+    fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        match input {
+            Input::Started(start_info) => self.started(start_info),
+            Input::Delivered(delivered) => self.delivered(&delivered, cx),
+            Input::Progress(progress) => self.recipe.shared.windows.progress(progress),
+            Input::Event(event) => {
+                self.lap(cx);
+                self.event(event);
+            }
+            Input::Peer(change) => {
+                self.lap(cx);
+                self.peer(change);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        if self.began.is_some() {
+            self.lap(cx);
+            self.began = None; // waiting for the mailbox does not count as callback time
+            self.recipe.shared.busy.end();
+        }
+        self.batch.messages = None;
+        self.hosted.callbacks.give_back();
+        if !self.recipe.timed {
+            self.send_waiting(cx);
+        }
+        if std::mem::take(&mut self.peers_changed) {
+            self.publish_online(cx);
+        }
+        Ok(())
+    }
+
+    fn inspect(&self, into: &mut Inspection) {
+        into.row("messages delivered", self.counted.delivered);
+        into.row("messages of unknown kind or version", self.counted.unknown);
+        into.row("messages that do not decode", self.counted.undecodable);
+        into.row("callbacks panicked", self.hosted.panicked);
+        into.row("callbacks slow", self.counted.slow);
+    }
+}
+
+/// Closes the send windows of this incarnation, regardless of how it ended.
+impl Drop for CallbackHost {
+    fn drop(&mut self) {
+        self.recipe.shared.windows.close(self.me);
+    }
+}

@@ -1,0 +1,75 @@
+//! A watchdog thread that detects stuck callbacks and cleans up when the node stops.
+
+use super::callback_host::NodeState;
+use super::running::StartedNode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+/// Interval between two checks.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// Start time of the running callbacks. The `app` component writes the time and the watchdog reads it, because
+/// a stuck component cannot report anything itself.
+pub(super) struct CallbackTimer {
+    origin: Instant,
+    /// Nanoseconds after `origin`, 0 while idle.
+    since: AtomicU64,
+}
+
+impl Default for CallbackTimer {
+    fn default() -> Self {
+        CallbackTimer { origin: Instant::now(), since: AtomicU64::new(0) }
+    }
+}
+
+impl CallbackTimer {
+    pub(super) fn begin(&self, now: Instant) {
+        let nanos = now.saturating_duration_since(self.origin).as_nanos();
+        self.since.store(u64::try_from(nanos).unwrap_or(u64::MAX).max(1), Ordering::Relaxed);
+    }
+
+    pub(super) fn end(&self) {
+        self.since.store(0, Ordering::Relaxed);
+    }
+
+    /// Returns the start time of the current batch, which identifies the batch, and the time elapsed since then.
+    pub(super) fn running_for(&self) -> Option<(u64, Duration)> {
+        let since = self.since.load(Ordering::Relaxed);
+        (since > 0).then(|| (since, self.origin.elapsed().saturating_sub(Duration::from_nanos(since))))
+    }
+}
+
+/// Starts the watchdog thread. When the node stops, the thread wakes all callers that wait for a receipt or for
+/// space in a send window.
+pub(super) fn over(node: &Arc<StartedNode>) -> Result<(), String> {
+    let (incarnations, shared, name) = (node.handle.incarnations(), node.shared.clone(), node.name.clone());
+    let watching = move || {
+        let mut reported = 0;
+        while !matches!(incarnations.recv_timeout(EVERY), Err(flume::RecvTimeoutError::Disconnected)) {
+            look(&shared, &name, &mut reported);
+        }
+        shared.windows.end();
+        shared.leader.show(None, None);
+        shared.sender.stopped();
+    };
+    let sender = node.shared.sender.clone();
+    let spawned = std::thread::Builder::new().name(format!("nw-{}-watch", node.name)).spawn(watching);
+    spawned.map(drop).map_err(|error| {
+        node.handle.stop();
+        sender.stopped();
+        format!("no thread could be started: {error}")
+    })
+}
+
+/// Logs a warning if callbacks are running for too long, once per batch.
+fn look(shared: &NodeState, name: &str, reported: &mut u64) {
+    let stuck = shared.busy.running_for().filter(|(_, time)| *time >= shared.slow_after);
+    if let Some((mark, time)) = stuck.filter(|(mark, _)| mark != reported) {
+        *reported = mark;
+        log::warn!(
+            target: "nodewright::app",
+            "{name}: a callback has been running for {time:.1?}; other callbacks wait, heartbeats do not"
+        );
+    }
+}

@@ -1,0 +1,93 @@
+//! Names and states of all peers, for callbacks and for the node's handle.
+
+use crate::component::{Members, Peer, PeerChange, PeerRole, Suspicion};
+use crate::id::NodeId;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Number of peers at which ended incarnations of non-voters are removed from the directory.
+const PEERS_MAX: usize = 4096;
+
+/// The peers of a node. The `app` component writes, the user's threads read.
+#[derive(Default)]
+pub(super) struct PeerDirectory {
+    /// A lock, because the user's threads must not wait for the `app` component,
+    /// which may be busy in a callback. Held for one look-up.
+    known: Mutex<DirectoryState>,
+}
+
+#[derive(Default)]
+struct DirectoryState {
+    /// Peers of this node's present incarnation.
+    members: Members,
+    /// Members that have ended and have not come back.
+    ended: BTreeMap<NodeId, Peer>,
+    /// This node, which is the origin of its own messages.
+    me: Option<(NodeId, Arc<str>)>,
+    /// Names of all peers since the start of the process. A message can arrive before
+    /// its origin is connected, or after its origin has left.
+    names: BTreeMap<NodeId, Arc<str>>,
+}
+
+impl DirectoryState {
+    fn peers(&self) -> impl Iterator<Item = &Peer> {
+        self.members.with_clients().chain(self.ended.values())
+    }
+}
+
+impl PeerDirectory {
+    fn lock(&self) -> MutexGuard<'_, DirectoryState> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stores the names of peers that the configuration names, before they are connected.
+    pub(super) fn expect<'a>(&self, names: impl Iterator<Item = &'a str>) {
+        self.lock().names.extend(names.map(|name| (NodeId::from_name(name), name.into())));
+    }
+
+    /// Begins a new incarnation of this node, which has no peers yet.
+    pub(super) fn begin(&self, me: NodeId, name: &Arc<str>) {
+        let mut known = self.lock();
+        known.members = Members::default();
+        known.ended.clear();
+        known.me = Some((me, name.clone()));
+    }
+
+    pub(super) fn change(&self, change: &PeerChange) {
+        let DirectoryState { members, ended, names, .. } = &mut *self.lock();
+        if let Some(peer) = members.apply(change).filter(|peer| peer.role != PeerRole::Client) {
+            if ended.len() >= PEERS_MAX {
+                ended.retain(|_, peer| peer.role == PeerRole::Voter);
+            }
+            ended.insert(peer.incarnation.node, peer);
+        }
+        if let PeerChange::Known { incarnation, name, .. } = change {
+            if names.len() >= 2 * PEERS_MAX {
+                names.retain(|node, _| members.get(*node).is_some() || ended.contains_key(node));
+            }
+            ended.remove(&incarnation.node);
+            names.insert(incarnation.node, name.clone());
+        }
+    }
+
+    pub(super) fn suspect(&self, suspicion: &Suspicion) {
+        self.lock().members.suspect(suspicion);
+    }
+
+    /// The name of this node or of a peer; the id as text if no such node was ever connected or configured by name.
+    pub(super) fn name(&self, node: NodeId) -> Arc<str> {
+        let known = self.lock();
+        let own = known.me.as_ref().filter(|(me, _)| *me == node).map(|(_, name)| name);
+        own.or_else(|| known.names.get(&node)).cloned().unwrap_or_else(|| node.to_string().into())
+    }
+
+    pub(super) fn named(&self, name: &str) -> Option<NodeId> {
+        self.lock().peers().find(|peer| peer.name.as_ref() == name).map(|peer| peer.incarnation.node)
+    }
+
+    pub(super) fn list(&self) -> Vec<Peer> {
+        let mut peers: Vec<Peer> = self.lock().peers().cloned().collect();
+        peers.sort_by_key(|peer| peer.incarnation);
+        peers
+    }
+}

@@ -1,0 +1,166 @@
+//! Retires ended origins: all remaining voters deliver the same batches, then delete the origin's state.
+//!
+//! Once a node knows that an origin has ended, it rejects batches that come directly from that origin.
+//! Each voter then *reports* its last stored batch. Further batches can come only from other voters, so
+//! the highest report is the origin's last batch. All voters pull up to that batch. When all voters have
+//! reported and store that batch, the origin's record, vector entry and clock entry are deleted. So memory
+//! stays bounded for any number of restarts. A node answers messages about a retired origin with the last
+//! batch number. This answer counts as a report and an acknowledgement, because all voters stored all batches.
+//!
+//! A relay that was in flight when its sender crashed may still bring a later batch. The receiver
+//! acknowledges that batch. The other voters then reopen the origin after its known end, and retire it again.
+
+use super::broadcast::{Broadcast, Cx};
+use super::message::Message;
+use super::origin_log::OriginEnd;
+use super::voters::stored_by_all;
+use crate::component::{Lane, To};
+use crate::id::{Incarnation, NodeId};
+
+/// Number of retired origins remembered per node, to recognise late messages about them.
+/// The limit keeps memory bounded.
+pub(super) const CLOSED_KEPT: usize = 8;
+
+impl Broadcast {
+    /// Marks an origin as ended, relays its stored batches, and sends a report.
+    pub(super) fn end_origin(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
+        let Some(origin) = self.origins.get_mut(&incarnation) else { return };
+        if origin.over.is_none() {
+            origin.over = Some(OriginEnd::default());
+            self.relay_held(incarnation, cx);
+        }
+        self.report(incarnation, cx);
+        self.mark_changed(incarnation);
+    }
+
+    /// Reports the last stored batch of an ended origin to all voters, once.
+    /// The report waits until this node has joined, because its state counts only then.
+    fn report(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
+        let joined = self.joining.joined;
+        let Some(origin) = self.origins.get_mut(&incarnation) else { return };
+        let have = origin.have();
+        if let Some(over) = origin.over.as_mut().filter(|over| joined && !over.reported) {
+            over.reported = true;
+            let again = over.reopened;
+            origin.last_ack_sent = have.max(origin.last_ack_sent);
+            self.send_to_voters(&Message::Report { origin: incarnation, have, again }, cx);
+        }
+    }
+
+    /// Sends the reports that were delayed until this node joined.
+    pub(super) fn report_all(&mut self, cx: Cx<'_, '_>) {
+        let over: Vec<Incarnation> = self
+            .origins
+            .iter()
+            .filter(|(_, origin)| origin.over.is_some())
+            .map(|(incarnation, _)| *incarnation)
+            .collect();
+        for incarnation in over {
+            self.report(incarnation, cx);
+        }
+    }
+
+    pub(super) fn reported(
+        &mut self,
+        from: Incarnation,
+        slot: usize,
+        origin: Incarnation,
+        have: u64,
+        again: bool,
+        cx: Cx<'_, '_>,
+    ) {
+        if self.record_of_holder(origin, have, cx).is_none() {
+            self.tell_closed(from, origin, cx);
+            return;
+        }
+        self.heard_over(origin, cx);
+        self.acked(slot, origin, have, cx);
+        if let Some(record) = self.origins.get_mut(&origin) {
+            record.report(slot);
+            if again && record.over.as_ref().is_some_and(|over| over.reported) {
+                let report = Message::Report { origin, have: record.have(), again: false };
+                cx.send(To::Incarnation(from), Lane::Control, &report);
+            }
+        }
+        self.mark_changed(origin);
+    }
+
+    /// Informs the peer `to` if this node has retired `origin`.
+    pub(super) fn tell_closed(&self, to: Incarnation, origin: Incarnation, cx: Cx<'_, '_>) {
+        if let Some(end) = self.closed_at(origin) {
+            cx.send(To::Incarnation(to), Lane::Control, &Message::Closed { origin, end });
+        }
+    }
+
+    pub(super) fn remember_closed(&mut self, incarnation: Incarnation, end: u64) {
+        self.closed.insert(incarnation, end);
+        self.feeds.close(incarnation, end);
+        let mut incarnations = self.closed_incarnations(incarnation.node);
+        if let Some(oldest) = incarnations.next().filter(|_| incarnations.count() >= CLOSED_KEPT) {
+            self.closed.remove(&oldest);
+        }
+    }
+
+    /// Returns the last batch number of a retired origin. Returns `Some(None)` if that number was
+    /// discarded, because many later incarnations of the same node are retired too.
+    pub(super) fn closed_at(&self, incarnation: Incarnation) -> Option<Option<u64>> {
+        if let Some(end) = self.closed.get(&incarnation) {
+            return Some(Some(*end));
+        }
+        let mut incarnations = self.closed_incarnations(incarnation.node);
+        incarnations
+            .next()
+            .filter(|oldest| incarnation < *oldest && incarnations.count() + 1 >= CLOSED_KEPT)
+            .map(|_| None)
+    }
+
+    fn closed_incarnations(&self, node: NodeId) -> impl Iterator<Item = Incarnation> + use<> {
+        let (first, last) = (Incarnation::new(node, 0), Incarnation::new(node, u64::MAX));
+        let incarnations: Vec<Incarnation> =
+            self.closed.range(first..=last).map(|(incarnation, _)| *incarnation).collect();
+        incarnations.into_iter()
+    }
+
+    /// Handles a peer's report that `origin` has ended. A connected origin may still send batches,
+    /// so this node waits for the local notification of its end instead.
+    pub(super) fn heard_over(&mut self, origin: Incarnation, cx: Cx<'_, '_>) {
+        if origin == self.me || self.voters.linked().any(|(_, incarnation)| incarnation == origin) {
+            return;
+        }
+        if let Some(slot) = self.voters.index_of(origin).filter(|slot| self.voters.slots[*slot].listed) {
+            self.voters.slots[slot].over = Some(origin.number); // announced, but never met
+            self.reset_voter(slot, cx);
+            self.touch_all();
+        }
+        self.end_origin(origin, cx);
+    }
+
+    pub(super) fn closed_elsewhere(&mut self, slot: usize, origin: Incarnation, end: Option<u64>, cx: Cx<'_, '_>) {
+        let Some(record) = self.origins.get(&origin) else { return };
+        // The peer may have discarded the last batch number; then it has no more batches to offer.
+        let end = end.unwrap_or(Broadcast::known(record));
+        self.heard_over(origin, cx);
+        if let Some(record) = self.origins.get_mut(&origin) {
+            record.ack(slot, end);
+            record.report(slot);
+        }
+        self.released_elsewhere(slot, origin, end, cx);
+        self.mark_changed(origin);
+    }
+
+    /// Retires an ended origin when all voters have reported and store all its batches,
+    /// and this node has delivered the batches.
+    pub(super) fn close_if_settled(&mut self, incarnation: Incarnation, cx: Cx<'_, '_>) {
+        let Some(origin) = self.origins.get(&incarnation) else { return };
+        let Some(over) = &origin.over else { return };
+        let end = Broadcast::known(origin);
+        let reported = over.reported
+            && !self.voters.awaits_absent()
+            && self.voters.incarnations().all(|(slot, _)| origin.reported.get(slot).copied().unwrap_or(false));
+        let held = stored_by_all(&self.voters, incarnation, &origin.acked) >= end && origin.delivered >= end;
+        let eldest = !self.origins.keys().any(|other| other.node == incarnation.node && *other < incarnation);
+        if reported && held && eldest {
+            self.close(incarnation, cx);
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Tests of observers and their sync sources.
+
+use super::{has, id};
+use crate::codec::BatchBuilder;
+use crate::component::{FailureReason, PeerRole, Target};
+use crate::id::{Incarnation, NodeId};
+use crate::protocol::delivery::Delivery;
+use crate::protocol::delivery::cluster::Cluster;
+use std::time::Duration;
+
+#[test]
+fn an_observer_hears_its_sync_source_and_cannot_broadcast() {
+    for delivery in [Delivery::BestEffort, Delivery::ReliableFifo, Delivery::UniformCausal] {
+        let mut cluster = Cluster::started(delivery, 3, 4);
+        cluster.broadcast(0, 10);
+        cluster.heal();
+        cluster.start_as(9, PeerRole::Observer);
+        cluster.link(NodeId(1), NodeId(9));
+        cluster.run_for(Duration::from_secs(1));
+        for node in 0..3 {
+            cluster.broadcast(node, 10);
+        }
+        cluster.heal();
+        assert_eq!(cluster.of(9).delivered.len(), 3, "{delivery}");
+        cluster.request(9, Target::All, 10, 1);
+        let failed = cluster.of(9).progress.and_then(|progress| progress.failed).map(|failed| failed.why);
+        assert_eq!(failed, Some(FailureReason::NotAVoter));
+        // The sync source crashes, and another voter continues the stream.
+        let sync_source = cluster.core(9).listening.sync_source.expect("has one");
+        cluster.crash(sync_source.node.0);
+        for node in [0, 1, 2, 9].into_iter().filter(|node| *node != sync_source.node.0) {
+            cluster.end_at(node, sync_source);
+        }
+        cluster.run_for(Duration::from_secs(1));
+        let before = cluster.of(9).delivered.len();
+        let sender = (0..3).find(|node| *node != sync_source.node.0).expect("two are left");
+        cluster.broadcast(sender, 10);
+        cluster.heal();
+        assert_eq!(cluster.of(9).delivered.len(), before + 1, "{delivery}");
+        assert_eq!(cluster.core(sender).held_bytes(), 0, "stability never waits for an observer");
+    }
+}
+
+/// While an observer is cut off, its sync source broadcasts and restarts. The new incarnation must send
+/// the last batch number of the retired origin, so that the observer detects the gap.
+#[test]
+fn an_observer_is_told_what_it_lacks_of_an_incarnation_that_ended() {
+    for delivery in [Delivery::ReliableFifo, Delivery::UniformCausal] {
+        let mut cluster = Cluster::started(delivery, 3, 4);
+        cluster.start_as(9, PeerRole::Observer);
+        let (sync_source, observer) = (NodeId(1), NodeId(9));
+        cluster.cut.extend([(NodeId(0), observer), (NodeId(2), observer)]);
+        cluster.run_for(Duration::from_secs(1));
+        cluster.broadcast(1, 10);
+        cluster.run_for(Duration::from_secs(1));
+        cluster.cut.insert((sync_source, observer));
+        cluster.broadcast(1, 10);
+        cluster.run_for(Duration::from_secs(1));
+        let old = cluster.crash(1);
+        cluster.lose_from(old);
+        cluster.start(1);
+        cluster.run_for(Duration::from_secs(60));
+        assert!(cluster.core(1).closed.contains_key(&old), "{delivery}: nothing is left of it");
+        cluster.cut.remove(&(sync_source, observer));
+        cluster.run_for(Duration::from_secs(1));
+        let (history, last) = (cluster.of(9), id(delivery, old, 2));
+        assert!(has(history, id(delivery, old, 1)), "{delivery}: {:?}", history.delivered);
+        assert!(!has(history, last), "{delivery}: it was cut off");
+        let told = history.gaps.iter().any(|gap| gap.origin == old && (gap.from..=gap.to).contains(&2));
+        assert!(told, "{delivery}: {:?}", history.gaps);
+    }
+}
+
+/// n2 is up but has never connected. n1 must not mistake the end of an observer for the end of n2.
+/// Otherwise n1 would release batches that n2 lacks.
+#[test]
+fn an_ended_observer_does_not_stand_for_a_voter_that_was_never_met() {
+    for delivery in [Delivery::Reliable, Delivery::UniformCausal] {
+        let mut cluster = Cluster::new(delivery, 3, 4);
+        let (unmet, observer) = (NodeId(2), NodeId(9));
+        cluster.cut.extend([(NodeId(0), unmet), (NodeId(1), unmet), (NodeId(0), observer), (unmet, observer)]);
+        for node in 0..3 {
+            cluster.start(node);
+        }
+        cluster.start_as(9, PeerRole::Observer);
+        cluster.run_for(Duration::from_secs(1));
+        let gone = cluster.crash(9);
+        cluster.end_at(1, gone);
+        cluster.broadcast(1, 10);
+        cluster.run_for(Duration::from_secs(1));
+        let progress = cluster.of(1).progress.expect("reported");
+        assert_eq!((progress.delivered, progress.stable), (1, 0), "{delivery}");
+        cluster.cut.clear();
+        cluster.heal();
+        assert!(has(cluster.of(2), id(delivery, cluster.incarnation(1), 1)), "{delivery}");
+    }
+}
+
+/// A sync source restarts, and its observer subscribes before the source has collected any state.
+/// The observer must report a gap for the batches that the source skips later.
+#[test]
+fn an_observer_is_told_what_its_sync_source_itself_begins_after() {
+    for delivery in [Delivery::ReliableFifo, Delivery::UniformCausal] {
+        let mut cluster = Cluster::started(delivery, 3, 4);
+        cluster.start_as(9, PeerRole::Observer);
+        let (sync_source, observer) = (NodeId(1), NodeId(9));
+        cluster.cut.extend([(NodeId(0), observer), (NodeId(2), observer)]);
+        cluster.run_for(Duration::from_secs(1));
+        cluster.broadcast(0, 10);
+        cluster.run_for(Duration::from_secs(60));
+        let old = cluster.crash(1);
+        for node in [0, 2] {
+            cluster.end_at(node, old);
+        }
+        cluster.broadcast(0, 10);
+        cluster.run_for(Duration::from_secs(1));
+        cluster.cut.extend([(NodeId(0), sync_source), (sync_source, NodeId(2))]);
+        cluster.start(1);
+        cluster.run_for(Duration::from_secs(1));
+        assert!(cluster.of(9).gaps.is_empty(), "{delivery}: nobody knows yet: {:?}", cluster.of(9).gaps);
+        cluster.cut.remove(&(NodeId(0), sync_source));
+        cluster.cut.remove(&(sync_source, NodeId(2)));
+        cluster.heal();
+        let told =
+            cluster.of(9).gaps.iter().any(|gap| gap.origin == cluster.incarnation(0) && (gap.from, gap.to) == (2, 2));
+        assert!(told, "{delivery}: {:?} {:?}", cluster.of(9).delivered, cluster.of(9).gaps);
+    }
+}
+
+/// An observer has forgotten the last batch number of an origin, because many later incarnations have ended.
+/// The observer must drop that origin's batches if a sync source sends them again.
+#[test]
+fn what_an_observer_has_heard_and_forgotten_does_not_come_again() {
+    use crate::codec::{put_head, put_item};
+    use crate::component::{ErasedInput, Timestamps};
+    use crate::protocol::delivery::cluster::CHANNEL;
+    use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
+    use crate::protocol::delivery::message::Message;
+    use crate::protocol::delivery::stored_batch::StoredBatch;
+    let mut cluster = Cluster::started(Delivery::UniformCausal, 3, 4);
+    cluster.start_as(9, PeerRole::Observer);
+    cluster.run_for(Duration::from_secs(1));
+    let sync_source = cluster.core(9).listening.sync_source.expect("has one");
+    let past = |incarnation_number| Incarnation::new(NodeId(0), 100 + incarnation_number);
+    let mut batch = BatchBuilder::default();
+    batch.push(|out| out.push(7));
+    let held = StoredBatch::new(CHANNEL, batch.take().expect("one message"), Timestamps::default());
+    let feed = |cluster: &mut Cluster, message: &Message, body: &[u8]| {
+        let mut block = Vec::new();
+        put_item(&mut block, |out| {
+            put_head(out, message);
+            out.extend_from_slice(body);
+        });
+        cluster.step(NodeId(9), vec![ErasedInput::Messages { from: sync_source, block: block.into() }]);
+    };
+    let again = Message::Feed { origin: past(0), head: held.head(1) };
+    feed(&mut cluster, &again, held.body());
+    assert_eq!(cluster.of(9).delivered.len(), 1);
+    for incarnation_number in 0..=CLOSED_KEPT as u64 {
+        feed(&mut cluster, &Message::FeedEnd { origin: past(incarnation_number), end: 1 }, &[]);
+    }
+    feed(&mut cluster, &again, held.body());
+    assert_eq!(cluster.of(9).delivered.len(), 1);
+}

@@ -1,0 +1,304 @@
+//! Switches between voter sets. Each change is an entry of the replicated log.
+//!
+//! Nodes apply the entry at different times. So two sets are in use at once, and their
+//! majorities may not overlap. Three rules make the switch safe:
+//!
+//! 1. *A node announces its switch* ([`Message::Moved`]) on each lane before any other message.
+//!    Its later acknowledgements do not count for earlier sets. So a batch delivered under a set was
+//!    acknowledged by a majority of that set, before these voters switched to a later set.
+//! 2. *A node that switches first collects state from the old set.* The node pauses acknowledgements and
+//!    deliveries until ceil(n/2) of the *n* old voters, itself included, have switched and sent their state.
+//!    The node must also store all batches that they reported. These voters overlap with every majority
+//!    of the old set. A majority of the old set must stay up until then.
+//! 3. *Every other node counts as new*, and joins through the nodes that have switched ([`super::join`]).
+//!    This applies to added nodes, restarted nodes, and nodes that skipped a set. A node skips a set
+//!    if a snapshot replaced the log entry, or if the other voters have already joined a later set.
+//!
+//! By induction, every node that has joined under a set has the batches delivered under earlier sets.
+//! Within a set, the usual majority argument applies. Joint majorities of two sets are unnecessary,
+//! because delivery pauses during a switch.
+//!
+//! A removed node is treated as an ended origin. Rule 2 may need its state, so it keeps its batches until a
+//! majority of the new set has joined. If it stops earlier, it counts as failed. A node that is added again
+//! gets a new voter entry, and restarts if its incarnation has used the old entry. After a start, a node waits
+//! for a voter set from its log, because only the log remembers the last set.
+//!
+//! ```text
+//!   alpha, beta, gamma  --log: delta votes-->  alpha, beta, gamma, delta
+//!   alpha: Moved, State -> all     beta: Moved, State -> all     two of three: both join
+//!   delta: joins after two of the three others have joined under the new set and sent their state
+//! ```
+//!
+//! Source: Lamport, Malkhi and Zhou (*Reconfiguring a State Machine*, SIGACT News 2010, section 3).
+//! There, a configuration takes over by reading a quorum of its predecessor. Here, the state consists
+//! only of the unstable batches.
+
+use super::Guarantee;
+use super::broadcast::{Broadcast, Cx};
+use super::message::{Message, VoterSetRef};
+use super::voters::VoterState;
+use crate::component::{FailureReason, Lane, Target, To};
+use crate::error::Fault;
+use crate::id::{Incarnation, NodeId};
+use crate::protocol::membership::VoterSet;
+use std::collections::VecDeque;
+
+/// Maximum number of pending voter sets. Above this limit, the node skips them and joins like a new node.
+const PENDING_MAX: usize = 64;
+
+/// Voter sets from the log that are not installed yet, and this node's voter entry.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+pub(super) struct PendingVoterSets {
+    pending: VecDeque<VoterSet>,
+    /// The version of the set that added this node.
+    pub(super) seat: Option<u64>,
+    /// Whether this node was removed but still provides its stored batches.
+    pub(super) leaving: bool,
+}
+
+/// The voters of the previous voter set.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct PreviousVoters {
+    pub(super) version: u64,
+    pub(super) slots: Vec<usize>,
+    pub(super) voters: usize,
+}
+
+impl Broadcast {
+    /// Returns whether this node still waits for the log's first voter set.
+    pub(super) fn awaits_list(&self) -> bool {
+        self.voters.version == 0
+    }
+
+    /// Returns the destinations that reach all other voters: `To::All` for configured voters, otherwise
+    /// each connected voter. The remaining voters receive the state when they connect.
+    pub(super) fn all(&self) -> impl Iterator<Item = To> {
+        let named = self.voters.list.is_some();
+        let each = self.voters.linked().filter(move |_| named).map(|(_, incarnation)| To::Incarnation(incarnation));
+        (!named).then_some(To::All).into_iter().chain(each)
+    }
+
+    /// Sends a control message to all other voters.
+    pub(super) fn send_to_voters(&self, message: &Message, cx: Cx<'_, '_>) {
+        for to in self.all() {
+            cx.send(to, Lane::Control, message);
+        }
+    }
+
+    /// Queues a voter set from the log.
+    pub(super) fn voter_set_received(&mut self, list: &VoterSet) {
+        let newest = self.lists.pending.back().map_or(self.voters.version, |list| list.version);
+        if self.config.voters_from_log && list.version > newest {
+            if self.lists.pending.len() == PENDING_MAX {
+                self.lists.pending.clear();
+            }
+            self.lists.pending.push_back(list.clone());
+        }
+    }
+
+    /// Installs the pending voter sets in order. Each switch waits until this node has joined under the previous set.
+    pub(super) fn install_pending_voter_sets(&mut self, cx: Cx<'_, '_>) -> Result<(), Fault> {
+        while let Some((list, step)) = self.next_list() {
+            self.install_voter_set(list, step, cx)?;
+            self.broadcast_requested(cx); // requests that waited for the first set
+            self.join_if_ready(cx);
+        }
+        Ok(())
+    }
+
+    /// Returns the next set to install, and whether it directly follows a set under which this node has joined.
+    fn next_list(&mut self) -> Option<(VoterSet, bool)> {
+        let newest = self.lists.pending.back()?;
+        let follows = self.lists.pending.front().is_some_and(|next| next.previous == self.voters.version);
+        let goes_on = self.voter && self.joining.under > 0 && follows;
+        if goes_on && !self.is_overtaken_by(newest) {
+            return self.joining.joined.then(|| self.lists.pending.pop_front()).flatten().map(|list| (list, true));
+        }
+        let newest = self.lists.pending.pop_back();
+        self.lists.pending.clear();
+        newest.map(|list| (list, false))
+    }
+
+    /// Returns whether enough voters have joined under `list` for this node to join there as a new node.
+    /// This is necessary because the voters of an intermediate set may be gone.
+    fn is_overtaken_by(&self, list: &VoterSet) -> bool {
+        let there = |voter: &&VoterState| {
+            voter.report.as_ref().is_some_and(|report| report.joined >= list.version) && list.seat(voter.node).is_some()
+        };
+        let joined = self.voters.slots.iter().filter(there).count();
+        !self.joining.joined && joined >= list.seats.len().div_ceil(2)
+    }
+
+    /// Makes `list` the current voter set. `step` is true if this node had joined under the preceding set.
+    fn install_voter_set(&mut self, list: VoterSet, step: bool, cx: Cx<'_, '_>) -> Result<(), Fault> {
+        let seat = list.seat(self.me.node).map(|seat| seat.since);
+        if self.lists.seat.is_some() && seat.is_some() && seat != self.lists.seat {
+            let why = "this node was removed from the voters and added again, so it restarts";
+            return Err(Fault::Excluded(why.into()));
+        }
+        log::info!(
+        target: "nodewright::delivery",
+        "{}: switched to {} voters (voter set {})",
+        self.config.delivery,
+        list.seats.len(),
+        list.version
+            );
+        self.voters.before = (step && self.guarantee == Guarantee::Uniform).then(|| PreviousVoters {
+            version: self.voters.version,
+            slots: self.voters.listed().map(|(slot, _)| slot).collect(),
+            voters: self.voters.configured,
+        });
+        let removed = self.update_voter_table(&list, step, cx);
+        (self.voters.version, self.voters.configured) = (list.version, list.seats.len());
+        self.voters.list = Some(list);
+        self.lists.seat = self.lists.seat.or(seat);
+        if seat.is_none() {
+            self.stop_voting();
+        }
+        self.voter = seat.is_some();
+        self.joining.anew(step || self.lists.leaving);
+        self.begin_under_list(cx);
+        self.announce_voter_set(cx);
+        self.end_origins(removed, cx);
+        self.touch_all();
+        Ok(())
+    }
+
+    /// Updates the voter table to `list` and returns the removed incarnations. During a switch (`step`),
+    /// this node can still request batches from removed voters until it has joined under the new set.
+    fn update_voter_table(&mut self, list: &VoterSet, step: bool, cx: Cx<'_, '_>) -> Vec<Incarnation> {
+        let (me, asks) = (self.me.node, step && self.guarantee == Guarantee::Uniform);
+        let mut removed = Vec::new();
+        for slot in 0..self.voters.slots.len() {
+            let voter = &self.voters.slots[slot];
+            let since = list.seat(voter.node).map(|seat| seat.since);
+            let leaving = voter.since.filter(|_| asks && voter.listed && since.is_none());
+            let spoke = voter.listed && voter.since != since && voter.under.seat == voter.since;
+            let over = voter.incarnation.filter(|_| spoke);
+            removed.extend(over);
+            if voter.leaving.is_some() || voter.listed && voter.since != since && leaving.is_none() {
+                self.reset_voter(slot, cx);
+            }
+            let voter = &mut self.voters.slots[slot];
+            voter.removed = voter.removed.max(over.map(|incarnation| incarnation.number));
+            if !voter.listed {
+                voter.report = None; // reports from outside the set lack the stored ranges
+            }
+            (voter.listed, voter.since, voter.leaving) = (since.is_some(), since, leaving);
+        }
+        for seat in list.seats.iter().filter(|seat| seat.node != me) {
+            let slot = self.voters.place(seat.node);
+            let voter = &mut self.voters.slots[slot];
+            (voter.listed, voter.since) = (true, Some(seat.since));
+            self.voters.absent_given_up &= voter.seen;
+        }
+        removed
+    }
+
+    /// Registers all connected members under the new set. Then announces the switch and
+    /// sends this node's state to the voters.
+    fn announce_voter_set(&mut self, cx: Cx<'_, '_>) {
+        for incarnation in cx.members().possible_voters() {
+            self.incarnation_seen(incarnation, cx);
+            let slot = self.voters.place(incarnation.node);
+            let voter = &mut self.voters.slots[slot];
+            voter.linked |= voter.incarnation == Some(incarnation);
+        }
+        for (_, incarnation) in self.voters.linked() {
+            self.send_own_state(incarnation, cx);
+        }
+    }
+
+    /// Sends this node's voter set and stored ranges to a voter. A removed node announces its removal this way.
+    pub(super) fn send_own_state(&self, incarnation: Incarnation, cx: Cx<'_, '_>) {
+        if self.stores_batches() && self.lists.seat.is_some() {
+            cx.send(To::Incarnation(incarnation), Lane::Data, &Message::Moved(self.under()));
+        }
+        if self.stores_batches() && (self.voter || self.lists.leaving) {
+            self.send_state(incarnation, 0, cx);
+        }
+    }
+
+    /// Ends the origins in `removed`, and all other origins whose nodes no longer vote.
+    fn end_origins(&mut self, removed: Vec<Incarnation>, cx: Cx<'_, '_>) {
+        if !self.voter || !self.stores_batches() {
+            return;
+        }
+        for incarnation in removed {
+            if self.record(incarnation, cx).is_some() {
+                self.end_origin(incarnation, cx);
+            }
+        }
+        let votes = |node: NodeId| node == self.me.node || self.voters.votes(node);
+        let gone: Vec<Incarnation> =
+            self.origins.keys().filter(|incarnation| !votes(incarnation.node)).copied().collect();
+        for incarnation in gone {
+            self.end_origin(incarnation, cx);
+        }
+    }
+
+    /// Handles a voter set that lacks this node. Queued requests fail. The outcome of
+    /// batches that were already sent is unknown: the other nodes may still deliver them.
+    fn stop_voting(&mut self) {
+        for request in std::mem::take(&mut self.requests) {
+            let (key, bytes) = ((request.channel, request.target), request.bytes() as u64);
+            self.receipts.failed(key, request.first, request.count(), bytes, FailureReason::NotAVoter);
+        }
+        if !self.voter {
+            return;
+        }
+        let own = self.origins.get(&self.me);
+        for (_, held) in own.iter().flat_map(|own| own.held_from(0)) {
+            let key = (held.channel, Target::All);
+            self.receipts.lost(key, held.count(), held.run_bytes() as u64, *held.delivered_as > 0);
+        }
+        self.lists.leaving = self.guarantee == Guarantee::Uniform && self.joining.under > 0;
+        if !self.lists.leaving {
+            self.origins.clear();
+            self.closed.clear();
+        }
+    }
+
+    /// On a removed node: releases all batches once a majority of the new set has joined.
+    fn has_left(&mut self) {
+        let version = self.voters.version;
+        let joined = |voter: &VoterState| voter.report.as_ref().is_some_and(|report| report.joined >= version);
+        let joined = self.voters.listed().filter(|(_, voter)| joined(voter)).count();
+        if self.lists.leaving && joined >= self.voters.majority() {
+            self.lists.leaving = false;
+            self.origins.clear();
+            self.closed.clear();
+        }
+    }
+
+    /// Handles a message on a removed node, which still sends its state and answers pulls.
+    pub(super) fn receive_while_leaving(&mut self, from: Incarnation, message: Message, cx: Cx<'_, '_>) {
+        match message {
+            Message::Pull { origin, from: first, to } => self.pulled(from, origin, first, to, cx),
+            Message::State(state) => {
+                let last = self.voters.index_of(from).and_then(|slot| self.voters.slots[slot].report.as_ref());
+                if last.is_none_or(|last| last.list < state.under.list) && state.under.list <= self.voters.version {
+                    self.send_state(from, 0, cx);
+                }
+                self.receive_from_non_voter(from, Message::State(state));
+                self.has_left();
+            }
+            message => self.receive_from_non_voter(from, message),
+        }
+    }
+
+    /// Returns the voter set and the voter entry that this node uses.
+    pub(super) fn under(&self) -> VoterSetRef {
+        VoterSetRef { list: self.voters.version, seat: self.lists.seat }
+    }
+
+    /// Records the voter set and the voter entry that a peer has announced.
+    pub(super) fn moved(&mut self, slot: usize, under: VoterSetRef) {
+        let voter = &mut self.voters.slots[slot];
+        let news = under.list > voter.under.list || voter.under.seat.is_none();
+        if news && voter.under != under {
+            voter.under = under;
+            self.touch_all();
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The set of ended incarnations. The set only grows, so updates may arrive in any order and from any voter.
+
+use crate::id::{Incarnation, IncarnationNumber, NodeId};
+use std::collections::BTreeMap;
+
+/// The highest ended incarnation of each voter. All earlier incarnations have ended too.
+#[derive(Default)]
+pub(super) struct ExcludedSet {
+    greatest: BTreeMap<NodeId, IncarnationNumber>,
+}
+
+impl ExcludedSet {
+    /// Returns whether `incarnation` is known to have ended.
+    pub(super) fn covers(&self, incarnation: Incarnation) -> bool {
+        self.greatest.get(&incarnation.node).is_some_and(|ended| *ended >= incarnation.number)
+    }
+
+    /// Adds `incarnation`, unless that makes more nodes than there are voters.
+    pub(super) fn add(&mut self, incarnation: Incarnation, voters: usize) -> AddOutcome {
+        if self.covers(incarnation) {
+            return AddOutcome::Known;
+        }
+        if self.greatest.len() >= voters && !self.greatest.contains_key(&incarnation.node) {
+            return AddOutcome::TooMany;
+        }
+        self.greatest.insert(incarnation.node, incarnation.number);
+        AddOutcome::New
+    }
+
+    /// Keeps only the nodes for which `nodes` returns true.
+    pub(super) fn retain(&mut self, nodes: impl Fn(NodeId) -> bool) {
+        self.greatest.retain(|node, _| nodes(*node));
+    }
+
+    /// Returns the highest ended incarnation of each node.
+    pub(super) fn incarnations(&self) -> Vec<Incarnation> {
+        self.greatest
+            .iter()
+            .map(|(node, incarnation_number)| Incarnation { node: *node, number: *incarnation_number })
+            .collect()
+    }
+}
+
+/// Result of [`ExcludedSet::add`].
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) enum AddOutcome {
+    New,
+    Known,
+    TooMany,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_grows_only_and_covers_what_was_before() {
+        let mut ended = ExcludedSet::default();
+        let incarnation = |node, incarnation_number| Incarnation::new(NodeId(node), incarnation_number);
+        assert_eq!(ended.add(incarnation(1, 5), 2), AddOutcome::New);
+        assert_eq!(ended.add(incarnation(1, 4), 2), AddOutcome::Known);
+        assert!(ended.covers(incarnation(1, 3)) && !ended.covers(incarnation(1, 6)));
+        assert_eq!(ended.add(incarnation(1, 7), 2), AddOutcome::New);
+        assert_eq!(ended.add(incarnation(2, 1), 2), AddOutcome::New);
+        assert_eq!(ended.add(incarnation(3, 1), 2), AddOutcome::TooMany);
+        assert_eq!(ended.incarnations(), [incarnation(1, 7), incarnation(2, 1)]);
+    }
+}

@@ -1,0 +1,68 @@
+//! The calls that a replica accepts from its own node. The module `answers` handles them.
+
+use super::entry::{IdempotencyKey, RequestKey};
+use crate::id::{Kind, NodeId};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Appends a command for the state machine of a channel.
+#[derive(Clone, Debug)]
+pub struct Propose {
+    /// Channel of the state machine.
+    pub channel: Kind,
+    /// The command; at most 1 MiB with its header.
+    pub command: Bytes,
+    /// Idempotency key. Repeating the request with the same key, through any node, does it once.
+    pub key: Option<RequestKey>,
+}
+
+/// Reads the outcome of the proposal with an idempotency key. The reply is empty if no outcome
+/// is stored; otherwise it has term and index, 8 bytes each, and the reply of the machine.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadOutcome {
+    /// Idempotency key.
+    pub key: IdempotencyKey,
+}
+
+/// How recent the state must be that answers a query.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum Consistency {
+    /// Includes everything that was acknowledged before the query. Needs an answer of a majority.
+    #[default]
+    Linearizable,
+    /// The present state of this replica.
+    Stale,
+    /// At least the state at this index, for example that of the caller's last write.
+    AtLeast(u64),
+}
+
+/// Sends a query to the state machine of a channel.
+#[derive(Clone, Debug)]
+pub struct Query {
+    /// Channel of the state machine.
+    pub channel: Kind,
+    /// The query.
+    pub query: Bytes,
+    /// How recent the state must be.
+    pub level: Consistency,
+}
+
+/// Removes a node from the group, unless the remaining voters could not form a majority.
+///
+/// Only the present replica of the node is removed; a replica that joins later stays.
+#[derive(Clone, Copy, Debug)]
+pub struct RemoveMember {
+    /// The node.
+    pub node: NodeId,
+}
+
+/// Transfers leadership to another node.
+#[derive(Clone, Copy, Debug)]
+pub struct TransferLeadership {
+    /// The next leader.
+    pub to: NodeId,
+}
+
+/// Reads what this replica knows about the log and its group.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadStatus;

@@ -1,0 +1,276 @@
+//! Loads a replica from its data directory, one file at a time.
+//!
+//! ```text
+//!   FORMAT -> IDENTITY -> list log, snapshot -> each snapshot, each segment -> recover
+//! ```
+//!
+//! `FORMAT` contains the version of the files as a line of text. Older versions are accepted, newer versions
+//! are rejected. `IDENTITY` contains the replica's random id and its node. So a node detects another node's
+//! directory, and an emptied directory becomes a new replica.
+
+use super::recovery::{RecoveredLog, recover};
+use super::snapshot::{SnapshotMeta, decode};
+use super::wal;
+use crate::component::{DiskDone, DiskOp};
+use crate::id::NodeId;
+use bytes::{Bytes, BytesMut};
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+
+/// Version of the files.
+const VERSION: u32 = 1;
+const FORMAT: &str = "FORMAT";
+/// The file in the log's directory that names the node and the replica.
+pub const IDENTITY: &str = "IDENTITY";
+/// The directory of the snapshots.
+pub const SNAPSHOTS: &str = "snapshot";
+/// A snapshot under construction.
+pub(super) const UNFINISHED: &str = "snapshot/unfinished";
+
+/// The file of a snapshot.
+pub(super) fn snapshot_name(index: u64) -> String {
+    format!("{SNAPSHOTS}/{index:016x}")
+}
+
+/// The data loaded so far, and the current step.
+pub(super) struct DirectoryLoader {
+    node: NodeId,
+    asked: LoadStep,
+    formatted: bool,
+    replica: Option<u64>,
+    segments: BTreeMap<u64, wal::SegmentBytes>,
+    snapshots: BTreeMap<u64, Bytes>,
+    files: Vec<LogFile>,
+    read: BytesMut,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum LoadStep {
+    Format,
+    Identity,
+    Logs,
+    Snapshots,
+    File,
+}
+
+#[derive(Clone, Copy)]
+enum LogFile {
+    Segment(u64),
+    Snapshot(u64),
+}
+
+/// The next action of the loader.
+pub(super) enum LoadAction {
+    /// Perform this operation and pass the result to [`DirectoryLoader::done`].
+    Ask(DiskOp),
+    /// Loading is complete.
+    Loaded(Box<LoadedDirectory>),
+    /// The directory cannot be used, for this reason.
+    Refused(String),
+}
+
+/// A directory as it was found.
+pub(super) struct LoadedDirectory {
+    /// Its replica; `None` for a new directory.
+    pub(super) replica: Option<u64>,
+    pub(super) recovered: Option<RecoveredLog>,
+    /// The indexes of the snapshot files.
+    pub(super) snapshots: Vec<u64>,
+    /// The bytes of the newest intact snapshot.
+    pub(super) newest: Bytes,
+}
+
+impl DirectoryLoader {
+    /// Returns a loader for this node's directory, and the first disk operation.
+    pub(super) fn new(node: NodeId) -> (Self, DiskOp) {
+        let loader = DirectoryLoader {
+            node,
+            asked: LoadStep::Format,
+            formatted: false,
+            replica: None,
+            segments: BTreeMap::new(),
+            snapshots: BTreeMap::new(),
+            files: Vec::new(),
+            read: BytesMut::new(),
+        };
+        (loader, read(FORMAT.into(), 0))
+    }
+
+    /// Handles the result of a disk operation.
+    ///
+    /// # Errors
+    /// Returns any disk error except a missing file.
+    pub(super) fn done(&mut self, result: io::Result<DiskDone>) -> io::Result<LoadAction> {
+        let done = match result {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            other => Some(other?),
+        };
+        let bytes = match &done {
+            Some(DiskDone::Read(bytes)) => Some(bytes.clone()),
+            _ => None,
+        };
+        Ok(match self.asked {
+            LoadStep::Format => match bytes.as_deref().map(format_fault) {
+                Some(Some(fault)) => LoadAction::Refused(fault),
+                there => {
+                    self.formatted = there.is_some();
+                    self.asked = LoadStep::Identity;
+                    LoadAction::Ask(read(IDENTITY.into(), 0))
+                }
+            },
+            LoadStep::Identity => match bytes.as_deref().map(|bytes| self.identity(bytes)) {
+                Some(Err(fault)) => LoadAction::Refused(fault),
+                there => {
+                    self.replica = there.and_then(Result::ok);
+                    self.asked = LoadStep::Logs;
+                    LoadAction::Ask(DiskOp::List { name: wal::DIR.into() })
+                }
+            },
+            LoadStep::Logs => {
+                self.list(done, |name| wal::number(name).map(LogFile::Segment));
+                self.asked = LoadStep::Snapshots;
+                LoadAction::Ask(DiskOp::List { name: SNAPSHOTS.into() })
+            }
+            LoadStep::Snapshots => {
+                self.list(done, |name| wal::number(name).map(LogFile::Snapshot));
+                self.asked = LoadStep::File;
+                self.next()
+            }
+            LoadStep::File => self.file(bytes.unwrap_or_default()),
+        })
+    }
+
+    fn list(&mut self, done: Option<DiskDone>, file: impl Fn(&str) -> Option<LogFile>) {
+        if let Some(DiskDone::List(names)) = done {
+            self.files.extend(names.iter().filter_map(|(name, _)| file(name)));
+        }
+    }
+
+    fn next(&mut self) -> LoadAction {
+        match self.files.last() {
+            Some(LogFile::Segment(number)) => LoadAction::Ask(read(wal::name(*number), self.read.len() as u64)),
+            Some(LogFile::Snapshot(index)) => LoadAction::Ask(read(snapshot_name(*index), self.read.len() as u64)),
+            None => self.loaded(),
+        }
+    }
+
+    fn file(&mut self, bytes: Bytes) -> LoadAction {
+        self.read.extend_from_slice(&bytes);
+        if (bytes.len() as u64) < DiskOp::READ_BYTES_MAX {
+            let whole = std::mem::take(&mut self.read).freeze();
+            match self.files.pop() {
+                Some(LogFile::Segment(number)) => drop(self.segments.insert(number, whole)),
+                Some(LogFile::Snapshot(index)) => drop(self.snapshots.insert(index, whole)),
+                None => {}
+            }
+        }
+        self.next()
+    }
+
+    fn loaded(&mut self) -> LoadAction {
+        let snapshots: Vec<u64> = self.snapshots.keys().copied().collect();
+        let Some(replica) = self.replica else {
+            return if self.segments.is_empty() && snapshots.is_empty() {
+                LoadAction::Loaded(Box::new(LoadedDirectory {
+                    replica: None,
+                    recovered: None,
+                    snapshots,
+                    newest: Bytes::new(),
+                }))
+            } else {
+                LoadAction::Refused(format!(
+                    "{IDENTITY} is missing, and there is a log: restore it, or begin with an empty directory"
+                ))
+            };
+        };
+        let whole: Vec<(SnapshotMeta, Vec<u8>)> =
+            self.snapshots.values().rev().filter_map(|bytes| decode(bytes)).collect();
+        match recover(replica, &self.segments, whole) {
+            Err(why) => LoadAction::Refused(format!(
+                "the log is corrupt ({why}): empty its directory, and this node takes part again as a new replica"
+            )),
+            Ok(recovered) => {
+                let newest = recovered.as_ref().and_then(|it| it.snapshot.as_ref()).map(|(meta, _)| meta.index);
+                let newest = newest.and_then(|index| self.snapshots.get(&index)).cloned().unwrap_or_default();
+                LoadAction::Loaded(Box::new(LoadedDirectory { replica: Some(replica), recovered, snapshots, newest }))
+            }
+        }
+    }
+
+    /// Returns the replica id in the file `IDENTITY`, or why this node cannot use the directory.
+    fn identity(&self, bytes: &[u8]) -> Result<u64, String> {
+        match read_identity(bytes) {
+            Some((node, replica)) if node == self.node => Ok(replica),
+            Some((node, _)) => {
+                Err(format!("this directory belongs to {node}, not to {}: were two exchanged?", self.node))
+            }
+            None => Err(format!("{IDENTITY} is damaged: restore it, or begin with an empty directory")),
+        }
+    }
+}
+
+/// Returns the node and the replica id in the content of the file [`IDENTITY`]; `None` if it is damaged.
+pub fn read_identity(bytes: &[u8]) -> Option<(NodeId, u64)> {
+    let (said, sum) = std::str::from_utf8(bytes).ok()?.split_once("sum ")?;
+    let mut numbers = said.lines().filter_map(|line| u64::from_str_radix(line.split_once(' ')?.1, 16).ok());
+    let identity = (NodeId(numbers.next()?), numbers.next()?);
+    (sum.trim() == format!("{:08x}", crc32c::crc32c(said.as_bytes()))).then_some(identity)
+}
+
+/// Returns the writes that initialise a directory for this replica. The identity is written last.
+pub(super) fn make(node: NodeId, replica: u64) -> [DiskOp; 2] {
+    let said = format!("node {:016x}\nreplica {replica:016x}\n", node.0);
+    let sum = crc32c::crc32c(said.as_bytes());
+    let format = format!("nodewright replicated log, version {VERSION}\n");
+    [
+        DiskOp::Replace { name: FORMAT.into(), bytes: format.into() },
+        DiskOp::Replace { name: IDENTITY.into(), bytes: format!("{said}sum {sum:08x}\n").into() },
+    ]
+}
+
+fn read(name: String, offset: u64) -> DiskOp {
+    DiskOp::Read { name, offset, bytes: DiskOp::READ_BYTES_MAX }
+}
+
+fn format_fault(bytes: &[u8]) -> Option<String> {
+    let text = std::str::from_utf8(bytes).unwrap_or_default();
+    let version = text.trim().rsplit(' ').next().and_then(|number| number.parse::<u32>().ok());
+    match version {
+        Some(version) if version <= VERSION => None,
+        Some(version) => Some(format!(
+            "the directory is of version {version}, this program reads up to {VERSION}: use a newer program"
+        )),
+        None => Some(format!("{FORMAT} is damaged: restore it, or begin with an empty directory")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn bytes(op: &DiskOp) -> Bytes {
+        match op {
+            DiskOp::Replace { bytes, .. } => bytes.clone(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn trap_5_an_exchanged_and_a_damaged_directory_are_recognised() {
+        let [format, identity] = make(NodeId(1), 77).map(|op| bytes(&op));
+        let (mine, _) = DirectoryLoader::new(NodeId(1));
+        let (other, _) = DirectoryLoader::new(NodeId(2));
+        assert_eq!(mine.identity(&identity), Ok(77));
+        assert!(other.identity(&identity).is_err_and(|why| why.contains("exchanged")));
+        let mut damaged = identity.to_vec();
+        damaged[30] ^= 1;
+        assert!(mine.identity(&damaged).is_err_and(|why| why.contains("damaged")));
+        assert_eq!(format_fault(&format), None);
+        let newer = format_fault(b"nodewright replicated log, version 2\n");
+        assert_eq!(
+            newer.as_deref(),
+            Some("the directory is of version 2, this program reads up to 1: use a newer program")
+        );
+        assert!(format_fault(b"junk").is_some_and(|why| why.contains("damaged")));
+    }
+}

@@ -1,0 +1,118 @@
+//! Membership changes and leadership transfers. Any replica can request them.
+//!
+//! A reconfiguration request is sent to all members repeatedly (by default every 0.4 s), until it has
+//! taken effect or timed out. Duplicate and late requests are harmless, even with different leaders.
+
+use super::VOTERS_MAX;
+use super::calls::RemoveMember;
+use super::engine::Engine;
+use super::members::{ConfChange, GroupMember};
+use super::state::ReplicatedState;
+use crate::component::Reply;
+use crate::id::NodeId;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A replica has caught up if it is at most this many entries behind the leader.
+const BEHIND_MAX: u64 = 64;
+
+/// A requested change of the group.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum ReconfigRequest {
+    /// Adds this replica, and removes any other replica of the same node.
+    Join(GroupMember),
+    /// Removes this replica. The request names a replica, because its node may rejoin with a new replica
+    /// while the request is still being repeated.
+    Remove(u64),
+    /// Transfers the leadership to this node.
+    Lead(NodeId),
+}
+
+impl ReconfigRequest {
+    /// Returns whether the request has taken effect, according to this replica's state.
+    pub(super) fn is_true(&self, state: &ReplicatedState, leader: Option<NodeId>) -> bool {
+        match self {
+            ReconfigRequest::Join(member) => state.members.contains_key(&member.replica),
+            ReconfigRequest::Remove(replica) => !state.members.contains_key(replica),
+            ReconfigRequest::Lead(node) => leader == Some(*node),
+        }
+    }
+}
+
+/// A reconfiguration request and its waiting caller.
+pub(super) struct PendingReconfig {
+    pub(super) wish: ReconfigRequest,
+    pub(super) reply: Reply<RemoveMember>,
+    /// How long the caller waits.
+    pub(super) timeout: Duration,
+}
+
+/// The leader's next step for a reconfiguration request.
+#[derive(Debug, PartialEq)]
+pub(super) enum ReconfigAction {
+    Change(ConfChange),
+    Transfer(u64),
+    Nothing,
+}
+
+/// Chooses the next step of the leader `me` for the request `wish`.
+pub(super) fn act(wish: &ReconfigRequest, me: u64, state: &ReplicatedState, engine: &Engine) -> ReconfigAction {
+    let replicas_of = |node: NodeId| state.members.iter().filter(move |(_, it)| **it == node).map(|(id, _)| *id);
+    match wish {
+        ReconfigRequest::Join(member) if !state.members.contains_key(&member.replica) => {
+            let removed: Vec<u64> = replicas_of(member.node).collect();
+            if removed.contains(&me) {
+                return ReconfigAction::Nothing; // the leader's own replica cannot be replaced
+            }
+            if state.members.len() >= super::MEMBERS_MAX {
+                return ReconfigAction::Nothing;
+            }
+            ReconfigAction::Change(ConfChange { learners: vec![*member], removed, ..ConfChange::default() })
+        }
+        ReconfigRequest::Join(_) => ReconfigAction::Nothing,
+        ReconfigRequest::Remove(replica) if !state.members.contains_key(replica) => ReconfigAction::Nothing,
+        // A leader transfers its leadership before its removal. The last voter cannot be removed.
+        ReconfigRequest::Remove(replica) if *replica == me => {
+            best_other(me, state, engine).map_or(ReconfigAction::Nothing, ReconfigAction::Transfer)
+        }
+        ReconfigRequest::Remove(replica) if !has_majority_without(*replica, me, state, engine) => {
+            ReconfigAction::Nothing
+        }
+        ReconfigRequest::Remove(replica) => {
+            ReconfigAction::Change(ConfChange { removed: vec![*replica], ..ConfChange::default() })
+        }
+        ReconfigRequest::Lead(node) => {
+            let fits = |id: &u64| state.conf.votes(*id) && *id != me && has_caught_up(*id, engine);
+            replicas_of(*node).find(fits).map_or(ReconfigAction::Nothing, ReconfigAction::Transfer)
+        }
+    }
+}
+
+/// The other voter that has most of the log.
+fn best_other(me: u64, state: &ReplicatedState, engine: &Engine) -> Option<u64> {
+    let others = state.conf.voters.iter().copied().filter(|id| *id != me && engine.is_active(*id));
+    others.max_by_key(|id| (engine.matched(*id), *id))
+}
+
+/// Returns whether a majority of the remaining voters is active. Otherwise the removal would stop the group.
+fn has_majority_without(removed: u64, me: u64, state: &ReplicatedState, engine: &Engine) -> bool {
+    let left = || state.conf.voters.iter().filter(|id| **id != removed);
+    let answering = left().filter(|id| **id == me || engine.is_active(**id)).count();
+    2 * answering > left().count()
+}
+
+/// Returns whether the replica is active and has nearly the whole log. This keeps a leadership
+/// transfer short, during which proposals wait.
+fn has_caught_up(id: u64, engine: &Engine) -> bool {
+    engine.is_active(id) && engine.matched(id).is_some_and(|it| it > 0 && it + BEHIND_MAX >= engine.last())
+}
+
+/// Returns the change that promotes a learner that has caught up, if the group has room for a voter.
+pub(super) fn promotable(state: &ReplicatedState, engine: &Engine) -> Option<ConfChange> {
+    if state.conf.voters.len() >= VOTERS_MAX || !state.conf.voters_outgoing.is_empty() {
+        return None;
+    }
+    let replica = *state.conf.learners.iter().find(|id| has_caught_up(**id, engine))?;
+    let node = *state.members.get(&replica)?;
+    Some(ConfChange { voters: vec![GroupMember { replica, node }], ..ConfChange::default() })
+}

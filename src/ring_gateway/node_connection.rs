@@ -1,0 +1,119 @@
+//! A connection to a node.
+
+use super::server::GatewayLimits;
+use crate::http::BearerToken;
+use crate::service::ring::text::client_replies::accepted;
+use bytes::{Bytes, BytesMut};
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+/// Maximum length of a reply line, in bytes. Large enough for a row with a quoted and escaped name of 1,024 bytes.
+const LINE_BYTES_MAX: usize = 16 << 10;
+/// Size of the read buffer, in bytes.
+pub(super) const BLOCK_BYTES: usize = 256 << 10;
+
+pub(super) struct NodeConnection {
+    pub(super) node: String,
+    pub(super) stream: TcpStream,
+    /// Bytes that were received but not consumed yet.
+    read: BytesMut,
+    stall_timeout: Duration,
+}
+
+impl NodeConnection {
+    /// Connects, and checks with `NODE PING` that the process responds.
+    pub(super) async fn open(
+        node: &str,
+        token: Option<&BearerToken>,
+        limits: &GatewayLimits,
+    ) -> Result<NodeConnection, String> {
+        let stream = match timeout(limits.connect_timeout, TcpStream::connect(node)).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) => return Err(error.to_string()),
+            Err(_) => return Err(format!("no connection within {:?}", limits.connect_timeout)),
+        };
+        let _ = stream.set_nodelay(true); // a failure only adds latency
+        let mut link =
+            NodeConnection { node: node.into(), stream, read: BytesMut::new(), stall_timeout: limits.stall_timeout };
+        let proved = async {
+            let hello = match token {
+                Some(token) => format!("AUTH {}\nNODE PING\n", token.as_str()),
+                None => "NODE PING\n".into(),
+            };
+            link.say(&hello).await.map_err(|error| error.to_string())?;
+            let expected: &[&str] = if token.is_some() { &["OK", "PONG"] } else { &["PONG"] };
+            for expected in expected {
+                let line = link.line().await.map_err(|error| error.to_string())?;
+                if accepted(&line).map_err(|error| error.to_string())? != *expected {
+                    return Err(format!("not a node of a ring: '{line}'"));
+                }
+            }
+            Ok(())
+        };
+        match timeout(limits.connect_timeout, proved).await {
+            Ok(proved) => proved.map(|()| link),
+            Err(_) => Err(format!("it does not answer within {:?}", limits.connect_timeout)),
+        }
+    }
+
+    /// Sends `bytes`. Times out after `stall_timeout`.
+    pub(super) async fn say(&mut self, bytes: impl AsRef<[u8]>) -> io::Result<()> {
+        let said = timeout(self.stall_timeout, self.stream.write_all(bytes.as_ref())).await;
+        said.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    }
+
+    /// Reads the next line, without its line break.
+    pub(super) async fn line(&mut self) -> io::Result<String> {
+        let mut looked = 0;
+        loop {
+            if let Some(end) = self.read[looked..].iter().position(|byte| *byte == b'\n') {
+                let line = self.read.split_to(looked + end + 1);
+                let line = String::from_utf8_lossy(&line[..line.len() - 1]);
+                return Ok(line.trim_end_matches('\r').to_owned());
+            }
+            looked = self.read.len();
+            if looked > LINE_BYTES_MAX {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "a reply line is too long"));
+            }
+            self.read.reserve(4 << 10);
+            if self.stream.read_buf(&mut self.read).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+
+    /// Reads lines until `last` returns true, or only the first line if that is an error. Fails beyond `most` lines.
+    pub(super) async fn lines(&mut self, most: usize, last: impl Fn(&str) -> bool) -> io::Result<Vec<String>> {
+        let mut lines = Vec::new();
+        loop {
+            let line = self.line().await?;
+            let ends = last(&line) || lines.is_empty() && line.starts_with("ERR ");
+            lines.push(line);
+            if ends {
+                return Ok(lines);
+            }
+            if lines.len() > most {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "the reply has too many lines"));
+            }
+        }
+    }
+
+    /// Reads at most `most` bytes; the result is empty at the end of the stream. Times out after `stall_timeout`.
+    pub(super) async fn bytes(&mut self, most: u64) -> io::Result<Bytes> {
+        if self.read.is_empty() {
+            self.read.reserve(BLOCK_BYTES);
+            let read = timeout(self.stall_timeout, self.stream.read_buf(&mut self.read)).await;
+            read.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        }
+        let length = most.min(self.read.len() as u64) as usize;
+        Ok(self.read.split_to(length).freeze())
+    }
+
+    /// Returns the unconsumed bytes and the socket.
+    pub(super) fn into_parts(self) -> (Bytes, TcpStream) {
+        (self.read.freeze(), self.stream)
+    }
+}

@@ -1,0 +1,103 @@
+//! Assigns incarnation numbers, and locks the node's directory against other processes.
+
+use super::disk;
+use crate::id::IncarnationNumber;
+use crate::transport::private;
+use std::fs::{self, File, TryLockError};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Generates strictly increasing incarnation numbers. The last number is stored in the file `incarnation` in the
+/// node's directory. Without a directory, the wall clock in milliseconds is used. The first number of a directory
+/// also comes from the wall clock, so old numbers are not reused after a directory was lost.
+#[derive(Debug)]
+pub(super) struct IncarnationCounter {
+    file: Option<PathBuf>,
+    last: u64,
+    /// Locked while the node runs, so that two processes cannot share the directory.
+    _lock: Option<File>,
+}
+
+/// Why a node's directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum DirError {
+    /// Another process uses the directory.
+    #[error("the directory {0} is in use by another node: give each node a directory of its own")]
+    InUse(PathBuf),
+    /// The incarnation file does not contain a number.
+    #[error("{0} holds no number: put a number greater than every earlier incarnation into it, or remove it")]
+    NoNumber(PathBuf),
+    /// The incarnation number has reached its maximum.
+    #[error("the incarnation number has reached its maximum of 2^64 - 1 ({0}); give the node another id")]
+    NoneLeft(PathBuf),
+    /// An I/O operation failed.
+    #[error("the directory {dir} cannot be used: {error}")]
+    Io {
+        /// The directory.
+        dir: PathBuf,
+        /// The error from the operating system.
+        error: io::Error,
+    },
+}
+
+impl IncarnationCounter {
+    /// Creates a counter for a node without a directory.
+    pub(super) fn by_clock() -> Self {
+        IncarnationCounter { file: None, last: 0, _lock: None }
+    }
+
+    /// Opens the counter in `dir`, and creates the directory if necessary.
+    pub(super) fn open(dir: &Path) -> Result<Self, DirError> {
+        let refused = |error| DirError::Io { dir: dir.to_owned(), error };
+        disk::make_dir(dir).map_err(refused)?;
+        let lock = private::file_options().write(true).create(true).truncate(false).open(dir.join("lock"));
+        let lock = locked(lock.map_err(refused)?, dir)?;
+        Ok(IncarnationCounter { file: Some(dir.join("incarnation")), last: last(dir)?, _lock: Some(lock) })
+    }
+
+    /// Reads the counter in `dir` without ever changing the directory.
+    pub(super) fn read(dir: &Path) -> Result<Self, DirError> {
+        let lock = match File::open(dir.join("lock")) {
+            Err(error) if error.kind() == ErrorKind::NotFound => None, // no node ever ran here
+            other => Some(locked(other.map_err(|error| DirError::Io { dir: dir.to_owned(), error })?, dir)?),
+        };
+        Ok(IncarnationCounter { file: None, last: last(dir)?, _lock: lock })
+    }
+
+    /// Returns the next number, at least `at_least`. Stores it durably if there is a directory.
+    pub(super) fn next(&mut self, at_least: u64) -> Result<IncarnationNumber, DirError> {
+        // A peer or the file may have supplied the maximum number, which has no successor.
+        let next = self.last.checked_add(1).ok_or_else(|| DirError::NoneLeft(self.file.clone().unwrap_or_default()))?;
+        let mut next = next.max(at_least);
+        if self.file.is_none() || self.last == 0 {
+            let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            next = next.max(since.as_millis() as u64);
+        }
+        self.last = next;
+        if let Some(file) = &self.file {
+            disk::replace(file, format!("{next}\n").as_bytes())
+                .map_err(|error| DirError::Io { dir: file.clone(), error })?;
+        }
+        Ok(IncarnationNumber(next))
+    }
+}
+
+/// The lock file of `dir`, locked by this process.
+fn locked(lock: File, dir: &Path) -> Result<File, DirError> {
+    match lock.try_lock() {
+        Ok(()) => Ok(lock),
+        Err(TryLockError::WouldBlock) => Err(DirError::InUse(dir.to_owned())),
+        Err(TryLockError::Error(error)) => Err(DirError::Io { dir: dir.to_owned(), error }),
+    }
+}
+
+/// The last incarnation of a directory, 0 for a new one.
+fn last(dir: &Path) -> Result<u64, DirError> {
+    let file = dir.join("incarnation");
+    match fs::read_to_string(&file) {
+        Ok(text) => text.trim().parse().map_err(|_| DirError::NoNumber(file)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(0),
+        Err(error) => Err(DirError::Io { dir: dir.to_owned(), error }),
+    }
+}

@@ -1,0 +1,107 @@
+//! The newest changes, for watches. They are part of the replicated state, so all replicas report the same
+//! changes, also after a restart or a snapshot.
+
+use super::document::Document;
+use super::limits::StoreLimits;
+use super::store_query::{ANSWER_BYTES, ANSWER_MAX, ChangeKind, DocumentChange, DocumentChanges, WatchQuery};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Memory overhead of a change, in bytes.
+const CHANGE_BYTES: usize = 96;
+/// After this many changes in other collections, a watch gets an empty reply that advances its index.
+const OTHERS_MAX: usize = 1024;
+
+/// A change. Shares its id and document with the store's state.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct LoggedChange {
+    pub(super) index: u64,
+    pub(super) collection: Arc<str>,
+    pub(super) what: LoggedChangeKind,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum LoggedChangeKind {
+    Put(Arc<str>, Document),
+    Deleted(Arc<str>),
+    Dropped,
+}
+
+impl LoggedChange {
+    fn bytes(&self) -> usize {
+        CHANGE_BYTES
+            + match &self.what {
+                LoggedChangeKind::Put(id, document) => id.len() + document.len(),
+                LoggedChangeKind::Deleted(id) => id.len(),
+                LoggedChangeKind::Dropped => 0,
+            }
+    }
+
+    pub(super) fn change(&self) -> DocumentChange {
+        let what = match &self.what {
+            LoggedChangeKind::Put(id, document) => ChangeKind::Put(id.to_string(), document.clone()),
+            LoggedChangeKind::Deleted(id) => ChangeKind::Deleted(id.to_string()),
+            LoggedChangeKind::Dropped => ChangeKind::Dropped,
+        };
+        DocumentChange { index: self.index, collection: self.collection.to_string(), what }
+    }
+}
+
+/// A bounded queue of the newest changes.
+#[derive(Default, Clone)]
+pub(super) struct ChangeLog {
+    changes: VecDeque<LoggedChange>,
+    bytes: usize,
+    /// All changes after this index are stored.
+    pub(super) from: u64,
+}
+
+impl ChangeLog {
+    pub(super) fn push(&mut self, told: LoggedChange, limits: &StoreLimits) {
+        self.bytes += told.bytes();
+        self.changes.push_back(told);
+        while self.changes.len() > limits.history_max || self.bytes > limits.history_bytes_max {
+            // Drop the changes of one index together, so that a watch never sees a partial batch.
+            let Some(index) = self.changes.front().map(|told| told.index) else { break };
+            while let Some(gone) = self.changes.pop_front_if(|told| told.index == index) {
+                self.bytes -= gone.bytes();
+            }
+            self.from = index;
+        }
+    }
+
+    /// Returns all changes after an index, or `None` if some of them are no longer stored.
+    pub(super) fn since(&self, index: u64) -> Option<impl Iterator<Item = &LoggedChange>> {
+        let first = self.changes.partition_point(|told| told.index <= index);
+        (index >= self.from).then(|| self.changes.range(first..))
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &LoggedChange> {
+        self.changes.iter()
+    }
+
+    /// Returns the reply to a watch; `None` while there is nothing to report. (`late`
+    /// is a mutant: the watch resumes one index too late.)
+    pub(super) fn watch(&self, applied: u64, watch: &WatchQuery, late: bool) -> Option<DocumentChanges> {
+        let after = watch.after + u64::from(late);
+        if watch.after < self.from {
+            return Some(DocumentChanges::Gone { oldest: applied });
+        }
+        let limit = (watch.limit as usize).clamp(1, ANSWER_MAX);
+        let (mut changes, mut bytes, mut through) = (Vec::<DocumentChange>::new(), 0, applied);
+        let from = self.changes.partition_point(|told| told.index <= after);
+        let others = self.changes.len() - from;
+        let concerns = |told: &&LoggedChange| watch.collection.as_ref().is_none_or(|name| **name == *told.collection);
+        for told in self.changes.range(from..).filter(concerns) {
+            let last = changes.last().map_or(0, |last| last.index);
+            if (changes.len() >= limit || bytes > ANSWER_BYTES) && told.index != last {
+                through = last;
+                break;
+            }
+            bytes += told.bytes();
+            changes.push(told.change());
+        }
+        // A watch on a collection that rarely changes gets occasional progress reports.
+        (!changes.is_empty() || others >= OTHERS_MAX).then_some(DocumentChanges::Changes { changes, through })
+    }
+}

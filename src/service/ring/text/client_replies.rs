@@ -1,0 +1,313 @@
+//! Typed replies, and how clients read them from text. [`reply`](super::reply) writes them.
+
+use super::super::durability::Durability;
+use super::super::name::percent_decode;
+use super::reply::{CSV_HEADER, ErrorCode, effect};
+use crate::error::Effect;
+use thiserror::Error;
+
+/// An error reply, or a reply that cannot be parsed.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum ReplyError {
+    /// The node replied with an error.
+    #[error("{text}")]
+    Refused {
+        /// The error code, if the reply has one.
+        code: Option<ErrorCode>,
+        /// The text after `ERR `.
+        text: String,
+    },
+    /// The reply has an unexpected format.
+    #[error("unexpected reply '{0}'")]
+    Odd(String),
+}
+
+impl ReplyError {
+    /// Returns whether the request took effect.
+    pub fn effect(&self) -> Effect {
+        match self {
+            ReplyError::Refused { text, .. } => effect(text),
+            ReplyError::Odd(_) => Effect::Unknown,
+        }
+    }
+}
+
+/// The reply to `FILE STAT`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(missing_docs)] // the fields of the answer
+pub struct FileStat {
+    pub size: u64,
+    pub root: String,
+    pub version: u64,
+    pub parts: u64,
+    pub copies: u64,
+    pub mtime_ms: u64,
+    pub deleted: bool,
+}
+
+/// The reply to `FILE PUSH`. It has three lines, and the last one is `OK`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(missing_docs)] // the fields of the answer
+pub struct PushReceipt {
+    pub size: u64,
+    /// Number of parts.
+    pub chunks: u64,
+    pub root: String,
+    pub version: u64,
+    pub copies: u64,
+    pub durability: Durability,
+}
+
+/// One row of `FILE LIST`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(missing_docs)] // the columns
+pub struct FileRow {
+    pub name: String,
+    pub start: String,
+    pub size: u64,
+    pub version: u64,
+    pub parts: u64,
+    pub copies: u64,
+    pub mtime_ms: u64,
+    pub root: String,
+}
+
+/// The header that precedes the bytes of `FILE GET`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs)] // the fields of the answer
+pub struct RangeHeader {
+    pub length: u64,
+    pub size: u64,
+    pub version: u64,
+}
+
+/// A line of a page of `FILE LIST`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ListLine {
+    /// The line that names the columns.
+    Header,
+    /// A file.
+    Row(FileRow),
+    /// The end of the page. If more files follow, contains the name after which the next page starts.
+    End(Option<Vec<u8>>),
+}
+
+/// The last line of a reply that has several lines.
+pub const OK: &str = "OK";
+
+/// Returns the line, unless it is an error reply.
+///
+/// # Errors
+/// Fails if the line starts with `ERR `.
+pub fn accepted(line: &str) -> Result<&str, ReplyError> {
+    let Some(text) = line.strip_prefix("ERR ") else { return Ok(line) };
+    let first = text.split(' ').next().unwrap_or_default();
+    let mut code = ErrorCode::ALL.into_iter().find(|code| code.text() == first);
+    if text == "file not found" {
+        code = Some(ErrorCode::NotFound);
+    }
+    Err(ReplyError::Refused { code, text: text.to_owned() })
+}
+
+fn odd(line: &str) -> ReplyError {
+    ReplyError::Odd(line.chars().take(100).collect())
+}
+
+/// Splits a line at spaces, after its first word `start`. Each field starts with the key of its position.
+fn fields<const N: usize>(line: &str, start: &str, keys: [&str; N]) -> Result<[String; N], ReplyError> {
+    let given = accepted(line)?.split_once(' ').filter(|(word, _)| *word == start);
+    let given = given.ok_or_else(|| odd(line))?.1;
+    let values: Option<Vec<String>> =
+        given.split(' ').zip(keys).map(|(field, key)| field.strip_prefix(key).map(str::to_owned)).collect();
+    values.and_then(|values| values.try_into().ok()).ok_or_else(|| odd(line))
+}
+
+fn number(text: &str, line: &str) -> Result<u64, ReplyError> {
+    text.parse().map_err(|_| odd(line))
+}
+
+impl FileStat {
+    /// Parses the reply line.
+    ///
+    /// # Errors
+    /// Fails if the line is an error reply or has an unexpected format.
+    pub(crate) fn read(line: &str) -> Result<Self, ReplyError> {
+        let [size, root, version, parts, copies, mtime, state] =
+            fields(line, OK, ["", "", "v", "parts=", "copies=", "mtime=", "state="])?;
+        let of = |text: &str| number(text, line);
+        Ok(FileStat {
+            size: of(&size)?,
+            root,
+            version: of(&version)?,
+            parts: of(&parts)?,
+            copies: of(&copies)?,
+            mtime_ms: of(&mtime)?,
+            deleted: state == "deleted",
+        })
+    }
+}
+
+impl PushReceipt {
+    /// Reads the lines of the reply.
+    ///
+    /// # Errors
+    /// The node refused the push, or the lines are not a reply to a push.
+    pub(crate) fn read(lines: &[String]) -> Result<Self, ReplyError> {
+        let first = accepted(lines.first().map_or("", String::as_str))?;
+        let [_, stored, last] = lines else { return Err(odd(first)) };
+        let [_size, _bytes, _split, _into, chunks] = fields(first, "FILE", ["", "bytes", "split", "into", ""])?;
+        let [size, root, version, copies, level] = fields(stored, "STORED", ["", "", "v", "copies=", "durability="])?;
+        let of = |text: &str| number(text, stored);
+        let durability = level.parse().map_err(|_| odd(stored))?;
+        if last != OK {
+            return Err(odd(last));
+        }
+        Ok(PushReceipt {
+            size: of(&size)?,
+            chunks: of(&chunks)?,
+            root,
+            version: of(&version)?,
+            copies: of(&copies)?,
+            durability,
+        })
+    }
+}
+
+impl RangeHeader {
+    /// Parses the header line.
+    ///
+    /// # Errors
+    /// Fails if the line is an error reply or has an unexpected format.
+    pub(crate) fn read(line: &str) -> Result<Self, ReplyError> {
+        let [length, _of, size, version] = fields(line, OK, ["", "of", "", "v"])?;
+        let of = |text: &str| number(text, line);
+        Ok(RangeHeader { length: of(&length)?, size: of(&size)?, version: of(&version)? })
+    }
+}
+
+/// Reads the version of `OK v<version>`.
+///
+/// # Errors
+/// Fails if the line is an error reply or has an unexpected format.
+pub fn version(line: &str) -> Result<u64, ReplyError> {
+    let [version] = fields(line, OK, ["v"])?;
+    number(&version, line)
+}
+
+impl ListLine {
+    /// Parses a line of a page. A file name may look like the end marker, but in a row further columns follow it.
+    ///
+    /// # Errors
+    /// Fails if the line is an error reply or has an unexpected format.
+    pub(crate) fn read(line: &str) -> Result<Self, ReplyError> {
+        if line == CSV_HEADER.trim_end() {
+            return Ok(ListLine::Header);
+        }
+        if let Some(row) = FileRow::read(line) {
+            return Ok(ListLine::Row(row));
+        }
+        match (accepted(line)?, line.strip_prefix("OK after=")) {
+            ("OK", _) => Ok(ListLine::End(None)),
+            (_, Some(after)) => {
+                percent_decode(after.as_bytes()).map(|after| ListLine::End(Some(after))).ok_or_else(|| odd(line))
+            }
+            _ => Err(odd(line)),
+        }
+    }
+}
+
+impl FileRow {
+    /// Parses a row. Additional columns at the end are ignored.
+    pub(crate) fn read(line: &str) -> Option<Self> {
+        let mut columns = columns(line)?.into_iter();
+        let (name, start) = (columns.next()?, columns.next()?);
+        let mut number = || columns.next()?.parse::<u64>().ok();
+        let (size, version, parts, copies, mtime_ms) = (number()?, number()?, number()?, number()?, number()?);
+        Some(FileRow { name, start, size, version, parts, copies, mtime_ms, root: columns.next()? })
+    }
+}
+
+/// Splits a CSV line into columns (RFC 4180).
+fn columns(line: &str) -> Option<Vec<String>> {
+    let (mut columns, mut rest) = (Vec::new(), line);
+    loop {
+        let mut column = String::new();
+        if let Some(mut inside) = rest.strip_prefix('"') {
+            loop {
+                let (text, behind) = inside.split_once('"')?;
+                column.push_str(text);
+                match behind.strip_prefix('"') {
+                    Some(more) => {
+                        column.push('"');
+                        inside = more;
+                    }
+                    None => {
+                        rest = behind;
+                        break;
+                    }
+                }
+            }
+        } else {
+            let end = rest.find(',').unwrap_or(rest.len());
+            column.push_str(&rest[..end]);
+            rest = &rest[end..];
+        }
+        columns.push(column);
+        match rest.strip_prefix(',') {
+            Some(more) => rest = more,
+            None if rest.is_empty() => return Some(columns),
+            None => return None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::manifest::tests::manifest;
+    use super::super::reply::error_with_code;
+    use super::*;
+
+    #[test]
+    fn what_nodes_write_is_read() {
+        for name in ["a", "a,\"b\" ", " OK", "OK", "OK after=x", "ERR x", "\"", "ä,"] {
+            let file = manifest(name, 3, 16 << 20, &[1, 2, 3, 4, 5]);
+            let row = ListLine::Row(FileRow::of(&file, "7000".into()));
+            assert_eq!(ListLine::read(row.to_string().trim_end_matches('\n')), Ok(row));
+        }
+        let file = manifest("a", 3, 16 << 20, &[1, 2, 3, 4, 5]);
+        let stat = FileStat::of(&file);
+        assert_eq!(FileStat::read(stat.to_string().trim_end()), Ok(stat));
+        let pushed = PushReceipt::of(&file, 2, Durability::Strict);
+        let lines: Vec<String> = pushed.to_string().lines().map(str::to_owned).collect();
+        assert_eq!(PushReceipt::read(&lines), Ok(pushed));
+        assert!(PushReceipt::read(&lines[..2]).is_err(), "without its last line");
+        let ranged = RangeHeader::of(5, &file);
+        assert_eq!(RangeHeader::read(ranged.to_string().trim_end()), Ok(ranged));
+        for line in [
+            ListLine::Header,
+            ListLine::End(None),
+            ListLine::End(Some(b"a b".to_vec())),
+            ListLine::End(Some(b"-".to_vec())),
+        ] {
+            assert_eq!(ListLine::read(line.to_string().trim_end()), Ok(line));
+        }
+        assert_eq!(version("OK v7"), Ok(7));
+    }
+
+    #[test]
+    fn refusals_and_nonsense_are_told_apart() {
+        let code = |line: &str| match FileStat::read(line) {
+            Err(ReplyError::Refused { code, .. }) => code,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(code("ERR file not found"), Some(ErrorCode::NotFound));
+        assert_eq!(code("ERR node verb"), None);
+        for known in ErrorCode::ALL {
+            assert_eq!(code(error_with_code(known, "why").line().trim_end()), Some(known));
+        }
+        for odd in ["", "OK", "OK 1", "OK x y vz parts=1 copies=1 mtime=1 state=live", "PONG", "\"", "OK after=%z"] {
+            assert!(matches!(FileStat::read(odd), Err(ReplyError::Odd(_))), "{odd}");
+            assert!(matches!(RangeHeader::read(odd), Err(ReplyError::Odd(_))), "{odd}");
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Injects disk faults, either on request of the test or at random.
+
+use super::{CrashLoss, DiskFault, SurvivingDisk};
+use crate::component::{DiskOp, ErasedInput, Token};
+use crate::id::Kind;
+use crate::sim::queue::SimEvent;
+use crate::sim::trace::SimTraceEvent;
+use crate::sim::{NodeIndex, World};
+use rustix::io::Errno;
+use std::io;
+use std::time::Duration;
+
+impl World {
+    /// Restarts a crashed node with the disk state that `kept` selects.
+    pub fn restart_with(&mut self, node: NodeIndex, kept: SurvivingDisk) {
+        self.ensure_started();
+        if !self.nodes[node.0].up {
+            self.keep_disk(node.0, kept);
+            self.count("restarts");
+            self.start_incarnation(node.0, 0);
+        }
+    }
+
+    /// Saves the durable state of a node's disk for [`SurvivingDisk::Older`]. The next start replaces the snapshot.
+    pub fn snapshot_disk(&mut self, node: NodeIndex) {
+        self.ensure_started();
+        self.nodes[node.0].storage.snapshot();
+    }
+
+    /// Limits a node's disk to `bytes`; `None` removes the limit. Existing data is kept.
+    ///
+    /// A write beyond the limit stores the part that fits, then fails with ENOSPC ([`io::ErrorKind::StorageFull`]).
+    /// The used space is the sum of all file lengths, including holes.
+    pub fn set_disk_space(&mut self, node: NodeIndex, bytes: Option<u64>) {
+        self.ensure_started();
+        self.nodes[node.0].storage.set_space(bytes);
+    }
+
+    /// Makes the component's next disk operation of this kind fail with EIO, even after a restart.
+    /// [`World::heal`] cancels the fault.
+    pub fn fail_next_disk(&mut self, node: NodeIndex, component: Kind, fault: DiskFault) {
+        self.ensure_started();
+        self.nodes[node.0].storage.arm(component, fault);
+    }
+
+    /// Whether a crash of the node's machine would lose writes now, because a file has writes that were not synced.
+    ///
+    /// With [`World::run_until`], a test can crash a node exactly between a write and its sync.
+    pub fn has_unsynced_writes(&self, node: NodeIndex) -> bool {
+        self.nodes.get(node.0).is_some_and(|node| node.storage.has_unsynced_writes())
+    }
+
+    /// Flips a bit in the durable content of a component's file; bit 0 is the lowest bit of the first byte.
+    /// Running components see the change at once. Returns false if the durable content has no such bit.
+    pub fn flip_bit(&mut self, node: NodeIndex, component: Kind, file: &str, bit: u64) -> bool {
+        self.ensure_started();
+        let flipped = self.nodes[node.0].storage.flip(component, file, bit);
+        if flipped {
+            self.count("bits flipped");
+            self.tell_of_disk(node.0, format!("bit {bit} of {file} flips"));
+        }
+        flipped
+    }
+
+    /// Performs a component's disk operation.
+    pub(in crate::sim) fn disk_op(&mut self, node: usize, cell: usize, token: Token, op: DiskOp) {
+        let component = self.nodes[node].cells[cell].kind;
+        let what = what_for(&op);
+        let result = self.nodes[node].storage.perform(component, op, &mut self.disk_rng);
+        if let Err(error) = &result {
+            self.disk_failed(node, error, what);
+        }
+        self.hand(node, cell, ErasedInput::Disk { token, result });
+    }
+
+    /// Counts and traces a failed operation if the cause was a disk fault (EIO or ENOSPC).
+    pub(in crate::sim) fn disk_failed(&mut self, node: usize, error: &io::Error, what: &str) {
+        let errno = Errno::from_io_error(error);
+        if errno == Some(Errno::IO) {
+            self.count("disk errors");
+            self.tell_of_disk(node, format!("{what} fails: EIO"));
+        } else if errno == Some(Errno::NOSPC) {
+            self.count("disk full");
+            self.tell_of_disk(node, format!("{what} fails: ENOSPC"));
+        }
+    }
+
+    /// Simulates a machine crash on a node's disk: unsynced data may be lost.
+    pub(in crate::sim) fn crash_disk(&mut self, node: usize) {
+        let loss = self.nodes[node].storage.crash(&self.faults.disk, &mut self.disk_rng);
+        let CrashLoss { writes, torn, reordered, names, flipped } = loss;
+        let counts = [
+            ("writes lost", writes),
+            ("writes torn", torn),
+            ("writes reordered", reordered),
+            ("names lost", names),
+            ("bits flipped", flipped),
+        ];
+        let mut told = Vec::new();
+        for (what, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
+            *self.counts.entry(what).or_insert(0) += count;
+            told.push(format!("{what}: {count}"));
+        }
+        if !told.is_empty() {
+            self.tell_of_disk(node, told.join(", "));
+        }
+    }
+
+    /// Prepares the disk for the node's next incarnation, as `kept` selects.
+    pub(in crate::sim) fn keep_disk(&mut self, node: usize, kept: SurvivingDisk) {
+        let (counted, told) = match kept {
+            SurvivingDisk::All => return,
+            SurvivingDisk::Older => ("disks older", "is reset to an older state"),
+            SurvivingDisk::Nothing => ("disks wiped", "is empty"),
+        };
+        if self.nodes[node].storage.components().len() > 0 {
+            self.nodes[node].storage.keep(kept);
+            self.count(counted);
+            self.tell_of_disk(node, told.to_owned());
+        }
+    }
+
+    /// Chooses the disk state for a randomly crashed node that restarts without a wiped disk.
+    pub(in crate::sim) fn draw_kept(&mut self) -> SurvivingDisk {
+        if self.disk_rng.f64() < self.faults.disk.older { SurvivingDisk::Older } else { SurvivingDisk::All }
+    }
+
+    /// Injects `fault` into the disk of a random component, if the node is allowed to fail.
+    pub(in crate::sim) fn strike_disk(&mut self, node: NodeIndex, fault: DiskFault) {
+        let components: Vec<Kind> = self.nodes[node.0].storage.components().collect();
+        if !components.is_empty() && self.may_fail(node) {
+            let component = components[self.disk_rng.usize(0..components.len())];
+            self.nodes[node.0].storage.arm(component, fault);
+        }
+    }
+
+    /// Makes the node's disk full for a while, if the node is allowed to fail.
+    pub(in crate::sim) fn fill_disk(&mut self, node: NodeIndex) {
+        if self.nodes[node.0].storage.full.is_multiple_of(2) && self.may_fail(node) {
+            let storage = &mut self.nodes[node.0].storage;
+            storage.full += 1;
+            let longest = self.faults.disk.full.map_or(Duration::ZERO, |spell| spell.lasting);
+            let lasting = longest.mul_f64(self.disk_rng.f64());
+            let event = SimEvent::DiskRoom { node: node.0 as u16, full: storage.full };
+            self.queue.plan(self.now + lasting, event);
+        }
+    }
+
+    /// Ends the disk-full period with the number `full`, unless it has already ended.
+    pub(in crate::sim) fn disk_has_room(&mut self, node: usize, full: u32) {
+        let storage = &mut self.nodes[node].storage;
+        if storage.full == full {
+            storage.full += 1;
+        }
+    }
+
+    fn tell_of_disk(&mut self, node: usize, told: String) {
+        let incarnation = self.nodes[node].incarnation();
+        self.trace.push(self.now, incarnation, SimTraceEvent::Disk(told.into()));
+    }
+}
+
+/// Returns the operation's name for transcripts.
+fn what_for(op: &DiskOp) -> &'static str {
+    match op {
+        DiskOp::Append { .. } => "an append",
+        DiskOp::WriteAt { .. } => "a write",
+        DiskOp::Sync { .. } => "a sync",
+        DiskOp::Allocate { .. } => "a preallocation",
+        DiskOp::Replace { .. } => "a replacement",
+        DiskOp::Rename { .. } => "a renaming",
+        DiskOp::SyncDir { .. } => "a sync of a directory",
+        DiskOp::Read { .. } => "a read",
+        DiskOp::List { .. } => "a list",
+        DiskOp::Remove { .. } => "a removal",
+    }
+}

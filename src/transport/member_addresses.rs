@@ -1,0 +1,154 @@
+//! Connects a joining node to all members, although their configurations do not list it.
+//!
+//! The joining node dials its seed nodes. Each member that accepts it sends further addresses in the handshake:
+//! all configured members and all nodes that joined earlier. The joining node dials these addresses too.
+//! Members never dial the joining node, so they need no configuration, storage or agreement for it. Once it knows
+//! a second member, the joining node no longer depends on any single member. Two nodes that join at the same time
+//! also find each other: a member that accepts both sends the earlier node's address to the later node.
+//!
+//! The addresses are stored in a file, so the next start needs no seed node. Each address is dialled as long as
+//! the node runs. A member that moves is dialled at both its old and its new address.
+
+use super::admission::ConnectionOrigin;
+use super::config::PeerAddr;
+use super::dial::{DialBackoff, DialResult, dial};
+use super::hello::MemberAddress;
+use super::peer::lock;
+use super::private;
+use super::state::TransportState;
+use crate::component::PeerRole;
+use crate::id::NodeId;
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Between two joining nodes, the node with the lower id waits this long before it redials.
+const COURTESY: Duration = Duration::from_secs(1);
+/// Longest file of addresses that is read.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The addresses that a joining node dials.
+#[derive(Debug)]
+pub(super) struct MemberAddresses {
+    /// Locked, because every dialling thread may add addresses.
+    addresses: Mutex<BTreeSet<PeerAddr>>,
+    file: Option<PathBuf>,
+    max: usize,
+}
+
+impl MemberAddresses {
+    /// Creates an empty set that holds at most `max` addresses.
+    pub(super) fn new(file: Option<PathBuf>, max: usize) -> Self {
+        MemberAddresses { addresses: Mutex::default(), file, max }
+    }
+
+    /// Adds an address. Returns false if it is already known or the set is full.
+    fn add(&self, address: &PeerAddr) -> bool {
+        let mut addresses = lock(&self.addresses);
+        let added = addresses.len() < self.max && addresses.insert(address.clone());
+        if let (true, Some(file)) = (added, &self.file)
+            && let Err(error) = keep(file, &addresses)
+        {
+            log::warn!(target: "nodewright::link", "{}: {error}: the next start needs a seed node", file.display());
+        }
+        added
+    }
+}
+
+/// Replaces the file's content with the addresses, one per line.
+fn keep(file: &Path, addresses: &BTreeSet<PeerAddr>) -> io::Result<()> {
+    let unfinished = file.with_extension("unfinished");
+    let mut out = private::file_options().write(true).create(true).truncate(true).open(&unfinished)?;
+    for address in addresses {
+        writeln!(out, "{address}")?;
+    }
+    out.sync_all()?;
+    fs::rename(&unfinished, file)
+}
+
+/// Reads the member addresses stored by an earlier incarnation. A missing file gives an empty list.
+///
+/// # Errors
+/// The file cannot be read, or a line is not an address.
+pub fn known_members(file: &Path) -> Result<Vec<PeerAddr>, String> {
+    let read = match fs::metadata(file) {
+        Ok(about) if about.len() > FILE_BYTES_MAX => return Err("too long for a list of members".into()),
+        Ok(_) => fs::read_to_string(file),
+        Err(error) => Err(error),
+    };
+    match read {
+        Ok(text) => text.lines().map(|line| line.parse::<PeerAddr>().map_err(|error| error.to_string())).collect(),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Starts dialling a new address, unless the address limit is reached.
+pub(super) fn acquaint(shared: &Arc<TransportState>, address: PeerAddr, node: Option<NodeId>) {
+    if node == Some(shared.mine.incarnation.node) || !shared.member_addresses.add(&address) {
+        return;
+    }
+    let spawned = shared.thread_group.spawn(shared, "nw-join", move |shared| keep_linked(shared, &address, node));
+    if let Err(error) = spawned {
+        log::warn!(target: "nodewright::link", "a member is not dialled: {error}");
+    }
+}
+
+/// Starts dialling the addresses received from a member.
+pub(super) fn told(shared: &Arc<TransportState>, told: Vec<MemberAddress>) {
+    for MemberAddress { address, node } in told {
+        acquaint(shared, address.into(), node);
+    }
+}
+
+/// Keeps the member at an address connected.
+fn keep_linked(shared: &Arc<TransportState>, address: &PeerAddr, mut node: Option<NodeId>) {
+    let salt = address.host.bytes().fold(u64::from(address.port), |salt, byte| salt.rotate_left(7) ^ u64::from(byte));
+    let mut pauses = DialBackoff::new(shared, salt);
+    loop {
+        let peer = node.and_then(|node| lock(&shared.registry).peer(node));
+        if let Some(peer) = peer.filter(|peer| peer.linked()) {
+            peer.wait_unlinked();
+            let other = peer.who().filter(|who| who.role == PeerRole::Joiner).map(|who| who.incarnation.node);
+            let pause = if other > Some(shared.mine.incarnation.node) { COURTESY } else { pauses.next(true) };
+            if !shared.thread_group.pause(pause) {
+                return;
+            }
+            continue;
+        }
+        let pause = match dial(shared, address, ConnectionOrigin::SeedNode, &mut node) {
+            DialResult::Session { lasted } => pauses.after_session(lasted),
+            DialResult::Failed { .. } => pauses.next(false),
+            DialResult::Myself => return,
+        };
+        if !shared.thread_group.pause(pause) {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_kept_read_again_and_bounded() {
+        let dir = std::env::temp_dir().join(format!("nodewright-joiner-{}", std::process::id()));
+        fs::create_dir_all(&dir).expect("a temporary directory");
+        let file = dir.join("members");
+        assert_eq!(known_members(&file), Ok(vec![]), "a first start");
+        let address = |text: &str| text.parse::<PeerAddr>().expect("an address");
+        let member_addresses = MemberAddresses::new(Some(file.clone()), 2);
+        assert!(member_addresses.add(&address("127.0.0.1:7001")) && member_addresses.add(&address("beta@node-b:7002")));
+        assert!(!member_addresses.add(&address("127.0.0.1:7001")), "known");
+        assert!(!member_addresses.add(&address("127.0.0.1:7003")), "no room");
+        let kept: BTreeSet<PeerAddr> = known_members(&file).expect("it reads").into_iter().collect();
+        assert_eq!(kept, BTreeSet::from([address("127.0.0.1:7001"), address("beta@node-b:7002")]));
+        fs::write(&file, "no address\n").expect("written");
+        assert!(known_members(&file).is_err());
+        fs::remove_dir_all(&dir).expect("removed");
+    }
+}

@@ -1,0 +1,246 @@
+//! State shared by all link threads of a node.
+
+use super::LinkEvents;
+use super::admission::{ConnectionOrigin, PeerRegistry, incarnation_max};
+use super::config::{Security, TransportLimits};
+use super::handshake::{HandshakeFailure, HandshakeResult};
+use super::hello::{HandshakeError, HandshakeHello};
+use super::keys::PublicKey;
+use super::member_addresses::MemberAddresses;
+use super::peer::{PeerIdentity, PeerLink, SecuredConnection, lock};
+use super::planted::PlantedMutant;
+use super::reader::SessionReader;
+use super::thread_group::ThreadGroup;
+use crate::component::{EndReason, PeerChange};
+use crate::id::{Incarnation, Kind};
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+/// Counters for monitoring.
+#[derive(Debug, Default)]
+pub(super) struct HandshakeCounts {
+    /// Refused handshakes by reason.
+    pub(super) refused: Mutex<BTreeMap<&'static str, u64>>,
+    /// Refused here because of another key than the pinned one, by pinned name.
+    pub(super) impostors: Mutex<BTreeMap<String, u64>>,
+    pub(super) malformed: AtomicU64,
+    pub(super) sessions: AtomicU64,
+}
+
+impl HandshakeCounts {
+    /// Counts a rejected handshake and returns the total for `reason`.
+    pub(super) fn refused(&self, reason: &'static str) -> u64 {
+        let mut refused = lock(&self.refused);
+        let count = refused.entry(reason).or_default();
+        *count += 1;
+        *count
+    }
+
+    /// Counts a peer that used a pinned name with the wrong key.
+    fn impostor(&self, name: &str) -> u64 {
+        let mut impostors = lock(&self.impostors);
+        let count = impostors.entry(name.to_string()).or_default();
+        *count += 1;
+        *count
+    }
+}
+
+/// An ended incarnation for the `nw-end_notifier` thread to report. The thread that ended the incarnation may hold a lock
+/// that reporting needs.
+pub(super) struct EndNotice {
+    pub(super) peer: Option<Arc<PeerLink>>,
+    pub(super) incarnation: Incarnation,
+    pub(super) why: EndReason,
+}
+
+pub(super) struct TransportState {
+    pub(super) sink: Arc<dyn LinkEvents>,
+    /// A single lock, because admission depends on all connected peers. Not used for sending or receiving data.
+    pub(super) registry: Mutex<PeerRegistry>,
+    /// The voters' peers, slot by slot; never changes.
+    pub(super) voters: Vec<Arc<PeerLink>>,
+    /// Resolves [`crate::component::To::Incarnation`] to a link. Read by every sending component; written when an
+    /// incarnation joins or ends.
+    pub(super) incarnations: RwLock<BTreeMap<Incarnation, Arc<PeerLink>>>,
+    pub(super) mine: HandshakeHello,
+    pub(super) security: Security,
+    pub(super) limits: TransportLimits,
+    pub(super) planted: PlantedMutant,
+    pub(super) dialects: Vec<(&'static [u8], Kind)>,
+    pub(super) counters: HandshakeCounts,
+    pub(super) thread_group: ThreadGroup,
+    /// Queue of the `nw-end_notifier` thread. Dropped when the links stop, which ends that thread.
+    pub(super) end_notifier: Mutex<Option<flume::Sender<EndNotice>>>,
+    pub(super) superseded: AtomicBool,
+    pub(super) member_addresses: MemberAddresses,
+}
+
+impl TransportState {
+    pub(super) fn incarnation(&self, incarnation: Incarnation) -> Option<Arc<PeerLink>> {
+        self.incarnations.read().unwrap_or_else(PoisonError::into_inner).get(&incarnation).cloned()
+    }
+
+    /// Checks a hello: see [`PeerRegistry::authorize`].
+    pub(super) fn judge(
+        &self,
+        hello: &HandshakeHello,
+        key: Option<PublicKey>,
+        via: ConnectionOrigin,
+        remote: SocketAddr,
+    ) -> Result<(Arc<PeerLink>, PeerIdentity), HandshakeError> {
+        lock(&self.registry).authorize(hello, key, via, remote)
+    }
+
+    /// Starts a session after a successful handshake, reports the peer changes and returns the session's reader.
+    pub(super) fn attach(
+        self: &Arc<Self>,
+        stream: TcpStream,
+        agreed: HandshakeResult<(Arc<PeerLink>, PeerIdentity)>,
+    ) -> Option<(Arc<PeerLink>, SessionReader)> {
+        let (peer, who) = agreed.judged;
+        stream.set_read_timeout(None).ok()?;
+        stream.set_write_timeout(None).ok()?;
+        let (socket, seal) = (Arc::new(stream), Arc::new(agreed.seal));
+        let gate = lock(&peer.gate);
+        let connection =
+            SecuredConnection { socket: socket.clone(), seal: seal.clone(), send_nonce: agreed.send_nonce };
+        let begun = peer.attach(connection, who.clone())?;
+        self.counters.sessions.fetch_add(1, Ordering::Relaxed);
+        for (incarnation, why) in begun.ended {
+            self.tell_ended(incarnation, why);
+        }
+        if lock(&self.registry).is_over(who.incarnation) {
+            // The peer was excluded after its admission. `exclude` may have run too early to find
+            // this session.
+            peer.end(who.incarnation, EndReason::Excluded);
+            peer.untold();
+            return None;
+        }
+        if begun.joined {
+            let PeerIdentity { incarnation, role, name, .. } = who.clone();
+            self.incarnations.write().unwrap_or_else(PoisonError::into_inner).insert(incarnation, peer.clone());
+            log::info!(target: "nodewright::link", "{incarnation} ({name}) joined from {}", who.address);
+            self.sink.peer(PeerChange::Known { incarnation, role, name });
+            if peer.claim_writer() {
+                let writing = peer.clone();
+                if self.thread_group.spawn(self, "nw-writer", move |_| writing.write_loop()).is_err() {
+                    peer.stop();
+                }
+            }
+        }
+        self.sink.peer(PeerChange::Connected(who.incarnation));
+        drop(gate);
+        let reading = SessionReader {
+            socket,
+            seal,
+            nonce: agreed.receive_nonce,
+            incarnation: who.incarnation,
+            epoch: begun.epoch,
+        };
+        Some((peer, reading))
+    }
+
+    /// Called when a session's reader ends. A client's incarnation ends with its session.
+    pub(super) fn ended_reading(&self, incarnation: Incarnation) {
+        if incarnation.node.is_client() {
+            self.exclude(incarnation, EndReason::Left);
+        }
+    }
+
+    /// Ends a peer's incarnation on this node. May be called from any thread.
+    pub(super) fn exclude(&self, incarnation: Incarnation, why: EndReason) {
+        let peer = {
+            let mut registry = lock(&self.registry);
+            if !incarnation.node.is_client() {
+                registry.end(incarnation);
+            }
+            let peer = registry.peer(incarnation.node);
+            registry.forget(incarnation);
+            peer
+        };
+        let met = peer.as_ref().is_some_and(|peer| peer.end(incarnation, why));
+        let later = peer.as_ref().and_then(|peer| peer.who()).is_some_and(|who| who.incarnation >= incarnation);
+        if (met || (!later && !incarnation.node.is_client()))
+            && let Some(end_notifier) = &*lock(&self.end_notifier)
+        {
+            // One entry per incarnation. Sending fails only after the links have stopped.
+            let _ = end_notifier.send(EndNotice { peer: peer.filter(|_| met), incarnation, why });
+        }
+    }
+
+    /// Cleans up after a handshake that failed after the admission check. Forgets a slotless peer that has never
+    /// been connected.
+    pub(super) fn abandoned(&self, incarnation: Incarnation) {
+        let mut registry = lock(&self.registry);
+        if registry.peer(incarnation.node).is_some_and(|peer| peer.who().is_none()) {
+            registry.forget(incarnation);
+        }
+    }
+
+    /// Reports an ended incarnation to the sink. Runs on the `nw-end_notifier` thread.
+    pub(super) fn tell(&self, tell: EndNotice) {
+        let Some(peer) = &tell.peer else { return self.tell_ended(tell.incarnation, tell.why) };
+        let gate = lock(&peer.gate);
+        if let Some((incarnation, why)) = peer.untold() {
+            self.tell_ended(incarnation, why);
+        }
+        drop(gate);
+        if !self.voters.iter().any(|voter| Arc::ptr_eq(voter, peer)) {
+            peer.stop(); // A later incarnation gets a new link.
+        }
+    }
+
+    fn tell_ended(&self, incarnation: Incarnation, why: EndReason) {
+        self.incarnations.write().unwrap_or_else(PoisonError::into_inner).remove(&incarnation);
+        log::info!(target: "nodewright::link", "{incarnation} ended ({why:?})");
+        self.sink.peer(PeerChange::Ended { incarnation, why });
+    }
+
+    /// An admitted peer knows a newer incarnation of this node, or a decision that ended this one. Reports to
+    /// the node, once, that it has to restart with a number of at least `at_least`.
+    fn superseded(&self, at_least: u64, refusal: &HandshakeError, remote: &dyn std::fmt::Display) {
+        // The node would store a number that is too high, and could never start again.
+        if at_least > incarnation_max().max(self.mine.incarnation.number.0.saturating_add(1)) {
+            log::error!(
+                target: "nodewright::link",
+                "{remote} asks for the incarnation number {at_least}, which is more than a day ahead of this clock: \
+                 ignored; check the clocks of both machines, then restart that node"
+            );
+        } else if !self.superseded.swap(true, Ordering::Relaxed) {
+            self.sink.superseded(at_least, format!("{remote}: {refusal}"));
+        }
+    }
+
+    /// Counts and logs why a handshake failed. Notifies the node if the peer reports that this incarnation has ended.
+    /// Returns whether another attempt may succeed at once.
+    pub(super) fn failed(&self, failure: &HandshakeFailure, remote: &dyn std::fmt::Display) -> bool {
+        let (refusal, by_us) = match failure {
+            HandshakeFailure::Io(error) => {
+                log::debug!(target: "nodewright::link", "{remote}: {error}");
+                return false;
+            }
+            HandshakeFailure::Refused(refusal) => (refusal, false),
+            HandshakeFailure::Refusing(refusal) => (refusal, true),
+        };
+        let mut count = self.counters.refused(refusal.name());
+        if let (true, HandshakeError::PinnedKey { name, .. }) = (by_us, refusal) {
+            count = self.counters.impostor(name); // Count per name, so that each name appears in the log.
+        }
+        let side = if by_us { "refused" } else { "is refused by" };
+        let level = match refusal {
+            HandshakeError::OtherDial | HandshakeError::Myself | HandshakeError::Stopping => log::Level::Debug,
+            _ if !count.is_power_of_two() => log::Level::Debug, // strangers must not flood the log
+            HandshakeError::NameClash { .. } => log::Level::Error,
+            _ => log::Level::Warn,
+        };
+        log::log!(target: "nodewright::link", level, "{} {side} {remote}: {refusal}", self.mine.name);
+        if let (false, HandshakeError::Ended { at_least } | HandshakeError::Superseded { at_least }) = (by_us, refusal)
+            && *at_least > self.mine.incarnation.number.0
+        {
+            self.superseded(*at_least, refusal, remote);
+        }
+        *refusal == HandshakeError::OtherDial
+    }
+}
