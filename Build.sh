@@ -26,9 +26,9 @@ esac
 
 need_cargo
 target=$(host)
-# Without debug information: users run this binary, and nobody profiles it.
+# Without symbols: users run this binary, and nobody profiles it.
 RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" \
-CARGO_PROFILE_RELEASE_DEBUG=0 CARGO_PROFILE_RELEASE_STRIP=symbols \
+CARGO_PROFILE_RELEASE_STRIP=symbols \
     cargo build "${options[@]}" --locked --bin nodewright --target "$target" --target-dir target/static >&2
 mkdir -p "$(dirname "$BINARY")"
 install -m 755 "target/static/$target/$profile/nodewright" "$BINARY"
