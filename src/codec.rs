@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 
 /// Appends `value` as a LEB128 varint.
+#[inline]
 pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -184,6 +185,17 @@ impl BatchBuilder {
         self.count += 1;
     }
 
+    /// Appends a message whose length is known: `write` must write exactly `len` bytes. Unlike `push`, this method
+    /// never moves a long message to make room for its length.
+    #[inline]
+    pub fn push_exact(&mut self, len: usize, write: impl FnOnce(&mut Vec<u8>)) {
+        put_varint(&mut self.run, len as u64);
+        let start = self.run.len();
+        write(&mut self.run);
+        debug_assert_eq!(self.run.len() - start, len);
+        self.count += 1;
+    }
+
     /// Appends all of `batch`.
     pub fn append(&mut self, batch: &Batch) {
         self.run.extend_from_slice(&batch.run);
@@ -211,7 +223,8 @@ impl BatchBuilder {
             self.run.clear();
             copy
         } else {
-            let capacity = self.run.capacity().min(1 << 16);
+            // A publisher ends its batch just after 64 KiB. Without spare room, the last message would copy the batch.
+            let capacity = self.run.capacity().min(68 << 10);
             Bytes::from(std::mem::replace(&mut self.run, Vec::with_capacity(capacity)))
         };
         Some(Batch { run, count: std::mem::take(&mut self.count) })

@@ -25,7 +25,6 @@ pub struct Envelope {
 
 impl Envelope {
     /// Bytes of the header.
-    #[cfg(feature = "lab")]
     pub const BYTES: usize = 6;
 
     /// Appends the header.
@@ -53,12 +52,17 @@ pub enum Content<'a> {
 }
 
 impl<'a> Content<'a> {
-    /// Maximum number of bytes before the body.
-    #[cfg(feature = "lab")]
-    pub const HEAD_BYTES_MAX: usize = 1 + Envelope::BYTES;
+    /// Returns the length in wire format.
+    #[inline]
+    pub fn encoded_len(self) -> usize {
+        match self {
+            Content::Bytes(body) => 1 + body.len(),
+            Content::Typed(_, body) => 1 + Envelope::BYTES + body.len(),
+        }
+    }
 
     /// Appends the message in wire format.
-    #[inline]
+    #[inline(always)]
     pub fn put(self, out: &mut Vec<u8>) {
         match self {
             Content::Bytes(body) => {
@@ -74,6 +78,7 @@ impl<'a> Content<'a> {
     }
 
     /// Appends the message in wire format, marked as private (for one node only).
+    #[inline]
     pub fn put_private(self, out: &mut Vec<u8>) {
         let start = out.len();
         self.put(out);

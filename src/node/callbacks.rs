@@ -98,6 +98,7 @@ impl Callbacks {
     }
 
     /// Calls the callbacks for a message of a batch; each receives a message of its own.
+    #[inline]
     pub(super) fn message(&mut self, batch: &Arc<MessageBatch>, index: u32, body: &[u8]) {
         for (_, call) in self.messages.iter_mut().filter(|(what, _)| *what == batch.message_type) {
             call(Message::of_batch(batch, index, body));

@@ -43,17 +43,21 @@ impl<T> BorrowedClosures<T> {
     }
 
     /// Borrows the closures. Blocks while another incarnation uses them.
+    #[inline]
     pub(super) fn get(&mut self) -> &mut T {
         let shared = &self.shelf.shared;
-        self.closures.get_or_insert_with(|| {
-            let mut place = shared.place.lock().unwrap_or_else(PoisonError::into_inner);
-            loop {
-                match place.take() {
-                    Some(closures) => break closures,
-                    None => place = shared.returned.wait(place).unwrap_or_else(PoisonError::into_inner),
-                }
+        self.closures.get_or_insert_with(|| Self::wait_for(shared))
+    }
+
+    #[cold]
+    fn wait_for(shared: &SlotState<T>) -> Box<T> {
+        let mut place = shared.place.lock().unwrap_or_else(PoisonError::into_inner);
+        loop {
+            match place.take() {
+                Some(closures) => break closures,
+                None => place = shared.returned.wait(place).unwrap_or_else(PoisonError::into_inner),
             }
-        })
+        }
     }
 
     /// Returns borrowed closures to the slot.

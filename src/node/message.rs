@@ -142,6 +142,7 @@ impl Message {
     }
 
     /// The bytes that were broadcast. For a notification about a node, a text that describes the event.
+    #[inline]
     pub fn body(&self) -> &[u8] {
         self.batch.bytes.get(self.body.clone()).unwrap_or_default()
     }

@@ -207,6 +207,7 @@ thread_local! {
 }
 
 /// Runs `callback` with `IN_CALLBACK` set.
+#[inline]
 pub(super) fn as_callback<R>(callback: impl FnOnce() -> R) -> R {
     IN_CALLBACK.set(true);
     let result = callback();

@@ -53,8 +53,8 @@ pub(in crate::node) fn append(
         return Err(SendError::TooLarge { bytes: body.len(), most: MESSAGE_BYTES_MAX });
     }
     match private {
-        false => builder.push(|out| content.put(out)),
-        true => builder.push(|out| content.put_private(out)),
+        false => builder.push_exact(content.encoded_len(), |out| content.put(out)),
+        true => builder.push_exact(content.encoded_len(), |out| content.put_private(out)),
     }
     Ok(())
 }

@@ -35,7 +35,7 @@ Examples:
 Exit status: 0 all properties hold, 1 one does not or a goal was never reached, 2 wrong usage")]
 pub struct Args {
     /// The scenario to run; see --list
-    #[arg(long = "scenario", alias = "what", default_value = "uniform")]
+    #[arg(long = "scenario", alias = "what", value_name = "NAME", default_value = "uniform")]
     what: String,
     /// Number of voters; default: 5
     #[arg(long)]
@@ -50,7 +50,7 @@ pub struct Args {
     #[arg(long, default_value = "all")]
     faults: FaultClasses,
     /// Number of operations in the chaos phase
-    #[arg(long = "operations", alias = "calls", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[arg(long = "operations", alias = "calls", value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     calls: u32,
     /// Length of the chaos phase, in percent of the scenario's default
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
