@@ -83,7 +83,7 @@ impl Nodes {
         self.doubt.notify_one();
     }
 
-    /// Returns the netmap from the last successful poll.
+    /// Returns the netmap from the last poll. If no node has answered that poll, all nodes are dead.
     pub(super) fn netmap(&self) -> Netmap {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).netmap.clone()
     }
@@ -117,7 +117,7 @@ impl Nodes {
         log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from any node");
         // Otherwise the last netmap would show a healthy ring for ever.
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.netmap.0.values_mut().filter(|it| **it != NodeStatus::Dead).for_each(|it| *it = NodeStatus::Suspect);
+        seen.netmap.0.values_mut().for_each(|status| *status = NodeStatus::Dead);
     }
 
     /// Stores a netmap received from `from`. Its keys are ports, or `host:port` if two nodes use the same port.

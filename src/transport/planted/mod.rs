@@ -1,27 +1,24 @@
-//! Planted bugs of the gate, for the tests beside this file that must catch
-//! them.
+//! Mutants of the admission checks, for the tests beside this file.
 //!
-//! They are in builds for tests alone: nobody can ask a node that is used to
-//! leave its gate open. There is nothing of them in any other build, and the
-//! places that ask for one are then as if they did not.
+//! These mutants can be switched on only in unit tests, not even with the feature `lab`.
 
 #[cfg(test)]
 mod tests;
 
-/// What is wrong with the gate.
+/// A deliberate bug in the admission checks.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Mutant {
     /// A handshake without any seal is let in where a secret is asked for.
     UnsealedAdmitted,
     /// The secret does not go into the handshake.
     SecretNotMixed,
-    /// Who is not on the allow list is let in.
+    /// The allow list is ignored.
     AllowListNotConsulted,
-    /// Who has another key than the pinned one is let in.
+    /// Pinned keys are ignored.
     PinNotConsulted,
     /// Any number of connections may be half open.
     HalfOpenUnbounded,
-    /// A handshake may take as long as it likes.
+    /// A handshake has no time limit.
     DeadlineNotKept,
     /// The reader of a session that was replaced goes on delivering.
     OldReaderDelivers,
@@ -29,12 +26,12 @@ pub(crate) enum Mutant {
     OpenToAll,
 }
 
-/// The bug that is planted, if one is.
+/// The active mutant, if any.
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct PlantedMutant(#[cfg(test)] Option<Mutant>);
 
 impl PlantedMutant {
-    /// Whether it is this one.
+    /// Returns whether `mutant` is active.
     pub(super) fn is(self, mutant: Mutant) -> bool {
         #[cfg(test)]
         let planted = self.0 == Some(mutant);
