@@ -59,6 +59,8 @@ fn leaves_none(name: &str, args: &[&str], with_dir: bool, (count, last): (usize,
     eventually("the processes run", || {
         assert!(matches!(started.child.try_wait(), Ok(None)), "{name} ended by itself");
         running = children(started.child.id());
+        // During `exec`, the command line is empty, like that of a process that has ended.
+        running.retain(|_, line| !line.is_empty());
         running.len() >= count && running.values().any(|line| line.contains(last))
     });
     kill_process(Pid::from_child(&started.child), signal).expect("it runs");
