@@ -111,9 +111,12 @@ impl PeerRegistry {
             let member = matches!(role, PeerRole::Voter | PeerRole::Joiner);
             known.listen.filter(|_| member).map(|address| MemberAddress { address, node: Some(*node) })
         });
-        let unmet = self.slots.iter().filter(|slot| slot.bound.is_none());
+        let met: Vec<MemberAddress> = met.collect();
+        // A voter in the middle of its first handshake has a bound slot, but no identity yet.
+        let unmet = self.slots.iter().filter(|slot| met.iter().all(|member| member.node != slot.bound));
         let unmet = unmet.filter_map(|slot| slot.addresses.first());
-        met.chain(unmet.map(|address| MemberAddress { address: *address, node: None })).take(TOLD_MAX).collect()
+        let unmet: Vec<_> = unmet.map(|address| MemberAddress { address: *address, node: None }).collect();
+        met.into_iter().chain(unmet).take(TOLD_MAX).collect()
     }
 
     fn is_linked(&self, incarnation: Incarnation) -> bool {
