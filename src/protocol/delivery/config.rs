@@ -91,14 +91,14 @@ pub enum Mutant {
     ForgetIncarnation,
     /// A new incarnation acknowledges at once, and earlier incarnations' acks still count.
     CountAmnesiacAcks,
-    /// What arrives is delivered, in whatever order.
+    /// Batches are delivered in the order of their arrival.
     DeliverOnArrival,
     /// Best effort does not deliver to itself.
     SkipSelf,
     /// Best effort's loop over the voters stops at the first that is not
     /// linked, or suspected.
     StopAtFirstError,
-    /// A list of voters is gone on to without asking the voters of the one before.
+    /// A node switches to a new voter set without the state of the old voters.
     MoveAtOnce,
     /// What those acknowledge that have gone on to a later list counts under the
     /// earlier one.

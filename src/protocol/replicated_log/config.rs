@@ -62,13 +62,13 @@ impl Config {
 #[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Mutant {
-    /// What rests on a sync leaves before it.
+    /// Messages that need a sync are sent before the sync.
     SyncDropped,
     /// The vote is not written.
     VoteNotPersisted,
     /// A leader answers reads without asking a majority.
     LeaseRead,
-    /// A proposal that comes again is done again.
+    /// A repeated proposal is applied twice.
     ApplyTwice,
     /// A leader acknowledges what it alone has.
     AckBeforeMajority,
