@@ -118,6 +118,8 @@ impl RecordBuffer {
         {
             let sealed = &self.bytes[self.from + LENGTH..self.from + length];
             let at = plain.len();
+            // Room for all received records at once: growing for each record would copy the earlier records again.
+            plain.reserve(self.to - self.from);
             plain.resize(at + sealed.len(), 0);
             let Ok(opened) = seal.open(nonce, sealed, &mut plain[at..]) else {
                 plain.truncate(at);

@@ -35,9 +35,22 @@ impl RecordCipher {
 
     /// Appends `plain` to `out` as records; counts `nonce` up.
     pub(super) fn seal(&self, nonce: &mut u64, plain: &[u8], out: &mut Vec<u8>) -> Result<(), DecryptError> {
+        let end = self.seal_at(nonce, plain, out, out.len())?;
+        out.truncate(end);
+        Ok(())
+    }
+
+    /// Writes `plain` as records into `out`, from the position `at`, and returns the end of the records. `out` never
+    /// shrinks, so a reused buffer is filled with zeros only once.
+    pub(super) fn seal_at(
+        &self,
+        nonce: &mut u64,
+        plain: &[u8],
+        out: &mut Vec<u8>,
+        mut at: usize,
+    ) -> Result<usize, DecryptError> {
         for piece in plain.chunks(PLAIN_MAX) {
-            let at = out.len();
-            out.resize(at + LENGTH + piece.len() + TAG, 0);
+            out.resize(out.len().max(at + LENGTH + piece.len() + TAG), 0);
             let sealed = &mut out[at + LENGTH..];
             let length = match self {
                 RecordCipher::Noise(state) => state.write_message(*nonce, piece, sealed).map_err(|_| DecryptError)?,
@@ -47,11 +60,11 @@ impl RecordCipher {
                 }
             };
             *nonce += 1;
-            out.truncate(at + LENGTH + length);
             // a record is at most SEALED_MAX long, which fits
             out[at..at + LENGTH].copy_from_slice(&(length as u16).to_le_bytes());
+            at += LENGTH + length;
         }
-        Ok(())
+        Ok(at)
     }
 
     /// Decrypts one record into `out` and returns the plaintext length. `out` must be at least as long as `sealed`;

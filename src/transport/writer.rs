@@ -7,13 +7,14 @@
 
 use super::config::FrameDirection;
 use super::peer::{PeerLink, SecuredConnection, cut, lock};
-use super::record_cipher::RecordCipher;
+use super::record_cipher::{DecryptError, RecordCipher};
 use crate::component::Lane;
 use crate::protocol::link::FrameHeader;
 use crate::time::Time;
 use bytes::Bytes;
 use std::io::{self, Write};
 use std::net::{Shutdown, TcpStream};
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard, PoisonError, TryLockError};
 use std::time::{Duration, Instant};
@@ -23,6 +24,8 @@ use std::time::{Duration, Instant};
 pub(super) const BYPASS_BYTES: usize = 4 << 10;
 /// Bytes that the writer encrypts and writes at once: a few records, which fit into the processor's cache.
 const WRITE_BYTES: usize = 128 << 10;
+/// A block of this size gets records of its own. An additional record costs less than a copy of the block.
+const OWN_RECORD_BYTES: usize = 16 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct SendState {
@@ -30,9 +33,41 @@ pub(super) struct SendState {
     frames: Vec<(FrameHeader, Bytes)>,
     /// Whether the next write ends with a `Leave` frame.
     leaving: bool,
+    records: OutgoingRecords,
+}
+
+/// The encrypted bytes of one write. Both buffers are reused.
+#[derive(Debug, Default)]
+struct OutgoingRecords {
+    /// Headers and small blocks that share the next record.
     plain: Vec<u8>,
     sealed: Vec<u8>,
-    written: usize,
+    /// The part of `sealed` that the socket has not accepted yet.
+    unwritten: Range<usize>,
+}
+
+impl OutgoingRecords {
+    /// Replaces the records with the encrypted `frames`.
+    fn fill(
+        &mut self,
+        frames: impl Iterator<Item = (FrameHeader, Bytes)>,
+        SessionWriter { seal, nonce, .. }: &mut SessionWriter,
+    ) -> Result<(), DecryptError> {
+        let mut end = 0;
+        self.plain.clear();
+        for (header, block) in frames {
+            self.plain.extend_from_slice(&header.encode());
+            if block.len() < OWN_RECORD_BYTES {
+                self.plain.extend_from_slice(&block);
+                continue;
+            }
+            end = seal.seal_at(nonce, &self.plain, &mut self.sealed, end)?;
+            end = seal.seal_at(nonce, &block, &mut self.sealed, end)?;
+            self.plain.clear();
+        }
+        self.unwritten = 0..seal.seal_at(nonce, &self.plain, &mut self.sealed, end)?;
+        Ok(())
+    }
 }
 
 struct SessionWriter {
@@ -140,9 +175,9 @@ impl PeerLink {
 
     /// Writes once: the rest of a partial write if there is one, otherwise the link's next frames, encrypted together.
     fn pump(&self, mut transmit: MutexGuard<'_, SendState>, wait: WriteMode) -> WriteOutcome {
-        let SendState { session, frames, leaving, plain, sealed, written } = &mut *transmit;
+        let SendState { session, frames, leaving, records } = &mut *transmit;
         let Some(writing) = session else { return WriteOutcome::Nothing };
-        if *written == sealed.len() {
+        if records.unwritten.is_empty() {
             let mut state = lock(&self.state);
             if state.link.epoch() != Some(writing.epoch) {
                 return WriteOutcome::Nothing;
@@ -156,25 +191,16 @@ impl PeerLink {
             if frames.is_empty() && !*leaving {
                 return WriteOutcome::Nothing;
             }
-            sealed.clear();
-            plain.clear();
-            *written = 0;
-            for (header, block) in frames.drain(..) {
-                plain.extend_from_slice(&header.encode());
-                plain.extend_from_slice(&block);
-            }
-            if *leaving {
-                plain.extend_from_slice(&FrameHeader::leave().encode());
-            }
-            if writing.seal.seal(&mut writing.nonce, plain, sealed).is_err() {
+            let leave = leaving.then(|| (FrameHeader::leave(), Bytes::new()));
+            if records.fill(frames.drain(..).chain(leave), writing).is_err() {
                 return self.broken(session);
             }
         }
-        match wait.write(&writing.socket, &sealed[*written..]) {
+        match wait.write(&writing.socket, &records.sealed[records.unwritten.clone()]) {
             Ok(bytes) => {
-                *written += bytes;
+                records.unwritten.start += bytes;
                 self.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
-                if *written == sealed.len() { WriteOutcome::Wrote } else { WriteOutcome::Full }
+                if records.unwritten.is_empty() { WriteOutcome::Wrote } else { WriteOutcome::Full }
             }
             Err(_) => self.broken(session),
         }
