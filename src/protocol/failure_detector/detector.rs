@@ -151,10 +151,11 @@ impl Detector {
             return; // from a client or an ended incarnation
         };
         watched.heard = watched.heard.max(now);
+        // The estimator must learn of a false suspicion first. Otherwise the outage would count as a heartbeat interval.
+        watched.restore(peer, accurate, cx);
         if settled {
             watched.estimator.heartbeat(now);
         }
-        watched.restore(peer, accurate, cx);
     }
 
     fn tick(&mut self, cx: &mut Context<'_, Self>) {

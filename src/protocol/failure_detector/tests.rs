@@ -60,6 +60,15 @@ fn the_default_notices_a_crash_within_three_seconds() {
 }
 
 #[test]
+fn an_outage_does_not_delay_the_next_suspicion() {
+    let mut driven = linked(Config::default());
+    beating(&mut driven, Duration::from_secs(5));
+    driven.run_for(Duration::from_secs(60));
+    driven.message(incarnation(2, 1), &Heartbeat, b"");
+    assert_eq!(suspicions(&driven.run_for(Duration::from_secs(3))), [(incarnation(2, 1), true)]);
+}
+
+#[test]
 fn heartbeats_go_to_voters_and_observers_unsequenced_and_to_no_client() {
     let mut driven = linked(Config::default());
     driven.joined(incarnation(5, 1), PeerRole::Observer, "ear");
