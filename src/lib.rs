@@ -33,6 +33,7 @@
 //! | store documents | [`Node::has_documents`] | [guide::documents] |
 //! | store files | [`Node::has_ring`] | [guide::ring] |
 //! | hide data in images | [`stego::embed`] | [guide::steganography] |
+//! | share pictures with a limited number of views | [`sharing::Peer`] | [guide::sharing] |
 //! | write a part of my own | [`component::NetComponent`] | [guide::library] |
 //! | test under crashes and network faults | [`sim::World`] | [guide::simulator] |
 //!
@@ -49,6 +50,8 @@
 #![cfg_attr(not(feature = "default"), allow(dead_code, unnameable_types))]
 
 pub use error::CallError;
+#[cfg(feature = "cloud")]
+pub use node::Cloud;
 pub use node::{
     AsyncEvents, Body, BoundNode, Config, ConfigError, DeliveryStage, EventStream, Join, LeaderElection,
     MESSAGE_BYTES_MAX, Message, MessageBody, MessageType, Node, NodeClient, NodeError, NodeRef, NodeSender, Online,
@@ -143,6 +146,23 @@ pub mod stego {
         ImageLimits, ImageReport, Output, PasswordSession, Payload, ProbeResult, StegoImage, capacity, changed_bits,
         embed, embed_over, extract, extract_over, probe, report,
     };
+}
+
+/// Picture sharing: the owner of a picture decides how many times each person may look at it.
+///
+/// [`Sharing`](sharing::Sharing) has the settings for [`Node::has_sharing_directory`]. Each person runs a
+/// [`Peer`](sharing::Peer). [The guide](guide::sharing) states the guarantees. Needs the feature `sharing`.
+#[cfg(feature = "sharing")]
+pub mod sharing {
+    pub use crate::node::sharing::{Peer, PeerOptions, PublishOptions, Sharing};
+    pub use crate::service::sharing::error::{Refusal, SharingError};
+    pub use crate::service::sharing::identity::{PersonId, PictureId};
+    pub use crate::service::sharing::invitation::Invitation;
+    pub use crate::service::sharing::peer::{
+        Catalog, GrantInfo, GrantOptions, OpenPicture, PeerStatus, PersonInfo, PictureInfo, RequestInfo, Transfer,
+        TransferRoute,
+    };
+    pub use crate::service::sharing::records::{CopyState, GrantStatus, PICTURE_BYTES_MAX, RequestStatus};
 }
 
 // L0: plain values and pure functions

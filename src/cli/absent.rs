@@ -4,7 +4,10 @@
 const LABORATORY: [&str; 3] = ["bench", "sim", "soak"];
 
 /// Optional commands: the name, whether this build contains the command, and its feature.
-const OPTIONAL: [(&str, bool, &str); 5] = [
+const OPTIONAL: [(&str, bool, &str); 8] = [
+    ("cloud", cfg!(feature = "cloud"), "cloud"),
+    ("demo", cfg!(feature = "cloud"), "cloud"),
+    ("peer", cfg!(feature = "cloud"), "cloud"),
     ("docs", cfg!(feature = "http"), "http"),
     ("ring", cfg!(feature = "ring"), "ring"),
     ("run", cfg!(feature = "ring"), "ring"),

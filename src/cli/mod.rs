@@ -21,12 +21,18 @@ pub mod values;
 pub mod verdict;
 
 mod check;
+#[cfg(feature = "cloud")]
+pub mod cloud;
+#[cfg(feature = "cloud")]
+mod demo;
 #[cfg(feature = "http")]
 pub mod docs;
 mod health;
 mod keygen;
 pub mod mesh;
 mod node;
+#[cfg(feature = "cloud")]
+mod peer;
 mod plan;
 #[cfg(feature = "ring")]
 pub mod ring;
@@ -60,6 +66,8 @@ Examples:
       A replicated document store of three processes
   nodewright ring up
       Files in parts on a ring of five processes, with a gateway
+  nodewright demo sharing
+      A cluster and three people who share pictures with a limited number of views
 
 Exit status: 0 ok, 1 a verdict failed or a node is unhealthy, 2 wrong usage or configuration";
 
@@ -80,6 +88,12 @@ enum CliCommand {
     Docs(docs::Args),
     #[cfg(feature = "ring")]
     Ring(ring::Args),
+    #[cfg(feature = "cloud")]
+    Cloud(cloud::Args),
+    #[cfg(feature = "cloud")]
+    Peer(peer::Args),
+    #[cfg(feature = "cloud")]
+    Demo(demo::Args),
     #[cfg(feature = "ring")]
     SetNetwork(ring::ouroboros_compat::SetNetworkArgs),
     #[cfg(feature = "ring")]
@@ -108,6 +122,12 @@ pub fn main() -> ExitCode {
             CliCommand::Docs(args) => docs::run(args, terminal),
             #[cfg(feature = "ring")]
             CliCommand::Ring(args) => ring::run(&args, terminal),
+            #[cfg(feature = "cloud")]
+            CliCommand::Cloud(args) => cloud::run(&args, terminal),
+            #[cfg(feature = "cloud")]
+            CliCommand::Peer(args) => peer::run(args, terminal),
+            #[cfg(feature = "cloud")]
+            CliCommand::Demo(args) => demo::run(&args, terminal),
             #[cfg(feature = "ring")]
             CliCommand::SetNetwork(args) => ring::ouroboros_compat::set_network(&args, terminal),
             #[cfg(feature = "ring")]
@@ -153,6 +173,20 @@ impl CliError {
     /// The command failed and has already printed the reason.
     pub fn told() -> Self {
         CliError { status: 1, message: String::new() }
+    }
+}
+
+#[cfg(feature = "cloud")]
+impl From<crate::sharing::SharingError> for CliError {
+    fn from(error: crate::sharing::SharingError) -> Self {
+        use crate::sharing::SharingError::*;
+        let status = match error {
+            Refused(_) | BadPicture(_) | Local(_) => 1,
+            Invalid(_) => 2,
+            Unknown => 3,
+            Unreachable | NotArrived => 4,
+        };
+        CliError { status, message: error.to_string() }
     }
 }
 

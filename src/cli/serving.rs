@@ -57,6 +57,19 @@ pub(super) fn at_end_of_input(act: impl FnOnce() + Send + 'static) {
     });
 }
 
+/// Returns a channel that receives a value on Ctrl-C or SIGTERM. A `supervised` process also stops with its parent.
+#[cfg(feature = "http")]
+pub(super) fn stop_requests(supervised: bool) -> Result<flume::Receiver<()>, CliError> {
+    let (request, requests) = flume::bounded(1);
+    let stop = move || _ = request.try_send(()); // once is enough
+    if supervised {
+        die_with_parent().map_err(CliError::failed)?;
+        at_end_of_input(stop.clone());
+    }
+    ctrlc::set_handler(stop).map_err(CliError::failed)?;
+    Ok(requests)
+}
+
 /// Returns the address that the node actually listens on.
 pub(super) fn listens(running: &Running) -> String {
     running.local_addr().map(|address| address.to_string()).unwrap_or_default()

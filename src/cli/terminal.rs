@@ -53,6 +53,12 @@ impl Terminal {
         }
     }
 
+    /// Prints a result as JSON or as text.
+    #[cfg(feature = "cloud")]
+    pub fn report(&self, as_json: bool, value: &serde_json::Value, text: &str) {
+        if as_json { self.json(value) } else { self.line(text) }
+    }
+
     #[cfg(feature = "http")]
     /// Prints a note to standard error, so that standard output stays readable for programs such as `jq`.
     pub fn note(&self, text: &str) {

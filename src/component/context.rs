@@ -212,7 +212,7 @@ impl<'a, C: NetComponent> Context<'a, C> {
         token
     }
 
-    /// Opens a stream ([`StreamOp::OpenPeer`] or [`StreamOp::OpenFile`]).
+    /// Opens a stream ([`StreamOp::OpenPeer`], [`StreamOp::Connect`] or [`StreamOp::OpenFile`]).
     pub fn open_stream(&mut self, open: StreamOp) -> StreamId {
         let id = StreamId(self.state.next_stream);
         self.state.next_stream += 2;

@@ -38,6 +38,13 @@ impl ReplyTo {
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
 
+impl StreamId {
+    /// Returns whether a peer or a client has opened the stream.
+    pub fn is_incoming(self) -> bool {
+        self.0.is_multiple_of(2)
+    }
+}
+
 /// A job with its types erased: runs on the worker pool, or inline in the
 /// simulator.
 pub type ErasedJob = Box<dyn FnOnce() -> Erased + Send>;
@@ -139,6 +146,15 @@ pub enum StreamOp {
         incarnation: Incarnation,
         /// The stream's name, which the peer receives.
         name: String,
+    },
+    /// Connects to a server as a client, without encryption. The stream begins with `Opened`, or ends with `Reset`.
+    /// Before `Opened`, the only allowed operation is `Reset`. A connection can become silent, so set a timer.
+    Connect {
+        /// `host:port`. In the simulator: the name of a node.
+        address: String,
+        /// The first bytes that the component will write. The simulator connects to the component that has these
+        /// bytes in [`Manifest::client_protocols`](super::Manifest::client_protocols).
+        protocol: &'static [u8],
     },
     /// Opens a file of the component's directory for reading from `offset`.
     OpenFile {

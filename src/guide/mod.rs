@@ -8,6 +8,8 @@
 //! | store documents | [documents] |
 //! | store files | [ring] |
 //! | hide data in images | [steganography] |
+//! | share pictures with a limited number of views | [sharing] |
+//! | run all services in one cluster | [cloud] |
 //! | test under thousands of random faults | [simulator] |
 //! | configure a node, or find a command | [configuration] |
 //! | run a cluster, or solve a problem | [operation] |
@@ -34,6 +36,6 @@ macro_rules! pages {
 }
 
 pages! {
-    demo library guarantees documents ring steganography simulator configuration operation security limits benchmarks
-    features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
+    demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
+    limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
 }

@@ -32,7 +32,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// ```
 #[derive(Debug)]
 pub struct NodeClient {
-    addresses: Vec<String>,
+    pub(super) addresses: Vec<String>,
     /// The address in use, or to be tried next.
     at: usize,
     security: Security,

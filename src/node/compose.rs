@@ -157,12 +157,11 @@ impl Node {
         use crate::protocol::replicated_log::{Config, ReplicatedLog};
         use crate::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
         let Some(call) = &self.log else { return Vec::new() };
-        let documents = self.documents.as_ref().map(|(documents, _)| documents.clone());
-        let config = move || {
-            let config = Config::default().machine(CHANNEL, || Box::new(MapState::default()));
-            documents_machine(documents.as_ref(), config)
-        };
-        let log = Factory::new(move || ReplicatedLog::new(config()));
+        let config = Config::default().machine(CHANNEL, || Box::new(MapState::default()));
+        let config = documents_machine(self.documents.as_ref().map(|(documents, _)| documents), config);
+        #[cfg(feature = "sharing")]
+        let config = if self.sharing.is_some() { super::sharing::DirectoryPart::add_machine(config) } else { config };
+        let log = Factory::new(move || ReplicatedLog::new(config.clone()));
         let mut parts = vec![
             RequestedComponent::new(log, call),
             RequestedComponent::new(Factory::new(ReplicatedMap::default), call),
@@ -176,6 +175,8 @@ impl Node {
         if let Some((ring, call)) = &self.ring {
             parts.extend(ring.parts(call, &self.reached_at, self.ring_may_join));
         }
+        #[cfg(feature = "sharing")]
+        parts.extend(self.sharing.as_ref().map(|sharing| sharing.component(self.ring.is_some())));
         parts
     }
 

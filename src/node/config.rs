@@ -12,6 +12,8 @@ use super::Ring;
 #[cfg(feature = "stego_service")]
 use super::Steganography;
 use super::builder::keys;
+#[cfg(feature = "sharing")]
+use super::sharing::Sharing;
 use super::{Documents, LeaderElection, Node};
 use crate::error::Effect;
 use crate::settings::{Key, Section};
@@ -37,8 +39,11 @@ const ALIASES: [(&str, &str, &str); 10] = [
     ("log_leader_by_load", "", "balance_log_leader"),
 ];
 
+/// Variables of `nodewright peer`. They are often set in a shell that also starts nodes.
+const PEER_VARIABLES: [&str; 2] = ["PROFILE", "INVITATION"];
+
 /// All tables. A build without the feature of the same name may lack one.
-const TABLES: [&str; 5] = ["documents", "http", "ring", "election", "stego_service"];
+const TABLES: [&str; 6] = ["documents", "http", "ring", "election", "stego_service", "sharing"];
 
 /// A configuration that cannot be read: file or variable, key, and what is accepted, line by line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +104,8 @@ macro_rules! for_each_table {
         $each::<LeaderElection>($($argument),*);
         #[cfg(feature = "stego_service")]
         $each::<Steganography>($($argument),*);
+        #[cfg(feature = "sharing")]
+        $each::<Sharing>($($argument),*);
     };
 }
 
@@ -178,7 +185,7 @@ impl Config {
         let known = known();
         for (variable, text) in ours {
             let name = &variable[PREFIX.len()..];
-            if !others.contains(&name) {
+            if !others.contains(&name) && !PEER_VARIABLES.contains(&name) {
                 self.put(&known, &name.to_ascii_lowercase(), |key| (key.variable)(&text), &variable);
             }
         }
@@ -228,6 +235,10 @@ impl Config {
         #[cfg(feature = "stego_service")]
         if let Some(service) = self.section::<Steganography>(&mut problems) {
             node.has_steganography(service);
+        }
+        #[cfg(feature = "sharing")]
+        if let Some(sharing) = self.section::<Sharing>(&mut problems) {
+            node.has_sharing_directory(sharing);
         }
         if !self.values.contains_key(&("", "name")) {
             problems.push(format!("the key 'name' is missing: write name = \"alpha\", or set {PREFIX}NAME"));

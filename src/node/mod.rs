@@ -36,6 +36,8 @@ mod changes;
 mod check;
 mod client;
 mod closure_slot;
+#[cfg(feature = "cloud")]
+mod cloud;
 #[cfg(feature = "documents")]
 mod collection_stream;
 mod compose;
@@ -63,6 +65,8 @@ mod running;
 mod send_window;
 mod sender;
 pub mod services;
+#[cfg(feature = "sharing")]
+pub mod sharing;
 mod start;
 mod stats;
 #[cfg(feature = "stego_service")]
@@ -79,6 +83,8 @@ pub use callback_host::SlowCallback;
 #[cfg(feature = "documents")]
 pub use changes::{AsyncChanges, Changes};
 pub use client::NodeClient;
+#[cfg(feature = "cloud")]
+pub use cloud::Cloud;
 #[cfg(feature = "documents")]
 pub use collection_stream::{CollectionEvent, CollectionStream};
 pub use config::{Config, ConfigError, config_example};

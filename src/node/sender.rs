@@ -122,6 +122,15 @@ impl NodeSender {
         self.send_content(to.into().into(), Content::Typed(envelope, &body))
     }
 
+    /// Returns the node's handle while the node runs on threads.
+    #[cfg(feature = "sharing")]
+    pub(super) fn running(&self) -> Result<Running, String> {
+        match &*self.state() {
+            State::Started(node) => Ok(node.clone()),
+            _ => Err("the node is starting or stopping".into()),
+        }
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

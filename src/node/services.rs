@@ -16,7 +16,7 @@ use super::stats::StatsCollector;
 use crate::component::{
     self, Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, RestartPolicy, RunMode, Token,
 };
-use crate::error::{CallError, Fault};
+use crate::error::{CallError, Effect, Fault};
 use crate::id::{Incarnation, Kind};
 use crate::protocol::request::{self, ComponentRoute, HandlerReply, InlineHandler, Params, Request, service_name};
 use bytes::Bytes;
@@ -119,9 +119,21 @@ impl Handlers {
         name: &str,
         handle: impl Fn(&Params, &[u8]) -> Result<Vec<u8>, String> + Send + Sync + 'static,
     ) -> Result<(), Arc<str>> {
-        let on_bytes = move |request: &Request| match handle(&request.params, &request.body) {
+        self.on_built_in_service(name, move |request| {
+            handle(&request.params, &request.body).map_err(|why| (Effect::NotDone, why))
+        })
+    }
+
+    /// Adds a named service whose errors state their effect.
+    pub(super) fn on_built_in_service(
+        &mut self,
+        name: &str,
+        handle: impl Fn(&Request) -> Result<Vec<u8>, (Effect, String)> + Send + Sync + 'static,
+    ) -> Result<(), Arc<str>> {
+        let on_bytes = move |request: &Request| match handle(request) {
             Ok(bytes) => HandlerReply::Done(Bytes::from(bytes)),
-            Err(why) => HandlerReply::Refused(why),
+            Err((Effect::NotDone, why)) => HandlerReply::Refused(why),
+            Err((_, why)) => HandlerReply::Failed(why),
         };
         self.add(service_name(name).into(), Arc::new(on_bytes))
     }

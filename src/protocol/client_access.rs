@@ -1,6 +1,6 @@
 //! Which clients may use a service through the node's port.
 //!
-//! Clients on the same machine (loopback addresses) need no token. Clients on other machines must send
+//! Clients on the same machine (loopback addresses) need no token by default. All other clients must send
 //! the node's token first. A node without a token rejects them.
 
 use std::fmt;
@@ -11,17 +11,25 @@ use std::sync::Arc;
 #[derive(Clone, Default)]
 pub struct ClientAccess {
     token: Option<Arc<str>>,
+    token_on_loopback: bool,
 }
 
 impl ClientAccess {
     /// Admits clients on other machines if they send this token.
     pub fn with_token(token: impl Into<Arc<str>>) -> Self {
-        ClientAccess { token: Some(token.into()) }
+        ClientAccess { token: Some(token.into()), token_on_loopback: false }
+    }
+
+    /// Selects whether clients on the same machine need the token, too.
+    #[must_use]
+    pub fn token_on_loopback(self, token_on_loopback: bool) -> Self {
+        ClientAccess { token_on_loopback, ..self }
     }
 
     /// Returns whether a client needs no token. `address` is `ip:port`, as the driver reports it.
     pub fn admits_address(&self, address: &str) -> bool {
-        address.parse().is_ok_and(|address: SocketAddr| address.ip().to_canonical().is_loopback())
+        !self.token_on_loopback
+            && address.parse().is_ok_and(|address: SocketAddr| address.ip().to_canonical().is_loopback())
     }
 
     /// Returns whether `given` is the node's token. The comparison always reads all bytes, so its

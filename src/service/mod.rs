@@ -5,5 +5,7 @@
 pub mod documents;
 #[cfg(feature = "ring")]
 pub mod ring;
+#[cfg(feature = "sharing")]
+pub mod sharing;
 #[cfg(feature = "stego")]
 pub mod stego;

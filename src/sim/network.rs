@@ -117,7 +117,7 @@ impl SimNetwork {
         self.pair(a, b).connecting = false;
     }
 
-    fn passes(&mut self, from: usize, to: usize) -> bool {
+    pub(super) fn passes(&mut self, from: usize, to: usize) -> bool {
         self.way(from, to).blocked == 0
     }
 

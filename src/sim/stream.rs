@@ -1,4 +1,5 @@
-//! Simulated streams with flow control: from a file, or between the same component on two nodes.
+//! Simulated streams with flow control: from a file, between the same component on two nodes, or from a client to a
+//! server.
 
 use super::disk::SimFileRead;
 use super::queue::SimEvent;
@@ -11,11 +12,20 @@ use std::time::Duration;
 /// Maximum size of a chunk from a file stream, in bytes.
 pub(super) const CHUNK_BYTES_MAX: u64 = 1 << 20;
 
+/// Probability that a packet breaks its connection, while the fault plan cuts sessions.
+const CUT_PROBABILITY: f64 = 0.02;
+/// Delay of a connection's lost packet.
+const RESEND_AFTER: Duration = Duration::from_millis(200);
+
 /// Where a stream's other side is.
 #[derive(Clone)]
 pub(super) enum StreamPeer {
     /// A peer's component's stream.
     Peer { node: usize, run: u32, id: StreamId },
+    /// The other end of a connection between a client and a server.
+    Connection { node: usize, run: u32, component: Kind, id: StreamId },
+    /// A connection that has lost bytes in a partition. Nothing more arrives at the other end.
+    Silent,
     /// A file of the component's directory.
     File(SimFileRead),
 }
@@ -53,6 +63,7 @@ impl World {
     pub(super) fn stream_act(&mut self, node: usize, kind: Kind, id: StreamId, op: StreamOp) {
         match op {
             StreamOp::OpenPeer { incarnation, name } => self.open_peer_stream(node, kind, id, incarnation, name),
+            StreamOp::Connect { address, protocol } => self.connect_client(node, kind, id, &address, protocol),
             StreamOp::OpenFile { name, offset } => match self.nodes[node].storage.open(kind, &name, offset) {
                 Ok(reading) => {
                     let end = SimStreamEnd { far: StreamPeer::File(reading.clone()), arrives_at: self.now };
@@ -63,9 +74,8 @@ impl World {
                 Err(error) => self.stream_later(node, kind, id, StreamInput::Reset(error.to_string())),
             },
             StreamOp::Grant(bytes) => match self.far(node, kind, id) {
-                Some(StreamPeer::Peer { .. }) => self.stream_far(node, kind, id, StreamInput::Writable(bytes)),
                 Some(StreamPeer::File(reading)) => self.read_file(node, kind, id, reading, bytes),
-                None => {}
+                _ => self.stream_far(node, kind, id, StreamInput::Writable(bytes)),
             },
             StreamOp::Write(_) | StreamOp::Finish if matches!(self.far(node, kind, id), Some(StreamPeer::File(_))) => {
                 if let StreamOp::Write(_) = op {
@@ -102,6 +112,43 @@ impl World {
         let me = self.nodes[node].incarnation();
         self.stream_far(node, kind, id, StreamInput::Opened { peer: Some(me), name: name.clone() });
         self.stream_far(peer, kind, far_id, StreamInput::Opened { peer: Some(incarnation), name });
+    }
+
+    fn connect_client(&mut self, node: usize, kind: Kind, id: StreamId, address: &str, protocol: &[u8]) {
+        let server = self.nodes.iter().position(|other| &*other.name == address && other.up);
+        let listener = server.and_then(|server| {
+            let mut manifests = self.nodes[server].stack.factories.iter().map(|factory| factory.manifest());
+            Some((server, manifests.find(|manifest| manifest.client_protocols.contains(&protocol))?.kind()))
+        });
+        let Some((server, component)) = listener.filter(|(server, _)| self.network.passes(node, *server)) else {
+            return self.stream_later(node, kind, id, StreamInput::Reset(format!("cannot connect to {address}")));
+        };
+        let ends = [(node, kind, id), (server, component, self.nodes[server].streams.incoming_id())];
+        for [(near, near_kind, near_id), (node, component, id)] in [ends, [ends[1], ends[0]]] {
+            let far = StreamPeer::Connection { node, run: self.nodes[node].run, component, id };
+            self.nodes[near].streams.ends.insert((near_kind, near_id), SimStreamEnd { far, arrives_at: self.now });
+            let name = format!("10.0.{}.{}:1", node / 256, node % 256);
+            self.stream_later(near, near_kind, near_id, StreamInput::Opened { peer: None, name });
+        }
+    }
+
+    /// Carries an input to the other end of a connection. As in TCP, a lost packet only delays the bytes.
+    fn carry(&mut self, from: (usize, Kind, StreamId), to: (usize, Kind, StreamId), input: StreamInput) {
+        let is_cut = self.faults.cuts.is_some() && self.rng.f64() < CUT_PROBABILITY;
+        if is_cut || !self.network.passes(from.0, to.0) {
+            self.count("connections broken");
+            self.nodes[from.0].streams.ends.entry((from.1, from.2)).and_modify(|end| end.far = StreamPeer::Silent);
+            for (node, kind, id) in [from, to].into_iter().filter(|_| is_cut) {
+                self.stream_later(node, kind, id, StreamInput::Reset("the connection was cut".into()));
+            }
+            return;
+        }
+        let (shortest, longest) = self.faults.delay;
+        let resent = if self.rng.f64() < self.faults.loss { RESEND_AFTER } else { Duration::ZERO };
+        let at = self.now + shortest + longest.saturating_sub(shortest).mul_f64(self.rng.f64()) + resent;
+        let Some(end) = self.nodes[to.0].streams.ends.get_mut(&(to.1, to.2)) else { return };
+        end.arrives_at = end.arrives_at.max(at);
+        self.stream_later(to.0, to.1, to.2, input);
     }
 
     /// Reads up to `granted` more bytes of a file. Finishes the stream at the end of the file.
@@ -144,10 +191,19 @@ impl World {
 
     /// Schedules an input for the other side of a stream.
     fn stream_far(&mut self, node: usize, kind: Kind, id: StreamId, input: StreamInput) {
-        if let Some(StreamPeer::Peer { node: peer, run, id: far }) = self.far(node, kind, id)
-            && self.nodes[peer].run == run
-        {
-            self.stream_later(peer, kind, far, input);
+        match self.far(node, kind, id) {
+            Some(StreamPeer::Peer { node: peer, run, id: far }) if self.nodes[peer].run == run => {
+                self.stream_later(peer, kind, far, input);
+            }
+            Some(StreamPeer::Connection { node: peer, run, component, id: far }) if self.nodes[peer].run == run => {
+                self.carry((node, kind, id), (peer, component, far), input);
+            }
+            // The other side has crashed. Its machine answers the next packet with a reset.
+            Some(StreamPeer::Connection { .. }) if !matches!(input, StreamInput::Reset(_)) => {
+                self.stream_later(node, kind, id, StreamInput::Reset("the other side has crashed".into()));
+                self.nodes[node].streams.ends.entry((kind, id)).and_modify(|end| end.far = StreamPeer::Silent);
+            }
+            _ => {}
         }
     }
 

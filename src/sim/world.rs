@@ -173,6 +173,17 @@ impl World {
         at
     }
 
+    /// Adds a machine outside the cluster. The machine has no links: its components reach other nodes by name, with
+    /// [`StreamOp::Connect`](crate::component::StreamOp::Connect). May be called at any time.
+    pub fn add_client(&mut self, name: &str, stack: ComponentStack) -> NodeIndex {
+        let at = self.add(name, stack, Some(usize::MAX));
+        self.nodes[at.0].sync_source = None;
+        if self.started {
+            self.start_incarnation(at.0, 0);
+        }
+        at
+    }
+
     /// Crashes an observer and restarts it with another sync source.
     pub fn change_sync_source(&mut self, observer: NodeIndex, sync_source: NodeIndex) {
         self.crash(observer);

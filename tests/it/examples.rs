@@ -121,3 +121,9 @@ fn custom_component() {
     let source = include_str!("../../examples/custom_component.rs");
     assert!(source.lines().count() <= 60, "a component of your own takes at most 60 lines");
 }
+
+#[cfg(feature = "sharing")]
+#[test]
+fn sharing() {
+    check("sharing", "bytes\nlook 3: all 2 granted views are used");
+}

@@ -67,6 +67,8 @@ mod ring_gateway;
 #[cfg(feature = "cli")]
 mod rust_net;
 mod services;
+#[cfg(all(feature = "cli", feature = "cloud"))]
+mod sharing;
 mod sim_driver;
 mod sim_wal;
 #[cfg(all(feature = "cli", feature = "stego_service"))]

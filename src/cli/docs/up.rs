@@ -173,11 +173,7 @@ impl DocsCluster {
 }
 
 pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let (interrupt, interrupted) = flume::bounded(1);
-    let handled = ctrlc::set_handler(move || {
-        let _ = interrupt.try_send(()); // once is enough
-    });
-    handled.map_err(CliError::failed)?;
+    let interrupted = crate::cli::serving::stop_requests(false)?;
     let mut cluster = DocsCluster::open(&args.dir, args.nodes, args.base_port)?;
     let say = |event: &str, node: &ClusterNode, more: serde_json::Value, words: String| {
         if args.json {

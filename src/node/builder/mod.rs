@@ -85,6 +85,8 @@ pub struct Node {
     pub(in crate::node) ring: Option<(super::ring::Ring, String)>,
     #[cfg(feature = "ring")]
     pub(in crate::node) ring_may_join: bool,
+    #[cfg(feature = "sharing")]
+    pub(in crate::node) sharing: Option<super::sharing::DirectoryPart>,
     #[cfg(feature = "http")]
     pub(in crate::node) http: Option<Http>,
     pub(in crate::node) election: Option<(LeaderElection, String)>,
@@ -146,6 +148,8 @@ impl Node {
             ring: None,
             #[cfg(feature = "ring")]
             ring_may_join: false,
+            #[cfg(feature = "sharing")]
+            sharing: None,
             #[cfg(feature = "http")]
             http: None,
             election: None,

@@ -40,6 +40,8 @@ settings! {
         /// File with a token, in one line. Clients on other machines must send `AUTH <token>` first; without a token,
         /// they are rejected.
         token_file: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into()), as "\"ring.token\"";
+        /// Clients on this machine need the token, too.
+        token_on_loopback: bool = false;
     }
 }
 
@@ -114,7 +116,8 @@ impl Ring {
 
     /// Reads the token for clients on other machines.
     fn access(&self) -> Result<ClientAccess, Wrong> {
-        super::token_file::client_access("Ring", self.token_file.as_deref())
+        let access = super::token_file::client_access("Ring", self.token_file.as_deref())?;
+        Ok(access.token_on_loopback(self.token_on_loopback))
     }
 
     /// The components. `address` is where clients reach this node, as soon as its port is known.

@@ -40,6 +40,8 @@ settings! {
         /// File with a token, in one line. Clients on other machines must send the token; without a token, they are
         /// rejected.
         token_file: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into()), as "\"stego.token\"";
+        /// Clients on this machine need the token, too.
+        token_on_loopback: bool = false;
         /// Publishes each result as the event `TaskDone`.
         publish_results: bool = false;
     }
@@ -71,7 +73,8 @@ impl Steganography {
             look_every: in_range("check_every", self.check_every, times())?,
             unheard_after: self.report_timeout,
             cover: self.cover_file.as_ref().map(read_cover).transpose()?,
-            access: client_access("Steganography", self.token_file.as_deref())?,
+            access: client_access("Steganography", self.token_file.as_deref())?
+                .token_on_loopback(self.token_on_loopback),
             publish_results: self.publish_results,
             ..Config::default()
         })

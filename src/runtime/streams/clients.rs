@@ -1,4 +1,5 @@
-//! Streams for connections that use a client protocol on the node's port. Each has a reader and a writer thread.
+//! Streams for connections that use a client protocol on the node's port, and for a component's own connections to
+//! servers. Each has a reader and a writer thread.
 //!
 //! A connection ends cleanly only after the component's `Finish`. In every other
 //! case the client gets a reset, also if this process is killed: the socket option
@@ -13,7 +14,7 @@ use crate::runtime::active_incarnation::ActiveIncarnation;
 use crate::runtime::counters::count;
 use bytes::{Bytes, BytesMut};
 use std::io::{self, Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::thread::{Builder, JoinHandle};
@@ -26,6 +27,8 @@ pub(super) const CLIENTS_MAX: usize = 512;
 const WRITABLE_BYTES: u64 = 256 << 10;
 /// After this time a blocked write checks whether the stream was reset.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
+/// Time limit for each address of an outgoing connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of one read, in bytes. Also limited by the granted credit.
 const READ_BYTES: u64 = 256 << 10;
 
@@ -110,25 +113,47 @@ impl ActiveIncarnation {
     pub(in crate::runtime) fn dialect(&self, component: Kind, connection: TcpStream, first: Vec<u8>) {
         let Some(me) = self.index(component) else { return count(&self.counts().unknown_kind) };
         let mut table = self.streams.table();
-        let address = connection.peer_addr().ok().filter(|_| !table.closed);
-        let Some(address) = address else { return count(&self.counts().clients_refused) };
         let key = table.name(me);
+        if table.closed || self.adopt(&mut table, key, connection, first).is_err() {
+            count(&self.counts().clients_refused);
+        }
+    }
+
+    /// Connects to a server. Nobody joins the connecting thread, because a name lookup cannot be interrupted.
+    pub(super) fn connect(&self, table: &mut StreamMap, key: StreamKey, address: String) {
+        table.ends.insert(key, StreamEnd::Connecting);
+        let live = self.weak();
+        let spawned = self.client_thread(move || {
+            let connection = connect_to(&address);
+            let Some(live) = live.upgrade() else { return };
+            let mut table = live.streams.table();
+            if table.ends.contains_key(&key)
+                && let Err(error) =
+                    connection.and_then(|connection| live.adopt(&mut table, key, connection, Vec::new()))
+            {
+                live.cut_stream(&mut table, key, &format!("{address}: {error}"));
+            }
+        });
+        if let Err(error) = spawned {
+            self.cut_stream(table, key, &error.to_string());
+        }
+    }
+
+    /// Makes an established connection the stream `key`.
+    fn adopt(&self, table: &mut StreamMap, key: StreamKey, connection: TcpStream, first: Vec<u8>) -> io::Result<()> {
+        let address = connection.peer_addr()?;
         let (id, closed) = table.clients.connected(address.ip(), key, self.now());
         if let Some(idle) = closed {
-            self.cut_stream(&mut table, idle, "the client was idle, and another one needs its place");
+            self.cut_stream(table, idle, "the client was idle, and another one needs its place");
         }
-        match self.serve(key, id, connection, first) {
-            Ok(end) => {
-                table.ends.insert(key, StreamEnd::Client(end));
-                self.stream_input(key, StreamInput::Opened { peer: None, name: address.to_string() });
-                self.stream_input(key, StreamInput::Writable(WRITABLE_BYTES));
-            }
-            Err(error) => {
-                table.clients.closed(id);
-                count(&self.counts().clients_refused);
-                log::warn!(target: "nodewright::runtime", "a client is refused: {error}");
-            }
-        }
+        let end = self.serve(key, id, connection, first).inspect_err(|error| {
+            table.clients.closed(id);
+            log::warn!(target: "nodewright::runtime", "cannot serve the connection with {address}: {error}");
+        })?;
+        table.ends.insert(key, StreamEnd::Client(end));
+        self.stream_input(key, StreamInput::Opened { peer: None, name: address.to_string() });
+        self.stream_input(key, StreamInput::Writable(WRITABLE_BYTES));
+        Ok(())
     }
 
     /// Starts a client's threads. They can report nothing until the caller unlocks the stream table.
@@ -199,7 +224,7 @@ impl ActiveIncarnation {
                     end.reset();
                 }
             }
-            StreamOp::OpenPeer { .. } | StreamOp::OpenFile { .. } => {}
+            StreamOp::OpenPeer { .. } | StreamOp::OpenFile { .. } | StreamOp::Connect { .. } => {}
         }
     }
 
@@ -233,6 +258,15 @@ impl ActiveIncarnation {
     fn client_cut(&self, key: StreamKey, error: &io::Error) {
         self.cut_stream(&mut self.streams.table(), key, &error.to_string());
     }
+}
+
+/// Connects to the first address of `host:port` that answers.
+fn connect_to(address: &str) -> io::Result<TcpStream> {
+    let mut connection = Err(io::ErrorKind::AddrNotAvailable.into());
+    for address in address.to_socket_addrs()? {
+        connection = connection.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
+    }
+    connection
 }
 
 /// Reads from the client, up to the granted credit.

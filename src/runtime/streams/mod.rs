@@ -46,6 +46,8 @@ enum StreamEnd {
     File(FileEnd),
     Peer(PeerEnd),
     Client(ClientEnd),
+    /// An outgoing connection that is not established yet.
+    Connecting,
 }
 
 struct StreamMap {
@@ -99,7 +101,7 @@ impl StreamMap {
             StreamEnd::Peer(peer) if peer.mine => {}
             StreamEnd::Peer(peer) => _ = self.incoming.remove(&(peer.incarnation, peer.component, peer.name)),
             StreamEnd::Client(client) => _ = self.clients.closed(client.id),
-            StreamEnd::File(_) => {}
+            StreamEnd::File(_) | StreamEnd::Connecting => {}
         }
         Some(end)
     }
@@ -117,10 +119,13 @@ impl ActiveIncarnation {
         match op {
             StreamOp::OpenFile { name, offset } => self.open_file(&mut table, key, name, offset),
             StreamOp::OpenPeer { incarnation, name } => self.open_peer(&mut table, key, incarnation, name),
+            StreamOp::Connect { address, .. } => self.connect(&mut table, key, address),
             other => match table.ends.get_mut(&key) {
                 Some(StreamEnd::File(_)) => self.file_op(&mut table, key, other),
                 Some(StreamEnd::Peer(_)) => self.peer_op(&mut table, key, other),
                 Some(StreamEnd::Client(_)) => self.client_op(&mut table, key, other),
+                Some(StreamEnd::Connecting) if matches!(other, StreamOp::Reset(_)) => _ = table.remove(key),
+                Some(StreamEnd::Connecting) => self.cut_stream(&mut table, key, "the connection is not open yet"),
                 None => {}
             },
         }
@@ -143,7 +148,7 @@ impl ActiveIncarnation {
     /// Notifies the other side that the stream was reset.
     fn farewell(&self, end: StreamEnd, why: &str) {
         match end {
-            StreamEnd::File(_) => {}
+            StreamEnd::File(_) | StreamEnd::Connecting => {}
             StreamEnd::Peer(peer) => self.reset_peer(&peer, why),
             StreamEnd::Client(client) => client.close(),
         }

@@ -107,7 +107,7 @@ impl ActiveIncarnation {
                 self.say(end, StreamFrame::Reset(why), &[]);
                 table.remove(key);
             }
-            StreamOp::OpenPeer { .. } | StreamOp::OpenFile { .. } => {} // handled by the caller
+            StreamOp::OpenPeer { .. } | StreamOp::OpenFile { .. } | StreamOp::Connect { .. } => {} // handled by the caller
         }
     }
 

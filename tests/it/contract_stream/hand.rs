@@ -159,6 +159,7 @@ impl Pair {
     fn perform_stream(&mut self, n: usize, id: StreamId, op: StreamOp) {
         let input = |input| ErasedInput::Stream { id: OPENED, input };
         match op {
+            StreamOp::Connect { .. } => unreachable!("the courier is no client"),
             StreamOp::OpenFile { .. } => self.file = Some(id),
             StreamOp::OpenPeer { name, .. } => {
                 self.peer = Some(id);

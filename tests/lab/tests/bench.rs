@@ -119,3 +119,10 @@ fn keys_that_do_not_apply_are_left_out() {
     assert_eq!(keys.len(), 6, "{keys:?}");
     assert!(!keys.contains(&"p50_us".to_string()));
 }
+
+#[test]
+fn sharing_has_four_figures() {
+    let figures = bench(&["sharing", "--clients", "3", "--pictures", "5"]);
+    let names: Vec<_> = figures.iter().map(|figure| figure["figure"].as_str().expect("a name")).collect();
+    assert_eq!(names, ["sharing look 5 MB", "sharing grants 3", "sharing views 3", "sharing memory 5"]);
+}

@@ -178,7 +178,7 @@ impl Cover {
     }
 
     /// Converts to 8-bit RGB as existing programs do: repeats gray three times, rounds 16 bits to 8, and keeps alpha.
-    pub(super) fn into_rgb8(self) -> Cover {
+    pub(crate) fn into_rgb8(self) -> Cover {
         let Cover { width, height, layout, pixels, mut colour, mut notes } = self;
         if layout.colours == 3 && layout.sample_bytes == 1 {
             return Cover { width, height, layout, pixels, colour, notes };

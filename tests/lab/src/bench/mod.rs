@@ -21,6 +21,9 @@
 //! | `stego assignments` | tasks assigned by the leader of three and acknowledged, two entries of the log each | bare group commit, two of three synced |
 //! | `docs write` `docs read` `docs batch` | clients on the leader of three nodes | bare group commit, same sizes |
 //! | `ring ...` | files pushed to and pulled from five processes | bare processes that do the same work: see `ring` |
+//! | `sharing look` | from the call to the decrypted picture | two bare log writes and one decryption |
+//! | `sharing grants` `sharing views` | whole peers, over TCP, on a cloud of three nodes | bare group commit |
+//! | `sharing memory` | a peer process that lists all pictures | a peer process without pictures |
 //! | `sim` | simulated worlds on one core | an event queue with as many events, and nothing to do |
 //!
 //! Each message is passed separately to a callback, which counts it and adds up the sequence numbers.
@@ -44,6 +47,7 @@ mod ring_client;
 mod ring_cluster;
 mod rounds;
 mod sealed;
+mod sharing;
 mod simulator;
 mod stego;
 mod stego_service;
@@ -87,6 +91,8 @@ enum BenchCommand {
     /// Pushes and pulls on a ring of five processes, memory per node, and the time to read a file after a node is
     /// killed.
     Ring,
+    /// Time of a look at a picture, grants and views per second, and the memory of a peer.
+    Sharing,
     /// Time from killing the leader to the next acknowledged write.
     Failover,
     /// Time from killing the leader to the next task assignment.
@@ -120,7 +126,7 @@ pub struct Args {
     /// Number of rounds; each round measures both Nodewright and the baseline
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..=1000))]
     rounds: u16,
-    /// Client counts for `docs`; writes are measured once for each count
+    /// Client counts for `docs`; writes are measured once for each count. `sharing` uses the last count
     #[arg(long, value_delimiter = ',', default_value = "1,16,64")]
     clients: Vec<usize>,
     /// Documents per batch for `docs`
@@ -129,6 +135,9 @@ pub struct Args {
     /// Number of documents for `docs-find`
     #[arg(long, default_value_t = 1_000_000)]
     documents: u64,
+    /// Number of pictures for `sharing`
+    #[arg(long, default_value_t = 10_000)]
+    pictures: usize,
     /// File size for `ring` in MiB; the large file is eight times this size
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u64).range(1..=65_536))]
     file_mib: u64,
@@ -244,6 +253,9 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
                 bench.docs_find(args.size.unwrap_or(256) as usize, args.documents, terminal, args.json)?;
             }
             BenchCommand::Ring => bench.ring(args.file_mib << 20, args.kills.min(10), args.json, &show)?,
+            BenchCommand::Sharing => {
+                bench.sharing(args.clients.last().map_or(64, |count| 2.max(*count)), args.pictures, &show)?
+            }
             BenchCommand::Failover => docs::failover(args.kills, terminal, args.json)?,
             BenchCommand::FailoverStego => stego_service::failover(args.kills, terminal, args.json)?,
             BenchCommand::Sim => {

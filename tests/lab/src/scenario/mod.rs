@@ -17,6 +17,7 @@
 //! | `map` | compare-and-set, reads and lists of the replicated map |
 //! | `leader_balancer` | the log's leader by load |
 //! | `stego` | the steganography service: tasks, leaders, crashed servers |
+//! | `sharing` | counted views on several devices |
 //! | `voters` | a delivery's voters change as entries of the log |
 //! | `chaos` `stacks` | shared helpers: fault injection, and the components of simulated nodes |
 //!
@@ -35,6 +36,7 @@ mod link;
 mod log;
 mod map;
 mod ring;
+pub mod sharing;
 pub mod stacks;
 pub mod stego;
 mod voters;
@@ -107,6 +109,7 @@ pub fn scenarios() -> Vec<Box<dyn Scenario>> {
     all.extend(voters::scenarios());
     all.extend(ring::scenarios());
     all.extend(stego::scenarios());
+    all.extend(sharing::scenarios());
     all
 }
 

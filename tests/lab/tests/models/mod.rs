@@ -55,6 +55,7 @@ mod link;
 pub mod mutants;
 mod reliable;
 mod scope;
+mod sharing;
 mod step;
 mod uniform;
 mod world;

@@ -1,0 +1,177 @@
+//! A cloud of processes on this machine.
+
+use crate::cli::CliError;
+use crate::cli::supervise::{self, Respawn, Supervised, keep};
+use crate::node::NodeClient;
+use crate::node::sharing::system_entropy;
+use crate::service::sharing::invitation::Invitation;
+use crate::transport::Security;
+use crate::transport::client::ClientLink;
+use crate::transport::keys::ClusterSecret;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use socket2::Socket;
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+const CLOUD_FILE: &str = "cloud.json";
+const SECRET_FILE: &str = "cluster.secret";
+const TOKEN_FILE: &str = "client.token";
+/// Maximum number of restarts of one node within two minutes.
+const RESTARTS_MAX: usize = 10;
+
+/// Receives each event as JSON and as text.
+type Report<'a> = &'a dyn Fn(&Value, &str);
+
+/// Content of `cloud.json`. The ports must stay the same, because invitations contain them.
+#[derive(Default, Serialize, Deserialize)]
+struct CloudFile {
+    listen: Vec<SocketAddr>,
+    http: Vec<SocketAddr>,
+    has_circle: bool,
+}
+
+impl CloudFile {
+    fn load(dir: &Path) -> Result<Option<Self>, CliError> {
+        let path = dir.join(CLOUD_FILE);
+        let read = || Ok(serde_json::from_slice(&fs::read(&path)?)?);
+        path.exists().then(read).transpose().map_err(|error| unusable(&path, error))
+    }
+
+    fn save(&self, dir: &Path) -> Result<(), CliError> {
+        let new = dir.join("cloud.json.new");
+        let written = fs::write(&new, json!(self).to_string()).and_then(|()| fs::File::open(&new)?.sync_all());
+        written.and_then(|()| fs::rename(&new, dir.join(CLOUD_FILE))).map_err(|error| unusable(dir, error))
+    }
+}
+
+struct CloudProcess {
+    process: Option<Supervised>,
+    respawn: Respawn,
+    start_at: Instant,
+}
+
+/// The nodes of a cloud; killed when dropped.
+pub struct LocalCloud {
+    dir: PathBuf,
+    file: CloudFile,
+    nodes: Vec<CloudProcess>,
+    /// Reserves the ports, also while a node is down.
+    _ports: Vec<Socket>,
+}
+
+impl LocalCloud {
+    /// Creates or opens the directory of a cloud. Does not start the nodes.
+    pub fn open(dir: &Path, nodes: Option<u16>, base_port: Option<u16>) -> Result<Self, CliError> {
+        fs::create_dir_all(dir).map_err(|error| unusable(dir, error))?;
+        let mut file = CloudFile::load(dir)?.unwrap_or_else(|| {
+            let count = nodes.unwrap_or(3);
+            let address = |number| SocketAddr::from((Ipv4Addr::LOCALHOST, base_port.map_or(0, |base| base + number)));
+            let (listen, http) = ((0..count).map(address).collect(), (count..2 * count).map(address).collect());
+            CloudFile { listen, http, has_circle: false }
+        });
+        let (count, first_port) = (file.listen.len(), file.listen.first().map_or(0, SocketAddr::port));
+        if nodes.is_some_and(|nodes| usize::from(nodes) != count) || base_port.is_some_and(|port| port != first_port) {
+            let problem =
+                format!("this cloud has {count} nodes from port {first_port}: leave out --nodes and --base-port");
+            return Err(CliError::usage(format!("{}: {problem}", dir.display())));
+        }
+        let mut ports = Vec::new();
+        for address in file.listen.iter_mut().chain(&mut file.http) {
+            let in_use = |error| CliError::failed(format!("{address}: {error}; is this cloud running already?"));
+            let (socket, bound) = keep(*address).map_err(in_use)?;
+            *address = bound;
+            ports.push(socket);
+        }
+        if !dir.join(SECRET_FILE).exists() {
+            ClusterSecret::generate()
+                .and_then(|secret| secret.create(&dir.join(SECRET_FILE)))
+                .map_err(CliError::failed)?;
+        }
+        if !dir.join(TOKEN_FILE).exists() {
+            let token = format!("{:032x}\n", u128::from_le_bytes(system_entropy()?.bytes()));
+            fs::write(dir.join(TOKEN_FILE), token).map_err(|error| unusable(dir, error))?;
+        }
+        file.save(dir)?;
+        let stopped = |_| CloudProcess { process: None, respawn: Respawn::new(RESTARTS_MAX), start_at: Instant::now() };
+        Ok(LocalCloud { dir: dir.into(), nodes: (0..count).map(stopped).collect(), file, _ports: ports })
+    }
+
+    /// Starts the nodes that are not running. The nodes die with the calling thread.
+    pub fn start_nodes(&mut self, report: Report<'_>) -> Result<(), CliError> {
+        let peers = self.file.listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+        let addresses = self.file.listen.iter().zip(&self.file.http);
+        for ((number, node), (listen, http)) in (1..).zip(&mut self.nodes).zip(addresses) {
+            let name = format!("n{number}");
+            if let Some(status) = node.process.as_mut().and_then(|process| process.ended().ok()?) {
+                let event = json!({ "event": "ended", "node": name, "status": status.to_string() });
+                report(&event, &format!("{name} has ended: {status}"));
+                node.ended();
+            }
+            if node.process.is_some() || node.start_at > Instant::now() {
+                continue;
+            }
+            let mut command = Command::new(std::env::current_exe().map_err(CliError::failed)?);
+            command.current_dir(&self.dir).args(["cloud", "serve", "--supervised", "--name", &name, "--dir", &name]);
+            command.args(["--listen", &listen.to_string(), "--http", &http.to_string(), "--peers", &peers]);
+            command.args(["--secret-file", SECRET_FILE, "--token-file", TOKEN_FILE]);
+            let started = Supervised::start_up(&mut command, &self.dir.join(format!("{name}.log")), &name);
+            let started = started.inspect_err(|_| node.ended()).map_err(CliError::failed)?;
+            let event = json!({ "event": "up", "node": name, "listen": listen, "http": http, "pid": started.pid() });
+            report(&event, &format!("{name} answers at {listen}, and for documents at http://{http}"));
+            node.process = Some(started);
+        }
+        Ok(())
+    }
+
+    /// Creates a circle, unless an earlier start has created one.
+    pub fn first_circle(&mut self, people: u32, valid_for: Duration) -> Result<Option<Invitation>, CliError> {
+        if self.file.has_circle {
+            return Ok(None);
+        }
+        let invitation = client_of(&self.dir)?.timeout(Duration::from_secs(60)).create_circle(people, valid_for)?;
+        self.file.has_circle = true;
+        self.file.save(&self.dir).map(|()| Some(invitation))
+    }
+
+    /// Restarts nodes until `stop` receives a value. Then stops all nodes.
+    pub fn supervise(mut self, stop: &flume::Receiver<()>, report: Report<'_>) -> Result<(), CliError> {
+        while stop.recv_timeout(Duration::from_millis(100)).is_err() {
+            // The other nodes may still be a majority, so one broken node does not stop the cloud.
+            if let Err(error) = self.start_nodes(report) {
+                report(&json!({ "event": "failed", "error": error.message }), &error.message);
+            }
+        }
+        supervise::stop(self.nodes.into_iter().filter_map(|node| node.process).collect());
+        Ok(())
+    }
+}
+
+impl CloudProcess {
+    fn ended(&mut self) {
+        let pause = self.respawn.died(Instant::now()).unwrap_or(Duration::from_secs(120));
+        (self.process, self.start_at) = (None, Instant::now() + pause);
+    }
+}
+
+/// Connects to the cloud in this directory.
+pub(super) fn client_of(dir: &Path) -> Result<NodeClient, CliError> {
+    let missing = || CliError::usage(format!("{} has no cloud: run `nodewright cloud up`, or use --at", dir.display()));
+    let addresses = CloudFile::load(dir)?.ok_or_else(missing)?.listen.iter().map(ToString::to_string).collect();
+    connect(addresses, Some(&dir.join(SECRET_FILE)))
+}
+
+pub(super) fn connect(addresses: Vec<String>, secret_file: Option<&Path>) -> Result<NodeClient, CliError> {
+    let security = match secret_file.map(ClusterSecret::load).transpose().map_err(CliError::usage)? {
+        Some(secret) => ClientLink::credentials(secret).map_err(CliError::failed)?,
+        None => Security::LoopbackOnly,
+    };
+    NodeClient::connect(addresses, security).map_err(|error| CliError { status: 4, message: error.to_string() })
+}
+
+fn unusable(path: &Path, error: std::io::Error) -> CliError {
+    CliError::usage(format!("{}: {error}", path.display()))
+}

@@ -1,0 +1,250 @@
+//! `nodewright cloud`: a cluster with all services.
+
+mod local;
+
+pub use local::LocalCloud;
+
+use super::CliError;
+use super::serving::{ReadyMessage, listens, serve, stop_requests};
+use super::terminal::Terminal;
+use super::values::duration;
+use crate::error::{CallError, Effect};
+use crate::node::{Cloud, Http, Node, NodeClient};
+use crate::service::sharing::invitation::Invitation;
+use serde_json::json;
+use std::io::{Read, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Run a cluster with all services: documents, files, image tasks and picture sharing
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  nodewright cloud up --nodes 3
+      A cluster on this machine, in the folder `cloud`. Prints an invitation for `nodewright peer`
+  nodewright cloud call CreateCollection --data notes
+  nodewright cloud call AddDocument collection=notes --data '{\"text\":\"hello\"}'
+  nodewright cloud call ReadCollection collection=notes
+      Named services of that cluster
+
+Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node is reachable")]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: CloudCommand,
+    /// Print one JSON object per line
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+#[derive(clap::Subcommand)]
+enum CloudCommand {
+    Up(UpArgs),
+    Serve(ServeArgs),
+    /// Create a new circle of people, and print its first invitation
+    #[command(after_help = "\
+To invite people to an existing circle, a member runs `nodewright peer invite`.
+
+Example:
+  nodewright cloud circle --at 10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400 --secret-file cluster.secret")]
+    Circle {
+        #[command(flatten)]
+        target: CloudTarget,
+        #[command(flatten)]
+        invitation: InvitationArgs,
+    },
+    Call(CallArgs),
+}
+
+/// Run a cluster of processes on this machine
+#[derive(clap::Args)]
+#[command(after_help = "\
+The first start prints an invitation. The cluster cannot print it again, because the cluster must not know the key in it.
+Later starts use the same ports. Nodes that exit are restarted.
+
+Example:
+  nodewright cloud up --nodes 3 --dir cloud --base-port 7400")]
+struct UpArgs {
+    /// Number of nodes; default: as before, or 3
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=5))]
+    nodes: Option<u16>,
+    /// Directory for the data, the logs and the secrets of all nodes
+    #[arg(long, default_value = "cloud")]
+    dir: PathBuf,
+    /// First port to use; default: the system chooses free ports at the first start
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
+    base_port: Option<u16>,
+    #[command(flatten)]
+    invitation: InvitationArgs,
+}
+
+/// Run one node of a cluster
+#[derive(clap::Args)]
+#[command(after_help = "\
+Example:
+  nodewright keygen --secret cluster.secret
+  nodewright cloud serve --dir data --listen 10.0.0.1:7400 --peers 10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400 \\
+      --secret-file cluster.secret
+      One of three machines, all with the same secret. Then `nodewright cloud circle` prints an invitation")]
+struct ServeArgs {
+    /// Data directory
+    #[arg(long)]
+    dir: PathBuf,
+    /// Address to listen on for nodes, peers and clients
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7400")]
+    listen: String,
+    /// Address at which others reach this node; default: the listen address
+    #[arg(long, value_name = "HOST:PORT")]
+    advertise: Option<String>,
+    /// Addresses of all nodes; this node's own address is optional
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    peers: Vec<String>,
+    /// File with the cluster secret; required unless the node listens on loopback only
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// File with the token for clients of files, image tasks and HTTP; without it, these clients are rejected
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// Address of an HTTP server for the documents
+    #[arg(long, value_name = "HOST:PORT", requires = "token_file")]
+    http: Option<String>,
+    /// Node name, unique in the cluster; default: the node's address
+    #[arg(long)]
+    name: Option<String>,
+    /// Exit when standard input closes or the parent process exits
+    #[arg(long, hide = true)]
+    supervised: bool,
+}
+
+/// Call a named service, and write its answer to standard output
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  nodewright cloud call Stats
+  nodewright cloud call Encrypt --data - < photo.jpg > hidden.png")]
+struct CallArgs {
+    /// Stats, Encrypt, CreateCollection, AddDocument, DeleteDocument, ReadCollection or DeleteCollection
+    service: String,
+    /// Parameters of the service
+    #[arg(value_name = "NAME=VALUE")]
+    params: Vec<String>,
+    /// The data to send; `-` reads standard input
+    #[arg(long, default_value = "", hide_default_value = true)]
+    data: String,
+    #[command(flatten)]
+    target: CloudTarget,
+}
+
+#[derive(clap::Args)]
+struct CloudTarget {
+    /// Directory of a cluster that `cloud up` runs
+    #[arg(long, default_value = "cloud", conflicts_with = "at")]
+    dir: PathBuf,
+    /// Addresses of the cluster's nodes
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    at: Vec<String>,
+    /// File with the cluster secret
+    #[arg(long, value_name = "FILE", requires = "at")]
+    secret_file: Option<PathBuf>,
+}
+
+#[derive(clap::Args, Clone, Copy, serde::Serialize, serde::Deserialize)]
+pub(super) struct InvitationArgs {
+    /// Number of people who can join with the invitation
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub(super) people: u32,
+    /// Time after which the invitation ends
+    #[arg(long, value_name = "TIME", default_value = "7d", value_parser = duration)]
+    pub(super) valid_for: Duration,
+}
+
+impl CloudTarget {
+    fn connect(&self) -> Result<NodeClient, CliError> {
+        if self.at.is_empty() {
+            local::client_of(&self.dir)
+        } else {
+            local::connect(self.at.clone(), self.secret_file.as_deref())
+        }
+    }
+}
+
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
+    match &args.command {
+        CloudCommand::Up(up_args) => up(up_args, args.json, terminal),
+        CloudCommand::Serve(serve_args) => serve_node(serve_args, args.json, terminal),
+        CloudCommand::Call(call_args) => call(call_args),
+        CloudCommand::Circle { target, invitation } => {
+            let created = target.connect()?.create_circle(invitation.people, invitation.valid_for)?;
+            terminal.report(
+                args.json,
+                &json!({ "invitation": created.to_string() }),
+                &how_to_join(&created, invitation.people),
+            );
+            Ok(())
+        }
+    }
+}
+
+pub(super) fn how_to_join(invitation: &Invitation, people: u32) -> String {
+    let who = if people == 1 { "One person".into() } else { format!("Up to {people} people") };
+    format!(
+        "{who} can join with this command. Treat it like a password.\n\n  nodewright peer --profile NAME --invitation {invitation}\n"
+    )
+}
+
+fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+    let stop = stop_requests(false)?;
+    let report = |event: &serde_json::Value, text: &str| terminal.report(json, event, text);
+    let mut cloud = LocalCloud::open(&args.dir, args.nodes, args.base_port)?;
+    cloud.start_nodes(&report)?;
+    let invitation = cloud.first_circle(args.invitation.people, args.invitation.valid_for)?;
+    let advice = match &invitation {
+        Some(invitation) => how_to_join(invitation, args.invitation.people),
+        None => "Members invite people with `nodewright peer invite`. `nodewright cloud circle` creates a new circle."
+            .into(),
+    };
+    let event = json!({ "event": "ready", "dir": args.dir.to_string_lossy(), "invitation": invitation.map(|it| it.to_string()) });
+    report(&event, &format!("ready; Ctrl-C stops the cluster\n\n{advice}"));
+    cloud.supervise(&stop, &report)
+}
+
+fn serve_node(args: &ServeArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+    let mut node = Node::new(args.name.as_ref().or(args.advertise.as_ref()).unwrap_or(&args.listen), 0, 16);
+    node.id_from(&args.dir).listen(&args.listen).has_peers(&args.peers);
+    node.has_cloud(Cloud { dir: args.dir.clone(), token_file: args.token_file.clone() });
+    if let Some(address) = &args.advertise {
+        node.advertise(address);
+    }
+    if let Some(path) = &args.secret_file {
+        node.secret_file(path);
+    }
+    if let (Some(address), Some(token)) = (&args.http, &args.token_file) {
+        node.has_http(Http::from(address).token_file(token));
+    }
+    serve(&mut node, args.supervised, json, terminal, |running| {
+        let listen = listens(running);
+        ReadyMessage {
+            line: format!("answers at {listen}"),
+            facts: json!({ "listen": listen, "http": running.http_addr() }),
+        }
+    })
+}
+
+fn call(args: &CallArgs) -> Result<(), CliError> {
+    let params: Option<Vec<_>> = args.params.iter().map(|param| param.split_once('=')).collect();
+    let params =
+        params.ok_or_else(|| CliError::usage("write each parameter as NAME=VALUE, and the data after --data"))?;
+    let mut data = args.data.clone().into_bytes();
+    if args.data == "-" {
+        data.clear();
+        // More than any request can carry, so the client refuses an input that was cut here.
+        std::io::stdin().take(64 << 20).read_to_end(&mut data).map_err(CliError::usage)?;
+    }
+    let failed = |error: CallError| CliError {
+        status: if error.effect() == Effect::NotDone { 1 } else { 3 },
+        message: error.to_string(),
+    };
+    let answer = args.target.connect()?.send_data_with_params(&data, &args.service, &params).map_err(failed)?;
+    let end = if str::from_utf8(&answer).is_ok() { "\n" } else { "" };
+    let mut out = std::io::stdout().lock();
+    out.write_all(&answer).and_then(|()| write!(out, "{end}")).and_then(|()| out.flush()).map_err(CliError::failed)
+}

@@ -1,0 +1,153 @@
+//! The commands for a running peer. The client sends a command as JSON.
+
+use crate::cli::cloud::InvitationArgs;
+use crate::cli::values::duration;
+use crate::service::sharing::peer::GrantOptions;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(clap::Subcommand, Serialize, Deserialize)]
+pub(super) enum PeerCommand {
+    /// Publish pictures: the circle sees their titles, and can ask for views
+    #[command(
+        after_help = "Example:\n  nodewright peer publish harbour.jpg --title 'Harbour at dawn' --cover garden.png"
+    )]
+    Publish {
+        /// PNG, JPEG, WebP, GIF, BMP or TIFF files of at most 64 MiB
+        #[arg(required = true)]
+        files: Vec<PathBuf>,
+        /// The title; default: the name of the file
+        #[arg(long)]
+        title: Option<String>,
+        /// Hide the encrypted picture in this picture, which everybody may see
+        #[arg(long, value_name = "FILE")]
+        cover: Option<PathBuf>,
+        /// Store no encrypted copy in the cluster
+        #[arg(long)]
+        no_copy: bool,
+    },
+    /// Withdraw own pictures; all their grants end
+    Withdraw(Pictures),
+    /// Show own pictures, borrowed pictures, and the other pictures of the circle
+    List,
+    /// Ask for views; the request waits up to 30 days for the owner
+    #[command(after_help = "Example:\n  nodewright peer request harbour.jpg dunes.png --views 3")]
+    Request {
+        #[command(flatten)]
+        pictures: Pictures,
+        /// Number of views of each picture
+        #[arg(long, default_value_t = 1)]
+        views: u32,
+    },
+    /// Take back requests that are still waiting
+    TakeBack(Pictures),
+    /// Show the requests that wait for your answer
+    Inbox,
+    /// Give views to a person, in addition to the views that are left
+    #[command(after_help = "Example:\n  nodewright peer grant harbour.jpg beta --views 2 --valid-for 7d --no-save")]
+    Grant {
+        #[command(flatten)]
+        to: PictureAndPerson,
+        /// Number of views; default: as many as the person has asked for
+        #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+        views: Option<u32>,
+        #[command(flatten)]
+        limits: GrantArgs,
+    },
+    /// Deny a request
+    Deny(PictureAndPerson),
+    /// Change a grant
+    #[command(
+        after_help = "Example:\n  nodewright peer change harbour.jpg beta --views 4\n      After 2 used views, 2 views are left"
+    )]
+    Change {
+        #[command(flatten)]
+        to: PictureAndPerson,
+        /// The new total number of views, including the used views
+        #[arg(long)]
+        views: Option<u32>,
+        #[command(flatten)]
+        limits: GrantArgs,
+    },
+    /// End a grant; the person's devices delete the sealed file
+    Revoke(PictureAndPerson),
+    /// Use one view: show the picture in this terminal, or write it to a file
+    #[command(
+        after_help = "Examples:\n  nodewright peer view harbour.jpg\n  nodewright peer view harbour.jpg --out copy.jpg"
+    )]
+    View {
+        /// Title or id
+        picture: String,
+        /// Write the picture to this new file, if the owner allows saving
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+        /// Show only the cover of a hidden picture; needs no grant and costs no view
+        #[arg(long)]
+        cover: bool,
+    },
+    /// Show the people in the circle
+    People,
+    /// Print an invitation for new people
+    Invite(InvitationArgs),
+    /// Remove a person from the circle; all open invitations end
+    Remove {
+        /// Name or id
+        person: String,
+    },
+    /// Print an invitation for another device of yours
+    AddDevice,
+    /// Show 12 digits to compare with a person before the first grant
+    Code {
+        /// Name or id
+        person: String,
+    },
+    /// Show the connection and the transfers; exit status 4 if the cluster does not answer
+    Status,
+    /// Check a file of the folder `borrowed`, and show its grant; needs no running peer
+    Inspect {
+        /// A sealed file
+        file: PathBuf,
+    },
+}
+
+#[derive(clap::Args, Serialize, Deserialize)]
+pub(super) struct Pictures {
+    /// Titles or ids
+    #[arg(required = true, value_name = "PICTURE")]
+    pub(super) names: Vec<String>,
+}
+
+#[derive(clap::Args, Serialize, Deserialize)]
+pub(super) struct PictureAndPerson {
+    /// Title or id
+    pub(super) picture: String,
+    /// Name or id
+    pub(super) person: String,
+}
+
+#[derive(clap::Args, Serialize, Deserialize)]
+pub(super) struct GrantArgs {
+    /// End the grant after this time, such as 2h or 7d
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    valid_for: Option<Duration>,
+    /// Remove the end of the grant
+    #[arg(long, conflicts_with = "valid_for")]
+    no_end: bool,
+    /// Forbid `view --out`
+    #[arg(long)]
+    no_save: bool,
+    /// Allow `view --out` again
+    #[arg(long, conflicts_with = "no_save")]
+    save: bool,
+}
+
+impl GrantArgs {
+    pub(super) fn options(&self, views: Option<u32>) -> GrantOptions {
+        let mut options = views.map_or_else(GrantOptions::default, GrantOptions::from);
+        if self.no_end || self.valid_for.is_some() {
+            options = options.valid_for(self.valid_for);
+        }
+        if self.save || self.no_save { options.may_save(self.save) } else { options }
+    }
+}

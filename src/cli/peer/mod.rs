@@ -1,0 +1,124 @@
+//! `nodewright peer`: runs a person's peer, or sends a command to the running peer.
+//!
+//! ```text
+//! client --socket in the profile--> server --> execute --> Peer
+//!        <-- progress, answer, picture -----   lists
+//! ```
+
+mod client;
+mod commands;
+mod execute;
+mod lists;
+mod screen;
+mod server;
+mod socket;
+
+use super::CliError;
+use super::terminal::Terminal;
+use super::values::duration;
+use crate::node::sharing::PeerOptions;
+use commands::PeerCommand;
+use serde_json::json;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Share pictures, and decide how many times each person may look
+#[derive(clap::Args)]
+#[command(after_help = "\
+Without a command, the peer runs until Ctrl-C. The commands use the running peer with the same --profile.
+Name a picture by its title or id, and a person by name or id. The first digits of an id are enough.
+
+Examples:
+  nodewright peer --profile alpha
+      The first person: runs a cluster of one node, and prints an invitation
+  nodewright peer --profile beta --invitation nw1...
+  nodewright peer --profile alpha publish harbour.jpg
+  nodewright peer --profile beta request harbour.jpg --views 3
+  nodewright peer --profile alpha grant harbour.jpg beta --views 2
+  nodewright peer --profile beta view harbour.jpg
+
+Nobody can be kept from photographing a screen or from changing this program. The limit is for people who play fair.
+
+Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 the peer, the cluster or the picture
+cannot be reached (not done)")]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: Option<PeerCommand>,
+    /// Folder for the person's keys and for sealed pictures [default: profile]
+    #[arg(long, value_name = "DIR", global = true, env = "NODEWRIGHT_PROFILE")]
+    profile: Option<PathBuf>,
+    /// TOML file with the keys profile, name, invitation, folder, copy, listen, advertise, servers, prefetch and timeout
+    #[arg(long, value_name = "FILE", global = true)]
+    config: Option<PathBuf>,
+    /// Time limit of an operation; a transfer may take longer while it makes progress [default: 15s]
+    #[arg(long, value_name = "TIME", global = true, value_parser = duration)]
+    timeout: Option<Duration>,
+    /// Print one JSON object per line
+    #[arg(long, global = true)]
+    json: bool,
+    /// Join a circle; needed at the first start only
+    #[arg(long, value_name = "TEXT", env = "NODEWRIGHT_INVITATION", hide_env_values = true)]
+    invitation: Option<String>,
+    /// The name that others see; used at the first start only [default: the name of --profile, or your user name]
+    #[arg(long)]
+    name: Option<String>,
+    /// Publish the pictures in this folder, and withdraw pictures that are removed from it
+    #[arg(long, value_name = "DIR")]
+    folder: Option<PathBuf>,
+    /// Store no encrypted copies in the cluster: pictures then arrive only while this peer runs
+    #[arg(long)]
+    no_copy: bool,
+    /// Address on which other peers fetch pictures [default: a free port on loopback]
+    #[arg(long, value_name = "HOST:PORT")]
+    listen: Option<String>,
+    /// Address that other peers use, if it differs from --listen
+    #[arg(long, value_name = "HOST:PORT")]
+    advertise: Option<String>,
+    /// Addresses of the cluster's nodes, if they have moved
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    servers: Option<Vec<String>>,
+    /// Exit when standard input closes or the parent process exits
+    #[arg(long, hide = true)]
+    supervised: bool,
+}
+
+impl Args {
+    /// Combines the arguments with the configuration file.
+    fn options(&self) -> Result<PeerOptions, CliError> {
+        let file = self.config.as_deref().map(PeerOptions::read).transpose()?.unwrap_or_default();
+        let profile = self.profile.clone().unwrap_or(file.profile);
+        let user = std::env::var("USER").ok().filter(|_| profile == PeerOptions::default().profile);
+        Ok(PeerOptions {
+            profile,
+            name: self.name.clone().or(file.name).or(user),
+            invitation: self.invitation.as_deref().map(str::parse).transpose()?.or(file.invitation),
+            folder: self.folder.clone().or(file.folder),
+            copy: file.copy && !self.no_copy,
+            listen: self.listen.clone().unwrap_or(file.listen),
+            advertise: self.advertise.clone().or(file.advertise),
+            servers: self.servers.clone().unwrap_or(file.servers),
+            prefetch: file.prefetch,
+            timeout: self.timeout.unwrap_or(file.timeout).min(Duration::from_secs(86_400)),
+        })
+    }
+
+    fn has_start_options(&self) -> bool {
+        let has_text = [&self.name, &self.listen, &self.advertise].into_iter().any(Option::is_some);
+        has_text || self.no_copy || self.folder.is_some() || self.servers.is_some()
+    }
+}
+
+pub(super) fn run(mut args: Args, terminal: &Terminal) -> Result<(), CliError> {
+    let outcome = args.options().and_then(|options| match args.command.take() {
+        Some(_) if args.has_start_options() => Err(CliError::usage(
+            "these options start a peer, so leave out the command; the options of a command stand after its name",
+        )),
+        Some(command) => client::run(command, &options, args.json, terminal),
+        None => server::run(options, args.supervised, args.json, terminal),
+    });
+    // A supervisor takes any line of output for a successful start.
+    if let (Err(CliError { status, message }), true) = (&outcome, args.json && !args.supervised) {
+        terminal.json(&json!({ "error": message, "status": status }));
+    }
+    outcome
+}

@@ -1,0 +1,43 @@
+//! The socket between a command and the running peer. Each message is one line of JSON.
+
+use super::commands::PeerCommand;
+use crate::service::sharing::peer::Transfer;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ControlRequest {
+    pub(super) command: PeerCommand,
+    pub(super) timeout: Duration,
+    /// The client's working directory, for relative paths.
+    pub(super) dir: PathBuf,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum ControlMessage {
+    /// Sent several times a second. So each side notices when the other side is gone.
+    Progress(Option<Transfer>),
+    /// A result, as JSON and as text.
+    Output(Value, String),
+    /// This number of bytes follows the line. The JSON and the text describe the view.
+    Picture(u64, Value, String),
+    /// The exit status and the error message.
+    End(u8, String),
+}
+
+/// Calls `act` with the path of a profile's socket.
+pub(super) fn with_path<T>(profile: &Path, act: impl FnOnce(&str) -> io::Result<T>) -> io::Result<T> {
+    // The path of a socket has at most 107 bytes. A descriptor gives any folder a short path.
+    let folder = File::open(profile)?;
+    act(&format!("/proc/self/fd/{}/peer.sock", folder.as_raw_fd()))
+}
+
+pub(super) fn send(mut socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
+    socket.write_all((serde_json::to_string(message)? + "\n").as_bytes())
+}

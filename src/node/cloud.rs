@@ -1,0 +1,153 @@
+//! A node with all services, and with named services for clients that send plain bytes.
+
+use super::sharing::{draw_landscape, system_entropy};
+use super::{Node, Ring, Running, Steganography};
+use crate::error::Effect;
+use crate::protocol::request::{self, Request};
+use crate::service::documents::query::Filter;
+use crate::service::documents::{DocumentError, Find};
+use crate::service::sharing::records::PIECE_BYTES;
+use crate::service::stego::{self, EmbedOptions, Format, PasswordSession, Payload};
+use crate::settings::settings;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+use std::path::PathBuf;
+
+/// Maximum size of the data for `Encrypt`. The resulting image must fit into one answer.
+const HIDDEN_BYTES_MAX: usize = 2 << 20;
+
+settings! {
+    /// Settings for [`Node::has_cloud`]. A path converts into the default settings with that directory.
+    Cloud = "cloud" {
+        /// The node's directory.
+        dir: PathBuf = "data".into(), from |dir: impl Into<PathBuf>| dir.into();
+        /// File with the token for clients of the file ring and of image tasks. Without a token, the node rejects all
+        /// such clients, also on loopback.
+        token_file: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into());
+    }
+}
+
+impl<P: Into<PathBuf>> From<P> for Cloud {
+    fn from(dir: P) -> Self {
+        Cloud::default().dir(dir)
+    }
+}
+
+type ServiceError = (Effect, String);
+type NamedService = fn(&Running, &Request) -> Result<Vec<u8>, ServiceError>;
+
+const SERVICES: [(&str, NamedService); 7] = [
+    ("Stats", |node, _| Ok(text(&node.stats()))),
+    ("Encrypt", encrypt),
+    ("CreateCollection", |node, request| {
+        let created = node.documents().timeout(request.timeout).create_collection(named_collection(request)?);
+        Ok(text(&json!({ "created": created.map_err(failed)?.value })))
+    }),
+    ("DeleteCollection", |node, request| {
+        let deleted = node.documents().timeout(request.timeout).drop_collection(named_collection(request)?);
+        Ok(text(&json!({ "deleted": deleted.map_err(failed)?.value })))
+    }),
+    ("AddDocument", |node, request| {
+        let added = node.documents().timeout(request.timeout).insert(collection(request)?, data::<Value>(request)?);
+        Ok(text(&json!({ "id": added.map_err(failed)?.value.id })))
+    }),
+    ("DeleteDocument", delete_documents),
+    ("ReadCollection", read_collection),
+];
+
+impl Node {
+    /// Adds all services: documents, the file ring, image tasks, the sharing directory, and the named services of
+    /// [the guide](crate::guide::cloud). Needs the feature `cloud`, which is on by default.
+    ///
+    /// ```
+    /// assert!(nodewright::Node::new("alpha", 7400, 5).has_cloud("data/alpha").plan().is_ok());
+    /// ```
+    pub fn has_cloud(&mut self, settings: impl Into<Cloud>) -> &mut Self {
+        let Cloud { dir, token_file } = settings.into();
+        for (name, serve) in SERVICES {
+            let sender = self.sender();
+            let handler = move |request: &Request| serve(&sender.running().map_err(refused)?, request);
+            if self.handlers.on_built_in_service(name, handler).is_err() {
+                self.bad(".has_cloud(..)", format!("the service '{name}' exists already"), "rename your own service");
+            }
+        }
+        // The ring holds the pictures of other people, so other users of this machine are strangers, too.
+        let ring = Ring { token_file: token_file.clone(), ..Ring::from(&dir) }.min_part(PIECE_BYTES.into());
+        self.has_ring(ring.token_on_loopback(true))
+            .has_steganography(Steganography { token_file, ..Steganography::from(&dir) }.token_on_loopback(true))
+            .has_documents(&dir)
+            .has_sharing_directory(dir)
+    }
+}
+
+/// Hides the data in a drawn picture that is just large enough.
+fn encrypt(_: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
+    if request.body.len() > HIDDEN_BYTES_MAX {
+        return Err(refused("the data has more than 2 MiB: send larger files as image tasks, with a StegoClient"));
+    }
+    let mut session = request.param("password").map(PasswordSession::new).transpose().map_err(refused)?;
+    let format = if session.is_some() { Format::Sealed } else { Format::Boxed };
+    let options = EmbedOptions { format, bits: crate::lsb::Bits::MAX, ..EmbedOptions::default() };
+    // A pixel has room for 1.5 bytes. The additional rows and columns hold the header.
+    let side = (request.body.len() as u32 * 2 / 3).isqrt() + 64;
+    let (cover, mut entropy) = (draw_landscape(side, side, 0).map_err(refused)?, system_entropy().map_err(refused)?);
+    let payload = Payload::Bytes(request.body.to_vec());
+    Ok(stego::embed(&cover, &payload, &options, session.as_mut(), &mut |out| entropy.fill(out)).map_err(refused)?.image)
+}
+
+fn delete_documents(node: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
+    let fields: Map<String, Value> = data(request)?;
+    if fields.is_empty() {
+        return Err(refused("an empty object matches all documents: use DeleteCollection for that"));
+    }
+    let filter = Filter::exact(&fields).map_err(refused)?;
+    let deleted = node.documents().timeout(request.timeout).delete_where(collection(request)?, filter);
+    Ok(text(&json!({ "deleted": deleted.map_err(failed)?.value.deleted })))
+}
+
+fn read_collection(node: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
+    let number = |name, default| {
+        request.param(name).map_or(Ok(default), str::parse).map_err(|_| refused(format!("'{name}' must be a number")))
+    };
+    let (skip, limit) = (number("skip", 0)?, number("limit", usize::MAX)?);
+    let documents = node.documents().timeout(request.timeout).iter::<Value>(named_collection(request)?, Find::all());
+    let (mut list, bytes_max) = (b"[".to_vec(), request::Config::default().body_bytes_max);
+    for (at, document) in documents.enumerate().take(skip.saturating_add(limit)) {
+        let document = document.map_err(refused)?;
+        if at >= skip {
+            list.extend((at > skip).then_some(b','));
+            list.extend(text(&document));
+        }
+        if list.len() >= bytes_max {
+            return Err(refused("the answer has more than 8 MiB: read pages with the parameters 'skip' and 'limit'"));
+        }
+    }
+    list.push(b']');
+    Ok(list)
+}
+
+fn collection(request: &Request) -> Result<&str, ServiceError> {
+    let name = request.param("collection").or(request.param("collection_name"));
+    name.ok_or_else(|| refused("the parameter 'collection' is missing"))
+}
+
+/// Returns the parameter `collection`, or else the data as a name.
+fn named_collection(request: &Request) -> Result<&str, ServiceError> {
+    collection(request).or_else(|_| str::from_utf8(&request.body).map_err(refused))
+}
+
+fn data<T: DeserializeOwned>(request: &Request) -> Result<T, ServiceError> {
+    serde_json::from_slice(&request.body).map_err(|error| refused(format!("the data is no JSON object: {error}")))
+}
+
+fn text(value: &Value) -> Vec<u8> {
+    value.to_string().into_bytes()
+}
+
+fn refused(why: impl ToString) -> ServiceError {
+    (Effect::NotDone, why.to_string())
+}
+
+fn failed(error: DocumentError) -> ServiceError {
+    (error.effect(), error.to_string())
+}

@@ -1,0 +1,139 @@
+//! Starts a peer: its profile, its node, and for the first person without an invitation also a cluster.
+
+use super::images::ImageFiles;
+use super::options::PeerOptions;
+use super::peer::{Peer, PeerNodes};
+use super::profile_folder::ProfileFolder;
+use super::watched_folder::WatchedFolder;
+use super::{local, system_entropy};
+use crate::node::{Node, Ring, Running};
+use crate::service::sharing::error::SharingError;
+use crate::service::sharing::invitation::{Invitation, Invited};
+use crate::service::sharing::peer::{Config, Profile, SharingPeer};
+use crate::service::sharing::records::PIECE_BYTES;
+use crate::service::sharing::titles::printable;
+use crate::transport::keys::ClusterSecret;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+impl Peer {
+    /// Starts a peer. The first start blocks until the person has joined the circle. Later starts work without the cluster.
+    ///
+    /// # Errors
+    /// The profile is in use or damaged, or an address cannot be used. At the first start: the cluster does not answer, or
+    /// rejects the invitation.
+    pub fn start(options: impl Into<PeerOptions>) -> Result<Peer, SharingError> {
+        let options = options.into();
+        let listens_everywhere = options.listen.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified());
+        if listens_everywhere && options.advertise.is_none() {
+            let problem = "other peers need an address of this machine: listen on that address, or set 'advertise'";
+            return Err(SharingError::Invalid(problem.into()));
+        }
+        let folder = ProfileFolder::lock(&options.profile)?;
+        let (saved, has_joined) = (folder.read()?, folder.has_joined());
+        let has_own_cluster =
+            if saved.is_some() { folder.cluster_dir().exists() } else { options.invitation.is_none() };
+        let cluster = has_own_cluster.then(|| start_cluster(&options, &folder, saved.as_ref())).transpose()?;
+        let prepare = || {
+            let profile = current_profile(&options, saved, cluster.as_ref())?;
+            folder.write(&profile)?;
+            let watched = options.folder.as_deref().map(|dir| WatchedFolder::open(dir, &profile)).transpose()?;
+            Ok((start_node(&options, profile.clone(), has_own_cluster)?, profile, watched))
+        };
+        let (node, profile, watched) =
+            prepare().inspect_err(|_: &SharingError| cluster.iter().for_each(Running::stop))?;
+        let watched_folder = watched.as_ref().map(WatchedFolder::id);
+        let peer = Peer::new(
+            PeerNodes { node, cluster, folder, profile, watched_folder, copy: options.copy },
+            options.timeout,
+        );
+        let joined = if has_joined { Ok(()) } else { peer.refresh() };
+        joined
+            .and_then(|()| watched.map_or(Ok(()), |watched| watched.watch(peer.clone())))
+            .inspect_err(|_| peer.stop())?;
+        Ok(peer)
+    }
+}
+
+/// Returns the saved profile with the new settings, or a new profile.
+fn current_profile(
+    options: &PeerOptions,
+    saved: Option<Profile>,
+    cluster: Option<&Running>,
+) -> Result<Profile, SharingError> {
+    let public_host = host_and_port(options.advertise.as_ref().unwrap_or(&options.listen)).0;
+    let own_server = cluster.and_then(Running::local_addr).map(|address| format!("{public_host}:{}", address.port()));
+    let mut profile = match (saved, options.invitation.clone(), cluster) {
+        (Some(saved), Some(invitation), _) => with_new_invitation(saved, invitation)?,
+        (Some(saved), None, _) => saved,
+        (None, Some(invitation), _) => new_profile(options, invitation)?,
+        (None, None, cluster) => {
+            let cluster = cluster.expect("a new profile without an invitation has a cluster");
+            new_profile(options, cluster.create_circle(&own_server, 1, Duration::MAX)?)?
+        }
+    };
+    let servers: Vec<String> = own_server.into_iter().chain(options.servers.clone()).collect();
+    if !servers.is_empty() {
+        profile.invitation.servers = servers;
+    }
+    Ok(profile)
+}
+
+fn new_profile(options: &PeerOptions, invitation: Invitation) -> Result<Profile, SharingError> {
+    let folder_name = options.profile.file_name().unwrap_or_default().to_string_lossy();
+    let name = printable(options.name.as_deref().unwrap_or(&folder_name));
+    if name.is_empty() {
+        return Err(SharingError::Invalid("a person needs a name".into()));
+    }
+    Ok(Profile::new(&name, invitation, &mut system_entropy()?))
+}
+
+/// A new invitation to the same circle replaces an invitation that has ended. The person's keys never change.
+fn with_new_invitation(saved: Profile, invitation: Invitation) -> Result<Profile, SharingError> {
+    let is_same_circle = (saved.invitation.cluster, saved.invitation.circle) == (invitation.cluster, invitation.circle);
+    if !is_same_circle || matches!(&invitation.invited, Invited::Device(seed) if *seed != saved.seed) {
+        let problem = "this profile belongs to another circle or person: use a new profile for this invitation";
+        return Err(SharingError::Invalid(problem.into()));
+    }
+    Ok(Profile { invitation, ..saved })
+}
+
+fn start_cluster(
+    options: &PeerOptions,
+    folder: &ProfileFolder,
+    saved: Option<&Profile>,
+) -> Result<Running, SharingError> {
+    // The port is in the invitations of other people, so it must stay the same.
+    let port = saved.and_then(|saved| saved.invitation.servers.first()).map_or("0", |server| host_and_port(server).1);
+    let mut node = closed_node("cluster", &format!("{}:{port}", host_and_port(&options.listen).0))?;
+    node.has_ring(Ring::from(folder.cluster_dir()).copies(1).token_on_loopback(true));
+    node.has_sharing_directory(folder.cluster_dir()).start().map_err(local)
+}
+
+fn start_node(options: &PeerOptions, profile: Profile, runs_node: bool) -> Result<Running, SharingError> {
+    let mut node = closed_node("peer", &options.listen)?;
+    if let Some(address) = &options.advertise {
+        node.advertise(address);
+    }
+    let config = Config {
+        profile,
+        entropy: system_entropy()?,
+        codec: &ImageFiles,
+        address: node.reached_at.clone(),
+        runs_node,
+        piece_bytes: PIECE_BYTES,
+        prefetch_bytes_max: options.prefetch,
+        #[cfg(feature = "lab")]
+        mutant: None,
+    };
+    node.dir(&options.profile).has_component(move || SharingPeer::new(config.clone())).start().map_err(local)
+}
+
+/// Returns a node with a secret that nobody knows. So its port accepts no links, only the channels of picture sharing.
+fn closed_node(name: &str, listen: &str) -> Result<Node, SharingError> {
+    Ok(Node::new(name, 0, 1).listen(listen).secret(ClusterSecret::generate().map_err(local)?).take())
+}
+
+fn host_and_port(address: &str) -> (&str, &str) {
+    address.rsplit_once(':').unwrap_or((address, "0"))
+}

@@ -1,0 +1,39 @@
+//! Picture sharing on threads: the builder call for the directory, and the handle of a peer.
+//!
+//! | file | content |
+//! |---|---|
+//! | `directory_part` | the directory's settings, and its connection to the file ring |
+//! | `circles` | adds the directory to a node, and creates circles |
+//! | `options` `profile_folder` `launch` | starts a peer |
+//! | `peer` | the peer's handle |
+//! | `watched_folder` | publishes the files of a folder |
+//! | `images` | checks pictures, and hides them in covers |
+
+mod circles;
+mod directory_part;
+mod images;
+mod launch;
+mod options;
+mod peer;
+mod profile_folder;
+mod watched_folder;
+
+pub(super) use directory_part::DirectoryPart;
+pub use directory_part::{Sharing, copies_in_ring};
+#[cfg(feature = "cloud")]
+pub use images::draw_landscape;
+pub use images::read_picture_file;
+pub use options::{PeerOptions, PublishOptions};
+pub use peer::Peer;
+
+use crate::service::sharing::error::SharingError;
+use crate::service::sharing::secret::Entropy;
+
+/// Returns a random number generator with a seed from the operating system.
+pub(crate) fn system_entropy() -> Result<Entropy, SharingError> {
+    crate::transport::keys::random().map(Entropy::new).map_err(local)
+}
+
+fn local(error: impl ToString) -> SharingError {
+    SharingError::Local(error.to_string())
+}

@@ -1,0 +1,106 @@
+//! The settings of a peer, and of one publication.
+
+use crate::service::sharing::error::SharingError;
+use crate::service::sharing::invitation::Invitation;
+use crate::service::sharing::records::SourceFile;
+use crate::settings::{Section, Setting, settings};
+use bytes::Bytes;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use toml::Value;
+
+settings! {
+    /// Settings of a peer. A path converts into the default settings with that profile.
+    PeerOptions = "" {
+        /// The folder for the person's keys and for sealed pictures. Default: `profile`.
+        profile: PathBuf = "profile".into(), from |dir: impl Into<PathBuf>| dir.into();
+        /// The name that other people see. Used at the first start only. Default: the name of the profile's folder.
+        name: Option<String> = None, from |name: impl Into<String>| Some(name.into());
+        /// Joins a circle at the first start. Without an invitation, a new profile runs its own cluster of one node.
+        invitation: Option<Invitation> = None, from |invitation: Invitation| Some(invitation);
+        /// Publishes the pictures in this folder, and withdraws a picture when its file is removed or changed.
+        folder: Option<PathBuf> = None, from |dir: impl Into<PathBuf>| Some(dir.into());
+        /// Whether the cluster stores encrypted copies of published pictures. Default: true.
+        copy: bool = true;
+        /// The address on which other peers can fetch pictures. Default: a free port on loopback.
+        listen: String = "127.0.0.1:0".into(), from |address: impl Into<String>| address.into();
+        /// The address that other peers use, if it differs from the address to listen on.
+        advertise: Option<String> = None, from |address: impl Into<String>| Some(address.into());
+        /// Replaces the invitation's addresses of the cluster, for example after the nodes have moved.
+        servers: Vec<String> = Vec::new();
+        /// Granted pictures are fetched in advance, up to this number of bytes. Default: 4 GiB.
+        prefetch: u64 = 4 << 30;
+        /// Time limit of each operation. A transfer may take longer while it makes progress. Default: 15 s.
+        timeout: Duration = Duration::from_secs(15);
+    }
+}
+
+impl<P: Into<PathBuf>> From<P> for PeerOptions {
+    fn from(profile: P) -> Self {
+        PeerOptions::default().profile(profile)
+    }
+}
+
+impl PeerOptions {
+    /// Reads a TOML file whose keys are the names of the other methods.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has an unknown key or a wrong value.
+    pub fn read(path: &Path) -> Result<Self, SharingError> {
+        let invalid = |problem: String| SharingError::Invalid(format!("{}: {problem}", path.display()));
+        let text = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
+        let mut options = PeerOptions::default();
+        for (name, value) in text.parse::<toml::Table>().map_err(|error| invalid(error.to_string()))? {
+            let key = PeerOptions::KEYS.iter().find(|key| key.name == name);
+            let key = key.ok_or_else(|| invalid(format!("unknown key '{name}'")))?;
+            if !(key.set)(&mut options, &value) {
+                return Err(invalid(format!("'{name}' must be {}", (key.accepts)())));
+            }
+        }
+        Ok(options)
+    }
+}
+
+impl Setting for Invitation {
+    fn accepts() -> String {
+        "a complete invitation, without typing errors".into()
+    }
+
+    fn read(value: &Value) -> Option<Self> {
+        value.as_str()?.parse().ok()
+    }
+
+    /// An invitation is never shown.
+    fn write(&self) -> Option<String> {
+        None
+    }
+}
+
+/// The title and the options of a new picture. A text converts into options with that title.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct PublishOptions {
+    pub(super) title: String,
+    pub(super) cover: Option<Bytes>,
+    pub(super) copy: Option<bool>,
+    pub(super) source: Option<SourceFile>,
+}
+
+impl<T: Into<String>> From<T> for PublishOptions {
+    fn from(title: T) -> Self {
+        PublishOptions { title: title.into(), cover: None, copy: None, source: None }
+    }
+}
+
+impl PublishOptions {
+    /// Hides the encrypted picture in this image file. The whole circle and the cluster can see the cover. A cover in
+    /// colour has room for 1.5 bytes in each pixel.
+    pub fn cover(self, image: impl Into<Bytes>) -> Self {
+        PublishOptions { cover: Some(image.into()), ..self }
+    }
+
+    /// Selects whether the cluster stores an encrypted copy. Default: [`PeerOptions::copy`].
+    pub fn copy(self, copy: bool) -> Self {
+        PublishOptions { copy: Some(copy), ..self }
+    }
+}

@@ -1,0 +1,281 @@
+//! The handle of a running peer.
+
+use super::options::PublishOptions;
+use super::profile_folder::ProfileFolder;
+use crate::node::Running;
+use crate::service::sharing::error::{Refusal, SharingError};
+use crate::service::sharing::identity::{PersonId, PictureId};
+use crate::service::sharing::invitation::Invitation;
+use crate::service::sharing::peer::{
+    AwaitChange, AwaitTransfer, Catalog, GrantOptions, Invite, Look, LookMode, OpenPicture, PeerOperation, PeerStatus,
+    Profile, Publish, ReadCatalog, ReadPeerStatus,
+};
+use crate::service::sharing::records::Label;
+use crate::service::sharing::secret::encode;
+use crate::service::sharing::titles::printable;
+use bytes::Bytes;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Everything that runs for one profile.
+#[derive(Debug)]
+pub(super) struct PeerNodes {
+    pub(super) node: Running,
+    pub(super) cluster: Option<Running>,
+    pub(super) folder: ProfileFolder,
+    pub(super) profile: Profile,
+    pub(super) watched_folder: Option<u64>,
+    pub(super) copy: bool,
+}
+
+/// One device of a person in a circle. Clones belong to the same peer, which runs until [`Peer::stop`].
+///
+/// [`catalog`](Peer::catalog) and [`status`](Peer::status) answer from memory. The other operations block until a majority
+/// of the cluster has answered, or until the [timeout](Peer::timeout). Each error says whether its operation took effect.
+///
+/// ```no_run
+/// use nodewright::sharing::{Peer, PeerOptions};
+/// use std::time::Duration;
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let owner = Peer::start("profiles/owner")?; // without an invitation: runs a cluster of one node
+/// let invitation = owner.invite(1, Duration::from_secs(3600))?;
+/// let viewer = Peer::start(PeerOptions::from("profiles/viewer").invitation(invitation))?;
+///
+/// let picture = owner.publish(std::fs::read("harbour.jpg")?, "Harbour")?;
+/// owner.grant(picture, viewer.id(), 1)?;
+/// println!("{} bytes", viewer.look(picture)?.bytes.len());
+/// assert!(viewer.look(picture).is_err());
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Peer {
+    nodes: Arc<PeerNodes>,
+    id: PersonId,
+    timeout: Duration,
+}
+
+impl Peer {
+    pub(super) fn new(nodes: PeerNodes, timeout: Duration) -> Self {
+        Peer { id: nodes.profile.identity().id(), nodes: Arc::new(nodes), timeout }
+    }
+
+    /// Returns a handle whose operations have this time limit.
+    #[must_use]
+    pub fn timeout(&self, timeout: Duration) -> Self {
+        Peer { timeout, ..self.clone() }
+    }
+
+    /// Returns the id of the peer's person.
+    pub fn id(&self) -> PersonId {
+        self.id
+    }
+
+    /// Returns the address on which the peer serves its pictures.
+    pub fn local_addr(&self) -> Option<SocketAddr> {
+        self.nodes.node.local_addr()
+    }
+
+    /// Returns people, pictures, requests and grants. [`PeerStatus::as_of`] says how old the lists are.
+    pub fn catalog(&self) -> Result<Arc<Catalog>, SharingError> {
+        self.nodes.node.call(ReadCatalog, self.timeout)
+    }
+
+    /// Returns the state of the connection and of the transfers.
+    pub fn status(&self) -> Result<PeerStatus, SharingError> {
+        self.nodes.node.call(ReadPeerStatus, self.timeout)
+    }
+
+    /// Blocks until the catalog differs from `seen`, or until the timeout. Returns the current catalog in both cases.
+    pub fn wait_for_change(&self, seen: &Catalog) -> Result<Arc<Catalog>, SharingError> {
+        self.nodes.node.call(AwaitChange(seen.version), self.timeout)?;
+        self.catalog()
+    }
+
+    /// Blocks until the catalog has all changes that anybody completed before this call. The catalog also follows the
+    /// directory without this call, a few milliseconds later.
+    pub fn refresh(&self) -> Result<(), SharingError> {
+        match self.nodes.node.call(PeerOperation::Refresh, self.timeout) {
+            Err(SharingError::Unknown) => Err(SharingError::Unreachable), // a refresh changes nothing
+            outcome => outcome,
+        }
+    }
+
+    /// Publishes an image file of at most 64 MiB and 100 megapixels: PNG, JPEG, WebP, GIF, BMP or TIFF.
+    ///
+    /// The peer uploads the cluster's copy in the background; see [`Peer::wait_for_transfer`].
+    pub fn publish(
+        &self,
+        picture: impl Into<Bytes>,
+        options: impl Into<PublishOptions>,
+    ) -> Result<PictureId, SharingError> {
+        let (picture, PublishOptions { title, cover, copy, source }) = (picture.into(), options.into());
+        let (label, copy) = (Label { title: printable(&title), source }, copy.unwrap_or(self.nodes.copy));
+        if label.title.is_empty() {
+            return Err(SharingError::Invalid("a picture needs a title".into()));
+        }
+        // Decoding and encrypting get one second for each MiB.
+        let bytes = picture.len() + cover.as_ref().map_or(0, Bytes::len);
+        let timeout = self.timeout.saturating_add(Duration::from_secs(bytes as u64 >> 20));
+        let publish = || Publish { label: label.clone(), picture: picture.clone(), cover: cover.clone(), copy };
+        self.with_fresh_catalog(|| self.nodes.node.call(publish(), timeout))
+    }
+
+    /// Removes an own picture from the directory. All its grants end, and all its sealed files are deleted.
+    pub fn withdraw(&self, picture: PictureId) -> Result<(), SharingError> {
+        if let Some(folder) = self.nodes.watched_folder
+            && self.catalog()?.picture(picture).and_then(|info| info.source).is_some_and(|file| file.folder == folder)
+        {
+            let problem = "the watched folder would publish this picture again: remove its file from the folder";
+            return Err(SharingError::Invalid(problem.into()));
+        }
+        self.run(PeerOperation::Withdraw(picture))
+    }
+
+    /// Asks the owner for views. The request waits for 30 days, also while the owner or this peer is away.
+    pub fn request(&self, picture: PictureId, views: u32) -> Result<(), SharingError> {
+        if views == 0 {
+            return Err(SharingError::Invalid("ask for at least one view".into()));
+        }
+        self.run(PeerOperation::Request(picture, views))
+    }
+
+    /// Ends an own request that is still waiting.
+    pub fn take_back(&self, picture: PictureId) -> Result<(), SharingError> {
+        self.run(PeerOperation::TakeBack(picture))
+    }
+
+    /// Denies a waiting request. Earlier grants stay, and the viewer can ask again.
+    pub fn deny(&self, picture: PictureId, viewer: PersonId) -> Result<(), SharingError> {
+        self.run(PeerOperation::Deny(picture, viewer))
+    }
+
+    /// Gives views of an own picture, in addition to the views that the viewer has left. Answers the viewer's request, if
+    /// there is one.
+    pub fn grant(
+        &self,
+        picture: PictureId,
+        viewer: PersonId,
+        options: impl Into<GrantOptions>,
+    ) -> Result<(), SharingError> {
+        self.run(PeerOperation::Grant(picture, viewer, options.into()))
+    }
+
+    /// Changes a grant. The number of views is the new total: after 2 used views, 1 leaves none and 4 leaves two.
+    pub fn change(
+        &self,
+        picture: PictureId,
+        viewer: PersonId,
+        options: impl Into<GrantOptions>,
+    ) -> Result<(), SharingError> {
+        self.run(PeerOperation::Change(picture, viewer, options.into()))
+    }
+
+    /// Ends a grant at once. The viewer's devices delete the sealed file when they next reach the cluster.
+    pub fn revoke(&self, picture: PictureId, viewer: PersonId) -> Result<(), SharingError> {
+        self.run(PeerOperation::Revoke(picture, viewer))
+    }
+
+    /// Uses one view, and returns the picture for display. An own picture is free.
+    ///
+    /// Keep the picture in memory, and close it when [`Catalog::may_display`] becomes false.
+    ///
+    /// # Errors
+    /// Only [`SharingError::Unknown`] can follow a counted view. The next look at the picture then gets that view, unless
+    /// the peer stops before.
+    pub fn look(&self, picture: PictureId) -> Result<OpenPicture, SharingError> {
+        self.open(picture, LookMode::Display)
+    }
+
+    /// Uses one view as [`Peer::look`] does, but only if the owner allows writing the picture to a file.
+    pub fn look_to_save(&self, picture: PictureId) -> Result<OpenPicture, SharingError> {
+        self.open(picture, LookMode::Save)
+    }
+
+    /// Returns the cover of a hidden picture, as a PNG file. A cover needs no grant and costs no view.
+    pub fn cover(&self, picture: PictureId) -> Result<OpenPicture, SharingError> {
+        self.open(picture, LookMode::Cover)
+    }
+
+    /// Blocks until a granted picture is on this device, or until the cluster has the copy of an own picture. Costs no view.
+    pub fn wait_for_transfer(&self, picture: PictureId) -> Result<(), SharingError> {
+        self.while_transferring(picture, || self.nodes.node.call(AwaitTransfer(picture), self.timeout))
+    }
+
+    /// Creates an invitation that admits up to `people` new people.
+    pub fn invite(&self, people: u32, valid_for: Duration) -> Result<Invitation, SharingError> {
+        self.with_fresh_catalog(|| self.nodes.node.call(Invite { people, valid_for }, self.timeout))
+    }
+
+    /// Returns an invitation for another device of this person. It contains the person's private keys, and never ends.
+    pub fn add_device(&self) -> Invitation {
+        self.nodes.profile.device_invitation()
+    }
+
+    /// Removes a person from the circle. The person's pictures and grants end, and so do all open invitations. New titles
+    /// get a key that the person does not know.
+    ///
+    /// A person can remove the people whom that person has invited. The circle's first person can remove all others.
+    pub fn remove(&self, person: PersonId) -> Result<(), SharingError> {
+        self.run(PeerOperation::Remove(person))
+    }
+
+    /// Returns 12 digits to compare with the other person, for example by telephone. Equal digits show that both people
+    /// have the true keys of each other.
+    pub fn code(&self, person: PersonId) -> Result<String, SharingError> {
+        let other =
+            self.with_fresh_catalog(|| Ok(self.catalog()?.person(person).ok_or(Refusal::NoSuchPerson)?.keys))?;
+        let Invitation { cluster, circle, .. } = self.nodes.profile.invitation;
+        Ok(self.nodes.profile.identity().public_keys().safety_code(&other, &encode(&(cluster, circle))))
+    }
+
+    /// Stops the peer, and blocks until it has stopped.
+    pub fn stop(&self) {
+        self.nodes.node.stop();
+        self.nodes.cluster.iter().for_each(Running::stop);
+        self.nodes.folder.unlock();
+    }
+
+    /// Returns whether the peer was stopped, or has failed too often.
+    pub fn has_stopped(&self) -> bool {
+        self.nodes.node.handle().has_stopped()
+    }
+
+    pub(super) fn run(&self, operation: PeerOperation) -> Result<(), SharingError> {
+        self.with_fresh_catalog(|| self.nodes.node.call(operation, self.timeout))
+    }
+
+    fn open(&self, picture: PictureId, mode: LookMode) -> Result<OpenPicture, SharingError> {
+        self.while_transferring(picture, || self.nodes.node.call(Look(picture, mode), self.timeout))
+    }
+
+    /// Repeats a refused operation after a refresh, because an old catalog may have caused the refusal.
+    fn with_fresh_catalog<T>(&self, operation: impl Fn() -> Result<T, SharingError>) -> Result<T, SharingError> {
+        match operation() {
+            // A second click on a picture that is being opened must not use a second view.
+            Err(SharingError::Refused(refusal)) if refusal != Refusal::Busy => {
+                self.refresh().and_then(|()| operation())
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Repeats an operation as long as the transfer of its picture makes progress.
+    fn while_transferring<T>(
+        &self,
+        picture: PictureId,
+        operation: impl Fn() -> Result<T, SharingError>,
+    ) -> Result<T, SharingError> {
+        let mut done = 0;
+        loop {
+            match self.with_fresh_catalog(&operation) {
+                Err(SharingError::NotArrived) => {}
+                outcome => return outcome,
+            }
+            let progress = self.status()?.transfers.into_iter().find(|it| it.picture == picture && it.done > done);
+            done = progress.ok_or(SharingError::NotArrived)?.done;
+        }
+    }
+}

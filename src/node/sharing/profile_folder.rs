@@ -1,0 +1,71 @@
+//! The folder of a profile: its lock, and the file with the person's keys.
+
+use crate::service::sharing::error::SharingError;
+use crate::service::sharing::invitation::{checked, with_checksum};
+use crate::service::sharing::peer::{MIRROR, Profile};
+use crate::service::sharing::secret::encode;
+use crate::transport::private;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+const KEYS: &str = "identity";
+/// The first bytes of the file `identity`.
+const FORMAT: &[u8] = b"NWPROFILE1";
+
+/// A profile that this process has locked.
+#[derive(Debug)]
+pub(super) struct ProfileFolder {
+    dir: PathBuf,
+    lock: File,
+}
+
+impl ProfileFolder {
+    pub(super) fn lock(dir: &Path) -> Result<Self, SharingError> {
+        let open = |()| private::file_options().create(true).append(true).open(dir.join("peer.lock"));
+        let lock = private::create_dir_all(dir).and_then(open).map_err(|error| problem(dir, error))?;
+        lock.try_lock()
+            .map_err(|_| problem(dir, "another peer is running with this profile: use another --profile"))?;
+        Ok(ProfileFolder { dir: dir.into(), lock })
+    }
+
+    pub(super) fn unlock(&self) {
+        let _ = self.lock.unlock(); // closing the file also unlocks it
+    }
+
+    /// Returns the directory for a cluster that belongs to this profile.
+    pub(super) fn cluster_dir(&self) -> PathBuf {
+        self.dir.join("cluster")
+    }
+
+    pub(super) fn has_joined(&self) -> bool {
+        self.dir.join(MIRROR).exists()
+    }
+
+    pub(super) fn read(&self) -> Result<Option<Profile>, SharingError> {
+        let path = self.dir.join(KEYS);
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|error| problem(&path, error))?,
+        };
+        let profile = bytes.strip_prefix(FORMAT).and_then(checked).and_then(|bytes| postcard::from_bytes(bytes).ok());
+        profile.map(Some).ok_or_else(|| problem(&path, "the file is damaged: restore it from any older copy"))
+    }
+
+    /// Replaces the keys atomically and durably.
+    pub(super) fn write(&self, profile: &Profile) -> Result<(), SharingError> {
+        let (path, new) = (self.dir.join(KEYS), self.dir.join("identity.new"));
+        let write = || {
+            let mut file = private::file_options().create(true).write(true).truncate(true).open(&new)?;
+            file.write_all(&[FORMAT, &with_checksum(encode(profile))].concat())?;
+            file.sync_all()?;
+            fs::rename(&new, &path)?;
+            File::open(&self.dir)?.sync_all()
+        };
+        write().map_err(|error| problem(&path, error))
+    }
+}
+
+fn problem(path: &Path, problem: impl std::fmt::Display) -> SharingError {
+    SharingError::Local(format!("{}: {problem}", path.display()))
+}

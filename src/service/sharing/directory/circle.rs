@@ -1,0 +1,314 @@
+//! One circle: people who can see the names and titles of each other.
+
+use super::EntryContext;
+use super::feed::Feed;
+use super::loans::{ClusterShares, Loans};
+use super::sessions::PeerSessions;
+use crate::service::sharing::error::{Refusal, require};
+use crate::service::sharing::identity::{PersonId, PictureId, SEALED_SECRET_BYTES};
+use crate::service::sharing::records::{
+    CopyState, DEVICES_MAX, DeviceId, GrantStatus, Person, Picture, Record, RecordKey, Records, RequestStatus,
+    ViewRequest,
+};
+use crate::service::sharing::titles::{CircleText, KeyRenewal};
+use crate::service::sharing::wire::{Action, Command, CommandOutcome, Introduction, InvitationTerms};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Maximum number of people, including removed people.
+const PEOPLE_MAX: usize = 1000;
+const INVITATIONS_PER_PERSON_MAX: usize = 64;
+const TEXT_BYTES_MAX: usize = 512;
+/// Maximum number of records that one log entry expires.
+const EXPIRED_MAX: usize = 1000;
+/// Seconds between a withdrawal and the deletion of the copy. Uploads that were in progress have ended by then.
+const COPY_DELETION_DELAY: u64 = 30;
+
+#[derive(Clone, Serialize, Deserialize)]
+struct OpenInvitation {
+    from: Option<PersonId>,
+    people_left: u32,
+    until: u64,
+}
+
+/// The copy of a withdrawn picture, until the file ring has deleted all pieces.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct ObsoleteCopy {
+    owner: PersonId,
+    size: u64,
+    pub(super) pieces: u32,
+    pub(super) delete_at: u64,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Circle {
+    pub(super) feed: Feed,
+    pub(super) obsolete_copies: BTreeMap<PictureId, ObsoleteCopy>,
+    shares: ClusterShares,
+    sessions: BTreeMap<PersonId, PeerSessions>,
+    /// By admission key.
+    invitations: BTreeMap<PersonId, OpenInvitation>,
+    first_person: Option<PersonId>,
+}
+
+impl Circle {
+    pub(super) fn records(&self) -> &Records {
+        self.feed.records()
+    }
+
+    fn loans(&mut self, entry: EntryContext) -> Loans<'_> {
+        Loans { feed: &mut self.feed, shares: &mut self.shares, entry }
+    }
+
+    /// Returns whether nobody has joined, and nobody can join any longer.
+    pub(super) fn is_abandoned(&self, now: u64) -> bool {
+        self.first_person.is_none() && self.invitations.values().all(|invitation| invitation.until <= now)
+    }
+
+    /// Returns the record of a member, or the future record of an invited person.
+    pub(super) fn admits(&self, peer: &Introduction, now: u64) -> Result<Person, Refusal> {
+        require(peer.address.len() <= TEXT_BYTES_MAX, Refusal::Malformed)?;
+        if let Some(person) = self.records().person(peer.person) {
+            return require(!person.removed, Refusal::Removed).map(|()| person.clone());
+        }
+        let admission = &peer.admission.as_ref().ok_or(Refusal::NotInvited)?.value;
+        let invitation = self.invitations.get(&admission.admission_key).ok_or(Refusal::NotInvited)?;
+        require(invitation.people_left > 0 && invitation.until > now, Refusal::NotInvited)?;
+        require(admission.keys.id == peer.person, Refusal::BadSignature)?;
+        require(self.records().people().count() < PEOPLE_MAX, Refusal::Limit)?;
+        self.check_text(&admission.name)?;
+        let (keys, name) = (admission.keys, admission.name.clone());
+        Ok(Person { keys, name, invited_by: invitation.from, devices: Vec::new(), runs_node: false, removed: false })
+    }
+
+    /// Registers a running peer, and returns the id of its session.
+    pub(super) fn attach(&mut self, peer: Introduction, entry: EntryContext) -> Result<u64, Refusal> {
+        let mut person = self.admits(&peer, entry.now)?;
+        if self.records().person(peer.person).is_none()
+            && let Some(admission) = &peer.admission
+            && let Some(invitation) = self.invitations.get_mut(&admission.value.admission_key)
+        {
+            invitation.people_left -= 1;
+        }
+        self.first_person.get_or_insert(peer.person);
+        person.runs_node |= peer.runs_node;
+        person.devices.retain(|(device, _)| *device != peer.device);
+        person.devices.insert(0, (peer.device, peer.address));
+        person.devices.truncate(DEVICES_MAX);
+        // Most connections change nothing, and each change goes to the whole circle.
+        if self.records().person(peer.person) != Some(&person) {
+            self.feed.put(Record::Person(person));
+        }
+        Ok(self.sessions.entry(peer.person).or_default().attach(peer.run, entry.index))
+    }
+
+    /// Applies a command unless it was applied before. Returns `None` if the session has ended.
+    pub(super) fn command(&mut self, from: PersonId, command: Command, entry: EntryContext) -> Option<CommandOutcome> {
+        let session = self.sessions.get_mut(&from)?.get(command.session)?;
+        if command.number < session.last_number {
+            return Some(Err(Refusal::Replayed));
+        }
+        // A remembered answer must not contain a share: a revocation may come before the repetition.
+        let runs_again = matches!(command.action, Action::Reserve(_)) || planted!(entry.mutant, RepetitionApplied);
+        if command.number == session.last_number && !runs_again {
+            return Some(session.last_outcome.map(|()| None));
+        }
+        let outcome = self.act(from, command.action, entry);
+        let session = self.sessions.get_mut(&from)?.get(command.session)?;
+        session.last_number = command.number;
+        session.last_outcome = outcome.as_ref().map(drop).map_err(|refusal| *refusal);
+        Some(outcome)
+    }
+
+    fn act(&mut self, from: PersonId, action: Action, entry: EntryContext) -> CommandOutcome {
+        match action {
+            Action::Publish(picture) => self.publish(from, *picture, entry)?,
+            Action::CopyStored(picture) => {
+                let picture = self.records().picture_of(from, picture)?.clone();
+                require(picture.copy != CopyState::None, Refusal::NoCopy)?;
+                self.feed.put(Record::Picture(Picture { copy: CopyState::Stored, ..picture }));
+            }
+            Action::Withdraw(picture) => self.withdraw(&self.records().picture_of(from, picture)?.clone(), entry),
+            Action::Request { picture, views } => self.request(from, picture, views, entry)?,
+            Action::TakeBack(picture) => {
+                self.records().waiting_request(picture, from)?;
+                self.end_request(picture, from, RequestStatus::TakenBack, entry);
+            }
+            Action::Deny { picture, viewer } => {
+                self.records().picture_of(from, picture)?;
+                self.records().waiting_request(picture, viewer)?;
+                self.end_request(picture, viewer, RequestStatus::Denied, entry);
+            }
+            Action::Grant { grant, cluster_share } => {
+                let (picture, viewer) = (grant.value.terms.picture, grant.value.terms.viewer);
+                self.loans(entry).grant(from, *grant, cluster_share)?;
+                // A change that leaves no view does not answer a request for more views.
+                if self.records().loan(picture, viewer)?.allows_view().is_ok() {
+                    self.end_request(picture, viewer, RequestStatus::Granted, entry);
+                }
+            }
+            Action::Revoke { picture, viewer } => self.loans(entry).revoke(from, picture, viewer)?,
+            Action::Reserve(picture) => return Ok(Some(Box::new(self.loans(entry).reserve(from, picture)?))),
+            Action::Open { picture, ticket, version } => self.loans(entry).open(from, picture, ticket, version)?,
+            Action::ReportFile { picture, device, has_file } => self.report_file(from, picture, device, has_file)?,
+            Action::Invite { terms, generation } => {
+                require(generation == self.generation(), Refusal::Conflict)?;
+                self.invite(Some(from), terms, entry.now)?;
+            }
+            Action::Remove { person, renewal, people } => self.remove(from, person, renewal, people, entry)?,
+        }
+        Ok(None)
+    }
+
+    /// Returns the generation of the current title key.
+    fn generation(&self) -> u32 {
+        self.records().renewal().map_or(0, |renewal| renewal.generation)
+    }
+
+    fn check_text(&self, text: &CircleText) -> Result<(), Refusal> {
+        require(text.encrypted.len() <= TEXT_BYTES_MAX, Refusal::Malformed)?;
+        require(text.generation == self.generation(), Refusal::Conflict)
+    }
+
+    fn publish(&mut self, owner: PersonId, mut picture: Picture, entry: EntryContext) -> Result<(), Refusal> {
+        let id = picture.id;
+        require(picture.owner == owner, Refusal::NotOwner)?;
+        require(picture.body.is_valid() && picture.copy != CopyState::Stored, Refusal::Malformed)?;
+        self.check_text(&picture.label)?;
+        // A new picture must not inherit the loans or the copy of a withdrawn picture.
+        let was_used = self.obsolete_copies.contains_key(&id) || !self.requests_and_loans(id).is_empty();
+        require(self.records().picture(id).is_err() && !was_used, Refusal::Conflict)?;
+        self.feed.has_room(owner, RecordKey::Picture(id))?;
+        match entry.copy_quota {
+            Some(quota) if picture.copy == CopyState::Uploading => {
+                let obsolete = self.obsolete_copies.values().filter(|copy| copy.owner == owner);
+                let stored = self.feed.copy_bytes(owner) + obsolete.map(|copy| copy.size).sum::<u64>();
+                require(stored + picture.body.size <= quota, Refusal::NoSpace)?;
+            }
+            _ => picture.copy = CopyState::None,
+        }
+        self.feed.put(Record::Picture(picture));
+        Ok(())
+    }
+
+    fn requests_and_loans(&self, picture: PictureId) -> Vec<Record> {
+        let requests = self.records().for_all_people(|viewer| RecordKey::Request(picture, viewer));
+        requests.chain(self.records().for_all_people(|viewer| RecordKey::Loan(picture, viewer))).cloned().collect()
+    }
+
+    fn withdraw(&mut self, picture: &Picture, entry: EntryContext) {
+        for record in self.requests_and_loans(picture.id) {
+            match record {
+                Record::Request(request) => self.end_request(picture.id, request.viewer, RequestStatus::Denied, entry),
+                Record::Loan(loan) => self.loans(entry).end(*loan, GrantStatus::Withdrawn),
+                _ => {}
+            }
+        }
+        self.feed.delete(RecordKey::Picture(picture.id));
+        if picture.copy != CopyState::None {
+            let (size, pieces) = (picture.body.size, picture.body.pieces());
+            let delete_at = entry.now.saturating_add(COPY_DELETION_DELAY);
+            self.obsolete_copies.insert(picture.id, ObsoleteCopy { owner: picture.owner, size, pieces, delete_at });
+        }
+    }
+
+    fn request(
+        &mut self,
+        viewer: PersonId,
+        picture: PictureId,
+        views: u32,
+        entry: EntryContext,
+    ) -> Result<(), Refusal> {
+        let owner = self.records().picture(picture)?.owner;
+        require(owner != viewer, Refusal::OwnPicture)?;
+        require(views > 0, Refusal::Malformed)?;
+        self.feed.has_room(viewer, RecordKey::Request(picture, viewer))?;
+        let status = RequestStatus::Waiting;
+        self.feed.put(Record::Request(ViewRequest { picture, owner, viewer, views, status, since: entry.now }));
+        Ok(())
+    }
+
+    /// Ends the request if it is waiting.
+    fn end_request(&mut self, picture: PictureId, viewer: PersonId, status: RequestStatus, entry: EntryContext) {
+        if let Ok(request) = self.records().waiting_request(picture, viewer) {
+            self.feed.put(Record::Request(ViewRequest { status, since: entry.now, ..*request }));
+        }
+    }
+
+    fn report_file(
+        &mut self,
+        viewer: PersonId,
+        id: PictureId,
+        device: DeviceId,
+        has_file: bool,
+    ) -> Result<(), Refusal> {
+        let mut loan = self.records().loan(id, viewer)?.clone();
+        loan.devices.insert(device, has_file);
+        require(loan.devices.len() <= DEVICES_MAX, Refusal::Limit)?;
+        self.feed.put(Record::Loan(Box::new(loan)));
+        Ok(())
+    }
+
+    pub(super) fn invite(&mut self, from: Option<PersonId>, terms: InvitationTerms, now: u64) -> Result<(), Refusal> {
+        self.invitations.retain(|_, invitation| invitation.people_left > 0 && invitation.until > now);
+        let own = self.invitations.values().filter(|invitation| invitation.from == from).count();
+        require(own < INVITATIONS_PER_PERSON_MAX, Refusal::Limit)?;
+        require(!self.invitations.contains_key(&terms.admission_key), Refusal::Conflict)?;
+        let invitation = OpenInvitation { from, people_left: terms.people, until: now.saturating_add(terms.seconds) };
+        self.invitations.insert(terms.admission_key, invitation);
+        Ok(())
+    }
+
+    fn remove(
+        &mut self,
+        from: PersonId,
+        id: PersonId,
+        renewal: KeyRenewal,
+        people: u32,
+        entry: EntryContext,
+    ) -> Result<(), Refusal> {
+        let person = self.records().member(id)?.clone();
+        require(id != from && [self.first_person, person.invited_by].contains(&Some(from)), Refusal::MayNotRemove)?;
+        let knows_everybody = people as usize == self.records().people().count();
+        require(knows_everybody && renewal.generation == self.generation() + 1, Refusal::Conflict)?;
+        let is_small = renewal.older.len() <= 64 * PEOPLE_MAX && renewal.sealed.len() <= PEOPLE_MAX;
+        require(is_small && renewal.sealed.values().all(|key| key.len() == SEALED_SECRET_BYTES), Refusal::Malformed)?;
+
+        let is_affected = |record: &&Record| match record {
+            Record::Picture(picture) => picture.owner == id,
+            Record::Request(request) => request.viewer == id,
+            Record::Loan(loan) => loan.terms().viewer == id && loan.allows_display(),
+            _ => false,
+        };
+        for record in self.records().0.values().filter(is_affected).cloned().collect::<Vec<_>>() {
+            match record {
+                Record::Picture(picture) => self.withdraw(&picture, entry),
+                Record::Request(request) => self.end_request(request.picture, id, RequestStatus::Denied, entry),
+                Record::Loan(loan) => self.loans(entry).end(*loan, GrantStatus::Revoked),
+                _ => {}
+            }
+        }
+        // The removed person may know any open invitation, and could return with a new key.
+        self.invitations.clear();
+        self.sessions.remove(&id);
+        self.feed.put(Record::Renewal(renewal));
+        self.feed.put(Record::Person(Person { removed: true, devices: Vec::new(), ..person }));
+        Ok(())
+    }
+
+    /// Ends or deletes records whose deadline has passed.
+    pub(super) fn expire(&mut self, entry: EntryContext) {
+        for _ in 0..EXPIRED_MAX {
+            match self.feed.due(entry.now).cloned() {
+                Some(Record::Request(request)) if request.status == RequestStatus::Waiting => {
+                    let waits = planted!(entry.mutant, RequestsWaitForever);
+                    let status = if waits { RequestStatus::Waiting } else { RequestStatus::Expired };
+                    self.end_request(request.picture, request.viewer, status, entry);
+                }
+                Some(Record::Loan(loan)) if loan.allows_display() => self.loans(entry).end(*loan, GrantStatus::Expired),
+                Some(ended) => self.feed.delete(ended.key()),
+                None => return,
+            }
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! The directory's state machine on the replicated log.
+
+use super::EntryContext;
+use super::circle::Circle;
+use crate::protocol::replicated_log::{LogId, QueryOutcome, SnapshotWork, StateMachine};
+use crate::service::sharing::error::{Refusal, require};
+use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
+use crate::service::sharing::records::{CircleId, CopyState};
+use crate::service::sharing::secret::{Secret, encode};
+use crate::service::sharing::wire::{Command, FeedCursor, Introduction, InvitationTerms, PeerResponse};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+const CIRCLES_MAX: usize = 64;
+/// The first byte of a snapshot.
+const SNAPSHOT_VERSION: u8 = 1;
+
+/// A log entry. The proposer adds its time and its settings, so that all replicas decide alike.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DirectoryEntry {
+    pub now: u64,
+    pub copy_quota: Option<u64>,
+    pub change: DirectoryChange,
+}
+
+/// A change whose signatures were checked.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum DirectoryChange {
+    /// The key becomes the cluster's key if the cluster has none. Answer: `Result<(ExchangeKey, CircleId), Refusal>`.
+    CreateCircle(InvitationTerms, Secret),
+    /// Answer: [`PeerResponse`].
+    Attach(Box<Introduction>),
+    /// Answer: [`PeerResponse`].
+    Command(CircleId, PersonId, Command),
+    /// Expires old records, and forgets a copy that the file ring has deleted.
+    CleanUp(Option<(CircleId, PictureId)>),
+}
+
+/// A read. Queries for peers are answered with a [`PeerResponse`], and checks with `Result<(), Refusal>`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum DirectoryQuery {
+    /// Waits until the cluster has a key. Answer: [`Secret`].
+    ClusterKey,
+    /// Answer: [`DueWork`].
+    DueWork {
+        now: u64,
+    },
+    Position(CircleId, PersonId),
+    Changes {
+        circle: CircleId,
+        person: PersonId,
+        cursor: FeedCursor,
+        wait: bool,
+    },
+    CheckAdmission {
+        peer: Box<Introduction>,
+        now: u64,
+    },
+    /// `written` is the length of a piece that the person wants to store; `None` for a read.
+    CheckPiece {
+        circle: CircleId,
+        person: PersonId,
+        picture: PictureId,
+        index: u32,
+        written: Option<u64>,
+    },
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct DueWork {
+    pub(super) has_expired_records: bool,
+    /// A copy to delete, with its number of pieces.
+    pub(super) copy: Option<(CircleId, PictureId, u32)>,
+}
+
+/// The replicated state of the directory.
+#[derive(Clone, Default)]
+pub struct DirectoryState {
+    /// The private key with which all nodes accept channels.
+    key: Option<Secret>,
+    circles: BTreeMap<CircleId, Circle>,
+    #[cfg(feature = "lab")]
+    pub mutant: Option<super::Mutant>,
+}
+
+impl DirectoryState {
+    fn create_circle(
+        &mut self,
+        terms: InvitationTerms,
+        key: Secret,
+        entry: EntryContext,
+    ) -> Result<(ExchangeKey, CircleId), Refusal> {
+        self.circles.retain(|_, circle| !circle.is_abandoned(entry.now));
+        require(self.circles.len() < CIRCLES_MAX, Refusal::Limit)?;
+        let id = entry.index;
+        self.circles.entry(id).or_default().invite(None, terms, entry.now)?;
+        Ok((ExchangeKey::of(self.key.get_or_insert(key)), id))
+    }
+
+    fn attach(&mut self, peer: Introduction, entry: EntryContext) -> PeerResponse {
+        let circle = self.circles.get_mut(&peer.circle).ok_or(Refusal::NotInvited);
+        circle.and_then(|circle| circle.attach(peer, entry)).map_or_else(PeerResponse::Refused, PeerResponse::Welcome)
+    }
+
+    fn command(&mut self, circle: CircleId, from: PersonId, command: Command, entry: EntryContext) -> PeerResponse {
+        let Some(circle) = self.circles.get_mut(&circle) else { return PeerResponse::Refused(Refusal::NotInvited) };
+        circle.expire(entry);
+        match circle.command(from, command, entry) {
+            Some(outcome) => PeerResponse::Outcome { outcome, position: circle.feed.position_for(from) },
+            // The peer connects again, and then gets a new session or the reason why it has none.
+            None => PeerResponse::Unavailable,
+        }
+    }
+
+    fn circle_of(&self, circle: CircleId, member: PersonId) -> Result<&Circle, Refusal> {
+        let circle = self.circles.get(&circle).ok_or(Refusal::NotInvited)?;
+        let person = circle.records().person(member).ok_or(Refusal::NotInvited)?;
+        require(!person.removed, Refusal::Removed).map(|()| circle)
+    }
+
+    fn due_work(&self, now: u64) -> DueWork {
+        let copy = self.circles.iter().find_map(|(id, circle)| {
+            let (picture, copy) = circle.obsolete_copies.iter().find(|(_, copy)| copy.delete_at <= now)?;
+            Some((*id, *picture, copy.pieces))
+        });
+        DueWork { has_expired_records: self.circles.values().any(|circle| circle.feed.due(now).is_some()), copy }
+    }
+
+    /// Returns `None` if the query has to wait.
+    fn answer(&self, query: DirectoryQuery) -> Option<Vec<u8>> {
+        Some(match query {
+            DirectoryQuery::ClusterKey => encode(self.key.as_ref()?),
+            DirectoryQuery::DueWork { now } => encode(&self.due_work(now)),
+            DirectoryQuery::Position(circle, person) => encode(&match self.circle_of(circle, person) {
+                Ok(circle) => PeerResponse::Outcome { outcome: Ok(None), position: circle.feed.position_for(person) },
+                Err(refusal) => PeerResponse::Refused(refusal),
+            }),
+            DirectoryQuery::Changes { circle, person, cursor, wait } => {
+                encode(&match self.circle_of(circle, person).map(|circle| circle.feed.page(person, cursor)) {
+                    Ok(page) if wait && page.changes.is_empty() && !page.restart => return None,
+                    Ok(page) => PeerResponse::Changes(page, 0), // the component adds the time
+                    Err(refusal) => PeerResponse::Refused(refusal),
+                })
+            }
+            DirectoryQuery::CheckAdmission { peer, now } => {
+                let circle = self.circles.get(&peer.circle).ok_or(Refusal::NotInvited);
+                encode(&circle.and_then(|circle| circle.admits(&peer, now)).map(drop))
+            }
+            DirectoryQuery::CheckPiece { circle, person, picture, index, written } => {
+                let circle = self.circle_of(circle, person);
+                encode(&circle.and_then(|circle| check_piece(circle, person, picture, index, written)))
+            }
+        })
+    }
+}
+
+fn check_piece(
+    circle: &Circle,
+    from: PersonId,
+    id: PictureId,
+    index: u32,
+    written: Option<u64>,
+) -> Result<(), Refusal> {
+    let picture = circle.records().picture_to_fetch(from, id)?;
+    let piece = picture.body.piece(index);
+    require(!piece.is_empty(), Refusal::Malformed)?;
+    let Some(written) = written else { return require(picture.copy == CopyState::Stored, Refusal::NoCopy) };
+    require(picture.owner == from, Refusal::NotOwner)?;
+    require(picture.copy == CopyState::Uploading && written == piece.end - piece.start, Refusal::Malformed)
+}
+
+impl StateMachine for DirectoryState {
+    fn apply(&mut self, at: LogId, entry: &[u8]) -> Bytes {
+        let Ok(DirectoryEntry { now, copy_quota, change }) = postcard::from_bytes(entry) else { return Bytes::new() };
+        let entry = EntryContext {
+            index: at.index,
+            now,
+            copy_quota,
+            #[cfg(feature = "lab")]
+            mutant: self.mutant,
+        };
+        Bytes::from(match change {
+            DirectoryChange::CreateCircle(terms, key) => encode(&self.create_circle(terms, key, entry)),
+            DirectoryChange::Attach(peer) => encode(&self.attach(*peer, entry)),
+            DirectoryChange::Command(circle, from, command) => encode(&self.command(circle, from, command, entry)),
+            DirectoryChange::CleanUp(deleted) => {
+                self.circles.values_mut().for_each(|circle| circle.expire(entry));
+                if let Some((circle, picture)) = deleted
+                    && let Some(circle) = self.circles.get_mut(&circle)
+                {
+                    circle.obsolete_copies.remove(&picture);
+                }
+                Vec::new()
+            }
+        })
+    }
+
+    fn query(&self, _: u64, query: &[u8]) -> QueryOutcome {
+        let Ok(query) = postcard::from_bytes(query) else { return QueryOutcome::Now(Bytes::new()) };
+        self.answer(query).map_or(QueryOutcome::NotYet, |answer| QueryOutcome::Now(answer.into()))
+    }
+
+    fn snapshot(&self, out: &mut Vec<u8>) {
+        out.extend(encode(&(SNAPSHOT_VERSION, &self.key, &self.circles)));
+    }
+
+    fn background_snapshot(&self) -> Option<SnapshotWork> {
+        let state = self.clone();
+        Some(Box::new(move |out| state.snapshot(out)))
+    }
+
+    fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
+        let content =
+            snapshot.strip_prefix(&[SNAPSHOT_VERSION]).ok_or("the sharing directory has an unknown version")?;
+        (self.key, self.circles) = postcard::from_bytes(content).map_err(|error| error.to_string())?;
+        Ok(())
+    }
+
+    fn hash(&self) -> u64 {
+        self.circles.iter().fold(0, |hash, (id, circle)| hash.rotate_left(7) ^ id ^ u64::from(circle.feed.checksum))
+    }
+}

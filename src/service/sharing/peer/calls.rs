@@ -1,0 +1,185 @@
+//! The operations of a peer. `component` declares the type of each answer.
+
+use super::mirror::Mirror;
+use crate::service::sharing::error::{Refusal, require};
+use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
+use crate::service::sharing::records::{Grant, Label, Terms};
+use crate::service::sharing::secret::Entropy;
+use crate::service::sharing::wire::Action;
+use bytes::Bytes;
+use std::fmt;
+use std::time::Duration;
+
+/// Encrypts a picture, stores the body, and adds the picture to the directory.
+pub struct Publish {
+    pub label: Label,
+    pub picture: Bytes,
+    pub cover: Option<Bytes>,
+    pub copy: bool,
+}
+
+/// Returns a picture for display.
+pub struct Look(pub PictureId, pub LookMode);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LookMode {
+    Display,
+    /// The grant must allow saving.
+    Save,
+    /// Returns only the cover, which costs no view.
+    Cover,
+}
+
+/// Waits until this device has the body. For an own picture, waits until the cluster has its copy.
+pub struct AwaitTransfer(pub PictureId);
+
+/// Waits until the catalog has another version than this version.
+pub struct AwaitChange(pub u64);
+
+pub struct ReadCatalog;
+
+pub struct ReadPeerStatus;
+
+pub struct Invite {
+    pub people: u32,
+    pub valid_for: Duration,
+}
+
+/// An operation without a result.
+#[derive(Clone, Copy, Debug)]
+pub enum PeerOperation {
+    /// Waits until the mirror has all changes that were acknowledged before.
+    Refresh,
+    Withdraw(PictureId),
+    Request(PictureId, u32),
+    TakeBack(PictureId),
+    Deny(PictureId, PersonId),
+    /// Adds views.
+    Grant(PictureId, PersonId, GrantOptions),
+    /// Sets the total number of views.
+    Change(PictureId, PersonId, GrantOptions),
+    Revoke(PictureId, PersonId),
+    Remove(PersonId),
+}
+
+/// The permissions in a grant. A number converts into options with this number of views.
+///
+/// An option that is not set keeps its value from the viewer's last grant. A first grant has no end, and allows saving.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[must_use]
+pub struct GrantOptions {
+    views: Option<u32>,
+    valid_for: Option<Option<Duration>>,
+    may_save: Option<bool>,
+}
+
+impl GrantOptions {
+    /// Sets the number of views. Without this call, a grant has as many views as the viewer has asked for.
+    pub fn views(self, views: u32) -> Self {
+        GrantOptions { views: Some(views), ..self }
+    }
+
+    /// Ends the grant after this time by the cluster's clock, which counts whole seconds. `None` removes the end.
+    pub fn valid_for(self, time: impl Into<Option<Duration>>) -> Self {
+        GrantOptions { valid_for: Some(time.into()), ..self }
+    }
+
+    /// Allows or forbids writing the picture to a file.
+    pub fn may_save(self, may_save: bool) -> Self {
+        GrantOptions { may_save: Some(may_save), ..self }
+    }
+}
+
+impl From<u32> for GrantOptions {
+    fn from(views: u32) -> Self {
+        GrantOptions::default().views(views)
+    }
+}
+
+/// A decrypted picture. The peer keeps no copy of it.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct OpenPicture {
+    /// The image file, exactly as its owner has published it.
+    pub bytes: Bytes,
+    /// The number of this view and the number of granted views. `None` if the look was free.
+    pub view: Option<(u32, u32)>,
+}
+
+/// Does not show the picture.
+impl fmt::Debug for OpenPicture {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "OpenPicture({} bytes, view {:?})", self.bytes.len(), self.view)
+    }
+}
+
+impl PeerOperation {
+    /// Returns the action for the directory, or `None` for a refresh. `now` is the cluster's time.
+    pub(super) fn action(
+        self,
+        mirror: &Mirror,
+        cluster: ExchangeKey,
+        now: u64,
+        entropy: &mut Entropy,
+    ) -> Result<Option<Action>, Refusal> {
+        let records = mirror.records();
+        Ok(Some(match self {
+            PeerOperation::Refresh => return Ok(None),
+            PeerOperation::Withdraw(picture) => Action::Withdraw(picture),
+            PeerOperation::Request(picture, views) => Action::Request { picture, views },
+            PeerOperation::TakeBack(picture) => Action::TakeBack(picture),
+            PeerOperation::Deny(picture, viewer) => Action::Deny { picture, viewer },
+            PeerOperation::Revoke(picture, viewer) => Action::Revoke { picture, viewer },
+            PeerOperation::Grant(picture, viewer, options) | PeerOperation::Change(picture, viewer, options) => {
+                let body_hash = records.picture_of(mirror.me(), picture)?.body.hash;
+                require(viewer != mirror.me(), Refusal::OwnPicture)?;
+                let views = match self {
+                    PeerOperation::Grant(..) => views_after_grant(mirror, picture, viewer, options)?,
+                    _ => views_after_change(mirror, picture, viewer, options)?,
+                };
+                let earlier = records.loan(picture, viewer).ok();
+                // `now` is rounded down. The additional second gives the viewer at least the whole time.
+                let end = |time: Duration| now.saturating_add(time.as_secs()).saturating_add(1);
+                let earlier_end = earlier.filter(|loan| loan.allows_display()).and_then(|loan| loan.terms().until);
+                let terms = Terms {
+                    cluster,
+                    picture,
+                    body_hash,
+                    owner: mirror.me(),
+                    viewer,
+                    version: earlier.map_or(1, |loan| loan.terms().version.saturating_add(1)),
+                    views,
+                    until: options.valid_for.map_or(earlier_end, |time| time.map(end)),
+                    may_save: options.may_save.unwrap_or(earlier.is_none_or(|loan| loan.terms().may_save)),
+                };
+                let issued = Grant::issue(terms, &mirror.identity, mirror.genuine_keys(viewer)?.sealing, entropy);
+                let (grant, cluster_share) = issued.ok_or(Refusal::NoSuchPerson)?;
+                Action::Grant { grant: Box::new(grant), cluster_share }
+            }
+            PeerOperation::Remove(person) => {
+                let others = records.people().map(|other| other.keys.id).filter(|other| *other != person);
+                let remaining: Vec<_> = others.filter_map(|other| mirror.genuine_keys(other).ok()).collect();
+                let people = records.people().count() as u32;
+                Action::Remove { person, renewal: mirror.titles().renew(&remaining, entropy), people }
+            }
+        }))
+    }
+}
+
+fn views_after_grant(mirror: &Mirror, id: PictureId, viewer: PersonId, options: GrantOptions) -> Result<u32, Refusal> {
+    let more =
+        options.views.map_or_else(|| mirror.records().waiting_request(id, viewer).map(|asked| asked.views), Ok)?;
+    // Views that were revoked or have expired do not come back.
+    let earlier = mirror.records().loan(id, viewer);
+    let before = earlier.map_or(0, |loan| if loan.allows_view().is_ok() { loan.terms().views } else { loan.used });
+    Ok(before.saturating_add(more))
+}
+
+fn views_after_change(mirror: &Mirror, id: PictureId, viewer: PersonId, options: GrantOptions) -> Result<u32, Refusal> {
+    let loan = mirror.records().loan(id, viewer)?;
+    if !loan.allows_display() {
+        // A change must not bring an ended grant back by accident.
+        loan.allows_view()?;
+    }
+    Ok(options.views.unwrap_or(loan.terms().views))
+}

@@ -1,0 +1,424 @@
+//! The peer's component: passes each input to the part that waits for it, and serves own pictures to other peers.
+
+use super::calls::{
+    AwaitChange, AwaitTransfer, Invite, Look, OpenPicture, PeerOperation, Publish, ReadCatalog, ReadPeerStatus,
+};
+use super::catalog::{Catalog, PeerStatus};
+use super::cluster::{ClusterConnection, Topic};
+use super::connection::Dialer;
+use super::files::{self, DiskOutput, DiskSequences, FileKind, MIRROR};
+use super::mirror::Mirror;
+use super::outbox::{CommandEnd, CommandOutbox};
+use super::profile::Config;
+use super::publishing::Publications;
+use super::steps::{AfterCommand, AfterDisk, PeerComponent, PeerResources, Signal};
+use super::transfers::Transfers;
+use super::viewing::{ViewInput, Viewings};
+use crate::component::{Answers, Call, Context, DiskOp, Input, Inspection, Manifest, NetComponent, Reply};
+use crate::error::{Effect, Fault};
+use crate::service::sharing::channel::PROTOCOL;
+use crate::service::sharing::error::{Refusal, SharingError};
+use crate::service::sharing::identity::PictureId;
+use crate::service::sharing::invitation::{Invitation, InvitationDraft};
+use crate::service::sharing::listener::{Listener, Requester};
+use crate::service::sharing::records::{CopyState, Loan, Record};
+use crate::service::sharing::wire::{Action, ChangePage, PeerRequest, PeerResponse};
+use crate::time::Time;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The component's name.
+pub const NAME: &str = "sharing_peer";
+
+const TICK: Duration = Duration::from_millis(200);
+/// The shortest time between two saves of the mirror.
+const SAVE_PAUSE: Duration = Duration::from_secs(2);
+const CHANNELS_MAX: usize = 64;
+const WAITING_CALLS_MAX: usize = 1024;
+
+/// See [the module](super).
+pub struct SharingPeer {
+    resources: PeerResources,
+    listener: Listener,
+    publications: Publications,
+    transfers: Transfers,
+    viewings: Viewings,
+    awaited_transfers: Vec<(PictureId, Reply<AwaitTransfer>)>,
+    awaited_changes: Vec<(u64, Reply<AwaitChange>)>,
+    is_loaded: bool,
+    /// The version of the saved mirror, and the earliest time of the next save. No time while a save runs.
+    saved: (u64, Option<Time>),
+}
+
+type Cx<'a, 'b> = &'a mut Context<'b, SharingPeer>;
+
+impl PeerComponent for SharingPeer {}
+
+impl SharingPeer {
+    pub fn new(mut config: Config) -> Self {
+        let (identity, invitation) = (Arc::new(config.profile.identity()), config.profile.invitation.clone());
+        let introduction = config.profile.introduction(&mut config.entropy);
+        let [first_node] = config.entropy.bytes();
+        SharingPeer {
+            listener: Listener::new(Some(identity.link_key()), CHANNELS_MAX, config.entropy.clone()),
+            resources: PeerResources {
+                dialer: Dialer { identity: identity.clone(), introduction, entropy: config.entropy.clone() },
+                mirror: Mirror::new(identity, invitation.titles),
+                cluster: ClusterConnection::new(invitation.servers, invitation.cluster, first_node.into()),
+                outbox: CommandOutbox::new(),
+                disk: DiskSequences::new(),
+                config,
+            },
+            publications: Publications::default(),
+            transfers: Transfers::default(),
+            viewings: Viewings::default(),
+            awaited_transfers: Vec::new(),
+            awaited_changes: Vec::new(),
+            is_loaded: false,
+            saved: (0, Some(Time::ZERO)),
+        }
+    }
+
+    fn start(&mut self, cx: Cx<'_, '_>) {
+        let PeerResources { dialer, config, disk, .. } = &mut self.resources;
+        dialer.introduction.address = config.address.get().cloned().unwrap_or_default();
+        dialer.introduction.runs_node = config.runs_node;
+        let folders = ["", FileKind::Own.folder(), FileKind::Borrowed.folder()];
+        disk.start(folders.map(|name| DiskOp::List { name: name.into() }).into(), AfterDisk::Listed, cx);
+    }
+
+    fn tick(&mut self, cx: Cx<'_, '_>) {
+        let peer = &mut self.resources;
+        self.transfers.tick(peer, cx);
+        self.listener.close_silent(cx);
+        if self.saved.0 != peer.mirror.version && self.saved.1.is_some_and(|earliest| earliest <= cx.now()) {
+            self.saved = (peer.mirror.version, None);
+            let save = DiskOp::Replace { name: MIRROR.into(), bytes: peer.mirror.save().into() };
+            peer.disk.start(vec![save], AfterDisk::MirrorSaved, cx);
+        }
+        cx.set_timer(Signal::Tick, TICK);
+    }
+
+    fn signal(&mut self, signal: Signal, cx: Cx<'_, '_>) {
+        match signal {
+            Signal::Tick => self.tick(cx),
+            Signal::Encrypted(id, Ok(body)) => self.publications.encrypted(id, body, &mut self.resources, cx),
+            Signal::Encrypted(id, Err(error)) => self.publications.end(id, Err(error), cx),
+            Signal::Verified(id, body) => self.advance_view(id, ViewInput::Verified(body), cx),
+            Signal::Decrypted(id, picture) => self.advance_view(id, ViewInput::Decrypted(picture), cx),
+        }
+    }
+
+    fn advance_view(&mut self, id: PictureId, input: ViewInput, cx: Cx<'_, '_>) {
+        self.viewings.advance(id, input, &mut self.transfers, &mut self.resources, cx);
+    }
+
+    fn disk_done(&mut self, then: AfterDisk, result: io::Result<DiskOutput>, cx: Cx<'_, '_>) -> Result<(), Fault> {
+        let peer = &mut self.resources;
+        match then {
+            AfterDisk::Listed => {
+                let listed = result.map_err(|error| Fault::Broken(format!("cannot list the profile: {error}")))?.files;
+                for (name, size) in &listed {
+                    if let Some((id, kind)) = FileKind::parse(name) {
+                        self.transfers.add_file(id, kind, *size);
+                    }
+                }
+                let size = listed.iter().find(|(name, _)| name == MIRROR).map_or(0, |(_, size)| *size);
+                peer.disk.start(files::read(MIRROR, 0..size), AfterDisk::MirrorLoaded, cx);
+            }
+            AfterDisk::MirrorLoaded => {
+                for id in peer.mirror.load(&result.unwrap_or_default().bytes) {
+                    self.transfers.changed(id, peer);
+                }
+                self.is_loaded = true;
+                self.tick(cx);
+            }
+            // After an error the saved mirror is older, which does no harm.
+            AfterDisk::MirrorSaved => self.saved.1 = Some(cx.now() + SAVE_PAUSE),
+            AfterDisk::Serve(to) => {
+                let response = result.map_or(PeerResponse::Unavailable, |read| PeerResponse::Piece(read.bytes.into()));
+                self.listener.respond(to, &response, cx);
+            }
+            AfterDisk::Publishing(id) => {
+                self.transfers.add_file(id, FileKind::Own, 0);
+                match result {
+                    Ok(_) => self.publications.stored(id, peer),
+                    Err(error) => {
+                        self.published(id, Err(SharingError::Local(format!("cannot store the picture: {error}"))), cx)
+                    }
+                }
+            }
+            AfterDisk::Transfer(id) => self.transfers.disk_done(id, result, peer, cx),
+            AfterDisk::Viewing(id) => self.advance_view(id, ViewInput::Read(result), cx),
+        }
+        Ok(())
+    }
+
+    fn published(&mut self, id: PictureId, outcome: Result<(), SharingError>, cx: Cx<'_, '_>) {
+        if outcome.as_ref().is_err_and(|error| error.effect() == Effect::NotDone) {
+            self.transfers.discard(id, FileKind::Own);
+        }
+        self.publications.end(id, outcome, cx);
+    }
+
+    fn cluster_responded(&mut self, responses: Vec<(Topic, PeerResponse)>, cx: Cx<'_, '_>) {
+        for (topic, response) in responses {
+            match (topic, response) {
+                (Topic::Piece(id), response) => self.transfers.response(id, response, &mut self.resources, cx),
+                // The first page comes at once, even if it is empty: it confirms the mirror.
+                (Topic::Hello, PeerResponse::Welcome(_)) => self.ask_for_changes(false, cx),
+                (Topic::Changes, PeerResponse::Changes(page, now)) => {
+                    self.mirror_page(page, now);
+                    self.ask_for_changes(true, cx);
+                }
+                (Topic::Command, PeerResponse::Outcome { outcome, position }) => {
+                    self.resources.outbox.answer(outcome, position, cx.now());
+                }
+                // An empty mirror deletes all files.
+                (_, PeerResponse::Refused(Refusal::Removed)) => {
+                    let as_of = self.resources.mirror.as_of.unwrap_or(0);
+                    self.mirror_page(ChangePage { restart: true, ..ChangePage::default() }, as_of);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn ask_for_changes(&mut self, wait: bool, cx: Cx<'_, '_>) {
+        let cursor = self.resources.mirror.next_cursor();
+        self.resources.cluster.send(Topic::Changes, &PeerRequest::Changes { cursor, wait }, cx);
+    }
+
+    fn mirror_page(&mut self, mut page: ChangePage, now: u64) {
+        let peer = &mut self.resources;
+        if planted!(peer.config.mutant, StaleCounts) {
+            let is_used = |loan: &Loan| loan.used > 0 && loan.terms().owner == peer.mirror.me();
+            page.changes.retain(|(_, record)| !matches!(record, Some(Record::Loan(loan)) if is_used(loan)));
+        }
+        for id in peer.mirror.receive(page, now) {
+            self.transfers.changed(id, peer);
+        }
+    }
+
+    fn command_ended(&mut self, then: AfterCommand, outcome: CommandEnd, cx: Cx<'_, '_>) {
+        match then {
+            AfterCommand::Answer(reply) => reply.send(outcome.map(drop), cx),
+            AfterCommand::Invited(reply, draft) => {
+                let Invitation { servers, cluster, circle, .. } = self.resources.config.profile.invitation.clone();
+                reply.send(outcome.map(|_| draft.finish(servers, cluster, circle)), cx);
+            }
+            AfterCommand::Publishing(id) => self.published(id, outcome.map(drop), cx),
+            AfterCommand::Transfer(id) => self.transfers.end_task(id, outcome.is_ok(), cx.now()),
+            AfterCommand::Viewing(id) => self.advance_view(id, ViewInput::Answered(outcome), cx),
+        }
+    }
+
+    /// Answers another peer.
+    fn serve(&mut self, from: Requester, request: &PeerRequest, cx: Cx<'_, '_>) {
+        let records = self.resources.mirror.records();
+        let response = match *request {
+            PeerRequest::Hello(_) => records.member(from.person).map(|_| PeerResponse::Welcome(0)),
+            PeerRequest::ReadPiece(id, index) => match records.picture_to_fetch(from.person, id) {
+                Ok(picture) => {
+                    let read = files::read(&FileKind::Own.path(id), picture.body.piece(index));
+                    return self.resources.disk.start(read, AfterDisk::Serve(from), cx);
+                }
+                Err(refusal) => Err(refusal),
+            },
+            _ => Err(Refusal::Malformed),
+        };
+        self.listener.respond(from, &response.unwrap_or_else(PeerResponse::Refused), cx);
+    }
+
+    fn answer_waiting_calls(&mut self, cx: Cx<'_, '_>) {
+        let (mirror, now) = (&self.resources.mirror, cx.now());
+        let is_due = |(version, reply): &mut (u64, Reply<_>)| *version != mirror.version || reply.deadline() <= now;
+        for (_, reply) in self.awaited_changes.extract_if(.., is_due) {
+            reply.send(Ok(()), cx);
+        }
+        self.awaited_transfers.retain(|(id, reply)| {
+            let outcome = match (mirror.records().picture_to_fetch(mirror.me(), *id), self.transfers.body(*id)) {
+                (Err(refusal), _) => Err(refusal.into()),
+                (Ok(picture), Some(kind)) if kind != FileKind::Own || picture.copy != CopyState::Uploading => Ok(()),
+                _ if reply.deadline() > now => return true,
+                _ if self.resources.cluster.session.is_none() => Err(SharingError::Unreachable),
+                _ => Err(SharingError::NotArrived),
+            };
+            reply.clone().send(outcome, cx);
+            false
+        });
+    }
+}
+
+impl NetComponent for SharingPeer {
+    const NAME: &'static str = NAME;
+    type Message = ();
+    type Signal = Signal;
+
+    fn manifest(&self) -> Manifest {
+        Manifest {
+            client_protocols: vec![PROTOCOL],
+            uses_node_directory: true,
+            guarantee: "a borrowed picture is displayed only after the directory has counted the view; \
+                        a crash between the count and the display loses that view",
+            ..Manifest::new(NAME)
+        }
+    }
+
+    fn is_ready(&self) -> bool {
+        self.is_loaded
+    }
+
+    fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        match input {
+            Input::Started(_) => self.start(cx),
+            Input::Signal(signal) => self.signal(signal, cx),
+            Input::Disk { token, result } => {
+                if let Some((then, result)) = self.resources.disk.advance(token, result, cx) {
+                    self.disk_done(then, result, cx)?;
+                }
+            }
+            Input::Stream { id, input } if id.is_incoming() => {
+                for (from, request) in self.listener.handle(id, input, cx) {
+                    self.serve(from, &request, cx);
+                }
+            }
+            Input::Stream { id, input } if self.resources.cluster.owns(id) => {
+                let responses = self.resources.cluster.handle(input, cx);
+                self.cluster_responded(responses, cx);
+            }
+            Input::Stream { id, input } => self.transfers.stream(id, input, &mut self.resources, cx),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        if !self.is_loaded {
+            return Ok(());
+        }
+        let lost = self.resources.cluster.maintain(&self.resources.dialer, cx);
+        self.cluster_responded(lost, cx);
+        if let Some(refusal) = self.resources.cluster.rejected {
+            self.resources.outbox.reject(refusal);
+        }
+        while let Some((then, outcome)) = self.resources.outbox.next_ended(self.resources.mirror.position(), cx.now()) {
+            self.command_ended(then, outcome, cx);
+        }
+        self.answer_waiting_calls(cx);
+
+        let peer = &mut self.resources;
+        self.viewings.poll(&self.transfers, peer, cx);
+        let wanted = self.viewings.pictures().chain(self.awaited_transfers.iter().map(|(id, _)| *id));
+        self.transfers.start_tasks(wanted.collect(), peer, cx);
+        let cluster_key = peer.config.profile.invitation.cluster;
+        if let Some(session) =
+            peer.cluster.session.filter(|_| peer.mirror.is_confirmed && peer.cluster.can_send(Topic::Command))
+            && let Some(request) = peer.outbox.next_request(session, cluster_key, &peer.mirror.identity)
+        {
+            peer.cluster.send(Topic::Command, &request, cx);
+        }
+        Ok(())
+    }
+
+    fn inspect(&self, into: &mut Inspection) {
+        into.row("cluster", self.resources.cluster.connected_to().as_deref().unwrap_or("not connected"));
+        into.row("records", self.resources.mirror.records().0.len());
+        self.listener.inspect(into);
+    }
+}
+
+/// Declares the answer of each call.
+macro_rules! calls {
+    ($($call:ty => $reply:ty,)*) => {$(
+        impl Call for $call {
+            type To = SharingPeer;
+            type Reply = $reply;
+            type Error = SharingError;
+        }
+    )*};
+}
+
+calls! {
+    PeerOperation => (),
+    Publish => PictureId,
+    Look => OpenPicture,
+    Invite => Invitation,
+    AwaitTransfer => (),
+    AwaitChange => (),
+    ReadCatalog => Arc<Catalog>,
+    ReadPeerStatus => PeerStatus,
+}
+
+impl Answers<PeerOperation> for SharingPeer {
+    fn answer(&mut self, operation: PeerOperation, reply: Reply<PeerOperation>, cx: Cx<'_, '_>) {
+        let PeerResources { mirror, cluster, config, outbox, .. } = &mut self.resources;
+        match operation.action(mirror, config.profile.invitation.cluster, cluster.time(cx.now()), &mut config.entropy) {
+            Ok(action) => outbox.push(action, reply.deadline(), AfterCommand::Answer(reply)),
+            Err(refusal) => reply.send(Err(refusal.into()), cx),
+        }
+    }
+}
+
+impl Answers<Publish> for SharingPeer {
+    fn answer(&mut self, publish: Publish, reply: Reply<Publish>, cx: Cx<'_, '_>) {
+        self.publications.begin(publish, reply, &mut self.resources, cx);
+    }
+}
+
+impl Answers<Look> for SharingPeer {
+    fn answer(&mut self, look: Look, reply: Reply<Look>, cx: Cx<'_, '_>) {
+        if let Err(refusal) = self.viewings.begin(look, reply.clone(), &self.resources.mirror) {
+            reply.send(Err(refusal.into()), cx);
+        }
+    }
+}
+
+impl Answers<Invite> for SharingPeer {
+    fn answer(&mut self, Invite { people, valid_for }: Invite, reply: Reply<Invite>, _: Cx<'_, '_>) {
+        let PeerResources { mirror, config, outbox, .. } = &mut self.resources;
+        let draft = InvitationDraft::new(mirror.titles(), people, valid_for, &mut config.entropy);
+        let action = Action::Invite { terms: draft.terms, generation: mirror.titles().generation() };
+        outbox.push(Some(action), reply.deadline(), AfterCommand::Invited(reply, draft));
+    }
+}
+
+impl Answers<AwaitTransfer> for SharingPeer {
+    fn answer(&mut self, AwaitTransfer(id): AwaitTransfer, reply: Reply<AwaitTransfer>, cx: Cx<'_, '_>) {
+        if self.awaited_transfers.len() == WAITING_CALLS_MAX {
+            return reply.send(Err(Refusal::Busy.into()), cx);
+        }
+        self.awaited_transfers.push((id, reply));
+    }
+}
+
+impl Answers<AwaitChange> for SharingPeer {
+    fn answer(&mut self, AwaitChange(version): AwaitChange, reply: Reply<AwaitChange>, cx: Cx<'_, '_>) {
+        if self.awaited_changes.len() == WAITING_CALLS_MAX {
+            return reply.send(Err(Refusal::Busy.into()), cx);
+        }
+        self.awaited_changes.push((version, reply));
+    }
+}
+
+impl Answers<ReadCatalog> for SharingPeer {
+    fn answer(&mut self, _: ReadCatalog, reply: Reply<ReadCatalog>, cx: Cx<'_, '_>) {
+        reply.send(Ok(self.resources.mirror.catalog()), cx);
+    }
+}
+
+impl Answers<ReadPeerStatus> for SharingPeer {
+    fn answer(&mut self, _: ReadPeerStatus, reply: Reply<ReadPeerStatus>, cx: Cx<'_, '_>) {
+        let status = PeerStatus {
+            connected_to: self.resources.cluster.connected_to(),
+            rejected: self.resources.cluster.rejected,
+            as_of: self.resources.mirror.as_of,
+            transfers: self.transfers.progress(),
+            borrowed_files: self.transfers.borrowed().count(),
+            bytes_from_owners: self.transfers.bytes_from_owners,
+            bytes_from_cluster: self.transfers.bytes_from_cluster,
+        };
+        reply.send(Ok(status), cx);
+    }
+}

@@ -1,0 +1,62 @@
+//! The peer: the component on a person's machine. The peer has no user interface; commands and programs call it.
+//!
+//! The directory has all shared state. The peer mirrors that state, and makes its disk match the mirror: it fetches granted
+//! pictures, uploads own pictures, and deletes files that may no longer be viewed. So a crash or an old copy of the profile
+//! needs no special recovery.
+//!
+//! | file | content |
+//! |---|---|
+//! | `component` | passes inputs to the parts below |
+//! | `profile` `calls` `catalog` | settings, operations and lists |
+//! | `connection` `cluster` `outbox` | one channel; the channel to the cluster; the commands that wait for it |
+//! | `mirror` | the local copy of the directory's records |
+//! | `files` | names of files, and sequences of disk operations |
+//! | `transfers` `download` | makes the disk match the mirror |
+//! | `publishing` `viewing` | a picture's way into the directory, and onto the screen |
+//! | `steps` | connects each result with the part that waits for it |
+
+mod calls;
+mod catalog;
+mod cluster;
+mod component;
+mod connection;
+mod download;
+mod files;
+mod mirror;
+mod outbox;
+mod profile;
+mod publishing;
+mod steps;
+mod transfers;
+mod viewing;
+
+pub use calls::{
+    AwaitChange, AwaitTransfer, GrantOptions, Invite, Look, LookMode, OpenPicture, PeerOperation, Publish, ReadCatalog,
+    ReadPeerStatus,
+};
+pub use catalog::{Catalog, GrantInfo, PeerStatus, PersonInfo, PictureInfo, RequestInfo, Transfer, TransferRoute};
+pub use component::{NAME, SharingPeer};
+pub use files::MIRROR;
+pub use profile::{Config, PictureCodec, Profile};
+
+/// Bugs for the tests to catch.
+#[cfg(feature = "lab")]
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub enum Mutant {
+    /// The picture is displayed although the directory refused to open the ticket.
+    RefusalIgnored,
+    /// A view that opens after its caller's deadline is dropped.
+    LateViewDropped,
+    /// The owner's mirror ignores loans with used views.
+    StaleCounts,
+}
+
+/// A peer has queued an `Open` command (`true`), or has learned that the command failed (`false`).
+#[cfg(feature = "lab")]
+#[derive(Clone, Debug)]
+pub struct ViewOpening(pub super::identity::PictureId, pub bool);
+
+#[cfg(feature = "lab")]
+impl crate::event::Event for ViewOpening {
+    const NAME: &'static str = "view_opening";
+}

@@ -1,0 +1,305 @@
+//! Makes the disk match the mirror. Each picture has at most one task at a time.
+//!
+//! | if | then |
+//! |---|---|
+//! | a file is damaged, or its grant or picture has ended | delete the file |
+//! | the directory has a wrong idea of this device's file | report the file or its deletion |
+//! | a grant is active, and the file is missing | download |
+//! | the file has an older grant | write the new grant |
+//! | the cluster lacks the copy of an own picture | upload |
+
+use super::catalog::{Transfer, TransferRoute};
+use super::cluster::Topic;
+use super::download::{Download, DownloadStep};
+use super::files::{self, DiskOutput, FileKind};
+use super::steps::{AfterCommand, AfterDisk, PeerComponent, PeerResources};
+use crate::component::{Context, DiskOp, StreamId, StreamInput};
+use crate::service::sharing::identity::PictureId;
+use crate::service::sharing::records::{BodyInfo, CopyState};
+use crate::service::sharing::sealed_file;
+use crate::service::sharing::wire::{Action, PeerRequest, PeerResponse};
+use crate::time::Time;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::time::Duration;
+
+/// Maximum number of tasks. One further task may run for a caller who waits.
+const TASKS_MAX: usize = 4;
+/// The pause after a failed task. The pause doubles with each failure, up to 32 seconds.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy)]
+struct StoredFile {
+    size: u64,
+    /// The version of the grant in the file, if this run has written it.
+    grant_version: Option<u32>,
+    /// Whether the file is damaged, or belongs to an own picture that was withdrawn or refused.
+    is_obsolete: bool,
+}
+
+enum TransferTask {
+    Delete(FileKind),
+    Report,
+    Download(Box<Download>),
+    WriteGrant(FileKind, u32),
+    Upload(BodyInfo),
+}
+
+#[derive(Default)]
+pub(super) struct Transfers {
+    files: BTreeMap<(PictureId, FileKind), StoredFile>,
+    tasks: BTreeMap<PictureId, TransferTask>,
+    /// Pictures whose files must be compared with the mirror.
+    unchecked: BTreeSet<PictureId>,
+    /// The number of failures in a row, and the time of the last failure.
+    failed: BTreeMap<PictureId, (u32, Time)>,
+    /// The next piece of each upload. An upload continues there after a failure.
+    uploaded: BTreeMap<PictureId, u32>,
+    /// Pictures for which a caller waits.
+    wanted: BTreeSet<PictureId>,
+    pub(super) bytes_from_owners: u64,
+    pub(super) bytes_from_cluster: u64,
+}
+
+impl Transfers {
+    pub(super) fn add_file(&mut self, id: PictureId, kind: FileKind, size: u64) {
+        self.files.insert((id, kind), StoredFile { size, grant_version: None, is_obsolete: false });
+        self.unchecked.insert(id);
+    }
+
+    pub(super) fn discard(&mut self, id: PictureId, kind: FileKind) {
+        if let Some(file) = self.files.get_mut(&(id, kind)) {
+            file.is_obsolete = true;
+            self.unchecked.insert(id);
+        }
+    }
+
+    /// Returns the place of a picture's complete body.
+    pub(super) fn body(&self, id: PictureId) -> Option<FileKind> {
+        self.files_of(id).find(|(kind, file)| *kind != FileKind::Partial && !file.is_obsolete).map(|(kind, _)| kind)
+    }
+
+    fn files_of(&self, id: PictureId) -> impl Iterator<Item = (FileKind, StoredFile)> {
+        self.files.range((id, FileKind::Own)..=(id, FileKind::Partial)).map(|((_, kind), file)| (*kind, *file))
+    }
+
+    /// Returns the sizes of the files in the folder `borrowed`.
+    pub(super) fn borrowed(&self) -> impl Iterator<Item = u64> {
+        self.files.iter().filter(|((_, kind), _)| *kind != FileKind::Own).map(|(_, file)| file.size)
+    }
+
+    pub(super) fn progress(&self) -> Vec<Transfer> {
+        let progress = |(id, task): (&PictureId, &TransferTask)| match task {
+            TransferTask::Download(download) => Some(download.progress()),
+            TransferTask::Upload(body) => {
+                let done = body.piece(*self.uploaded.get(id)?).start;
+                Some(Transfer { picture: *id, route: TransferRoute::ToCluster, done, size: body.size })
+            }
+            _ => None,
+        };
+        self.tasks.iter().filter_map(progress).collect()
+    }
+
+    /// Handles changed records of a picture.
+    pub(super) fn changed(&mut self, id: PictureId, peer: &PeerResources) {
+        // An own body without a record may belong to a publication in flight. Only a change shows a withdrawal.
+        if peer.mirror.records().picture(id).is_err() {
+            self.discard(id, FileKind::Own);
+        }
+        self.failed.remove(&id);
+        self.unchecked.insert(id);
+    }
+
+    /// Schedules failed tasks again, and leaves silent owners.
+    pub(super) fn tick(&mut self, peer: &mut PeerResources, cx: &mut Context<'_, impl PeerComponent>) {
+        for (id, (failures, at)) in &self.failed {
+            let doublings = (failures - 1).min(if self.wanted.contains(id) { 2 } else { 7 });
+            if *at + RETRY_PAUSE * (1 << doublings) <= cx.now() {
+                self.unchecked.insert(*id);
+            }
+        }
+        while let Some(id) = self.find_download(|download| download.is_owner_silent(cx.now())) {
+            self.response(id, PeerResponse::Unavailable, peer, cx);
+        }
+    }
+
+    /// Starts the tasks that are needed and have room. `wanted` are the pictures for which a caller waits.
+    pub(super) fn start_tasks(
+        &mut self,
+        wanted: BTreeSet<PictureId>,
+        peer: &mut PeerResources,
+        cx: &mut Context<'_, impl PeerComponent>,
+    ) {
+        self.unchecked.extend(wanted.symmetric_difference(&self.wanted));
+        self.wanted = wanted;
+        // An old mirror could delete a file that has a new grant.
+        while peer.mirror.is_confirmed && self.tasks.len() <= TASKS_MAX {
+            let urgent = self.wanted.iter().find(|id| self.unchecked.contains(id));
+            let Some(&id) = urgent.or(self.unchecked.first().filter(|_| self.tasks.len() < TASKS_MAX)) else { return };
+            self.unchecked.remove(&id);
+            if !self.tasks.contains_key(&id) {
+                match self.start_task(id, peer, cx) {
+                    Some(task) => _ = self.tasks.insert(id, task),
+                    None => _ = (self.failed.remove(&id), self.uploaded.remove(&id)),
+                }
+            }
+        }
+    }
+
+    fn start_task(
+        &mut self,
+        id: PictureId,
+        peer: &mut PeerResources,
+        cx: &mut Context<'_, impl PeerComponent>,
+    ) -> Option<TransferTask> {
+        let picture = peer.mirror.records().picture_to_fetch(peer.mirror.me(), id).ok();
+        let loan = peer.mirror.my_loan(id).ok();
+        let (is_granted, is_wanted) = (loan.is_some_and(|loan| loan.allows_view().is_ok()), self.wanted.contains(&id));
+        let is_needed = picture.is_some() && (is_granted || is_wanted);
+
+        let unneeded = self.files_of(id).find(|(kind, file)| file.is_obsolete || *kind != FileKind::Own && !is_needed);
+        if let Some((kind, _)) = unneeded {
+            self.discard(id, kind);
+            let delete = vec![DiskOp::Remove { name: kind.path(id) }, DiskOp::SyncDir { name: kind.folder().into() }];
+            peer.disk.start(delete, AfterDisk::Transfer(id), cx);
+            return Some(TransferTask::Delete(kind));
+        }
+
+        let (device, body) = (peer.config.profile.device, self.body(id));
+        let has_room = |size: u64| is_wanted || self.borrowed().sum::<u64>() + size <= peer.config.prefetch_bytes_max;
+        let download = picture.filter(|picture| is_needed && body.is_none() && has_room(picture.body.size));
+        // The report comes before the download, so that the owner knows of each device that may have the file.
+        let has_file = download.is_some() || self.files_of(id).next().is_some();
+        if has_file == is_granted && loan.is_some_and(|loan| loan.needs_report(device, has_file)) {
+            return Some(report(id, Action::ReportFile { picture: id, device, has_file }, peer, cx.now()));
+        }
+        if let Some(picture) = download.cloned() {
+            self.add_file(id, FileKind::Partial, picture.body.size);
+            return Some(TransferTask::Download(Box::new(Download::start(picture, peer, cx))));
+        }
+
+        let (picture, kind) = (picture?, body?);
+        if let Some(loan) = loan.filter(|loan| self.files[&(id, kind)].grant_version != Some(loan.terms().version)) {
+            let (name, bytes) = (kind.path(id), sealed_file::trailer(&loan.grant));
+            let cut = DiskOp::Allocate { name: name.clone(), bytes: picture.body.size + bytes.len() as u64 };
+            let write = DiskOp::WriteAt { name, offset: picture.body.size, bytes: bytes.into() };
+            peer.disk.start(vec![write, cut], AfterDisk::Transfer(id), cx);
+            return Some(TransferTask::WriteGrant(kind, loan.terms().version));
+        }
+        if kind != FileKind::Own || picture.copy != CopyState::Uploading {
+            return None;
+        }
+        let piece = picture.body.piece(*self.uploaded.entry(id).or_default());
+        if piece.is_empty() {
+            return Some(report(id, Action::CopyStored(id), peer, cx.now()));
+        }
+        peer.disk.start(files::read(&kind.path(id), piece), AfterDisk::Transfer(id), cx);
+        Some(TransferTask::Upload(picture.body))
+    }
+
+    pub(super) fn disk_done(
+        &mut self,
+        id: PictureId,
+        result: io::Result<DiskOutput>,
+        peer: &mut PeerResources,
+        cx: &mut Context<'_, impl PeerComponent>,
+    ) {
+        match (self.tasks.get_mut(&id), result) {
+            (Some(TransferTask::Download(download)), result) => {
+                let step = download.disk_done(result, peer, cx);
+                self.downloaded(id, step, cx);
+            }
+            (Some(TransferTask::Upload(_)), Ok(read)) => {
+                let write = PeerRequest::WritePiece(id, self.uploaded[&id], read.bytes.into());
+                if !peer.cluster.send(Topic::Piece(id), &write, cx) {
+                    self.end_task(id, false, cx.now());
+                }
+            }
+            // The folder is missing if no download has written a byte.
+            (Some(TransferTask::Delete(kind)), result)
+                if result.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::NotFound) =>
+            {
+                self.files.remove(&(id, *kind));
+                self.end_task(id, true, cx.now());
+            }
+            (Some(TransferTask::WriteGrant(kind, version)), Ok(_)) => {
+                self.files.entry((id, *kind)).and_modify(|file| file.grant_version = Some(*version));
+                self.end_task(id, true, cx.now());
+            }
+            _ => self.end_task(id, false, cx.now()),
+        }
+    }
+
+    /// Handles a response about a piece, from the cluster or from the owner.
+    pub(super) fn response(
+        &mut self,
+        id: PictureId,
+        response: PeerResponse,
+        peer: &mut PeerResources,
+        cx: &mut Context<'_, impl PeerComponent>,
+    ) {
+        let Some(TransferTask::Download(download)) = self.tasks.get_mut(&id) else {
+            let is_stored = matches!(response, PeerResponse::Stored);
+            self.uploaded.entry(id).and_modify(|next| *next += u32::from(is_stored));
+            return self.end_task(id, is_stored, cx.now());
+        };
+        match (&response, download.progress().route) {
+            (PeerResponse::Piece(bytes), TransferRoute::FromOwner) => self.bytes_from_owners += bytes.len() as u64,
+            (PeerResponse::Piece(bytes), _) => self.bytes_from_cluster += bytes.len() as u64,
+            _ => {}
+        }
+        let step = download.response(response, peer, cx);
+        self.downloaded(id, step, cx);
+    }
+
+    /// Handles an input of a connection to an owner.
+    pub(super) fn stream(
+        &mut self,
+        stream: StreamId,
+        input: StreamInput,
+        peer: &mut PeerResources,
+        cx: &mut Context<'_, impl PeerComponent>,
+    ) {
+        if let Some(id) = self.find_download(|download| download.owns(stream))
+            && let Some(TransferTask::Download(download)) = self.tasks.get_mut(&id)
+            && let Some(response) = download.receive(input, cx)
+        {
+            self.response(id, response, peer, cx);
+        }
+    }
+
+    fn find_download(&self, matches: impl Fn(&Download) -> bool) -> Option<PictureId> {
+        let is_match = |task: &TransferTask| matches!(task, TransferTask::Download(download) if matches(download));
+        self.tasks.iter().find(|(_, task)| is_match(task)).map(|(id, _)| *id)
+    }
+
+    fn downloaded(&mut self, id: PictureId, step: DownloadStep, cx: &mut Context<'_, impl PeerComponent>) {
+        let Some(outcome) = step else { return };
+        if let Some(TransferTask::Download(download)) = self.tasks.remove(&id) {
+            download.close(cx);
+        }
+        if let Ok(kind) = outcome
+            && let Some(partial) = self.files.remove(&(id, FileKind::Partial))
+        {
+            self.add_file(id, kind, partial.size);
+        }
+        self.end_task(id, outcome.is_ok(), cx.now());
+    }
+
+    pub(super) fn end_task(&mut self, id: PictureId, has_succeeded: bool, now: Time) {
+        self.tasks.remove(&id);
+        let failures = self.failed.remove(&id).map_or(0, |(failures, _)| failures);
+        if has_succeeded {
+            self.unchecked.insert(id);
+        } else {
+            self.unchecked.remove(&id);
+            self.failed.insert(id, (failures.saturating_add(1), now));
+        }
+    }
+}
+
+fn report(id: PictureId, action: Action, peer: &mut PeerResources, now: Time) -> TransferTask {
+    peer.outbox.push(Some(action), now + REPORT_TIMEOUT, AfterCommand::Transfer(id));
+    TransferTask::Report
+}

@@ -1,0 +1,184 @@
+//! The requests of a peer, and their responses. An owner's peer answers only `Hello` and `ReadPiece`.
+
+use super::error::Refusal;
+use super::identity::{ExchangeKey, PersonId, PersonKeys, PictureId, Signable, Signed};
+use super::records::{CircleId, DeviceId, Grant, Picture, Record, RecordKey};
+use super::secret::Secret;
+use super::titles::{CircleText, KeyRenewal};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum PeerRequest {
+    /// The first request of each connection.
+    Hello(Box<Signed<Hello>>),
+    Command(Box<Signed<Command>>),
+    /// Asks a majority for the position of the newest record that the person may see.
+    Position,
+    /// Reads the records that changed after the cursor. With `wait`, the node waits a few seconds for a change.
+    Changes {
+        cursor: FeedCursor,
+        wait: bool,
+    },
+    ReadPiece(PictureId, u32),
+    WritePiece(PictureId, u32, Bytes),
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum PeerResponse {
+    /// The answer to `Hello`, with the number of the session.
+    Welcome(u64),
+    /// The answer to `Command` and `Position`. A mirror shows the outcome when it has reached `position`.
+    Outcome {
+        outcome: CommandOutcome,
+        position: u64,
+    },
+    /// A page of changes, and the cluster's time.
+    Changes(ChangePage, u64),
+    Piece(Bytes),
+    Stored,
+    Refused(Refusal),
+    /// This node cannot answer now. The request may have taken effect, and can be repeated on another node.
+    Unavailable,
+}
+
+/// Only `Reserve` has a result.
+pub type CommandOutcome = Result<Option<Box<Reservation>>, Refusal>;
+
+/// The answer to [`Action::Reserve`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Reservation {
+    /// The number of the reserved view, from 1.
+    pub ticket: u32,
+    pub grant: Signed<Grant>,
+    pub cluster_share: Secret,
+}
+
+/// Proves who has opened a connection.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Hello {
+    /// The hash of the connection's handshake. So the signature is worthless on another connection.
+    pub handshake: [u8; 32],
+    pub introduction: Introduction,
+}
+
+impl Signable for Hello {
+    const PURPOSE: &'static str = "nodewright hello";
+}
+
+/// Describes a running peer.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Introduction {
+    pub circle: CircleId,
+    pub person: PersonId,
+    pub device: DeviceId,
+    /// A random number that exists only in memory. It distinguishes two peers that use copies of one profile.
+    pub run: u128,
+    pub address: String,
+    pub runs_node: bool,
+    /// The directory ignores the admission if the person has joined before.
+    pub admission: Option<Signed<Admission>>,
+}
+
+/// Admits a new person. The signer is the admission key of an invitation.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Admission {
+    pub admission_key: PersonId,
+    pub keys: PersonKeys,
+    pub name: CircleText,
+}
+
+impl Signable for Admission {
+    const PURPOSE: &'static str = "nodewright admission";
+}
+
+/// The part of an invitation that the directory knows.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct InvitationTerms {
+    pub admission_key: PersonId,
+    pub people: u32,
+    pub seconds: u64,
+}
+
+/// An action with the numbers that make it unique.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Command {
+    pub cluster: ExchangeKey,
+    pub session: u64,
+    /// Rises with each command of the session.
+    pub number: u64,
+    pub action: Action,
+}
+
+impl Signable for Command {
+    const PURPOSE: &'static str = "nodewright command";
+}
+
+/// A change of the directory.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Action {
+    Publish(Box<Picture>),
+    CopyStored(PictureId),
+    Withdraw(PictureId),
+    Request {
+        picture: PictureId,
+        views: u32,
+    },
+    TakeBack(PictureId),
+    Deny {
+        picture: PictureId,
+        viewer: PersonId,
+    },
+    Grant {
+        grant: Box<Signed<Grant>>,
+        cluster_share: Secret,
+    },
+    Revoke {
+        picture: PictureId,
+        viewer: PersonId,
+    },
+    /// Reserves the next view. All devices of the viewer get the same ticket until one device opens it.
+    Reserve(PictureId),
+    /// Succeeds once for each ticket. `version` is the version of the grant in the reservation.
+    Open {
+        picture: PictureId,
+        ticket: u32,
+        version: u32,
+    },
+    /// Reports that a device has fetched or deleted a borrowed file.
+    ReportFile {
+        picture: PictureId,
+        device: DeviceId,
+        has_file: bool,
+    },
+    /// `generation` belongs to the title key in the invitation.
+    Invite {
+        terms: InvitationTerms,
+        generation: u32,
+    },
+    /// `people` is the number of people that the sender knew. A person who has just joined would miss the new key.
+    Remove {
+        person: PersonId,
+        renewal: KeyRenewal,
+        people: u32,
+    },
+}
+
+/// A position in the changes of a circle.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct FeedCursor {
+    /// Rises when the directory forgets deletions. A peer with an older epoch reads all records again.
+    pub epoch: u64,
+    pub position: u64,
+}
+
+/// Records that have changed. `None` is a deletion.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ChangePage {
+    /// Whether the peer must drop its records first.
+    pub restart: bool,
+    pub changes: Vec<(RecordKey, Option<Record>)>,
+    pub next: FeedCursor,
+    /// Whether further pages follow. The records are consistent only after the last page.
+    pub more: bool,
+}

@@ -1,0 +1,106 @@
+//! Wrong files, wrong names, and a cluster that is away.
+
+use super::*;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+#[test]
+fn hostile_files_in_the_folder_do_no_harm_and_a_restart_publishes_nothing_twice() {
+    let scene = Scene::new("folder");
+    let (_cloud, invitation, _) = scene.cloud(1);
+    let names: [&[u8]; 6] =
+        [b"a\n\x1b[2Jb", b"\xff\xfe", b"x\\..\\..\\evil", b"--help", "\u{202e}gnp.exe".as_bytes(), &[b'x'; 255]];
+    for name in names.into_iter().chain([&b".hidden.png"[..], b"../private.png", b" "]) {
+        scene.picture(Path::new("pictures").join(OsStr::from_bytes(name)), 8);
+    }
+    let bomb = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/corpus/images/a-bomb");
+    fs::copy(bomb, scene.0.join("pictures/bomb.png")).expect("a file");
+    scene.shell(
+        "cd pictures && mkfifo pipe && mkdir sub && ln -s ../private.png link && : >empty && truncate -s 1G huge",
+    );
+    let owner = scene.peer("owner", &format!("{invitation} --folder pictures"));
+    let ids = || {
+        Vec::from_iter(scene.ok("owner list")["pictures"].as_array().expect("a list").iter().map(|it| it["id"].clone()))
+    };
+    wait_until("all pictures", || ids().len() == names.len());
+    assert!(!scene.expect("owner list", 0, "").contains(['\x1b', '\u{202e}']));
+    scene.expect("owner publish pictures/bomb.png", 1, "no picture that can be shown");
+    scene.expect("owner publish pictures/pipe", 2, "regular file");
+
+    let before = ids();
+    drop(owner);
+    scene.shell("touch pictures/*");
+    let _owner = scene.peer("owner", "--folder pictures");
+    scene.picture("pictures/last.png", 9);
+    scene.shows("owner list", "last.png");
+    scene.ok("owner publish private.png --title ../../../evil");
+    let after = ids();
+    assert!(after.len() == names.len() + 2 && before.iter().all(|id| after.contains(id)));
+    assert!(after.iter().all(|id| scene.0.join(format!("owner/own/{}.body", text(id))).exists()));
+}
+
+#[test]
+fn a_damaged_sealed_file_is_fetched_again_and_a_changed_grant_gives_no_view() {
+    let scene = Scene::new("damaged");
+    let (_cloud, invitation, _) = scene.cloud(1);
+    let _peers = ["owner", "viewer"].map(|name| scene.peer(name, &invitation));
+    let picture = scene.share("--views 4");
+    let damages: [fn(&mut Vec<u8>); 4] = [
+        |file| file.truncate(70_000),
+        |file| file[16..16 + 2 * 65_552].rotate_left(65_552),
+        |file| file[8..16].copy_from_slice(&(1u64 << 63).to_le_bytes()),
+        |file| {
+            let views = file.len() - 160;
+            assert_eq!(std::mem::replace(&mut file[views], 99), 4);
+        },
+    ];
+    for (view, damage) in (1..).zip(damages) {
+        let path = scene.borrowed_file();
+        let mut file = scene.read(&path);
+        damage(&mut file);
+        fs::write(&path, file).expect("a file");
+        scene.expect(&format!("viewer inspect {}", path.display()), 1, "");
+        scene.expect(&format!("viewer view a.png --out {view}.png"), 0, &format!("View {view} of 4"));
+        assert!(scene.read(format!("{view}.png")) == picture);
+    }
+    scene.expect("viewer view a.png --out 5.png", 1, "all 4 granted views are used");
+}
+
+#[test]
+fn a_typing_error_and_a_stolen_name_are_noticed() {
+    let scene = Scene::new("names");
+    let (_cloud, invitation, _) = scene.cloud(1);
+    scene.expect(&format!("owner {}{}", &invitation[..60], &invitation[61..]), 2, "typing error");
+    assert!(!scene.0.join("owner").exists());
+    scene.expect("owner list", 4, "no peer is running");
+    let _peers = ["owner", "viewer"].map(|name| scene.peer(name, &invitation));
+    scene.share("--views 1");
+    let _impostor = scene.peer("impostor", &format!("{invitation} --name viewer"));
+    scene.expect("impostor view a.png --out b.png", 1, "no views of this picture were granted");
+    scene.expect("owner grant a.png viewer --views 1", 2, "ambiguous");
+    assert_ne!(scene.ok("impostor code owner")["code"], scene.ok("viewer code owner")["code"]);
+}
+
+#[test]
+fn without_a_majority_lists_are_old_and_nothing_is_counted_or_deleted() {
+    let scene = Scene::new("minority");
+    let (_cloud, invitation, nodes) = scene.cloud(3);
+    let [_owner, viewer] = ["owner", "viewer"].map(|name| scene.peer(name, &invitation));
+    scene.share("--views 1");
+    let file = scene.borrowed_file();
+    let grant = scene.read(&file).into_iter().rev().skip(12).take(64).rev().collect::<Vec<_>>();
+    let saved = || fs::read(scene.0.join("viewer/directory.cache")).unwrap_or_default();
+    wait_until("the saved lists", || saved().windows(64).any(|window| window == grant));
+    nodes[1..].iter().for_each(|node| signal(node, Signal::STOP));
+    drop(viewer);
+    let _viewer = scene.peer("viewer", "");
+    assert!(scene.expect("viewer list", 0, "The cluster does not answer").contains("0 of 1 used"));
+    for command in
+        ["viewer view a.png --out b.png", "viewer status", "owner revoke a.png viewer", &format!("new {invitation}")]
+    {
+        scene.expect(&format!("{command} --timeout 1s"), 4, "the cluster does not answer");
+    }
+    assert!(file.exists());
+    signal(&nodes[1], Signal::CONT);
+    scene.expect("viewer view a.png --out b.png", 0, "View 1 of 1");
+}

@@ -1,0 +1,66 @@
+//! The cloud's services, and the demo.
+
+use super::*;
+use nodewright::stego::{Format, PasswordSession, StegoClient, TaskInput, extract};
+use nodewright::transport::client::ClientLink;
+use nodewright::{CallError, ClusterSecret, NodeClient};
+
+#[test]
+fn one_cluster_has_all_services() -> Result<(), Box<dyn std::error::Error>> {
+    let scene = Scene::new("cloud");
+    let (cloud, invitation, nodes) = scene.cloud(3);
+    let addresses = || nodes.iter().map(|node| text(&node["listen"]));
+    let security = ClientLink::credentials(ClusterSecret::load(&scene.0.join("cloud/cluster.secret"))?)?;
+    let mut client = NodeClient::connect(addresses(), security)?.timeout(DEADLINE);
+    let notes = [("collection", "notes")];
+    assert_eq!(client.send_data(b"notes", "CreateCollection")?, r#"{"created":true}"#);
+    for document in [r#"{"_id":"a","n":1}"#, r#"{"_id":"b","n":2}"#, r#"{"_id":"c","n":3}"#] {
+        client.send_data_with_params(document.as_bytes(), "AddDocument", &notes)?;
+    }
+    assert_eq!(client.send_data_with_params(br#"{"n":2}"#, "DeleteDocument", &notes)?, r#"{"deleted":1}"#);
+    assert_eq!(client.send_data(b"notes", "ReadCollection")?, r#"[{"_id":"a","n":1},{"_id":"c","n":3}]"#);
+    for (data, service) in [("{}", "DeleteDocument"), ("{", "AddDocument"), ("7", "AddDocument"), ("", "UpdateInfo")] {
+        assert!(matches!(client.send_data_with_params(data.as_bytes(), service, &notes), Err(CallError::Refused(_))));
+    }
+    assert!(json(str::from_utf8(&client.send_data(b"", "Stats")?)?)["components"]["sharing_directory"].is_object());
+
+    let picture = scene.picture("a.png", 100);
+    assert!(extract(&client.send_data(&picture, "Encrypt")?, &Default::default(), None)?.payload.bytes() == picture);
+    let sealed = client.send_data_with_params(&picture, "Encrypt", &[("password", "word")])?;
+    assert!(
+        extract(&sealed, &Default::default(), Some(&mut PasswordSession::new("word")?))?.payload.bytes() == picture
+    );
+    let task = TaskInput { cover: Some(picture.into()), payload: "text".into(), is_text: true, format: Format::Boxed };
+    let token = String::from_utf8(scene.read("cloud/client.token"))?;
+    StegoClient::new("client", addresses()).token(token.trim()).embed(1, task, Some(Instant::now() + DEADLINE))?;
+    for (command, port) in [("ring push a.png", "listen"), ("docs find notes", "http")] {
+        let (status, output) =
+            scene.run(&format!("{command} --at {} --token-file cloud/client.token", text(&nodes[0][port])));
+        assert_eq!(status, 0, "{output}");
+    }
+
+    cloud.stop();
+    let (_cloud, second_invitation, _) = scene.cloud(3);
+    assert_eq!(second_invitation, "");
+    scene.peer("late", &invitation);
+    assert_eq!(
+        scene.run("cloud call ReadCollection collection=notes skip=1 limit=1"),
+        (0, "[{\"_id\":\"c\",\"n\":3}]\n".into())
+    );
+    Ok(())
+}
+
+#[test]
+fn the_commands_that_the_demo_prints_work() {
+    let scene = Scene::new("demo");
+    let demo = scene.start("demo sharing");
+    let ready = demo.wait_for("ready");
+    scene.shows("demo/beta list", "dunes.png");
+    for command in ready["try"].as_array().expect("a list") {
+        scene.shell(&format!("echo | script -qec \"{}\" /dev/null", text(command)));
+    }
+    scene.shows("demo/alpha list", "beta: 2 of 2 used");
+    assert!(scene.read("dunes.png") == scene.read("demo/alpha-pictures/dunes.png"));
+    demo.stop();
+    scene.expect("demo/alpha list", 4, "no peer is running");
+}

@@ -1,0 +1,181 @@
+//! Picture sharing in virtual time.
+
+use nodewright::component::Call;
+use nodewright::id::Kind;
+use nodewright::service::ring::member::Talk;
+use nodewright::service::sharing::peer::{
+    self, AwaitTransfer, Look, LookMode, PeerOperation, Profile, ReadCatalog, ReadPeerStatus,
+};
+use nodewright::sharing::{GrantOptions, PersonId, PictureId, RequestStatus, SharingError};
+use nodewright::sim::{NodeIndex, Setup, World, seeds};
+use nodewright_lab::scenario::find;
+use nodewright_lab::scenario::sharing::stacks::{PIECE_BYTES, add_peer, entropy, publication, start_cluster};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A day on the cluster's clock, in virtual time.
+const DAY: Duration = Duration::from_secs(1);
+const OWNER: usize = 0;
+const VIEWER: usize = 1;
+
+struct SimulatedCircle {
+    world: World,
+    people: Vec<(NodeIndex, PersonId)>,
+}
+
+impl SimulatedCircle {
+    fn new(people: usize) -> Self {
+        let mut world = World::new(7);
+        let invitation = start_cluster(&mut world, 3, |time| time.0 / 11_574, None).expect("no faults");
+        let mut join = |name: String| {
+            let profile = Profile::new(&name, invitation.clone(), &mut entropy(&mut world));
+            (add_peer(&mut world, &name, &profile, None), profile.identity().id())
+        };
+        let people = (0..people).map(|number| join(format!("p{number}"))).collect();
+        world.run_for(3 * DAY);
+        SimulatedCircle { world, people }
+    }
+
+    fn call<Q: Call>(&mut self, person: usize, call: Q) -> Result<Q::Reply, Q::Error> {
+        self.world.call(self.people[person].0, call, Duration::from_secs(5))
+    }
+
+    /// Publishes a picture, and grants two views to the viewer while the viewer is away.
+    fn share(&mut self, title: &str, copy: bool) -> Result<PictureId, SharingError> {
+        self.world.stop(self.people[VIEWER].0);
+        let picture = self.call(OWNER, publication(title, copy))?;
+        self.call(OWNER, AwaitTransfer(picture))?;
+        self.call(OWNER, PeerOperation::Grant(picture, self.people[VIEWER].1, 2.into())).map(|()| picture)
+    }
+
+    fn start(&mut self, person: usize) -> Result<(), SharingError> {
+        self.world.restart(self.people[person].0, true);
+        self.call(person, PeerOperation::Refresh)
+    }
+}
+
+#[test]
+fn views_are_counted_exactly_under_all_faults() {
+    let scenario = find("sharing").expect("shipped");
+    let batch = seeds("sim_sharing::views_are_counted_exactly_under_all_faults", 0..8);
+    if let Err(failure) =
+        batch.start_with(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None))
+    {
+        panic!("{failure}");
+    }
+}
+
+#[test]
+fn a_download_from_the_owner_continues_from_the_cluster_after_a_restart() -> Result<(), SharingError> {
+    let (mut circle, title) = (SimulatedCircle::new(2), "long".repeat(20));
+    let picture = circle.share(&title, true)?;
+    circle.start(VIEWER)?;
+    while circle.call(VIEWER, ReadPeerStatus)?.bytes_from_owners < 10 * u64::from(PIECE_BYTES) {}
+    circle.people.iter().for_each(|(peer, _)| circle.world.stop(*peer));
+    circle.start(VIEWER)?;
+    assert_eq!(circle.call(VIEWER, Look(picture, LookMode::Display))?.bytes, publication(&title, true).picture);
+    // The tenth piece had arrived, but may not have been written.
+    let rest = circle.call(VIEWER, ReadCatalog)?.pictures[0].size - 9 * u64::from(PIECE_BYTES);
+    assert!((1..=rest).contains(&circle.call(VIEWER, ReadPeerStatus)?.bytes_from_cluster));
+    Ok(())
+}
+
+#[test]
+fn wrong_bytes_from_the_owner_are_replaced_and_a_withdrawal_deletes_the_copy() -> Result<(), SharingError> {
+    let mut circle = SimulatedCircle::new(2);
+    let picture = circle.share("harbour", true)?;
+    assert!(circle.world.flip_bit(circle.people[OWNER].0, Kind::of(peer::NAME), &format!("own/{picture}.body"), 999));
+    circle.start(VIEWER)?;
+    assert_eq!(circle.call(VIEWER, Look(picture, LookMode::Display))?.bytes, publication("harbour", true).picture);
+
+    let has_copy = |world: &mut World| {
+        format!("{:?}", world.call(NodeIndex(0), Talk("FILE LIST\n".into()), DAY).expect("a list")).contains("sharing/")
+    };
+    assert!(has_copy(&mut circle.world));
+    circle.call(OWNER, PeerOperation::Withdraw(picture))?;
+    circle.world.run_for(3 * DAY);
+    assert!(!has_copy(&mut circle.world));
+    assert_eq!(circle.call(VIEWER, ReadPeerStatus)?.borrowed_files, 0);
+    Ok(())
+}
+
+#[test]
+fn a_bomb_from_a_hostile_owner_costs_no_view() -> Result<(), SharingError> {
+    let mut circle = SimulatedCircle::new(2);
+    let picture = circle.share("bomb", false)?;
+    circle.start(VIEWER)?;
+    assert!(matches!(circle.call(VIEWER, Look(picture, LookMode::Display)), Err(SharingError::BadPicture(_))));
+    assert_eq!(circle.call(VIEWER, ReadCatalog)?.grants[0].left, 2);
+    Ok(())
+}
+
+#[test]
+fn an_owner_who_never_comes_back_costs_no_view_and_requests_expire() -> Result<(), SharingError> {
+    let mut circle = SimulatedCircle::new(2);
+    let (copied, not_copied) = (circle.share("harbour", true)?, circle.share("dunes", false)?);
+    circle.world.crash(circle.people[OWNER].0);
+    circle.start(VIEWER)?;
+    assert_eq!(circle.call(VIEWER, Look(not_copied, LookMode::Display)), Err(SharingError::NotArrived));
+    circle.call(VIEWER, PeerOperation::Request(copied, 5))?;
+    for (days, status) in [(29, RequestStatus::Waiting), (3, RequestStatus::Expired)] {
+        circle.world.run_for(days * DAY);
+        assert_eq!(circle.call(VIEWER, ReadCatalog)?.requests[0].status, status);
+    }
+    assert!(circle.call(VIEWER, ReadCatalog)?.grants.iter().all(|grant| grant.left == 2));
+    assert_eq!(circle.call(VIEWER, Look(copied, LookMode::Display))?.view, Some((1, 2)));
+    Ok(())
+}
+
+#[test]
+fn a_hundred_people_come_and_go_for_a_week() -> Result<(), SharingError> {
+    const PEOPLE: usize = 100;
+    let (mut circle, mut rng) = (SimulatedCircle::new(PEOPLE), fastrand::Rng::with_seed(1));
+    let pictures: Vec<_> =
+        (0..PEOPLE).map(|owner| circle.call(owner, publication("x", true))).collect::<Result<_, _>>()?;
+    circle.world.run_for(DAY);
+    let (mut asked, mut displayed, end) = (BTreeSet::new(), BTreeMap::new(), circle.world.now() + 7 * DAY);
+    while circle.world.now() < end {
+        circle.world.crash(circle.people[rng.usize(..PEOPLE)].0);
+        let person = rng.usize(..PEOPLE);
+        circle.start(person)?;
+        let catalog = circle.call(person, ReadCatalog)?;
+        for request in catalog.requests.iter().filter(|request| request.status == RequestStatus::Waiting) {
+            let (picture, viewer) = (request.picture, request.viewer);
+            match (viewer == catalog.me, rng.u32(..4)) {
+                (true, 0) => circle.call(person, PeerOperation::TakeBack(picture))?,
+                (true, _) => {}
+                (false, 0) => circle.call(person, PeerOperation::Deny(picture, viewer))?,
+                (false, _) => circle.call(person, PeerOperation::Grant(picture, viewer, GrantOptions::default()))?,
+            }
+        }
+        for grant in catalog.grants.iter().filter(|grant| grant.viewer == catalog.me && grant.left > 0) {
+            circle.call(person, Look(grant.picture, LookMode::Display))?;
+            *displayed.entry((grant.picture, grant.viewer)).or_insert(0) += 1;
+        }
+        let picture = pictures[(person + rng.usize(1..PEOPLE)) % PEOPLE];
+        circle.call(person, PeerOperation::Request(picture, 2))?;
+        asked.insert((picture, catalog.me));
+    }
+
+    // Ended requests are listed for 30 days, so read the lists before and after the last requests expire.
+    let mut ends = BTreeMap::new();
+    for days in [0, 31] {
+        circle.world.run_for(days * DAY);
+        for person in 0..PEOPLE {
+            circle.start(person)?;
+            let catalog = circle.call(person, ReadCatalog)?;
+            ends.extend(catalog.requests.iter().map(|it| ((it.picture, it.viewer), format!("{:?}", it.status))));
+            for grant in &catalog.grants {
+                assert_eq!(grant.used, displayed.get(&(grant.picture, grant.viewer)).copied().unwrap_or(0));
+            }
+            circle.world.stop(circle.people[person].0);
+        }
+    }
+    println!("{} requests, {} displays", asked.len(), displayed.values().sum::<u32>());
+    assert!(ends.keys().eq(&asked) && displayed.len() > 10);
+    assert_eq!(
+        BTreeSet::from_iter(ends.values().map(String::as_str)),
+        ["Denied", "Expired", "Granted", "TakenBack"].into()
+    );
+    Ok(())
+}
