@@ -2,6 +2,7 @@
 #![allow(clippy::print_stdout, reason = "tests print how many seeds and states they have checked")]
 
 mod bench;
+mod browser;
 mod cli_sim;
 mod diagram;
 mod fuzzing;
