@@ -206,10 +206,10 @@ mod service;
 #[cfg(feature = "lab")]
 pub mod service;
 // L4: the two drivers, the front of the document store, the gateway of the ring
-#[cfg(feature = "http")]
+#[cfg(feature = "pages")]
 #[cfg(not(feature = "lab"))]
 mod http;
-#[cfg(feature = "http")]
+#[cfg(feature = "pages")]
 #[cfg(feature = "lab")]
 pub mod http;
 #[cfg(all(feature = "http", feature = "ring"))]

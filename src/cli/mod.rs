@@ -29,6 +29,8 @@ mod demo;
 pub mod docs;
 mod health;
 mod keygen;
+#[cfg(feature = "pages")]
+mod login;
 pub mod mesh;
 mod node;
 #[cfg(feature = "cloud")]
@@ -79,6 +81,8 @@ enum CliCommand {
     Config(plan::ConfigArgs),
     #[cfg(feature = "stego")]
     Stego(stego::Args),
+    #[cfg(feature = "pages")]
+    Login(login::Args),
     Keygen(keygen::Args),
     Health(health::Args),
     Verdict(verdict_args::Args),
@@ -113,6 +117,8 @@ pub fn main() -> ExitCode {
             CliCommand::Config(args) => plan::example(&args, terminal),
             #[cfg(feature = "stego")]
             CliCommand::Stego(args) => stego::run(&args, terminal),
+            #[cfg(feature = "pages")]
+            CliCommand::Login(args) => login::run(&args, terminal),
             CliCommand::Keygen(args) => keygen::run(&args, terminal),
             CliCommand::Health(args) => health::run(&args, terminal),
             CliCommand::Verdict(args) => verdict_args::run(&args, terminal),

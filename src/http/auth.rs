@@ -1,5 +1,6 @@
 //! Access control for HTTP requests.
 
+#[cfg(feature = "http")]
 use super::problem::Problem;
 use crate::error::Effect;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -120,6 +121,7 @@ impl AccessError {
 }
 
 /// Checks access, and converts a denial to an HTTP error.
+#[cfg(feature = "http")]
 pub(super) fn check(token: Option<&BearerToken>, headers: &HeaderMap) -> Result<(), Problem> {
     admit(token, headers).map_err(|stranger| {
         let (status, code) = match stranger.wants_token() {
@@ -147,15 +149,10 @@ pub(crate) fn admit(token: Option<&BearerToken>, headers: &HeaderMap) -> Result<
 ///   is `none` if the user typed the address. Another port on this machine is `same-site`, so this value is refused too.
 /// - DNS rebinding reaches this machine by a foreign host name.
 fn from_this_machine(headers: &HeaderMap) -> Result<(), AccessError> {
-    let site = headers.get(SEC_FETCH_SITE).map(|site| site.as_bytes());
-    if headers.contains_key(header::ORIGIN) || site.is_some_and(|site| site != b"none" && site != b"same-origin") {
+    if headers.contains_key(header::ORIGIN) || is_from_other_site(headers) {
         return Err(AccessError::Browser);
     }
-    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let name = match host.strip_prefix('[') {
-        Some(rest) => rest.split(']').next().unwrap_or_default(),
-        None => host.rsplit_once(':').map_or(host, |(name, _)| name),
-    };
+    let name = host_name(headers);
     match name.parse::<IpAddr>() {
         Ok(address) if address.is_loopback() => Ok(()),
         Err(_) if name == "localhost" => Ok(()),
@@ -163,6 +160,26 @@ fn from_this_machine(headers: &HeaderMap) -> Result<(), AccessError> {
     }
 }
 
+/// Returns whether a browser reports that a page of another origin has caused the request.
+pub(super) fn is_from_other_site(headers: &HeaderMap) -> bool {
+    headers.get(SEC_FETCH_SITE).is_some_and(|site| site != "none" && site != "same-origin")
+}
+
+/// Returns the header `Host`, or an empty text.
+pub(super) fn host(headers: &HeaderMap) -> &str {
+    headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
+}
+
+/// Returns the header `Host` without port and brackets.
+pub(super) fn host_name(headers: &HeaderMap) -> &str {
+    let host = host(headers);
+    match host.strip_prefix('[') {
+        Some(rest) => rest.split(']').next().unwrap_or_default(),
+        None => host.rsplit_once(':').map_or(host, |(name, _)| name),
+    }
+}
+
+#[cfg(feature = "http")]
 #[cfg(test)]
 mod tests {
     use super::*;

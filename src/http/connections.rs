@@ -65,6 +65,11 @@ impl AcceptedConnection {
         self.0.all.limit().progress(self.0.id, self.0.all.now());
     }
 
+    /// Stops counting this connection, because another limit counts it. Further requests on the connection are refused.
+    pub(crate) fn release_place(&self) {
+        self.0.all.limit().closed(self.0.id);
+    }
+
     /// A request begins. It ends when the result is dropped.
     ///
     /// # Errors

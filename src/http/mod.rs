@@ -1,4 +1,4 @@
-//! The REST API of the document store, and its client.
+//! The REST API of the document store, its client, and the web [`pages`].
 //!
 //! | file | what |
 //! |---|---|
@@ -6,7 +6,7 @@
 //! | `collections` `documents` `queries` `batch` `cluster_routes` `watch` | the route handlers |
 //! | `request` `problem` | request parsing; errors as JSON |
 //! | `auth` `rate` | access control and rate limits |
-//! | `server` `connections` `write_timeout` | the server thread; closes connections that exceed the limit or stall |
+//! | `server` `listener` `connections` `write_timeout` | the server thread; closes connections that exceed the limit or stall |
 //! | `backend` | the interface to the node |
 //! | [`client`] | the client, for Rust programs and the command line |
 //!
@@ -24,33 +24,56 @@
 //! One thread runs all connections on tokio's current-thread runtime. Like a user's thread, it may block until a
 //! component's mailbox has room. The mailbox's capacity is larger than the number of connections.
 
-mod batch;
-pub mod client;
-pub(crate) mod connections;
-mod request;
-
 pub(crate) mod auth;
-mod backend;
-mod cluster_routes;
-mod collections;
-mod documents;
-mod openapi;
-mod problem;
-mod queries;
-pub(crate) mod rate;
-mod routes;
-mod server;
+pub(crate) mod connections;
+mod listener;
+pub mod pages;
 pub(crate) mod server_thread;
-#[cfg(test)]
-mod tests;
-mod watch;
 pub(crate) mod write_timeout;
 
+// The REST API needs the document store. The pages also work without the store.
+#[cfg(feature = "http")]
+mod backend;
+#[cfg(feature = "http")]
+mod batch;
+#[cfg(feature = "http")]
+pub mod client;
+#[cfg(feature = "http")]
+mod cluster_routes;
+#[cfg(feature = "http")]
+mod collections;
+#[cfg(feature = "http")]
+mod documents;
+#[cfg(feature = "http")]
+mod openapi;
+#[cfg(feature = "http")]
+mod problem;
+#[cfg(feature = "http")]
+mod queries;
+#[cfg(feature = "http")]
+pub(crate) mod rate;
+#[cfg(feature = "http")]
+mod request;
+#[cfg(feature = "http")]
+mod routes;
+#[cfg(feature = "http")]
+mod server;
+#[cfg(feature = "http")]
+#[cfg(test)]
+mod tests;
+#[cfg(feature = "http")]
+mod watch;
+
 pub use auth::{BearerToken, TokenError};
+#[cfg(feature = "http")]
 pub use backend::{StoreBackend, StoreFuture};
+#[cfg(feature = "http")]
 pub use client::HttpClient;
+pub use listener::HttpLimits;
+#[cfg(feature = "http")]
 pub use problem::Problem;
-pub use server::{HttpLimits, HttpOptions, HttpServer};
+#[cfg(feature = "http")]
+pub use server::{HttpOptions, HttpServer};
 
 /// The request header with a write's idempotency key: 32 hexadecimal digits, or a UUID. A repeated write with the same
 /// key takes effect only once.

@@ -1,8 +1,8 @@
 //! Parses requests and enforces their limits.
 
 use super::IDEMPOTENCY_KEY;
+use super::listener::HttpLimits;
 use super::problem::Problem;
-use super::server::HttpLimits;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
 use crate::service::documents::query::DEPTH_MAX;
 use axum::body::Body;

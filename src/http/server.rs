@@ -2,64 +2,25 @@
 
 use super::auth::{self, BearerToken};
 use super::backend::StoreBackend;
-use super::connections::{AcceptedConnection, Connections};
+use super::connections::AcceptedConnection;
+use super::listener::{self, HttpLimits, RequestHandler};
+use super::pages::Site;
 use super::problem::Problem;
 use super::rate::Rates;
 use super::routes;
-use super::server_thread::{ServerThread, accept, drain};
-use super::write_timeout::WriteTimeout;
+use super::server_thread::ServerThread;
+use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::JoinSet;
-
-/// Longest head of a request, in bytes.
-const HEAD_BYTES_MAX: usize = 64 << 10;
-
-/// Resource limits and timeouts of an HTTP server.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct HttpLimits {
-    /// Maximum size of a request body, in bytes. Default: 4 MiB. A larger declared size is refused before reading.
-    pub body_bytes: usize,
-    /// Open connections, including watches. Default: 256. If more clients connect, idle connections are closed. At most
-    /// three quarters may have a request in progress; a further request is answered with 503. See
-    /// [`ConnectionLimit`](crate::connection_limit::ConnectionLimit).
-    pub connections: usize,
-    /// Maximum number of open watches. Default: 64.
-    pub watches: usize,
-    /// Maximum requests per second from one address, and also the burst size. Default: 50,000.
-    pub requests_per_second: u32,
-    /// Timeout for the head of a request, and for the idle time between requests. Default: 30 s.
-    pub head_timeout: Duration,
-    /// Timeout for the body of a request. Default: 30 s.
-    pub body_timeout: Duration,
-    /// Timeout for a client that stops reading its response. Default: 30 s.
-    pub write_timeout: Duration,
-}
-
-impl Default for HttpLimits {
-    fn default() -> Self {
-        let half_a_minute = Duration::from_secs(30);
-        HttpLimits {
-            body_bytes: 4 << 20,
-            connections: 256,
-            watches: 64,
-            requests_per_second: 50_000,
-            head_timeout: half_a_minute,
-            body_timeout: half_a_minute,
-            write_timeout: half_a_minute,
-        }
-    }
-}
 
 /// The configuration of an HTTP server.
 #[derive(Clone, Debug, Default)]
@@ -68,6 +29,8 @@ pub struct HttpOptions {
     pub token: Option<BearerToken>,
     /// Resource limits and timeouts.
     pub limits: HttpLimits,
+    /// A page that shares the port.
+    pub site: Option<Arc<Site>>,
 }
 
 /// State that all route handlers share.
@@ -97,9 +60,9 @@ impl HttpServer {
                 watches: Arc::new(Semaphore::new(options.limits.watches)),
                 rates: Mutex::new(Rates::new(options.limits.requests_per_second)),
                 options,
-                stopping,
+                stopping: stopping.clone(),
             });
-            serve(listener, front)
+            listener::serve(listener, stopping, front.options.limits.clone(), handler(front))
         });
         serving.map(HttpServer)
     }
@@ -122,43 +85,16 @@ impl std::fmt::Debug for HttpServer {
     }
 }
 
-async fn serve(listener: tokio::net::TcpListener, front: Arc<AppState>) {
-    let limits = &front.options.limits;
-    let (connections, mut tasks) = (Connections::new(limits.connections), JoinSet::new());
-    let (mut stopping, router) = (front.stopping.clone(), routes::router(&front));
-    while let Some((stream, from)) = accept(&listener, &mut stopping).await {
-        while tasks.try_join_next().is_some() {} // remove finished tasks
-        let connection = connections.connected(from.ip());
-        let _ = stream.set_nodelay(true); // a failure only delays responses
-        let gate = (front.clone(), connection.clone());
-        let service = router.clone().layer(middleware::from_fn(move |request: Request, next: Next| {
-            let (front, connection) = gate.clone();
-            async move { front.let_in(from, &connection, request, next).await }
-        }));
-        let mut http = hyper::server::conn::http1::Builder::new();
-        http.timer(TokioTimer::new()).header_read_timeout(limits.head_timeout).max_buf_size(HEAD_BYTES_MAX);
-        let io = TokioIo::new(WriteTimeout::new(stream, connection.clone(), limits.write_timeout));
-        let mut stopping = front.stopping.clone();
-        tasks.spawn(async move {
-            let serve = async {
-                let mut http = std::pin::pin!(http.serve_connection(io, TowerToHyperService::new(service)));
-                tokio::select! {
-                    ended = http.as_mut() => ended,
-                    _ = stopping.changed() => {
-                        http.as_mut().graceful_shutdown();
-                        http.await
-                    }
-                }
-            };
-            match connection.serve(serve).await {
-                Some(Ok(())) => {}
-                Some(Err(error)) => log::debug!(target: "nodewright::http", "the connection of {from} broke: {error}"),
-                None => log::debug!(target: "nodewright::http", "the connection of {from} made room for another one"),
-            }
-        });
-    }
-    drop(listener);
-    drain(tasks).await;
+/// Sends each request to the page or to the REST API. Both have their own access rules.
+fn handler(front: Arc<AppState>) -> RequestHandler {
+    let router = routes::router(&front).with_state(());
+    Arc::new(move |client, request| match &front.options.site {
+        Some(site) if site.takes(request.uri().path()) => Box::pin(site.clone().answer(client, request)),
+        _ => {
+            let (front, router) = (front.clone(), router.clone());
+            Box::pin(async move { front.let_in(client.address, &client.connection, request, router).await })
+        }
+    })
 }
 
 impl AppState {
@@ -168,17 +104,17 @@ impl AppState {
         from: SocketAddr,
         connection: &AcceptedConnection,
         request: Request,
-        next: Next,
+        router: Router,
     ) -> Response {
         let Ok(in_progress) = connection.request() else {
             let why = "too many other requests are being answered: nothing was done";
             let hint = "try again, or ask another node";
             return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why, hint).into_response();
         };
-        self.answer(from, request, next).await.map(|body| Body::new(in_progress.until_sent(body)))
+        self.answer(from, request, router).await.map(|body| Body::new(in_progress.until_sent(body)))
     }
 
-    async fn answer(&self, from: SocketAddr, request: Request, next: Next) -> Response {
+    async fn answer(&self, from: SocketAddr, request: Request, router: Router) -> Response {
         let may = self.rates.lock().unwrap_or_else(PoisonError::into_inner).take(from.ip(), Instant::now());
         if !may {
             let most = self.options.limits.requests_per_second;
@@ -187,7 +123,7 @@ impl AppState {
             return Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why, hint).into_response();
         }
         match auth::check(self.options.token.as_ref(), request.headers()) {
-            Ok(()) => next.run(request).await,
+            Ok(()) => TowerToHyperService::new(router).call(request).await.into_response(),
             Err(problem) => problem.into_response(),
         }
     }

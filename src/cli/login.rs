@@ -1,0 +1,58 @@
+//! `nodewright login`: asks a running node or peer for a new login address.
+
+use super::CliError;
+use super::terminal::Terminal;
+use crate::http::BearerToken;
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const ANSWER_BYTES_MAX: u64 = 16 << 10;
+
+/// Print a new address that opens the web page of a node or a peer
+#[derive(clap::Args)]
+#[command(after_help = "\
+The address works once, within 24 hours. The browser then keeps a cookie for 7 days.
+
+Example:
+  nodewright login 127.0.0.1:8080 --token-file data/pages.token
+
+Exit status: 0 ok, 1 refused or unreachable, 2 wrong usage")]
+pub(crate) struct Args {
+    /// Address of the page, as given to --http
+    #[arg(value_name = "HOST:PORT")]
+    address: String,
+    /// File with the page's token; usually pages.token in the data directory
+    #[arg(long, value_name = "FILE")]
+    token_file: PathBuf,
+}
+
+/// Runs the subcommand.
+pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
+    let address = args.address.trim_start_matches("http://").trim_end_matches('/');
+    terminal.line(&login_url(address, &args.token_file)?);
+    Ok(())
+}
+
+/// Returns a new login address of the page at `address`.
+pub(super) fn login_url(address: &str, token_file: &Path) -> Result<String, CliError> {
+    let token = BearerToken::load(token_file).map_err(CliError::usage)?;
+    let answer =
+        ask(address, &token).map_err(|error| CliError::failed(format!("{address} does not answer: {error}")))?;
+    match answer.split_once("\r\n\r\n") {
+        Some((head, url)) if head.split(' ').nth(1) == Some("200") => Ok(url.trim().into()),
+        Some((_, reason)) => Err(CliError::failed(format!("{address} gives no login: {}", reason.trim()))),
+        None => Err(CliError::failed(format!("{address} has no page: use the address that was given to --http"))),
+    }
+}
+
+/// Sends the request by hand, because the HTTP client needs the document store's feature.
+fn ask(address: &str, token: &BearerToken) -> io::Result<String> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    let headers = format!("Host: {address}\r\nAuthorization: Bearer {}\r\nContent-Length: 0", token.as_str());
+    stream.write_all(format!("POST /login HTTP/1.0\r\n{headers}\r\n\r\n").as_bytes())?;
+    io::read_to_string(stream.take(ANSWER_BYTES_MAX))
+}

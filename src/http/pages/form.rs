@@ -1,0 +1,44 @@
+//! Decodes queries and forms (`application/x-www-form-urlencoded`).
+
+/// Maximum number of decoded fields. The limit keeps a large body from becoming many allocations.
+const FIELDS_MAX: usize = 4096;
+
+/// The names and values of a query or a form, in their order.
+#[derive(Clone, Default, Debug)]
+pub struct Fields(Vec<(String, String)>);
+
+impl Fields {
+    /// Decodes `name=value&name=value`. A malformed escape stays as it is.
+    pub fn parse(encoded: &[u8]) -> Self {
+        let field = |pair: &[u8]| {
+            let mut halves = pair.splitn(2, |byte| *byte == b'=').map(decode);
+            (halves.next().unwrap_or_default(), halves.next().unwrap_or_default())
+        };
+        Fields(encoded.split(|byte| *byte == b'&').take(FIELDS_MAX).map(field).collect())
+    }
+
+    /// Returns the first value with this name.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.all(name).first().copied()
+    }
+
+    /// Returns all values with this name, such as the values of checked boxes.
+    pub fn all(&self, name: &str) -> Vec<&str> {
+        self.0.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str()).collect()
+    }
+}
+
+fn decode(mut encoded: &[u8]) -> String {
+    let mut bytes = Vec::new();
+    while let Some(&first) = encoded.first() {
+        let digit = |at: usize| u8::try_from(char::from(*encoded.get(at)?).to_digit(16)?).ok();
+        let (byte, length) = match (first, digit(1), digit(2)) {
+            (b'%', Some(high), Some(low)) => (high * 16 + low, 3),
+            (b'+', ..) => (b' ', 1),
+            _ => (first, 1),
+        };
+        bytes.push(byte);
+        encoded = &encoded[length..];
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}

@@ -1,0 +1,98 @@
+//! Decides which requests reach a page.
+//!
+//! Programs send the token. A browser trades a one-time code for a cookie, so the token is never part of an address.
+//! The cookie is signed with the token, and therefore stays valid when the server restarts.
+
+use super::token::{random_text, signature};
+use crate::http::auth::{self, BearerToken};
+use axum::http::{HeaderMap, header};
+use std::collections::VecDeque;
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+
+/// Maximum number of unused login codes. A further code replaces the oldest code.
+const CODES_MAX: usize = 64;
+pub(super) const CODE_SECONDS: u64 = 24 * 3600;
+pub(super) const COOKIE_SECONDS: u64 = 7 * 24 * 3600;
+
+/// The access rules of one server. All times are seconds since 1970.
+pub(super) struct Gate {
+    token: BearerToken,
+    /// Allowed host names besides `localhost`.
+    hosts: Vec<String>,
+    /// Unused login codes, each with the time of its end.
+    codes: Mutex<VecDeque<(BearerToken, u64)>>,
+}
+
+impl Gate {
+    pub(super) fn new(token: BearerToken, hosts: Vec<String>) -> Self {
+        Gate { token, hosts, codes: Mutex::default() }
+    }
+
+    pub(super) fn token(&self) -> &BearerToken {
+        &self.token
+    }
+
+    /// Refuses requests that another site has caused, whatever their credentials. The error is the reason.
+    pub(super) fn check_source(&self, headers: &HeaderMap, is_post: bool) -> Result<(), &'static str> {
+        // DNS rebinding needs a name that the attacker controls, so numeric addresses are safe.
+        let name = auth::host_name(headers);
+        let is_listed = self.hosts.iter().any(|host| host.eq_ignore_ascii_case(name));
+        if !(is_listed || name == "localhost" || name.parse::<IpAddr>().is_ok()) {
+            return Err("This host name is unknown here. Use the IP address, or add the name to 'pages.hosts'.");
+        }
+        let origin = headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or_default());
+        let origin_fits = match origin {
+            Some(origin) => origin.split_once("://").is_some_and(|(_, host)| host == auth::host(headers)),
+            // Browsers name the origin of each POST.
+            None => !is_post || !headers.contains_key(header::COOKIE),
+        };
+        if !origin_fits || auth::is_from_other_site(headers) {
+            return Err("Another site has caused this request. Nothing was done. Type the address to open the page.");
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_token(&self, headers: &HeaderMap) -> bool {
+        auth::admit(Some(&self.token), headers).is_ok()
+    }
+
+    pub(super) fn has_cookie(&self, headers: &HeaderMap, now: u64) -> bool {
+        let name = cookie_name(headers);
+        let is_valid = |cookie: &str| {
+            let (end, given) = cookie.trim().strip_prefix(&name)?.strip_prefix('=')?.split_once('.')?;
+            let expected = signature(&self.token, &format!("{name}={end}"))?;
+            Some(expected.is(given.as_bytes()) && now < end.parse().ok()?)
+        };
+        // Cookies of other programs on this host may contain any bytes.
+        let mut lines = headers.get_all(header::COOKIE).iter().map(|line| String::from_utf8_lossy(line.as_bytes()));
+        lines.any(|line| line.split(';').any(|cookie| is_valid(cookie) == Some(true)))
+    }
+
+    /// Returns a new one-time code.
+    pub(super) fn new_code(&self, now: u64) -> io::Result<String> {
+        let code = random_text()?;
+        let mut codes = self.codes.lock().unwrap_or_else(PoisonError::into_inner);
+        codes.push_front((BearerToken::new(&code).map_err(io::Error::other)?, now + CODE_SECONDS));
+        codes.truncate(CODES_MAX);
+        Ok(code)
+    }
+
+    /// Uses up a valid code, and returns the value of the header `Set-Cookie`.
+    pub(super) fn log_in(&self, given: &str, headers: &HeaderMap, now: u64) -> Option<String> {
+        let mut codes = self.codes.lock().unwrap_or_else(PoisonError::into_inner);
+        let position = codes.iter().position(|(code, end)| code.is(given.as_bytes()) && now < *end)?;
+        codes.remove(position);
+        let cookie = format!("{}={}", cookie_name(headers), now + COOKIE_SECONDS);
+        let signed = signature(&self.token, &cookie)?;
+        Some(format!("{cookie}.{}; Path=/; Max-Age={COOKIE_SECONDS}; HttpOnly; SameSite=Strict", signed.as_str()))
+    }
+}
+
+/// All ports of a host share their cookies, so the name contains the port. The port is taken from the request, because
+/// a tunnel or a container may change the port.
+fn cookie_name(headers: &HeaderMap) -> String {
+    let port = auth::host(headers).rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+    format!("nodewright-{}", port.unwrap_or(80))
+}

@@ -1,0 +1,241 @@
+//! Answers the requests for one page.
+
+use super::form::Fields;
+use super::frame::{self, Scripts};
+use super::gate::Gate;
+use super::live::Streams;
+use super::page::{FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView};
+use crate::http::auth::{self, BearerToken};
+use crate::http::listener::{self, Client, HttpLimits, RequestHandler};
+use crate::http::server_thread::ServerThread;
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::sync::Semaphore;
+
+/// Maximum number of requests on worker threads. Further requests wait; the connection limit bounds their number.
+const WORKERS_MAX: usize = 16;
+/// Maximum number of uploads in memory.
+const UPLOADS_MAX: usize = 2;
+const BODY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Headers of every response.
+const HEADERS: [(&str, &str); 5] = [
+    ("content-security-policy", "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"),
+    ("cache-control", "no-store"),
+    ("x-content-type-options", "nosniff"),
+    ("cross-origin-resource-policy", "same-origin"),
+    // With `no-referrer`, browsers would send `Origin: null` for forms.
+    ("referrer-policy", "same-origin"),
+];
+
+/// A page behind its gate.
+pub struct Site {
+    page: Arc<dyn Page>,
+    gate: Gate,
+    streams: Streams,
+    workers: Arc<Semaphore>,
+    uploads: Arc<Semaphore>,
+}
+
+impl Site {
+    /// Protects `page` with `token`. Requests may name an IP address, `localhost`, or one of `hosts`.
+    pub fn new(page: Arc<dyn Page>, token: BearerToken, hosts: Vec<String>) -> Arc<Self> {
+        Arc::new(Site {
+            page,
+            gate: Gate::new(token, hosts),
+            streams: Streams::default(),
+            workers: Arc::new(Semaphore::new(WORKERS_MAX)),
+            uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
+        })
+    }
+
+    /// Returns a new address with a one-time login, for a server that listens on `address`.
+    pub(crate) fn login_url(&self, mut address: SocketAddr) -> io::Result<String> {
+        if address.ip().is_unspecified() {
+            address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
+        }
+        self.login_url_at(&address.to_string())
+    }
+
+    fn login_url_at(&self, host: &str) -> io::Result<String> {
+        Ok(format!("http://{host}/login?code={}", self.gate.new_code(now())?))
+    }
+
+    /// Returns whether the path belongs to the page, on a port that also has the REST API.
+    pub(crate) fn takes(&self, path: &str) -> bool {
+        matches!(path, "/" | "/login" | "/events") || path.starts_with("/assets/") || self.page.paths().contains(&path)
+    }
+
+    /// Answers one request.
+    pub(crate) async fn answer(self: Arc<Self>, client: Client, request: Request) -> Response {
+        let mut response = match client.connection.request() {
+            Ok(in_progress) => self.route(client, request).await.map(|body| Body::new(in_progress.until_sent(body))),
+            Err(_) => self.text(503, "Too many requests are being answered. Nothing was done. Try again."),
+        };
+        for (name, value) in HEADERS {
+            response.headers_mut().insert(name, HeaderValue::from_static(value));
+        }
+        response
+    }
+
+    async fn route(&self, client: Client, request: Request) -> Response {
+        let (head, body) = request.into_parts();
+        let (headers, path, is_post) = (head.headers, head.uri.path(), head.method == Method::POST);
+        if let Err(reason) = self.gate.check_source(&headers, is_post) {
+            return self.text(403, reason);
+        }
+        if !is_post && head.method != Method::GET {
+            return ([(header::ALLOW, "GET, POST")], self.text(405, "Pages take only GET and POST.")).into_response();
+        }
+        if let Some(asset) = path.strip_prefix("/assets/").and_then(|name| frame::asset(&*self.page, name)) {
+            return self.response(asset);
+        }
+        let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
+        match (is_post, path) {
+            (false, "/login") => self.log_in(query.get("code").unwrap_or_default(), &headers),
+            (true, "/login") => self.new_login(&headers),
+            _ if !self.gate.has_token(&headers) && !self.gate.has_cookie(&headers, now()) => self.refuse(&headers),
+            (false, "/events") => self.stream(client),
+            _ => {
+                let request = PageRequest { is_post, path: path.into(), query, headers, body: Bytes::new() };
+                self.response(self.ask_page(request, body).await)
+            }
+        }
+    }
+
+    fn log_in(&self, code: &str, headers: &HeaderMap) -> Response {
+        // The redirect removes the code from the address bar.
+        let to_page = self.response(PageReply::SeeOther("/".into()));
+        match self.gate.log_in(code, headers, now()) {
+            Some(cookie) => ([(header::SET_COOKIE, cookie)], to_page).into_response(),
+            // The same browser opens the used address again.
+            None if self.gate.has_cookie(headers, now()) => to_page,
+            None => self.refuse(headers),
+        }
+    }
+
+    /// Needs the token itself. Otherwise a stolen cookie could renew itself for ever.
+    fn new_login(&self, headers: &HeaderMap) -> Response {
+        if !self.gate.has_token(headers) {
+            return self.refuse(headers);
+        }
+        match self.login_url_at(auth::host(headers)) {
+            Ok(url) => self.text(200, &url),
+            Err(error) => self.text(500, &error.to_string()),
+        }
+    }
+
+    fn refuse(&self, headers: &HeaderMap) -> Response {
+        let is_browser = headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/html"));
+        let reply = match is_browser {
+            true => document(&*self.page, 401, &frame::login_needed(auth::host(headers)), Scripts::None),
+            false => PageReply::text(401, "The token is missing or wrong. Nothing was done."),
+        };
+        ([(header::WWW_AUTHENTICATE, "Bearer")], self.response(reply)).into_response()
+    }
+
+    fn stream(&self, client: Client) -> Response {
+        let Some(events) = self.streams.open(&self.page, client.stopping) else {
+            return self.text(503, "Too many tabs watch this page. Close some of them.");
+        };
+        // Streams have their own limit, so watchers never take the places of other clients.
+        client.connection.release_place();
+        ([(header::CONTENT_TYPE, "text/event-stream"), (header::CONNECTION, "close")], events).into_response()
+    }
+
+    /// Reads the body, and calls the page on a worker thread.
+    async fn ask_page(&self, mut request: PageRequest, body: Body) -> PageReply {
+        let (bytes_max, upload) = match self.page.upload_bytes_max(&request.path).filter(|_| request.is_post) {
+            Some(bytes_max) => (bytes_max, self.uploads.clone().acquire_owned().await.ok()),
+            None => (FORM_BYTES_MAX, None),
+        };
+        if body.size_hint().lower() > bytes_max as u64 {
+            return PageReply::text(413, &format!("The request has more than {bytes_max} bytes. Nothing was done."));
+        }
+        match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, bytes_max)).await {
+            Ok(Ok(body)) => request.body = body,
+            _ => return PageReply::text(400, "The request is incomplete or too large. Nothing was done."),
+        }
+        let (page, worker) = (self.page.clone(), self.workers.clone().acquire_owned().await);
+        let work = tokio::task::spawn_blocking(move || {
+            // The thread keeps the permits, because the work goes on if the client disconnects.
+            let _permits = (worker, upload);
+            page.answer(&request).unwrap_or_else(|| match (request.is_post, request.path.as_str()) {
+                (false, "/") => document(&*page, 200, &page.view(), Scripts::Live),
+                _ => PageReply::text(404, "Nothing is at this address."),
+            })
+        });
+        work.await.unwrap_or_else(|_| PageReply::text(500, "It is unknown whether this was done. Reload the page."))
+    }
+
+    fn text(&self, status: u16, line: &str) -> Response {
+        self.response(PageReply::text(status, line))
+    }
+
+    fn response(&self, reply: PageReply) -> Response {
+        match reply {
+            PageReply::Content(status, content_type, content) => {
+                let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+                (status, [(header::CONTENT_TYPE, content_type)], content).into_response()
+            }
+            PageReply::View(status, view) => self.response(document(&*self.page, status, &view, Scripts::Still)),
+            PageReply::SeeOther(path) => (StatusCode::SEE_OTHER, [(header::LOCATION, path)]).into_response(),
+        }
+    }
+}
+
+impl std::fmt::Debug for Site {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Site({})", self.page.name())
+    }
+}
+
+fn document(page: &dyn Page, status: u16, view: &PageView, scripts: Scripts) -> PageReply {
+    let markup = frame::document(page, view, scripts).as_str().to_owned();
+    PageReply::Content(status, "text/html; charset=utf-8", markup.into())
+}
+
+fn now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
+/// A server for one page. Dropping the server stops it, and waits for calls of the page that are in progress.
+pub struct PageServer {
+    site: Arc<Site>,
+    thread: ServerThread,
+}
+
+impl PageServer {
+    /// Serves on a bound listener, on a thread of its own.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn start(listener: TcpListener, site: Arc<Site>) -> io::Result<Self> {
+        let served = site.clone();
+        let handler: RequestHandler = Arc::new(move |client, request| Box::pin(served.clone().answer(client, request)));
+        let thread = ServerThread::start("pages", listener, Some(site.gate.token()), |listener, stopping| {
+            listener::serve(listener, stopping, HttpLimits::default(), handler)
+        })?;
+        Ok(PageServer { site, thread })
+    }
+
+    /// Returns the address on which the server listens.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.thread.address()
+    }
+
+    /// Returns a new address that logs one browser in.
+    ///
+    /// # Errors
+    /// The system gives no random numbers.
+    pub fn login_url(&self) -> io::Result<String> {
+        self.site.login_url(self.local_addr())
+    }
+}
