@@ -193,6 +193,7 @@ pub mod time;
 mod trace;
 #[cfg(feature = "lab")]
 pub mod trace;
+mod words;
 // L1: the component contract
 pub mod component;
 // L2: protocols

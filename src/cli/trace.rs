@@ -2,11 +2,11 @@
 
 use super::terminal::Terminal;
 use super::{CliError, traces};
-use crate::trace::diagram;
+use crate::trace::Replay;
 use std::io::Write;
 use std::path::PathBuf;
 
-/// Draw recorded runs as a space-time diagram, or merge them
+/// Replay recorded runs on a web page, or merge them
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -17,8 +17,8 @@ Examples:
   nodewright trace traces/ --merge run.trace
       The same, as one trace
 
-Each node has a row, time runs to the right, and messages are arrows. The diagram also shows incarnations, crashes,
-suspicions and partitions. Press ? on the page for keyboard shortcuts.
+The page says what happened and whether a message was lost. Each node is a line, and time runs to the right, with
+messages, crashes, suspicions and partitions. Press ? on the page for keyboard shortcuts.
 
 Exit status: 0 written, 1 the output cannot be written, 2 the traces cannot be read")]
 pub(super) struct Args {
@@ -26,11 +26,14 @@ pub(super) struct Args {
     #[arg(required = true)]
     traces: Vec<PathBuf>,
     /// Output file for the diagram
-    #[arg(long, value_name = "FILE", required_unless_present = "merge")]
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["merge", "json"])]
     html: Option<PathBuf>,
     /// Output file for the merged trace
     #[arg(long, value_name = "FILE")]
     merge: Option<PathBuf>,
+    /// Print the content of the page as one JSON object
+    #[arg(long, conflicts_with_all = ["html", "merge"])]
+    json: bool,
 }
 
 /// Runs the subcommand.
@@ -42,9 +45,12 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         terminal.line(&format!("{}: {records} records", path.display()));
     }
     if let Some(path) = &args.html {
-        let page = diagram(&trace);
+        let page = Replay::of(&trace).html();
         traces::replace(path, |out| out.write_all(page.as_bytes()))?;
         terminal.line(&format!("{}: {records} records drawn, open it in a browser", path.display()));
+    }
+    if args.json {
+        terminal.line(&Replay::of(&trace).json());
     }
     Ok(())
 }

@@ -80,7 +80,7 @@ impl Seeds {
         let tally = self.tally(&world)?;
         match &tally.first_bad {
             Some((seed, violation)) => {
-                draw(&with_messages(|| world(*seed)).into(), &format!("seed {seed}: {violation}"))?;
+                draw(&with_messages(|| world(*seed)).into(), &format!("{SEED}={seed}"), &self.replay)?;
                 Err(format!("seed {seed}: {violation}\nreplay: {SEED}={seed} {}", self.replay))
             }
             None => self.goals_met(tally),
@@ -110,7 +110,7 @@ impl Seeds {
             && let Err(violation) = &shrunk.outcome.result
         {
             let shown: RunResult = with_messages(|| run(&shrunk.setup)).into();
-            draw(&shown, &format!("{}: {violation}", shrunk.setup))?;
+            draw(&shown, &format!("{SETUP}='{}'", shrunk.setup), &self.replay)?;
             // writing to a String cannot fail
             let _ = write!(
                 text,
@@ -157,7 +157,7 @@ impl Seeds {
         match &outcome.result {
             Ok(()) => Ok(outcome.counts),
             Err(violation) => {
-                draw(&outcome, &format!("{which}: {violation}"))?;
+                draw(&outcome, which, &self.replay)?;
                 Err(format!("{violation}\nreplay: {which} {}\n{}", self.replay, outcome.trace.transcript()))
             }
         }
@@ -165,9 +165,12 @@ impl Seeds {
 }
 
 /// Writes the diagram of a failing run, if the environment names a file.
-fn draw(run: &RunResult, title: &str) -> Result<(), String> {
+fn draw(run: &RunResult, which: &str, command: &str) -> Result<(), String> {
     let Some(file) = variable(DIAGRAM)? else { return Ok(()) };
-    std::fs::write(&file, run.trace.diagram(title)).map_err(|error| format!("{DIAGRAM}={file}: {error}"))
+    let mut trace = run.trace.with_notes(which);
+    trace.header.command = Some(format!("{which} {command}"));
+    trace.header.violation = run.result.as_ref().err().map(ToString::to_string);
+    std::fs::write(&file, crate::trace::Replay::of(&trace).html()).map_err(|error| format!("{DIAGRAM}={file}: {error}"))
 }
 
 fn variable(name: &str) -> Result<Option<String>, String> {

@@ -26,6 +26,7 @@ pub fn merge(traces: Vec<Trace>) -> Result<Trace, String> {
     let mut abouts = Vec::new();
     for mut trace in traces {
         header.kinds.append(&mut trace.header.kinds);
+        header.command = header.command.or(trace.header.command.take());
         let later = trace.header.epoch_unix_ns - epoch;
         trace.records.iter_mut().for_each(|record| record.at = record.at.saturating_add(later));
         match trace.header.clock {

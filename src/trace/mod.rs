@@ -23,7 +23,7 @@
 //! | `writer`, `reader` | the file |
 //! | `pairs` | matches deliveries to broadcasts, and received frames to sent frames |
 //! | `merge` | several nodes' traces as one |
-//! | `diagram` | the space-time diagram: one HTML file |
+//! | `diagram` | the page Replay with the space-time diagram: one HTML file |
 //!
 //! The simulator's own trace ([`crate::sim::SimTrace`]) holds typed events in
 //! memory; [`crate::sim::recorded`] turns one into the other.
@@ -37,7 +37,7 @@ mod record;
 mod writer;
 
 pub use body::text;
-pub use diagram::diagram;
+pub use diagram::Replay;
 pub use merge::merge;
 pub use pairs::{match_arrivals, match_deliveries};
 pub use reader::{LINE_BYTES_MAX, RECORDS_MAX, Trace, TraceEnd, TraceError, TraceReader};

@@ -30,12 +30,26 @@ pub struct TraceHeader {
     pub about: String,
     /// Names of the components: message ids carry their hashes.
     pub kinds: Vec<String>,
+    /// The shell command that repeats the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// The property that the run has violated, if the recording program has found a violation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub violation: Option<String>,
 }
 
 impl TraceHeader {
     /// The header of a trace in this version of the format.
     pub fn new(clock: TimeBase, epoch_unix_ns: u64, about: impl Into<String>) -> Self {
-        TraceHeader { format: FORMAT, clock, epoch_unix_ns, about: about.into(), kinds: Vec::new() }
+        TraceHeader {
+            format: FORMAT,
+            clock,
+            epoch_unix_ns,
+            about: about.into(),
+            kinds: Vec::new(),
+            command: None,
+            violation: None,
+        }
     }
 }
 

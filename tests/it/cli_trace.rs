@@ -76,7 +76,10 @@ fn a_recorded_mesh_is_judged_and_a_doctored_one_is_caught() {
 
     let page = scratch.path("run.html");
     assert_eq!(nodewright(&["trace", &path, "--html", &page]).status.code(), Some(0));
-    assert!(std::fs::read_to_string(&page).expect("it is written").contains("Space-time diagram"));
+    assert!(std::fs::read_to_string(&page).expect("it is written").contains("beta was killed, and was back"));
+    let replay: serde_json::Value =
+        serde_json::from_slice(&nodewright(&["trace", &path, "--json"]).stdout).expect("JSON");
+    assert!(replay["command"].as_str().expect("a command").ends_with(&plan.join(" ")));
 
     // Use the deliveries of an incarnation that never crashed.
     let crashed =

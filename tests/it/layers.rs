@@ -16,6 +16,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("trace", 0),
     ("lsb", 0),
     ("settings", 0),
+    ("words", 0),
     ("lab", 0),
     ("connection_limit", 0),
     ("component", 1),

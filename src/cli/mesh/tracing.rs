@@ -48,7 +48,8 @@ impl Tracing {
 
     /// Writes the injected faults and, if requested, the merged trace. Returns the path and the number of records.
     pub(super) fn finish(self) -> Result<(PathBuf, usize), CliError> {
-        let header = TraceHeader::new(TimeBase::Wall, self.epoch_unix_ns, "faults injected by nodewright mesh");
+        let mut header = TraceHeader::new(TimeBase::Wall, self.epoch_unix_ns, "faults injected by nodewright mesh");
+        header.command = Some(command_line());
         let plan = Trace { header, records: self.marks, tail: TraceEnd::Finished };
         traces::save(&plan, &self.dir.join(PLAN))?;
         let whole = traces::load(std::slice::from_ref(&self.dir))?;
@@ -58,6 +59,16 @@ impl Tracing {
             None => Ok((self.dir, records)),
         }
     }
+}
+
+/// Returns the arguments of this process as a shell command.
+fn command_line() -> String {
+    let words = std::env::args_os().skip(1).map(|word| {
+        let word = word.to_string_lossy();
+        let plain = word.chars().all(|letter| letter.is_alphanumeric() || "-_./@,:=".contains(letter));
+        if plain { format!(" {word}") } else { format!(" '{}'", word.replace('\'', r"'\''")) }
+    });
+    format!("nodewright{}", words.collect::<String>())
 }
 
 fn unix_ns() -> u64 {

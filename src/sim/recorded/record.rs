@@ -5,7 +5,7 @@ use crate::id::Kind;
 use crate::protocol;
 use crate::sim::{self, FrameEvent, FrameFate};
 use crate::trace::{
-    TimeBase, Trace, TraceEnd, TraceEndReason, TraceEvent, TraceHeader, TraceRecord, TraceTimestamps, text,
+    Replay, TimeBase, Trace, TraceEnd, TraceEndReason, TraceEvent, TraceHeader, TraceRecord, TraceTimestamps, text,
 };
 
 /// Converts a world's trace, including its frames, to a trace that can be saved. Progress reports of broadcasts are
@@ -29,8 +29,8 @@ pub fn record(world: &sim::SimTrace, about: &str) -> Trace {
 }
 
 impl sim::SimTrace {
-    /// Draws the run as a page that a browser shows without a network: a lane for each node, time to the right,
-    /// messages as arrows, with crashes, suspicions and partitions.
+    /// Draws the run as a page that a browser shows without a network: a headline, a list of events, and a line for
+    /// each node, with messages, crashes, suspicions and partitions.
     ///
     /// ```
     /// use nodewright::Node;
@@ -51,13 +51,18 @@ impl sim::SimTrace {
     /// # }
     /// ```
     pub fn diagram(&self, title: &str) -> String {
+        Replay::of(&self.with_notes(title)).html()
+    }
+
+    /// Converts the trace like [`record`], and adds the lines of the transcript.
+    pub(crate) fn with_notes(&self, title: &str) -> Trace {
         let mut trace = record(self, title);
         trace.records.extend(self.notes().iter().map(|note| {
             let what = TraceEvent::Published { event: "transcript".into(), text: note.text.clone() };
             TraceRecord { at: note.at.0, incarnation: note.incarnation, what }
         }));
         trace.records.sort_by_key(|record| record.at);
-        crate::trace::diagram(&trace)
+        trace
     }
 }
 

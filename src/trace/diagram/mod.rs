@@ -1,61 +1,73 @@
-//! The space-time diagram: a lane for each node, time to the right, messages as
-//! arrows. After Lamport, *Time, Clocks, and the Ordering of Events*, CACM
-//! 21(7), 1978.
+//! The page *Replay*: a sentence about a run, its space-time diagram, and the tables that prove the sentence.
+//! The diagram follows Lamport, *Time, Clocks, and the Ordering of Events*, CACM 21(7), 1978.
 //!
-//! The diagram is one self-contained HTML file. The page draws on a canvas, because browsers cannot move ten thousand
-//! elements smoothly. The legend and the details of the selected event are HTML, for keyboards and screen readers.
-//! Trace data is embedded as JSON with `<` escaped, and is displayed only as text, never as markup.
+//! | file | content |
+//! |---|---|
+//! | `data`, `drawing` | the facts of the run, and their collection from the records |
+//! | `troubles` | spans in which nodes were down, paused or cut off |
+//! | `outcome` | whether each message arrived |
+//! | `verdict`, `steps` | the headline; the list of events |
+//! | `html` | the self-contained file with its tables |
+//! | `model.js`, `paint.js`, `details.js`, `page.js` | the state of the page; the drawing; the texts; the controls |
 
 mod data;
+mod drawing;
+mod html;
+mod outcome;
+mod steps;
+#[cfg(test)]
+mod tests;
+mod troubles;
+mod verdict;
 
 use super::Trace;
 use data::Data;
+use outcome::Outcome;
+use serde::Serialize;
+use steps::Step;
+use troubles::Trouble;
+use verdict::Verdict;
 
-const PAGE: &str = include_str!("page.html");
-const STYLE: &str = include_str!("style.css");
-const SCRIPTS: [&str; 4] =
-    [include_str!("model.js"), include_str!("paint.js"), include_str!("details.js"), include_str!("page.js")];
-
-/// Draws a trace: the text of an HTML file.
-pub fn diagram(trace: &Trace) -> String {
-    let data = serde_json::to_string(&Data::of(trace)).unwrap_or_else(|_| "null".into()); // strings and numbers alone
-    let data = data.replace('<', "\\u003c");
-    let scripts = SCRIPTS.concat();
-    // Each placeholder occurs once. Inserted text is not searched for placeholders.
-    let fill = |(page, rest): (String, &'static str), hole: &str, text: &str| {
-        let (before, after) = rest.split_once(hole).unwrap_or((rest, ""));
-        (page + before + text, after)
-    };
-    let page = [("/*style*/", STYLE), ("/*data*/", data.as_str()), ("/*script*/", scripts.as_str())]
-        .iter()
-        .fold((String::new(), PAGE), |page, (hole, text)| fill(page, hole, text));
-    page.0 + page.1
+/// Everything that the page says about a run.
+#[derive(Serialize)]
+pub struct Replay {
+    verdict: Verdict,
+    steps: Vec<Step>,
+    troubles: Vec<Trouble>,
+    /// One entry for each message.
+    outcomes: Vec<Outcome>,
+    /// Indexes of all messages: lost messages first, then the slowest.
+    ranking: Vec<usize>,
+    /// The median time from a broadcast to its last delivery.
+    usual: Option<u64>,
+    /// The moment at which the page opens.
+    opening: u64,
+    #[serde(flatten)]
+    data: Data,
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::id::{Incarnation, NodeId};
-    use crate::trace::{TimeBase, TraceEnd, TraceEvent, TraceHeader, TraceRecord};
-
-    #[test]
-    fn what_comes_from_a_trace_is_never_markup() {
-        let evil = "</script><script>alert(1)</script><!--";
-        let incarnation = Incarnation::new(NodeId::from_name("a"), 1);
-        let whats = [
-            TraceEvent::Started { name: evil.into(), voter: true },
-            TraceEvent::Broadcast { via: evil.into(), to: None, body: evil.into() },
-            TraceEvent::Failed { why: evil.into() },
-        ];
-        let records = whats.map(|what| TraceRecord { at: 1, incarnation, what }).to_vec();
-        let page =
-            diagram(&Trace { header: TraceHeader::new(TimeBase::Virtual, 0, evil), records, tail: TraceEnd::Finished });
-        assert!(!page.contains("alert(1)</script>"));
-        assert_eq!(page.matches("</script>").count(), PAGE.matches("</script>").count());
-        for hole in ["/*style*/", "/*data*/", "/*script*/"] {
-            assert_eq!(PAGE.matches(hole).count(), 1);
-            assert!(!page.contains(hole));
+impl Replay {
+    /// Computes the content of the page.
+    pub fn of(trace: &Trace) -> Self {
+        let data = Data::of(trace);
+        let troubles = troubles::find(&data);
+        let outcomes = outcome::judge(&data);
+        let ranking = outcome::rank(&outcomes);
+        let first = ranking.first().map(|index| &data.messages[*index]);
+        Replay {
+            verdict: Verdict::of(&data, &troubles, &outcomes),
+            steps: steps::list(&data, &troubles, &outcomes),
+            usual: outcome::median_time(&outcomes),
+            opening: troubles::worst_moment(&troubles, first).unwrap_or(data.end),
+            troubles,
+            outcomes,
+            ranking,
+            data,
         }
-        assert!(!page.contains("http://") && !page.contains("https://"), "it needs no network");
+    }
+
+    /// Returns the content as one JSON object.
+    pub fn json(&self) -> String {
+        serde_json::to_string(self).unwrap_or_else(|_| "null".into()) // strings and numbers always serialize
     }
 }

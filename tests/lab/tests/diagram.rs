@@ -1,12 +1,11 @@
-//! Checks that the space-time diagram matches the trace. Counts the events in the page's data,
-//! and also in the rendered page if a browser is installed.
+//! Checks that the page Replay matches the trace, in its data and in a browser.
 
 use nodewright::sim::Setup;
 use nodewright::sim::recorded::record;
-use nodewright::trace::{Trace, TraceEvent, diagram};
+use nodewright::trace::{Replay, Trace, TraceEvent};
+use nodewright_lab::browser::{Browser, Colours, Tab};
 use nodewright_lab::scenario;
-use serde_json::Value;
-use std::process::Command;
+use serde_json::{Value, json};
 
 /// A world with a partition, a crash, suspicions and pauses.
 fn eventful() -> Trace {
@@ -22,23 +21,22 @@ fn count(trace: &Trace, of: impl Fn(&TraceEvent) -> bool) -> usize {
     trace.records.iter().filter(|record| of(&record.what)).count()
 }
 
-/// Returns the legend's entries with their expected counts.
+/// Returns the expected number of each kind of record.
 fn expected(trace: &Trace) -> Vec<(&'static str, usize)> {
     let lost = |data: &Value| data["frames"].as_array().expect("a list").iter().filter(|it| it["lost"] == true).count();
     vec![
         ("broadcast", count(trace, |what| matches!(what, TraceEvent::Broadcast { .. }))),
         ("delivery", count(trace, |what| matches!(what, TraceEvent::Delivered { .. }))),
         ("frame", count(trace, |what| matches!(what, TraceEvent::Sent(_)))),
-        ("lost", lost(&data(&diagram(trace)))),
+        ("lost", lost(&data(trace))),
         ("start", count(trace, |what| matches!(what, TraceEvent::Started { .. }))),
         ("crash", count(trace, |what| matches!(what, TraceEvent::Crashed | TraceEvent::Superseded))),
-        ("suspected", count(trace, |what| matches!(what, TraceEvent::Suspected { .. }))),
-        ("restored", count(trace, |what| matches!(what, TraceEvent::Restored { .. }))),
         ("pause", count(trace, |what| matches!(what, TraceEvent::Paused))),
     ]
 }
 
-fn data(page: &str) -> Value {
+fn data(trace: &Trace) -> Value {
+    let page = Replay::of(trace).html();
     let (_, rest) = page.split_once("type=\"application/json\" id=\"data\">").expect("it holds data");
     let (json, _) = rest.split_once("</script>").expect("which end");
     serde_json::from_str(json).expect("and are JSON")
@@ -51,7 +49,7 @@ fn length(data: &Value, of: &str) -> usize {
 #[test]
 fn the_data_of_the_page_are_those_of_the_trace() {
     let trace = eventful();
-    let data = data(&diagram(&trace));
+    let data = data(&trace);
     let wanted = expected(&trace);
     let wanted = |name: &str| wanted.iter().find(|(it, _)| *it == name).expect("a row").1;
     let deliveries = data["messages"].as_array().expect("a list").iter().map(|message| length(message, "deliveries"));
@@ -70,43 +68,128 @@ fn the_data_of_the_page_are_those_of_the_trace() {
     assert_eq!(ends.len(), wanted("crash"));
 }
 
-/// A browser that can be run without a screen.
-fn browser() -> Option<&'static str> {
-    let names = ["chromium", "chromium-browser", "google-chrome"];
-    names.into_iter().find(|name| Command::new(name).arg("--version").output().is_ok_and(|it| it.status.success()))
+#[test]
+fn only_a_weak_guarantee_loses_messages() {
+    let losses = |name: &str| {
+        let scenario = scenario::find(name).expect("a shipped scenario");
+        let verdict =
+            |seed| data(&record(&scenario.run(&Setup::default().seeded(seed), None).trace, ""))["verdict"].take();
+        (0..10).map(verdict).filter(|verdict| verdict["state"] == "down").collect::<Vec<_>>()
+    };
+    assert_eq!(losses("uniform.causal"), [Value::Null; 0]);
+    assert!(!losses("best-effort").is_empty());
+}
+
+fn open(browser: &Browser, trace: &Trace, fragment: &str) -> Tab {
+    let file = browser.profile().join("replay.html");
+    std::fs::write(&file, Replay::of(trace).html()).expect("a writable folder");
+    browser.open(&format!("file://{}#{fragment}", file.display()))
+}
+
+fn elements(tab: &Tab, selector: &str) -> usize {
+    tab.eval(&format!("document.querySelectorAll('{selector}').length")).as_u64().expect("a number") as usize
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_browser_shows_what_is_in_the_trace() {
-    let Some(browser) = browser() else {
-        println!("NO BROWSER HERE: what a browser makes of the page is not tested, only the page's data are");
-        return the_data_of_the_page_are_those_of_the_trace();
-    };
-    let trace = eventful();
-    let dir = std::env::temp_dir().join(format!("nodewright-diagram-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).expect("a directory");
-    let page = dir.join("page.html");
-    std::fs::write(&page, diagram(&trace)).expect("written");
-    let output = Command::new(browser)
-        .args(["--headless", "--no-sandbox", "--disable-gpu", "--window-size=1400,800", "--virtual-time-budget=5000"])
-        .arg(format!("--user-data-dir={}", dir.join("profile").display()))
-        .args(["--dump-dom", &format!("file://{}#from=-1&to=1000", page.display())])
-        .output()
-        .expect("it starts");
-    let dom = String::from_utf8_lossy(&output.stdout);
-    _ = std::fs::remove_dir_all(&dir);
-    let attribute = |name: &str, from: &str| -> Option<usize> {
-        let (_, rest) = from.split_once(&format!("{name}=\""))?;
-        rest.split_once('"')?.0.parse().ok()
-    };
-    for (kind, wanted) in expected(&trace) {
-        let (_, entry) = dom.split_once(&format!("data-kind=\"{kind}\"")).unwrap_or_else(|| panic!("no {kind}: {dom}"));
-        assert_eq!(attribute("data-count", entry), Some(wanted), "{kind}");
+    let (browser, trace) = (Browser::start(), eventful());
+    let tab = open(&browser, &trace, "from=0&to=1000");
+    tab.record("replay-eventful");
+    let wanted: std::collections::BTreeMap<_, _> = expected(&trace).into_iter().collect();
+    for (selector, kind) in
+        [(".from", "broadcast"), (".to", "delivery"), (".dot.down", "crash"), (".pause", "pause"), (".lane", "start")]
+    {
+        assert_eq!(elements(&tab, selector), wanted[kind], "{kind}");
     }
-    let (_, partitions) = dom.split_once("data-kind=\"partition\"").expect("an entry");
-    assert!(attribute("data-count", partitions).is_some_and(|count| count >= 1));
-    // with the whole run in view every delivery has its arrow
-    let deliveries = count(&trace, |what| matches!(what, TraceEvent::Delivered { .. }));
-    assert_eq!(attribute("data-arrows", &dom), Some(deliveries));
-    assert!(attribute("data-points", &dom).is_some_and(|points| points > deliveries));
+    assert!(elements(&tab, ".partition") > 0 && elements(&tab, ".dot.look") > 0);
+    tab.click_named("Filters and keys");
+    tab.click_named(&format!("lost frames: {}", wanted["lost"]));
+    assert_eq!(tab.eval("document.querySelector('.dropped').getAttribute('d').split('M').length - 1"), wanted["lost"]);
+    tab.click("#events button:has(.down)");
+    tab.wait_for_text("#moment", "is down");
+    tab.click("#messages summary");
+    use_the_keyboard(&tab);
+    tab.check_page();
+
+    tab.call(
+        "Emulation.setEmulatedMedia",
+        json!({ "features": [{ "name": "prefers-reduced-motion", "value": "reduce" }] }),
+    );
+    tab.reload();
+    let step = tab.text("#events .next");
+    tab.click_named("Next");
+    assert!(tab.text("#moment").starts_with(step.lines().next().expect("a time")));
+
+    tab.set_scripts(false);
+    tab.reload();
+    tab.click("#messages summary");
+    assert_eq!(tab.text("h1"), data(&trace)["verdict"]["headline"]);
+    assert_eq!((elements(&tab, "#nodes tbody tr"), elements(&tab, "#messages tbody tr")), (5, wanted["broadcast"]));
+    assert_eq!(elements(&tab, ".lane"), 0);
+    tab.record("replay-no-script");
+}
+
+/// Plays, zooms, filters, and reads the clocks of a delivery.
+fn use_the_keyboard(tab: &Tab) {
+    tab.click("h1");
+    let (moment, all) = (tab.text("#moment"), elements(tab, ".says"));
+    tab.tab_to("Play");
+    tab.press("Enter");
+    tab.wait_for(&format!("document.querySelector('#moment').innerText !== {}", json!(moment)));
+    tab.press("Enter");
+    tab.tab_to("Moment");
+    for key in ["Home", "+", "+", "+"] {
+        tab.press(key);
+    }
+    assert!(elements(tab, ".says") < all);
+    tab.press("0");
+    assert_eq!(elements(tab, ".says"), all);
+    for key in ["/", "Tab", "ArrowDown"] {
+        tab.press(key);
+    }
+    let listed = tab.text("#which");
+    assert!(!listed.is_empty() && listed.lines().all(|line| line.contains("of alpha")), "{listed}");
+    tab.tab_to("Record by record");
+    tab.press("Enter");
+    tab.tab_to("Show only this message");
+    tab.press("Enter");
+    assert_eq!(elements(tab, ".says"), 1);
+    let mut records = (0..200).map(|_| {
+        tab.press("n");
+        tab.text("#facts")
+    });
+    let delivery = records.find(|facts| facts.contains("delivers")).expect("the message has a delivery");
+    assert!(delivery.contains("Lamport time") && delivery.contains("Vector time"), "{delivery}");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn a_browser_reduces_a_busy_run_and_keeps_the_lost_message() {
+    let scenario = scenario::find("uniform").expect("a shipped scenario");
+    let setup = "--seed 1 --faults delay --operations 310".parse::<Setup>().expect("a setup");
+    let mut trace = record(&scenario.run(&setup, None).trace, "a busy world");
+    let is_lost = |what: &TraceEvent| matches!(what, TraceEvent::Delivered { body, .. } if body == "m9");
+    trace.records.remove(trace.records.iter().position(|record| is_lost(&record.what)).expect("a delivery"));
+    let browser = Browser::start();
+    let tab = open(&browser, &trace, "");
+    assert!(tab.text("body.down h1").starts_with("m9 was lost: "));
+    assert_eq!(
+        (elements(&tab, ".much"), elements(&tab, ".says.lost.on"), elements(&tab, "#messages tbody tr")),
+        (5, 1, 24)
+    );
+    let lines = elements(&tab, ".says");
+    assert!(lines <= 24 && tab.text("#reduced").contains(&format!("{lines} of the slowest of")));
+    tab.check_page();
+    tab.set_colours(Colours::Dark);
+    tab.record("replay-lost-dark");
+
+    let close = open(&browser, &trace, "from=1&to=20");
+    assert!(elements(&close, ".much") == 0 && elements(&close, ".says") > 24);
+    let found = open(&browser, &trace, "find=m123");
+    found.press("Escape");
+    found.wait_for_text("#took", "No message");
+    found.click(".from");
+    found.wait_for_text("#took", "m123 took");
+    assert_eq!(found.errors(), [""; 0]);
 }

@@ -157,7 +157,11 @@ fn one(command: &ReplayCommand<'_>, setup: &Setup, args: &Args, terminal: &Termi
     match &args.trace {
         Some(path) => {
             let about = format!("{} {setup}", command.scenario.name());
-            traces::save(&recorded::record(&outcome.trace, &about), path)?;
+            let mut trace = recorded::record(&outcome.trace, &about);
+            trace.header.command = Some(command.replay(setup));
+            // A line of a trace has a size limit.
+            trace.header.violation = outcome.result.as_ref().err().map(|why| format!("{:.1000}", why.to_string()));
+            traces::save(&trace, path)?;
         }
         None if !args.json => terminal.line(outcome.trace.transcript().trim_end()),
         None => {}
