@@ -90,7 +90,7 @@ pub(super) enum PeerCommand {
     People,
     /// Print an invitation for new people
     Invite(InvitationArgs),
-    /// Remove a person from the circle; all open invitations end
+    /// Remove a person from the circle, if you joined first; all open invitations end
     Remove {
         /// Name or id
         person: String,

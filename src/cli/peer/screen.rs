@@ -48,9 +48,10 @@ fn write(text: &str) {
 fn draw(picture: &Cover, columns: usize, rows: usize) -> String {
     let (width, height) = (picture.width as usize, picture.height as usize);
     let side = width.div_ceil(columns).max(height.div_ceil(2 * rows));
+    let pixel_bytes = picture.pixels.len() / (width * height); // 4 with transparency
     let average = |left: usize, top: usize| {
         let (xs, ys) = (left..width.min(left + side), top..height.min(top + side));
-        let pixels = || ys.clone().flat_map(|y| xs.clone().map(move |x| 3 * (y * width + x)));
+        let pixels = || ys.clone().flat_map(|y| xs.clone().map(move |x| pixel_bytes * (y * width + x)));
         let sum = |colour| pixels().map(|at| usize::from(picture.pixels[at + colour])).sum::<usize>();
         [0, 1, 2].map(|colour: usize| (sum(colour) / (xs.len() * ys.len()).max(1)).to_string()).join(";")
     };
@@ -67,6 +68,12 @@ fn draw(picture: &Cover, columns: usize, rows: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn transparency_does_not_shift_the_colours() {
+        let picture = Cover { pixels: [9, 8, 7, 255].repeat(4), ..Cover::rgb8(2, 2, vec![0; 12]) };
+        assert_eq!(draw(&picture, 80, 22).matches("2;9;8;7m").count(), 4);
+    }
 
     #[test]
     fn pictures_of_any_shape_fit_the_terminal() {

@@ -29,15 +29,16 @@ impl Peer {
             let problem = "other peers need an address of this machine: listen on that address, or set 'advertise'";
             return Err(SharingError::Invalid(problem.into()));
         }
+        let watched = options.folder.as_deref().map(WatchedFolder::find).transpose()?;
         let folder = ProfileFolder::lock(&options.profile)?;
         let (saved, has_joined) = (folder.read()?, folder.has_joined());
         let has_own_cluster =
             if saved.is_some() { folder.cluster_dir().exists() } else { options.invitation.is_none() };
         let cluster = has_own_cluster.then(|| start_cluster(&options, &folder, saved.as_ref())).transpose()?;
         let prepare = || {
-            let profile = current_profile(&options, saved, cluster.as_ref())?;
+            let profile = current_profile(&options, saved, has_joined, cluster.as_ref())?;
             folder.write(&profile)?;
-            let watched = options.folder.as_deref().map(|dir| WatchedFolder::open(dir, &profile)).transpose()?;
+            let watched = watched.map(|dir| WatchedFolder::new(dir, &profile));
             Ok((start_node(&options, profile.clone(), has_own_cluster)?, profile, watched))
         };
         let (node, profile, watched) =
@@ -59,12 +60,13 @@ impl Peer {
 fn current_profile(
     options: &PeerOptions,
     saved: Option<Profile>,
+    has_joined: bool,
     cluster: Option<&Running>,
 ) -> Result<Profile, SharingError> {
     let public_host = host_and_port(options.advertise.as_ref().unwrap_or(&options.listen)).0;
     let own_server = cluster.and_then(Running::local_addr).map(|address| format!("{public_host}:{}", address.port()));
     let mut profile = match (saved, options.invitation.clone(), cluster) {
-        (Some(saved), Some(invitation), _) => with_new_invitation(saved, invitation)?,
+        (Some(saved), Some(invitation), _) => with_new_invitation(saved, invitation, has_joined || cluster.is_some())?,
         (Some(saved), None, _) => saved,
         (None, Some(invitation), _) => new_profile(options, invitation)?,
         (None, None, cluster) => {
@@ -88,10 +90,10 @@ fn new_profile(options: &PeerOptions, invitation: Invitation) -> Result<Profile,
     Ok(Profile::new(&name, invitation, &mut system_entropy()?))
 }
 
-/// A new invitation to the same circle replaces an invitation that has ended. The person's keys never change.
-fn with_new_invitation(saved: Profile, invitation: Invitation) -> Result<Profile, SharingError> {
+/// A new invitation replaces an invitation that has ended, or that never worked. The person's keys never change.
+fn with_new_invitation(saved: Profile, invitation: Invitation, has_circle: bool) -> Result<Profile, SharingError> {
     let is_same_circle = (saved.invitation.cluster, saved.invitation.circle) == (invitation.cluster, invitation.circle);
-    if !is_same_circle || matches!(&invitation.invited, Invited::Device(seed) if *seed != saved.seed) {
+    if has_circle && !is_same_circle || matches!(&invitation.invited, Invited::Device(seed) if *seed != saved.seed) {
         let problem = "this profile belongs to another circle or person: use a new profile for this invitation";
         return Err(SharingError::Invalid(problem.into()));
     }

@@ -217,7 +217,7 @@ impl Peer {
     /// Removes a person from the circle. The person's pictures and grants end, and so do all open invitations. New titles
     /// get a key that the person does not know.
     ///
-    /// A person can remove the people whom that person has invited. The circle's first person can remove all others.
+    /// Only the person who joined the circle first can remove people.
     pub fn remove(&self, person: PersonId) -> Result<(), SharingError> {
         self.run(PeerOperation::Remove(person))
     }

@@ -46,19 +46,23 @@ pub(super) struct WatchedFolder {
 }
 
 impl WatchedFolder {
-    pub(super) fn open(dir: &Path, profile: &Profile) -> Result<Self, SharingError> {
+    /// Returns the full path of a readable folder.
+    pub(super) fn find(dir: &Path) -> Result<PathBuf, SharingError> {
         // A missing folder is not created: an empty folder in place of an unplugged disk would withdraw all pictures.
-        let dir = fs::read_dir(dir).and_then(|_| dir.canonicalize()).map_err(|error| {
+        fs::read_dir(dir).and_then(|_| dir.canonicalize()).map_err(|error| {
             SharingError::Invalid(format!("cannot watch the folder {dir:?}: {error}; create the folder first"))
-        })?;
+        })
+    }
+
+    pub(super) fn new(dir: PathBuf, profile: &Profile) -> Self {
         let key = profile.seed.derive("watched folder", &profile.device.to_le_bytes());
-        Ok(WatchedFolder {
+        WatchedFolder {
             dir,
             key,
             files: BTreeMap::new(),
             earlier_names: BTreeSet::new(),
             publish_after: Instant::now(),
-        })
+        }
     }
 
     /// Distinguishes this folder from the person's other folders and devices.

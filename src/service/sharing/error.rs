@@ -32,7 +32,7 @@ pub enum Refusal {
     NotOwner,
     #[error("the owner of a picture needs no views")]
     OwnPicture,
-    #[error("you can remove only the people whom you invited; the first person of a circle can remove all others")]
+    #[error("only the person who joined the circle first can remove other people")]
     MayNotRemove,
     #[error("no views of this picture were granted")]
     NoGrant,

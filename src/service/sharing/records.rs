@@ -30,8 +30,6 @@ pub type DeviceId = u64;
 pub struct Person {
     pub keys: PersonKeys,
     pub name: CircleText,
-    /// `None` for people who came with the circle's first invitation.
-    pub invited_by: Option<PersonId>,
     /// The last address of each device, the most recently connected device first.
     pub devices: Vec<(DeviceId, String)>,
     pub runs_node: bool,

@@ -87,9 +87,11 @@ impl TitleKeys {
     }
 }
 
-/// Shortens a name or a title, and replaces characters that could control a terminal or reverse the text.
+/// Shortens a name or a title, and replaces characters that are invisible, control a terminal, or reverse the text.
 pub fn printable(text: &str) -> String {
-    let is_hostile = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_invisible = |c| matches!(c, '\u{ad}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}' | '\u{feff}');
+    let is_hostile =
+        |c: char| c.is_control() || is_invisible(c) || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     text.trim().chars().take(CHARACTERS_MAX).map(|c| if is_hostile(c) { '\u{fffd}' } else { c }).collect()
 }
 

@@ -71,7 +71,10 @@ fn a_typing_error_and_a_stolen_name_are_noticed() {
     let scene = Scene::new("names");
     let (_cloud, invitation, _) = scene.cloud(1);
     scene.expect(&format!("owner {}{}", &invitation[..60], &invitation[61..]), 2, "typing error");
+    scene.expect("owner --folder missing", 2, "create the folder first");
     assert!(!scene.0.join("owner").exists());
+    let dead = scene.start("peer --profile dead").wait_for("up");
+    scene.expect(&format!("viewer --invitation {} --timeout 1s", text(&dead["invitation"])), 4, "does not answer");
     scene.expect("owner list", 4, "no peer is running");
     let _peers = ["owner", "viewer"].map(|name| scene.peer(name, &invitation));
     scene.share("--views 1");

@@ -205,7 +205,7 @@ fn the_first_person_runs_the_cluster_and_removes_a_member() {
     scene.shows("viewer people", "runs a node of the cluster");
     scene.share("--views 2");
     scene.borrowed_file();
-    scene.expect("viewer remove third", 1, "only the people whom you invited");
+    scene.expect("viewer remove third", 1, "only the person who joined the circle first");
     scene.ok("owner remove viewer");
     wait_until("the deletion", || scene.files("viewer/borrowed").is_empty());
     scene.expect("viewer view a.png --out b.png", 1, "you were removed");

@@ -78,7 +78,7 @@ impl Circle {
         require(self.records().people().count() < PEOPLE_MAX, Refusal::Limit)?;
         self.check_text(&admission.name)?;
         let (keys, name) = (admission.keys, admission.name.clone());
-        Ok(Person { keys, name, invited_by: invitation.from, devices: Vec::new(), runs_node: false, removed: false })
+        Ok(Person { keys, name, devices: Vec::new(), runs_node: false, removed: false })
     }
 
     /// Registers a running peer, and returns the id of its session.
@@ -268,7 +268,8 @@ impl Circle {
         entry: EntryContext,
     ) -> Result<(), Refusal> {
         let person = self.records().member(id)?.clone();
-        require(id != from && [self.first_person, person.invited_by].contains(&Some(from)), Refusal::MayNotRemove)?;
+        // The directory cannot check the new key. Any member who may renew the key could make it unusable for all.
+        require(id != from && self.first_person == Some(from), Refusal::MayNotRemove)?;
         let knows_everybody = people as usize == self.records().people().count();
         require(knows_everybody && renewal.generation == self.generation() + 1, Refusal::Conflict)?;
         let is_small = renewal.older.len() <= 64 * PEOPLE_MAX && renewal.sealed.len() <= PEOPLE_MAX;

@@ -8,6 +8,7 @@ use crate::service::sharing::records::{Label, Loan, Person, Picture, Record, Rec
 use crate::service::sharing::secret::encode;
 use crate::service::sharing::titles::{TitleKeys, printable};
 use crate::service::sharing::wire::{ChangePage, FeedCursor};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const UNREADABLE: &str = "(unreadable)";
@@ -25,6 +26,8 @@ pub(super) struct Mirror {
     pub(super) is_confirmed: bool,
     pub(super) version: u64,
     catalog: Option<Arc<Catalog>>,
+    /// Pictures with their decrypted titles. Otherwise each counted view would decrypt all titles again.
+    pictures: BTreeMap<PictureId, PictureInfo>,
 }
 
 impl Mirror {
@@ -40,6 +43,7 @@ impl Mirror {
             is_confirmed: false,
             version: 0,
             catalog: None,
+            pictures: BTreeMap::new(),
         }
     }
 
@@ -100,6 +104,10 @@ impl Mirror {
         }
         if has_renewal {
             self.renew_titles();
+            self.pictures.clear();
+        }
+        for id in &touched {
+            self.pictures.remove(id);
         }
         (self.version, self.catalog) = (self.version + 1, None);
         touched
@@ -130,14 +138,19 @@ impl Mirror {
         self.catalog.insert(catalog).clone()
     }
 
-    fn decrypt_all(&self) -> Catalog {
+    fn decrypt_all(&mut self) -> Catalog {
         let (people, pictures, requests, grants) = Default::default();
         let mut catalog = Catalog { version: self.version, me: self.me(), people, pictures, requests, grants };
         for record in self.records.0.values() {
             match record {
                 Record::Renewal(_) => {}
                 Record::Person(person) => catalog.people.push(self.person_info(person)),
-                Record::Picture(picture) => catalog.pictures.push(self.picture_info(picture)),
+                Record::Picture(picture) => {
+                    if !self.pictures.contains_key(&picture.id) {
+                        self.pictures.insert(picture.id, self.picture_info(picture));
+                    }
+                    catalog.pictures.push(self.pictures[&picture.id].clone());
+                }
                 &Record::Request(ViewRequest { picture, owner, viewer, views, status, since }) => {
                     catalog.requests.push(RequestInfo { picture, owner, viewer, views, status, since });
                 }
