@@ -73,6 +73,19 @@ pub mod prelude {
     pub use crate::{Delivery, Join, MessageType, Node};
 }
 
+/// The state of a cluster as plain values.
+///
+/// [`Running::overview`] returns the [`Overview`](overview::Overview) of a node with [`Node::has_overview`].
+/// [The guide](guide::overview) explains the values.
+pub mod overview {
+    pub use crate::service::overview::{
+        ClusterHistory, ClusterVerdict, CollectionOverview, ComponentOverview, CopiesPage, DocumentsOverview,
+        FileCopies, FileCounts, FilesOverview, Health, Hearing, HistoryPoint, HistorySpan, MachineUsage, MayStop,
+        NodeOverview, Overview, PartCopy, RepairProgress, Situation, StopAdvice, TaskCounts, TasksOverview,
+        TimelineEvent,
+    };
+}
+
 /// The replicated map: keys and values on all voters, with transactions and watches.
 ///
 /// [`Running::map`] returns the [`MapHandle`](map::MapHandle) of a node with [`Node::has_replicated_log`]. Needs the feature

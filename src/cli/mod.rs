@@ -38,6 +38,7 @@ mod peer;
 mod plan;
 #[cfg(feature = "ring")]
 pub mod ring;
+mod status;
 #[cfg(feature = "stego")]
 pub mod stego;
 mod trace;
@@ -85,6 +86,7 @@ enum CliCommand {
     Login(login::Args),
     Keygen(keygen::Args),
     Health(health::Args),
+    Status(status::Args),
     Verdict(verdict_args::Args),
     Check(check::Args),
     Trace(trace::Args),
@@ -121,6 +123,7 @@ pub fn main() -> ExitCode {
             CliCommand::Login(args) => login::run(&args, terminal),
             CliCommand::Keygen(args) => keygen::run(&args, terminal),
             CliCommand::Health(args) => health::run(&args, terminal),
+            CliCommand::Status(args) => status::run(&args, terminal),
             CliCommand::Verdict(args) => verdict_args::run(&args, terminal),
             CliCommand::Check(args) => check::run(&args, terminal),
             CliCommand::Trace(args) => trace::run(&args, terminal),

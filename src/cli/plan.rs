@@ -31,7 +31,7 @@ pub(crate) struct Args {
 /// Runs `nodewright plan`.
 pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let config = Config::read(&args.config).map_err(CliError::usage)?.with_environment(&OWN_VARIABLES);
-    let plan = config.node().map_err(CliError::usage)?.check().map_err(refused)?;
+    let plan = config.node().map_err(CliError::usage)?.has_overview().check().map_err(refused)?;
     if args.json {
         terminal.json(&as_json(&plan));
     } else {

@@ -24,7 +24,11 @@ pub(super) fn serve(
     if supervised {
         die_with_parent().map_err(CliError::failed)?;
     }
-    let running = node.start().map_err(|error| match error {
+    if let Ok(bytes) = std::env::var("NODEWRIGHT_DISK_WARNING_BYTES") {
+        let wrong = |_| CliError::usage("NODEWRIGHT_DISK_WARNING_BYTES must be a number of bytes");
+        node.disk_warning_bytes(bytes.parse().map_err(wrong)?);
+    }
+    let running = node.has_overview().start().map_err(|error| match error {
         StartError::Wiring(report) => CliError::usage(report),
         error => CliError::failed(error),
     })?;

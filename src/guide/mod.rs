@@ -13,6 +13,7 @@
 //! | test under thousands of random faults | [simulator] |
 //! | configure a node, or find a command | [configuration] |
 //! | run a cluster, or solve a problem | [operation] |
+//! | know how a cluster is, and which node may stop | [overview] |
 //! | protect a cluster | [security] |
 //! | know what does not work | [limits] |
 //! | know how fast it is | [benchmarks] |
@@ -37,5 +38,5 @@ macro_rules! pages {
 
 pages! {
     demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
-    limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
+    overview limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
 }

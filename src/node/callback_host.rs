@@ -26,6 +26,7 @@ use crate::protocol::membership::Member;
 use bytes::Bytes;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// The component's name.
@@ -50,6 +51,8 @@ pub(super) struct NodeState {
     pub(super) windows: SendWindows,
     pub(super) peer_directory: PeerDirectory,
     pub(super) busy: CallbackTimer,
+    /// Number of messages that this incarnation has delivered. Readers must not wait for a slow callback.
+    pub(super) delivered: Arc<AtomicU64>,
     /// The current leader, if the node takes part in an election.
     pub(super) leader: LeaderView,
     pub(super) sender: NodeSender,
@@ -336,6 +339,7 @@ impl NetComponent for CallbackHost {
             self.recipe.shared.busy.end();
         }
         self.batch.messages = None;
+        self.recipe.shared.delivered.store(self.counted.delivered, Ordering::Relaxed);
         self.hosted.callbacks.give_back();
         if !self.recipe.timed {
             self.send_waiting(cx);

@@ -109,7 +109,7 @@ impl NodeClient {
         serde_json::from_slice(&text).map_err(|error| CallError::Failed(format!("invalid JSON answer: {error}")))
     }
 
-    fn ask(&mut self, name: &str, params: Params, body: &[u8]) -> Result<Bytes, CallError> {
+    pub(super) fn ask(&mut self, name: &str, params: Params, body: &[u8]) -> Result<Bytes, CallError> {
         self.over_all(Instant::now() + self.timeout, |client, deadline| {
             client.attempt(name, params.clone(), body, deadline)
         })

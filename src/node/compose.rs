@@ -5,6 +5,7 @@ use super::callback_host::{CallbackHost, CallbackHostFactory, NodeState};
 use super::callback_watchdog::CallbackTimer;
 use super::callbacks::Callbacks;
 use super::closure_slot::ClosureSlot;
+use super::overview::host::ThisMachine;
 use super::peer_directory::PeerDirectory;
 use super::send_window::SendWindows;
 use super::services::{Handlers, Services};
@@ -20,6 +21,7 @@ use crate::protocol::failure_detector::{self, Detector};
 use crate::protocol::link;
 use crate::protocol::membership::{self, Membership};
 use crate::protocol::request::{self, Requests};
+use crate::service::overview::{self, ClusterMonitor};
 use crate::settings::Wrong;
 use std::sync::Arc;
 
@@ -82,11 +84,12 @@ impl Node {
 
     /// Resolves the composition. `timed` enables the timing of callbacks, which needs a real clock.
     pub(super) fn compose(&self, closures: Closures, timed: bool) -> Result<ComposedNode, WiringReport> {
-        let Closures { manifest, routes, callbacks, handlers } = closures;
+        let Closures { manifest, mut routes, callbacks, handlers } = closures;
         let shared = Arc::new(NodeState {
             windows: SendWindows::new(self.limits.window_bytes),
             peer_directory: PeerDirectory::default(),
             busy: CallbackTimer::default(),
+            delivered: Arc::default(),
             leader: LeaderView::default(),
             sender: self.sender.clone(),
             slow_after: self.limits.slow_callback_after,
@@ -118,6 +121,12 @@ impl Node {
         parts.extend(self.lamport_clock.then(|| lamport_part(&clocks)));
         parts.extend(self.vector_clock.then(|| vector_part(&clocks)));
         parts.extend(self.own.iter().cloned());
+        if self.overview {
+            let host =
+                ThisMachine { dir: self.dir.clone(), delivered: shared.delivered.clone(), runtime: stats.runtime() };
+            parts.push(self.overview_part(&parts, timed.then_some(host)));
+            routes = routes.handle_by_component(overview::REQUEST, overview::route());
+        }
         let others = self.peers.len().max(self.started_together).min(self.most_peers).max(1);
         let resolved = resolve(&self.name, parts, &self.catalogue(routes, &clocks), others);
         let faults = self.value_faults();
@@ -197,6 +206,12 @@ impl Node {
     #[cfg(not(feature = "replicated_log"))]
     fn log_parts(&self) -> Vec<RequestedComponent> {
         Vec::new()
+    }
+
+    fn overview_part(&self, others: &[RequestedComponent], host: Option<ThisMachine>) -> RequestedComponent {
+        let names: Vec<_> = others.iter().map(|part| part.factory.manifest().name).collect();
+        let config = overview::Config { host: host.map(|host| Arc::new(host) as _), ..self.overview_config(&names) };
+        RequestedComponent::new(Factory::new(move || ClusterMonitor::new(config.clone())), ".has_overview()")
     }
 
     fn election_part(&self, leader: &LeaderView) -> Option<RequestedComponent> {

@@ -56,6 +56,7 @@ mod join;
 mod map;
 mod message;
 mod online;
+pub mod overview;
 mod peer_directory;
 mod publisher;
 mod receipt;

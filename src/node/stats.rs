@@ -35,6 +35,11 @@ impl StatsCollector {
         let _ = self.handle.set(handle);
     }
 
+    /// Returns the place of the handle.
+    pub(super) fn runtime(&self) -> Arc<OnceLock<Handle>> {
+        self.handle.clone()
+    }
+
     pub(super) fn of_all(self, of_all: bool) -> Self {
         StatsCollector { of_all, ..self }
     }

@@ -78,6 +78,7 @@ fn restart_component(live: &ActiveIncarnation, me: usize, fall: &ComponentFailur
     }
     log::info!(target: "nodewright::runtime", "restarting {} after: {}", manifest.name, fall.fault);
     let restarts = live.counts().restarts.fetch_add(1, Ordering::Relaxed) + 1;
+    live.mailboxes[me].restarts.fetch_add(1, Ordering::Relaxed);
     let seed = live.node.seed(live.me, me, restarts);
     let component = live.node.stack.factories[me].make(seed);
     let mut told = vec![ErasedInput::Started(live.start_info.clone())];

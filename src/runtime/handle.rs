@@ -18,6 +18,7 @@ use crate::id::{Incarnation, Kind, MessageId};
 use crate::time::Time;
 use crate::transport::Links;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -202,6 +203,14 @@ impl Handle {
             all.push((name, inspection));
         }
         all
+    }
+
+    /// Returns each component's name, number of waiting inputs, and number of restarts. Waits for no component.
+    pub fn mailboxes(&self) -> Vec<(ComponentName, u64, u64)> {
+        let Ok(live) = self.node().current() else { return Vec::new() };
+        let names = self.node().stack.factories.iter().map(|factory| factory.manifest().name);
+        let rows = names.zip(live.mailboxes.iter());
+        rows.map(|(name, it)| (name, it.pending() as u64, it.restarts.load(Ordering::Relaxed) as u64)).collect()
     }
 
     /// Returns a description of `message` from each component that has information about it.

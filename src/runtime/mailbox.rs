@@ -57,6 +57,8 @@ pub(super) struct Mailbox {
     pending: AtomicUsize,
     /// Size of the pending items, in bytes.
     bytes: AtomicUsize,
+    /// Number of restarts of the component.
+    pub(super) restarts: AtomicUsize,
     in_place: bool,
     /// The component. The lock ensures that only one thread runs it at a time: its own thread or an inline sender.
     cell: Mutex<ComponentCell>,
@@ -103,6 +105,7 @@ impl Mailbox {
             thread: OnceLock::new(),
             pending: AtomicUsize::new(0),
             bytes: AtomicUsize::new(0),
+            restarts: AtomicUsize::new(0),
             in_place: manifest.run_mode == RunMode::Inline,
             cell: Mutex::new(cell),
             waiting: AtomicUsize::new(0),

@@ -3,6 +3,7 @@
 
 #[cfg(feature = "documents")]
 pub mod documents;
+pub mod overview;
 #[cfg(feature = "ring")]
 pub mod ring;
 #[cfg(feature = "sharing")]

@@ -105,6 +105,9 @@ impl Children {
             let name = NAMES.get(number).map_or_else(|| format!("node{}", number + 1), ToString::to_string);
             nodes.push(MeshProcess { name, address, _port: port, process: None, starts: 0 });
         }
+        // `nodewright status --dir` reads this file.
+        let addresses: Vec<_> = nodes.iter().map(|node| node.address.to_string()).collect();
+        std::fs::write(dir.join("mesh.json"), serde_json::json!({ "nodes": addresses }).to_string())?;
         let peers: Vec<_> = nodes.iter().map(|node| format!("{}@{}", node.name, node.address)).collect();
         let common = [
             "--peers",

@@ -144,7 +144,7 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
     let (reports, told) = flume::bounded(REPORTS_MAX);
     let session = Arc::new(DemoSession::new(identity, reports));
     watch(&mut node, &session, demo.delivery);
-    let running = node.start().map_err(refused)?;
+    let running = node.has_overview().start().map_err(refused)?;
     let broadcaster = demo
         .interval()
         .map(|interval| Broadcaster::start(running.clone(), session.clone(), demo.delivery, interval, demo.size))

@@ -57,6 +57,8 @@ limits! {
     workers: usize = 2;
     /// Number of threads for request handlers and services. Limits how many requests run at the same time.
     service_threads: usize = 8;
+    /// Free disk space below which the overview warns. The overview always warns below 5 % or 1 GiB, whichever is less.
+    disk_warning_bytes: u64 = 0;
 }
 
 impl Limits {

@@ -66,6 +66,7 @@ impl Running {
             "documents" => ".has_documents(\"data\")",
             "ring" => ".has_ring(\"data\")",
             "steganography" => ".has_steganography(..)",
+            "overview" => ".has_overview()",
             "election" => ".has_election(RankBy::Id)",
             _ => ".has_component(..)",
         };

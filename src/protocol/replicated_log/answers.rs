@@ -3,7 +3,9 @@
 //! Proposals and reads that arrive before the log is loaded wait for it. [`ReadStatus`] is
 //! always answered at once.
 
-use super::calls::{Consistency, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TransferLeadership};
+use super::calls::{
+    Consistency, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes, TransferLeadership,
+};
 use super::component::{ReplicaPhase, ReplicatedLog, disabled};
 use super::message::{ProposalReply, QueryReply, ReplicaStatus};
 use super::proposals::{Proposal, Proposer};
@@ -49,6 +51,12 @@ impl Call for TransferLeadership {
 impl Call for ReadStatus {
     type To = ReplicatedLog;
     type Reply = ReplicaStatus;
+    type Error = CallError;
+}
+
+impl Call for TakeWriteTimes {
+    type To = ReplicatedLog;
+    type Reply = std::collections::BTreeMap<u64, u64>;
     type Error = CallError;
 }
 
@@ -150,5 +158,11 @@ impl Answers<TransferLeadership> for ReplicatedLog {
 impl Answers<ReadStatus> for ReplicatedLog {
     fn answer(&mut self, ReadStatus: ReadStatus, reply: Reply<ReadStatus>, cx: Cx<'_, '_>) {
         reply.send(Ok(self.status()), cx);
+    }
+}
+
+impl Answers<TakeWriteTimes> for ReplicatedLog {
+    fn answer(&mut self, _: TakeWriteTimes, reply: Reply<TakeWriteTimes>, cx: Cx<'_, '_>) {
+        reply.send(Ok(std::mem::take(&mut self.proposals.write_times)), cx);
     }
 }

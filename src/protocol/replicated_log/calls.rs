@@ -66,3 +66,7 @@ pub struct TransferLeadership {
 /// Reads what this replica knows about the log and its group.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadStatus;
+
+/// Returns the numbers of this node's applied [`Propose`] calls since the last call, by their duration in microseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct TakeWriteTimes;

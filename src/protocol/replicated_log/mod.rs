@@ -93,7 +93,9 @@ mod state_machine;
 mod wal;
 mod wire;
 
-pub use calls::{Consistency, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TransferLeadership};
+pub use calls::{
+    Consistency, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes, TransferLeadership,
+};
 pub use component::{NAME, ReplicatedLog, Timer};
 #[cfg(feature = "lab")]
 pub use config::Mutant;

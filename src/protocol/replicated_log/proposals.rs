@@ -14,7 +14,7 @@ use crate::component::Reply;
 use crate::id::{Incarnation, Kind};
 use crate::time::Time;
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// Time without an outcome after which all open proposals are resent.
@@ -65,6 +65,8 @@ pub(super) struct Proposals {
     sent: usize,
     sent_to: Option<(u64, u64)>,
     moved_at: Time,
+    /// Numbers of applied calls, by their rounded duration in microseconds.
+    pub(super) write_times: BTreeMap<u64, u64>,
 }
 
 impl Proposals {
@@ -146,6 +148,12 @@ impl Proposals {
             return None;
         }
         let done = self.open.pop_front()?;
+        if let Proposer::Call(reply, timeout) = &done.asker {
+            let micros = now.since(reply.deadline() - *timeout).as_micros() as u64;
+            // Five significant bits limit the table to 1,000 rows, with an error below 7 %.
+            let dropped_bits = micros.max(1).ilog2().saturating_sub(4);
+            *self.write_times.entry((micros >> dropped_bits) << dropped_bits).or_default() += 1;
+        }
         self.first += 1;
         self.sent = self.sent.saturating_sub(1);
         self.moved_at = now;

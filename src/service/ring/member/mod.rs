@@ -18,7 +18,7 @@
 //! | `unknown` | contents on this node's disk that the map does not know |
 //! | `rebalance` `file_move` | moving all files to the current ring at a limited rate; moving one file |
 //! | `cleanup` | aborts abandoned pushes, deletes expired versions |
-//! | `repair` | fetches parts that are missing on this node |
+//! | `repair` `status` | fetches parts that are missing on this node; reports the progress |
 //! | `part_client` `message` | requests to local and remote part stores |
 //! | `metadata_client` | requests to the map |
 
@@ -42,6 +42,7 @@ mod push_commit;
 mod rebalance;
 mod reconciler;
 mod repair;
+mod status;
 mod topology;
 mod unknown;
 mod view;
@@ -57,6 +58,7 @@ pub use config::Mutant;
 pub use connections::ConnectionReset;
 pub use meeting::Meeting;
 pub use message::{Message, PartReply, PartRequest};
+pub use status::{MemberStatus, ReadMemberStatus};
 
 /// Identifies a client connection, or a call from inside the process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

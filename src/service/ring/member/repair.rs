@@ -103,6 +103,8 @@ pub(super) struct Repairs {
     stocked: usize,
     /// Number of parts that this incarnation has repaired.
     pub(super) fetched: u64,
+    /// The last time without missing parts, and `fetched` at that time.
+    pub(super) last_idle: (Time, u64),
 }
 
 impl Repairs {
@@ -172,6 +174,9 @@ impl RingMember {
     }
 
     pub(super) fn refill_tick(&mut self, cx: Cx<'_, '_>) {
+        if self.refills.waiting() == 0 {
+            self.refills.last_idle = (cx.now(), self.refills.fetched);
+        }
         if self.refills.again
             && cx.now() >= self.refills.again_at
             && matches!(self.refills.sweep, InventoryCheck::Rests)

@@ -127,6 +127,8 @@ pub struct StoredPartInfo {
     pub place: PartLocation,
     /// The version of the file; `None` until the push is committed.
     pub version: Option<u64>,
+    /// See [`PartInfo::checked_ms`].
+    pub checked_ms: Option<u64>,
 }
 
 /// The description of a stored part.

@@ -159,7 +159,7 @@ impl PartIndex {
         let stocked = |(id, part): (&PartId, &StoredPart)| {
             let version = self.committed.get(&id.push).map(|manifest| manifest.version);
             let place = if self.quarantined.contains(id) { PartLocation::Quarantine } else { part.place };
-            StoredPartInfo { id: *id, place, version }
+            StoredPartInfo { id: *id, place, version, checked_ms: part.checked_ms }
         };
         self.parts.iter().map(stocked).collect()
     }

@@ -1,0 +1,75 @@
+//! Measures the process and its machine for the overview.
+
+use crate::runtime::Handle;
+use crate::service::overview::{ComponentOverview, Host, MachineUsage};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::UNIX_EPOCH;
+
+pub(in crate::node) struct ThisMachine {
+    pub dir: Option<PathBuf>,
+    pub delivered: Arc<AtomicU64>,
+    /// Empty until the node has started.
+    pub runtime: Arc<OnceLock<Handle>>,
+}
+
+impl Host for ThisMachine {
+    fn wall_ms(&self) -> u64 {
+        UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+    }
+
+    fn machine(&self) -> MachineUsage {
+        let disk = self.dir.as_ref().and_then(|dir| rustix::fs::statvfs(dir).ok());
+        MachineUsage {
+            load: load_average(),
+            memory_bytes: number_after("/proc/self/status", "VmRSS:").map(|kib| kib as u64 * 1024),
+            disk_free_bytes: disk.as_ref().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
+            disk_bytes: disk.as_ref().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize)),
+        }
+    }
+
+    fn delivered(&self) -> u64 {
+        self.delivered.load(Ordering::Relaxed)
+    }
+
+    fn components(&self) -> Vec<ComponentOverview> {
+        let describe = |(name, waiting, restarts): (&str, u64, u64)| ComponentOverview {
+            name: name.into(),
+            purpose: purpose(name).into(),
+            waiting,
+            restarts,
+        };
+        self.runtime.get().into_iter().flat_map(Handle::mailboxes).map(describe).collect()
+    }
+}
+
+/// Returns the machine's load average of one minute.
+pub(in crate::node) fn load_average() -> Option<f64> {
+    number_after("/proc/loadavg", "")
+}
+
+fn number_after(path: &str, label: &str) -> Option<f64> {
+    std::fs::read_to_string(path).ok()?.split_once(label)?.1.split_whitespace().next()?.parse().ok()
+}
+
+fn purpose(component: &str) -> &'static str {
+    match component {
+        "failure_detector" => "listens whether the others are there",
+        "membership" => "agrees who belongs to the cluster",
+        "election" => "finds who leads",
+        "replicated_log" => "puts all changes in one order",
+        "replicated_map" => "keeps keys and values on all nodes",
+        "documents" => "stores and finds documents",
+        "ring" => "spreads files over the nodes",
+        "ring_holder" => "keeps file parts on this disk",
+        "steganography" => "runs image tasks",
+        "sharing_directory" => "counts the views of shared pictures",
+        "request" => "carries questions and answers",
+        "services" => "runs your handlers",
+        "app" => "runs your callbacks",
+        "overview" => "collects this overview",
+        _ if component.parse::<crate::protocol::delivery::Delivery>().is_ok() => "delivers broadcasts",
+        _ => "",
+    }
+}

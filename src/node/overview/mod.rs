@@ -1,0 +1,96 @@
+//! The overview: the call that adds it to a node, and the calls that read it.
+
+pub(super) mod host;
+pub mod sources;
+
+use super::{Node, NodeClient, Running};
+use crate::error::CallError;
+use crate::protocol::delivery::Guarantee;
+use crate::service::overview::{
+    ClusterHistory, Composition, Config, CopiesPage, HistorySpan, Overview, REQUEST, ReadCopies, ReadHistory,
+    ReadOverview,
+};
+use std::time::Duration;
+
+/// The component answers within 500 ms. The remaining time is for overloaded machines.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Node {
+    /// Adds the [overview](crate::guide::overview). Use the call on all nodes: other nodes appear as unknown.
+    ///
+    /// ```
+    /// let node = nodewright::Node::new("alpha", 0, 5).has_overview().start()?;
+    /// assert_eq!(node.overview()?.verdict.headline, "alpha is alone.");
+    /// node.stop();
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn has_overview(&mut self) -> &mut Self {
+        self.overview = true;
+        self
+    }
+
+    /// Returns the configuration for a node with the named components.
+    pub(super) fn overview_config(&self, components: &[&str]) -> Config {
+        let has = Composition {
+            log: components.contains(&"replicated_log"),
+            uniform_broadcast: self.asked_deliveries().iter().any(|it| it.guarantee() == Guarantee::Uniform),
+            documents: components.contains(&"documents"),
+            files: components.contains(&"ring"),
+            tasks: components.contains(&"steganography"),
+            shares: components.contains(&"sharing_directory"),
+            voter_names: self.peers.iter().filter_map(|peer| peer.name.as_deref().map(String::from)).collect(),
+            #[cfg(feature = "lab")]
+            mutant: None,
+        };
+        Config { sources: sources::of(&has), has, host: None, disk_warning_bytes: self.limits.disk_warning_bytes }
+    }
+}
+
+impl Running {
+    /// Collects the state of all nodes. Blocks for up to 500 ms; silent nodes then have old or unknown values.
+    ///
+    /// # Errors
+    /// The node lacks [`Node::has_overview`], or is stopping or restarting.
+    pub fn overview(&self) -> Result<Overview, CallError> {
+        self.call(ReadOverview, TIMEOUT)
+    }
+
+    /// Returns the samples that this incarnation of the node has taken.
+    ///
+    /// # Errors
+    /// As [`Running::overview`].
+    pub fn history(&self, span: HistorySpan) -> Result<ClusterHistory, CallError> {
+        self.call(ReadHistory(span), TIMEOUT)
+    }
+
+    /// Lists the copies of the files whose names follow `after`: at most `limit` files, and at most 1,000.
+    /// Blocks like [`Running::overview`].
+    ///
+    /// # Errors
+    /// As [`Running::overview`]. The call is also refused while the first count is running.
+    pub fn copies(&self, after: &str, limit: usize) -> Result<CopiesPage, CallError> {
+        self.call(ReadCopies { after: after.into(), limit }, TIMEOUT)
+    }
+}
+
+impl NodeClient {
+    /// Returns [`Running::overview`] of the connected node.
+    ///
+    /// # Errors
+    /// As [`NodeClient::send_data`].
+    pub fn overview(&mut self) -> Result<Overview, CallError> {
+        postcard::from_bytes(&self.ask(REQUEST, Vec::new(), &[])?).map_err(undecodable)
+    }
+
+    /// Returns [`Running::copies`] of the connected node, for up to 1,000 files.
+    ///
+    /// # Errors
+    /// As [`NodeClient::send_data`].
+    pub fn copies(&mut self, after: &str) -> Result<CopiesPage, CallError> {
+        postcard::from_bytes(&self.ask(REQUEST, vec![("copies_after".into(), after.into())], &[])?).map_err(undecodable)
+    }
+}
+
+fn undecodable(_: postcard::Error) -> CallError {
+    CallError::Failed("the answer cannot be decoded: use the same version as the node".into())
+}

@@ -1,0 +1,140 @@
+//! Connects the overview with the other services, which the overview must not import.
+
+use crate::service::overview::{Composition, Cx, Fact, Probe, Signal, Sources};
+use crate::time::Time;
+
+/// Returns the calls for the services of a node.
+#[cfg_attr(not(feature = "replicated_log"), allow(unused_variables, reason = "all services need the log"))]
+pub fn of(has: &Composition) -> Sources {
+    let probes: &[(bool, Probe)] = &[
+        #[cfg(feature = "replicated_log")]
+        (has.log, replica),
+        #[cfg(feature = "replicated_log")]
+        (has.log, write_times),
+        #[cfg(feature = "documents")]
+        (has.documents, collections),
+        #[cfg(feature = "ring")]
+        (has.files, ring::member),
+        #[cfg(feature = "stego_service")]
+        (has.tasks, tasks),
+    ];
+    Sources {
+        probes: probes.iter().filter(|(exists, _)| *exists).map(|(_, probe)| *probe).collect(),
+        #[cfg(feature = "ring")]
+        files: has.files.then_some(ring::FILE_SOURCE),
+        #[cfg(not(feature = "ring"))]
+        files: None,
+    }
+}
+
+fn probe<Q: crate::component::Call>(call: Q, deadline: Time, cx: Cx<'_, '_>, convert: fn(Q::Reply) -> Option<Fact>) {
+    cx.call(call, deadline, move |outcome| Signal::Fact(deadline, outcome.ok().and_then(convert)));
+}
+
+#[cfg(feature = "replicated_log")]
+fn replica(deadline: Time, cx: Cx<'_, '_>) {
+    probe(crate::protocol::replicated_log::ReadStatus, deadline, cx, |status| {
+        Some(Fact::Log(crate::service::overview::LogFacts {
+            replica: status.replica,
+            leader: status.leader,
+            term: status.term,
+            applied: status.applied,
+            voters: status.voters.iter().map(|voter| (voter.node, voter.replica)).collect(),
+            disabled: status.unusable,
+        }))
+    });
+}
+
+#[cfg(feature = "replicated_log")]
+fn write_times(deadline: Time, cx: Cx<'_, '_>) {
+    probe(crate::protocol::replicated_log::TakeWriteTimes, deadline, cx, |times| Some(Fact::WriteTimes(times)));
+}
+
+#[cfg(feature = "documents")]
+fn collections(deadline: Time, cx: Cx<'_, '_>) {
+    use crate::protocol::replicated_log::Consistency;
+    use crate::service::documents::{CollectionStats, QueryAnswer, RunQuery, StoreQuery};
+    use crate::service::overview::CollectionOverview;
+    probe(RunQuery { query: StoreQuery::Collections, level: Consistency::Stale }, deadline, cx, |answer| {
+        let QueryAnswer::Collections(stats) = answer.value else { return None };
+        let describe = |CollectionStats { name, documents, bytes, changed, .. }| {
+            (CollectionOverview { name, documents, bytes, behind: String::new() }, changed)
+        };
+        Some(Fact::Collections(stats.collections.into_iter().map(describe).collect()))
+    });
+}
+
+#[cfg(feature = "stego_service")]
+fn tasks(deadline: Time, cx: Cx<'_, '_>) {
+    use crate::service::overview::TaskCounts;
+    use crate::service::stego::service::{TaskReply, TaskRequest};
+    probe(TaskRequest::Stats, deadline, cx, |reply| {
+        let TaskReply::Stats(stats) = reply else { return None };
+        let (running, waiting) = (stats.running.into(), stats.queued.into());
+        Some(Fact::Tasks(TaskCounts { running, waiting, done: stats.served, failed: stats.failed }))
+    });
+}
+
+#[cfg(feature = "ring")]
+mod ring {
+    use crate::id::NodeId;
+    use crate::protocol::replicated_log::Consistency;
+    use crate::protocol::replicated_map::{KeyPage, List};
+    use crate::service::overview::{
+        Cx, Fact, FileList, FileSource, InventoryRequest, ListedFile, RepairProgress, RingFacts, Signal,
+    };
+    use crate::service::ring::manifest::{FILES, FileManifest, ManifestState};
+    use crate::service::ring::member::{MemberStatus, ReadMemberStatus};
+    use crate::service::ring::part_log::PartLocation;
+    use crate::service::ring::part_store::{Inventory, StoredPartInfo};
+    use crate::time::Time;
+    use bytes::Bytes;
+    use std::collections::BTreeSet;
+    use std::time::Duration;
+
+    pub(super) const FILE_SOURCE: FileSource = FileSource { list, inventory };
+    const TIMEOUT: Duration = Duration::from_secs(2);
+
+    pub(super) fn member(deadline: Time, cx: Cx<'_, '_>) {
+        super::probe(ReadMemberStatus, deadline, cx, |MemberStatus { members, missing, repaired, repairing_for }| {
+            let left_ms = (repairing_for.as_millis() as u64 * missing).checked_div(repaired);
+            let repair = (missing > 0).then_some(RepairProgress { done: repaired, total: repaired + missing, left_ms });
+            Some(Fact::Ring(RingFacts { members, repair }))
+        });
+    }
+
+    fn list(census: u64, after: Option<Bytes>, index: u64, members: BTreeSet<NodeId>, cx: Cx<'_, '_>) {
+        let call = List { prefix: Bytes::from_static(FILES), after, limit: 1000, level: Consistency::AtLeast(index) };
+        cx.call(call, cx.now() + TIMEOUT, move |page| {
+            Signal::Files(census, page.ok().and_then(|page| decode(&page.value, &members)))
+        });
+    }
+
+    /// Returns `None` if the copies of a file cannot be located: a count without that file would be wrong.
+    fn decode(page: &KeyPage, members: &BTreeSet<NodeId>) -> Option<FileList> {
+        if members.is_empty() {
+            return None;
+        }
+        let mut files = Vec::new();
+        for entry in &page.entries {
+            let file = FileManifest::decode(FILES, &entry.key, &entry.value, entry.version).ok()?;
+            let locate = |part| ((file.push.incarnation, file.push.number, part), file.replica_nodes(part, members));
+            files.extend((file.state == ManifestState::Live).then(|| ListedFile {
+                name: file.name.as_str().into(),
+                bytes: file.cuts.size(),
+                wanted: usize::from(file.replication_factor).clamp(1, members.len()),
+                parts: (1..=file.cuts.parts()).map(locate).collect(),
+            }));
+        }
+        Some(FileList { files, next: page.entries.last().filter(|_| page.more).map(|entry| entry.key.clone()) })
+    }
+
+    fn inventory(request: InventoryRequest, cx: Cx<'_, '_>) {
+        let intact = |StoredPartInfo { id, place, checked_ms, .. }| {
+            (place != PartLocation::Quarantine).then_some(((id.push.incarnation, id.push.number, id.part), checked_ms))
+        };
+        cx.call(Inventory, cx.now() + TIMEOUT, move |parts| {
+            Signal::Inventory(request, parts.ok().map(|parts| parts.into_iter().filter_map(intact).collect()))
+        });
+    }
+}

@@ -1,0 +1,120 @@
+//! The facts that nodes exchange. Messages contain ages instead of times, because the clocks of nodes differ.
+
+use super::values::{CollectionOverview, MachineUsage, RepairProgress, TaskCounts, values};
+use crate::id::{Incarnation, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Identifies a part of a file: the incarnation and the number of the push, and the number of the part.
+pub type PartKey = (Incarnation, u64, u16);
+/// The intact parts of one node, each with the time of its last check.
+pub type Inventory = Vec<(PartKey, Option<u64>)>;
+
+values! {
+    /// The description of a node by itself.
+    pub struct NodeReport {
+        pub name: String,
+        pub incarnation: u64,
+        pub up_for_ms: u64,
+        /// Time since the last change of the set of peers whose messages arrive.
+        pub steady_ms: u64,
+        pub is_configured_voter: bool,
+        pub configured_voters: u16,
+        pub has_won_election: bool,
+        pub contacts: BTreeMap<NodeId, Contact>,
+        pub machine: MachineUsage,
+        pub disk_is_low: bool,
+        pub disk_full_in_ms: Option<u64>,
+        /// The log index that the node had applied at least a second ago. Healthy replicas have reached this index.
+        pub settled_index: u64,
+        pub services: ServiceFacts,
+    }
+
+    /// A node's view of one peer.
+    pub struct Contact {
+        pub name: String,
+        pub is_configured_voter: bool,
+        pub is_heard: bool,
+        /// The messages stopped while the connection was open. A process that ends closes its connections.
+        pub fell_silent: bool,
+        pub silent_ms: u64,
+        pub round_trip_ms: Option<f64>,
+    }
+
+    /// The answers of a node's services.
+    pub struct ServiceFacts {
+        /// Number of services that have not answered.
+        pub missing: usize,
+        pub log: Option<LogFacts>,
+        pub ring: Option<RingFacts>,
+        pub tasks: Option<TaskCounts>,
+        /// Each collection with the index of its last change. Only the local node needs the list.
+        #[serde(skip)]
+        pub collections: Option<Vec<(CollectionOverview, u64)>>,
+    }
+
+    /// The state of a replica.
+    pub struct LogFacts {
+        pub replica: u64,
+        pub leader: Option<NodeId>,
+        pub term: u64,
+        pub applied: u64,
+        /// The voters with their replicas. A node that has lost its disk has a new replica, without a vote.
+        pub voters: Vec<(NodeId, u64)>,
+        pub disabled: Option<String>,
+    }
+
+    /// The state of a ring member.
+    pub struct RingFacts {
+        pub members: BTreeSet<NodeId>,
+        pub repair: Option<RepairProgress>,
+    }
+}
+
+/// The answer of one local service.
+pub enum Fact {
+    Log(LogFacts),
+    /// Numbers of writes since the last answer, by their duration in microseconds.
+    WriteTimes(BTreeMap<u64, u64>),
+    Ring(RingFacts),
+    Tasks(TaskCounts),
+    Collections(Vec<(CollectionOverview, u64)>),
+}
+
+/// The way to a node. A third node forwards messages if the direct link fails.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Route {
+    pub node: NodeId,
+    pub through: Option<NodeId>,
+}
+
+impl Route {
+    pub fn direct(node: NodeId) -> Self {
+        Route { node, through: None }
+    }
+}
+
+/// Identifies the receiver of an inventory.
+#[derive(Copy, Clone)]
+pub struct InventoryRequest {
+    pub(super) asker: Route,
+    pub(super) census: u64,
+}
+
+/// A message with its first sender and its last receiver.
+#[derive(Serialize, Deserialize)]
+pub struct Message {
+    pub from: NodeId,
+    pub to: NodeId,
+    pub content: Content,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Content {
+    Ping(crate::time::Time),
+    Pong(crate::time::Time),
+    AskReport { round: u64 },
+    Report { round: u64, report: Box<NodeReport> },
+    AskInventory { census: u64 },
+    Inventory { census: u64, parts: Inventory, more: bool },
+}

@@ -1,0 +1,81 @@
+//! Answers "May I stop this node?".
+//!
+//! | service | needs after the stop |
+//! |---|---|
+//! | log, documents, uniform broadcast | a majority of the voters, all linked with each other |
+//! | files, shared pictures | that majority, and a copy of each part on a linked node |
+//! | image tasks | that majority; the clients submit interrupted tasks again |
+
+use super::census::FileTally;
+use super::survey::{Standing, Survey, SurveyedNode};
+use super::values::{MayStop, StopAdvice};
+use super::words::{counted, form, list, sentences};
+
+/// A voter with less free disk space may be unable to acknowledge writes.
+const VOTER_FREE_BYTES_MIN: u64 = 1 << 20;
+
+pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &SurveyedNode<'a>) -> StopAdvice {
+    if node.is_gone() && !survey.is_heard(node) {
+        return StopAdvice {
+            answer: MayStop::AlreadyDown,
+            note: "It is down or cut off.".into(),
+            ..Default::default()
+        };
+    }
+    // A node that still reaches some peer may run. Its vote and its copies could change the answer.
+    let unknown = survey.names(&|other| other.is_unknown() || other.is_gone() && survey.is_heard(other));
+    if !unknown.is_empty() {
+        let note = format!("{} {} not answered.", list(&unknown, "and"), form(unknown.len(), "has", "have"));
+        return StopAdvice { note, ..StopAdvice::default() };
+    }
+    let stays = |other: &&SurveyedNode<'_>| other.id != node.id || planted!(survey.has.mutant, OwnVoteCounts);
+    let needed = survey.needed_voters() + usize::from(planted!(survey.has.mutant, SpareVoterNeeded));
+    let writes_stop = survey.all().filter(stays).filter(|other| can_acknowledge(other)).count() < needed;
+    let dependence = files.and_then(|files| files.depend_on.get(&node.id).copied());
+    let dependence = dependence.filter(|_| !planted!(survey.has.mutant, FilesIgnored)).unwrap_or_default();
+    let tasks = node.report().and_then(|report| report.services.tasks.as_ref());
+    let tasks_moved = tasks.map_or(0, |tasks| tasks.running.saturating_add(tasks.waiting));
+    let lost = counted(dependence.files, "file");
+    let (answer, note) = if !survey.has_majority() {
+        (MayStop::No, "Writes need more nodes, not fewer.".into())
+    } else if writes_stop {
+        (MayStop::No, format!("{} would stop.", stopped_services(survey)))
+    } else if survey.has.files && files.is_none() {
+        (MayStop::Unknown, "The copies are not counted yet.".into())
+    } else if dependence.is_lasting {
+        (MayStop::No, format!("{lost} would have no copy within reach."))
+    } else if dependence.files > 0 {
+        (MayStop::NotYet, format!("{lost} must get another copy first."))
+    } else {
+        (MayStop::Yes, side_effects(survey, node, tasks_moved))
+    };
+    StopAdvice { answer, note, writes_stop, files_lost: dependence.files, tasks_moved }
+}
+
+fn can_acknowledge(node: &SurveyedNode<'_>) -> bool {
+    let free_bytes = node.report().and_then(|report| report.machine.disk_free_bytes);
+    let has_room = free_bytes.is_none_or(|free| free >= VOTER_FREE_BYTES_MIN);
+    let log_works = node.log().is_none_or(|log| log.disabled.is_none() && !log.voters.is_empty() && has_room);
+    node.votes && node.standing == Standing::Linked && log_works
+}
+
+fn stopped_services(survey: &Survey<'_>) -> String {
+    let mut services = vec![writes(survey).to_string()];
+    services.extend(survey.has.tasks.then(|| "image tasks".into()));
+    services.extend(survey.has.shares.then(|| "views of shared pictures".into()));
+    list(&services, "and")
+}
+
+/// Returns the name of the cluster's main work, for the start of a sentence.
+pub(super) fn writes(survey: &Survey<'_>) -> &'static str {
+    if survey.has.log { "Writes" } else { "Broadcasts" }
+}
+
+fn side_effects(survey: &Survey<'_>, node: &SurveyedNode<'_>, tasks: u64) -> String {
+    let moved = format!("{} would start again elsewhere.", counted(tasks, "image task"));
+    sentences(&[
+        if survey.has.log && survey.leader() == Some(node.id) { "Writes pause for about 1 s." } else { "" },
+        if tasks > 0 { &moved } else { "" },
+        if node.repair().is_some() { "Its repair would wait." } else { "" },
+    ])
+}

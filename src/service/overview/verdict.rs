@@ -1,0 +1,257 @@
+//! Describes a cluster in sentences: the state, the reason, the consequence and the next step.
+
+use super::census::FileTally;
+use super::stop::writes;
+use super::survey::{Standing, Survey};
+use super::values::{ClusterVerdict, Health, MayStop, NodeOverview, Situation};
+use super::words::{counted, duration, form, list, number, sentences, size, spelled};
+
+/// Nodes that fall silent within this time probably have a common cause.
+const TOGETHER_MS: u64 = 2000;
+
+/// Returns the verdict of the first rule that applies.
+pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[NodeOverview]) -> ClusterVerdict {
+    let rules = [
+        Evidence::majority_lost,
+        Evidence::files_out_of_reach,
+        Evidence::two_parts,
+        Evidence::one_way,
+        Evidence::nodes_down,
+        Evidence::log_disabled,
+        Evidence::nobody_leads,
+        Evidence::nearly_full,
+        Evidence::catching_up,
+        Evidence::unanswered,
+        Evidence::short_of_copies,
+    ];
+    let (gone, unknown) = (survey.names(&|node| node.is_gone()), survey.names(&|node| node.is_unknown()));
+    let evidence = Evidence { survey, files, rows, gone, unknown };
+    rules.iter().find_map(|rule| rule(&evidence)).unwrap_or_else(|| evidence.well())
+}
+
+/// Builds a verdict from its headline, reason, consequence and action.
+fn stated(situation: Situation, nodes: &[String], texts: [&str; 4]) -> ClusterVerdict {
+    let (health, word) = match situation {
+        Situation::MajorityLost | Situation::FilesOutOfReach => (Health::Down, "Needs you"),
+        Situation::NobodyLeads => (Health::Busy, "Wait a moment"),
+        Situation::Unanswered => (Health::Unknown, "Wait a moment"),
+        Situation::CatchingUp => (Health::Busy, "Mending itself"),
+        Situation::Alone | Situation::Well => (Health::Well, "All is well"),
+        _ => (Health::Look, "Needs a look"),
+    };
+    let [headline, reason, consequence, action] = texts.map(String::from);
+    let (word, nodes) = (word.into(), nodes.to_vec());
+    ClusterVerdict { situation, health, word, for_ms: 0, headline, reason, consequence, action, nodes }
+}
+
+/// Joins names and adds the fitting form of a verb.
+fn subject(names: &[String], one: &'static str, many: &'static str) -> String {
+    format!("{} {}", list(names, "and"), form(names.len(), one, many))
+}
+
+struct Evidence<'a> {
+    survey: &'a Survey<'a>,
+    files: Option<&'a FileTally>,
+    rows: &'a [NodeOverview],
+    gone: Vec<String>,
+    unknown: Vec<String>,
+}
+
+impl Evidence<'_> {
+    fn majority_lost(&self) -> Option<ClusterVerdict> {
+        let survey = Some(self.survey).filter(|survey| !survey.has_majority())?;
+        let up = survey.running_voters();
+        let share = format!("{}{} of {}", if up > 0 { "only " } else { "" }, spelled(up), spelled(survey.voters));
+        let headline = format!("{} have stopped: {share} nodes {} up.", writes(survey), form(up, "is", "are"));
+        let reason = match self.gone.is_empty() {
+            true => "The others have not connected, or have lost their log.".into(),
+            false => format!("{} down, or cut off from {}.", subject(&self.gone, "is", "are"), survey.name(survey.me)),
+        };
+        let consequence = match survey.has.log {
+            true => "What is stored stays stored, but only reads that accept old values work now.",
+            false => "Uniform broadcasts wait for a majority.",
+        };
+        let mut gone: Vec<_> = survey.all().filter(|node| node.is_gone()).collect();
+        gone.sort_by_key(|node| std::cmp::Reverse(self.files.and_then(|files| files.missed.get(&node.id))));
+        let action = match gone.get(..survey.needed_voters() - up) {
+            Some(first) => {
+                let first = survey.names(&|node| first.iter().any(|other| other.id == node.id));
+                format!("Start {} first: that makes a majority.", list(&first, "and"))
+            }
+            None => "Start the other nodes, and check their addresses.".into(),
+        };
+        Some(stated(Situation::MajorityLost, &self.gone, [&headline, &reason, consequence, &action]))
+    }
+
+    fn files_out_of_reach(&self) -> Option<ClusterVerdict> {
+        let files = self.files.filter(|files| files.counts.unreadable_files > 0 && self.unknown.is_empty())?;
+        let holders = self.survey.names(&|node| files.missed.contains_key(&node.id));
+        let (cause, action) = match holders.is_empty() {
+            true => ("no node has an intact copy".into(), "Find them with `nodewright status --copies`.".into()),
+            false => (subject(&holders, "is down", "are down"), format!("Start {}.", list(&holders, "or"))),
+        };
+        let headline = format!("{} cannot be read: {cause}.", counted(files.counts.unreadable_files, "file"));
+        let reason = "Some parts have no copy on a node that answers.";
+        Some(stated(Situation::FilesOutOfReach, &holders, [&headline, reason, &self.writes_now(), &action]))
+    }
+
+    /// No message crosses a complete cut, so the cut is a guess. The texts make that clear.
+    fn two_parts(&self) -> Option<ClusterVerdict> {
+        let survey = self.survey;
+        let gone = survey.all().filter(|node| node.is_gone());
+        let silences: Vec<_> =
+            gone.map(|node| survey.silent_ms(node).filter(|_| survey.fell_silent(node))).collect::<Option<_>>()?;
+        if silences.len() < 2 || silences.iter().max()? - silences.iter().min()? > TOGETHER_MS {
+            return None;
+        }
+        let (here, there) = (list(&survey.names(&|node| !node.is_gone()), "and"), list(&self.gone, "and"));
+        let headline = format!("The cluster seems to be in two parts: {here}; {there}.");
+        let reason = format!("{there} fell silent together. They may also be paused or switched off.");
+        let action = self.and_keep_running("Check the network between them.");
+        Some(stated(Situation::TwoParts, &self.gone, [&headline, &reason, &self.writes_now(), &action]))
+    }
+
+    fn one_way(&self) -> Option<ClusterVerdict> {
+        let node = self.survey.all().find(|node| node.standing == Standing::PartlyLinked)?;
+        let deaf = self.survey.names(&|other| other.misses(node));
+        let unheard = self.survey.names(&|other| node.misses(other) && other.report().is_some());
+        let (name, by, whom) = (&node.name, list(&deaf, "and"), list(&unheard, "and"));
+        let (headline, way) = match (deaf.len(), unheard.len()) {
+            (1, 0) => (format!("{name} is no longer heard by {by}, though it hears {by}."), "leaves"),
+            (_, 0) => (format!("{name} is no longer heard by {by}, though it hears them."), "leaves"),
+            (0, _) => (format!("{name} no longer hears {whom}, though it is heard."), "enters"),
+            _ => (format!("{name} is no longer heard by {by}, and does not hear {whom}."), "enters and leaves"),
+        };
+        let action = self.and_keep_running(&format!("Check what {way} {name}'s network."));
+        let texts = [&headline, "It is running, and reaches other nodes.", &self.writes_now(), &action];
+        Some(stated(Situation::OneWay, std::slice::from_ref(name), texts))
+    }
+
+    fn nodes_down(&self) -> Option<ClusterVerdict> {
+        let (survey, gone) = (self.survey, &self.gone);
+        let (are, them) = (subject(gone, "is", "are"), form(gone.len(), "it", "them"));
+        let (headline, reason, action) = if gone.is_empty() {
+            let listed = survey.all().filter(|node| node.votes || node.log().is_some()).count();
+            let unseen = survey.voters.checked_sub(listed).filter(|unseen| *unseen > 0)?;
+            let headline = format!("{} {} not connected.", counted(unseen as u64, "node"), form(unseen, "has", "have"));
+            (headline, "", "Start all nodes, and check their addresses.".into())
+        } else if survey.all().all(|node| !node.is_gone() || survey.fell_silent(node)) {
+            let reason = "Messages stopped on an open connection: a pause, a power cut or the network.";
+            (format!("{are} silent."), reason, format!("Check on {them}."))
+        } else {
+            (format!("{are} down."), "", format!("Start {them}, or check the network."))
+        };
+        let action = self.and_keep_running(&action);
+        Some(stated(Situation::NodesDown, gone, [&headline, reason, &self.writes_now(), &action]))
+    }
+
+    fn log_disabled(&self) -> Option<ClusterVerdict> {
+        let (name, why) = self.survey.all().find_map(|node| Some((&node.name, node.log()?.disabled.as_ref()?)))?;
+        let (headline, reason) = (format!("{name} no longer takes part in writes."), format!("It reports: {why}."));
+        let texts: [&str; 4] = [&headline, &reason, &self.writes_now(), &self.and_keep_running("Repair or stop it.")];
+        Some(stated(Situation::LogDisabled, std::slice::from_ref(name), texts))
+    }
+
+    fn nobody_leads(&self) -> Option<ClusterVerdict> {
+        let texts = ["The nodes are choosing who leads.", "", "Writes wait, usually for about 1 s.", ""];
+        (self.lacks_leader() && self.unknown.is_empty()).then(|| stated(Situation::NobodyLeads, &[], texts))
+    }
+
+    fn nearly_full(&self) -> Option<ClusterVerdict> {
+        let low = self.survey.all().filter_map(|node| node.report()).filter(|report| report.disk_is_low);
+        let report = low.min_by_key(|report| report.machine.disk_free_bytes)?;
+        let headline = match report.disk_full_in_ms {
+            Some(left_ms) => format!("{}'s disk is full in about {}.", report.name, duration(left_ms)),
+            None => format!("{}'s disk is nearly full.", report.name),
+        };
+        let (free, all) = (size(report.machine.disk_free_bytes?), size(report.machine.disk_bytes?));
+        let reason = format!("{free} of {all} are free.");
+        let texts = [&headline, &reason, "A full node stores nothing new.", "Free some space, or add a node."];
+        Some(stated(Situation::NearlyFull, std::slice::from_ref(&report.name), texts))
+    }
+
+    fn catching_up(&self) -> Option<ClusterVerdict> {
+        let behind = self.survey.all().filter(|node| self.survey.is_catching_up(node));
+        let node = behind.max_by_key(|node| node.repair().map(|repair| repair.total))?;
+        let is_back = node.report()?.up_for_ms < 600_000;
+        let headline = format!("{} is {}catching up.", node.name, if is_back { "back and is " } else { "" });
+        let reason = node.repair().map_or("It copies the changes that it missed.".into(), |repair| {
+            let left = repair.left_ms.map(|ms| format!(", about {} to go", duration(ms.max(1000)))).unwrap_or_default();
+            format!("It has copied {} of {}{left}.", number(repair.done), counted(repair.total, "missing file part"))
+        });
+        let action = self.and_keep_running("There is nothing to do.");
+        let texts: [&str; 4] = [&headline, &reason, &self.writes_now(), &action];
+        Some(stated(Situation::CatchingUp, std::slice::from_ref(&node.name), texts))
+    }
+
+    fn unanswered(&self) -> Option<ClusterVerdict> {
+        let headline = match self.unknown.is_empty() {
+            false => format!("{} not answered yet.", subject(&self.unknown, "has", "have")),
+            true if self.survey.has.files && self.files.is_none() => "The copies of files are being counted.".into(),
+            true => return None,
+        };
+        let texts = [&headline, "No node is suspected.", "Some values are unknown.", "Stop no node until then."];
+        Some(stated(Situation::Unanswered, &self.unknown, texts))
+    }
+
+    fn short_of_copies(&self) -> Option<ClusterVerdict> {
+        let short = self.files.map(|files| files.counts.short_parts).filter(|short| *short > 0)?;
+        let headline =
+            format!("{} {} too few copies.", counted(short, "file part"), form(short as usize, "has", "have"));
+        let action = self.and_keep_running("If this lasts, run `nodewright ring rebalance`.");
+        Some(stated(
+            Situation::ShortOfCopies,
+            &[],
+            [&headline, "No repair is running.", "All files can be read.", &action],
+        ))
+    }
+
+    fn well(&self) -> ClusterVerdict {
+        let headline = match self.rows {
+            [only] => {
+                let headline = format!("{} is alone.", only.name);
+                return stated(Situation::Alone, &[], [&headline, "", "It works, but nothing has a second copy.", ""]);
+            }
+            [_, _] => "Both nodes are up and hear one another.".into(),
+            all => format!("All {} nodes are up and hear one another.", spelled(all.len())),
+        };
+        let open = match (self.survey.has.documents, self.survey.has.files) {
+            (true, true) => "Documents and files are open for reading and writing.",
+            (true, false) => "Documents are open for reading and writing.",
+            (false, true) => "Files are open for reading and writing.",
+            (false, false) => "",
+        };
+        let spare = match &self.needed_nodes()[..] {
+            [] => "Any one node may stop without a loss.".into(),
+            needed => format!("{} to keep running.", subject(needed, "has", "have")),
+        };
+        stated(Situation::Well, &[], [&headline, "", &sentences(&[open, &spare]), ""])
+    }
+
+    fn lacks_leader(&self) -> bool {
+        self.survey.has.log && self.survey.leader().is_none()
+    }
+
+    fn writes_now(&self) -> String {
+        let answers = self.survey.all().filter(|node| node.votes && node.standing == Standing::Linked).count();
+        let effect = match self.lacks_leader() {
+            _ if answers < self.survey.needed_voters() => "may wait",
+            true => "wait until a node leads",
+            false => "go on",
+        };
+        let share = format!("{} of {} nodes", spelled(answers), spelled(self.survey.voters));
+        format!("{} {effect}: {share} {}.", writes(self.survey), form(answers, "answers", "answer"))
+    }
+
+    fn needed_nodes(&self) -> Vec<String> {
+        let needed = self.rows.iter().filter(|row| matches!(row.stop.answer, MayStop::No | MayStop::NotYet));
+        needed.map(|row| row.name.clone()).collect()
+    }
+
+    fn and_keep_running(&self, action: &str) -> String {
+        match &self.needed_nodes()[..] {
+            [] => action.into(),
+            needed => format!("{action} Keep {} running until then.", list(needed, "and")),
+        }
+    }
+}

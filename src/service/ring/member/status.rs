@@ -1,0 +1,42 @@
+//! The call that reports the members and the progress of the repair.
+
+use super::component::{Cx, RingMember};
+use crate::component::{Answers, Call, Reply};
+use crate::error::CallError;
+use crate::id::NodeId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Reads the state of the local member. The call needs no majority.
+pub struct ReadMemberStatus;
+
+/// The state of a ring member.
+pub struct MemberStatus {
+    /// The nodes of the ring. Empty until the membership record is known.
+    pub members: BTreeSet<NodeId>,
+    /// Number of parts that this node still has to fetch.
+    pub missing: u64,
+    /// Number of parts that the running repair has fetched.
+    pub repaired: u64,
+    /// Duration of the running repair.
+    pub repairing_for: Duration,
+}
+
+impl Call for ReadMemberStatus {
+    type To = RingMember;
+    type Reply = MemberStatus;
+    type Error = CallError;
+}
+
+impl Answers<ReadMemberStatus> for RingMember {
+    fn answer(&mut self, _: ReadMemberStatus, reply: Reply<ReadMemberStatus>, cx: Cx<'_, '_>) {
+        let (idle_at, fetched_before) = self.refills.last_idle;
+        let status = MemberStatus {
+            members: self.topology.members(),
+            missing: self.refills.waiting() as u64,
+            repaired: self.refills.fetched - fetched_before,
+            repairing_for: cx.now().since(idle_at),
+        };
+        reply.send(Ok(status), cx);
+    }
+}
