@@ -143,8 +143,7 @@ impl StoreBackend for Running {
 
     fn about(&self) -> Value {
         let counters = self.handle().counters();
-        let load = std::fs::read_to_string("/proc/loadavg").ok();
-        let load = load.and_then(|text| text.split(' ').next()?.parse::<f64>().ok());
+        let load = super::overview::host::load_average();
         let peers: Vec<Value> = self
             .peers()
             .iter()

@@ -12,6 +12,8 @@ mod cli_mesh;
 mod cli_ring;
 #[cfg(feature = "cli")]
 mod cli_sender;
+#[cfg(feature = "cli")]
+mod cli_status;
 #[cfg(all(feature = "cli", feature = "stego"))]
 mod cli_stego;
 #[cfg(feature = "cli")]

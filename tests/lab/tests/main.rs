@@ -17,6 +17,7 @@ mod sim_documents;
 mod sim_election;
 mod sim_log;
 mod sim_map;
+mod sim_overview;
 mod sim_ring;
 mod sim_ring_holder;
 mod sim_ring_planted;

@@ -18,6 +18,7 @@
 //! | `leader_balancer` | the log's leader by load |
 //! | `stego` | the steganography service: tasks, leaders, crashed servers |
 //! | `sharing` | counted views on several devices |
+//! | `overview` | "May I stop this node?" against a real stop |
 //! | `voters` | a delivery's voters change as entries of the log |
 //! | `chaos` `stacks` | shared helpers: fault injection, and the components of simulated nodes |
 //!
@@ -35,6 +36,7 @@ mod leader_balancer;
 mod link;
 mod log;
 mod map;
+pub mod overview;
 mod ring;
 pub mod sharing;
 pub mod stacks;
@@ -110,6 +112,7 @@ pub fn scenarios() -> Vec<Box<dyn Scenario>> {
     all.extend(ring::scenarios());
     all.extend(stego::scenarios());
     all.extend(sharing::scenarios());
+    all.extend(overview::scenarios());
     all
 }
 

@@ -35,12 +35,12 @@ struct SimulatedClient {
     failed: Option<String>,
 }
 
-pub(super) struct SimulatedClients {
+pub(crate) struct SimulatedClients {
     nodes: usize,
     all: Vec<SimulatedClient>,
     cover: Bytes,
     /// Descriptions of results that contained the wrong payload.
-    pub(super) wrong: Vec<String>,
+    pub(crate) wrong: Vec<String>,
     full: u64,
     other_images: u64,
     asked_on: u64,
@@ -56,7 +56,7 @@ fn cover(shade: u8) -> Bytes {
 }
 
 impl SimulatedClients {
-    pub(super) fn new(nodes: usize) -> Self {
+    pub(crate) fn new(nodes: usize) -> Self {
         SimulatedClients {
             nodes,
             all: Vec::new(),
@@ -69,7 +69,7 @@ impl SimulatedClients {
     }
 
     /// Starts a task. Clients with different names deliberately use the same request numbers.
-    pub(super) fn begin(&mut self, world: &mut World) {
+    pub(crate) fn begin(&mut self, world: &mut World) {
         let at = self.all.len() as u64;
         let task = TaskId { client: format!("client{}", at % 3), request: at / 3 };
         let fits = world.rng().u32(0..10) > 0;
@@ -90,7 +90,7 @@ impl SimulatedClients {
     }
 
     /// Passes replies and expired waits to the clients, and performs their next actions.
-    pub(super) fn go_on(&mut self, world: &mut World) {
+    pub(crate) fn go_on(&mut self, world: &mut World) {
         for client in &mut self.all {
             let told = match &client.state {
                 SimulatedClientState::Asked(pending, ..) => match world.outcome(pending) {
@@ -112,7 +112,7 @@ impl SimulatedClients {
     }
 
     /// Returns a running server with a submitted task in progress.
-    pub(super) fn assigned(&self, world: &World) -> Option<NodeIndex> {
+    pub(crate) fn assigned(&self, world: &World) -> Option<NodeIndex> {
         let mut busy = self.all.iter().filter(|client| matches!(client.state, SimulatedClientState::Asked(_, true)));
         busy.find_map(|client| {
             let place = NAMES.iter().position(|name| Some(*name) == client.at.as_deref())?;
@@ -120,12 +120,12 @@ impl SimulatedClients {
         })
     }
 
-    pub(super) fn are_done(&self) -> bool {
+    pub(crate) fn are_done(&self) -> bool {
         self.all.iter().all(|client| matches!(client.state, SimulatedClientState::Over))
     }
 
     /// Returns a violation that describes the first unfinished task, if any.
-    pub(super) fn stuck(&self, world: &World, down: NodeIndex) -> Option<Violation> {
+    pub(crate) fn stuck(&self, world: &World, down: NodeIndex) -> Option<Violation> {
         let client = self.all.iter().find(|client| !matches!(client.state, SimulatedClientState::Over))?;
         // An assigned task that never finishes is an orphan, regardless of its server.
         let at = client.at.as_deref();
@@ -138,7 +138,7 @@ impl SimulatedClients {
 
     /// Sends a burst of tasks to an idle server and checks that each task is completed or explicitly rejected.
     /// Also reuses a request number with a different image, and counts the rejection.
-    pub(super) fn calm(&mut self, world: &mut World, down: NodeIndex) -> Result<(), Violation> {
+    pub(crate) fn calm(&mut self, world: &mut World, down: NodeIndex) -> Result<(), Violation> {
         let server = (0..self.nodes).find(|node| *node != down.0 && world.is_up(NodeIndex(*node))).unwrap_or(0);
         let work =
             |shade| TaskInput { cover: Some(cover(shade)), payload: "x".into(), is_text: true, format: Format::Raw };
@@ -164,7 +164,7 @@ impl SimulatedClients {
         Ok(())
     }
 
-    pub(super) fn count(&self, counts: &mut EventCounts) {
+    pub(crate) fn count(&self, counts: &mut EventCounts) {
         let over = |fits| {
             self.all.iter().filter(|it| it.fits == fits && matches!(it.state, SimulatedClientState::Over)).count()
                 as u64
@@ -177,7 +177,7 @@ impl SimulatedClients {
     }
 
     /// Describes the tasks that succeeded or failed unexpectedly.
-    pub(super) fn misled(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn misled(&self) -> impl Iterator<Item = String> {
         self.all.iter().filter(|client| matches!(client.state, SimulatedClientState::Over)).filter_map(|client| {
             let right = client.failed.is_none() == client.fits;
             (!right).then(|| format!("{}: {:?}", client.task, client.failed))

@@ -7,7 +7,7 @@
 //! | `clients` | simulated clients that run the real [task client](nodewright::service::stego::service::task_client) |
 //! | `judge` | the checked properties |
 
-mod clients;
+pub(super) mod clients;
 pub mod judge;
 
 use super::stacks::{NAMES, chosen, millis};
