@@ -13,6 +13,29 @@ pub fn counted(value: u64, noun: &str) -> String {
     format!("{} {noun}{}", number(value), if value == 1 { "" } else { "s" })
 }
 
+/// Formats milliseconds: `12 s`, `3 min`, `5 h 41 min`, `6 d 4 h`.
+pub fn duration(ms: u64) -> String {
+    match ms / 1000 {
+        seconds @ 0..60 => format!("{seconds} s"),
+        seconds @ 60..3600 => format!("{} min", seconds / 60),
+        seconds @ 3600..86_400 => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
+        seconds => format!("{} d {} h", seconds / 86_400, seconds / 3600 % 24),
+    }
+}
+
+/// Formats an age in milliseconds: `now`, `12 s ago`.
+pub fn ago(ms: u64) -> String {
+    if ms < 1000 { "now".into() } else { format!("{} ago", duration(ms)) }
+}
+
+/// Formats bytes: `512 B`, `4.2 MB`, `41 GB`.
+pub fn size(bytes: u64) -> String {
+    let power = bytes.max(1).ilog10() / 3;
+    let value = bytes as f64 / 1000_u64.pow(power) as f64;
+    let decimals = usize::from(power > 0 && value < 10.0);
+    format!("{value:.decimals$} {}B", ["", "k", "M", "G", "T", "P", "E"][power as usize])
+}
+
 /// Joins names: `alpha, beta and gamma`. `last` is the word before the last name.
 pub fn list(names: &[String], last: &str) -> String {
     match names {

@@ -72,7 +72,7 @@ fn a_node_measures_its_disk_its_deliveries_and_its_writes() {
     wait_for(&format!("{:?}", Situation::NearlyFull), || format!("{:?}", verdict()));
     wait_for("true", || {
         node.broadcast(Delivery::Reliable, "hello").expect("sent");
-        let _ = node.map().put("key", "value"); // a timeout only delays the test
+        let _ = node.map().commit(nodewright::map::Transaction::default().put("key", "value"), DEADLINE); // a timeout only delays the test
         let points = node.history(HistorySpan::Seconds).expect("an answer").points;
         points.iter().any(|point| point.delivered_per_second > Some(0.0) && point.write_p50_ms > Some(0.0)).to_string()
     });

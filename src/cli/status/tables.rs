@@ -1,8 +1,8 @@
 //! Formats an overview as text.
 
 use crate::cli::terminal::{Colour, Terminal};
-use crate::service::overview::words::{ago, counted, duration, list, number, sentences, size};
 use crate::service::overview::{FileCopies, Health, NodeOverview, Overview};
+use crate::words::{ago, counted, duration, list, number, sentences, size};
 
 const EVENTS_SHOWN: usize = 6;
 

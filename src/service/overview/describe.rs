@@ -6,8 +6,8 @@ use super::values::{
     CollectionOverview, DocumentsOverview, FilesOverview, Health, Hearing, NodeOverview, Overview, RepairProgress,
     TaskCounts, TasksOverview,
 };
-use super::words::{counted, duration, form, list, number};
 use super::{elapsed_ms, stop, verdict};
+use crate::words::{counted, duration, form, list, number};
 
 /// Returns all parts of an overview that follow from the reports.
 pub(super) fn overview(survey: &Survey<'_>, tally: Option<&FileTally>) -> Overview {

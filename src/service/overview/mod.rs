@@ -13,7 +13,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `values` `words` | the results, and their formats |
+//! | `values` | the results |
 //! | `report` | the facts that nodes exchange |
 //! | `component` `calls` | inputs and callers |
 //! | `collect` `round` `census` | the steps of a collection; the reports; the copies of files |
@@ -34,7 +34,6 @@ mod stop;
 mod survey;
 mod values;
 mod verdict;
-pub mod words;
 
 pub use calls::{REQUEST, ReadCopies, ReadHistory, ReadOverview, route};
 pub use census::{FileList, ListedFile};

@@ -9,7 +9,7 @@
 use super::census::FileTally;
 use super::survey::{Standing, Survey, SurveyedNode};
 use super::values::{MayStop, StopAdvice};
-use super::words::{counted, form, list, sentences};
+use crate::words::{counted, form, list, sentences};
 
 /// A voter with less free disk space may be unable to acknowledge writes.
 const VOTER_FREE_BYTES_MIN: u64 = 1 << 20;

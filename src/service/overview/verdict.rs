@@ -4,7 +4,7 @@ use super::census::FileTally;
 use super::stop::writes;
 use super::survey::{Standing, Survey};
 use super::values::{ClusterVerdict, Health, MayStop, NodeOverview, Situation};
-use super::words::{counted, duration, form, list, number, sentences, size, spelled};
+use crate::words::{counted, duration, form, list, number, sentences, size, spelled};
 
 /// Nodes that fall silent within this time probably have a common cause.
 const TOGETHER_MS: u64 = 2000;
