@@ -19,7 +19,7 @@ TEXT
 options=(--release) profile=release
 case "${1:-}" in
     "") ;;
-    --small) use_small; options=(--profile demo --no-default-features --features cli) profile=demo ;;
+    --small) use_small; options=(--profile demo --no-default-features --features 'cli,pages') profile=demo ;;
     -h | --help) usage; exit 0 ;;
     *) die "unknown argument '$1' (see ./Build.sh --help)" 2 ;;
 esac

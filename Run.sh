@@ -12,6 +12,7 @@ usage() {
 usage: ./Run.sh [--for TIME] [--json] [--local [ARGUMENTS...]]
 
 Starts four nodes that send messages to each other, and prints each message that arrives. Ctrl-C stops them.
+Also prints the address of a web page that shows the cluster.
 
   --for TIME   stop after this time (20s, 5m)
   --json       print one JSON object a line, the verdict last
@@ -38,6 +39,7 @@ use_small_if_quicker
 if [ -n "$local_only" ] || ! find_engine; then
     [ -n "$local_only" ] || say "$ENGINE_WHY: the four nodes run as processes of this machine, not in containers"
     need_binary
+    [[ " ${more[*]}" == *" --http"* ]] || more+=(--http 127.0.0.1:0)
     exec "$BINARY" mesh --for "${run_for:-8760h}" "${json[@]}" "${more[@]}"
 fi
 
@@ -54,6 +56,23 @@ follow() {
     done
 }
 
+# Prints a login address of the page that alpha serves. The node may need a moment to start.
+show_page() {
+    local address login url
+    address=$(docker port nodewright-alpha 8080/tcp) || return 1
+    login=("$BINARY" login "$address" --token-file "$RECORDS/pages.token")
+    for _ in {1..50}; do
+        if url=$("${login[@]}" 2>/dev/null); then
+            say "The page of the cluster: $url"
+            say "The address works once. For a new one: ${login[*]}"
+            say ""
+            return
+        fi
+        sleep 0.2
+    done
+    return 1
+}
+
 followers=()
 down() {
     trap - EXIT
@@ -68,7 +87,8 @@ compose up --detach --no-build >&2
 if [ ${#json[@]} -eq 0 ]; then
     set -m # a process group for each follower: Ctrl-C must not reach them
     for name in alpha beta gamma delta; do
-        follow "nodewright-$name" &
+        # The login address that a node prints is valid inside its container only.
+        { follow "nodewright-$name" | grep --line-buffered -v '/login?code='; } &
         followers+=($!)
     done
     set +m
@@ -77,6 +97,7 @@ if [ ${#json[@]} -eq 0 ]; then
     say "Try 'docker kill nodewright-beta' in another terminal. Ctrl-C stops all nodes."
     say ""
 fi
+show_page || say "The page of the cluster does not answer. See 'docker logs nodewright-alpha'."
 
 # Ctrl-C ends the waiting. Then the nodes are stopped in order, and judged.
 trap 'kill "${wait:-}" 2>/dev/null || true' INT TERM

@@ -33,6 +33,9 @@ services:
   alpha:
     <<: *node
     container_name: nodewright-alpha
+    # The page of the cluster. The engine chooses a free port, on the host's loopback address only.
+    command: [node, --http, "0.0.0.0:8080", --http-token-file, /records/pages.token]
+    ports: ["127.0.0.1::8080"]
     environment: { <<: *environment, NODEWRIGHT_NAME: alpha, NODEWRIGHT_LISTEN: "172.28.0.2:8888" }
     networks: { mesh: { ipv4_address: 172.28.0.2 } }
   beta:

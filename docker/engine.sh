@@ -18,7 +18,7 @@ die() { say "$1"; exit "${2:-2}"; }
 # flags for the binary away from build scripts and macros.
 host() { rustc -vV | sed -n 's/^host: //p'; }
 
-# Uses the small command: it has `mesh`, `node` and `verdict`, but no documents, ring or pictures.
+# Uses the small command: it has `mesh`, `node`, `login` and `verdict`, but no documents, ring or pictures.
 use_small() {
     BINARY=target/image/small/nodewright
     IMAGE=nodewright-small

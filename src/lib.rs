@@ -52,6 +52,8 @@
 pub use error::CallError;
 #[cfg(feature = "cloud")]
 pub use node::Cloud;
+#[cfg(feature = "pages")]
+pub use node::Pages;
 pub use node::{
     AsyncEvents, Body, BoundNode, Config, ConfigError, DeliveryStage, EventStream, Join, LeaderElection,
     MESSAGE_BYTES_MAX, Message, MessageBody, MessageType, Node, NodeClient, NodeError, NodeRef, NodeSender, Online,

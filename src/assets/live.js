@@ -21,7 +21,8 @@ function patch(old, fresh) {
 
 function showPage(markup) {
   const fresh = new DOMParser().parseFromString(markup, "text/html"), focused = document.activeElement;
-  document.title = fresh.title;
+  showLocalTimes(fresh);
+  if (document.title !== fresh.title) document.title = fresh.title;
   document.body.className = fresh.body.className;
   for (const id of ["icon", "note", "main", "footer"]) patch($(id), fresh.getElementById(id));
   if (focused !== document.activeElement) focused.focus({ preventScroll: true });
@@ -36,8 +37,8 @@ if (document.body.dataset.live === "true") {
     newest = markup || newest;
     heardAt = Date.now();
     silentSeconds = 0;
-    // Nothing moves under a pressed button.
-    if (newest !== shown && !body.querySelector("button:active")) showPage(shown = newest);
+    // A slow browser skips pages. Nothing moves under a pressed button.
+    requestAnimationFrame(() => newest === shown || body.querySelector("button:active") || showPage(shown = newest));
   };
   const connect = () => {
     stream = new EventSource("/events");
@@ -62,7 +63,7 @@ if (document.body.dataset.live === "true") {
     shown = null;
     body.className = "unknown stale";
     document.title = "No answer";
-    $("note").textContent = `${body.dataset.source} has not answered for ${Math.round((Date.now() - heardAt) / 1000)} s. This is how it was at ${new Date(heardAt).toLocaleTimeString("en-GB")}.`;
+    $("note").textContent = `${body.dataset.source} has not answered for ${Math.round((Date.now() - heardAt) / 1000)} s. This is how it was at ${timeOfDay(heardAt)}.`;
     if (silentSeconds === 4) $("icon").href = "/assets/unknown.svg";
   }, 500);
 }

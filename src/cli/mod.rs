@@ -5,6 +5,7 @@
 //! 2 the usage or the configuration is wrong (nothing was started).
 
 mod absent;
+mod pages;
 pub mod payload;
 pub mod process;
 pub mod records;

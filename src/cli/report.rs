@@ -75,6 +75,11 @@ pub(crate) enum ReportEvent {
         /// Text of the notice.
         text: String,
     },
+    /// The node serves its web page.
+    Page {
+        /// Address with a one-time login.
+        url: String,
+    },
     /// The node stopped on request.
     Stopped,
 }
@@ -105,6 +110,7 @@ impl NodeReport {
                 format!("has no messages in flight: sent {broadcasts}, received {delivered}")
             }
             ReportEvent::Notice { text } => text.clone(),
+            ReportEvent::Page { url } => format!("shows the cluster at {url}"),
             ReportEvent::Stopped => "has stopped".to_string(),
         };
         format!("{} {:<8} {what}", terminal.paint(Colour::Dim, &seconds(self.at_ms)), self.node)

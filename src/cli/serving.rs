@@ -33,15 +33,19 @@ pub(super) fn serve(
         error => CliError::failed(error),
     })?;
     let ReadyMessage { facts, line } = up(&running);
+    // A supervisor reads one line only, and asks for its own login addresses.
+    let page = super::pages::login_of(&running).filter(|_| json || !supervised);
     if json {
         let mut all = Map::new();
         all.insert("event".into(), json!("up"));
         all.insert("node".into(), json!(running.name()));
         all.insert("pid".into(), json!(std::process::id()));
         all.extend(facts.as_object().cloned().unwrap_or_default());
+        all.extend(page.map(|url| ("page".into(), url.into())));
         terminal.json(&Value::Object(all));
     } else {
-        terminal.line(&format!("{} {line}; Ctrl-C stops it", running.name()));
+        let page = page.map(|url| format!("\n{} shows the cluster at {url}", running.name())).unwrap_or_default();
+        terminal.line(&format!("{} {line}; Ctrl-C stops it{page}", running.name()));
     }
     running.stop_on_ctrl_c().map_err(CliError::failed)?;
     if supervised {

@@ -14,6 +14,7 @@
 //! | configure a node, or find a command | [configuration] |
 //! | run a cluster, or solve a problem | [operation] |
 //! | know how a cluster is, and which node may stop | [overview] |
+//! | see a cluster in a browser, or collect metrics | [pages] |
 //! | protect a cluster | [security] |
 //! | know what does not work | [limits] |
 //! | know how fast it is | [benchmarks] |
@@ -23,9 +24,9 @@
 
 /// Declares a module for each page. Links between pages point to files in the repository, and to modules here: the
 /// first definition of a link is valid, so the definitions of the modules stand before the text.
-macro_rules! pages {
+macro_rules! guide_pages {
     ($($page:ident)*) => {
-        pages!(@links concat!($("[", stringify!($page), "]: crate::guide::", stringify!($page), "\n",)* "\n"); $($page)*);
+        guide_pages!(@links concat!($("[", stringify!($page), "]: crate::guide::", stringify!($page), "\n",)* "\n"); $($page)*);
     };
     (@links $links:expr; $($page:ident)*) => {
         $(
@@ -36,7 +37,7 @@ macro_rules! pages {
     };
 }
 
-pages! {
+guide_pages! {
     demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
-    overview limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
+    overview pages limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
 }

@@ -63,7 +63,7 @@ impl Node {
         };
         let composed = self.compose(closures, true);
         let machine = self.machine(access);
-        match (composed, machine, self.check_http()) {
+        match (composed, machine, self.check_web_servers()) {
             (Ok(composed), Ok((listen, advertise, security)), Ok(())) => {
                 Ok(CheckedSettings { composed, listen, advertise, security })
             }
@@ -75,8 +75,8 @@ impl Node {
         }
     }
 
-    #[cfg(not(feature = "http"))]
-    fn check_http(&self) -> Result<(), WiringFaults> {
+    #[cfg(not(feature = "pages"))]
+    fn check_web_servers(&self) -> Result<(), WiringFaults> {
         Ok(())
     }
 

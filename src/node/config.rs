@@ -7,6 +7,8 @@
 
 #[cfg(feature = "http")]
 use super::Http;
+#[cfg(feature = "pages")]
+use super::Pages;
 #[cfg(feature = "ring")]
 use super::Ring;
 #[cfg(feature = "stego_service")]
@@ -43,7 +45,7 @@ const ALIASES: [(&str, &str, &str); 10] = [
 const PEER_VARIABLES: [&str; 2] = ["PROFILE", "INVITATION"];
 
 /// All tables. A build without the feature of the same name may lack one.
-const TABLES: [&str; 6] = ["documents", "http", "ring", "election", "stego_service", "sharing"];
+const TABLES: [&str; 7] = ["documents", "http", "pages", "ring", "election", "stego_service", "sharing"];
 
 /// A configuration that cannot be read: file or variable, key, and what is accepted, line by line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,6 +101,8 @@ macro_rules! for_each_table {
         $each::<Documents>($($argument),*);
         #[cfg(feature = "http")]
         $each::<Http>($($argument),*);
+        #[cfg(feature = "pages")]
+        $each::<Pages>($($argument),*);
         #[cfg(feature = "ring")]
         $each::<Ring>($($argument),*);
         $each::<LeaderElection>($($argument),*);
@@ -224,6 +228,10 @@ impl Config {
         #[cfg(feature = "http")]
         if let Some(http) = self.section::<Http>(&mut problems) {
             node.has_http(http);
+        }
+        #[cfg(feature = "pages")]
+        if let Some(pages) = self.section::<Pages>(&mut problems) {
+            node.has_pages(pages);
         }
         #[cfg(feature = "ring")]
         if let Some(ring) = self.section::<Ring>(&mut problems) {

@@ -1,8 +1,7 @@
 //! Connects the HTTP server to the node's document store.
 
 use super::builder::Node;
-use super::error::StartError;
-use super::running::{Running, StartedNode};
+use super::running::Running;
 use crate::component::{Call, WiringFault};
 use crate::error::Effect;
 use crate::http::{BearerToken, HttpOptions, HttpServer, StoreBackend, StoreFuture, TokenError};
@@ -14,7 +13,7 @@ use crate::service::documents::{
 };
 use serde_json::{Value, json};
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout for reading the status of the replica.
@@ -22,12 +21,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An HTTP server that has bound its port but does not serve yet.
 pub(in crate::node) struct BoundHttpServer {
-    listener: TcpListener,
-    options: HttpOptions,
+    pub(super) listener: TcpListener,
+    pub(super) options: HttpOptions,
 }
-
-/// Holds the HTTP server of a started node. The lock allows removing the server in order to stop it.
-pub(in crate::node) type HttpServerSlot = Mutex<Option<HttpServer>>;
 
 impl Node {
     /// Checks the address and the token of the HTTP server.
@@ -74,27 +70,17 @@ impl Node {
 
 impl BoundHttpServer {
     /// Starts serving requests for a running node.
-    pub(in crate::node) fn serve(self, node: &Arc<StartedNode>) -> Result<(), StartError> {
-        let store = Arc::new(Running { node: node.clone() });
-        let refused = |why: std::io::Error| StartError::Refused { node: node.name.clone(), why: why.to_string() };
-        let server = HttpServer::start(self.listener, self.options, store).map_err(refused)?;
-        log::info!(target: "nodewright::http", "{} answers at http://{}", node.name, server.local_addr());
-        *node.serving.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
-        Ok(())
+    pub(in crate::node) fn serve(self, node: &Running) -> std::io::Result<HttpServer> {
+        let server = HttpServer::start(self.listener, self.options, Arc::new(node.clone()))?;
+        log::info!(target: "nodewright::http", "{} answers at http://{}", node.name(), server.local_addr());
+        Ok(server)
     }
 }
 
 impl Running {
     /// Returns the address of the node's HTTP server, if one is running.
     pub fn http_addr(&self) -> Option<SocketAddr> {
-        let serving = self.node.serving.lock().unwrap_or_else(PoisonError::into_inner);
-        serving.as_ref().map(HttpServer::local_addr)
-    }
-
-    /// Stops accepting requests. Requests in progress get a grace period to finish.
-    pub(super) fn stop_http(&self) {
-        let server = self.node.serving.lock().unwrap_or_else(PoisonError::into_inner).take();
-        drop(server);
+        self.web_servers().rest.as_ref().map(HttpServer::local_addr)
     }
 
     /// Calls a component of the node for the HTTP server.

@@ -57,6 +57,8 @@ mod map;
 mod message;
 mod online;
 pub mod overview;
+#[cfg(feature = "pages")]
+mod pages;
 mod peer_directory;
 mod publisher;
 mod receipt;
@@ -74,11 +76,15 @@ mod stats;
 mod stego;
 #[cfg(any(feature = "ring", feature = "stego_service"))]
 mod token_file;
+#[cfg(feature = "pages")]
+mod web_servers;
 
 pub use crate::component::Peer;
 pub use crate::transport::Security;
 #[cfg(feature = "http")]
 pub use builder::Http;
+#[cfg(feature = "pages")]
+pub use builder::Pages;
 pub use builder::{Documents, LeaderElection, Node};
 pub use callback_host::SlowCallback;
 #[cfg(feature = "documents")]

@@ -6,7 +6,7 @@ use super::compose::ComposedNode;
 use super::error::StartError;
 use super::running::{Running, StartedNode};
 use super::{callback_host, callback_watchdog};
-#[cfg(feature = "http")]
+#[cfg(feature = "pages")]
 use crate::component::WiringReport;
 use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol;
@@ -26,8 +26,8 @@ pub struct BoundNode {
     name: String,
     /// Where clients reach the node's services, to be filled in.
     reached_at: std::sync::Arc<std::sync::OnceLock<String>>,
-    #[cfg(feature = "http")]
-    front: Option<super::http::BoundHttpServer>,
+    #[cfg(feature = "pages")]
+    front: super::pages::BoundWebServers,
 }
 
 impl Node {
@@ -51,8 +51,8 @@ impl Node {
 
     fn bound(mut self) -> Result<BoundNode, StartError> {
         let CheckedSettings { composed, listen, advertise, security } = self.checked(DirectoryAccess::Write)?;
-        #[cfg(feature = "http")]
-        let front = self.bind_http().map_err(|faults| WiringReport { node: self.name.clone(), faults })?;
+        #[cfg(feature = "pages")]
+        let front = self.bind_web_servers().map_err(|faults| WiringReport { node: self.name.clone(), faults })?;
         let reached_at = self.reached_at.clone();
         if let Some(advertised) = &self.advertise {
             // Without an advertised address, `start` sets the listening address once the port is known.
@@ -87,7 +87,7 @@ impl Node {
             composed,
             name: self.name,
             reached_at,
-            #[cfg(feature = "http")]
+            #[cfg(feature = "pages")]
             front,
         })
     }
@@ -140,17 +140,15 @@ impl BoundNode {
             stats,
             clocks,
             name: self.name,
-            #[cfg(feature = "http")]
-            serving: super::http::HttpServerSlot::default(),
+            #[cfg(feature = "pages")]
+            serving: std::sync::Mutex::default(),
         });
         node.shared.sender.started(Running { node: node.clone() });
         callback_watchdog::over(&node).map_err(|why| refused(&node.name, why))?;
-        #[cfg(feature = "http")]
-        if let Some(front) = self.front
-            && let Err(why) = front.serve(&node)
-        {
+        #[cfg(feature = "pages")]
+        if let Err(why) = self.front.serve(&Running { node: node.clone() }) {
             node.handle.stop();
-            return Err(why);
+            return Err(refused(&node.name, why));
         }
         Ok(Running { node })
     }

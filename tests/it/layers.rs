@@ -422,7 +422,6 @@ const CIRCLES: &[(&str, &[&str])] = &[
             "callback_host",
             "callback_watchdog",
             "callbacks",
-            "http",
             "message",
             "publisher",
             "receipt",

@@ -18,6 +18,8 @@ mod cli_status;
 mod cli_stego;
 #[cfg(feature = "cli")]
 mod cli_trace;
+#[cfg(all(feature = "cli", feature = "cloud"))]
+mod cluster_page;
 mod contract_stream;
 mod disk_conformance;
 #[cfg(all(feature = "cli", feature = "http"))]

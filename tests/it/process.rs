@@ -57,6 +57,7 @@ impl Process {
     fn command(args: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_nodewright"));
         command.args(["node", "--json"]).args(args).env("RUST_LOG", "info");
+        command.env_remove("NODEWRIGHT_SCREENSHOTS"); // a node rejects unknown variables
         command
     }
 
@@ -118,10 +119,13 @@ impl Process {
         writeln!(orders, "{order}").unwrap_or_else(|error| panic!("it is gone: {error}\n{}", self.log()));
     }
 
+    pub(crate) fn signal(&self, signal: rustix::process::Signal) {
+        rustix::process::kill_process(rustix::process::Pid::from_child(&self.child), signal).expect("it runs");
+    }
+
     /// Stops it as Ctrl-C does, and waits for its orderly end.
     pub(crate) fn stop(self) {
-        let id = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(id, rustix::process::Signal::INT).expect("it runs");
+        self.signal(rustix::process::Signal::INT);
         self.ended();
     }
 

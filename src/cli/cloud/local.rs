@@ -1,6 +1,7 @@
 //! A cloud of processes on this machine.
 
 use crate::cli::CliError;
+use crate::cli::pages::ChildPage;
 use crate::cli::supervise::{self, Respawn, Supervised, keep};
 use crate::node::NodeClient;
 use crate::node::sharing::system_entropy;
@@ -125,6 +126,16 @@ impl LocalCloud {
             node.process = Some(started);
         }
         Ok(())
+    }
+
+    /// Returns the web page of each node.
+    pub(super) fn pages(&self) -> Vec<ChildPage> {
+        let page = |(number, http): (u16, &SocketAddr)| ChildPage {
+            name: format!("n{number}"),
+            address: http.to_string(),
+            token_file: self.dir.join(TOKEN_FILE),
+        };
+        (1..).zip(&self.file.http).map(page).collect()
     }
 
     /// Creates a circle, unless an earlier start has created one.

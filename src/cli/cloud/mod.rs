@@ -104,7 +104,7 @@ struct ServeArgs {
     /// File with the token for clients of files, image tasks and HTTP; without it, these clients are rejected
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// Address of an HTTP server for the documents
+    /// Address of an HTTP server for the documents and the web page
     #[arg(long, value_name = "HOST:PORT", requires = "token_file")]
     http: Option<String>,
     /// Node name, unique in the cluster; default: the node's address
@@ -202,7 +202,8 @@ fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
         None => "Members invite people with `nodewright peer invite`. `nodewright cloud circle` creates a new circle."
             .into(),
     };
-    let event = json!({ "event": "ready", "dir": args.dir.to_string_lossy(), "invitation": invitation.map(|it| it.to_string()) });
+    let pages = super::pages::announce(terminal, json, cloud.pages());
+    let event = json!({ "event": "ready", "pages": pages, "dir": args.dir.to_string_lossy(), "invitation": invitation.map(|it| it.to_string()) });
     report(&event, &format!("ready; Ctrl-C stops the cluster\n\n{advice}"));
     cloud.supervise(&stop, &report)
 }
@@ -218,7 +219,7 @@ fn serve_node(args: &ServeArgs, json: bool, terminal: &Terminal) -> Result<(), C
         node.secret_file(path);
     }
     if let (Some(address), Some(token)) = (&args.http, &args.token_file) {
-        node.has_http(Http::from(address).token_file(token));
+        node.has_pages(address).has_http(Http::from(address).token_file(token));
     }
     serve(&mut node, args.supervised, json, terminal, |running| {
         let listen = listens(running);

@@ -37,7 +37,7 @@ pub(super) struct Args {
     /// Join a running group through these members; they are saved in the data directory
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "peers")]
     join: Vec<String>,
-    /// Address of the HTTP server
+    /// Address of the HTTP server, for the documents and the web page
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
     http: String,
     /// File with the token that each HTTP request must carry; required unless HTTP is on loopback only
@@ -69,7 +69,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     node.id_from(&args.dir).listen(&args.listen).has_peers(&args.peers).join(&args.join);
     node.has_documents(Documents::from(&args.dir).collections(&args.collections));
     let http = Http::from(&args.http);
-    node.has_http(match &args.token_file {
+    node.has_pages(&args.http).has_http(match &args.token_file {
         Some(path) => http.token_file(path),
         None => http,
     });

@@ -2,6 +2,7 @@
 
 use super::target::{ClusterFile, ClusterNode};
 use crate::cli::CliError;
+use crate::cli::pages::{self, ChildPage};
 use crate::cli::supervise::{self, LOOK, Supervised, keep};
 use crate::cli::terminal::Terminal;
 use crate::http::HttpClient;
@@ -196,8 +197,10 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         );
     }
     cluster.ready()?;
+    let page = |member: &DocsProcess| ChildPage::new(&args.dir, member.node.name.clone(), member.node.http.clone());
+    let pages = pages::announce(terminal, args.json, cluster.members.iter().map(page).collect());
     if args.json {
-        terminal.json(&json!({ "event": "ready", "nodes": cluster.node_count(), "dir": args.dir }));
+        terminal.json(&json!({ "event": "ready", "nodes": cluster.node_count(), "dir": args.dir, "pages": pages }));
     } else {
         let dir = args.dir.display();
         terminal.line(&format!("ready: nodewright docs list --dir {dir}; Ctrl-C stops the cluster"));

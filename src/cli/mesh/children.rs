@@ -78,6 +78,8 @@ pub(super) struct Children {
     pub(super) nodes: Vec<MeshProcess>,
     dir: PathBuf,
     common: Vec<String>,
+    /// Further arguments of the first node.
+    page: Vec<String>,
     events: flume::Sender<MeshInput>,
 }
 
@@ -128,7 +130,9 @@ impl Children {
         let mut common = common.map(String::from).to_vec();
         common.extend(plan.show_messages.then(|| "--show-messages".to_string()));
         common.extend(traces.into_iter().flat_map(|dir| ["--trace".to_string(), dir.display().to_string()]));
-        Ok(Children { nodes, dir: dir.to_path_buf(), common, events })
+        let token_file = format!("--http-token-file={}", dir.join("pages.token").display());
+        let page = plan.http.as_ref().map(|address| vec![format!("--http={address}"), token_file]).unwrap_or_default();
+        Ok(Children { nodes, dir: dir.to_path_buf(), common, page, events })
     }
 
     /// Starts a node's process. Must be called from the main thread: the
@@ -139,6 +143,7 @@ impl Children {
         let mut child = Command::new(std::env::current_exe()?)
             .args(["node", "--name", &node.name, "--listen", &node.address.to_string()])
             .args(&self.common)
+            .args(self.page.iter().filter(|_| number == 0))
             .env("GLIBC_TUNABLES", ALLOCATOR)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

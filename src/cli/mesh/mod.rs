@@ -74,6 +74,9 @@ pub struct Args {
     /// Record the run in this file; in an existing folder, each process writes a file of its own
     #[arg(long, value_name = "FILE|DIR")]
     trace: Option<PathBuf>,
+    /// Let the first node serve a web page with the state of the mesh
+    #[arg(long, value_name = "HOST:PORT")]
+    http: Option<String>,
     /// Print one JSON object per line, with the verdict last
     #[arg(long)]
     json: bool,

@@ -37,6 +37,8 @@ pub struct MeshPlan {
     pub rate: f64,
     /// Whether each received message is printed, however many there are.
     pub show_messages: bool,
+    /// Address of the first node's web page.
+    pub http: Option<String>,
     /// Size of a message, in bytes.
     pub size: usize,
     /// Output directory; a temporary directory if `None`.
@@ -62,6 +64,7 @@ impl MeshPlan {
             delivery: args.delivery,
             rate: args.rate,
             show_messages: args.show_messages,
+            http: args.http,
             size: args.size,
             dir: args.dir,
             trace: args.trace,
@@ -127,6 +130,7 @@ mod tests {
             delivery: Delivery::UniformCausal,
             rate: 100.0,
             show_messages: false,
+            http: None,
             size: 64,
             dir: None,
             trace: None,

@@ -297,7 +297,7 @@ impl MeshRun<'_> {
                         Some(Incarnation::new(NodeId::from_name(&report.node), *incarnation_number));
                 }
             }
-            ReportEvent::Peer { .. } | ReportEvent::Notice { .. } => {}
+            ReportEvent::Peer { .. } | ReportEvent::Notice { .. } | ReportEvent::Page { .. } => {}
             ReportEvent::Status { broadcasts, delivered, .. } => {
                 (node.broadcasts, node.delivered) = (*broadcasts, *delivered);
             }

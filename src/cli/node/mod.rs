@@ -4,6 +4,7 @@ mod broadcaster;
 mod orders;
 mod recording;
 
+use super::pages::{self, PageArgs};
 use super::records::{FLUSH_EVERY, FLUSH_EVERY_IDLE, HistoryRecord};
 use super::report::{NodeReport, ReportEvent};
 use super::terminal::Terminal;
@@ -70,6 +71,8 @@ pub(crate) struct Args {
     trace: Option<String>,
     #[command(flatten)]
     demo: DemoArgs,
+    #[command(flatten)]
+    page: PageArgs,
     /// Print one JSON object per line
     #[arg(long, env = "NODEWRIGHT_JSON")]
     json: bool,
@@ -135,6 +138,7 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
             .map_err(|error| CliError::usage(format!("--record {}: {error}", dir.display())))?;
     }
     let mut node = composed(&args)?;
+    args.page.apply(&mut node);
     let identity = Identity {
         name: node.name().to_string(),
         delivery: demo.delivery,
@@ -145,6 +149,9 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
     let session = Arc::new(DemoSession::new(identity, reports));
     watch(&mut node, &session, demo.delivery);
     let running = node.has_overview().start().map_err(refused)?;
+    if let Some(url) = pages::login_of(&running) {
+        session.report(ReportEvent::Page { url });
+    }
     let broadcaster = demo
         .interval()
         .map(|interval| Broadcaster::start(running.clone(), session.clone(), demo.delivery, interval, demo.size))

@@ -2,6 +2,7 @@
 
 use super::meeting;
 use crate::cli::CliError;
+use crate::cli::pages::PageArgs;
 use crate::cli::serving::{ReadyMessage, listens, serve};
 use crate::cli::terminal::Terminal;
 use crate::cli::token::token;
@@ -67,6 +68,8 @@ pub(super) struct Args {
     /// Node name, unique in the ring; default: the listen address
     #[arg(long)]
     name: Option<String>,
+    #[command(flatten)]
+    page: PageArgs,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -96,6 +99,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         ring = ring.token_file(path);
     }
     node.has_ring(ring);
+    args.page.apply(&mut node);
     if let Some(path) = &args.secret_file {
         node.secret_file(path);
     }

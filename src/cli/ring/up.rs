@@ -13,6 +13,7 @@
 use super::connection::RingConnection;
 use super::target::RingFile;
 use crate::cli::CliError;
+use crate::cli::pages::{self, ChildPage};
 use crate::cli::supervise::{self, Respawn, Supervised, keep};
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::{duration, show};
@@ -119,6 +120,8 @@ struct RingProcess {
     address: SocketAddr,
     /// Reserves the port, even while the node is down.
     _port: Socket,
+    /// The reserved port of the web page.
+    page: (Socket, SocketAddr),
     process: Option<Supervised>,
     /// The node has reported that it listens, but may not be ready yet.
     up: bool,
@@ -209,6 +212,7 @@ fn members(args: &Args) -> Result<Vec<RingProcess>, CliError> {
         members.push(RingProcess {
             address,
             _port: socket,
+            page: keep(([127, 0, 0, 1], 0).into()).map_err(CliError::failed)?,
             process: None,
             up: false,
             ready: false,
@@ -254,6 +258,7 @@ impl RingProcesses<'_> {
             .args(["--peers", &peers.join(","), "--replicas", &args.replicas.to_string()])
             .args(["--min-part", &args.min_part.to_string(), "--durability", args.durability.name()])
             .args(["--wait-time", &format!("{}ms", args.wait_time.as_millis())])
+            .args(pages::child_arguments(member.page.1))
             .arg("--dir")
             .arg(args.dir.join(&port))
             .arg("--secret-file")
@@ -417,9 +422,14 @@ impl RingProcesses<'_> {
 
     fn tell_ready(&self, gateway: Option<&str>) {
         let dir = self.args.dir.display();
+        let page =
+            |member: &RingProcess| ChildPage::new(&self.args.dir, member.port().to_string(), member.page.1.to_string());
+        let pages = pages::announce(self.terminal, self.args.json, self.members.iter().map(page).collect());
         if self.args.json {
             let count = self.members.len();
-            self.terminal.json(&json!({ "event": "ready", "nodes": count, "gateway": gateway, "dir": self.args.dir }));
+            self.terminal.json(
+                &json!({ "event": "ready", "nodes": count, "gateway": gateway, "dir": self.args.dir, "pages": pages }),
+            );
         } else {
             let at = gateway.map(|address| format!("the gateway is at {address}; ")).unwrap_or_default();
             self.terminal.line(&format!("ready: {at}nodewright ring status --dir {dir}; Ctrl-C stops the ring"));

@@ -3,6 +3,7 @@
 use super::config::{ServerFile, seconds};
 use super::files;
 use crate::cli::CliError;
+use crate::cli::pages::PageArgs;
 use crate::cli::serving::{ReadyMessage, serve};
 use crate::cli::terminal::Terminal;
 use crate::id::NodeId;
@@ -41,6 +42,8 @@ pub(super) struct Args {
     /// File with the token that clients on other machines must send; without it they are rejected
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    #[command(flatten)]
+    page: PageArgs,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -82,6 +85,7 @@ fn node(args: &Args, file: &ServerFile) -> Result<Node, CliError> {
         .has_failure_detector(seconds(election.failure_timeout_secs), seconds(election.heartbeat_interval_secs))
         .has_election(LeaderElection::from(RankBy::Load).timeout(seconds(election.election_timeout_secs)))
         .has_steganography(settings);
+    args.page.apply(&mut node);
     if let Some(path) = &args.secret_file {
         node.secret_file(path);
     }

@@ -1,6 +1,7 @@
 //! A cluster of servers as processes on this machine.
 
 use crate::cli::CliError;
+use crate::cli::pages::{self, ChildPage};
 use crate::cli::process::signal;
 use crate::cli::terminal::Terminal;
 use crate::node::StegoClient;
@@ -76,6 +77,8 @@ struct StegoProcess {
     address: SocketAddr,
     /// A bound socket that does not listen. It reserves the port, even while the server is down.
     _port: Socket,
+    /// The reserved port of the web page.
+    page: (Socket, SocketAddr),
     process: Option<(Child, ChildStdin)>,
 }
 
@@ -113,7 +116,12 @@ impl StegoCluster {
             let base = base_port.map_or(0, |base| base + number);
             let refused = |error: io::Error| CliError::failed(format!("port {base} of server{}: {error}", number + 1));
             let (port, address) = keep(base).map_err(refused)?;
-            members.push(StegoProcess { address, _port: port, process: None });
+            members.push(StegoProcess {
+                address,
+                _port: port,
+                page: keep(0).map_err(CliError::failed)?,
+                process: None,
+            });
         }
         let cluster = StegoCluster { members, dir: dir.to_path_buf() };
         cluster.write_files(workers, pace).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
@@ -172,6 +180,7 @@ impl StegoCluster {
         let mut child = Command::new(std::env::current_exe()?)
             .args(["stego", "serve", "--supervised", "--json", "--config"])
             .arg(self.file(number))
+            .args(pages::child_arguments(self.members[number].page.1))
             .arg("--dir")
             .arg(self.dir.join(&name))
             .arg("--secret-file")
@@ -297,9 +306,13 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         say("up", number, address, cluster.pid(number), &format!("answers at {address}"));
     }
     let leader = cluster.ready()?;
+    let page = |(number, member): (u16, &StegoProcess)| {
+        ChildPage::new(&args.dir, format!("server{number}"), member.page.1.to_string())
+    };
+    let pages = pages::announce(terminal, args.json, (1..).zip(&cluster.members).map(page).collect());
     if args.json {
         terminal.json(
-            &json!({ "event": "ready", "servers": cluster.server_count(), "leader": leader + 1, "dir": args.dir }),
+            &json!({ "event": "ready", "servers": cluster.server_count(), "leader": leader + 1, "dir": args.dir, "pages": pages }),
         );
     } else {
         let file = args.dir.join("client.toml");

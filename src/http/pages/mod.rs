@@ -6,10 +6,12 @@
 //! | `markup` `frame` | escaping; the header and the assets that all pages share |
 //! | `gate` `token` | access control: every request passes the gate |
 //! | `site` | routes, limits and response headers |
+//! | `cluster` | the page of a node, with JSON and metrics |
 //! | `live` | server-sent events, rendered once for all watchers |
 //!
 //! Tables come from the server, so a page works without scripts. Scripts add drawings and live changes.
 
+mod cluster;
 mod form;
 mod frame;
 mod gate;
@@ -21,6 +23,7 @@ mod site;
 mod tests;
 mod token;
 
+pub use cluster::{ClusterPage, ClusterSource};
 pub use form::Fields;
 pub(crate) use markup::html;
 pub use markup::{Html, ToHtml};

@@ -8,12 +8,16 @@ mod http;
 pub(in crate::node) mod keys;
 mod limits;
 mod links;
+#[cfg(feature = "pages")]
+mod pages;
 mod parts;
 
 pub use documents::Documents;
 pub use election::LeaderElection;
 #[cfg(feature = "http")]
 pub use http::Http;
+#[cfg(feature = "pages")]
+pub use pages::Pages;
 
 use limits::Limits;
 
@@ -89,6 +93,8 @@ pub struct Node {
     pub(in crate::node) sharing: Option<super::sharing::DirectoryPart>,
     #[cfg(feature = "http")]
     pub(in crate::node) http: Option<Http>,
+    #[cfg(feature = "pages")]
+    pub(in crate::node) pages: Option<Pages>,
     pub(in crate::node) election: Option<(LeaderElection, String)>,
     pub(in crate::node) steered: Option<String>,
     pub(in crate::node) lamport_clock: bool,
@@ -153,6 +159,8 @@ impl Node {
             sharing: None,
             #[cfg(feature = "http")]
             http: None,
+            #[cfg(feature = "pages")]
+            pages: None,
             election: None,
             steered: None,
             lamport_clock: false,

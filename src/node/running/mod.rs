@@ -51,8 +51,8 @@ pub(super) struct StartedNode {
     pub(in crate::node) stats: StatsCollector,
     pub(in crate::node) clocks: Clocks,
     pub(in crate::node) name: String,
-    #[cfg(feature = "http")]
-    pub(in crate::node) serving: super::http::HttpServerSlot,
+    #[cfg(feature = "pages")]
+    pub(in crate::node) serving: std::sync::Mutex<super::web_servers::WebServers>,
 }
 
 impl Running {
@@ -162,8 +162,8 @@ impl Running {
     /// Stops the node gracefully and blocks until it has stopped. In a callback or a request handler, the call
     /// returns without waiting.
     pub fn stop(&self) {
-        #[cfg(feature = "http")]
-        self.stop_http();
+        #[cfg(feature = "pages")]
+        self.stop_web_servers();
         self.node.handle.stop();
     }
 
@@ -173,8 +173,8 @@ impl Running {
     /// The node failed. The error gives the reason.
     pub fn join(&self) -> Result<(), ExitReason> {
         let ended = self.node.handle.join();
-        #[cfg(feature = "http")]
-        self.stop_http();
+        #[cfg(feature = "pages")]
+        self.stop_web_servers();
         ended
     }
 

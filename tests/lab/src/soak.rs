@@ -95,6 +95,7 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
     let nodes = usize::from(args.nodes);
     let plan = MeshPlan {
         nodes,
+        http: None,
         run_for: args.run_for,
         script: script(nodes, args.run_for, args.every).map_err(CliError::usage)?,
         cut_links: None,

@@ -1,0 +1,103 @@
+//! The overview in the text format of Prometheus. An unknown or old value has no sample.
+
+use crate::http::pages::page::PageReply;
+use crate::service::overview::{Health, Hearing, MayStop, NodeOverview, Overview};
+
+pub(super) fn reply(overview: &Overview) -> PageReply {
+    let mut metrics = Metrics::default();
+    metrics.cluster(overview);
+    for node in &overview.nodes {
+        metrics.node(node, &overview.nodes);
+    }
+    metrics.services(overview);
+    let text: String = metrics.families.into_values().collect();
+    PageReply::Content(200, "text/plain; version=0.0.4; charset=utf-8", text.into())
+}
+
+#[derive(Default)]
+struct Metrics {
+    /// The lines of each metric. The format demands that they stand together.
+    families: std::collections::BTreeMap<&'static str, String>,
+}
+
+impl Metrics {
+    fn gauge(&mut self, name: &'static str, help: &str, labels: &[(&str, &str)], value: Option<f64>) {
+        let Some(value) = value else { return };
+        let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+        let labels: Vec<_> = labels.iter().map(|(label, text)| format!("{label}=\"{}\"", escape(text))).collect();
+        let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
+        let head = || format!("# HELP nodewright_{name} {help}\n# TYPE nodewright_{name} gauge\n");
+        *self.families.entry(name).or_insert_with(head) += &format!("nodewright_{name}{labels} {value}\n");
+    }
+
+    fn count(&mut self, name: &'static str, help: &str, labels: &[(&str, &str)], value: u64) {
+        self.gauge(name, help, labels, Some(value as f64));
+    }
+
+    fn cluster(&mut self, overview: &Overview) {
+        for health in [Health::Well, Health::Busy, Health::Unknown, Health::Look, Health::Down] {
+            let applies = overview.verdict.health == health;
+            self.count("health", "1 for the state of the cluster.", &[("state", health.name())], applies.into());
+        }
+        self.count("voters", "Nodes that count for majorities.", &[], overview.voters as u64);
+        for component in &overview.components {
+            let labels = &[("component", component.name.as_str())];
+            self.count("component_waiting", "Inputs in the mailbox.", labels, component.waiting);
+            self.count("component_restarts", "Restarts in this incarnation.", labels, component.restarts);
+        }
+    }
+
+    fn node(&mut self, node: &NodeOverview, all: &[NodeOverview]) {
+        let labels = &[("node", node.name.as_str())];
+        let seconds = |ms: Option<u64>| ms.map(|ms| ms as f64 / 1000.0);
+        let float = |value: Option<u64>| value.map(|value| value as f64);
+        self.count("node_up", "1 if the node has answered.", labels, node.answered.into());
+        self.gauge("node_last_heard_seconds", "Age of the last message.", labels, seconds(node.last_heard_ms));
+        if !node.answered {
+            return;
+        }
+        self.count("node_leads", "1 for the leader.", labels, node.leads.into());
+        self.count(
+            "node_may_stop",
+            "1 if a stop is known to be safe.",
+            labels,
+            (node.stop.answer == MayStop::Yes).into(),
+        );
+        self.gauge("node_load", "Load average of one minute.", labels, node.machine.load);
+        self.gauge("node_memory_bytes", "Resident memory.", labels, float(node.machine.memory_bytes));
+        self.gauge("node_disk_free_bytes", "Free disk space.", labels, float(node.machine.disk_free_bytes));
+        self.gauge("node_uptime_seconds", "Age of the incarnation.", labels, seconds(node.up_for_ms));
+        self.gauge("node_applied_index", "Highest applied index of the log.", labels, float(node.applied));
+        for (peer, hearing) in all.iter().zip(&node.hears) {
+            let labels = &[labels[0], ("peer", &peer.name)];
+            let (hears, round_trip_ms) = match hearing {
+                Hearing::Heard { round_trip_ms } => (1, *round_trip_ms),
+                Hearing::OneWay => (1, None),
+                Hearing::Silent { .. } => (0, None),
+                Hearing::Itself | Hearing::Unknown => continue,
+            };
+            self.count("node_hears", "1 if the peer's messages arrive.", labels, hears);
+            self.gauge("round_trip_seconds", "Latest round trip.", labels, round_trip_ms.map(|ms| ms / 1000.0));
+        }
+    }
+
+    fn services(&mut self, overview: &Overview) {
+        for collection in overview.documents.iter().flat_map(|documents| &documents.collections) {
+            let labels = &[("collection", collection.name.as_str())];
+            self.count("documents", "Stored documents.", labels, collection.documents);
+            self.count("documents_bytes", "Size of documents and indexes.", labels, collection.bytes);
+        }
+        if let Some(counts) = overview.files.as_ref().and_then(|files| files.counts.as_ref()) {
+            self.count("files", "Stored files.", &[], counts.files);
+            self.count("files_bytes", "Size of all files, without copies.", &[], counts.bytes);
+            self.count("files_unreadable", "Files with a part out of reach.", &[], counts.unreadable_files);
+            self.count("parts_short_of_copies", "File parts with too few copies.", &[], counts.short_parts);
+        }
+        if let Some(counts) = overview.tasks.as_ref().map(|tasks| &tasks.counts) {
+            let values = [counts.running, counts.waiting, counts.done, counts.failed];
+            for (state, value) in ["running", "waiting", "done", "failed"].into_iter().zip(values) {
+                self.count("image_tasks", "Image tasks of the nodes that answer.", &[("state", state)], value);
+            }
+        }
+    }
+}

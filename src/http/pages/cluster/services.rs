@@ -1,0 +1,82 @@
+//! The sections *Documents*, *Files*, *Image tasks* and *Inside*.
+
+use super::cells;
+use crate::http::pages::{Html, html};
+use crate::service::overview::{DocumentsOverview, FilesOverview, Health, Overview, TasksOverview};
+use crate::words::{ago, counted, number, size};
+
+pub(super) fn sections(overview: &Overview) -> Html {
+    let sections = [
+        overview.documents.as_ref().map(documents),
+        overview.files.as_ref().map(|state| files(state, overview.at_ms)),
+        overview.tasks.as_ref().map(tasks),
+    ];
+    html!(r#"<div class="three wide">{}</div>"#, sections.into_iter().flatten().collect::<Html>())
+}
+
+fn section(title: &str, health: Health, sentence: &str, proof: &Html) -> Html {
+    html!(r#"<section><h2 class="is {}">{}</h2><p>{}</p>{}</section>"#, health.name(), title, sentence, proof)
+}
+
+fn facts(facts: &[(&str, String)]) -> Html {
+    let items = facts.iter().map(|(name, value)| html!("<div><dt>{}</dt><dd>{}</dd></div>", name, value));
+    html!("<dl>{}</dl>", items.collect::<Html>())
+}
+
+fn documents(documents: &DocumentsOverview) -> Html {
+    let rows = documents.collections.iter().map(|collection| {
+        html!(
+            r#"<tr><th scope="row">{}</th><td class="num">{}</td><td class="num">{}</td><td>{}</td></tr>"#,
+            collection.name,
+            number(collection.documents),
+            size(collection.bytes),
+            collection.behind,
+        )
+    });
+    let table = cells::table("names", "Collections", &["Collection", "#Documents", "#Size", "Behind"], rows.collect());
+    section("Documents", documents.health, &documents.sentence, &table)
+}
+
+fn files(files: &FilesOverview, now_ms: u64) -> Html {
+    let mut rows = Vec::new();
+    if let Some(counts) = &files.counts {
+        rows.push(("Files", format!("{}, {}", number(counts.files), size(counts.bytes))));
+        rows.push(("Parts", format!("{}, of which {} lack a copy", number(counts.parts), number(counts.short_parts))));
+        rows.push(("Copies not checked yet", number(counts.unchecked_copies)));
+        rows.extend(counts.oldest_check_at_ms.map(|at| ("Oldest check of a copy", ago(now_ms.saturating_sub(at)))));
+        rows.push(("Counted", ago(counts.age_ms)));
+    }
+    if let Some(repair) = &files.repair {
+        rows.push(("Repaired", format!("{} of {}", number(repair.done), counted(repair.total, "part"))));
+    }
+    let proof = html!(r#"{}<a href="/copies"><small>The copies of each file</small></a>"#, facts(&rows));
+    section("Files", files.health, &files.sentence, &proof)
+}
+
+fn tasks(tasks: &TasksOverview) -> Html {
+    let rows = [
+        ("Running", number(tasks.counts.running)),
+        ("Waiting", number(tasks.counts.waiting)),
+        ("Done since the start", number(tasks.counts.done)),
+        ("Failed since the start", number(tasks.counts.failed)),
+    ];
+    section("Image tasks", tasks.health, &tasks.sentence, &facts(&rows))
+}
+
+pub(super) fn components(overview: &Overview) -> Html {
+    let rows = overview.components.iter().map(|component| {
+        html!(
+            r#"<tr><th scope="row">{} <small>{}</small></th><td class="num">{}</td><td class="num">{}</td></tr>"#,
+            component.name,
+            component.purpose,
+            number(component.waiting),
+            number(component.restarts),
+        )
+    });
+    html!(
+        r#"<details class="wide"><summary>Inside {}: {}</summary>{}</details>"#,
+        overview.seen_from,
+        counted(overview.components.len() as u64, "component"),
+        cells::table("names", "Components", &["Component", "#Waiting", "#Restarts"], rows.collect()),
+    )
+}

@@ -1,0 +1,148 @@
+//! Starts and stops the node's web servers: the page, and the REST API that may share the page's port.
+
+use super::builder::Node;
+use super::running::Running;
+use super::web_servers::WebServers;
+use crate::component::WiringFault;
+use crate::error::CallError;
+use crate::http::BearerToken;
+use crate::http::pages::{ClusterPage, ClusterSource, PageServer, Site, TOKEN_FILE, page_token};
+use crate::service::overview::{ClusterHistory, CopiesPage, HistorySpan, Overview};
+use std::io;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::path::PathBuf;
+use std::sync::{Arc, MutexGuard, PoisonError};
+
+/// Web servers that have bound their ports but do not serve yet.
+pub(super) struct BoundWebServers {
+    page: Option<BoundPage>,
+    #[cfg(feature = "http")]
+    rest: Option<super::http::BoundHttpServer>,
+}
+
+struct BoundPage {
+    /// `None` if the page uses the port of the REST API.
+    listener: Option<TcpListener>,
+    token_file: Option<PathBuf>,
+    dir: Option<PathBuf>,
+    hosts: Vec<String>,
+}
+
+fn bad_address(address: &str, error: &io::Error) -> Vec<WiringFault> {
+    let (call, fix) = (format!(".has_pages({address:?})"), ".has_pages(\"127.0.0.1:8080\")".into());
+    vec![WiringFault::BadValue { call, problem: error.to_string(), fix }]
+}
+
+impl Node {
+    /// Returns the address of the page, if the page needs a port of its own.
+    fn own_page_address(&self) -> Option<&str> {
+        let address = &self.pages.as_ref()?.listen;
+        #[cfg(feature = "http")]
+        if self.http.as_ref().is_some_and(|http| http.listen == *address) {
+            return None;
+        }
+        Some(address)
+    }
+
+    pub(super) fn check_web_servers(&self) -> Result<(), Vec<WiringFault>> {
+        let mut faults = Vec::new();
+        if let Some(address) = self.own_page_address()
+            && let Err(error) = address.to_socket_addrs()
+        {
+            faults = bad_address(address, &error);
+        }
+        #[cfg(feature = "http")]
+        faults.extend(self.check_http().err().unwrap_or_default());
+        if faults.is_empty() { Ok(()) } else { Err(faults) }
+    }
+
+    pub(super) fn bind_web_servers(&self) -> Result<BoundWebServers, Vec<WiringFault>> {
+        let bind = |address| TcpListener::bind(address).map_err(|error| bad_address(address, &error));
+        let listener = self.own_page_address().map(bind).transpose()?;
+        let page = self.pages.clone().map(|mut pages| {
+            pages.hosts.extend(pages.listen.rsplit_once(':').map(|(host, _)| host.to_owned()));
+            BoundPage { listener, token_file: pages.token_file, dir: self.dir.clone(), hosts: pages.hosts }
+        });
+        Ok(BoundWebServers {
+            page,
+            #[cfg(feature = "http")]
+            rest: self.bind_http()?,
+        })
+    }
+}
+
+impl BoundPage {
+    fn site(self, node: &Running, shared_token: Option<&BearerToken>) -> io::Result<Arc<Site>> {
+        let token = match (self.token_file, shared_token) {
+            (None, Some(token)) => token.clone(),
+            (file, _) => page_token(file.or(self.dir.map(|dir| dir.join(TOKEN_FILE))).as_deref())?,
+        };
+        Ok(Site::new(Arc::new(ClusterPage(Box::new(node.clone()))), token, self.hosts))
+    }
+}
+
+impl BoundWebServers {
+    /// Starts serving. The node runs already, so its directory exists for the token file.
+    pub(super) fn serve(mut self, node: &Running) -> io::Result<()> {
+        let mut servers = WebServers::default();
+        if let Some(listener) = self.page.as_mut().and_then(|page| page.listener.take())
+            && let Some(page) = self.page.take()
+        {
+            let site = page.site(node, None)?;
+            let server = servers.page.insert(PageServer::start(listener, site.clone())?);
+            servers.site = Some((site, server.local_addr()));
+        }
+        #[cfg(feature = "http")]
+        if let Some(mut rest) = self.rest {
+            if let Some(page) = self.page {
+                let site = page.site(node, rest.options.token.as_ref())?;
+                servers.site = Some((site.clone(), rest.listener.local_addr()?));
+                rest.options.site = Some(site);
+            }
+            servers.rest = Some(rest.serve(node)?);
+        }
+        *node.web_servers() = servers;
+        Ok(())
+    }
+}
+
+impl Running {
+    /// Returns the address of the node's web page, if the node serves one.
+    pub fn page_addr(&self) -> Option<SocketAddr> {
+        self.web_servers().site.as_ref().map(|(_, address)| *address)
+    }
+
+    /// Returns a new URL that opens the node's web page, if the node serves one. The URL works once, within 24 hours.
+    pub fn page_login(&self) -> Option<String> {
+        self.web_servers().site.as_ref().and_then(|(site, address)| site.login_url(*address).ok())
+    }
+
+    pub(super) fn web_servers(&self) -> MutexGuard<'_, WebServers> {
+        self.node.serving.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stops accepting requests. Requests in progress get a grace period to finish.
+    pub(super) fn stop_web_servers(&self) {
+        // The lock is released before the wait for the requests.
+        let servers = std::mem::take(&mut *self.web_servers());
+        drop(servers);
+    }
+}
+
+impl ClusterSource for Running {
+    fn name(&self) -> &str {
+        Running::name(self)
+    }
+
+    fn overview(&self) -> Result<Overview, CallError> {
+        Running::overview(self)
+    }
+
+    fn history(&self, span: HistorySpan) -> Result<ClusterHistory, CallError> {
+        Running::history(self, span)
+    }
+
+    fn copies(&self, after: &str, limit: usize) -> Result<CopiesPage, CallError> {
+        Running::copies(self, after, limit)
+    }
+}

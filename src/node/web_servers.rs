@@ -1,0 +1,15 @@
+//! The web servers of a started node.
+
+use crate::http::pages::{PageServer, Site};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// Dropping this value stops the servers.
+#[derive(Default)]
+pub(super) struct WebServers {
+    /// The page with its address, on either of the two servers.
+    pub(super) site: Option<(Arc<Site>, SocketAddr)>,
+    pub(super) page: Option<PageServer>,
+    #[cfg(feature = "http")]
+    pub(super) rest: Option<crate::http::HttpServer>,
+}
