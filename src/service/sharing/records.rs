@@ -86,6 +86,8 @@ pub struct Picture {
     pub label: CircleText,
     pub body: BodyInfo,
     pub copy: CopyState,
+    /// Time of the publication. The directory sets this value.
+    pub published: u64,
 }
 
 /// The encrypted part of a picture's record.
@@ -211,6 +213,8 @@ pub struct Loan {
     pub since: u64,
     /// Number of opened views. The number never falls.
     pub used: u32,
+    /// Time at which the newest view was opened.
+    pub last_look: Option<u64>,
     /// Number of views for which the cluster's share was released: `used`, or `used + 1`.
     pub reserved: u32,
     /// The viewer's devices that fetched the picture, and whether each device still has the file.

@@ -88,6 +88,7 @@ impl TestCircle {
             label: CircleText::default(),
             body,
             copy: CopyState::Uploading,
+            published: 0,
         }
     }
 

@@ -187,7 +187,7 @@ impl Circle {
             }
             _ => picture.copy = CopyState::None,
         }
-        self.feed.put(Record::Picture(picture));
+        self.feed.put(Record::Picture(Picture { published: entry.now, ..picture }));
         Ok(())
     }
 

@@ -47,7 +47,8 @@ impl Loans<'_> {
             _ => Default::default(),
         };
         self.shares.0.insert((terms.picture, terms.viewer), share);
-        self.store(Loan { grant, status: GrantStatus::Active, since: self.entry.now, used, reserved, devices });
+        let (since, last_look) = (self.entry.now, earlier.and_then(|loan| loan.last_look));
+        self.store(Loan { grant, status: GrantStatus::Active, since, used, last_look, reserved, devices });
         Ok(())
     }
 
@@ -81,7 +82,7 @@ impl Loans<'_> {
         let is_unused = ticket > loan.used || planted!(self.entry.mutant, TicketOpensTwice);
         let is_reserved = ticket == loan.reserved || planted!(self.entry.mutant, ShareWithoutCount);
         require(is_unused && is_reserved && version == loan.terms().version, Refusal::Conflict)?;
-        self.store(Loan { used: ticket, reserved: ticket, ..loan });
+        self.store(Loan { used: ticket, reserved: ticket, last_look: Some(self.entry.now), ..loan });
         Ok(())
     }
 

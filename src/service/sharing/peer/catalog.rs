@@ -57,6 +57,8 @@ pub struct PictureInfo {
     pub has_cover: bool,
     /// Whether the picture can be fetched while its owner is away.
     pub copy: CopyState,
+    /// Time of the publication.
+    pub published: u64,
     #[serde(skip)]
     pub(crate) source: Option<SourceFile>,
 }
@@ -91,6 +93,12 @@ pub struct GrantInfo {
     pub viewer: PersonId,
     /// Whether the viewer may look again, and why not.
     pub status: GrantStatus,
+    /// Time at which the grant was given or changed, or got its status.
+    pub since: u64,
+    /// Rises with each grant and each change for this picture and this viewer, from 1.
+    pub version: u32,
+    /// Time of the newest used view.
+    pub last_look: Option<u64>,
     /// Number of granted views, including the used views.
     pub views: u32,
     /// Number of used views, on all devices of the viewer. The number never falls.
@@ -117,6 +125,9 @@ impl GrantInfo {
             owner: terms.owner,
             viewer: terms.viewer,
             status: loan.status,
+            since: loan.since,
+            version: terms.version,
+            last_look: loan.last_look,
             views: terms.views,
             used: loan.used,
             left: loan.allows_view().map_or(0, |()| terms.views.saturating_sub(loan.used)),
@@ -143,6 +154,8 @@ pub struct PeerStatus {
     pub transfers: Vec<Transfer>,
     /// Number of files in the folder `borrowed`.
     pub borrowed_files: usize,
+    /// Pictures with a view that was counted after its caller had given up. The next look gets that view.
+    pub kept_views: Vec<PictureId>,
     /// Bytes of pictures that came directly from other peers since the start.
     pub bytes_from_owners: u64,
     /// Bytes of pictures that came from the cluster's copies since the start.

@@ -416,6 +416,7 @@ impl Answers<ReadPeerStatus> for SharingPeer {
             as_of: self.resources.mirror.as_of,
             transfers: self.transfers.progress(),
             borrowed_files: self.transfers.borrowed().count(),
+            kept_views: self.viewings.kept().collect(),
             bytes_from_owners: self.transfers.bytes_from_owners,
             bytes_from_cluster: self.transfers.bytes_from_cluster,
         };

@@ -171,11 +171,11 @@ impl Mirror {
     }
 
     fn picture_info(&self, picture: &Picture) -> PictureInfo {
-        let Picture { id, owner, body, copy, .. } = *picture;
+        let Picture { id, owner, body, copy, published, .. } = *picture;
         let label: Option<Label> = self.titles.decrypt(&picture.label, &(id, owner, body));
         let title = printable(label.as_ref().map_or(UNREADABLE, |label| &label.title));
         let source = label.and_then(|label| label.source).filter(|_| owner == self.me());
-        PictureInfo { id, title, owner, size: body.size, has_cover: body.has_cover, copy, source }
+        PictureInfo { id, title, owner, size: body.size, has_cover: body.has_cover, copy, published, source }
     }
 }
 

@@ -62,7 +62,7 @@ impl Publications {
         let (owner, device) = (peer.mirror.me(), peer.config.profile.device);
         let label = peer.mirror.titles().encrypt(label, &(id, owner, body), &mut peer.config.entropy);
         let copy = if *copy { CopyState::Uploading } else { CopyState::None };
-        let picture = Box::new(Picture { id, owner, device, label, body: *body, copy });
+        let picture = Box::new(Picture { id, owner, device, label, body: *body, copy, published: 0 });
         peer.outbox.push(Some(Action::Publish(picture)), reply.deadline(), AfterCommand::Publishing(id));
     }
 

@@ -62,6 +62,11 @@ impl Viewings {
         self.0.keys().copied()
     }
 
+    /// Returns the pictures whose counted view waits for the next look.
+    pub(super) fn kept(&self) -> impl Iterator<Item = PictureId> {
+        self.0.iter().filter(|(_, viewing)| matches!(viewing.stage, ViewStage::Opened(_))).map(|(id, _)| *id)
+    }
+
     pub(super) fn begin(&mut self, Look(id, mode): Look, reply: Reply<Look>, mirror: &Mirror) -> Result<(), Refusal> {
         if let Some(viewing) = self.0.get_mut(&id) {
             let wants_the_same = (mode == LookMode::Cover) == (viewing.mode == LookMode::Cover);
