@@ -54,16 +54,19 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let mut cloud = LocalCloud::open(&args.dir.join("cloud"), None, None)?;
     cloud.start_nodes(&report)?;
     let invitation = cloud.first_circle(PEOPLE.len() as u32, Duration::from_secs(3600))?;
-    let peers: io::Result<Vec<_>> =
+    let peers: io::Result<(Vec<_>, Vec<_>)> =
         (0..PEOPLE.len()).map(|person| start_peer(&args.dir, person, invitation.as_ref())).collect();
-    let peers = peers.map_err(CliError::failed)?;
+    let (peers, pages) = peers.map_err(CliError::failed)?;
 
     let program = std::env::args().next().unwrap_or_default();
     let commands = TOUR.map(|(person, command, _)| {
         format!("{} peer --profile {} {command}", quoted(&program), quoted(&args.dir.join(person).to_string_lossy()))
     });
-    let mut text =
-        "\nalpha, beta and gamma are online, with two pictures each. Try this in another terminal:\n\n".to_string();
+    let mut text = "\nalpha, beta and gamma are online, with two pictures each. Open their pages:\n\n".to_string();
+    for ((name, _), page) in PEOPLE.iter().zip(&pages) {
+        text += &format!("  {name:5}  {page}\n");
+    }
+    text += "\nOr try this in another terminal:\n\n";
     for (command, (.., explanation)) in commands.iter().zip(TOUR) {
         text += &format!("  # {explanation}\n  {command}\n");
     }
@@ -71,19 +74,20 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         "\nPictures in {} are published by themselves. Ctrl-C stops the demo.",
         args.dir.join("alpha-pictures").display()
     );
-    report(&json!({ "event": "ready", "try": commands }), &text);
+    report(&json!({ "event": "ready", "try": commands, "pages": pages }), &text);
     cloud.supervise(&stop, &report)?;
     supervise::stop(peers);
     Ok(())
 }
 
-fn start_peer(dir: &Path, person: usize, invitation: Option<&Invitation>) -> io::Result<Supervised> {
+/// Returns the process, and the login address of its page.
+fn start_peer(dir: &Path, person: usize, invitation: Option<&Invitation>) -> io::Result<(Supervised, String)> {
     let (name, pictures) = PEOPLE[person];
     let folder = dir.join(format!("{name}-pictures"));
     fs::create_dir_all(&folder)?;
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["peer", "--supervised", "--json", "--name", name]).env_remove("NODEWRIGHT_INVITATION");
-    command.arg("--profile").arg(dir.join(name)).arg("--folder").arg(&folder);
+    command.arg("--profile").arg(dir.join(name)).arg("--folder").arg(&folder).args(["--http", "127.0.0.1:0"]);
     if let Some(invitation) = invitation {
         // Other users of the machine can read the arguments of a process, but not its environment.
         command.env("NODEWRIGHT_INVITATION", invitation.to_string());
@@ -96,7 +100,9 @@ fn start_peer(dir: &Path, person: usize, invitation: Option<&Invitation>) -> io:
             dir.display()
         )));
     }
-    Supervised::start_up(&mut command, &dir.join(format!("{name}.log")), name)
+    let (peer, line) = Supervised::start_up_with_line(&mut command, &dir.join(format!("{name}.log")), name)?;
+    let event: serde_json::Value = serde_json::from_str(&line)?;
+    Ok((peer, event["page"].as_str().unwrap_or_default().into()))
 }
 
 /// Quotes a word for a shell, if necessary.

@@ -86,6 +86,8 @@ pub(super) enum PeerCommand {
         #[arg(long)]
         cover: bool,
     },
+    /// Print a new address that logs one browser in to the page Pictures
+    Page,
     /// Show the people in the circle
     People,
     /// Print an invitation for new people

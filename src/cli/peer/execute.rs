@@ -69,6 +69,10 @@ impl Execution {
             PeerCommand::List => self.list(|lists| lists.pictures()),
             PeerCommand::Inbox => self.list(|lists| lists.inbox()),
             PeerCommand::People => self.list(|lists| lists.people()),
+            PeerCommand::Page => {
+                let address = peer.page_login()?;
+                self.output((json!({ "page": address }), address))
+            }
             PeerCommand::Status => {
                 let refreshed = self.refresh_briefly();
                 self.output(lists::status(&*peer.catalog()?, &peer.status()?, refreshed.is_ok()))?;

@@ -47,7 +47,7 @@ pub(super) struct Args {
     /// Folder for the person's keys and for sealed pictures [default: profile]
     #[arg(long, value_name = "DIR", global = true, env = "NODEWRIGHT_PROFILE")]
     profile: Option<PathBuf>,
-    /// TOML file with the keys profile, name, invitation, folder, copy, listen, advertise, servers, prefetch and timeout
+    /// TOML file with the keys profile, name, invitation, folder, copy, http, listen, advertise, servers, prefetch and timeout
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
     /// Time limit of an operation; a transfer may take longer while it makes progress [default: 15s]
@@ -68,6 +68,9 @@ pub(super) struct Args {
     /// Store no encrypted copies in the cluster: pictures then arrive only while this peer runs
     #[arg(long)]
     no_copy: bool,
+    /// Serve the page Pictures on this address, such as 127.0.0.1:9100, and print a login
+    #[arg(long, value_name = "HOST:PORT")]
+    http: Option<String>,
     /// Address on which other peers fetch pictures [default: a free port on loopback]
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
@@ -94,6 +97,7 @@ impl Args {
             invitation: self.invitation.as_deref().map(str::parse).transpose()?.or(file.invitation),
             folder: self.folder.clone().or(file.folder),
             copy: file.copy && !self.no_copy,
+            http: self.http.clone().or(file.http),
             listen: self.listen.clone().unwrap_or(file.listen),
             advertise: self.advertise.clone().or(file.advertise),
             servers: self.servers.clone().unwrap_or(file.servers),
@@ -103,7 +107,7 @@ impl Args {
     }
 
     fn has_start_options(&self) -> bool {
-        let has_text = [&self.name, &self.listen, &self.advertise].into_iter().any(Option::is_some);
+        let has_text = [&self.name, &self.http, &self.listen, &self.advertise].into_iter().any(Option::is_some);
         has_text || self.no_copy || self.folder.is_some() || self.servers.is_some()
     }
 }

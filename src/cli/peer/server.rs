@@ -38,13 +38,17 @@ pub(super) fn run(options: PeerOptions, supervised: bool, json: bool, terminal: 
     let name = me.map_or("this peer", |me| &me.name);
     let mut text =
         format!("{name} is running; Ctrl-C stops it. Try: nodewright peer --profile {} list", profile.display());
+    let page = peer.page_login().ok();
+    if let Some(address) = &page {
+        text += &format!("\nYour pictures: {address}\nThis address works once. The command `page` prints a new one.");
+    }
     if let Some(invitation) = &invitation {
         text += &format!("\n\nThis peer runs its own cluster at {}. ", invitation.servers().join(", "));
         text += &how_to_join(invitation, FIRST_INVITATION.0);
     }
     let event = json!({
         "event": "up", "name": name, "id": peer.id(), "listen": peer.local_addr(), "pid": std::process::id(),
-        "invitation": invitation.map(|invitation| invitation.to_string()),
+        "invitation": invitation.map(|invitation| invitation.to_string()), "page": page,
     });
     terminal.report(json, &event, &text);
 

@@ -61,6 +61,11 @@ impl Supervised {
 
     /// Like `start`, but waits for the child's first line of output.
     pub fn start_up(command: &mut Command, log: &Path, name: &str) -> io::Result<Self> {
+        Supervised::start_up_with_line(command, log, name).map(|(started, _)| started)
+    }
+
+    /// Works like [`Supervised::start_up`], and also returns the first line of the child's output.
+    pub fn start_up_with_line(command: &mut Command, log: &Path, name: &str) -> io::Result<(Self, String)> {
         let (mut started, stdout) = Supervised::start(command, log)?;
         let mut line = String::new();
         BufReader::new(stdout).read_line(&mut line)?;
@@ -68,7 +73,7 @@ impl Supervised {
             let status = started.child.wait()?;
             return Err(io::Error::other(started.did_not_start(name, status)));
         }
-        Ok(started)
+        Ok((started, line))
     }
 
     /// Builds the error message for a failed start, with the last lines of the child's log.

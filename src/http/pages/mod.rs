@@ -5,6 +5,7 @@
 //! | `page` `form` | the interface that a page implements; decoding of forms |
 //! | `markup` `frame` | escaping; the header and the assets that all pages share |
 //! | `gate` `token` | access control: every request passes the gate |
+//! | `pictures` | the page of a peer |
 //! | `site` | routes, limits and response headers |
 //! | `cluster` | the page of a node, with JSON and metrics |
 //! | `live` | server-sent events, rendered once for all watchers |
@@ -18,6 +19,8 @@ mod gate;
 mod live;
 mod markup;
 mod page;
+#[cfg(feature = "sharing")]
+pub(crate) mod pictures;
 mod site;
 #[cfg(test)]
 mod tests;

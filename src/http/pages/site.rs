@@ -212,6 +212,12 @@ pub struct PageServer {
     thread: ServerThread,
 }
 
+impl std::fmt::Debug for PageServer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "PageServer({})", self.local_addr())
+    }
+}
+
 impl PageServer {
     /// Serves on a bound listener, on a thread of its own.
     ///

@@ -30,6 +30,9 @@ impl Peer {
             return Err(SharingError::Invalid(problem.into()));
         }
         let watched = options.folder.as_deref().map(WatchedFolder::find).transpose()?;
+        if options.http.is_some() && !cfg!(feature = "pages") {
+            return Err(SharingError::Invalid("'http' needs the feature `pages`".into()));
+        }
         let folder = ProfileFolder::lock(&options.profile)?;
         let (saved, has_joined) = (folder.read()?, folder.has_joined());
         let has_own_cluster =
@@ -52,6 +55,8 @@ impl Peer {
         joined
             .and_then(|()| watched.map_or(Ok(()), |watched| watched.watch(peer.clone())))
             .inspect_err(|_| peer.stop())?;
+        #[cfg(feature = "pages")]
+        super::page::serve(&peer, &options).inspect_err(|_| peer.stop())?;
         Ok(peer)
     }
 }

@@ -5,7 +5,7 @@
 //! | `directory_part` | the directory's settings, and its connection to the file ring |
 //! | `circles` | adds the directory to a node, and creates circles |
 //! | `options` `profile_folder` `launch` | starts a peer |
-//! | `peer` | the peer's handle |
+//! | `peer` `page` | the peer's handle; its web page |
 //! | `watched_folder` | publishes the files of a folder |
 //! | `images` | checks pictures, and hides them in covers |
 
@@ -14,6 +14,8 @@ mod directory_part;
 mod images;
 mod launch;
 mod options;
+#[cfg(feature = "pages")]
+mod page;
 mod peer;
 mod profile_folder;
 mod watched_folder;

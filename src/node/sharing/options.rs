@@ -26,6 +26,8 @@ settings! {
         listen: String = "127.0.0.1:0".into(), from |address: impl Into<String>| address.into();
         /// The address that other peers use, if it differs from the address to listen on.
         advertise: Option<String> = None, from |address: impl Into<String>| Some(address.into());
+        /// Serves the page *Pictures* on this address, such as `127.0.0.1:9100`. Needs the feature `pages`. Default: no page.
+        http: Option<String> = None, from |address: impl Into<String>| Some(address.into());
         /// Replaces the invitation's addresses of the cluster, for example after the nodes have moved.
         servers: Vec<String> = Vec::new();
         /// Granted pictures are fetched in advance, up to this number of bytes. Default: 4 GiB.

@@ -2,6 +2,8 @@
 
 use super::options::PublishOptions;
 use super::profile_folder::ProfileFolder;
+#[cfg(feature = "pages")]
+use crate::http::pages::PageServer;
 use crate::node::Running;
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PictureId};
@@ -53,13 +55,26 @@ pub(super) struct PeerNodes {
 #[derive(Clone, Debug)]
 pub struct Peer {
     nodes: Arc<PeerNodes>,
+    #[cfg(feature = "pages")]
+    page: Arc<std::sync::Mutex<Option<PageServer>>>,
     id: PersonId,
     timeout: Duration,
 }
 
 impl Peer {
     pub(super) fn new(nodes: PeerNodes, timeout: Duration) -> Self {
-        Peer { id: nodes.profile.identity().id(), nodes: Arc::new(nodes), timeout }
+        Peer {
+            id: nodes.profile.identity().id(),
+            nodes: Arc::new(nodes),
+            #[cfg(feature = "pages")]
+            page: Arc::default(),
+            timeout,
+        }
+    }
+
+    #[cfg(feature = "pages")]
+    pub(super) fn page(&self) -> std::sync::MutexGuard<'_, Option<PageServer>> {
+        self.page.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// Returns a handle whose operations have this time limit.
@@ -234,6 +249,8 @@ impl Peer {
     /// Stops the peer, and blocks until it has stopped.
     pub fn stop(&self) {
         self.nodes.node.stop();
+        #[cfg(feature = "pages")]
+        drop(self.page().take());
         self.nodes.cluster.iter().for_each(Running::stop);
         self.nodes.folder.unlock();
     }

@@ -1,6 +1,7 @@
 //! Picture sharing and the cloud, with real processes.
 
 mod bad_input;
+mod browser;
 mod cloud;
 mod journeys;
 mod strangers;

@@ -1,0 +1,92 @@
+//! The changes that forms ask for.
+
+use super::backend::PeerBackend;
+use super::parts::{name, title};
+use crate::http::pages::Fields;
+use crate::service::sharing::error::SharingError;
+use crate::service::sharing::identity::{PersonId, PictureId};
+use crate::service::sharing::peer::{Catalog, PeerOperation};
+use std::time::{Duration, Instant};
+
+/// An action that has waited this long fails at once without a cluster. Otherwise the timeouts of a queue would add up.
+const WAIT_FOR_CLUSTER: Duration = Duration::from_secs(10);
+
+/// One change of the directory.
+pub(super) struct FormAction {
+    operation: PeerOperation,
+    /// The version of the grant that the form showed; 0 if there was no grant. So a repeated POST adds no views.
+    version: u32,
+}
+
+impl FormAction {
+    /// Reads the actions of a form. Returns `None` if the verb is unknown, or if a field is missing or malformed.
+    pub(super) fn parse(verb: &str, form: &Fields) -> Option<Vec<Self>> {
+        let picture = || PictureId::parse(form.get("picture")?);
+        let person = || PersonId::parse(form.get("person")?);
+        let number = |field| form.get(field)?.parse::<u32>().ok();
+        let views = || number("views").filter(|views| *views > 0);
+        let (operation, version) = match verb {
+            "ask" => {
+                let request = |id| Some(PeerOperation::Request(PictureId::parse(id)?, views()?));
+                let action = |id| Some(FormAction { operation: request(id)?, version: 0 });
+                return form.all("picture").into_iter().map(action).collect();
+            }
+            "share" => return Self::parse_grants(picture()?, form),
+            "grant" => (PeerOperation::Grant(picture()?, person()?, views()?.into()), number("version")?),
+            "change" => (PeerOperation::Change(picture()?, person()?, number("views")?.into()), number("version")?),
+            "deny" => (PeerOperation::Deny(picture()?, person()?), 0),
+            "revoke" => (PeerOperation::Revoke(picture()?, person()?), 0),
+            "take-back" => (PeerOperation::TakeBack(picture()?), 0),
+            "withdraw" => (PeerOperation::Withdraw(picture()?), 0),
+            _ => return None,
+        };
+        Some(vec![FormAction { operation, version }])
+    }
+
+    /// Reads one group of fields for each person. People with 0 views get no grant.
+    fn parse_grants(picture: PictureId, form: &Fields) -> Option<Vec<Self>> {
+        let (views, versions, mut actions) = (form.all("views"), form.all("version"), Vec::new());
+        for (at, person) in form.all("person").into_iter().enumerate() {
+            let views: u32 = views.get(at)?.parse().ok()?;
+            if views > 0 {
+                let operation = PeerOperation::Grant(picture, PersonId::parse(person)?, views.into());
+                actions.push(FormAction { operation, version: versions.get(at)?.parse().ok()? });
+            }
+        }
+        Some(actions)
+    }
+
+    /// Blocks until the outcome is known, or until the peer's timeout.
+    pub(super) fn run(&self, peer: &dyn PeerBackend, queued_at: Instant) -> Result<(), SharingError> {
+        if queued_at.elapsed() > WAIT_FOR_CLUSTER && peer.status()?.connected_to.is_none() {
+            return Err(SharingError::Unreachable);
+        }
+        if let PeerOperation::Grant(picture, viewer, _) | PeerOperation::Change(picture, viewer, _) = self.operation {
+            // An earlier attempt with an unknown outcome may be missing in the catalog.
+            peer.run(PeerOperation::Refresh)?;
+            if peer.catalog()?.grant(picture, viewer).map_or(0, |grant| grant.version) != self.version {
+                let problem = "these views were already given or changed: look at the new numbers first";
+                return Err(SharingError::Invalid(problem.into()));
+            }
+        }
+        peer.run(self.operation)
+    }
+
+    /// Returns the name of the attempt, and the sentence for its success.
+    pub(super) fn describe(&self, catalog: &Catalog) -> (String, String) {
+        let of = |noun, picture, person| format!("{}’s {noun} {}", name(catalog, person), title(catalog, picture));
+        let (attempt, done, object) = match self.operation {
+            PeerOperation::Request(picture, _) => ("Asking for", "asked for", title(catalog, picture).into()),
+            PeerOperation::Withdraw(picture) => ("Withdrawing", "withdrew", title(catalog, picture).into()),
+            PeerOperation::TakeBack(picture) => {
+                ("Taking back", "took back", format!("the request for {}", title(catalog, picture)))
+            }
+            PeerOperation::Deny(picture, person) => ("Denying", "denied", of("request for", picture, person)),
+            PeerOperation::Grant(picture, person, _) => ("Granting", "granted", of("views of", picture, person)),
+            PeerOperation::Change(picture, person, _) => ("Changing", "changed", of("views of", picture, person)),
+            PeerOperation::Revoke(picture, person) => ("Revoking", "revoked", of("views of", picture, person)),
+            _ => ("Changing", "changed", "the circle".into()),
+        };
+        (format!("{attempt} {object}"), format!("You {done} {object}."))
+    }
+}

@@ -1,0 +1,18 @@
+//! The interface between the page and its peer.
+
+use crate::service::sharing::error::SharingError;
+use crate::service::sharing::identity::{PersonId, PictureId};
+use crate::service::sharing::peer::{Catalog, OpenPicture, PeerOperation, PeerStatus};
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// The operations of a running peer. Each method blocks like the method of `Peer` with the same name.
+pub(crate) trait PeerBackend: Send + Sync {
+    fn catalog(&self) -> Result<Arc<Catalog>, SharingError>;
+    fn status(&self) -> Result<PeerStatus, SharingError>;
+    fn run(&self, operation: PeerOperation) -> Result<(), SharingError>;
+    fn publish(&self, picture: Bytes, title: &str) -> Result<PictureId, SharingError>;
+    fn wait_for_transfer(&self, picture: PictureId) -> Result<(), SharingError>;
+    fn look(&self, picture: PictureId) -> Result<OpenPicture, SharingError>;
+    fn code(&self, person: PersonId) -> Result<String, SharingError>;
+}

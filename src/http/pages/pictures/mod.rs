@@ -1,0 +1,35 @@
+//! The page *Pictures*: the user interface of one peer.
+//!
+//! `GET /pictures/revoke` shows a question, and `POST /pictures/revoke` acts. The other actions work alike. A POST only
+//! queues its work, so no click waits for the cluster or for another peer. The script shows the same questions in a dialog.
+//!
+//! | file | content |
+//! |---|---|
+//! | `backend` `worker` | the interface to the peer; threads with a bounded queue |
+//! | `routes` | the addresses, and the cached view |
+//! | `actions` `upload` `notices` | changes from forms; files from forms; their outcomes |
+//! | `looks` | the only place that spends a view |
+//! | `previews` `images` | thumbnails and safety codes; conversions for the browser |
+//! | `view` `sections` `history` `dialogs` | the markup |
+//! | `paging` `parts` | search and pages of long lists; small pieces of markup |
+
+mod actions;
+mod backend;
+mod dialogs;
+mod history;
+mod images;
+mod looks;
+mod notices;
+mod paging;
+mod parts;
+mod previews;
+mod routes;
+mod sections;
+#[cfg(test)]
+mod tests;
+mod upload;
+mod view;
+mod worker;
+
+pub(crate) use backend::PeerBackend;
+pub(crate) use routes::PicturesPage;

@@ -1,0 +1,269 @@
+//! The addresses of the page.
+
+use super::actions::FormAction;
+use super::backend::PeerBackend;
+use super::dialogs::{self, LookDialog};
+use super::looks::{LookStage, Looks};
+use super::notices::Notices;
+use super::paging::Paging;
+use super::parts::{name, sentence};
+use super::previews::Previews;
+use super::sections::Sections;
+use super::upload;
+use super::view::{self, ClusterContact};
+use super::worker::{TaskQueue, lock};
+use crate::http::pages::{Asset, Fields, Html, Page, PageReply, PageRequest, PageView, html};
+use crate::service::sharing::error::SharingError;
+use crate::service::sharing::identity::{PersonId, PictureId};
+use crate::service::sharing::peer::{Catalog, PeerStatus};
+use crate::service::sharing::records::PICTURE_BYTES_MAX;
+use serde_json::json;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+const QUEUED_FORMS_MAX: usize = 256;
+const QUEUED_UPLOADS_MAX: usize = 2;
+/// A GET waits at most this long for background work.
+const OUTCOME_WAIT: Duration = Duration::from_millis(500);
+/// The ages on the page are rendered again after this number of seconds.
+const AGE_STEP: u64 = 20;
+
+/// The values on which the lists depend. While the values stay equal, a watching tab causes no rendering.
+#[derive(PartialEq)]
+struct ViewInputs {
+    catalog_version: u64,
+    previews_version: u64,
+    age_step: u64,
+    contact: ClusterContact,
+    paging: Paging,
+    kept: Vec<PictureId>,
+}
+
+/// See [the module](super).
+pub(crate) struct PicturesPage {
+    peer: Arc<dyn PeerBackend>,
+    watched_folder: Option<String>,
+    looks: Looks,
+    previews: Previews,
+    paging: Mutex<Paging>,
+    notices: Arc<Mutex<Notices>>,
+    /// One thread, so that changes keep the order of the clicks.
+    changes: TaskQueue,
+    /// A second queue, so that a revocation overtakes large files.
+    uploads: TaskQueue,
+    rendered: Mutex<Option<(ViewInputs, PageView)>>,
+}
+
+impl PicturesPage {
+    pub(crate) fn start(peer: Arc<dyn PeerBackend>, watched_folder: Option<String>) -> io::Result<Self> {
+        Ok(PicturesPage {
+            watched_folder,
+            looks: Looks::start(peer.clone())?,
+            previews: Previews::start(peer.clone())?,
+            paging: Mutex::default(),
+            notices: Arc::default(),
+            changes: TaskQueue::start("nw-changes", 1, QUEUED_FORMS_MAX)?,
+            uploads: TaskQueue::start("nw-uploads", 1, QUEUED_UPLOADS_MAX)?,
+            rendered: Mutex::default(),
+            peer,
+        })
+    }
+
+    fn pending(&self) -> usize {
+        self.changes.pending() + self.uploads.pending()
+    }
+
+    fn state(&self) -> Result<(Arc<Catalog>, PeerStatus), SharingError> {
+        let (catalog, mut status) = (self.peer.catalog()?, self.peer.status()?);
+        status.kept_views.extend(self.looks.kept(&catalog));
+        Ok((catalog, status))
+    }
+
+    fn lists(&self, catalog: &Catalog, status: PeerStatus) -> PageView {
+        let (now, paging) = (UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(), lock(&self.paging).clone());
+        let inputs = ViewInputs {
+            catalog_version: catalog.version,
+            previews_version: self.previews.version(),
+            age_step: now / AGE_STEP,
+            contact: ClusterContact::of(&status),
+            paging,
+            kept: status.kept_views,
+        };
+        let mut rendered = lock(&self.rendered);
+        if let Some((_, view)) = rendered.as_ref().filter(|(earlier, _)| *earlier == inputs) {
+            return view.clone();
+        }
+        let sections = Sections { catalog, paging: &inputs.paging, previews: &self.previews, kept: &inputs.kept, now };
+        let view = view::render(&sections, inputs.contact, self.watched_folder.as_deref());
+        rendered.insert((inputs, view)).1.clone()
+    }
+
+    fn json(&self) -> Result<PageReply, SharingError> {
+        // Read first: with no pending work, the catalog and the notices have all outcomes.
+        let pending = self.pending();
+        let (catalog, status) = self.state()?;
+        let mut all = json!(catalog);
+        (all["status"], all["pending"], all["notices"]) = (json!(status), json!(pending), json!(*lock(&self.notices)));
+        Ok(PageReply::json(200, &all))
+    }
+
+    /// Never calls the peer, so the answer comes at once. Returns `None` for a malformed form.
+    fn post(&self, verb: &str, form: &Fields) -> Option<PageReply> {
+        let pass = form.get("pass").filter(|pass| pass.bytes().all(|digit| digit.is_ascii_hexdigit()));
+        match verb {
+            "look" => {
+                self.looks.confirm(pass?);
+                return Some(PageReply::SeeOther(format!("/pictures/viewing?pass={}", pass?)));
+            }
+            "find" => return Some(PageReply::SeeOther(format!("/#{}", lock(&self.paging).set(form)?))),
+            "close" => self.looks.close(pass.unwrap_or_default()),
+            "dismiss" => *lock(&self.notices) = Notices::default(),
+            _ => return Some(self.queue_actions(FormAction::parse(verb, form)?)),
+        }
+        Some(PageReply::SeeOther("/".into()))
+    }
+
+    fn queue_actions(&self, actions: Vec<FormAction>) -> PageReply {
+        let (peer, notices, queued_at) = (self.peer.clone(), self.notices.clone(), Instant::now());
+        queued(self.changes.push(Box::new(move || {
+            let catalog = peer.catalog();
+            for action in actions {
+                let (attempt, done) = catalog.as_ref().map(|catalog| action.describe(catalog)).unwrap_or_default();
+                let outcome = action.run(&*peer, queued_at);
+                lock(&notices).add(&attempt, outcome.map(|()| done));
+            }
+        })))
+    }
+
+    fn queue_upload(&self, request: &PageRequest) -> Option<PageReply> {
+        let content_type = request.headers.get("content-type")?.to_str().ok()?.to_owned();
+        let (peer, notices, body) = (self.peer.clone(), self.notices.clone(), request.body.clone());
+        Some(queued(self.uploads.push(Box::new(move || {
+            let Some(files) = upload::files(&content_type, &body) else {
+                let problem = SharingError::Invalid("the form is incomplete, or has too many files".into());
+                return lock(&notices).add("Adding pictures", Err(problem));
+            };
+            for (title, content) in files {
+                let outcome = upload::publish(&*peer, &title, content);
+                lock(&notices).add(&format!("Adding {title}"), outcome);
+            }
+        }))))
+    }
+
+    fn get(&self, verb: &str, query: &Fields) -> Result<Option<PageReply>, SharingError> {
+        let pass = query.get("pass").unwrap_or_default();
+        let picture = query.get("picture").and_then(PictureId::parse);
+        let (catalog, status) = self.state()?;
+        Ok(match verb {
+            "picture" => self.looks.take(pass, &catalog).map(|(kind, bytes)| PageReply::Content(200, kind, bytes)),
+            "thumbnail" => {
+                let png = picture.and_then(|id| self.previews.thumbnail(&catalog, id));
+                png.map(|png| PageReply::Content(200, "image/png", png))
+            }
+            "outcome" => {
+                // Without scripts, the next page is the only chance to show the outcome.
+                wait_briefly(&|| self.pending() == 0);
+                Some(PageReply::SeeOther("/".into()))
+            }
+            "viewing" => {
+                wait_briefly(&|| !matches!(self.looks.stage(pass, &catalog), Some((_, LookStage::Waiting))));
+                let dialog =
+                    |(picture, stage)| LookDialog { catalog: &catalog, status: &status, picture, pass }.render(&stage);
+                let closed = || dialogs::message("This look is over.", "Nothing more was counted.");
+                Some(page_of(self.looks.stage(pass, &catalog).map_or_else(closed, dialog)))
+            }
+            "add" => Some(page_of(dialogs::add())),
+            "look" | "ask" | "share" | "withdraw" | "change" | "revoke" | "code" => {
+                let question =
+                    self.question(verb, picture, query.get("person").and_then(PersonId::parse), &catalog, &status);
+                Some(page_of(
+                    question.unwrap_or_else(|| dialogs::message("This is no longer there.", "Nothing was changed.")),
+                ))
+            }
+            _ => None,
+        })
+    }
+
+    fn question(
+        &self,
+        verb: &str,
+        picture: Option<PictureId>,
+        person: Option<PersonId>,
+        catalog: &Catalog,
+        status: &PeerStatus,
+    ) -> Option<Html> {
+        match verb {
+            "code" => Some(dialogs::code(&name(catalog, person?), &self.previews.code(catalog.person(person?)?.id)?)),
+            "look" => {
+                let pass = &self.looks.offer(picture?)?;
+                Some(LookDialog { catalog, status, picture: picture?, pass }.render(&LookStage::Offered))
+            }
+            _ => dialogs::question(verb, catalog, catalog.picture(picture?)?, person),
+        }
+    }
+}
+
+impl Page for PicturesPage {
+    fn name(&self) -> &'static str {
+        "Pictures"
+    }
+
+    fn assets(&self) -> &'static [Asset] {
+        &[
+            Asset { name: "pictures.css", text: include_str!("../../../assets/pictures.css") },
+            Asset { name: "pictures.js", text: include_str!("../../../assets/pictures.js") },
+        ]
+    }
+
+    fn view(&self) -> PageView {
+        let mut view = match self.state() {
+            Ok((catalog, status)) => self.lists(&catalog, status),
+            Err(_) => {
+                view::plain(html!(r#"<section class="verdict sky"><h1>Your peer does not answer.</h1></section>"#))
+            }
+        };
+        view.main += lock(&self.notices).render(self.pending());
+        view
+    }
+
+    fn answer(&self, request: &PageRequest) -> Option<PageReply> {
+        let malformed = || PageReply::text(400, "The action is unknown, or a field is wrong. Nothing was done.");
+        let unavailable = |error| PageReply::text(503, &sentence(&error));
+        match (request.is_post, request.path.strip_prefix("/pictures/")) {
+            (true, Some("add")) => Some(self.queue_upload(request).unwrap_or_else(malformed)),
+            (true, Some(verb)) => Some(self.post(verb, &Fields::parse(&request.body)).unwrap_or_else(malformed)),
+            (false, Some(verb)) => self.get(verb, &request.query).unwrap_or_else(|error| Some(unavailable(error))),
+            (false, None) if request.path == "/pictures.json" => Some(self.json().unwrap_or_else(unavailable)),
+            _ => None,
+        }
+    }
+
+    fn upload_bytes_max(&self, path: &str) -> Option<usize> {
+        match path {
+            "/pictures/add" => Some(PICTURE_BYTES_MAX as usize + 4096),
+            // The form has about 100 bytes for each person of the circle.
+            "/pictures/share" => Some(128 << 10),
+            _ => None,
+        }
+    }
+}
+
+fn page_of(dialog: Html) -> PageReply {
+    // Chromium's back button restores a page with the status 200 despite `no-store`, including its picture.
+    PageReply::View(203, view::plain(dialog))
+}
+
+fn queued(has_room: bool) -> PageReply {
+    match has_room {
+        true => PageReply::SeeOther("/pictures/outcome".into()),
+        false => PageReply::text(503, "Too many changes are waiting. Nothing was done. Try again."),
+    }
+}
+
+fn wait_briefly(is_done: &dyn Fn() -> bool) {
+    let began = Instant::now();
+    while !is_done() && began.elapsed() < OUTCOME_WAIT {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}

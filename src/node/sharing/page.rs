@@ -1,0 +1,73 @@
+//! Connects a peer with the page *Pictures*.
+
+use super::local;
+use super::options::PeerOptions;
+use super::peer::Peer;
+use crate::http::pages::pictures::{PeerBackend, PicturesPage};
+use crate::http::pages::{PageServer, Site, TOKEN_FILE, page_token};
+use crate::service::sharing::error::SharingError;
+use crate::service::sharing::identity::{PersonId, PictureId};
+use crate::service::sharing::peer::{Catalog, OpenPicture, PeerOperation, PeerStatus};
+use bytes::Bytes;
+use std::net::TcpListener;
+use std::sync::Arc;
+
+/// Serves the page until the peer stops, if the options have an address for the page.
+pub(super) fn serve(peer: &Peer, options: &PeerOptions) -> Result<(), SharingError> {
+    let Some(address) = &options.http else { return Ok(()) };
+    let listener = TcpListener::bind(address)
+        .map_err(|error| local(format!("cannot serve the page on {address}: {error}; choose another address")))?;
+    if !listener.local_addr().map_err(local)?.ip().is_loopback() {
+        log::warn!(target: "nodewright::sharing", "the page on {address} sends pictures over the network without encryption");
+    }
+    let token = page_token(Some(&options.profile.join(TOKEN_FILE))).map_err(local)?;
+    let folder = options.folder.as_ref().map(|folder| folder.display().to_string());
+    let page = PicturesPage::start(Arc::new(peer.clone()), folder).map_err(local)?;
+    *peer.page() = Some(PageServer::start(listener, Site::new(Arc::new(page), token, Vec::new())).map_err(local)?);
+    Ok(())
+}
+
+impl Peer {
+    /// Returns a new address of the page *Pictures*. The address logs one browser in. Needs the feature `pages`.
+    ///
+    /// # Errors
+    /// The peer has stopped, or was started without [`PeerOptions::http`].
+    pub fn page_login(&self) -> Result<String, SharingError> {
+        let no_page = || SharingError::Invalid("this peer serves no page: start it with --http 127.0.0.1:9100".into());
+        self.page().as_ref().ok_or_else(no_page)?.login_url().map_err(local)
+    }
+}
+
+impl PeerBackend for Peer {
+    fn catalog(&self) -> Result<Arc<Catalog>, SharingError> {
+        Peer::catalog(self)
+    }
+
+    fn status(&self) -> Result<PeerStatus, SharingError> {
+        Peer::status(self)
+    }
+
+    fn run(&self, operation: PeerOperation) -> Result<(), SharingError> {
+        match operation {
+            PeerOperation::Refresh => self.refresh(),
+            PeerOperation::Withdraw(picture) => self.withdraw(picture),
+            _ => Peer::run(self, operation),
+        }
+    }
+
+    fn publish(&self, picture: Bytes, title: &str) -> Result<PictureId, SharingError> {
+        Peer::publish(self, picture, title)
+    }
+
+    fn wait_for_transfer(&self, picture: PictureId) -> Result<(), SharingError> {
+        Peer::wait_for_transfer(self, picture)
+    }
+
+    fn look(&self, picture: PictureId) -> Result<OpenPicture, SharingError> {
+        Peer::look(self, picture)
+    }
+
+    fn code(&self, person: PersonId) -> Result<String, SharingError> {
+        Peer::code(self, person)
+    }
+}
