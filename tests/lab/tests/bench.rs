@@ -126,3 +126,15 @@ fn sharing_has_four_figures() {
     let names: Vec<_> = figures.iter().map(|figure| figure["figure"].as_str().expect("a name")).collect();
     assert_eq!(names, ["sharing look 5 MB", "sharing grants 3", "sharing views 3", "sharing memory 5"]);
 }
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_pages_are_measured_with_a_browser() {
+    let figures = bench(&["pages", "--nodes", "3"]);
+    assert_eq!(figures.len(), 15, "{figures:?}");
+    for figure in &figures {
+        assert!(figure["value"].is_number() && figure["roofline"].as_f64() > Some(0.0), "{figure:?}");
+    }
+    // Only the sizes of the assets are the same on every machine.
+    assert!(figures[..2].iter().all(|size| size["unit"] == "kB" && size["ratio"].as_f64() < Some(1.0)), "{figures:?}");
+}

@@ -50,6 +50,10 @@ impl Child {
         Ok(self)
     }
 
+    pub(super) fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
     /// Sends a command and waits for its one-line reply.
     pub(super) fn ask(&mut self, question: &str) -> io::Result<String> {
         writeln!(self.asks, "{question}").and_then(|()| self.asks.flush()).map_err(|error| self.failed(&error))?;

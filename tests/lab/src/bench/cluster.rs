@@ -26,12 +26,14 @@ pub(super) struct ClusterOptions {
     pub(super) pinned: bool,
     /// Record a trace on every node.
     pub(super) traced: bool,
+    /// Serve the page Cluster on every node.
+    pub(super) pages: bool,
 }
 
 impl ClusterOptions {
     /// Returns options for broadcasts with `delivery`, without pinning or tracing.
     pub(super) fn new(nodes: usize, delivery: Delivery, size: usize) -> Self {
-        ClusterOptions { nodes, delivery, size, to_first: false, pinned: false, traced: false }
+        ClusterOptions { nodes, delivery, size, to_first: false, pinned: false, traced: false, pages: false }
     }
 }
 
@@ -53,6 +55,7 @@ impl MeshCluster {
             arguments.extend(["--delivery".into(), plan.delivery.name().into()]);
             arguments.extend(plan.to_first.then(|| "--to-first".into()));
             arguments.extend(plan.pinned.then(|| "--pinned".into()));
+            arguments.extend(plan.pages.then(|| "--pages".into()));
             if plan.traced {
                 arguments.extend(["--trace".into(), cluster.dir.clone().into()]);
             }

@@ -24,6 +24,7 @@
 //! | `sharing look` | from the call to the decrypted picture | two bare log writes and one decryption |
 //! | `sharing grants` `sharing views` | whole peers, over TCP, on a cloud of three nodes | bare group commit |
 //! | `sharing memory` | a peer process that lists all pictures | a peer process without pictures |
+//! | figures of `pages` | watchers, streams, tabs, headlines, forms, assets | see `pages` |
 //! | `sim` | simulated worlds on one core | an event queue with as many events, and nothing to do |
 //!
 //! Each message is passed separately to a callback, which counts it and adds up the sequence numbers.
@@ -37,6 +38,7 @@ mod docs;
 mod docs_node;
 pub mod figure;
 mod node;
+mod pages;
 mod plain_log;
 mod plain_ping;
 mod plain_ring;
@@ -93,6 +95,8 @@ enum BenchCommand {
     Ring,
     /// Time of a look at a picture, grants and views per second, and the memory of a peer.
     Sharing,
+    /// Cost of watchers, speed of tabs, headlines and forms, and size of the assets. Needs Chromium.
+    Pages,
     /// Time from killing the leader to the next acknowledged write.
     Failover,
     /// Time from killing the leader to the next task assignment.
@@ -256,6 +260,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             BenchCommand::Sharing => {
                 bench.sharing(args.clients.last().map_or(64, |count| 2.max(*count)), args.pictures, &show)?
             }
+            BenchCommand::Pages => bench.pages(args.nodes.into(), size, &show)?,
             BenchCommand::Failover => docs::failover(args.kills, terminal, args.json)?,
             BenchCommand::FailoverStego => stego_service::failover(args.kills, terminal, args.json)?,
             BenchCommand::Sim => {

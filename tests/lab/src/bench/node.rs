@@ -7,10 +7,10 @@ use nodewright::node::{MessageBody, MessageType, Node, Running};
 use nodewright::protocol::delivery::{Delivery, Guarantee};
 use serde::{Deserialize, Serialize};
 use std::io;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Timeout for each operation of a run.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -46,6 +46,9 @@ pub(super) struct Args {
     /// Record a trace in this directory
     #[arg(long)]
     trace: Option<PathBuf>,
+    /// Serve the page Cluster; the greeting names its address and its token file
+    #[arg(long)]
+    pages: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -57,6 +60,7 @@ impl MessageBody for BenchRequest {
 
 /// Runs the node. `start` and `stop` control the flood of messages, and `mark` reports the delivered messages.
 /// `go MS` measures broadcast latency, and `ask go MS` measures request latency.
+/// With pages, `detector` reports when the last suspicion began or ended.
 pub(super) fn run(args: &Args) -> io::Result<()> {
     if args.pinned {
         pin()?;
@@ -83,6 +87,8 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
     if let Some(dir) = &args.trace {
         node.trace(dir).trace_bytes_max(TRACE_BYTES_MAX);
     }
+    let token_file = args.secret.with_file_name(format!("{}.token", name(args.index)));
+    let detector_changed = if args.pages { add_pages(&mut node, &token_file) } else { Arc::default() };
     let running = Arc::new(node.start().map_err(io::Error::other)?);
     for _ in 1..args.ports.len() {
         joins.recv_timeout(PATIENCE).map_err(|_| io::Error::other("a peer never joined"))?;
@@ -92,7 +98,9 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
     }
     let flood = flood(&running, args);
     let mut payload = vec![0x5a; args.size];
-    serve("", |question| match question {
+    let greeting = running.page_addr().map(|address| format!("{address} {}", token_file.display()));
+    serve(&greeting.unwrap_or_default(), |question| match question {
+        "detector" => Ok(detector_changed.load(Ordering::Relaxed).to_string()),
         "mark" => Ok(tally.mark()),
         go if go.starts_with("go ") => measure(go, || {
             let receipt = running.broadcast(args.delivery, &payload).map_err(io::Error::other)?;
@@ -116,12 +124,28 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
     })
 }
 
+/// Adds the page Cluster. Returns the time at which the last suspicion began or ended, from [`unix_micros`].
+fn add_pages(node: &mut Node, token_file: &Path) -> Arc<AtomicU64> {
+    node.has_pages(nodewright::Pages::from("127.0.0.1:0").token_file(token_file));
+    let changed = Arc::new(AtomicU64::new(0));
+    for event in [MessageType::FailedNode, MessageType::RestoredNode] {
+        let changed = changed.clone();
+        node.on_receive_message(event, move |_| changed.store(unix_micros(), Ordering::Relaxed));
+    }
+    changed
+}
+
+/// Returns the wall clock in microseconds. The parent, the nodes and the browser share this clock.
+pub(super) fn unix_micros() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64
+}
+
 /// Makes this node the leader, like the first process of the baseline.
 fn lead(running: &Running) -> io::Result<()> {
     running.log_transfer(running.incarnation().node, PATIENCE).map_err(io::Error::other)
 }
 
-fn name(index: usize) -> String {
+pub(super) fn name(index: usize) -> String {
     format!("bench-{index}")
 }
 

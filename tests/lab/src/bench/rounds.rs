@@ -22,6 +22,15 @@ pub(super) trait Measured {
     fn measure(&mut self, time: Duration) -> io::Result<TimedSample>;
 }
 
+/// A closure that measures.
+pub(super) struct Measure<F>(pub(super) F);
+
+impl<F: FnMut(Duration) -> io::Result<TimedSample>> Measured for Measure<F> {
+    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
+        self.0(time)
+    }
+}
+
 /// The result of one measurement.
 #[derive(Copy, Clone, Debug)]
 pub(super) struct TimedSample {

@@ -4,7 +4,7 @@ use super::Bench;
 use super::clients::{self, ClientLoad};
 use super::figure::Measurement;
 use super::plain_log::PlainLog;
-use super::rounds::{Measured, TimedSample};
+use super::rounds::{Measure, TimedSample};
 use nodewright::cli::CliError;
 use nodewright::cli::cloud::LocalCloud;
 use nodewright::cli::supervise::Supervised;
@@ -21,15 +21,15 @@ use std::time::Duration;
 const ENTRY_BYTES: usize = 512;
 const MANY_VIEWS: u32 = 1 << 30;
 
-struct SharingBench {
-    dir: PathBuf,
+pub(super) struct SharingBench {
+    pub(super) dir: PathBuf,
     cloud: Option<LocalCloud>,
-    invitation: Invitation,
-    peers: Vec<Peer>,
+    pub(super) invitation: Invitation,
+    pub(super) peers: Vec<Peer>,
 }
 
 impl SharingBench {
-    fn start() -> Result<Self, CliError> {
+    pub(super) fn start() -> Result<Self, CliError> {
         let dir = std::env::temp_dir().join(format!("nodewright-bench-sharing-{}", std::process::id()));
         let mut cloud = LocalCloud::open(&dir.join("cloud"), None, None)?;
         cloud.start_nodes(&|_, _| {})?;
@@ -84,15 +84,6 @@ impl Drop for SharingBench {
     }
 }
 
-/// A closure that measures.
-struct Measure<F>(F);
-
-impl<F: FnMut(Duration) -> io::Result<TimedSample>> Measured for Measure<F> {
-    fn measure(&mut self, time: Duration) -> io::Result<TimedSample> {
-        self.0(time)
-    }
-}
-
 type Operation<'a> = &'a (dyn Fn(usize) -> Result<(), SharingError> + Sync);
 
 /// Repeats an operation on several threads. Returns the median latency in microseconds, and the rate.
@@ -105,7 +96,7 @@ fn repeat(threads: usize, time: Duration, operation: Operation<'_>) -> io::Resul
 }
 
 /// Returns a PNG file of random pixels, with at least `3 * side * side` bytes.
-fn noise(side: u32) -> io::Result<Vec<u8>> {
+pub(super) fn noise(side: u32) -> io::Result<Vec<u8>> {
     let mut pixels = vec![0; (3 * side * side) as usize];
     fastrand::Rng::with_seed(1).fill(&mut pixels);
     Cover::rgb8(side, side, pixels).write(Output::Fast).map_err(Error::other)
