@@ -50,23 +50,8 @@ impl ToHtml for Html {
 
 impl<T: Display + ?Sized> ToHtml for T {
     fn to_html(&self) -> Html {
-        escape(&self.to_string())
+        Html(crate::words::escape(&self.to_string()))
     }
-}
-
-fn escape(text: &str) -> Html {
-    let mut markup = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '&' => markup.push_str("&amp;"),
-            '<' => markup.push_str("&lt;"),
-            '>' => markup.push_str("&gt;"),
-            '"' => markup.push_str("&quot;"),
-            '\'' => markup.push_str("&#39;"),
-            other => markup.push(other),
-        }
-    }
-    Html(markup)
 }
 
 impl std::ops::AddAssign for Html {
