@@ -1,6 +1,6 @@
 //! A minimal HTTP client, open event streams, and the bare server of the baselines.
 
-use super::PATIENCE;
+use super::{PATIENCE, wait_for};
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Error, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -64,11 +64,13 @@ impl Watchers {
     pub(super) fn during<T>(pages: &[PageClient], count: usize, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         let mut watchers = Watchers(Vec::new());
         for page in pages.iter().cycle().take(count) {
-            let stream = page.send("GET", "/events", "")?;
-            let mut events = BufReader::new(stream.try_clone()?);
-            if !events.by_ref().lines().map_while(Result::ok).any(|line| line.starts_with("data:")) {
-                return Err(Error::other("a stream has sent no event"));
-            }
+            // Streams that were just closed may still count towards the node's limit.
+            let (stream, mut events) = wait_for("the first event of a stream", || {
+                let stream = page.send("GET", "/events", "")?;
+                let mut events = BufReader::new(stream.try_clone()?);
+                let is_open = events.by_ref().lines().map_while(Result::ok).any(|line| line.starts_with("data:"));
+                Ok(is_open.then_some((stream, events)))
+            })?;
             watchers.0.push((stream, spawn(move || io::copy(&mut events, &mut io::sink()))));
         }
         let result = work()?;

@@ -88,7 +88,6 @@ impl Bench<'_> {
 
     fn streams(&self, pid: u32, page: &PageClient, show: Show<'_>) -> io::Result<()> {
         let round = || {
-            sleep(SETTLE); // the streams of the previous round still count towards the node's limit
             Watchers::during(std::slice::from_ref(page), 200, || {
                 sleep(self.time);
                 resident_mib(pid)

@@ -21,7 +21,8 @@ impl Bench<'_> {
         tabs[0].wait_for_text("h1", HEALTHY);
         let bare = copy_of(page, &tabs[0])?;
         tabs.resize_with(8, || browser.tab());
-        let loads = (0..self.rounds).map(|_| [page, &bare].map(|server| slowest_load(&tabs, &server.url())));
+        let loads =
+            (0..self.rounds.div_ceil(2)).map(|_| [page, &bare].map(|server| slowest_load(&tabs, &server.url())));
         show(worst("8 tabs", loads.collect()));
 
         tabs.truncate(3);
