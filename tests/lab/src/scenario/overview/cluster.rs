@@ -3,7 +3,7 @@
 use crate::scenario::sharing::stacks::entropy;
 use crate::scenario::stacks::{NAMES, millis};
 use crate::scenario::stego;
-use nodewright::component::{ComponentStack, Factory};
+use nodewright::component::{ComponentStack, Factory, LoadSample};
 use nodewright::node::overview::sources;
 use nodewright::protocol::replicated_log::{self as log, ReplicatedLog};
 use nodewright::protocol::replicated_map::{self as map, MapState};
@@ -24,7 +24,10 @@ const TIMEOUT: Duration = millis(1500);
 pub fn start(world: &mut World, nodes: usize, copies: u8, mutant: Option<Mutant>) {
     for name in &NAMES[..nodes] {
         let stack = stack(world, name, copies, mutant);
-        world.add_node(name, stack);
+        let node = world.add_node(name, stack);
+        // The election waits for a load sample.
+        let cpu_percent = world.rng().f64() * 100.0;
+        world.set_load(node, LoadSample { cpu_percent, memory_percent: 50.0 });
     }
     world.run_for(millis(4000));
 }

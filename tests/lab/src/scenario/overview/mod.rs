@@ -202,7 +202,10 @@ impl StopRun<'_> {
     }
 
     fn tasks_finish(&mut self) -> bool {
-        let are_done = (0..1200).any(|_| {
+        let are_done = (1..=1200).any(|step| {
+            if step % 60 == 0 {
+                self.tasks.time_out(&mut self.world);
+            }
             self.tasks.go_on(&mut self.world);
             self.world.run_for(millis(50));
             self.tasks.are_done()

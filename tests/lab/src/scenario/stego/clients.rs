@@ -111,6 +111,14 @@ impl SimulatedClients {
         }
     }
 
+    /// Ends all open requests, as the timeout of a real client does. A simulated call to a paused node never ends.
+    pub(crate) fn time_out(&mut self, world: &mut World) {
+        for client in self.all.iter_mut().filter(|client| matches!(client.state, SimulatedClientState::Asked(..))) {
+            let step = client.errand.handle(ClientEvent::Broken);
+            client.step(step, world, &mut self.wrong);
+        }
+    }
+
     /// Returns a running server with a submitted task in progress.
     pub(crate) fn assigned(&self, world: &World) -> Option<NodeIndex> {
         let mut busy = self.all.iter().filter(|client| matches!(client.state, SimulatedClientState::Asked(_, true)));
