@@ -114,7 +114,7 @@ fn documents(survey: &Survey<'_>) -> DocumentsOverview {
             ..collection.clone()
         }
     });
-    let behind = lacking(u64::MAX);
+    let behind = lacking(local.into_iter().flatten().map(|(_, changed)| *changed).max().unwrap_or(0));
     let (health, sentence) = if !survey.has_majority() {
         (Health::Down, "They cannot be changed without a majority, and reads may be old.".into())
     } else if local.is_none() {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | log, documents, uniform broadcast | a majority of the voters, all linked with each other |
 //! | files, shared pictures | that majority, and a copy of each part on a linked node |
-//! | image tasks | that majority; the clients submit interrupted tasks again |
+//! | image tasks | that majority, and no node with broken links; the clients submit interrupted tasks again |
 
 use super::census::FileTally;
 use super::survey::{Standing, Survey, SurveyedNode};
@@ -36,6 +36,7 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
     let tasks = node.report().and_then(|report| report.services.tasks.as_ref());
     let tasks_moved = tasks.map_or(0, |tasks| tasks.running.saturating_add(tasks.waiting));
     let lost = counted(dependence.files, "file");
+    let unsteady = survey.names(&|other| other.id != node.id && other.standing == Standing::PartlyLinked);
     let (answer, note) = if !survey.has_majority() {
         (MayStop::No, "Writes need more nodes, not fewer.".into())
     } else if writes_stop {
@@ -46,6 +47,9 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
         (MayStop::No, format!("{lost} would have no copy within reach."))
     } else if dependence.files > 0 {
         (MayStop::NotYet, format!("{lost} must get another copy first."))
+    } else if survey.has.tasks && !unsteady.is_empty() {
+        // A stop can move a leader. Tasks stall if the elected node then cannot reach the leader of the log.
+        (MayStop::Unknown, format!("Image tasks may stall until the links of {} work.", list(&unsteady, "and")))
     } else {
         (MayStop::Yes, side_effects(survey, node, tasks_moved))
     };

@@ -195,6 +195,13 @@ impl<'a> Survey<'a> {
         self.views(node).any(|contact| contact.is_heard)
     }
 
+    /// Returns whether some peers still receive messages that other peers miss. The node need not have answered.
+    pub fn is_heard_by_some(&self, node: &SurveyedNode<'a>) -> bool {
+        let silence = |is_heard| self.views(node).filter(|it| it.is_heard == is_heard).map(|it| it.silent_ms).min();
+        // Peers suspect a paused node at different times, but all peers measure the same silence.
+        silence(true).zip(silence(false)).is_some_and(|(heard, missed)| missed.saturating_sub(heard) > 1000)
+    }
+
     pub fn fell_silent(&self, node: &SurveyedNode<'a>) -> bool {
         self.views(node).any(|contact| contact.fell_silent)
     }

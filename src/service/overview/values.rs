@@ -81,7 +81,7 @@ pub enum MayStop {
     NotYet,
     /// Writes would stop, or files would be unreadable.
     No,
-    /// Answers are missing.
+    /// Answers are missing, or broken links make the effect uncertain.
     #[default]
     Unknown,
     /// No node that answers receives anything from the node.
@@ -218,7 +218,7 @@ values! {
         pub answer: MayStop,
         /// The reasons or side effects, in sentences. May be empty.
         pub note: String,
-        /// Whether the other voters are too few. Documents, files, image tasks and shares all need a majority.
+        /// Whether the majority would be lost. Documents, files, image tasks and shares all need a majority.
         pub writes_stop: bool,
         /// Number of files with a part whose only reachable copy is on this node.
         pub files_lost: u64,

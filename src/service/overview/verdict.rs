@@ -112,11 +112,14 @@ impl Evidence<'_> {
     }
 
     fn one_way(&self) -> Option<ClusterVerdict> {
-        let node = self.survey.all().find(|node| node.standing == Standing::PartlyLinked)?;
+        let node = self.survey.all().find(|node| {
+            node.standing == Standing::PartlyLinked || node.is_gone() && self.survey.is_heard_by_some(node)
+        })?;
         let deaf = self.survey.names(&|other| other.misses(node));
         let unheard = self.survey.names(&|other| node.misses(other) && other.report().is_some());
         let (name, by, whom) = (&node.name, list(&deaf, "and"), list(&unheard, "and"));
         let (headline, way) = match (deaf.len(), unheard.len()) {
+            _ if node.is_gone() => (format!("{name} is no longer heard by {by}."), "leaves"),
             (1, 0) => (format!("{name} is no longer heard by {by}, though it hears {by}."), "leaves"),
             (_, 0) => (format!("{name} is no longer heard by {by}, though it hears them."), "leaves"),
             (0, _) => (format!("{name} no longer hears {whom}, though it is heard."), "enters"),
@@ -234,6 +237,16 @@ impl Evidence<'_> {
 
     fn writes_now(&self) -> String {
         let answers = self.survey.all().filter(|node| node.votes && node.standing == Standing::Linked).count();
+        let leader = self.survey.leader().filter(|_| self.survey.has.log).and_then(|id| self.survey.nodes.get(&id));
+        let cut_off = self
+            .survey
+            .names(&|node| !node.is_gone() && leader.is_some_and(|leader| node.misses(leader) || leader.misses(node)));
+        if !cut_off.is_empty() {
+            return format!(
+                "Writes through {} wait: the link to the node that leads is broken.",
+                list(&cut_off, "and")
+            );
+        }
         let effect = match self.lacks_leader() {
             _ if answers < self.survey.needed_voters() => "may wait",
             true => "wait until a node leads",

@@ -28,7 +28,7 @@ fn mesh() -> World {
 /// Starts nodes with all services, and stores files that have a part on each node.
 fn cloud(nodes: usize, files: usize) -> World {
     let mut world = World::new(1);
-    cluster::start(&mut world, nodes, 2, None);
+    cluster::start(&mut world, nodes, 2, true, None);
     (0..files).for_each(|file| assert!(cluster::push(&mut world, ALPHA, 5 * file + 4)));
     world
 }
@@ -137,4 +137,12 @@ fn the_neighbours_of_a_wiped_node_must_wait_for_its_repair() {
     assert_eq!(overview.nodes[2].repair.as_ref().map(|repair| repair.total), Some(60));
     assert_eq!(overview.nodes.iter().filter(|node| node.stop.answer == MayStop::NotYet).count(), 2);
     assert_eq!(ask_after(&mut world, 5000, ALPHA).verdict.situation, Situation::Well);
+}
+
+#[test]
+fn with_image_tasks_only_the_node_with_broken_links_may_stop() {
+    let mut world = cloud(5, 0);
+    world.block(BETA, ALPHA);
+    let answers: Vec<_> = ask_after(&mut world, 3000, GAMMA).nodes.iter().map(|node| node.stop.answer).collect();
+    assert_eq!(answers, [MayStop::Unknown, MayStop::Yes, MayStop::Unknown, MayStop::Unknown, MayStop::Unknown]);
 }

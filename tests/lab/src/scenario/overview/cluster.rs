@@ -20,10 +20,10 @@ use std::time::Duration;
 const PART_BYTES: usize = 16;
 const TIMEOUT: Duration = millis(1500);
 
-/// Starts a cluster, and lets the nodes find each other.
-pub fn start(world: &mut World, nodes: usize, copies: u8, mutant: Option<Mutant>) {
+/// Starts a cluster, and lets the nodes find each other. `tasks` adds the image tasks.
+pub fn start(world: &mut World, nodes: usize, copies: u8, tasks: bool, mutant: Option<Mutant>) {
     for name in &NAMES[..nodes] {
-        let stack = stack(world, name, copies, mutant);
+        let stack = stack(world, name, copies, tasks, mutant);
         let node = world.add_node(name, stack);
         // The election waits for a load sample.
         let cpu_percent = world.rng().f64() * 100.0;
@@ -32,12 +32,13 @@ pub fn start(world: &mut World, nodes: usize, copies: u8, mutant: Option<Mutant>
     world.run_for(millis(4000));
 }
 
-fn stack(world: &mut World, name: &str, copies: u8, mutant: Option<Mutant>) -> ComponentStack {
+fn stack(world: &mut World, name: &str, copies: u8, tasks: bool, mutant: Option<Mutant>) -> ComponentStack {
     let log = log::Config { segment_bytes: 16384, snapshot_bytes: 20_000, ..log::Config::default() }
         .machine(map::CHANNEL, || Box::new(MapState::default()))
         .machine(documents::CHANNEL, || Box::new(DocumentState::new(Default::default())))
         .machine(directory::CHANNEL, || Box::new(DirectoryState::default()));
     let mut stack = stego::stack(name, None);
+    stack.factories.retain(|factory| tasks || !["election", "steganography"].contains(&factory.manifest().name));
     let plain_log = stack.factories.iter_mut().find(|factory| factory.manifest().name == log::NAME);
     *plain_log.expect("image tasks need a log") = Factory::new(move || ReplicatedLog::new(log.clone()));
     let directory = directory::Config {
@@ -47,15 +48,8 @@ fn stack(world: &mut World, name: &str, copies: u8, mutant: Option<Mutant>) -> C
         copy_bytes_per_person: 0,
         channels_max: 320,
     };
-    let has = Composition {
-        log: true,
-        documents: true,
-        files: true,
-        tasks: true,
-        shares: true,
-        mutant,
-        ..Default::default()
-    };
+    let has =
+        Composition { log: true, documents: true, files: true, tasks, shares: true, mutant, ..Default::default() };
     let overview = Config { sources: sources::of(&has), has, ..Config::default() };
     stack
         .with(|| DocumentStore::new(Default::default()))

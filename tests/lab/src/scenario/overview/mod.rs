@@ -68,14 +68,16 @@ impl Scenario for OverviewScenario {
     fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut world = World::new(setup.seed);
         let copies = [1, 2, 2, 2, 3][world.rng().usize(0..5)];
-        cluster::start(&mut world, setup.nodes, copies, chosen(&MUTANTS, planted));
+        // With image tasks, broken links allow fewer answers of yes.
+        let has_tasks = setup.seed % 2 == 1;
+        cluster::start(&mut world, setup.nodes, copies, has_tasks, chosen(&MUTANTS, planted));
         let files = world.rng().usize(1..=4);
         for file in 0..files {
             let entry = NodeIndex(world.rng().usize(0..setup.nodes));
             cluster::push(&mut world, entry, file);
         }
         let (tasks, counts) = (SimulatedClients::new(setup.nodes), EventCounts::new());
-        let mut run = StopRun { setup, world, tasks, counts, files, has_broken_links: false };
+        let mut run = StopRun { setup, world, tasks, counts, files, has_tasks, has_broken_links: false };
         let result = (0..setup.calls.div_ceil(5)).try_for_each(|_| run.next_state());
         let mut outcome = RunResult::from((run.world, result));
         outcome.counts.extend(run.counts);
@@ -90,6 +92,7 @@ struct StopRun<'a> {
     counts: EventCounts,
     /// Number of files whose push was tried.
     files: usize,
+    has_tasks: bool,
     has_broken_links: bool,
 }
 
@@ -173,7 +176,7 @@ impl StopRun<'_> {
     }
 
     fn stop_and_try(&mut self, node: NodeIndex, advice: &StopAdvice) -> Result<(), (&'static str, String)> {
-        if !advice.writes_stop {
+        if self.has_tasks && !advice.writes_stop {
             // These tasks are in progress during the stop.
             (0..2).for_each(|_| self.tasks.begin(&mut self.world));
             chaos::run_sliced(&mut self.world, millis(12), millis(3), |world| self.tasks.go_on(world));
