@@ -2,7 +2,8 @@
 //!
 //! The directory is the real state machine; the log is assumed to be linearizable. The devices are a model of the peer: they
 //! reserve, open and display. The network delays, repeats and loses commands and answers, also after their sender has crashed.
-//! Each device can crash once. The owner can renew the grant, and then revoke it.
+//! The owner can renew the grant, and then revoke it. In the full scope, one device can crash once; two crashes have too
+//! many states.
 
 use crate::sharing_directory::{OWNER, PICTURE, TestCircle, VIEWER, apply, loan};
 use nodewright::service::sharing::directory::{DirectoryState, Mutant};
@@ -170,7 +171,7 @@ fn explore(mutant: Option<Mutant>, crashing_devices: usize) -> Result<usize, &'s
 
 #[test]
 fn two_devices_display_two_views() {
-    let crashing_devices = if super::is_full() { 2 } else { 0 };
+    let crashing_devices = usize::from(super::is_full());
     println!("sharing, {crashing_devices} crashes: {} states", explore(None, crashing_devices).expect("no violation"));
 }
 
