@@ -10,7 +10,7 @@ use crate::service::sharing::invitation::Invitation;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io};
 
 const PEOPLE: [(&str, [&str; 2]); 3] = [
@@ -58,6 +58,9 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         (0..PEOPLE.len()).map(|person| start_peer(&args.dir, person, invitation.as_ref())).collect();
     let (peers, pages) = peers.map_err(CliError::failed)?;
 
+    if invitation.is_some() {
+        wait_for_pictures(&args.dir).map_err(CliError::failed)?;
+    }
     let program = std::env::args().next().unwrap_or_default();
     let commands = TOUR.map(|(person, command, _)| {
         format!("{} peer --profile {} {command}", quoted(&program), quoted(&args.dir.join(person).to_string_lossy()))
@@ -103,6 +106,21 @@ fn start_peer(dir: &Path, person: usize, invitation: Option<&Invitation>) -> io:
     let (peer, line) = Supervised::start_up_with_line(&mut command, &dir.join(format!("{name}.log")), name)?;
     let event: serde_json::Value = serde_json::from_str(&line)?;
     Ok((peer, event["page"].as_str().unwrap_or_default().into()))
+}
+
+/// Waits until the watched folders have published the sample pictures, because the printed commands name them.
+fn wait_for_pictures(dir: &Path) -> io::Result<()> {
+    let mut list = Command::new(std::env::current_exe()?);
+    list.args(["peer", "list", "--profile"]).arg(dir.join(PEOPLE[0].0)).env_remove("NODEWRIGHT_INVITATION");
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_secs(60) {
+        let listed = String::from_utf8_lossy(&list.output()?.stdout).into_owned();
+        if PEOPLE.iter().flat_map(|(_, pictures)| pictures).all(|picture| listed.contains(picture)) {
+            return Ok(());
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    Err(io::Error::other(format!("the sample pictures were not published: see the logs in {}", dir.display())))
 }
 
 /// Quotes a word for a shell, if necessary.

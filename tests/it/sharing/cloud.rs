@@ -56,7 +56,7 @@ fn the_commands_that_the_demo_prints_work() {
     let demo = scene.start("demo sharing");
     let ready = demo.wait_for("ready");
     assert!((0..3).all(|person| text(&ready["pages"][person]).contains("/login?code=")));
-    scene.shows("demo/beta list", "dunes.png");
+    scene.expect("demo/beta list", 0, "night.png");
     for command in ready["try"].as_array().expect("a list") {
         scene.shell(&format!("echo | script -qec \"{}\" /dev/null", text(command)));
     }
