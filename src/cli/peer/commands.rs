@@ -40,7 +40,7 @@ pub(super) enum PeerCommand {
         #[arg(long, default_value_t = 1)]
         views: u32,
     },
-    /// Take back requests that are still waiting
+    /// Cancel your waiting requests
     TakeBack(Pictures),
     /// Show the requests that wait for your answer
     Inbox,
@@ -49,7 +49,7 @@ pub(super) enum PeerCommand {
     Grant {
         #[command(flatten)]
         to: PictureAndPerson,
-        /// Number of views; default: as many as the person has asked for
+        /// Number of views; default: the requested number
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
         views: Option<u32>,
         #[command(flatten)]

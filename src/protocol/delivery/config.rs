@@ -100,8 +100,7 @@ pub enum Mutant {
     StopAtFirstError,
     /// A node switches to a new voter set without the state of the old voters.
     MoveAtOnce,
-    /// What those acknowledge that have gone on to a later list counts under the
-    /// earlier one.
+    /// Acknowledgements from nodes with a newer voter set count for the older voter set.
     CountAcrossLists,
     /// Causal order compares one number, how many were delivered of whomever.
     LamportForVectors,

@@ -1,4 +1,4 @@
-//! Settings of the election. They must be the same on all nodes.
+//! Settings of the election. All nodes need equal settings.
 
 use std::time::Duration;
 
@@ -118,7 +118,7 @@ pub enum Mutant {
     EpochReused,
     /// Any Coordinator is believed.
     OldCoordinatorAccepted,
-    /// The rank in an election is that of the moment.
+    /// A node's rank changes during an election.
     ScoreNotFrozen,
     /// Epochs are not written.
     EpochNotPersisted,

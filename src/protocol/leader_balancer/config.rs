@@ -1,4 +1,4 @@
-//! Settings of the leader balancer. They must be the same on all members.
+//! Settings of the leader balancer. All members need equal settings.
 
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The state machines of a group, by the channel of their commands. Must be the same on all replicas.
+/// The state machines of a group, by the channel of their commands. All replicas need equal machines.
 pub type Machines = BTreeMap<Kind, Arc<dyn Fn() -> Box<dyn StateMachine> + Send + Sync>>;
 
 /// Settings of a replica.

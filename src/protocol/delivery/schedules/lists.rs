@@ -141,7 +141,7 @@ fn a_removed_node_is_told_what_is_unknown_and_what_is_refused() {
 }
 
 /// n2 was cut off during two voter changes, and has just applied the first change.
-/// The voters that it needs for this switch are gone.
+/// This switch needs voters that have left.
 #[test]
 fn one_that_was_left_behind_joins_where_the_others_are() {
     let mut cluster = three_and_one(None);
