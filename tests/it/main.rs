@@ -79,3 +79,5 @@ mod sim_wal;
 mod stego_service;
 mod transport;
 mod typed_calls;
+#[cfg(feature = "documents")]
+mod venv;
