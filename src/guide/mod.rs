@@ -5,7 +5,7 @@
 //! | see nodes crash and recover | [demo] |
 //! | write a program with nodes | [library] |
 //! | choose a delivery guarantee | [guarantees] |
-//! | store documents | [documents] |
+//! | store documents | [documents], [from_mongodb] |
 //! | store files | [ring] |
 //! | hide data in images | [steganography] |
 //! | share pictures with a limited number of views | [sharing] |
@@ -40,4 +40,5 @@ macro_rules! guide_pages {
 guide_pages! {
     demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
     overview pages limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
+    from_mongodb
 }
