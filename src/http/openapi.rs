@@ -91,7 +91,7 @@ fn operation(route: &HttpRoute) -> Value {
         "parameters": parameters,
         "responses": {route.status.to_string(): done("Done"), "default": problem},
     });
-    if ["put", "patch"].contains(&route.method) {
+    if ["put", "patch"].contains(&route.method) || ["find_and_update", "patch_where"].contains(&route.name) {
         operation["responses"]["201"] = done("Done, and it is new");
     }
     if route.name == "get_document" {

@@ -62,9 +62,12 @@ fn check(api: &Value, schema: &Value, value: &Value) -> Result<(), String> {
                 true
             }
             "additionalProperties" => {
-                let known = |name: &String| schema["properties"].get(name).is_some();
-                *wanted == true || value.as_object().is_none_or(|fields| fields.keys().all(known))
+                let fields = value.as_object().into_iter().flatten();
+                let mut others = fields.filter(|(name, _)| schema["properties"].get(name).is_none());
+                others.all(|(_, field)| wanted.as_bool().unwrap_or_else(|| check(api, wanted, field).is_ok()))
             }
+            "minProperties" => value.as_object().is_none_or(|fields| fields.len() as f64 >= number(wanted)),
+            "maxProperties" => value.as_object().is_none_or(|fields| fields.len() as f64 <= number(wanted)),
             "description" | "pattern" => true,
             other => panic!("the description uses the keyword '{other}', which this test does not know"),
         };
