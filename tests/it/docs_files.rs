@@ -62,7 +62,7 @@ enum Size {
 /// Fields of a document, its size, and whether it is as deep as a document may be.
 fn any_document() -> impl Strategy<Value = (Map<String, Value>, Size, bool)> {
     let fields = hash_map("[a-z$.\\\\\"ä]{1,8}", any_value(), 0..5).prop_map(|fields| fields.into_iter().collect());
-    let size = prop_oneof![4 => Just(Size::Any), 1 => Just(Size::Longest), 1 => Just(Size::Large)];
+    let size = prop_oneof![2 => Just(Size::Any), 1 => Just(Size::Large)];
     (fields, size, any::<bool>())
 }
 
@@ -70,6 +70,7 @@ fn document(number: usize, (mut fields, size, deep): (Map<String, Value>, Size, 
     // An id of 256 bytes, with characters that are special in paths and lines.
     let id = format!("{number:03}/../?#%\n\"\\ä {}", "i".repeat(236));
     fields.insert("_id".into(), id.into());
+    fields.insert("typed".into(), value!({"$numberInt": "1"}));
     if deep {
         // The document itself is the first level, and a scalar the last one.
         let inner = (2..DEPTH_MAX).fold(Value::from(1), |inner, _| value!([inner]));
@@ -90,28 +91,39 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(path).expect("it was written")
 }
 
+fn assert_round_trips(documents: Vec<(Map<String, Value>, Size, bool)>) {
+    let dir = Directory::new();
+    let (one, two) = (Served::start(&dir.path("one")), Served::start(&dir.path("two")));
+    let mut client = one.client();
+    client.create_collection("things").expect("new");
+    for (number, it) in documents.into_iter().enumerate() {
+        let document = document(number, it);
+        client.insert("things", &document).expect("the store accepts it");
+    }
+    let patient = |args: &[&str]| json(&[args, &["--timeout", "90s"]].concat());
+    let [out, again, restored, backup] = ["out", "again", "restored", "backup"].map(|name| dir.path(name));
+    patient(&["export", "things", &out, "--at", &one.at]);
+    patient(&["import", "copies", &out, "--create", "--no-convert", "--at", &one.at]);
+    patient(&["export", "copies", &again, "--at", &one.at]);
+    assert!(read(&again) == read(&out), "an import changed a document");
+    client.drop_collection("copies").expect("it was there");
+    patient(&["backup", &backup, "--at", &one.at]);
+    patient(&["restore", &backup, "--at", &two.at]);
+    patient(&["export", "things", &restored, "--at", &two.at]);
+    assert!(read(&restored) == read(&out), "a restore changed a document");
+}
+
+#[test]
+fn the_longest_document_survives_between_small_ones() {
+    assert_round_trips([Size::Any, Size::Longest, Size::Any].map(|size| (Map::new(), size, false)).into());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 6, max_shrink_iters: 20, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn every_accepted_document_survives_export_and_import_and_backup_and_restore(documents in vec(any_document(), 1..12)) {
-        let dir = Directory::new();
-        let (one, two) = (Served::start(&dir.path("one")), Served::start(&dir.path("two")));
-        let mut client = one.client();
-        client.create_collection("things").expect("new");
-        for (number, it) in documents.into_iter().enumerate() {
-            let document = document(number, it);
-            client.insert("things", &document).expect("the store accepts it");
-        }
-        let [out, again, restored, backup] = ["out", "again", "restored", "backup"].map(|name| dir.path(name));
-        json(&["export", "things", &out, "--at", &one.at]);
-        json(&["import", "copies", &out, "--create", "--at", &one.at]);
-        json(&["export", "copies", &again, "--at", &one.at]);
-        prop_assert!(read(&again) == read(&out), "an import changed a document");
-        json(&["backup", &backup, "--at", &one.at]);
-        json(&["restore", &backup, "--at", &two.at]);
-        json(&["export", "things", &restored, "--at", &two.at]);
-        prop_assert!(read(&restored) == read(&out), "a restore changed a document");
+        assert_round_trips(documents);
     }
 }
 
@@ -214,4 +226,53 @@ fn an_import_names_the_line_that_is_refused_also_behind_blank_lines() {
     let output = command(&["import", "people", &file, "--batch", "1", "--dir", &store]).output().expect("it starts");
     let why = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(why.contains("line 6: ") && why.contains("--from 6"), "{why}");
+}
+
+/// `mongoexport` 100.13 wrote the four files from the same collection.
+#[test]
+fn all_formats_of_mongoexport_give_the_same_plain_documents() {
+    let dates = [
+        "2024-02-29T12:00:00.000Z",
+        "2024-02-29T12:00:00.120Z",
+        "1815-12-10T00:00:00.001Z",
+        "9999-12-31T23:59:59.999Z",
+        "0001-01-01T00:00:00.000Z",
+    ];
+    let boss = value!({"$ref": "people", "$id": "65a1b2c3d4e5f60718293a4c"});
+    let kept = value!([
+        {"$numberDouble": "NaN"},
+        {"$numberDecimal": "0.12345678901234567890123"},
+        {"$binary": {"base64": "YWJj", "subType": "00"}},
+        {"$regularExpression": {"pattern": "^a", "options": "i"}},
+        {"$timestamp": {"t": 1, "i": 2}},
+        {"$minKey": 1},
+        {"$date": {"$numberLong": "4611686018427387904"}},
+    ]);
+    let expected = [
+        value!({"_id": "123e4567-e89b-12d3-a456-426614174000"}),
+        value!({"_id": "65a1b2c3d4e5f60718293a4b", "text": "ä \"}],[{\\", "dates": dates, "boss": boss}),
+        value!({"_id": "7", "numbers": [1, 9_007_199_254_740_993_u64, 1.5, 2.0, 1e300, 19.9]}),
+        value!({"_id": r#"{"city":"Graz","year":2024}"#, "kept": kept}),
+    ];
+    let dir = Directory::new();
+    let served = Served::start(&dir.path("store"));
+    for format in ["relaxed", "pretty", "canonical_array", "pretty_array"] {
+        let file = format!("{}/tests/golden/mongoexport/{format}.json", env!("CARGO_MANIFEST_DIR"));
+        let report = json(&["import", format, &file, "--create", "--batch", "3", "--at", &served.at]).remove(0);
+        assert_eq!(json(&["export", format, "--at", &served.at]), expected, "{format}");
+        assert_eq!(["$oid", "$date", "_id"].map(|name| report["converted"][name].clone()), [2, 5, 2], "{report}");
+        assert_eq!(report["kept"].as_object().map(Map::len), Some(7), "{report}");
+    }
+}
+
+#[test]
+fn an_import_continues_in_the_middle_of_an_array_on_one_line() {
+    let dir = Directory::new();
+    let (served, file) = (Served::start(&dir.path("store")), dir.path("people.json"));
+    let import = ["import", "people", &file, "--create", "--batch", "2", "--at", &served.at];
+    std::fs::write(&file, r#"[{"_id":1},{"_id":2},{"_id":3},{"_id":1.0}]"#).expect("it is written");
+    refused(&import, 1, "2 documents before line 1:22 are imported; continue with --from 1:22");
+    std::fs::write(&file, r#"[{"_id":1},{"_id":2},{"_id":3},{"_id":4}]"#).expect("it is written");
+    assert_eq!(json(&[&import[..], &["--from", "1:22"]].concat())[0]["imported"], 2);
+    assert_eq!(json(&["count", "people", "--at", &served.at])[0]["count"], 4);
 }

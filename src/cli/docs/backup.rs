@@ -70,8 +70,8 @@ fn listed(target: &mut StoreTarget<'_>) -> Result<(u64, Vec<Value>), CliError> {
     let stats = target.client.collections();
     let stats = target.well(stats)?;
     let described = |it: &Value| {
-        // A unique index that failed has no effect. It would fail again, and with it the restore.
-        let works = |index: &&Value| index["state"].get("Failed").is_none();
+        // An index that failed or was refused has no effect. The index would fail again, and with it the restore.
+        let works = |index: &&Value| ["Failed", "Refused"].iter().all(|state| index["state"].get(state).is_none());
         let indexes = it["indexes"].as_array().into_iter().flatten().filter(works);
         let indexes: Vec<&Value> = indexes.map(|index| &index["spec"]).collect();
         json!({ "name": it["name"], "options": it["options"], "indexes": indexes, "documents": it["documents"] })

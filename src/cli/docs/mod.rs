@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `target` | finds the store: by address, by a cluster directory, or by opening it in this process |
 //! | `write` `read` | commands that write and read documents |
-//! | `transfer` | import and export of NDJSON files |
+//! | `import` `transfer` | import and export of JSON files |
 //! | `backup` `restore` | copies a whole store to a file and back |
 //! | `batch` | writes that take effect together |
 //! | `group` | status, members, outcome |
@@ -15,6 +15,7 @@
 mod backup;
 mod batch;
 mod group;
+mod import;
 mod read;
 mod restore;
 mod serve;
@@ -63,7 +64,7 @@ enum DocsCommand {
     Patch(write::PatchArgs),
     Delete(write::DeleteArgs),
     Watch(read::WatchArgs),
-    Import(transfer::ImportArgs),
+    Import(import::ImportArgs),
     Export(transfer::ExportArgs),
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
@@ -89,7 +90,7 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
         DocsCommand::Patch(args) => write::patch(&args, terminal),
         DocsCommand::Delete(args) => write::delete(&args, terminal),
         DocsCommand::Watch(args) => read::watch(&args, terminal),
-        DocsCommand::Import(args) => transfer::import(&args, terminal),
+        DocsCommand::Import(args) => import::import(&args, terminal),
         DocsCommand::Export(args) => transfer::export(&args, terminal),
         DocsCommand::Backup(args) => backup::backup(&args, terminal),
         DocsCommand::Restore(args) => restore::restore(&args, terminal),

@@ -3,20 +3,23 @@
 use super::backup::{VERSION, documents};
 use super::batch::ImportBatch;
 use super::target::{StoreArgs, StoreTarget};
-use super::transfer::{Lines, progress};
+use super::transfer::progress;
 use super::write::of;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::error::Effect;
 use crate::http::client::{HttpClientRequest, segment};
+use crate::service::documents::DOCUMENT_BYTES_MAX;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufReader, Seek};
+use std::io::{BufRead, BufReader, Read, Seek};
 use std::path::PathBuf;
 
 /// Maximum number of writes per batch.
 const BATCH: usize = 500;
+/// Longest line of a backup, in bytes: a document, the name of its collection, and some punctuation.
+const LINE_BYTES_MAX: u64 = DOCUMENT_BYTES_MAX as u64 + 4096;
 
 /// Restore a backup; its collections must not exist in the store yet
 #[derive(clap::Args)]
@@ -221,5 +224,29 @@ impl<'a> Restoring<'a, '_> {
         };
         let message = if failure.message.is_empty() { outcome } else { format!("{}\n{outcome}", failure.message) };
         CliError { message, ..failure }
+    }
+}
+
+/// Lines of a bounded length.
+struct Lines<R> {
+    input: R,
+    line: Vec<u8>,
+}
+
+impl<R: BufRead> Lines<R> {
+    fn new(input: R) -> Self {
+        Lines { input, line: Vec::new() }
+    }
+
+    /// Returns the next line with its line break; `None` at the end of the input.
+    fn next(&mut self) -> Result<Option<&[u8]>, String> {
+        self.line.clear();
+        let read = (&mut self.input).take(LINE_BYTES_MAX).read_until(b'\n', &mut self.line);
+        match read {
+            Ok(0) => Ok(None),
+            Ok(length) if length as u64 == LINE_BYTES_MAX => Err(format!("longer than {LINE_BYTES_MAX} bytes")),
+            Ok(_) => Ok(Some(&self.line)),
+            Err(error) => Err(error.to_string()),
+        }
     }
 }
