@@ -5,6 +5,8 @@
 //! 2 the usage or the configuration is wrong (nothing was started).
 
 mod absent;
+#[cfg(feature = "http")]
+mod origins;
 mod pages;
 pub mod payload;
 pub mod process;

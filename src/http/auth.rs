@@ -4,10 +4,13 @@
 use super::problem::Problem;
 use crate::error::Effect;
 use axum::http::{HeaderMap, StatusCode, header};
+use snow::params::HashChoice;
+use snow::resolvers::{CryptoResolver, DefaultResolver};
 use std::fmt;
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use thiserror::Error;
 
 /// Shortest token, in bytes.
@@ -79,6 +82,22 @@ impl BearerToken {
         let own = self.0.as_bytes();
         own.len() == other.len() && own.iter().zip(other).fold(0, |differs, (a, b)| differs | (a ^ b)) == 0
     }
+
+    /// Returns 128 bits of the HMAC of `message` under the token, as hexadecimal digits.
+    pub(super) fn sign(&self, message: &str) -> Option<BearerToken> {
+        let mut hash = DefaultResolver.resolve_hash(&HashChoice::Blake2s)?;
+        // A token may be longer than the longest HMAC key.
+        let (mut key, mut code) = ([0; 32], [0; 32]);
+        hash.input(self.0.as_bytes());
+        hash.result(&mut key);
+        hash.hmac(&key, message.as_bytes(), &mut code);
+        BearerToken::new(format!("{:032x}", u128::from_be_bytes(*code.first_chunk()?))).ok()
+    }
+}
+
+/// Reads the clock by which cookies and watch tokens expire.
+pub(super) fn since_1970() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// Hides the token's text.
@@ -99,6 +118,12 @@ pub(crate) enum AccessError {
     Browser,
     #[error("the request names a host that is not this machine")]
     ForeignHost,
+    #[error("the request comes from a web page whose origin is not allowed")]
+    ForeignOrigin,
+    #[error("the watch token is not valid for this address")]
+    WrongWatchToken,
+    #[error("the watch token has expired")]
+    ExpiredWatchToken,
 }
 
 impl AccessError {
@@ -111,25 +136,28 @@ impl AccessError {
             AccessError::Browser | AccessError::ForeignHost => {
                 "this node has no token: ask from a program on its machine, by its loopback address"
             }
+            AccessError::ForeignOrigin => "name the page's origin with --allow-origin, or in 'http.allow_origins'",
+            AccessError::WrongWatchToken | AccessError::ExpiredWatchToken => {
+                "POST /v1/watch_tokens returns a new token, which opens only watches"
+            }
         }
     }
 
     /// Returns whether the correct token would grant access.
     pub(crate) fn wants_token(self) -> bool {
-        matches!(self, AccessError::NoToken | AccessError::WrongToken)
+        !matches!(self, AccessError::Browser | AccessError::ForeignHost | AccessError::ForeignOrigin)
     }
 }
 
-/// Checks access, and converts a denial to an HTTP error.
 #[cfg(feature = "http")]
-pub(super) fn check(token: Option<&BearerToken>, headers: &HeaderMap) -> Result<(), Problem> {
-    admit(token, headers).map_err(|stranger| {
+impl From<AccessError> for Problem {
+    fn from(stranger: AccessError) -> Self {
         let (status, code) = match stranger.wants_token() {
             true => (StatusCode::UNAUTHORIZED, "unauthorized"),
             false => (StatusCode::FORBIDDEN, "foreign"),
         };
         Problem::new(status, code, stranger.to_string(), stranger.hint())
-    })
+    }
 }
 
 /// Checks whether a request with these headers has access.
@@ -152,6 +180,11 @@ fn from_this_machine(headers: &HeaderMap) -> Result<(), AccessError> {
     if headers.contains_key(header::ORIGIN) || is_from_other_site(headers) {
         return Err(AccessError::Browser);
     }
+    names_this_machine(headers)
+}
+
+/// Refuses a request for a foreign host name, which DNS rebinding needs.
+pub(super) fn names_this_machine(headers: &HeaderMap) -> Result<(), AccessError> {
     let name = host_name(headers);
     match name.parse::<IpAddr>() {
         Ok(address) if address.is_loopback() => Ok(()),
@@ -190,7 +223,7 @@ mod tests {
 
     #[test]
     fn without_a_token_only_programs_of_this_machine_get_in() {
-        let may = |pairs: &[_]| check(None, &headers(pairs)).is_ok();
+        let may = |pairs: &[_]| admit(None, &headers(pairs)).is_ok();
         for host in ["127.0.0.1:80", "localhost", "localhost:1", "[::1]:80", "127.9.9.9"] {
             assert!(may(&[(header::HOST, host)]), "{host}");
         }
@@ -213,13 +246,13 @@ mod tests {
     #[test]
     fn with_a_token_it_alone_counts() {
         let token = BearerToken::new("0123456789abcdef").expect("one");
-        let may = |value| check(Some(&token), &headers(&[(header::AUTHORIZATION, value)])).is_ok();
+        let may = |value| admit(Some(&token), &headers(&[(header::AUTHORIZATION, value)])).is_ok();
         assert!(may("Bearer 0123456789abcdef"));
         for wrong in ["Bearer 0123456789abcdeg", "Bearer 0123456789abcde", "0123456789abcdef", "Basic 0123456789abcdef"]
         {
             assert!(!may(wrong), "{wrong}");
         }
-        assert_eq!(check(Some(&token), &HeaderMap::new()).expect_err("refused").status, 401);
+        assert_eq!(admit(Some(&token), &HeaderMap::new()), Err(AccessError::NoToken));
         assert!(BearerToken::new("short").is_err() && BearerToken::new("with a blank in it").is_err());
         assert_eq!(format!("{token:?}"), "Token(..)");
     }

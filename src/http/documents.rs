@@ -4,7 +4,7 @@ use super::problem::Problem;
 use super::request::{HttpRequest, Precondition};
 use super::routes::json;
 use super::server::AppState;
-use super::{INDEX, RECEIPT};
+use super::{INDEX, RECEIPT, worker};
 use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::query::{ID, Projection};
 use crate::service::documents::{
@@ -109,7 +109,10 @@ impl AppState {
         asked: &HttpRequest,
     ) -> Result<StoreReadResult<QueryAnswer>, Problem> {
         match self.store.ask(question, level, asked.timeout()?).await? {
-            Some(got) => Ok(got),
+            Some(got) => {
+                worker::move_if_large(worker::answer_bytes(&got.value)).await;
+                Ok(got)
+            }
             None => Err(DocumentError::NotDone("nothing was read in time".into()).into()),
         }
     }

@@ -4,8 +4,9 @@
 //! |---|---|
 //! | `routes` `openapi` | one table of routes: the router and its description are made from it, with `schemas.json` |
 //! | `collections` `documents` `queries` `batch` `cluster_routes` `watch` | the route handlers |
-//! | `request` `problem` | request parsing; errors as JSON |
-//! | `auth` `rate` | access control and rate limits |
+//! | `request` `problem` `watch_events` | request parsing; errors as JSON; changes as text |
+//! | `auth` `origins` `watch_token` `rate` | access control, also for web pages; rate limits |
+//! | `body` `budget` `worker` | large bodies: their limits, their total memory, and the threads that parse them |
 //! | `server` `listener` `connections` `write_timeout` | the server thread; closes connections that exceed the limit or stall |
 //! | `backend` | the interface to the node |
 //! | [`client`] | the client, for Rust programs and the command line |
@@ -20,6 +21,7 @@
 //!
 //! **Access.** If the server has a token, every request must include it. Otherwise, only programs on the same machine
 //! have access: requests from web pages and requests for a foreign host name are refused.
+//! Two exceptions serve web pages: allowed origins, and watch tokens.
 //!
 //! One thread runs all connections on tokio's current-thread runtime. Like a user's thread, it may block until a
 //! component's mailbox has room. The mailbox's capacity is larger than the number of connections.
@@ -37,6 +39,10 @@ mod backend;
 #[cfg(feature = "http")]
 mod batch;
 #[cfg(feature = "http")]
+mod body;
+#[cfg(feature = "http")]
+mod budget;
+#[cfg(feature = "http")]
 pub mod client;
 #[cfg(feature = "http")]
 mod cluster_routes;
@@ -46,6 +52,8 @@ mod collections;
 mod documents;
 #[cfg(feature = "http")]
 mod openapi;
+#[cfg(feature = "http")]
+pub(crate) mod origins;
 #[cfg(feature = "http")]
 mod problem;
 #[cfg(feature = "http")]
@@ -63,6 +71,12 @@ mod server;
 mod tests;
 #[cfg(feature = "http")]
 mod watch;
+#[cfg(feature = "http")]
+mod watch_events;
+#[cfg(feature = "http")]
+mod watch_token;
+#[cfg(feature = "http")]
+mod worker;
 
 pub use auth::{BearerToken, TokenError};
 #[cfg(feature = "http")]
@@ -70,6 +84,8 @@ pub use backend::{StoreBackend, StoreFuture};
 #[cfg(feature = "http")]
 pub use client::HttpClient;
 pub use listener::HttpLimits;
+#[cfg(feature = "http")]
+pub use origins::AllowedOrigins;
 #[cfg(feature = "http")]
 pub use problem::Problem;
 #[cfg(feature = "http")]

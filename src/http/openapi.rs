@@ -71,7 +71,7 @@ fn operation(route: &HttpRoute) -> Value {
     }
     parameters.extend(headers.into_iter().map(|name| described(name, "header")));
     let content = match route.gives {
-        NOTHING => value!({"text/event-stream": {"schema": {"type": "string"}}}),
+        NOTHING => event_stream(),
         name => value!({"application/json": {"schema": schema(name)}}),
     };
     let text = value!({"type": "string"});
@@ -100,10 +100,23 @@ fn operation(route: &HttpRoute) -> Value {
     if let Ok(example) = serde_json::from_str::<Value>(route.body) {
         let body = value!({"application/json": {"schema": schema(route.takes), "example": example}});
         // Everything in these bodies has a default.
-        let optional = ["CollectionOptions", "Query", "CountQuery"].contains(&route.takes);
+        let optional = ["CollectionOptions", "Query", "CountQuery", "WatchTokenOptions"].contains(&route.takes);
         operation["requestBody"] = value!({"required": !optional, "content": body});
     }
     operation
+}
+
+/// OpenAPI 3.1 has no keyword for the events of a stream, so an extension names the schema of each event's data.
+fn event_stream() -> Value {
+    let events = value!({
+        "document": schema("DocumentEvent"),
+        "state": schema("PositionEvent"),
+        "change": schema("Change"),
+        "through": schema("PositionEvent"),
+        "gone": schema("GoneEvent"),
+        "problem": schema("Problem"),
+    });
+    value!({"text/event-stream": {"schema": {"type": "string"}, "x-events": events}})
 }
 
 /// The meaning and the schema of a parameter.
@@ -137,11 +150,12 @@ fn parameter(name: &str) -> (&'static str, Value) {
         "after" => ("Changes after this index", index),
         "state" => ("First all documents, then the changes after that state", flag),
         "filter" => ("A filter as JSON: other documents that change are reported as 'out'", text),
+        "watch_token" => ("A token from /v1/watch_tokens, in place of the header 'Authorization'", text),
         "if-match" => ("Only at this revision, as the header 'ETag' names it; '*': only if the document exists", tag),
         "if-none-match" => {
             ("PUT with '*': only if the document does not exist. GET: only if the revision differs", tag)
         }
-        "last-event-id" => ("Continue after the event with this id, on any node", index),
+        "last-event-id" => ("Continue after the event with this id, on any node; overrides 'after' and 'state'", index),
         _ => ("", text),
     }
 }

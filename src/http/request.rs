@@ -1,14 +1,11 @@
 //! Parses requests and enforces their limits.
 
 use super::IDEMPOTENCY_KEY;
-use super::listener::HttpLimits;
 use super::problem::Problem;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
 use crate::service::documents::query::DEPTH_MAX;
-use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -26,28 +23,6 @@ pub(super) struct HttpRequest {
     pub(super) query: BTreeMap<String, String>,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
-}
-
-/// Reads a request body, enforcing the size limit and the timeout.
-pub(super) async fn read_body(headers: &HeaderMap, body: Body, limits: &HttpLimits) -> Result<Bytes, Problem> {
-    let too_long = || {
-        let why = format!("the body has more than {} bytes", limits.body_bytes);
-        Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body", why, "split it: many documents go in several batches")
-    };
-    let declared = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-    if declared.is_some_and(|bytes| bytes > limits.body_bytes as u64) {
-        return Err(too_long());
-    }
-    let collected = tokio::time::timeout(limits.body_timeout, Limited::new(body, limits.body_bytes).collect()).await;
-    match collected {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_long()),
-        Ok(Err(error)) => Err(Problem::bad("body", format!("the body breaks off: {error}"))),
-        Err(_) => {
-            let why = format!("the body did not arrive within {:?}", limits.body_timeout);
-            Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "slow", why, "send it at once"))
-        }
-    }
 }
 
 impl HttpRequest {

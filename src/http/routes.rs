@@ -1,9 +1,9 @@
 //! One table of routes: the router and the description are made from it.
 
 use super::problem::Problem;
-use super::request::{HttpRequest, read_body};
+use super::request::HttpRequest;
 use super::server::AppState;
-use super::{batch, cluster_routes, collections, documents, openapi, queries, watch};
+use super::{batch, body, budget, cluster_routes, collections, documents, openapi, queries, watch, worker};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -11,6 +11,7 @@ use axum::extract::{Path, Query, Request};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -123,9 +124,11 @@ pub(super) const ROUTES: &[HttpRoute] = routes! {
     post "/v1/batch" batch Writes 200 &[], "Writes of several documents and collections, all or none",
         Batch r#"{"writes":[{"op":"insert","collection":"people","document":{"name":"Bo"}},{"op":"delete","collection":"people","id":"0ax1"}]}"# => BatchResult, batch::commit;
     get "/v1/changes" changes Reads 200 &["after"], "Changes of all collections after an index, at most about 1000; 'through' is the index for the next request", None => Changes, watch::changes;
-    get "/v1/watch" watch_all Other 200 &["after", "state"], "Changes of all collections, as server-sent events; 'Last-Event-ID' resumes after an event", None => None, watch::all;
-    get "/v1/collections/{collection}/watch" watch_collection Other 200 &["after", "state", "filter"],
+    get "/v1/watch" watch_all Other 200 &["after", "state", "watch_token"], "Changes of all collections, as server-sent events; 'Last-Event-ID' resumes after an event", None => None, watch::all;
+    get "/v1/collections/{collection}/watch" watch_collection Other 200 &["after", "state", "filter", "watch_token"],
         "Changes of a collection, as server-sent events; with 'state' all its documents first", None => None, watch::one;
+    post "/v1/watch_tokens" create_watch_token Other 200 &[], "A token that opens only watches, and expires; for the address of an EventSource",
+        WatchTokenOptions r#"{"collection":"people","expire_after_ms":3600000}"# => WatchToken, watch::create_token;
 };
 
 /// The router of the table.
@@ -179,13 +182,28 @@ async fn answered(
             return Err(Problem::bad("query", format!("'{name}' is given twice")));
         }
     }
-    let (parts, body) = request.into_parts();
-    let body = read_body(&parts.headers, body, &front.options.limits).await?;
-    let asked = HttpRequest { params, query, headers: parts.headers, body };
+    let (parts, content) = request.into_parts();
+    let mut asked = HttpRequest { params, query, headers: parts.headers, body: Bytes::new() };
+    let (patience, budgets) = (asked.timeout()?, &front.budgets);
+    asked.body = body::read(content, &front.options.limits, &budgets.requests, patience).await?;
+    let response = worker::run(handle(front.clone(), route, asked)).await?;
+    body::count_response(response, &budgets.responses, route.kind == RouteKind::Writes).await
+}
+
+/// Calls the handler of the route; on a worker thread if the body is large.
+async fn handle(front: Arc<AppState>, route: &'static HttpRoute, asked: HttpRequest) -> Result<Response, Problem> {
+    let bytes = asked.body.len();
+    let _reservation = if bytes > worker::INLINE_BYTES_MAX {
+        let reserved = tokio::time::timeout(asked.timeout()?, front.budgets.parsed.reserve(bytes)).await;
+        Some(reserved.map_err(|_| budget::busy())?)
+    } else {
+        None
+    };
+    worker::move_if_large(bytes).await;
     if route.takes == NOTHING && !asked.is_empty() {
         return Err(Problem::bad("body", "this route does not accept a body"));
     }
-    asked.timeout()?; // reject an invalid value even if the route never waits
+    body::check_structure(&asked.body)?;
     (route.does)(front, asked).await
 }
 

@@ -1,18 +1,20 @@
 //! The HTTP server, which serves all connections on one thread.
 
-use super::auth::{self, BearerToken};
+use super::auth::{self, AccessError, BearerToken};
 use super::backend::StoreBackend;
+use super::budget::Budgets;
 use super::connections::AcceptedConnection;
 use super::listener::{self, HttpLimits, RequestHandler};
+use super::origins::{self, AllowedOrigins};
 use super::pages::Site;
 use super::problem::Problem;
 use super::rate::Rates;
-use super::routes;
 use super::server_thread::ServerThread;
+use super::{routes, watch_token};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
@@ -22,11 +24,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Semaphore, watch};
 
+/// The response headers that pages of allowed origins can read.
+const EXPOSED_HEADERS: &str = "etag, nodewright-index, nodewright-receipt, retry-after, www-authenticate";
+
 /// The configuration of an HTTP server.
 #[derive(Clone, Debug, Default)]
 pub struct HttpOptions {
     /// The token that every request must include. Required unless the server listens on a loopback address.
     pub token: Option<BearerToken>,
+    /// The origins whose web pages may use the REST API.
+    pub origins: AllowedOrigins,
     /// Resource limits and timeouts.
     pub limits: HttpLimits,
     /// A page that shares the port.
@@ -38,6 +45,7 @@ pub(super) struct AppState {
     pub(super) store: Arc<dyn StoreBackend>,
     pub(super) options: HttpOptions,
     pub(super) watches: Arc<Semaphore>,
+    pub(super) budgets: Budgets,
     /// Locked only briefly, and only by the server thread.
     rates: Mutex<Rates>,
     /// Changes when the server stops: streams end then.
@@ -58,6 +66,7 @@ impl HttpServer {
             let front = Arc::new(AppState {
                 store,
                 watches: Arc::new(Semaphore::new(options.limits.watches)),
+                budgets: Budgets::new(options.limits.transit_bytes),
                 rates: Mutex::new(Rates::new(options.limits.requests_per_second)),
                 options,
                 stopping: stopping.clone(),
@@ -92,7 +101,12 @@ fn handler(front: Arc<AppState>) -> RequestHandler {
         Some(site) if site.takes(request.uri().path()) => Box::pin(site.clone().answer(client, request)),
         _ => {
             let (front, router) = (front.clone(), router.clone());
-            Box::pin(async move { front.let_in(client.address, &client.connection, request, router).await })
+            Box::pin(async move {
+                let origin = front.options.origins.find(request.headers());
+                let mut response = front.let_in(client.address, &client.connection, request, router).await;
+                front.options.origins.expose(response.headers_mut(), origin, EXPOSED_HEADERS);
+                response
+            })
         }
     })
 }
@@ -122,9 +136,27 @@ impl AppState {
             let hint = "wait a second, and combine writes into batches";
             return Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why, hint).into_response();
         }
-        match auth::check(self.options.token.as_ref(), request.headers()) {
+        let is_preflight = origins::is_preflight(&request);
+        match self.admit(&request, is_preflight) {
+            Ok(()) if is_preflight => origins::preflight(request.headers()),
             Ok(()) => TowerToHyperService::new(router).call(request).await.into_response(),
-            Err(problem) => problem.into_response(),
+            Err(error) => Problem::from(error).into_response(),
+        }
+    }
+
+    fn admit(&self, request: &Request, is_preflight: bool) -> Result<(), AccessError> {
+        let headers = request.headers();
+        let is_allowed = self.options.origins.find(headers).is_some();
+        match &self.options.token {
+            None if is_allowed => auth::names_this_machine(headers),
+            None if headers.contains_key(header::ORIGIN) => Err(AccessError::ForeignOrigin),
+            None => auth::admit(None, headers),
+            // Browsers send a preflight without the token.
+            Some(_) if is_preflight => is_allowed.then_some(()).ok_or(AccessError::ForeignOrigin),
+            Some(token) => match auth::admit(Some(token), headers) {
+                Err(AccessError::NoToken) => watch_token::admit(token, request.uri()),
+                checked => checked,
+            },
         }
     }
 }

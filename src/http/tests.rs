@@ -1,5 +1,8 @@
 //! Tests the HTTP server over real sockets, with a stub store that answers at once.
 
+mod large_bodies;
+mod web_pages;
+
 use super::backend::{StoreBackend, StoreFuture};
 use super::routes::{HttpRoute, NOTHING, ROUTES};
 use super::{BearerToken, HttpLimits, HttpOptions, HttpServer, openapi};

@@ -4,7 +4,7 @@ use super::builder::Node;
 use super::running::Running;
 use crate::component::{Call, WiringFault};
 use crate::error::Effect;
-use crate::http::{BearerToken, HttpOptions, HttpServer, StoreBackend, StoreFuture, TokenError};
+use crate::http::{AllowedOrigins, BearerToken, HttpOptions, HttpServer, StoreBackend, StoreFuture, TokenError};
 use crate::id::NodeId;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey, ReadStatus, RemoveMember, ReplicaStatus};
 use crate::service::documents::{
@@ -26,7 +26,7 @@ pub(in crate::node) struct BoundHttpServer {
 }
 
 impl Node {
-    /// Checks the address and the token of the HTTP server.
+    /// Checks the address, the token and the origins of the HTTP server.
     pub(in crate::node) fn check_http(&self) -> Result<(), Vec<WiringFault>> {
         self.http_options().map(drop)
     }
@@ -64,7 +64,11 @@ impl Node {
             let problem = "others can reach this address, and there is no token".to_string();
             return Err(bad(call, problem, "Http::token_file(\"http.token\"), or a loopback address"));
         }
-        Ok(Some((address, HttpOptions { token, ..HttpOptions::default() })))
+        let origins = AllowedOrigins::parse(&http.allow_origins, token.is_some()).map_err(|problem| {
+            let call = format!("Http::allow_origins({:?})", http.allow_origins);
+            bad(&call, problem, "Http::allow_origins([\"https://app.example\"])")
+        })?;
+        Ok(Some((address, HttpOptions { token, origins, ..HttpOptions::default() })))
     }
 }
 

@@ -9,7 +9,6 @@
 //! | `failover_read` | reads a file, and continues on another node after a failure |
 //! | `proxy` | serves clients of the text protocol |
 //! | `web` | serves HTTP clients |
-//! | `origins` | web pages that may send requests |
 //!
 //! **Guarantee.** A client reads exactly one version of a file, or its connection is reset. If a node dies during a
 //! download, another node continues at the same byte of the same version. An incomplete download never ends cleanly.
@@ -42,10 +41,9 @@ mod failover_read;
 mod node_connection;
 mod node_request;
 mod nodes;
-mod origins;
 mod proxy;
 mod server;
 mod web;
 
-pub use origins::WebOrigin;
+pub use crate::http::origins::WebOrigin;
 pub use server::{Gateway, GatewayLimits, GatewayOptions};

@@ -1,10 +1,10 @@
 //! The gateway's server, which handles all connections on a single thread.
 
 use super::nodes::Nodes;
-use super::origins::{Origins, WebOrigin};
 use super::{proxy, web};
 use crate::http::BearerToken;
 use crate::http::connections::{AcceptedConnection, Connections};
+use crate::http::origins::{AllowedOrigins, WebOrigin};
 use crate::http::rate::Rates;
 use crate::http::server_thread::{ServerThread, accept, drain};
 use crate::service::ring::text::HEADER_BYTES_MAX;
@@ -84,7 +84,7 @@ impl Default for GatewayOptions {
 pub(super) struct GatewayState {
     pub(super) nodes: Arc<Nodes>,
     pub(super) token: Option<BearerToken>,
-    pub(super) origins: Origins,
+    pub(super) origins: AllowedOrigins,
     pub(super) limits: GatewayLimits,
     /// Rate limits per address. Only the server thread takes the lock, for one lookup at a time.
     rates: Mutex<Rates>,
@@ -117,7 +117,7 @@ impl Gateway {
             let shared = Arc::new(GatewayState {
                 nodes: Arc::new(Nodes::new(nodes, token.clone(), limits.clone(), poll)),
                 token,
-                origins: Origins::new(origins),
+                origins: AllowedOrigins::new(origins),
                 rates: Mutex::new(Rates::new(limits.requests_per_second)),
                 limits,
                 stopping,

@@ -24,7 +24,11 @@ impl Member {
 
     /// Runs `docs serve` with these arguments.
     pub fn serve(args: &[&str]) -> Member {
-        let mut process = command(&[&["serve", "--json", "--http", "127.0.0.1:0"], args].concat())
+        Member::serve_at("127.0.0.1:0", args)
+    }
+
+    pub fn serve_at(http: &str, args: &[&str]) -> Member {
+        let mut process = command(&[&["serve", "--json", "--http", http], args].concat())
             .stdout(Stdio::piped())
             .spawn()
             .expect("the command starts");

@@ -2,7 +2,7 @@
 
 use nodewright::http::client::HttpClientRequest;
 use nodewright::http::{HttpClient, Problem};
-use nodewright::node::{Node, Running};
+use nodewright::node::{Http, Node, Running};
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,16 +18,29 @@ pub struct Served {
 
 impl Served {
     pub fn start() -> Self {
+        Served::with(Http::default())
+    }
+
+    /// Starts with these settings, on a free port.
+    pub fn with(http: Http) -> Self {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
         let dir = std::env::temp_dir().join(format!("nodewright-http-{}-{number}", std::process::id()));
-        let node = Node::new("alone", 0, 5).has_documents(&dir).has_http("127.0.0.1:0").start().expect("it starts");
+        let http = http.listen("127.0.0.1:0");
+        let node = Node::new("alone", 0, 5).has_documents(&dir).has_http(http).start().expect("it starts");
         Served { node: Some(node), dir }
     }
 
+    pub fn node(&self) -> &Running {
+        self.node.as_ref().expect("it runs")
+    }
+
+    pub fn address(&self) -> String {
+        self.node().http_addr().expect("it serves").to_string()
+    }
+
     pub fn client(&self) -> HttpClient {
-        let node = self.node.as_ref().expect("it runs");
-        HttpClient::new([node.http_addr().expect("it serves").to_string()]).timeout(DEADLINE)
+        HttpClient::new([self.address()]).timeout(DEADLINE)
     }
 }
 

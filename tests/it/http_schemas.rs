@@ -147,6 +147,7 @@ fn what_the_node_takes_and_answers_is_as_its_description_says() {
             200,
         ),
         ("GET", format!("/v1/outcome/{key}"), Value::Null, 200),
+        ("POST", "/v1/watch_tokens".into(), json!({"collection": "people"}), 200),
         ("GET", "/v1/changes".into(), Value::Null, 200),
         ("DELETE", ada.into(), Value::Null, 200),
         ("POST", format!("{people}/delete"), json!({"filter": {"born": 1}}), 200),

@@ -33,8 +33,14 @@ mod election_mesh;
 mod examples;
 #[cfg(feature = "cli")]
 mod faulty_links;
+#[cfg(all(feature = "cli", feature = "http"))]
+mod http_browser;
 #[cfg(feature = "http")]
 mod http_documents;
+#[cfg(feature = "http")]
+mod http_large;
+#[cfg(feature = "http")]
+mod http_retries;
 #[cfg(feature = "http")]
 mod http_schemas;
 mod layers;

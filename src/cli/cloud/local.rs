@@ -60,6 +60,8 @@ pub struct LocalCloud {
     dir: PathBuf,
     file: CloudFile,
     nodes: Vec<CloudProcess>,
+    /// Origins whose web pages may use the documents.
+    pub(super) origins: Vec<String>,
     /// Reserves the ports, also while a node is down.
     _ports: Vec<Socket>,
 }
@@ -98,7 +100,8 @@ impl LocalCloud {
         }
         file.save(dir)?;
         let stopped = |_| CloudProcess { process: None, respawn: Respawn::new(RESTARTS_MAX), start_at: Instant::now() };
-        Ok(LocalCloud { dir: dir.into(), nodes: (0..count).map(stopped).collect(), file, _ports: ports })
+        let nodes = (0..count).map(stopped).collect();
+        Ok(LocalCloud { dir: dir.into(), nodes, file, origins: Vec::new(), _ports: ports })
     }
 
     /// Starts the nodes that are not running. The nodes die with the calling thread.
@@ -119,6 +122,7 @@ impl LocalCloud {
             command.current_dir(&self.dir).args(["cloud", "serve", "--supervised", "--name", &name, "--dir", &name]);
             command.args(["--listen", &listen.to_string(), "--http", &http.to_string(), "--peers", &peers]);
             command.args(["--secret-file", SECRET_FILE, "--token-file", TOKEN_FILE]);
+            command.args(self.origins.iter().flat_map(|origin| ["--allow-origin", origin]));
             let started = Supervised::start_up(&mut command, &self.dir.join(format!("{name}.log")), &name);
             let started = started.inspect_err(|_| node.ended()).map_err(CliError::failed)?;
             let event = json!({ "event": "up", "node": name, "listen": listen, "http": http, "pid": started.pid() });

@@ -5,6 +5,7 @@ mod local;
 pub use local::LocalCloud;
 
 use super::CliError;
+use super::origins::OriginArgs;
 use super::serving::{ReadyMessage, listens, serve, stop_requests};
 use super::terminal::Terminal;
 use super::values::duration;
@@ -74,6 +75,8 @@ struct UpArgs {
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     base_port: Option<u16>,
     #[command(flatten)]
+    origins: OriginArgs,
+    #[command(flatten)]
     invitation: InvitationArgs,
 }
 
@@ -85,6 +88,7 @@ Example:
   nodewright cloud serve --dir data --listen 10.0.0.1:7400 --peers 10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400 \\
       --secret-file cluster.secret
       One of three machines, all with the same secret. Then `nodewright cloud circle` prints an invitation")]
+#[command(mut_arg("allow_origin", |origins| origins.requires("http")))]
 struct ServeArgs {
     /// Data directory
     #[arg(long)]
@@ -107,6 +111,8 @@ struct ServeArgs {
     /// Address of an HTTP server for the documents and the web page
     #[arg(long, value_name = "HOST:PORT", requires = "token_file")]
     http: Option<String>,
+    #[command(flatten)]
+    origins: OriginArgs,
     /// Node name, unique in the cluster; default: the node's address
     #[arg(long)]
     name: Option<String>,
@@ -194,7 +200,9 @@ pub(super) fn how_to_join(invitation: &Invitation, people: u32) -> String {
 fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let stop = stop_requests(false)?;
     let report = |event: &serde_json::Value, text: &str| terminal.report(json, event, text);
+    let origins = args.origins.checked(true)?;
     let mut cloud = LocalCloud::open(&args.dir, args.nodes, args.base_port)?;
+    cloud.origins = origins;
     cloud.start_nodes(&report)?;
     let invitation = cloud.first_circle(args.invitation.people, args.invitation.valid_for)?;
     let advice = match &invitation {
@@ -219,7 +227,8 @@ fn serve_node(args: &ServeArgs, json: bool, terminal: &Terminal) -> Result<(), C
         node.secret_file(path);
     }
     if let (Some(address), Some(token)) = (&args.http, &args.token_file) {
-        node.has_pages(address).has_http(Http::from(address).token_file(token));
+        let http = Http::from(address).token_file(token).allow_origins(args.origins.checked(true)?);
+        node.has_pages(address).has_http(http);
     }
     serve(&mut node, args.supervised, json, terminal, |running| {
         let listen = listens(running);

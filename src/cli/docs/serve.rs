@@ -1,6 +1,7 @@
 //! `nodewright docs serve`: runs one member of a group.
 
 use crate::cli::CliError;
+use crate::cli::origins::OriginArgs;
 use crate::cli::serving::{ReadyMessage, listens, serve};
 use crate::cli::terminal::Terminal;
 use crate::node::{Documents, Http, Node};
@@ -16,6 +17,8 @@ secret (`nodewright keygen --secret cluster.secret`). A node without peers forms
 Examples:
   nodewright docs serve --dir store
       A store of one node at 127.0.0.1:8080
+  nodewright docs serve --dir store --allow-origin http://localhost:5173
+      The same, also for the web pages of a development server
   nodewright docs serve --dir data --listen 10.0.0.1:7000 --peers 10.0.0.1:7000,10.0.0.2:7000,10.0.0.3:7000 \\
       --secret-file cluster.secret --http 10.0.0.1:8080 --token-file http.token
       One of three machines; the same on the others with their addresses
@@ -43,6 +46,8 @@ pub(super) struct Args {
     /// File with the token that each HTTP request must carry; required unless HTTP is on loopback only
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    #[command(flatten)]
+    origins: OriginArgs,
     /// File with the cluster secret; required unless the node listens on loopback only
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
@@ -68,7 +73,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let mut node = Node::new(name, 0, 16);
     node.id_from(&args.dir).listen(&args.listen).has_peers(&args.peers).join(&args.join);
     node.has_documents(Documents::from(&args.dir).collections(&args.collections));
-    let http = Http::from(&args.http);
+    let http = Http::from(&args.http).allow_origins(args.origins.checked(args.token_file.is_some())?);
     node.has_pages(&args.http).has_http(match &args.token_file {
         Some(path) => http.token_file(path),
         None => http,

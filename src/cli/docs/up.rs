@@ -2,6 +2,7 @@
 
 use super::target::{ClusterFile, ClusterNode};
 use crate::cli::CliError;
+use crate::cli::origins::OriginArgs;
 use crate::cli::pages::{self, ChildPage};
 use crate::cli::supervise::{self, LOOK, Supervised, keep};
 use crate::cli::terminal::Terminal;
@@ -41,6 +42,8 @@ pub struct Args {
     /// Restart nodes that exit
     #[arg(long)]
     restart: bool,
+    #[command(flatten)]
+    origins: OriginArgs,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -57,6 +60,8 @@ struct DocsProcess {
 /// Processes of a cluster; killed when dropped.
 pub struct DocsCluster {
     members: Vec<DocsProcess>,
+    /// Origins whose web pages may use the documents.
+    origins: Vec<String>,
     dir: PathBuf,
 }
 
@@ -86,7 +91,7 @@ impl DocsCluster {
         }
         let file = ClusterFile { nodes: members.iter().map(|member| member.node.clone()).collect() };
         file.save(dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
-        Ok(DocsCluster { members, dir: dir.to_path_buf() })
+        Ok(DocsCluster { members, origins: Vec::new(), dir: dir.to_path_buf() })
     }
 
     pub fn node_count(&self) -> usize {
@@ -113,6 +118,7 @@ impl DocsCluster {
             .arg(self.dir.join(name))
             .arg("--secret-file")
             .arg(self.dir.join("cluster.secret"));
+        command.args(self.origins.iter().flat_map(|origin| ["--allow-origin", origin]));
         let log = self.dir.join(format!("{name}.log"));
         member.process = Some(Supervised::start_up(&mut command, &log, name)?);
         Ok(())
@@ -175,7 +181,8 @@ impl DocsCluster {
 
 pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let interrupted = crate::cli::serving::stop_requests(false)?;
-    let mut cluster = DocsCluster::open(&args.dir, args.nodes, args.base_port)?;
+    let origins = args.origins.checked(false)?;
+    let mut cluster = DocsCluster { origins, ..DocsCluster::open(&args.dir, args.nodes, args.base_port)? };
     let say = |event: &str, node: &ClusterNode, more: serde_json::Value, words: String| {
         if args.json {
             terminal.json(

@@ -1,7 +1,7 @@
 //! One connection: one request at a time.
 
 use super::HttpResponse;
-use axum::body::Body;
+use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, Request};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
@@ -14,8 +14,8 @@ use tokio::time::timeout;
 
 /// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest answer, in bytes.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// Longest answer, in bytes. The changes of one write may contain several of the largest documents.
+const ANSWER_BYTES_MAX: usize = 128 << 20;
 
 pub(super) struct HttpConnection {
     sender: SendRequest<Body>,
@@ -88,13 +88,19 @@ impl HttpConnection {
     }
 }
 
+/// Returns the time that a body adds to a timeout: one second for each whole MiB.
+pub(super) fn extra_time(bytes: usize) -> Duration {
+    Duration::from_secs(bytes as u64 >> 20)
+}
+
 /// Reads the whole body of a response.
 pub(super) async fn whole(
     response: hyper::Response<Incoming>,
     within: Duration,
 ) -> Result<HttpResponse, ConnectionError> {
     let (parts, body) = response.into_parts();
-    match timeout(within, Limited::new(body, ANSWER_BYTES_MAX).collect()).await {
+    let bytes = body.size_hint().lower().min(ANSWER_BYTES_MAX as u64) as usize;
+    match timeout(within + extra_time(bytes), Limited::new(body, ANSWER_BYTES_MAX).collect()).await {
         Ok(Ok(body)) => {
             Ok(HttpResponse { status: parts.status.as_u16(), headers: parts.headers, body: body.to_bytes() })
         }

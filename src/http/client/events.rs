@@ -3,6 +3,7 @@
 use super::connection::{ConnectionError, HttpConnection, whole};
 use super::{HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, judged, nobody};
 use crate::http::problem::Problem;
+use crate::service::documents::DOCUMENT_BYTES_MAX;
 use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -14,8 +15,8 @@ use tokio::time::timeout;
 
 /// Time without data after which the client switches to another node. A node sends data at least every ten seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(25);
-/// Longest line of an event.
-const LINE_BYTES_MAX: usize = 8 << 20;
+/// Longest line of an event: a document, with room for its id and its collection.
+const LINE_BYTES_MAX: usize = DOCUMENT_BYTES_MAX + (64 << 10);
 
 /// An event of a watch.
 #[derive(Clone, PartialEq, Debug)]
@@ -82,6 +83,9 @@ impl ServerEvents<'_> {
                 if event.name == "problem" {
                     self.broke(); // this node cannot continue, so try the next node
                     continue;
+                }
+                if event.name == "gone" {
+                    self.skip = 0; // a new state follows, which repeats no earlier event
                 }
                 self.behind = if event.token.is_some() { 0 } else { self.behind + 1 };
                 self.token = event.token.or(self.token);
@@ -198,13 +202,13 @@ impl OpenStream {
     /// Parses `bytes` and returns the events that are now complete.
     fn take(&mut self, bytes: &[u8]) -> Vec<ServerEvent> {
         let mut events = Vec::new();
-        for byte in bytes {
-            if *byte != b'\n' {
-                self.line.push(*byte);
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            self.line.extend_from_slice(part);
+            if self.line.pop_if(|last| *last == b'\n').is_none() {
                 continue;
             }
-            let line = String::from_utf8_lossy(&self.line).into_owned();
-            self.line.clear();
+            let line = std::mem::take(&mut self.line);
+            let line = String::from_utf8_lossy(&line);
             match line.split_once(": ").unwrap_or((&line, "")) {
                 ("event", name) => self.event.name = name.to_string(),
                 ("id", token) => self.event.token = token.parse().ok(),
@@ -224,6 +228,20 @@ impl OpenStream {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_break_in_a_fresh_state_loses_no_document() {
+        let event = |name: &str, number: u64| ServerEvent { name: name.into(), token: None, data: number.into() };
+        let mut client = HttpClient::new(["127.0.0.1:1"]);
+        let mut events = client.watch(None, Some(7), None);
+        for state in [1, 2] {
+            for sent in [event("gone", state), event("document", state)] {
+                events.ready.push_back(sent.clone());
+                assert_eq!(events.next_timeout(Duration::ZERO).expect("an event"), Some(sent));
+            }
+            events.broke();
+        }
+    }
 
     #[test]
     fn two_breaks_in_a_row_repeat_no_event() {

@@ -28,7 +28,7 @@ pub use typed::RemoteDocument;
 
 use super::auth::BearerToken;
 use super::problem::Problem;
-use super::{IDEMPOTENCY_KEY, RECEIPT};
+use super::{HttpLimits, IDEMPOTENCY_KEY, RECEIPT, body};
 use crate::error::Effect;
 use crate::protocol::replicated_log::IdempotencyKey;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -185,7 +185,7 @@ impl HttpClient {
         self
     }
 
-    /// Sets the timeout of each call, including retries. Default: 10 s.
+    /// Sets the timeout of each call, including retries. Default: 10 s. Each whole MiB of a body adds one second.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -208,13 +208,26 @@ impl HttpClient {
     /// [`Problem::state`] says whether the request took effect.
     pub fn call(&mut self, request: HttpClientRequest) -> Result<HttpResponse, Problem> {
         let key = self.key.take_if(|_| !request.reads).unwrap_or_else(new_key);
-        let until = Instant::now() + self.timeout;
+        // The server would close the connection during the upload, and the outcome would seem unknown.
+        let bytes_max = HttpLimits::default().body_bytes;
+        if request.body.len() > bytes_max {
+            return Err(body::too_long(bytes_max));
+        }
+        let until = Instant::now() + self.timeout + connection::extra_time(request.body.len());
         let (mut tried, mut unknown): (usize, Option<Problem>) = (0, None);
         loop {
             let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             let problem = match self.attempt(&request, key, left) {
                 HttpAttempt::Answered(reply) => return Ok(reply),
-                HttpAttempt::Refused(problem) => return Err(problem),
+                HttpAttempt::Refused(problem) => {
+                    return Err(match unknown {
+                        Some(unknown) if !request.reads && !self.settles_all_attempts(&problem, key, until) => {
+                            let message = format!("{}; a retry was refused: {}", unknown.message, problem.message);
+                            with_key(Problem { message, ..unknown }, key)
+                        }
+                        _ => problem,
+                    });
+                }
                 HttpAttempt::Elsewhere(problem) => problem,
                 HttpAttempt::Unknown(problem) => unknown.insert(problem).clone(),
             };
@@ -224,16 +237,27 @@ impl HttpClient {
             let over = Instant::now() + PAUSE >= until;
             if over || self.addresses.is_empty() {
                 return Err(match unknown {
-                    Some(unknown) if !request.reads => Problem {
-                        hint: format!("ask again with the idempotency key {key:032x}, or for its outcome"),
-                        ..unknown
-                    },
+                    Some(unknown) if !request.reads => with_key(unknown, key),
                     _ => problem,
                 });
             }
             if tried.is_multiple_of(self.addresses.len()) {
                 std::thread::sleep(PAUSE); // all nodes were tried: wait for an election or a restart
             }
+        }
+    }
+
+    /// Returns whether `refusal` also holds for the earlier attempts with `key`. Only the log knows these attempts, so a
+    /// refusal before the log, such as a wrong token, proves nothing.
+    fn settles_all_attempts(&mut self, refusal: &Problem, key: IdempotencyKey, until: Instant) -> bool {
+        // These refusals come after the log, but differ from the outcome that the log stores for the key.
+        if refusal.state == Effect::Done || ["key_reused", "duplicates"].contains(&refusal.code.as_str()) {
+            return true;
+        }
+        let request = HttpClientRequest::new("GET", format!("/v1/outcome/{key:032x}"));
+        match self.attempt(&request, key, until.saturating_duration_since(Instant::now()).max(PAUSE)) {
+            HttpAttempt::Answered(reply) => reply.value().is_ok_and(|outcome| outcome["state"] == "not_done"),
+            _ => false,
         }
     }
 
@@ -297,9 +321,15 @@ fn judged(reply: HttpResponse) -> HttpAttempt {
     };
     match (problem.state, problem.code.as_str()) {
         (Effect::Unknown, _) => HttpAttempt::Unknown(problem),
-        (Effect::NotDone, "unavailable" | "connections" | "watches" | "rate") => HttpAttempt::Elsewhere(problem),
+        (Effect::NotDone, "unavailable" | "connections" | "watches" | "rate" | "busy") => {
+            HttpAttempt::Elsewhere(problem)
+        }
         _ => HttpAttempt::Refused(problem),
     }
+}
+
+fn with_key(unknown: Problem, key: IdempotencyKey) -> Problem {
+    Problem { hint: format!("ask again with the idempotency key {key:032x}, or for its outcome"), ..unknown }
 }
 
 fn nobody(message: &str, hint: &str) -> Problem {

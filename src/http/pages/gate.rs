@@ -3,7 +3,7 @@
 //! Programs send the token. A browser trades a one-time code for a cookie, so the token is never part of an address.
 //! The cookie is signed with the token, and therefore stays valid when the server restarts.
 
-use super::token::{random_text, signature};
+use super::token::random_text;
 use crate::http::auth::{self, BearerToken};
 use axum::http::{HeaderMap, header};
 use std::collections::VecDeque;
@@ -62,7 +62,7 @@ impl Gate {
         let name = cookie_name(headers);
         let is_valid = |cookie: &str| {
             let (end, given) = cookie.trim().strip_prefix(&name)?.strip_prefix('=')?.split_once('.')?;
-            let expected = signature(&self.token, &format!("{name}={end}"))?;
+            let expected = self.token.sign(&format!("{name}={end}"))?;
             Some(expected.is(given.as_bytes()) && now < end.parse().ok()?)
         };
         // Cookies of other programs on this host may contain any bytes.
@@ -85,7 +85,7 @@ impl Gate {
         let position = codes.iter().position(|(code, end)| code.is(given.as_bytes()) && now < *end)?;
         codes.remove(position);
         let cookie = format!("{}={}", cookie_name(headers), now + COOKIE_SECONDS);
-        let signed = signature(&self.token, &cookie)?;
+        let signed = self.token.sign(&cookie)?;
         Some(format!("{cookie}.{}; Path=/; Max-Age={COOKIE_SECONDS}; HttpOnly; SameSite=Strict", signed.as_str()))
     }
 }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Maximum number of requests on worker threads. Further requests wait; the connection limit bounds their number.
@@ -203,7 +203,7 @@ fn document(page: &dyn Page, status: u16, view: &PageView, scripts: Scripts) -> 
 }
 
 fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+    auth::since_1970().as_secs()
 }
 
 /// A server for one page. Dropping the server stops it, and waits for calls of the page that are in progress.

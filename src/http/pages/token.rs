@@ -1,7 +1,6 @@
 //! The token of a page, and the secrets that stand for the token in a browser.
 
 use crate::http::auth::BearerToken;
-use snow::params::HashChoice;
 use snow::resolvers::{CryptoResolver, DefaultResolver};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -42,15 +41,4 @@ pub(super) fn random_text() -> io::Result<String> {
     let filled = DefaultResolver.resolve_rng().and_then(|mut source| source.try_fill_bytes(&mut bytes).ok());
     filled.ok_or_else(|| io::Error::other("the system gives no random numbers"))?;
     Ok(format!("{:032x}", u128::from_be_bytes(bytes)))
-}
-
-/// Returns 128 bits of the HMAC of `message` under the token, as hexadecimal digits.
-pub(super) fn signature(token: &BearerToken, message: &str) -> Option<BearerToken> {
-    let mut hash = DefaultResolver.resolve_hash(&HashChoice::Blake2s)?;
-    // A token may be longer than the longest HMAC key.
-    let (mut key, mut code) = ([0; 32], [0; 32]);
-    hash.input(token.as_str().as_bytes());
-    hash.result(&mut key);
-    hash.hmac(&key, message.as_bytes(), &mut code);
-    BearerToken::new(format!("{:032x}", u128::from_be_bytes(*code.first_chunk()?))).ok()
 }

@@ -15,6 +15,9 @@ settings! {
         token_file: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into()), as "\"http.token\"";
         /// The token itself, in place of 'token_file': 16 to 512 visible ASCII characters.
         token: Option<BearerToken> = None, from |token: BearerToken| Some(token), as "\"0000000000000000\"";
+        /// Origins whose web pages may use the documents, such as `http://localhost:5173`. `*` needs a token.
+        allow_origins: Vec<String> = Vec::new(),
+            from |origins: impl IntoIterator<Item: Into<String>>| origins.into_iter().map(Into::into).collect();
     }
 }
 

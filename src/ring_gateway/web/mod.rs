@@ -26,9 +26,9 @@ mod routes;
 mod upload;
 
 use super::node_request::GatewayError;
-use super::origins;
 use super::server::GatewayState;
 use crate::http::connections::AcceptedConnection;
+use crate::http::origins;
 use crate::http::write_timeout::WriteTimeout;
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
@@ -105,19 +105,19 @@ async fn respond(
     from: SocketAddr,
     shared: &Arc<GatewayState>,
 ) -> Response<ResponseBody> {
-    let page = shared.origins.allowed(request.headers());
+    let page = shared.origins.find_with_links(request.headers());
     let mut response = match &page {
         Some(_) if origins::is_preflight(&request) => origins::preflight(request.headers()),
         _ => {
             if page.is_some() {
-                origins::admit(request.headers_mut());
+                // The access check would refuse a request with these headers.
+                request.headers_mut().remove("origin");
+                request.headers_mut().remove("sec-fetch-site");
             }
             answer(request, from, shared).await.unwrap_or_else(GatewayProblem::into_response)
         }
     };
-    if let Some(page) = page {
-        origins::expose(response.headers_mut(), page);
-    }
+    shared.origins.expose(response.headers_mut(), page, "ETag, X-Version, Content-Range");
     response
 }
 

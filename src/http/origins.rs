@@ -1,4 +1,6 @@
-//! Web pages that may send requests to the gateway (CORS).
+//! Web pages that may send requests to the REST API or to the ring's gateway (CORS).
+//!
+//! No response allows credentials: both servers ignore cookies, and a page sends its token itself.
 
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
@@ -7,7 +9,7 @@ use std::str::FromStr;
 /// How long a browser remembers the answer to a preflight request, in seconds.
 const MAX_AGE: &str = "600";
 
-/// The origin of web pages that may use the gateway: scheme, host and port, as in `http://localhost:5173`.
+/// The origin of web pages that may use a server: scheme, host and port, as in `http://localhost:5173`.
 ///
 /// `*` and `null` are refused: every page on the internet could send them.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,43 +28,72 @@ impl FromStr for WebOrigin {
     }
 }
 
-/// The web pages that are allowed.
+/// The origins whose pages may use a server. Default: none.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Origins(Vec<WebOrigin>);
+pub struct AllowedOrigins {
+    listed: Vec<WebOrigin>,
+    allows_all: bool,
+}
 
-impl Origins {
-    pub(super) fn new(allowed: Vec<WebOrigin>) -> Self {
-        Origins(allowed)
+impl AllowedOrigins {
+    pub(crate) fn new(listed: Vec<WebOrigin>) -> Self {
+        AllowedOrigins { listed, allows_all: false }
     }
 
-    /// Returns the origin of the page that sent the request, if it is allowed. A link of a page names its origin only in
-    /// `Referer`.
-    pub(super) fn allowed(&self, headers: &HeaderMap) -> Option<HeaderValue> {
-        let text = |name| headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-        let sender = match (text(header::ORIGIN), text(header::REFERER)) {
-            (Some(origin), _) => origin,
-            (None, Some(page)) => page.find("://").map_or(page, |scheme| {
-                let path = page[scheme + 3..].find('/').map_or(page.len(), |path| scheme + 3 + path);
-                &page[..path]
-            }),
-            (None, None) => return None,
-        };
-        let allowed = self.0.iter().find(|origin| origin.0 == sender)?;
-        HeaderValue::from_str(&allowed.0).ok()
+    /// Reads a list of origins. The list may contain `*` if the server has a token.
+    pub(crate) fn parse(origins: &[String], has_token: bool) -> Result<Self, String> {
+        let allows_all = origins.iter().any(|origin| origin == "*");
+        if allows_all && !has_token {
+            return Err("the origin '*' needs a token, or every web site could read and change the documents".into());
+        }
+        let listed = origins.iter().filter(|origin| *origin != "*").map(|origin| origin.parse());
+        Ok(AllowedOrigins { listed: listed.collect::<Result<_, _>>()?, allows_all })
+    }
+
+    /// Returns the header `Origin`, if the origin is allowed.
+    pub(super) fn find(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+        self.allowed(headers.get(header::ORIGIN)?.to_str().ok()?)
+    }
+
+    /// Like [`AllowedOrigins::find`], but also for a download link, which names its origin only in `Referer`.
+    pub(crate) fn find_with_links(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+        if headers.contains_key(header::ORIGIN) {
+            return self.find(headers);
+        }
+        let page = headers.get(header::REFERER)?.to_str().ok()?;
+        self.allowed(page.match_indices('/').nth(2).map_or(page, |(path, _)| &page[..path]))
+    }
+
+    fn allowed(&self, sender: &str) -> Option<HeaderValue> {
+        let is_allowed = self.allows_all || self.listed.iter().any(|origin| origin.0 == sender);
+        HeaderValue::from_str(sender).ok().filter(|_| is_allowed)
+    }
+
+    /// Lets the page of an allowed `origin` read a response, with the headers in the list `names`.
+    pub(crate) fn expose(&self, response: &mut HeaderMap, origin: Option<HeaderValue>, names: &'static str) {
+        // Also without an origin: a cache must not give this response to an allowed page.
+        if self.allows_all || !self.listed.is_empty() {
+            response.append(header::VARY, HeaderValue::from_static("origin"));
+        }
+        if let Some(origin) = origin {
+            response.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+            response.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(names));
+        }
     }
 }
 
 /// Returns whether `request` is a CORS preflight request.
-pub(super) fn is_preflight<B>(request: &Request<B>) -> bool {
+pub(crate) fn is_preflight<B>(request: &Request<B>) -> bool {
     request.method() == Method::OPTIONS && request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD)
 }
 
 /// Allows the request that a browser asks for, with all its headers.
-pub(super) fn preflight<B: Default>(asked: &HeaderMap) -> Response<B> {
+pub(crate) fn preflight<B: Default>(asked: &HeaderMap) -> Response<B> {
     let mut response = Response::new(B::default());
     *response.status_mut() = StatusCode::NO_CONTENT;
     let headers = response.headers_mut();
-    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, HEAD, PUT, POST, DELETE"));
+    headers
+        .insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, HEAD, PUT, POST, PATCH, DELETE"));
     headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static(MAX_AGE));
     if let Some(names) = asked.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
@@ -75,19 +106,6 @@ pub(super) fn preflight<B: Default>(asked: &HeaderMap) -> Response<B> {
     response
 }
 
-/// Removes the headers for which the gateway would reject a cross-origin request.
-pub(super) fn admit(headers: &mut HeaderMap) {
-    headers.remove(header::ORIGIN);
-    headers.remove("sec-fetch-site");
-}
-
-/// Lets the page read the response.
-pub(super) fn expose(headers: &mut HeaderMap, origin: HeaderValue) {
-    headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-    headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("ETag, X-Version, Content-Range"));
-    headers.append(header::VARY, HeaderValue::from_static("Origin"));
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -95,7 +113,7 @@ mod tests {
     fn origin(name: HeaderName, value: &'static str) -> Option<HeaderValue> {
         let allowed = ["http://localhost:5173", "https://ring.example"].map(|text| text.parse().expect("an origin"));
         let headers = HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
-        Origins::new(allowed.into()).allowed(&headers)
+        AllowedOrigins::new(allowed.into()).find_with_links(&headers)
     }
 
     #[test]

@@ -1,0 +1,21 @@
+//! The option `--allow-origin` of all commands that serve the REST API.
+
+use super::CliError;
+use crate::http::AllowedOrigins;
+
+#[derive(clap::Args)]
+pub(super) struct OriginArgs {
+    /// Let web pages of this origin use the documents, such as `http://localhost:5173`; `*` needs a token
+    #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
+    allow_origin: Vec<String>,
+}
+
+impl OriginArgs {
+    /// Returns the origins, if they are valid for a server with or without a token.
+    pub(super) fn checked(&self, has_token: bool) -> Result<Vec<String>, CliError> {
+        match AllowedOrigins::parse(&self.allow_origin, has_token) {
+            Ok(_) => Ok(self.allow_origin.clone()),
+            Err(why) => Err(CliError::usage(format!("--allow-origin: {why}"))),
+        }
+    }
+}
