@@ -119,15 +119,17 @@ pub mod documents {
     pub use crate::node::Http;
     pub use crate::node::{
         AsyncChanges, Changes, CollectionEvent, CollectionStream, DocumentIter, Documents, DocumentsHandle, WriteBatch,
+        WriteProgress,
     };
     pub use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
     pub use crate::service::documents::query::{
-        Direction, Filter, Patch, PatchError, Path, Projection, QueryError, Sort,
+        Direction, Filter, Grouping, Patch, PatchError, Path, Projection, QueryError, Sort,
     };
     pub use crate::service::documents::{
         Access, ChangeKind, CollectionOptions, CollectionStats, CommandResult, Document, DocumentChange,
-        DocumentChanges, DocumentError, DocumentPage, Find, FoundDocument, IndexSpec, IndexState, IndexStats, Matched,
-        QueryPlan, StoreError, StoreReadResult, StoreStats, Write, WriteReceipt, Written,
+        DocumentChanges, DocumentError, DocumentPage, Find, FindAndUpdate, FoundDocument, IndexSpec, IndexState,
+        IndexStats, QueryPlan, Returned, StoreError, StoreReadResult, StoreStats, Write, WriteMany, WriteReceipt,
+        Written,
     };
 }
 

@@ -4,8 +4,10 @@ use super::documents::{ReceiptBody, answer, receipt_headers};
 use super::problem::Problem;
 use super::request::HttpRequest;
 use super::server::AppState;
-use crate::service::documents::query::{Filter, Patch};
-use crate::service::documents::{BatchWrite, Document, DocumentError, StoreError, Write, Written};
+use crate::service::documents::query::{Filter, Patch, Sort};
+use crate::service::documents::{
+    BatchWrite, Document, DocumentError, FindAndUpdate, Returned, StoreError, Write, Written,
+};
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -52,6 +54,23 @@ enum BatchOperation {
         collection: String,
         filter: Value,
         patch: Value,
+        #[serde(default)]
+        upsert: bool,
+    },
+    PatchOne {
+        collection: String,
+        filter: Value,
+        patch: Value,
+        #[serde(default)]
+        sort: Value,
+        #[serde(default)]
+        upsert: bool,
+    },
+    DeleteOne {
+        collection: String,
+        filter: Value,
+        #[serde(default)]
+        sort: Value,
     },
     Delete {
         collection: String,
@@ -75,8 +94,16 @@ impl BatchOperation {
             BatchOperation::Patch { collection, id, patch, revision, upsert } => {
                 (collection, Write::Patch { id, patch: Patch::parse(&patch)?, revision, upsert })
             }
-            BatchOperation::PatchWhere { collection, filter, patch } => {
-                (collection, Write::PatchWhere(Filter::parse(&filter)?, Patch::parse(&patch)?))
+            BatchOperation::PatchWhere { collection, filter, patch, upsert } => {
+                let write = if upsert { Write::UpsertWhere } else { Write::PatchWhere };
+                (collection, write(Filter::parse(&filter)?, Patch::parse(&patch)?))
+            }
+            BatchOperation::PatchOne { collection, filter, patch, sort, upsert } => {
+                let update = FindAndUpdate::patch(Filter::parse(&filter)?, Patch::parse(&patch)?);
+                (collection, first(update.upsert(upsert), &sort)?)
+            }
+            BatchOperation::DeleteOne { collection, filter, sort } => {
+                (collection, first(FindAndUpdate::delete(Filter::parse(&filter)?), &sort)?)
             }
             BatchOperation::Delete { collection, id, revision } => (collection, Write::Delete(id, revision)),
             BatchOperation::DeleteWhere { collection, filter } => {
@@ -85,6 +112,10 @@ impl BatchOperation {
         };
         Ok(BatchWrite { collection, write })
     }
+}
+
+fn first(write: FindAndUpdate, sort: &Value) -> Result<Write, StoreError> {
+    Ok(Write::First(Box::new(write.sorted(Sort::parse(sort)?).returning(Returned::Nothing))))
 }
 
 pub(super) async fn commit(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {

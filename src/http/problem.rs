@@ -1,6 +1,7 @@
 //! Error responses, as JSON: `{"code", "message", "state", "hint"}`.
 
 use crate::error::Effect;
+use crate::service::documents::query::QueryError;
 use crate::service::documents::{DocumentError, StoreError};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -78,7 +79,9 @@ fn of_refusal(why: &StoreError) -> (StatusCode, &'static str) {
             (StatusCode::CONFLICT, "read what is there, then decide")
         }
         StoreError::Duplicates { .. } => (StatusCode::CONFLICT, "read the two documents, then decide"),
-        StoreError::Outdated(_) => (StatusCode::CONFLICT, "send it again, here or at another node"),
+        StoreError::Outdated(_) | StoreError::Interrupted => {
+            (StatusCode::CONFLICT, "send it again with a new key, here or at another node")
+        }
         StoreError::Work { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "create an index, or split the request"),
         StoreError::Revision { .. } => {
             (StatusCode::PRECONDITION_FAILED, "read the document again, and repeat with its revision")
@@ -88,6 +91,12 @@ fn of_refusal(why: &StoreError) -> (StatusCode, &'static str) {
             (StatusCode::UNPROCESSABLE_ENTITY, "read the document, and write a patch that fits it")
         }
         StoreError::TooMany { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "split it"),
+        StoreError::TooManyMatches { .. } => {
+            (StatusCode::PAYLOAD_TOO_LARGE, "send \"batches\":true, then each answer's 'next' as 'after'")
+        }
+        StoreError::Memory { .. } | StoreError::IndexEntries { .. } | StoreError::IndexRefused(_) => {
+            (StatusCode::UNPROCESSABLE_ENTITY, "nothing was changed")
+        }
         StoreError::Scan { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "create an index, or raise 'max_examined'"),
         StoreError::CursorExpired { .. } => (StatusCode::GONE, "start again without a cursor"),
         StoreError::CursorForeign(_) => (StatusCode::BAD_REQUEST, "start again without a cursor"),
@@ -129,6 +138,12 @@ impl From<DocumentError> for Problem {
 impl From<StoreError> for Problem {
     fn from(why: StoreError) -> Self {
         DocumentError::refused(why).into()
+    }
+}
+
+impl From<QueryError> for Problem {
+    fn from(error: QueryError) -> Self {
+        StoreError::from(error).into()
     }
 }
 

@@ -5,8 +5,8 @@ use super::problem::Problem;
 use super::request::HttpRequest;
 use super::routes::json;
 use super::server::AppState;
-use crate::service::documents::query::{Filter, Patch, Projection, Sort};
-use crate::service::documents::{Find, QueryAnswer, StoreError, StoreQuery, Write};
+use crate::service::documents::query::{Filter, Grouping, Patch, Projection, Sort};
+use crate::service::documents::{Find, FindAndUpdate, QueryAnswer, Returned, StoreError, StoreQuery, Write, WriteMany};
 use axum::response::Response;
 use serde::Deserialize;
 use serde_json::{Map, Value, json as value};
@@ -20,6 +20,7 @@ struct FindBody {
     sort: Value,
     projection: Value,
     limit: Option<u32>,
+    skip: Option<u32>,
     cursor: Option<String>,
     #[serde(alias = "demand_index")]
     require_index: bool,
@@ -40,6 +41,7 @@ fn query(asked: &HttpRequest) -> Result<Find, Problem> {
             sort: Sort::parse(&body.sort)?,
             projection: Projection::parse(&body.projection)?,
             limit: body.limit.unwrap_or(whole.limit),
+            skip: body.skip.unwrap_or(0),
             cursor: body.cursor.clone(),
             require_index: body.require_index,
             max_examined: body.max_examined,
@@ -93,18 +95,117 @@ pub(super) async fn explain(front: Arc<AppState>, asked: HttpRequest) -> Result<
     answer(200, index_headers(got.applied), &value!({ "plan": plan, "index": got.applied }))
 }
 
+pub(super) async fn distinct(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Body {
+        field: String,
+        filter: Option<Value>,
+        #[serde(default)]
+        require_index: bool,
+        max_examined: Option<u64>,
+    }
+    let Body { field, filter: wanted, require_index, max_examined } = asked.json()?;
+    let find = Find { filter: filter(wanted.as_ref())?, require_index, max_examined, ..Find::default() };
+    rows(&front, &asked, StoreQuery::Distinct(asked.param("collection"), find, field), "values").await
+}
+
+pub(super) async fn group(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+    #[derive(Deserialize, Default)]
+    #[serde(default)]
+    struct Body {
+        filter: Option<Value>,
+        require_index: bool,
+        max_examined: Option<u64>,
+        #[serde(flatten)]
+        grouping: Map<String, Value>,
+    }
+    let Body { filter: wanted, require_index, max_examined, grouping } = asked.json_or_default()?;
+    let find = Find { filter: filter(wanted.as_ref())?, require_index, max_examined, ..Find::default() };
+    let query = StoreQuery::Group(asked.param("collection"), find, Grouping::parse(&grouping.into())?);
+    rows(&front, &asked, query, "groups").await
+}
+
+/// Answers with the rows of a query, as the member `name`.
+async fn rows(front: &AppState, asked: &HttpRequest, query: StoreQuery, name: &str) -> Result<Response, Problem> {
+    let got = front.ask(query, asked.level()?, asked).await?;
+    let QueryAnswer::Rows(rows) = got.value else { return Err(strange()) };
+    let body = format!("{{\"{name}\":{rows},\"index\":{}}}", got.applied);
+    Ok(json(200, index_headers(got.applied), body.into_bytes()))
+}
+
+pub(super) async fn find_and_update(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Body {
+        filter: Value,
+        patch: Value,
+        #[serde(default)]
+        sort: Value,
+        #[serde(default)]
+        projection: Value,
+        #[serde(default)]
+        upsert: bool,
+        #[serde(default, rename = "return")]
+        returns: Returned,
+    }
+    let body: Body = asked.json()?;
+    let update = FindAndUpdate::patch(Filter::parse(&body.filter)?, Patch::parse(&body.patch)?)
+        .sorted(Sort::parse(&body.sort)?)
+        .projected(Projection::parse(&body.projection)?)
+        .upsert(body.upsert)
+        .returning(body.returns);
+    front.write_one(Write::First(Box::new(update)), &asked, 200).await
+}
+
+pub(super) async fn find_and_delete(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Body {
+        filter: Value,
+        #[serde(default)]
+        sort: Value,
+        #[serde(default)]
+        projection: Value,
+    }
+    let body: Body = asked.json()?;
+    let delete = FindAndUpdate::delete(Filter::parse(&body.filter)?)
+        .sorted(Sort::parse(&body.sort)?)
+        .projected(Projection::parse(&body.projection)?);
+    front.write_one(Write::First(Box::new(delete)), &asked, 200).await
+}
+
+/// Returns one batch of `write` if the request asks for batches.
+fn one_batch(write: WriteMany, batches: bool, after: Option<String>, limit: Option<u64>) -> Option<Write> {
+    (batches || after.is_some() || limit.is_some())
+        .then(|| Write::Many(write.after(after.unwrap_or_default()).limit(limit.unwrap_or(u64::MAX))))
+}
+
 pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
         filter: Value,
         patch: Value,
+        #[serde(default)]
+        upsert: bool,
+        #[serde(default)]
+        batches: bool,
+        after: Option<String>,
+        limit: Option<u64>,
     }
-    let body: Body = asked.json()?;
-    let read = || -> Result<Write, StoreError> {
-        Ok(Write::PatchWhere(filter(Some(&body.filter))?, Patch::parse(&body.patch)?))
+    let Body { filter, patch, upsert, batches, after, limit } = asked.json()?;
+    let (filter, patch) = (Filter::parse(&filter)?, Patch::parse(&patch)?);
+    let write = match one_batch(WriteMany::patch(filter.clone(), patch.clone()), batches, after, limit) {
+        Some(_) if upsert => {
+            let why = "an upsert is one atomic write: leave out 'limit', 'after' and 'batches', or use find_and_update";
+            return Err(Problem::bad("upsert", why));
+        }
+        Some(batch) => batch,
+        None if upsert => Write::UpsertWhere(filter, patch),
+        None => Write::PatchWhere(filter, patch),
     };
-    front.write_one(read()?, &asked, 200).await
+    front.write_one(write, &asked, 200).await
 }
 
 pub(super) async fn delete(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
@@ -113,16 +214,20 @@ pub(super) async fn delete(front: Arc<AppState>, asked: HttpRequest) -> Result<R
     struct Body {
         filter: Option<Value>,
         exact: Option<Map<String, Value>>,
+        #[serde(default)]
+        batches: bool,
+        after: Option<String>,
+        limit: Option<u64>,
     }
-    let filter = match asked.json()? {
-        Body { filter: Some(value), exact: None } => filter(Some(&value))?,
-        Body { filter: None, exact: Some(example) } => Filter::exact(&example).map_err(StoreError::from)?,
+    let Body { filter, exact, batches, after, limit } = asked.json()?;
+    let filter = match (filter, exact) {
+        (Some(filter), None) => Filter::parse(&filter)?,
+        (None, Some(example)) => Filter::exact(&example)?,
         _ => {
-            return Err(Problem::bad(
-                "request",
-                "either a 'filter' or 'exact' says what is deleted; {\"filter\":{}} is all",
-            ));
+            let why = "either a 'filter' or 'exact' says what is deleted; {\"filter\":{}} is all";
+            return Err(Problem::bad("request", why));
         }
     };
-    front.write_one(Write::DeleteWhere(filter), &asked, 200).await
+    let batch = one_batch(WriteMany::delete(filter.clone()), batches, after, limit);
+    front.write_one(batch.unwrap_or(Write::DeleteWhere(filter)), &asked, 200).await
 }

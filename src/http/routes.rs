@@ -114,9 +114,17 @@ pub(super) const ROUTES: &[HttpRoute] = routes! {
         Query r#"{"filter":{"age":{"$gte":18}},"sort":["-age"],"projection":["name"],"limit":100}"# => Page, queries::find;
     post "/v1/collections/{collection}/count" count Reads 200 &[], "How many documents match",
         CountQuery r#"{"filter":{"age":{"$gte":18}}}"# => Count, queries::count;
+    post "/v1/collections/{collection}/distinct" distinct Reads 200 &[], "The different values of a field; an array gives its elements",
+        DistinctQuery r#"{"field":"city","filter":{"age":{"$gte":18}}}"# => Distinct, queries::distinct;
+    post "/v1/collections/{collection}/group" group Reads 200 &[], "Count, sum, minimum, maximum and average for groups of documents",
+        GroupQuery r#"{"by":"city","fields":{"people":{"$count":{}},"age":{"$avg":"age"}},"sort":["-people"]}"# => Groups, queries::group;
+    post "/v1/collections/{collection}/find_and_update" find_and_update Writes 200 &[], "Changes the first matching document atomically, and returns it",
+        FindAndUpdate r#"{"filter":{"state":"new"},"sort":["-priority"],"patch":{"$set":{"state":"taken"}}}"# => WriteResult, queries::find_and_update;
+    post "/v1/collections/{collection}/find_and_delete" find_and_delete Writes 200 &[], "Deletes the first matching document atomically, and returns it",
+        FindAndDelete r#"{"filter":{"state":"done"},"sort":["created"]}"# => WriteResult, queries::find_and_delete;
     post "/v1/collections/{collection}/explain" explain Reads 200 &[], "The query plan: how the documents are found, and how many are read",
         Query r#"{"filter":{"age":{"$gte":18}}}"# => Plan, queries::explain;
-    post "/v1/collections/{collection}/patch" patch_where Writes 200 &[], "Changes all matching documents atomically",
+    post "/v1/collections/{collection}/patch" patch_where Writes 200 &[], "Changes all matching documents atomically, or the next batch of them",
         PatchQuery r#"{"filter":{"age":{"$gte":18}},"patch":{"$set":{"adult":true}}}"# => WriteResult, queries::patch;
     post "/v1/collections/{collection}/delete" delete_where Writes 200 &[],
         "Deletes all documents that match; 'exact' instead of 'filter' names attributes to be equal",

@@ -184,7 +184,11 @@ fn bad_bodies_are_refused_and_say_why() {
     assert_eq!(add(&format!("{{\"a\":{}}}", deep(62))).0, 201, "64 levels, with the document and the number");
     refused(add("3"), 400, "document");
     refused(add("{\"_id\": 3}"), 400, "document");
-    refused(add(&format!("{{\"a\":\"{}\"}}", "x".repeat(600 << 10))), 400, "document");
+    refused(
+        add(&format!("{{\"a\":\"{}\"}}", "x".repeat(crate::service::documents::DOCUMENT_BYTES_MAX))),
+        400,
+        "document",
+    );
     let second = ask(to, "POST", "/v1/collections/c/documents", "[{\"a\":1},{\"_id\":\"\"}]");
     assert_eq!(second.1["write"], 1, "{}", second.1);
     for fine in ["{\"a\":-0.0}", "{\"a\":1e308}", "{\"a\":18446744073709551615,\"b\":-9223372036854775808}"] {

@@ -194,7 +194,9 @@ impl Node {
         use crate::service::documents::DocumentStore;
         let (documents, call) = self.documents.as_ref()?;
         let collections = documents.collections.clone();
-        Some(RequestedComponent::new(Factory::new(move || DocumentStore::new(collections.clone())), call))
+        let clock = |_| std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        let store = move || DocumentStore::new(collections.clone()).with_clock(clock);
+        Some(RequestedComponent::new(Factory::new(store), call))
     }
 
     #[cfg(not(feature = "documents"))]

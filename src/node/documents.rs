@@ -3,11 +3,11 @@
 use super::running::Running;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
 use crate::runtime::Pending;
-use crate::service::documents::query::{Filter, Patch, Projection};
+use crate::service::documents::query::{Filter, Grouping, Patch, Projection};
 use crate::service::documents::{
     BatchWrite, CollectionOptions, CommandResult, Document, DocumentChanges, DocumentError, DocumentPage, Find,
-    FoundDocument, IndexSpec, QueryAnswer, QueryPlan, ReadCommandOutcome, RunCommand, RunQuery, StoreCommand,
-    StoreError, StoreQuery, StoreReadResult, StoreStats, WatchQuery, Write, WriteReceipt, Written,
+    FindAndUpdate, FoundDocument, IndexSpec, QueryAnswer, QueryPlan, ReadCommandOutcome, RunCommand, RunQuery,
+    StoreCommand, StoreError, StoreQuery, StoreReadResult, StoreStats, WatchQuery, Write, WriteReceipt, Written,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -139,6 +139,10 @@ impl DocumentsHandle {
     #[must_use]
     pub fn key(&self, key: IdempotencyKey) -> Self {
         DocumentsHandle { key: Some(key), ..self.clone() }
+    }
+
+    pub(super) fn idempotency_key(&self) -> Option<IdempotencyKey> {
+        self.key
     }
 
     pub(super) fn node(&self) -> &Running {
@@ -329,6 +333,8 @@ impl DocumentsHandle {
     /// Patches each document that matches the filter at the time of the write, exactly once.
     /// [`Written::changed`] is the number of changed documents.
     ///
+    /// The write is atomic, for at most 10,000 documents. [`DocumentsHandle::write_many`] has no such limit.
+    ///
     /// # Errors
     /// The patch cannot be applied to one of the documents, or the write exceeds the work limit. All documents
     /// remain unchanged.
@@ -358,6 +364,8 @@ impl DocumentsHandle {
     /// Deletes all documents that match the filter when the write is done.
     /// [`Written::deleted`] is their number.
     ///
+    /// The write is atomic, for at most 10,000 documents. [`DocumentsHandle::write_many`] has no such limit.
+    ///
     /// # Errors
     /// The write exceeds the work limit. No document is deleted.
     pub fn delete_where(
@@ -366,6 +374,39 @@ impl DocumentsHandle {
         filter: Filter,
     ) -> Result<WriteReceipt<Written>, DocumentError> {
         self.write(collection, Write::DeleteWhere(filter))
+    }
+
+    /// Patches all matching documents, or inserts one document if none matches. See [`FindAndUpdate::upsert`].
+    ///
+    /// The write is atomic: concurrent upserts insert only one matching document, even without a unique index.
+    ///
+    /// # Errors
+    /// As [`DocumentsHandle::patch_where`].
+    pub fn upsert_where(
+        &self,
+        collection: impl Into<String>,
+        filter: Filter,
+        patch: Patch,
+    ) -> Result<WriteReceipt<Written>, DocumentError> {
+        self.write(collection, Write::UpsertWhere(filter, patch))
+    }
+
+    /// Atomically changes or deletes the first matching document. Returns the document, or `None` if nothing matches.
+    ///
+    /// # Errors
+    /// [`DocumentError::Done`] names the changed document if the document does not fit the type `T`, or if a repeated
+    /// request finds no stored copy. For other errors, see [`DocumentError::effect`].
+    pub fn find_and_update<T: DeserializeOwned>(
+        &self,
+        collection: impl Into<String>,
+        update: FindAndUpdate,
+    ) -> Result<WriteReceipt<Option<T>>, DocumentError> {
+        let receipt = self.write(collection, Write::First(Box::new(update)))?;
+        let Written { id, document, .. } = &receipt.value;
+        let value = document.as_ref().map(|it| serde_json::from_slice(it.as_bytes())).transpose().map_err(|error| {
+            DocumentError::Done(format!("'{}' does not fit the type: {error}", id.as_deref().unwrap_or_default()))
+        })?;
+        Ok(receipt.map(|_| value))
     }
 
     // --- reads ---
@@ -438,6 +479,42 @@ impl DocumentsHandle {
             QueryAnswer::Count(count) => Some(count),
             _ => None,
         })
+    }
+
+    /// Returns the different values at `path` in the matching documents, in ascending order. An array gives its elements.
+    ///
+    /// `matching` is a [`Filter`], or a [`Find`] to set `max_examined`. The sort and the pages of a `Find` have no effect.
+    ///
+    /// # Errors
+    /// Nothing was read: too many documents would be examined, or the values need more than 32 MiB or do not fit `T`.
+    pub fn distinct<T: DeserializeOwned>(
+        &self,
+        collection: impl Into<String>,
+        path: impl Into<String>,
+        matching: impl Into<Find>,
+    ) -> Result<StoreReadResult<Vec<T>>, DocumentError> {
+        self.rows(StoreQuery::Distinct(collection.into(), matching.into(), path.into()))
+    }
+
+    /// Groups the matching documents, and returns one value for each group. See [`Grouping`].
+    ///
+    /// # Errors
+    /// As [`DocumentsHandle::distinct`].
+    pub fn group<T: DeserializeOwned>(
+        &self,
+        collection: impl Into<String>,
+        matching: impl Into<Find>,
+        grouping: Grouping,
+    ) -> Result<StoreReadResult<Vec<T>>, DocumentError> {
+        self.rows(StoreQuery::Group(collection.into(), matching.into(), grouping))
+    }
+
+    fn rows<T: DeserializeOwned>(&self, query: StoreQuery) -> Result<StoreReadResult<Vec<T>>, DocumentError> {
+        let answer = self.query(query)?;
+        let QueryAnswer::Rows(text) = &answer.value else { return Err(StoreError::Unreadable.into()) };
+        let rows = serde_json::from_str(text);
+        let rows = rows.map_err(|error| DocumentError::NotDone(format!("a result does not fit the type: {error}")))?;
+        Ok(answer.map(|_| rows))
     }
 
     /// Returns the query plan: the access path, and how many documents the query examines.

@@ -96,7 +96,7 @@ pub use cloud::Cloud;
 pub use collection_stream::{CollectionEvent, CollectionStream};
 pub use config::{Config, ConfigError, config_example};
 #[cfg(feature = "documents")]
-pub use document_iter::DocumentIter;
+pub use document_iter::{DocumentIter, WriteProgress};
 #[cfg(feature = "documents")]
 pub use documents::{DocumentsHandle, WriteBatch};
 pub use error::{SendError, StartError};

@@ -361,3 +361,18 @@ fn documents_come_back_as_they_went_out() {
     std::fs::write(&lines, "{\"_id\":\"x\"}\nnonsense\n").expect("is written");
     refused(&["import", "few", &lines, "--batch", "1", "--dir", &three], 1, "1 documents before line 2 are imported");
 }
+
+#[test]
+fn a_write_by_filter_says_how_to_continue() {
+    let dir = Directory::new();
+    let (store, file) = (dir.path("store"), dir.path("people.json"));
+    let people = json!([{"_id": "a", "n": 0, "text": "fills a batch".repeat(330_000)}, {"_id": "b", "n": "no number"}]);
+    std::fs::write(&file, people.to_string()).expect("a file");
+    json(&["import", "people", &file, "--create", "--timeout", "90s", "--dir", &store]);
+    let count = ["patch", "people", "--where", "{}", r#"{"$inc":{"n":1}}"#, "--timeout", "90s", "--dir", &store];
+    refused(&[&count[..], &["--atomic"]].concat(), 1, "not done");
+    refused(&count, 1, "earlier batches have written 1 document; continue with --after 'a'");
+    json(&["patch", "people", "b", r#"{"n":5}"#, "--dir", &store]);
+    assert_eq!(json(&[&count[..], &["--after", "a"]].concat())[0]["changed"], 1);
+    assert_eq!(json(&["distinct", "people", "n", "--dir", &store])[0]["values"], json!([1, 6]));
+}

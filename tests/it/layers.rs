@@ -480,10 +480,7 @@ const CIRCLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("runtime", &["component_thread", "supervisor"]),
-    (
-        "service::documents",
-        &["by_filter", "collection", "component", "cursor", "lifetime", "query_plan", "snapshot", "store"],
-    ),
+    ("service::documents", &["snapshot", "store"]),
     ("service::ring::part_store", &["ballast", "compact", "component", "group", "operations"]),
     (
         "service::ring::member",

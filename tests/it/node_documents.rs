@@ -6,7 +6,7 @@ use nodewright::node::{CollectionEvent, Documents, DocumentsHandle, Node, Runnin
 use nodewright::protocol::replicated_log::Consistency;
 use nodewright::service::documents::query::{Filter, Patch, Sort};
 use nodewright::service::documents::{
-    ChangeKind, Document, DocumentChange, Find, IndexSpec, IndexState, StoreError, Write,
+    ChangeKind, Document, DocumentChange, Find, FindAndUpdate, IndexSpec, IndexState, StoreError, Write, WriteMany,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -305,4 +305,31 @@ fn a_minority_says_which_collections_it_could_not_create() {
     assert_eq!(error.effect(), Effect::NotDone);
     assert!(error.to_string().contains("people"), "{error}");
     node.stop();
+}
+
+#[test]
+fn a_long_write_continues_after_a_rejected_batch() -> Result<(), Box<dyn std::error::Error>> {
+    let dirs = Directories::new();
+    let node = Node::new("alpha", 0, 1).has_documents(people(&dirs.0)).start()?;
+    let store = ready(&node);
+    store.insert("people", json!({"_id": "a", "n": 0, "text": "fills a batch".repeat(330_000)}))?;
+    store.insert("people", json!({"_id": "b", "n": "no number"}))?;
+    let mut write = store.write_many("people", WriteMany::patch(Filter::default(), r#"{"$inc": {"n": 1}}"#.parse()?));
+    assert_eq!(write.next().transpose()?.and_then(|sum| sum.next).as_deref(), Some("a"));
+    assert!(write.finish().is_err_and(|error| matches!(error.refusal(), Some(StoreError::Patch { .. }))));
+
+    let repair = r#"{"$set": {"n": 5}, "$currentDate": {"at": true}}"#.parse()?;
+    let repair = FindAndUpdate::patch(filter(json!({"n": {"$type": "string"}})), repair);
+    let repaired: serde_json::Value = store.find_and_update("people", repair)?.value.expect("one matches");
+    assert!(repaired["at"].as_str() > Some("2020"), "{repaired}");
+    assert_eq!(write.finish()?.changed, 2);
+    assert_eq!(store.distinct::<u32>("people", "n", Find::all())?.value, [1, 6]);
+
+    // The log remembers that the write is done, but not the large document.
+    let take = || store.key(7).find_and_update::<serde_json::Value>("people", FindAndUpdate::delete(Filter::default()));
+    assert!(take()?.value.is_some());
+    assert!(take().is_err_and(|error| error.effect() == Effect::Done && error.to_string().contains("'a'")));
+    assert_eq!(store.count("people", Filter::default())?.value, 1);
+    node.stop();
+    Ok(())
 }

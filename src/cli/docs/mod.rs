@@ -6,12 +6,15 @@
 //! | `write` `read` | commands that write and read documents |
 //! | `import` `transfer` | import and export of JSON files |
 //! | `backup` `restore` | copies a whole store to a file and back |
+//! | `write_first` `write_many` | writes by filter: the first document; many documents in batches |
+//! | `aggregate` | distinct values and groups of documents |
 //! | `batch` | writes that take effect together |
 //! | `group` | status, members, outcome |
 //! | `serve` `up` | runs one member; runs a cluster of processes |
 //!
 //! All subcommands use the REST API, even for a store that is opened in this process, so there is only one code path.
 
+mod aggregate;
 mod backup;
 mod batch;
 mod group;
@@ -23,6 +26,8 @@ mod target;
 mod transfer;
 pub mod up;
 mod write;
+mod write_first;
+mod write_many;
 
 use super::CliError;
 use super::terminal::Terminal;
@@ -60,9 +65,13 @@ enum DocsCommand {
     Get(read::GetArgs),
     Find(read::FindArgs),
     Count(read::CountArgs),
+    Distinct(aggregate::DistinctArgs),
+    Group(aggregate::GroupArgs),
     Explain(read::ExplainArgs),
     Patch(write::PatchArgs),
     Delete(write::DeleteArgs),
+    FindAndUpdate(write_first::UpdateFirstArgs),
+    FindAndDelete(write_first::FirstArgs),
     Watch(read::WatchArgs),
     Import(import::ImportArgs),
     Export(transfer::ExportArgs),
@@ -86,9 +95,13 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
         DocsCommand::Get(args) => read::get(&args, terminal),
         DocsCommand::Find(args) => read::find(&args, terminal),
         DocsCommand::Count(args) => read::count(&args, terminal),
+        DocsCommand::Distinct(args) => aggregate::distinct(&args, terminal),
+        DocsCommand::Group(args) => aggregate::group(&args, terminal),
         DocsCommand::Explain(args) => read::explain(&args, terminal),
         DocsCommand::Patch(args) => write::patch(&args, terminal),
         DocsCommand::Delete(args) => write::delete(&args, terminal),
+        DocsCommand::FindAndUpdate(args) => write_first::update(&args, terminal),
+        DocsCommand::FindAndDelete(args) => write_first::delete(&args, terminal),
         DocsCommand::Watch(args) => read::watch(&args, terminal),
         DocsCommand::Import(args) => import::import(&args, terminal),
         DocsCommand::Export(args) => transfer::export(&args, terminal),

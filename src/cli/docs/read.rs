@@ -50,8 +50,7 @@ pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError>
         return Ok(());
     }
     for it in value["collections"].as_array().into_iter().flatten() {
-        let indexes: Vec<_> =
-            it["indexes"].as_array().into_iter().flatten().filter_map(|it| it["spec"]["name"].as_str()).collect();
+        let indexes: Vec<_> = it["indexes"].as_array().into_iter().flatten().map(index_text).collect();
         let name = it["name"].as_str().unwrap_or_default();
         let rest = format!(
             "{} documents, {} bytes, indexes: {}",
@@ -62,6 +61,17 @@ pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError>
         terminal.line(&format!("{name:<24} {}", terminal.paint(Colour::Dim, &rest)));
     }
     Ok(())
+}
+
+/// Returns the name of an index, and its state unless the index is ready.
+fn index_text(index: &Value) -> String {
+    let (name, state) = (index["spec"]["name"].as_str().unwrap_or_default(), &index["state"]);
+    match state["Refused"].as_str() {
+        Some(why) => format!("{name} (not created: {why})"),
+        None if state.get("Failed").is_some() => format!("{name} (not created: duplicate values)"),
+        None if state.get("Building").is_some() => format!("{name} (being built)"),
+        None => name.into(),
+    }
 }
 
 /// Show a document
@@ -102,7 +112,7 @@ pub(super) fn get(args: &GetArgs, terminal: &Terminal) -> Result<(), CliError> {
 }
 
 /// Parses field paths such as `name,-address.city`.
-fn paths(text: &str) -> Result<String, String> {
+pub(super) fn paths(text: &str) -> Result<String, String> {
     if text.starts_with(['{', '[']) {
         return Err("this is JSON: write paths with commas between them, such as name,-born".into());
     }
@@ -111,9 +121,7 @@ fn paths(text: &str) -> Result<String, String> {
 
 /// Arguments of a query
 #[derive(clap::Args, Clone, Debug)]
-struct QueryArgs {
-    /// Name of the collection
-    collection: String,
+pub(super) struct QueryArgs {
     /// Filter as JSON; the default matches all documents
     #[arg(default_value = "{}")]
     filter: String,
@@ -128,7 +136,7 @@ struct QueryArgs {
 }
 
 impl QueryArgs {
-    fn body(&self) -> Result<Value, CliError> {
+    pub(super) fn body(&self) -> Result<Value, CliError> {
         let mut body = json!({ "filter": read_json("the filter", &self.filter)? });
         if self.require_index {
             body["require_index"] = json!(true);
@@ -139,21 +147,24 @@ impl QueryArgs {
         Ok(body)
     }
 
-    fn request(&self, route: &str, body: &Value) -> HttpClientRequest {
-        self.level.of(HttpClientRequest::new("POST", of(&self.collection, route)).json(body).idempotent())
+    pub(super) fn request(&self, collection: &str, route: &str, body: &Value) -> HttpClientRequest {
+        self.level.of(HttpClientRequest::new("POST", of(collection, route)).json(body).idempotent())
     }
 }
 
 /// Find documents by a filter
 #[derive(clap::Args)]
 #[command(after_help = "\
-Field operators: $eq $ne $gt $gte $lt $lte $in $nin $exists $prefix $contains $size $not. Logical: $and $or $not.
+Field operators: $eq $ne $gt $gte $lt $lte $in $nin $exists $type $regex $all $elemMatch $size $not $prefix
+$contains $exact. Logical: $and $or $nor $not. As in MongoDB, a test also applies to the elements of an array.
 
 Examples:
   nodewright docs find people --dir store
   nodewright docs find people '{\"born\":{\"$gte\":1800,\"$lt\":1900},\"address.city\":\"Graz\"}' --sort=-born,name --dir store
-  nodewright docs find people '{\"tags\":{\"$contains\":\"x\"}}' --fields name --limit 10 --json --dir store")]
+  nodewright docs find people '{\"tags\":\"x\"}' --fields name --limit 10 --json --dir store")]
 pub(super) struct FindArgs {
+    /// Name of the collection
+    collection: String,
     #[command(flatten)]
     query: QueryArgs,
     /// Fields to sort by; the prefix '-' sorts in descending order
@@ -165,6 +176,9 @@ pub(super) struct FindArgs {
     /// Maximum number of documents to show
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
     limit: u32,
+    /// Leave out this number of documents first
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=10_000))]
+    skip: u32,
     /// Show all matching documents, without a limit
     #[arg(long, conflicts_with_all = ["cursor", "limit"])]
     all: bool,
@@ -179,13 +193,14 @@ pub(super) fn find(args: &FindArgs, terminal: &Terminal) -> Result<(), CliError>
     let mut body = args.query.body()?;
     body["sort"] = json!(args.sort);
     body["limit"] = json!(args.limit);
+    body["skip"] = json!(args.skip);
     body["cursor"] = json!(args.cursor);
     if let Some(fields) = &args.fields {
         body["projection"] = json!(fields);
     }
     let mut target = args.at.open_to_read(terminal)?;
     loop {
-        let reply = target.client.call(args.query.request("/find", &body));
+        let reply = target.client.call(args.query.request(&args.collection, "/find", &body));
         let page = target.well(reply.and_then(|reply| reply.value()))?;
         for found in page["documents"].as_array().into_iter().flatten() {
             if args.at.json {
@@ -212,6 +227,8 @@ pub(super) fn find(args: &FindArgs, terminal: &Terminal) -> Result<(), CliError>
 #[derive(clap::Args)]
 #[command(after_help = "Example:\n  nodewright docs count people '{\"born\":{\"$lt\":1900}}' --dir store")]
 pub(super) struct CountArgs {
+    /// Name of the collection
+    collection: String,
     #[command(flatten)]
     query: QueryArgs,
     #[command(flatten)]
@@ -221,7 +238,7 @@ pub(super) struct CountArgs {
 pub(super) fn count(args: &CountArgs, terminal: &Terminal) -> Result<(), CliError> {
     let body = args.query.body()?;
     let mut target = args.at.open_to_read(terminal)?;
-    let reply = target.client.call(args.query.request("/count", &body));
+    let reply = target.client.call(args.query.request(&args.collection, "/count", &body));
     let value = target.well(reply.and_then(|reply| reply.value()))?;
     if args.at.json {
         terminal.json(&value);
@@ -237,11 +254,16 @@ pub(super) fn count(args: &CountArgs, terminal: &Terminal) -> Result<(), CliErro
     after_help = "Example:\n  nodewright docs explain people '{\"born\":{\"$lt\":1900}}' --sort=-born --dir store"
 )]
 pub(super) struct ExplainArgs {
+    /// Name of the collection
+    collection: String,
     #[command(flatten)]
     query: QueryArgs,
     /// Fields to sort by; the prefix '-' sorts in descending order
     #[arg(long, value_name = "PATHS", allow_hyphen_values = true, value_parser = paths)]
     sort: Option<String>,
+    /// Maximum number of documents that the query returns
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    limit: u32,
     #[command(flatten)]
     at: StoreArgs,
 }
@@ -249,8 +271,9 @@ pub(super) struct ExplainArgs {
 pub(super) fn explain(args: &ExplainArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut body = args.query.body()?;
     body["sort"] = json!(args.sort);
+    body["limit"] = json!(args.limit);
     let mut target = args.at.open_to_read(terminal)?;
-    let reply = target.client.call(args.query.request("/explain", &body));
+    let reply = target.client.call(args.query.request(&args.collection, "/explain", &body));
     let value = target.well(reply.and_then(|reply| reply.value()))?;
     if args.at.json {
         terminal.json(&value);

@@ -2,6 +2,7 @@
 
 use super::read_json;
 use super::target::{StoreArgs, StoreTarget};
+use super::write_many::BatchArgs;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
@@ -47,18 +48,21 @@ impl StoreTarget<'_> {
 
     /// Prints the result of a write. `words` builds the human-readable text.
     fn show(&self, reply: &HttpResponse, words: impl FnOnce(&Value) -> String) -> Result<(), CliError> {
-        let value = self.well(reply.value())?;
+        self.show_result(&self.well(reply.value())?, words);
+        Ok(())
+    }
+
+    pub(super) fn show_result(&self, value: &Value, words: impl FnOnce(&Value) -> String) {
         if self.json {
-            self.terminal.json(&value);
+            self.terminal.json(value);
         } else {
             let receipt = &value["receipt"];
             let synced = match receipt["synced"].as_u64() {
                 Some(nodes) if nodes > 0 => format!("synced on {nodes} node{}", if nodes == 1 { "" } else { "s" }),
                 _ => "synced on a majority".to_string(),
             };
-            self.terminal.line(&format!("{} ({synced}, index {})", words(&value), receipt["index"]));
+            self.terminal.line(&format!("{} ({synced}, index {})", words(value), receipt["index"]));
         }
-        Ok(())
     }
 }
 
@@ -121,8 +125,8 @@ pub(super) struct IndexArgs {
     collection: String,
     /// Name of the index
     index: String,
-    /// Fields to index, most significant first
-    #[arg(long, value_name = "PATH", value_delimiter = ',', required_unless_present = "drop", value_parser = indexed)]
+    /// Fields to index, most significant first; an index serves all directions of a sort
+    #[arg(long, allow_hyphen_values = true, value_name = "PATH", value_delimiter = ',', required_unless_present = "drop", value_parser = indexed)]
     fields: Vec<String>,
     /// Reject documents with duplicate values in these fields
     #[arg(long)]
@@ -142,7 +146,8 @@ pub(super) struct IndexArgs {
 /// Reads the path of an indexed field.
 fn indexed(text: &str) -> Result<String, String> {
     match text.strip_prefix(['-', '+']) {
-        Some(path) => Err(format!("an index serves both directions: write {path}")),
+        Some(path) if path.starts_with('-') => Err("this is an option: write the paths first".into()),
+        Some(path) => Ok(path.into()),
         None if text.starts_with(['{', '[']) => Err("this is JSON: write paths with commas, such as city,born".into()),
         None => Ok(text.into()),
     }
@@ -214,7 +219,11 @@ pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), CliError> {
 /// Change one document, or all documents that match a filter
 #[derive(clap::Args)]
 #[command(after_help = "\
-A patch uses operators ($set $unset $inc $min $max $push $add $pull). A patch without '$' is an RFC 7396 merge patch.
+Operators: $set $setOnInsert $unset $rename $inc $mul $min $max $currentDate $push $addToSet $pop $pull $pullAll.
+A patch without '$' is an RFC 7396 merge patch.
+
+--where writes in atomic batches of at most 10,000 documents or 4 MiB. After an error or Ctrl-C, the command says how
+to continue.
 
 Examples:
   nodewright docs patch people ada '{\"$inc\":{\"age\":1},\"$push\":{\"tags\":\"x\"}}' --dir store
@@ -232,9 +241,11 @@ pub(super) struct PatchArgs {
     /// Change the document only if it has this revision
     #[arg(long, conflicts_with = "filter")]
     revision: Option<u64>,
-    /// Create the document if it does not exist
-    #[arg(long, conflicts_with_all = ["filter", "revision"])]
+    /// Create the document if it does not exist, or if no document matches
+    #[arg(long, conflicts_with_all = ["revision", "limit", "after"])]
     upsert: bool,
+    #[command(flatten)]
+    batches: BatchArgs,
     #[command(flatten)]
     once: IdempotencyArgs,
     #[command(flatten)]
@@ -242,12 +253,21 @@ pub(super) struct PatchArgs {
 }
 
 pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliError> {
+    let describe = |it: &Value| match it["id"].as_str() {
+        Some(id) => format!("{id} is at revision {}", it["revision"]),
+        None => format!("{} matched, {} changed", it["matched"], it["changed"]),
+    };
     let request = match (&args.filter, &args.rest[..]) {
         (Some(filter), [patch]) => {
-            let body = json!({ "filter": read_json("the filter", filter)?, "patch": read_json("the patch", patch)? });
-            HttpClientRequest::new("POST", of(&args.collection, "/patch")).json(&body)
+            let (filter, patch) = (read_json("the filter", filter)?, read_json("the patch", patch)?);
+            let body = json!({ "filter": filter, "patch": patch, "upsert": args.upsert });
+            let mut target = args.at.open(terminal)?;
+            let sum = args.batches.write(&mut target, &of(&args.collection, "/patch"), body, args.once.key)?;
+            target.show_result(&sum, describe);
+            return Ok(());
         }
         (None, [id, patch]) => {
+            args.batches.refuse_without_filter()?;
             let path = of(&args.collection, &format!("/documents/{}", segment(id)));
             let request = HttpClientRequest::new("PATCH", path).json(&read_json("the patch", patch)?);
             let request = if args.upsert { request.query("upsert", "true") } else { request };
@@ -257,10 +277,7 @@ pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliErro
     };
     let mut target = args.at.open(terminal)?;
     let reply = target.write(request, &args.once)?;
-    target.show(&reply, |it| match it["id"].as_str() {
-        Some(id) => format!("{id} is at revision {}", it["revision"]),
-        None => format!("{} matched, {} changed", it["matched"], it["changed"]),
-    })
+    target.show(&reply, describe)
 }
 
 /// Delete documents by id or by a filter
@@ -274,7 +291,7 @@ pub(super) struct DeleteArgs {
     /// Ids of the documents
     #[arg(required_unless_present_any = ["filter", "exact"], conflicts_with_all = ["filter", "exact"])]
     ids: Vec<String>,
-    /// Delete all documents that match this filter
+    /// Delete all documents that match this filter, in atomic batches of at most 10,000 documents
     #[arg(long = "where", value_name = "FILTER", conflicts_with = "exact")]
     filter: Option<String>,
     /// Delete all documents whose fields equal the fields of this JSON object
@@ -284,28 +301,33 @@ pub(super) struct DeleteArgs {
     #[arg(long, conflicts_with_all = ["filter", "exact"])]
     revision: Option<u64>,
     #[command(flatten)]
+    batches: BatchArgs,
+    #[command(flatten)]
     once: IdempotencyArgs,
     #[command(flatten)]
     at: StoreArgs,
 }
 
 pub(super) fn delete(args: &DeleteArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let by = |name: &str, text: &str| -> Result<HttpClientRequest, CliError> {
+    let filter = args.filter.as_ref().map(|text| ("filter", text));
+    if let Some((name, text)) = filter.or(args.exact.as_ref().map(|text| ("exact", text))) {
         let body = json!({ name: read_json("the filter", text)? });
-        Ok(HttpClientRequest::new("POST", of(&args.collection, "/delete")).json(&body))
-    };
-    let request = match (&args.filter, &args.exact, &args.ids[..]) {
-        (Some(filter), ..) => by("filter", filter)?,
-        (_, Some(example), _) => by("exact", example)?,
-        (.., [id]) => {
+        let mut target = args.at.open(terminal)?;
+        let sum = args.batches.write(&mut target, &of(&args.collection, "/delete"), body, args.once.key)?;
+        target.show_result(&sum, |it| format!("{} deleted", it["deleted"]));
+        return Ok(());
+    }
+    args.batches.refuse_without_filter()?;
+    let request = match &args.ids[..] {
+        [id] => {
             let path = of(&args.collection, &format!("/documents/{}", segment(id)));
             at_revision(HttpClientRequest::new("DELETE", path), args.revision)
         }
-        (.., ids) if args.revision.is_some() => {
+        ids if args.revision.is_some() => {
             let why = format!("--revision belongs to a single document, and there are {} ids", ids.len());
             return Err(CliError::usage(format!("{why}: delete them one by one (nothing was done)")));
         }
-        (.., ids) => {
+        ids => {
             let one = |id| json!({ "op": "delete", "collection": args.collection, "id": id });
             let writes: Vec<Value> = ids.iter().map(one).collect();
             HttpClientRequest::new("POST", "/v1/batch").json(&json!({ "writes": writes }))

@@ -148,6 +148,22 @@ impl HttpClient {
         self.call(HttpClientRequest::new("POST", of(collection, "/find")).json(query).idempotent())?.value()
     }
 
+    /// Changes the first matching document, and returns it in [`Written::document`]. `update` has the format of the
+    /// route `find_and_update`.
+    pub fn find_and_update(&mut self, collection: &str, update: &Value) -> Result<WriteReceipt<Written>, Problem> {
+        receipt(&self.call(HttpClientRequest::new("POST", of(collection, "/find_and_update")).json(update))?)
+    }
+
+    /// Returns the different values of a field. Query and result have the format of the route `distinct`.
+    pub fn distinct(&mut self, collection: &str, query: &Value) -> Result<Value, Problem> {
+        self.call(HttpClientRequest::new("POST", of(collection, "/distinct")).json(query).idempotent())?.value()
+    }
+
+    /// Groups documents. Query and result have the format of the route `group`.
+    pub fn group(&mut self, collection: &str, query: &Value) -> Result<Value, Problem> {
+        self.call(HttpClientRequest::new("POST", of(collection, "/group")).json(query).idempotent())?.value()
+    }
+
     /// Counts the documents that match a filter.
     pub fn count(&mut self, collection: &str, filter: &Value) -> Result<u64, Problem> {
         let body = json!({ "filter": filter });

@@ -64,6 +64,10 @@ impl ReplicatedLog {
                 replica.following.publish_voter_set(&state.seats, cx);
             }
         }
+        if let Some(why) = state.failure() {
+            self.unusable(why.into(), cx);
+            return Ok(());
+        }
         if traced {
             let hard = (replica.rounds.durable.term, engine.commit());
             let (index, term, state) = (entry.index, entry.term, state.hash());

@@ -112,9 +112,18 @@ impl Outcomes {
         }
     }
 
+    fn reply_bytes(&self) -> usize {
+        self.periods.iter().map(|period| period.reply_bytes).sum()
+    }
+
     fn is_full(&self) -> bool {
-        let reply_bytes: usize = self.periods.iter().map(|period| period.reply_bytes).sum();
-        self.len() >= KEYS_MAX || reply_bytes >= KEY_BYTES_MAX
+        self.len() >= KEYS_MAX || self.reply_bytes() >= KEY_BYTES_MAX
+    }
+
+    /// Returns whether a whole reply may be remembered. Half of the memory is reserved for short replies, so that a few
+    /// long replies cannot block all requests with a key.
+    pub(super) fn has_spare_room(&self, reply: &Bytes) -> bool {
+        reply.len() <= KEY_BYTES_MAX / 64 && self.reply_bytes() + reply.len() <= KEY_BYTES_MAX / 2
     }
 
     /// Remembers the outcome of a new request.

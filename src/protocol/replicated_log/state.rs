@@ -128,9 +128,15 @@ impl ReplicatedState {
             None => Bytes::new(), // the plan says which machines there are; all replicas agree on that
         };
         if let Some(key) = &key {
-            self.outcomes.insert(key, at, reply.clone());
+            let machine = self.machines.get(&head.channel).filter(|_| !self.outcomes.has_spare_room(&reply));
+            self.outcomes.insert(key, at, machine.map_or_else(|| reply.clone(), |machine| machine.short_reply(&reply)));
         }
         ApplyOutcome::Replied(at, reply)
+    }
+
+    /// See [`StateMachine::failure`].
+    pub(super) fn failure(&self) -> Option<&'static str> {
+        self.machines.values().find_map(|machine| machine.failure())
     }
 
     /// Returns whether `number` is the next proposal of `origin`, and records it in that case.

@@ -35,6 +35,16 @@ pub trait StateMachine: Send + 'static {
     /// This method must not panic on any input.
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes;
 
+    /// Returns a reply without its bulky parts. When memory is short, the log remembers this form for repeated requests.
+    fn short_reply(&self, reply: &Bytes) -> Bytes {
+        reply.clone()
+    }
+
+    /// Returns why the state can no longer be trusted. The log checks this after each entry, and disables the replica.
+    fn failure(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Answers a query from the current state, which includes all entries up to `applied`.
     fn query(&self, applied: u64, query: &[u8]) -> QueryOutcome;
 

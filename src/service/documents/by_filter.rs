@@ -12,127 +12,259 @@
 //! evaluates the filter again for the documents that changed since, and for those that
 //! earlier writes of the same batch changed. If the store no longer has all of these
 //! changes, the write is refused ([`StoreError::Outdated`]) and changes nothing.
+//!
+//! **The first document.** Workers on a queue all want the same document. So the entry lists spare documents, too. If
+//! all listed documents have changed, the replicas search again. If the search is short, the entry lists no documents.
 
-use super::change_log::{LoggedChange, LoggedChangeKind};
-use super::command::{Matched, StoreCommand, Write};
-use super::component::encoded;
-use super::error::{DocumentError, StoreError};
+use super::change_log::{ChangeLog, LoggedChange};
+use super::collection::{Collection, Collections};
+use super::command::{StoreCommand, Write};
+use super::encoding::encoded;
+use super::error::StoreError;
 use super::query::{Filter, Sort};
-use super::query_plan::choose;
-use super::store::DocumentState;
-use super::store_query::{QueryAnswer, StoreQuery};
-use super::work::{QUERY_BYTES_MAX, Work};
+use super::query_plan::{Candidate, CandidateVisitor, ChosenPlan, choose, id_key};
+use super::search::{Matcher, Search, sort_key};
+use super::store_query::{EXAMINED_DEFAULT, Matched, QueryAnswer, Selector, StoreQuery};
+use super::work::{IN_PLACE_BYTES, QUERY_BYTES_MAX, Work};
 use crate::protocol::replicated_log::QueryOutcome;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// Maximum number of documents in an atomic write by filter, and in one batch of a longer write.
+pub(super) const WRITTEN_MAX: u64 = 10_000;
+/// A batch ends after this many bytes of matching documents.
+pub(super) const WRITTEN_BYTES: u64 = 4 << 20;
+/// The search for a batch ends after this much work, even with few matching documents.
+const BATCH_SEARCH_BYTES: u64 = 64 << 20;
 /// Maximum total size, in bytes, of the ids that the filters of one entry may match.
-const ID_BYTES: usize = 768 << 10;
+const ID_BYTES_MAX: u64 = 3 << 20;
+/// Maximum number of documents that an entry lists for [`Selector::First`].
+const SPARES_MAX: usize = 128;
 
-impl Write {
-    /// The filter of a write by filter.
-    fn filter(&self) -> Option<&Filter> {
-        match self {
-            Write::PatchWhere(filter, _) | Write::DeleteWhere(filter) => Some(filter),
-            _ => None,
-        }
-    }
-}
+/// The ids that a search has found, and [`Matched::stopped_after`].
+type Selection = Result<(Vec<String>, Option<String>), StoreError>;
 
-/// Returns the query that finds the documents for the filters of a command; `None` if
-/// the command can be proposed as it is.
+/// Returns the query that finds the documents for the filters of a command; `None` if the command has no filter.
 pub(super) fn question(command: &StoreCommand) -> Option<StoreQuery> {
     let StoreCommand::Write(steps) = command else { return None };
-    let filters = steps.iter().filter_map(|step| Some((step.collection.clone(), step.write.filter()?.clone())));
-    let filters: Vec<(String, Filter)> = filters.collect();
-    (!filters.is_empty()).then_some(StoreQuery::Match(filters))
-}
-
-/// Adds the answer to [`question`] to the command.
-///
-/// # Errors
-/// Fails if the filters could not be evaluated. The command is then dropped, and the store is unchanged.
-pub(super) fn resolved(
-    command: StoreCommand,
-    found: Result<QueryAnswer, DocumentError>,
-) -> Result<StoreCommand, DocumentError> {
-    match (command, found) {
-        (StoreCommand::Write(steps), Ok(QueryAnswer::Matched(matched))) => {
-            Ok(StoreCommand::WriteMatched(steps, matched))
-        }
-        (_, Ok(_)) => Err(DocumentError::refused(StoreError::Unreadable)),
-        (_, Err(refused @ DocumentError::Refused { .. })) => Err(refused),
-        (_, Err(DocumentError::NotDone(why) | DocumentError::Done(why) | DocumentError::Unknown(why))) => {
-            Err(DocumentError::NotDone(format!("the filter was not evaluated: {why}")))
-        }
-    }
-}
-
-impl DocumentState {
-    /// Finds the documents that match each filter in the state at index `at`.
-    pub(super) fn find_matches(&self, at: u64, filters: Vec<(String, Filter)>) -> QueryOutcome {
-        let state = |(name, filter): (String, Filter)| (self.collections.get(&*name).cloned(), filter);
-        let filters: Vec<_> = filters.into_iter().map(state).collect();
-        QueryOutcome::Later(Box::new(move || {
-            let (mut work, mut room) = (Work::new(QUERY_BYTES_MAX), ID_BYTES);
-            let mut matches = |filter: &Filter, collection| -> Result<Vec<String>, StoreError> {
-                let ids = choose(collection, filter, &Sort::default()).ids(filter, &mut work)?;
-                let bytes = ids.iter().map(|id| id.len() + 2).sum::<usize>();
-                room = room.checked_sub(bytes).ok_or_else(|| StoreError::TooMany {
-                    what: "bytes of ids match the filters of a write".into(),
-                    asked: bytes as u64,
-                    max: ID_BYTES as u64,
-                })?;
-                Ok(ids.iter().map(ToString::to_string).collect())
-            };
-            let matched = filters.iter().map(|(collection, filter)| {
-                // Without the collection, the replicas refuse the write when they apply it.
-                let ids = collection.as_ref().map_or(Ok(Vec::new()), |collection| matches(filter, collection));
-                Matched { at, ids }
-            });
-            encoded(&QueryAnswer::Matched(matched.collect()))
-        }))
-    }
-
-    /// Returns the ids of all documents that match `filter` now. `batch` has the changes
-    /// of earlier writes of the same batch.
-    pub(super) fn matching(
-        &self,
-        collection: &str,
-        filter: &Filter,
-        matched: Option<Matched>,
-        batch: &[LoggedChange],
-        work: &mut Work,
-    ) -> Result<Vec<Arc<str>>, StoreError> {
-        let state = self.collection(collection)?;
-        let Some(Matched { at, ids }) = matched else {
-            // An entry of an earlier version of the program: it has only the filter.
-            return choose(state, filter, &Sort::default()).ids(filter, work);
+    let selectors = steps.iter().filter_map(|step| {
+        let filter = step.write.filter()?.clone();
+        let selector = match &step.write {
+            Write::First(write) => Selector::First(filter, write.sort.clone()),
+            Write::Many(write) => Selector::Batch(filter, write.after.clone(), write.limit),
+            _ => Selector::All(filter),
         };
-        let mut ids: BTreeSet<Arc<str>> = ids?.into_iter().map(Arc::from).collect();
-        let since = self.history.since(at).ok_or_else(|| StoreError::Outdated(collection.to_string()))?;
-        let changed = since.chain(batch).filter(|told| *told.collection == *collection);
-        let changed: BTreeSet<&Arc<str>> = changed.filter_map(|told| told.what.id()).collect();
-        let cost = filter.cost();
-        for id in changed.into_iter().filter(|_| !planted!(self.limits.mutant, FilterUnchecked)) {
-            let Some(held) = state.get(id) else { continue };
-            work.add(cost(held.document.len()))?;
-            match filter.matches(&held.document.value()) {
-                true => ids.insert(id.clone()),
-                false => ids.remove(id),
+        Some((step.collection.clone(), selector))
+    });
+    Some(selectors.collect::<Vec<_>>()).filter(|selectors| !selectors.is_empty()).map(StoreQuery::Match)
+}
+
+/// Answers [`question`] from the state at index `at`. A search is short if it examines at most `short` documents.
+pub(super) fn select(
+    collections: &Collections,
+    at: u64,
+    selectors: Vec<(String, Selector)>,
+    short: u64,
+) -> QueryOutcome {
+    let with_state = |(name, selector): (String, Selector)| (collections.get(&*name).cloned(), selector);
+    let selectors: Vec<_> = selectors.into_iter().map(with_state).collect();
+    let is_short = move |collection: &Collection, filter: &Filter, sort: &Sort| {
+        Search::new(collection, filter, sort, short).first(&mut Work::new(IN_PLACE_BYTES)).is_ok()
+    };
+    if let [(Some(collection), Selector::First(filter, sort))] = &selectors[..]
+        && is_short(collection, filter, sort)
+    {
+        return QueryOutcome::Now(encoded(&QueryAnswer::Matched(vec![matched(at, not_searched())])));
+    }
+    QueryOutcome::Later(Box::new(move || {
+        let (mut work, mut asked) = (Work::new(QUERY_BYTES_MAX), 0);
+        let mut search = |collection: Option<&Collection>, selector: &Selector| {
+            let (ids, stopped_after) = match (collection, selector) {
+                // Without the collection, the replicas refuse the write when they apply it.
+                (None, _) => (Vec::new(), None),
+                (Some(state), Selector::All(filter)) => select_all(state, filter, &mut work)?,
+                (Some(state), Selector::First(filter, sort)) if is_short(state, filter, sort) => not_searched()?,
+                (Some(state), Selector::First(filter, sort)) => select_first(state, filter, sort, &mut work)?,
+                (Some(state), Selector::Batch(filter, after, limit)) => {
+                    select_batch(state, filter, after, *limit, &mut work)?
+                }
             };
-        }
-        ids.retain(|id| state.get(id).is_some());
-        Ok(ids.into_iter().collect())
+            asked += ids.iter().map(|id| id.len() as u64 + 2).sum::<u64>();
+            if asked > ID_BYTES_MAX {
+                let what = "bytes of ids match the filters of a write".into();
+                return Err(StoreError::TooMany { what, asked, max: ID_BYTES_MAX });
+            }
+            Ok((ids, stopped_after))
+        };
+        let all = selectors.iter().map(|(collection, selector)| matched(at, search(collection.as_deref(), selector)));
+        encoded(&QueryAnswer::Matched(all.collect()))
+    }))
+}
+
+fn matched(at: u64, selection: Selection) -> Matched {
+    match selection {
+        Ok((ids, stopped_after)) => Matched { at, ids: Ok(ids), stopped_after },
+        Err(why) => Matched { at, ids: Err(why), stopped_after: None },
     }
 }
 
-impl LoggedChangeKind {
-    /// The document that was changed; `None` if the whole collection was dropped.
-    fn id(&self) -> Option<&Arc<str>> {
-        match self {
-            LoggedChangeKind::Put(id, _) | LoggedChangeKind::Deleted(id) => Some(id),
-            LoggedChangeKind::Dropped => None,
+/// Returns the selection that leaves the whole search to the replicas.
+fn not_searched() -> Selection {
+    Ok((Vec::new(), Some(String::new())))
+}
+
+fn select_all(collection: &Collection, filter: &Filter, work: &mut Work) -> Selection {
+    let mut ids = Vec::new();
+    let search =
+        Search::new(collection, filter, &Sort::default(), EXAMINED_DEFAULT).for_each(&[], work, &mut |id, _, _| {
+            ids.push(id.to_string());
+            if ids.len() as u64 > WRITTEN_MAX { Err(StoreError::TooManyMatches { max: WRITTEN_MAX }) } else { Ok(()) }
+        });
+    search.map_err(|why| with_fix(why, "make an index on a field of the filter, or write in batches"))?;
+    Ok((ids, None))
+}
+
+fn select_first(collection: &Collection, filter: &Filter, sort: &Sort, work: &mut Work) -> Selection {
+    let mut ids = Vec::new();
+    let search =
+        Search::new(collection, filter, sort, EXAMINED_DEFAULT).in_order(None, SPARES_MAX, work, &mut |found, _| {
+            ids.push(found.id.to_string());
+            Ok(true)
+        });
+    let stopped_after = match search {
+        Err(why) if ids.is_empty() => {
+            return Err(with_fix(why, "make an index on the fields of the filter and the sort"));
         }
+        Ok(()) if ids.len() < SPARES_MAX => None,
+        _ => ids.last().cloned(),
+    };
+    Ok((ids, stopped_after))
+}
+
+/// Replaces the advice for a long scan, because a write cannot raise the bound.
+fn with_fix(why: StoreError, fix: &str) -> StoreError {
+    match why {
+        StoreError::Scan { collection, max, .. } => StoreError::Scan { collection, max, fix: fix.into() },
+        why => why,
+    }
+}
+
+fn select_batch(collection: &Collection, filter: &Filter, after: &str, limit: u64, work: &mut Work) -> Selection {
+    let (matcher, work_max) = (Matcher::new(filter, []), work.done() + BATCH_SEARCH_BYTES);
+    let (mut ids, mut bytes, mut last, mut is_full) = (Vec::new(), 0, None, false);
+    visit_by_id(collection, filter, &Sort::default(), after, work, &mut |Candidate { id, stored, .. }, work| {
+        is_full = ids.len() as u64 >= limit.min(WRITTEN_MAX) || bytes >= WRITTEN_BYTES || work.done() > work_max;
+        is_full &= last.is_some(); // each batch must make progress
+        if !is_full {
+            last = Some(id.clone());
+            if matcher.test(&stored.document, work)?.is_some() {
+                bytes += stored.document.len() as u64;
+                ids.push(id.to_string());
+            }
+        }
+        Ok(!is_full)
+    })?;
+    Ok((ids, last.filter(|_| is_full).map(|id| id.to_string())))
+}
+
+/// Visits the candidates after an id, in the order of their ids. A patch cannot move a document in this order.
+fn visit_by_id<'a>(
+    collection: &'a Collection,
+    filter: &Filter,
+    by_id: &'a Sort,
+    after: &str,
+    work: &mut Work,
+    visit: CandidateVisitor<'a, '_>,
+) -> Result<(), StoreError> {
+    let (plan, start) = (choose(collection, filter, by_id), id_key(after));
+    if !plan.sorts() && !plan.repeats() {
+        return plan.visit(Some(&start), work, visit);
+    }
+    let mut candidates = Vec::new();
+    plan.visit(None, work, &mut |candidate, _| {
+        candidates.push(candidate);
+        Ok(candidates.len() as u64 <= EXAMINED_DEFAULT)
+    })?;
+    // With so many candidates, a scan soon fills a batch.
+    if candidates.len() as u64 > EXAMINED_DEFAULT {
+        return ChosenPlan::by_id(collection, filter, by_id).visit(Some(&start), work, visit);
+    }
+    candidates.retain(|candidate| **candidate.id > *after);
+    candidates.sort_unstable_by_key(|candidate| candidate.id);
+    candidates.into_iter().map(|candidate| visit(candidate, work)).find(|more| *more != Ok(true)).transpose().map(drop)
+}
+
+/// Brings a [`Matched`] up to date while a replica applies its entry.
+pub(super) struct Recheck<'a> {
+    pub(super) collection: &'a Collection,
+    pub(super) filter: &'a Filter,
+    pub(super) history: &'a ChangeLog,
+    /// The changes of earlier writes in the same batch.
+    pub(super) earlier: &'a [LoggedChange],
+    /// A mutant: changed documents are not tested again.
+    pub(super) is_blind: bool,
+}
+
+impl Recheck<'_> {
+    /// Returns the documents that have changed after an index; `None` if the store has forgotten some changes.
+    fn changed_since(&self, at: u64) -> Option<BTreeSet<&str>> {
+        let changes = self.history.since(at)?.chain(self.earlier);
+        let changes = changes.filter(|change| change.collection == self.collection.name && !self.is_blind);
+        Some(changes.filter_map(LoggedChange::id).map(|id| &**id).collect())
+    }
+
+    /// Returns the documents that match now, from the id `after` to the place where the search has stopped.
+    pub(super) fn all(&self, matched: Matched, after: &str, work: &mut Work) -> Result<BTreeSet<String>, StoreError> {
+        let mut ids: BTreeSet<String> = matched.ids?.into_iter().collect();
+        let changed =
+            self.changed_since(matched.at).ok_or_else(|| StoreError::Outdated(self.collection.name.to_string()))?;
+        let was_searched = |id: &&str| *id > after && matched.stopped_after.as_deref().is_none_or(|last| *id <= last);
+        let matcher = Matcher::new(self.filter, []);
+        for id in changed.into_iter().filter(was_searched) {
+            let Some(stored) = self.collection.get(id) else { continue };
+            match matcher.test(&stored.document, work)? {
+                Some(_) => ids.insert(id.to_string()),
+                None => ids.remove(id),
+            };
+        }
+        ids.retain(|id| self.collection.get(id).is_some());
+        Ok(ids)
+    }
+
+    /// Returns the first document that matches now.
+    pub(super) fn first(&self, matched: Matched, sort: &Sort, work: &mut Work) -> Result<Option<Arc<str>>, StoreError> {
+        let (listed, is_complete) = (matched.ids?, matched.stopped_after.is_none());
+        if (is_complete || !listed.is_empty())
+            && let Some(changed) = self.changed_since(matched.at)
+        {
+            // Unchanged documents keep their order. So the first of them competes only with the changed documents.
+            let mut listed = listed.iter().map(String::as_str);
+            let unchanged = listed.find(|id| !changed.contains(id) && self.collection.get(id).is_some());
+            if is_complete || unchanged.is_some() {
+                return self.best(unchanged, changed, sort, work);
+            }
+        }
+        let first = Search::new(self.collection, self.filter, sort, EXAMINED_DEFAULT).first(work)?;
+        Ok(first.map(|found| found.id.clone()))
+    }
+
+    fn best(
+        &self,
+        unchanged: Option<&str>,
+        changed: BTreeSet<&str>,
+        sort: &Sort,
+        work: &mut Work,
+    ) -> Result<Option<Arc<str>>, StoreError> {
+        if changed.is_empty() {
+            return Ok(unchanged.map(Arc::from));
+        }
+        let (matcher, mut best) = (Matcher::new(self.filter, sort.roots()), None);
+        for id in changed.into_iter().chain(unchanged) {
+            let Some(stored) = self.collection.get(id) else { continue };
+            if let Some(fields) = matcher.test(&stored.document, work)? {
+                best = best.into_iter().chain([(sort_key(sort, &fields, work)?, id)]).min();
+            }
+        }
+        Ok(best.map(|(_, id)| id.into()))
     }
 }

@@ -1,7 +1,7 @@
 //! The newest changes, for watches. They are part of the replicated state, so all replicas report the same
 //! changes, also after a restart or a snapshot.
 
-use super::document::Document;
+use super::document::{DOCUMENT_BYTES_MAX, Document};
 use super::limits::StoreLimits;
 use super::store_query::{ANSWER_BYTES, ANSWER_MAX, ChangeKind, DocumentChange, DocumentChanges, WatchQuery};
 use std::collections::VecDeque;
@@ -9,6 +9,10 @@ use std::sync::Arc;
 
 /// Memory overhead of a change, in bytes.
 const CHANGE_BYTES: usize = 96;
+/// Longer documents have a limit of their own. Otherwise, one document could push all changes out of the queue.
+const LARGE_DOCUMENT: usize = 512 << 10;
+/// Maximum total size of the changes with large documents, in bytes.
+const LARGE_BYTES_MAX: usize = 4 * DOCUMENT_BYTES_MAX + (1 << 20);
 /// After this many changes in other collections, a watch gets an empty reply that advances its index.
 const OTHERS_MAX: usize = 1024;
 
@@ -37,6 +41,18 @@ impl LoggedChange {
             }
     }
 
+    pub(super) fn is_large(&self) -> bool {
+        matches!(&self.what, LoggedChangeKind::Put(_, document) if document.len() > LARGE_DOCUMENT)
+    }
+
+    /// Returns the id of the changed document; `None` if the whole collection was dropped.
+    pub(super) fn id(&self) -> Option<&Arc<str>> {
+        match &self.what {
+            LoggedChangeKind::Put(id, _) | LoggedChangeKind::Deleted(id) => Some(id),
+            LoggedChangeKind::Dropped => None,
+        }
+    }
+
     pub(super) fn change(&self) -> DocumentChange {
         let what = match &self.what {
             LoggedChangeKind::Put(id, document) => ChangeKind::Put(id.to_string(), document.clone()),
@@ -52,22 +68,30 @@ impl LoggedChange {
 pub(super) struct ChangeLog {
     changes: VecDeque<LoggedChange>,
     bytes: usize,
+    large_bytes: usize,
     /// All changes after this index are stored.
     pub(super) from: u64,
 }
 
 impl ChangeLog {
     pub(super) fn push(&mut self, told: LoggedChange, limits: &StoreLimits) {
-        self.bytes += told.bytes();
+        *self.counter(&told) += told.bytes();
         self.changes.push_back(told);
-        while self.changes.len() > limits.history_max || self.bytes > limits.history_bytes_max {
+        while self.changes.len() > limits.history_max
+            || self.bytes > limits.history_bytes_max
+            || self.large_bytes > LARGE_BYTES_MAX
+        {
             // Drop the changes of one index together, so that a watch never sees a partial batch.
             let Some(index) = self.changes.front().map(|told| told.index) else { break };
             while let Some(gone) = self.changes.pop_front_if(|told| told.index == index) {
-                self.bytes -= gone.bytes();
+                *self.counter(&gone) -= gone.bytes();
             }
             self.from = index;
         }
+    }
+
+    fn counter(&mut self, change: &LoggedChange) -> &mut usize {
+        if change.is_large() { &mut self.large_bytes } else { &mut self.bytes }
     }
 
     /// Returns all changes after an index, or `None` if some of them are no longer stored.

@@ -4,7 +4,7 @@
 use super::command::CollectionOptions;
 use super::document::Document;
 use super::error::StoreError;
-use super::index::{BuildProgress, Index, IndexKey};
+use super::index::{BuildProgress, Index, IndexKeys};
 use super::lifetime::MARGIN;
 use super::store_query::CollectionStats;
 use super::tree::SharedTree;
@@ -42,13 +42,16 @@ pub(super) struct Collection {
     hash: u64,
 }
 
+/// All collections of a store, by name.
+pub(super) type Collections = std::collections::BTreeMap<Arc<str>, Arc<Collection>>;
+
 /// A change of one document that is validated but not yet applied.
 pub(super) struct PreparedChange {
     id: Arc<str>,
     document: Option<Document>,
-    /// For each affected index: its position, the key to remove and the key to insert.
-    keys: Vec<(usize, Option<IndexKey>, Option<IndexKey>)>,
-    /// Bytes that the change allocates (`takes`) and frees (`gives`).
+    /// For each affected index: its position, the old keys and the new keys.
+    keys: Vec<(usize, IndexKeys, IndexKeys)>,
+    /// Bytes of the new (`takes`) and the old (`gives`) document, with their index entries.
     pub(super) takes: u64,
     pub(super) gives: u64,
 }
@@ -104,25 +107,25 @@ impl Collection {
             document: None,
         };
         if self.indexes.iter().any(|index| index.covers(id)) {
-            let old = before.map(|held| held.document.value());
-            let new = document.as_ref().map(Document::value);
+            let names = self.indexes.iter().flat_map(Index::roots).collect();
+            let old = before.map(|held| held.document.fields(&names));
+            let new = document.as_ref().map(|document| document.fields(&names));
             for (at, index) in self.indexes.iter().enumerate().filter(|(_, index)| index.covers(id)) {
-                let key = |value: &Option<Value>| value.as_ref().and_then(|value| index.key(id, value));
-                let (goes, comes) = (key(&old), key(&new));
-                if let (Some(goes), Some(comes)) = (&goes, &comes)
-                    && goes.is(comes)
-                {
+                let keys =
+                    |value: &Option<Value>| value.as_ref().map_or(Ok(IndexKeys::default()), |it| index.keys(id, it));
+                let (old_keys, new_keys) = (keys(&old)?, keys(&new)?);
+                prepared.takes += new_keys.size();
+                prepared.gives += old_keys.size();
+                if old_keys == new_keys {
                     continue;
                 }
-                if let (Some(comes), Some(new)) = (&comes, &new)
+                if let Some(new) = &new
                     && !blind
-                    && let Some(holder) = index.holder(id, comes)
+                    && let Some(holder) = index.holder(id, &new_keys)
                 {
                     return Err(index.violation(holder, new));
                 }
-                prepared.takes += comes.as_ref().map_or(0, IndexKey::size);
-                prepared.gives += goes.as_ref().map_or(0, IndexKey::size);
-                prepared.keys.push((at, goes, comes));
+                prepared.keys.push((at, old_keys, new_keys));
             }
         }
         prepared.document = document;
@@ -132,14 +135,8 @@ impl Collection {
     /// Applies a prepared change.
     pub(super) fn perform(&mut self, prepared: PreparedChange, at: u64, clock: u64) {
         let PreparedChange { id, document, keys, takes, gives } = prepared;
-        for (place, goes, comes) in keys {
-            let Some(index) = self.indexes.get_mut(place) else { continue };
-            if let Some(goes) = &goes {
-                index.remove(goes);
-            }
-            if let Some(comes) = comes {
-                index.insert(&id, comes);
-            }
+        for (place, old, new) in keys {
+            self.indexes[place].replace(&id, &old, new);
         }
         self.set(&id, document.map(|document| StoredDocument { revision: at, written: clock, document }));
         self.bytes = (self.bytes + takes).saturating_sub(gives);
@@ -191,23 +188,24 @@ impl Collection {
     }
 
     /// Adds the next documents to the first index that is being built: at most `step`
-    /// documents, and about [`BUILD_BYTES`]. Returns whether there was something to build.
-    pub(super) fn build(&mut self, at: u64, step: usize) -> bool {
+    /// documents, and about [`BUILD_BYTES`]. The store has `room` free bytes.
+    pub(super) fn build(&mut self, at: u64, step: usize, room: u64) {
         let Collection { indexes, documents, bytes, changed, .. } = self;
         for index in indexes {
             let BuildProgress::Building(through) = index.progress.clone() else { continue };
             let is_done = |id: &Arc<str>| through.as_ref().is_some_and(|through| id <= through);
             let mut next = documents.from(is_done);
-            let mut read = 0;
+            let (mut read, mut added) = (0, 0);
             for (id, held) in next.by_ref().take(step) {
-                *bytes += index.take(id, &held.document.value());
+                added += index.take(id, &held.document, room - added);
                 read += held.document.len() as u64;
-                if matches!(index.progress, BuildProgress::Failed { .. }) || read >= BUILD_BYTES {
+                if index.has_failed() || read.max(added) >= BUILD_BYTES {
                     break;
                 }
             }
+            *bytes += added;
             match index.progress {
-                BuildProgress::Failed { .. } => {
+                BuildProgress::Failed { .. } | BuildProgress::Refused(_) => {
                     *bytes = bytes.saturating_sub(index.bytes());
                     index.entries = SharedTree::default();
                     *changed = at;
@@ -218,9 +216,8 @@ impl Collection {
                 }
                 _ => {}
             }
-            return true;
+            return;
         }
-        false
     }
 
     pub(super) fn is_building(&self) -> bool {
@@ -246,7 +243,7 @@ impl Collection {
             let state = match &index.progress {
                 BuildProgress::Ready => 1,
                 BuildProgress::Building(_) => 2,
-                BuildProgress::Failed { .. } => 3,
+                BuildProgress::Failed { .. } | BuildProgress::Refused(_) => 3,
             };
             let name = u64::from(crc32c::crc32c(index.spec.name.as_bytes()));
             all = mix(all ^ name ^ (index.entries.len() as u64).rotate_left(34) ^ (state << 60));

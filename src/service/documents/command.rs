@@ -1,8 +1,10 @@
-//! The store's commands as they are stored in the log, and their results.
+//! The store's commands, and their results.
 
 use super::document::{Document, id_fault};
 use super::error::StoreError;
-use super::query::{Filter, Patch};
+use super::filtered_write::{FindAndUpdate, WriteMany};
+use super::query::{Filter, PATTERNS_MAX, Patch};
+use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of writes in a batch.
@@ -16,7 +18,7 @@ pub const INDEXES_MAX: usize = 32;
 /// Maximum number of fields per index.
 pub const INDEX_FIELDS_MAX: usize = 8;
 
-/// A log entry. Each command is applied atomically at one index.
+/// A request to change the store. Each command is applied atomically at one index.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
 pub enum StoreCommand {
     /// Applies writes in order. Each write sees the effects of the earlier writes.
@@ -38,18 +40,6 @@ pub enum StoreCommand {
         /// clock still shows `clock`.
         passed: u64,
     },
-    /// [`StoreCommand::Write`] as it is stored in the log if some of the writes have a filter:
-    /// with the documents that matched, for each of these writes in their order.
-    WriteMatched(Vec<BatchWrite>, Vec<Matched>),
-}
-
-/// The documents that matched the filter of a write when the proposing node evaluated it.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
-pub struct Matched {
-    /// The index of the state in which the filter was evaluated.
-    pub at: u64,
-    /// The ids, or why the write is refused.
-    pub ids: Result<Vec<String>, StoreError>,
 }
 
 /// A write of a batch.
@@ -88,6 +78,36 @@ pub enum Write {
     Delete(String, Option<u64>),
     /// Deletes all documents that match the filter at the index of the write.
     DeleteWhere(Filter),
+    /// Like [`Write::PatchWhere`], but inserts a document if no document matches. See [`FindAndUpdate::upsert`].
+    UpsertWhere(Filter, Patch),
+    /// Changes or deletes the first matching document. [`Written::document`] has the document.
+    First(Box<FindAndUpdate>),
+    /// Writes the next batch of many documents. [`Written::next`] says where to continue.
+    Many(WriteMany),
+}
+
+impl Write {
+    pub(super) fn filter(&self) -> Option<&Filter> {
+        match self {
+            Write::PatchWhere(filter, _) | Write::UpsertWhere(filter, _) | Write::DeleteWhere(filter) => Some(filter),
+            Write::First(write) => Some(&write.filter),
+            Write::Many(write) => Some(&write.filter),
+            _ => None,
+        }
+    }
+
+    pub(super) fn patch(&self) -> Option<&Patch> {
+        match self {
+            Write::Patch { patch, .. } | Write::PatchWhere(_, patch) | Write::UpsertWhere(_, patch) => Some(patch),
+            Write::First(write) => write.patch.as_ref(),
+            Write::Many(write) => write.patch.as_ref(),
+            _ => None,
+        }
+    }
+
+    fn patterns(&self) -> u64 {
+        self.filter().map_or(0, |it| it.cost().patterns) + self.patch().map_or(0, |it| it.cost().patterns)
+    }
 }
 
 /// Settings of a collection.
@@ -100,15 +120,18 @@ pub struct CollectionOptions {
     pub expire_after_ms: Option<u64>,
 }
 
-/// An index over one or several fields.
+/// An index over one or several fields. The index serves sorts by these fields, in any mix of directions.
+///
+/// An array field gets one entry for each element. Several array fields get one entry for each combination. A document
+/// may have 100,000 entries in an index.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct IndexSpec {
     /// Name of the index, unique in the collection.
     pub name: String,
-    /// Paths of the indexed fields, most significant first.
+    /// Paths of the indexed fields, most significant first. A `-` before a path has no effect.
     pub fields: Vec<String>,
-    /// Whether all documents must have different values. A missing field counts as a value
-    /// too, unless the index is sparse.
+    /// Whether all documents must have different values. Two arrays must have no common element.
+    /// A missing field counts as null, unless the index is sparse.
     #[serde(default)]
     pub unique: bool,
     /// Whether the index skips documents that lack the first field.
@@ -120,7 +143,8 @@ impl IndexSpec {
     /// Describes an index over `fields`. The name is derived from the fields: `age`, `city_age`.
     pub fn over<S: Into<String>>(fields: impl IntoIterator<Item = S>) -> Self {
         let fields: Vec<String> = fields.into_iter().map(Into::into).collect();
-        IndexSpec { name: fields.join("_"), fields, unique: false, sparse: false }
+        let name = fields.iter().map(|field| unsigned(field)).collect::<Vec<_>>().join("_");
+        IndexSpec { name, fields, unique: false, sparse: false }
     }
 
     /// Sets the name of the index.
@@ -154,6 +178,9 @@ pub enum CommandOutcome {
         /// The reason for the rejection.
         why: StoreError,
     },
+    /// The command took effect and returned the documents with these ids. The log had no room to remember the documents
+    /// for a repeated request.
+    DocumentsForgotten(Vec<String>),
 }
 
 /// The result of a successful command.
@@ -166,11 +193,11 @@ pub enum CommandResult {
 }
 
 /// The result of one write.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub struct Written {
     /// The document's id, if the write targets a single document.
     pub id: Option<String>,
-    /// The document's current revision: the log index of its last change. The value is 0 for a write by filter
+    /// The document's current revision: the log index of its last change. The value is 0 for a write of many documents
     /// and for a deleted document.
     pub revision: u64,
     /// Number of existing documents that the write selected.
@@ -181,6 +208,41 @@ pub struct Written {
     pub changed: u64,
     /// Number of deleted documents.
     pub deleted: u64,
+    /// The document that [`Write::First`] returns.
+    pub document: Option<Document>,
+    /// For [`Write::Many`]: the id after which further documents may match. `None` after the last batch.
+    pub next: Option<String>,
+}
+
+impl Written {
+    /// Adds the counters of another write.
+    pub(crate) fn add(&mut self, other: &Written) {
+        self.matched += other.matched;
+        self.inserted += other.inserted;
+        self.changed += other.changed;
+        self.deleted += other.deleted;
+    }
+}
+
+/// JSON leaves out an empty `document` and `next`. Binary formats need all fields.
+impl Serialize for Written {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let is_binary = !serializer.is_human_readable();
+        let mut fields = serializer.serialize_struct("Written", 8)?;
+        fields.serialize_field("id", &self.id)?;
+        fields.serialize_field("revision", &self.revision)?;
+        fields.serialize_field("matched", &self.matched)?;
+        fields.serialize_field("inserted", &self.inserted)?;
+        fields.serialize_field("changed", &self.changed)?;
+        fields.serialize_field("deleted", &self.deleted)?;
+        if is_binary || self.document.is_some() {
+            fields.serialize_field("document", &self.document)?;
+        }
+        if is_binary || self.next.is_some() {
+            fields.serialize_field("next", &self.next)?;
+        }
+        fields.end()
+    }
 }
 
 impl StoreCommand {
@@ -191,11 +253,15 @@ impl StoreCommand {
     pub fn check(&self) -> Result<(), (usize, StoreError)> {
         let first = |result: Result<(), StoreError>| result.map_err(|why| (0, why));
         match self {
-            StoreCommand::Write(steps) | StoreCommand::WriteMatched(steps, _) if steps.len() > STEPS_MAX => {
+            StoreCommand::Write(steps) if steps.len() > STEPS_MAX => {
                 let (what, asked, max) = ("writes in a batch".into(), steps.len() as u64, STEPS_MAX as u64);
                 Err((STEPS_MAX, StoreError::TooMany { what, asked, max }))
             }
-            StoreCommand::Write(steps) | StoreCommand::WriteMatched(steps, _) => {
+            StoreCommand::Write(steps) => {
+                let (asked, max) = (steps.iter().map(|step| step.write.patterns()).sum(), PATTERNS_MAX);
+                if asked > max {
+                    return first(Err(StoreError::TooMany { what: "patterns in a write".into(), asked, max }));
+                }
                 steps.iter().enumerate().try_for_each(|(at, step)| step.check().map_err(|why| (at, why)))
             }
             StoreCommand::CreateCollection(name, _) => first(check_name(name)),
@@ -214,6 +280,9 @@ impl BatchWrite {
                 Some(why) => Err(StoreError::Document(format!("the id {why}"))),
                 None => Ok(()),
             },
+            Write::Many(write) if write.limit == 0 => {
+                Err(StoreError::Query("a write's limit must be at least 1".into()))
+            }
             _ => Ok(()),
         }
     }
@@ -232,8 +301,12 @@ impl IndexSpec {
     }
 
     pub(super) fn paths(&self) -> Result<Vec<super::query::Path>, StoreError> {
-        self.fields.iter().map(|field| field.parse().map_err(StoreError::from)).collect()
+        self.fields.iter().map(|field| unsigned(field).parse().map_err(StoreError::from)).collect()
     }
+}
+
+fn unsigned(field: &str) -> &str {
+    field.strip_prefix(['-', '+']).unwrap_or(field)
 }
 
 /// Validates the name of a collection or an index. A name has at most [`NAME_BYTES_MAX`] bytes: letters, digits,

@@ -4,11 +4,17 @@
 
 use super::by_filter;
 use super::calls::{ReadCommandOutcome, RunCommand, RunQuery};
-use super::command::{BatchWrite, CommandOutcome, CommandResult, StoreCommand, Write};
+use super::command::{CommandResult, StoreCommand};
+use super::encoding::encoded;
+use super::entry::{PreparedCommand, StoreEntry, UploadId};
 use super::error::{DocumentError, StoreError};
 use super::lifetime::{Measured, Stopwatch};
 use super::named::{HeldCall, Named, NextStep};
-use super::store_query::{IndexState, MaintenanceNeeded, QueryAnswer, StoreQuery};
+use super::replies::{
+    StoreRead, StoreReadResult, WriteReceipt, answer, built, committed, indexed, not_proposed, remembered,
+};
+use super::store_query::{MaintenanceNeeded, QueryAnswer, StoreQuery};
+use super::upload::UploadQueue;
 use crate::component::{
     Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
 };
@@ -18,16 +24,14 @@ use crate::id::{Incarnation, Kind};
 use crate::protocol::replicated_log::{self as log, Consistency, LogLeader, RequestKey};
 use crate::time::Time;
 use bytes::Bytes;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::time::Duration;
 
 /// The component's name.
 pub const NAME: &str = "documents";
 /// The channel of its commands in the log.
 pub const CHANNEL: Kind = Kind::of(NAME);
-/// Maximum encoded size of a batch, in bytes. A log entry is limited to 1 MiB, including its header.
-pub const BATCH_BYTES_MAX: usize = (1 << 20) - 128;
+/// Larger entries are sent in parts. A log entry is limited to 1 MiB, including its header.
+const ENTRY_BYTES_MAX: usize = (1 << 20) - 128;
 /// How often the leader checks whether documents expire or indexes are being built.
 const CHORES_EVERY: Duration = Duration::from_millis(250);
 /// Timeout of the component's own requests to the log. They are retried afterwards.
@@ -51,57 +55,16 @@ impl Call for RunQuery {
     type Error = DocumentError;
 }
 
-/// Confirms that a write is synced on a majority of the voters and applied on this node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-pub struct WriteReceipt<T> {
-    /// Term of the leader that accepted the write.
-    pub term: u64,
-    /// Log index of the write, and the revision of the documents that it changed. Pass the index to
-    /// [`Consistency::AtLeast`] to read this write.
-    pub index: u64,
-    /// Minimum number of nodes that have synced the write. The value is 0 (unknown) for an outcome that is read
-    /// later; a majority has synced the write in that case, too.
-    pub synced: usize,
-    /// The result of the write.
-    pub value: T,
-}
-
-impl<T> WriteReceipt<T> {
-    /// Converts the value and keeps the other fields.
-    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> WriteReceipt<U> {
-        let WriteReceipt { term, index, synced, value } = self;
-        WriteReceipt { term, index, synced, value: change(value) }
-    }
-}
-
-/// The result of a read, with the log index and the consistency at which it was served.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-pub struct StoreReadResult<T> {
-    /// Log index of the state that was read.
-    pub applied: u64,
-    /// The requested consistency.
-    pub level: Consistency,
-    /// The answer.
-    pub value: T,
-}
-
-impl<T> StoreReadResult<T> {
-    /// Converts the value and keeps the other fields.
-    pub fn map<U>(self, change: impl FnOnce(T) -> U) -> StoreReadResult<U> {
-        let StoreReadResult { applied, level, value } = self;
-        StoreReadResult { applied, level, value: change(value) }
-    }
-}
-
-/// The log's answer to a query.
-type StoreRead = Result<log::QueryReply, CallError>;
-
 /// Answers of the replicated log, with the callers that wait for them.
 pub enum LogAnswer {
     /// A command is done or failed.
     Done(Reply<RunCommand>, Result<log::ProposalReply, CallError>),
     /// The documents for the filters of a command, which is then proposed.
-    Matched { command: StoreCommand, key: Option<RequestKey>, reply: Reply<RunCommand>, found: StoreRead },
+    Matched { prepared: PreparedCommand, key: Option<RequestKey>, reply: Reply<RunCommand>, found: StoreRead },
+    /// The outcome of a part of the oldest upload.
+    Part(Result<log::ProposalReply, CallError>),
+    /// The outcome of the oldest upload's write.
+    Assembled(Result<log::ProposalReply, CallError>),
     /// The log has created a unique index. The caller gets an answer after the index is built.
     IndexCreated {
         collection: String,
@@ -137,6 +100,8 @@ pub struct DocumentStore {
     leads: bool,
     busy: bool,
     stopwatch: Stopwatch,
+    uploads: UploadQueue<(Option<RequestKey>, Reply<RunCommand>)>,
+    unix_ms: fn(Time) -> u64,
     #[cfg(feature = "lab")]
     mutant: Option<super::Mutant>,
 }
@@ -154,9 +119,17 @@ impl DocumentStore {
             leads: false,
             busy: false,
             stopwatch: Stopwatch::default(),
+            uploads: UploadQueue::new(),
+            unix_ms: |now| now.since(Time::ZERO).as_millis() as u64,
             #[cfg(feature = "lab")]
             mutant: None,
         }
+    }
+
+    /// Sets the clock for `$currentDate`, in milliseconds since 1970. Default: the driver's time.
+    #[must_use]
+    pub fn with_clock(self, unix_ms: fn(Time) -> u64) -> Self {
+        DocumentStore { unix_ms, ..self }
     }
 
     /// With a bug, for the tests to catch.
@@ -166,27 +139,50 @@ impl DocumentStore {
     }
 
     /// Proposes a command, after its filters were evaluated.
-    fn commit(&mut self, command: StoreCommand, key: Option<RequestKey>, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
-        if let Some(query) = by_filter::question(&command) {
-            let deadline = reply.deadline();
-            let matched = move |found| LogAnswer::Matched { command, key, reply, found };
-            return self.query(&query, Consistency::Linearizable, deadline, matched, cx);
-        }
-        let bytes = encoded(&command);
-        if bytes.len() > BATCH_BYTES_MAX {
-            let (what, asked) = ("bytes in a batch".to_string(), bytes.len() as u64);
-            let why = StoreError::TooMany { what, asked, max: BATCH_BYTES_MAX as u64 };
-            return reply.send(Err(DocumentError::refused(why)), cx);
-        }
+    fn commit(&mut self, prepared: PreparedCommand, key: Option<RequestKey>, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
+        let unique_index = match &prepared.command {
+            StoreCommand::CreateIndex(collection, spec) if spec.unique => Some((collection.clone(), spec.name.clone())),
+            _ => None,
+        };
         let deadline = reply.deadline();
-        match command {
-            StoreCommand::CreateIndex(collection, spec) if spec.unique => {
-                let name = spec.name;
+        match (prepared.into_entry(), unique_index) {
+            (Err(why), _) => reply.send(Err(why.into()), cx),
+            (Ok(entry), _) if entry.len() > ENTRY_BYTES_MAX => self.upload(entry, key, reply, cx),
+            (Ok(entry), Some((collection, name))) => {
                 let created = |done| LogAnswer::IndexCreated { collection, name, reply, done };
-                self.propose(bytes, key, deadline, created, cx);
+                self.propose(entry, key, deadline, created, cx);
             }
-            _ => self.propose(bytes, key, deadline, |done| LogAnswer::Done(reply, done), cx),
+            (Ok(entry), None) => self.propose(entry, key, deadline, |done| LogAnswer::Done(reply, done), cx),
         }
+    }
+
+    fn upload(&mut self, entry: Bytes, key: Option<RequestKey>, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
+        if !self.uploads.has_room(&entry) {
+            return reply.send(Err(DocumentError::NotDone("too many large writes wait on this node".into())), cx);
+        }
+        let was_idle = self.uploads.is_empty();
+        self.uploads.push(UploadId { node: cx.me().node, random: cx.rng().u64(..) }, entry, (key, reply));
+        if was_idle {
+            self.continue_upload(cx);
+        }
+    }
+
+    fn continue_upload(&mut self, cx: Cx<'_, '_>) {
+        let Some((entry, (key, reply))) = self.uploads.next_entry() else { return };
+        let (key, deadline) = (*key, reply.deadline());
+        match entry {
+            StoreEntry::Part { .. } => self.propose(entry.encode(), None, deadline, LogAnswer::Part, cx),
+            _ => self.propose(entry.encode(), key, deadline, LogAnswer::Assembled, cx),
+        }
+    }
+
+    fn finish_upload(&mut self, outcome: Result<WriteReceipt<CommandResult>, DocumentError>, cx: Cx<'_, '_>) {
+        let Some((id, (_, reply))) = self.uploads.finish() else { return };
+        reply.send(outcome, cx);
+        // The parts remain after a failure, and also if the log has answered a repeated key from its memory.
+        let discard = log::Propose { channel: CHANNEL, command: StoreEntry::Discard(id).encode(), key: None };
+        cx.call_and_forget(discard, cx.now() + CHORES_TIMEOUT);
+        self.continue_upload(cx);
     }
 
     fn propose(
@@ -217,19 +213,6 @@ impl DocumentStore {
         });
     }
 
-    /// Checks a command as far as this is possible without the store, and gives ids to
-    /// new documents.
-    fn completed(&mut self, mut command: StoreCommand, me: Incarnation) -> Result<StoreCommand, (usize, StoreError)> {
-        command.check()?;
-        if let StoreCommand::Write(steps) = &mut command {
-            for (at, BatchWrite { write, .. }) in steps.iter_mut().enumerate() {
-                let given = &mut self.given;
-                write.give_id(|| next_id(me, given)).map_err(|why| (at, why))?;
-            }
-        }
-        Ok(command)
-    }
-
     fn log_answered(&mut self, signal: LogAnswer, cx: Cx<'_, '_>) {
         self.waiting -= 1;
         match signal {
@@ -248,10 +231,18 @@ impl DocumentStore {
             LogAnswer::IndexBuilt { name, receipt, reply, state } => {
                 reply.send(built(name, receipt, answer(state)), cx)
             }
-            LogAnswer::Matched { command, key, reply, found } => match by_filter::resolved(command, answer(found)) {
-                Ok(command) => self.commit(command, key, reply, cx),
-                Err(error) => reply.send(Err(error), cx),
+            LogAnswer::Matched { prepared, key, reply, found } => match answer(found) {
+                Ok(QueryAnswer::Matched(matched)) => {
+                    self.commit(PreparedCommand { matched, ..prepared }, key, reply, cx)
+                }
+                Ok(_) => reply.send(Err(StoreError::Unreadable.into()), cx),
+                Err(error) => reply.send(Err(not_proposed("the filter was not evaluated", error)), cx),
             },
+            LogAnswer::Part(done) => match committed(done) {
+                Ok(_) | Err(DocumentError::Done(_)) => self.continue_upload(cx),
+                Err(error) => self.finish_upload(Err(not_proposed("a large write was not transferred", error)), cx),
+            },
+            LogAnswer::Assembled(done) => self.finish_upload(committed(done), cx),
             LogAnswer::Read(reply, level, answer) => {
                 let answer = indexed(answer).map(|(applied, value)| StoreReadResult { applied, level, value });
                 reply.send(answer, cx);
@@ -295,7 +286,7 @@ impl DocumentStore {
             NextStep::ReadCollections => {
                 self.query(&StoreQuery::Collections, Consistency::Stale, deadline, LogAnswer::Existing, cx);
             }
-            NextStep::Create(command) => self.propose(encoded(&command), None, deadline, LogAnswer::Named, cx),
+            NextStep::Create(command) => self.propose(command.into_entry(), None, deadline, LogAnswer::Named, cx),
             NextStep::Answer(calls) => {
                 for call in calls {
                     match call {
@@ -342,7 +333,7 @@ impl DocumentStore {
         }
         let command = StoreCommand::Pass { clock: measured.clock, passed: measured.passed };
         let passed = move |done| LogAnswer::Passed(measured, chores.building, done);
-        self.propose(encoded(&command), None, cx.now() + CHORES_TIMEOUT, passed, cx);
+        self.propose(command.into_entry(), None, cx.now() + CHORES_TIMEOUT, passed, cx);
     }
 }
 
@@ -353,10 +344,15 @@ impl Answers<RunCommand> for DocumentStore {
         let RunCommand { command, key } = call;
         // The key belongs to the command as the user sent it: each attempt gives new ids.
         let key = key.map(|key| RequestKey::new(key, &encoded(&command)));
-        match self.completed(command, cx.me()) {
-            Ok(command) => self.commit(command, key, reply, cx),
-            Err((step, why)) => reply.send(Err(DocumentError::Refused { at: 0, step, why }), cx),
-        }
+        let prepared =
+            match PreparedCommand::new(command, (self.unix_ms)(cx.now()), || next_id(cx.me(), &mut self.given)) {
+                Ok(prepared) => prepared,
+                Err((step, why)) => return reply.send(Err(DocumentError::Refused { at: 0, step, why }), cx),
+            };
+        let Some(query) = by_filter::question(&prepared.command) else { return self.commit(prepared, key, reply, cx) };
+        let deadline = reply.deadline();
+        let matched = move |found| LogAnswer::Matched { prepared, key, reply, found };
+        self.query(&query, Consistency::Linearizable, deadline, matched, cx);
     }
 }
 
@@ -388,22 +384,6 @@ impl Answers<RunQuery> for DocumentStore {
     }
 }
 
-impl Write {
-    /// Generates an id for a new document that has none.
-    fn give_id(&mut self, id: impl FnOnce() -> String) -> Result<(), StoreError> {
-        match self {
-            Write::Insert(document) | Write::Upsert(document) => {
-                *document = document.with_id(id)?.0;
-                Ok(())
-            }
-            Write::Replace(document, _) if document.id().is_none() => {
-                Err(StoreError::Document("it has no '_id' to identify the document to replace".into()))
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
 /// Generates a unique id from the incarnation number, the node id and a counter. The ids of one incarnation sort
 /// in the order of their creation.
 fn next_id(me: Incarnation, given: &mut u64) -> String {
@@ -416,73 +396,6 @@ fn next_id(me: Incarnation, given: &mut u64) -> String {
         }
     }
     id
-}
-
-fn unreadable() -> CallError {
-    CallError::Failed("cannot decode the log's reply: check that all nodes run the same version".into())
-}
-
-fn decoded<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CallError> {
-    postcard::from_bytes(bytes).map_err(|_| unreadable())
-}
-
-fn judged(term: u64, index: u64, synced: usize, reply: &[u8]) -> Result<WriteReceipt<CommandResult>, DocumentError> {
-    match decoded::<CommandOutcome>(reply)? {
-        CommandOutcome::Done(value) => Ok(WriteReceipt { term, index, synced, value }),
-        CommandOutcome::Refused { step, why } => Err(DocumentError::Refused { at: index, step, why }),
-    }
-}
-
-fn committed(done: Result<log::ProposalReply, CallError>) -> Result<WriteReceipt<CommandResult>, DocumentError> {
-    let log::ProposalReply { term, index, synced, reply } = done?;
-    judged(term, index, synced, &reply)
-}
-
-fn remembered(answer: StoreRead) -> Result<Option<WriteReceipt<CommandResult>>, DocumentError> {
-    let log::QueryReply { reply, .. } = answer?;
-    let Some((term, rest)) = reply.split_first_chunk() else { return Ok(None) };
-    let Some((index, rest)) = rest.split_first_chunk() else { return Err(unreadable().into()) };
-    judged(u64::from_le_bytes(*term), u64::from_le_bytes(*index), 0, rest).map(Some)
-}
-
-/// Returns the answer to a query, and the index of the state that gave it.
-fn indexed(read: StoreRead) -> Result<(u64, QueryAnswer), DocumentError> {
-    let log::QueryReply { applied, reply } = read?;
-    match decoded::<QueryAnswer>(&reply)? {
-        QueryAnswer::Refused(why) => Err(DocumentError::Refused { at: applied, step: 0, why }),
-        answer => Ok((applied, answer)),
-    }
-}
-
-fn answer(read: StoreRead) -> Result<QueryAnswer, DocumentError> {
-    indexed(read).map(|(_, answer)| answer)
-}
-
-/// Returns the outcome of creating a unique index, from the state of the index.
-fn built(
-    index: String,
-    receipt: WriteReceipt<CommandResult>,
-    state: Result<QueryAnswer, DocumentError>,
-) -> Result<WriteReceipt<CommandResult>, DocumentError> {
-    match state {
-        Ok(QueryAnswer::Built(IndexState::Failed { holders: documents, values })) => {
-            let why = StoreError::Duplicates { index, documents, values };
-            Err(DocumentError::Refused { at: receipt.index, step: 0, why })
-        }
-        Ok(_) => Ok(receipt),
-        // The index or its collection was dropped meanwhile.
-        Err(refused @ DocumentError::Refused { .. }) => Err(refused),
-        Err(_) => {
-            let why =
-                format!("the unique index '{index}' is still being built: create it again to wait for the result");
-            Err(DocumentError::Unknown(why))
-        }
-    }
-}
-
-pub(super) fn encoded<T: Serialize>(value: &T) -> Bytes {
-    // Serializing plain values into memory cannot fail.
-    postcard::to_stdvec(value).unwrap_or_default().into()
 }
 
 /// The component's timers.

@@ -6,7 +6,7 @@
 //! configured number of written bytes.
 
 use super::collection::Collection;
-use super::component::encoded;
+use super::encoding::encoded;
 use super::error::StoreError;
 use super::limits::StoreLimits;
 use super::store_query::Find;
@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-const PREFIX: &str = "nwc1-";
+const PREFIX: &str = "nwc2-";
 
 /// The position at which a page ended.
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Cursor {
     pub(super) at: u64,
     /// Checksum of the query that the cursor belongs to.
     query: u32,
-    /// Position of the last returned document, in the order of the query's access path.
+    /// Sort key of the last returned document.
     pub(super) place: Vec<u8>,
 }
 

@@ -1,15 +1,18 @@
 //! A document: an immutable, shared JSON object, stored as text.
 
 use super::error::StoreError;
-use super::query::{ID, too_deep};
-use serde::de::{Error as _, Visitor};
+use super::query::patch::is_patch_operator;
+use super::query::{ID, Projection, too_deep};
+use serde::de::{Error as _, IgnoredAny, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 /// Longest document, in bytes of its compact JSON text.
-pub const DOCUMENT_BYTES_MAX: usize = 512 << 10;
+pub const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 /// Maximum length of an id, in bytes. An id must not be empty.
 pub const ID_BYTES_MAX: usize = 256;
 
@@ -25,7 +28,8 @@ impl Document {
     /// Creates a document from a JSON value.
     ///
     /// # Errors
-    /// Fails if the value is not an object, is nested too deeply, is too long, or has an invalid `_id`.
+    /// Fails if the value is not an object, is nested too deeply, is longer than 16 MiB, has an invalid `_id`, or is
+    /// a patch.
     pub fn new(value: &Value) -> Result<Self, StoreError> {
         let Value::Object(fields) = value else {
             return Err(StoreError::Document("it is not an object: write {\"field\": value, ..}".into()));
@@ -36,7 +40,13 @@ impl Document {
         if let Some(id) = fields.get(ID) {
             check_id(id)?;
         }
-        let text = serde_json::to_vec(value).map_err(|error| StoreError::Document(error.to_string()))?;
+        if let Some(name) = fields.keys().find(|name| is_patch_operator(name)) {
+            return Err(StoreError::Document(format!("'{name}' is an operator: send it as a patch")));
+        }
+        Document::from_text(serde_json::to_vec(value).map_err(|error| StoreError::Document(error.to_string()))?)
+    }
+
+    fn from_text(text: Vec<u8>) -> Result<Self, StoreError> {
         if text.len() > DOCUMENT_BYTES_MAX {
             let length = text.len();
             return Err(StoreError::Document(format!("it has {length} bytes, the limit is {DOCUMENT_BYTES_MAX}")));
@@ -89,23 +99,67 @@ impl Document {
 
     /// Returns the `_id` field, if present.
     pub fn id(&self) -> Option<String> {
-        match self.value().get(ID) {
-            Some(Value::String(id)) => Some(id.clone()),
-            _ => None,
+        serde_json::from_slice(self.members().find(|member| member.name == ID)?.value).ok()
+    }
+
+    /// Returns the document with an id. Calls `id` to generate a missing id.
+    pub(super) fn with_id(&self, id: impl FnOnce() -> String) -> Result<Self, StoreError> {
+        match self.id() {
+            Some(_) => Ok(self.clone()),
+            None => self.replaced(&FieldNames::new(), &serde_json::json!({ ID: id() })),
         }
     }
 
-    /// Returns the document and its id. Calls `id` to generate a missing id.
-    pub(super) fn with_id(&self, id: impl FnOnce() -> String) -> Result<(Self, String), StoreError> {
-        let mut value = self.value();
-        if let Some(Value::String(id)) = value.get(ID) {
-            return Ok((self.clone(), id.clone()));
+    /// Returns an object with only these fields. Skipping the other fields is much faster than parsing them.
+    pub(super) fn fields(&self, names: &FieldNames<'_>) -> Value {
+        let members = self.members().filter(|member| names.contains(&*member.name)).take(names.len());
+        let mut fields = Map::new();
+        for Member { name, value, .. } in members {
+            fields.insert(name.into_owned(), serde_json::from_slice(value).unwrap_or_default());
         }
-        let id = id();
-        if let Value::Object(fields) = &mut value {
-            fields.insert(ID.into(), Value::String(id.clone()));
+        Value::Object(fields)
+    }
+
+    /// Returns the document without the fields `old`, and with the fields of the object `new`.
+    pub(super) fn replaced(&self, old: &FieldNames<'_>, new: &Value) -> Result<Self, StoreError> {
+        let new = Document::new(new)?;
+        let members = self.members().filter(|member| !old.contains(&*member.name)).chain(new.members());
+        let sorted: BTreeMap<_, _> = members.map(|member| (member.name, member.text)).collect();
+        let mut text = Vec::with_capacity(self.len() + new.len());
+        text.push(b'{');
+        for member in sorted.into_values() {
+            text.extend((text.len() > 1).then_some(b','));
+            text.extend_from_slice(member);
         }
-        Ok((Document::new(&value)?, id))
+        text.push(b'}');
+        Document::from_text(text)
+    }
+
+    /// Returns the fields that a projection selects.
+    pub(super) fn projected(&self, projection: &Projection) -> Result<Self, StoreError> {
+        if projection.is_all() {
+            return Ok(self.clone());
+        }
+        let value = projection.roots().map_or_else(|| self.value(), |roots| self.fields(&roots.collect()));
+        Document::new(&projection.apply(&value))
+    }
+
+    /// Iterates over the fields without parsing their values. The iterator ends early at invalid text.
+    fn members(&self) -> impl Iterator<Item = Member<'_>> {
+        let mut rest = self.as_bytes();
+        std::iter::from_fn(move || {
+            // Compact text has exactly one character before each name and before each value.
+            let text = rest.get(1..)?;
+            let quoted = first_value(text)?;
+            let value = first_value(text.get(quoted.len() + 1..)?)?;
+            let name = match quoted.contains(&b'\\') {
+                true => Cow::Owned(serde_json::from_slice(quoted).ok()?),
+                false => Cow::Borrowed(str::from_utf8(quoted.get(1..quoted.len() - 1)?).ok()?),
+            };
+            let (text, after) = text.split_at(quoted.len() + 1 + value.len());
+            rest = after;
+            Some(Member { name, value, text })
+        })
     }
 
     /// Returns the JSON text.
@@ -122,6 +176,24 @@ impl Document {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+}
+
+/// Names of top-level fields.
+pub(super) type FieldNames<'a> = BTreeSet<&'a str>;
+
+/// A field in a document's text.
+struct Member<'d> {
+    name: Cow<'d, str>,
+    value: &'d [u8],
+    /// The name, the colon and the value.
+    text: &'d [u8],
+}
+
+/// Returns the JSON value at the start of `text`.
+fn first_value(text: &[u8]) -> Option<&[u8]> {
+    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+    text.get(..values.byte_offset())
 }
 
 /// Checks that a value is a valid id.

@@ -150,6 +150,32 @@ pub enum StoreError {
     /// The idempotency key was used for another request.
     #[error("{}", KEY_REUSED)]
     KeyReused,
+    /// The groups or the distinct values of a query need too much memory.
+    #[error("the result needs more than {} MiB of memory: narrow the filter, or use fields with fewer values", .max >> 20)]
+    Memory {
+        /// The limit in bytes.
+        max: u64,
+    },
+    /// An atomic write by filter matches too many documents.
+    #[error("more than {max} documents match, which is too many for one atomic write: write in batches")]
+    TooManyMatches {
+        /// The limit.
+        max: u64,
+    },
+    /// A document has too many entries for an index, or too long entries.
+    #[error("'{id}' needs more than 100,000 entries or 16 MiB in the index '{index}': shorten its indexed fields")]
+    IndexEntries {
+        /// Name of the index.
+        index: String,
+        /// Id of the document.
+        id: String,
+    },
+    /// An index could not be built within the limits.
+    #[error("the index was not created: {0}")]
+    IndexRefused(String),
+    /// The replicas have dropped the first parts of a large write.
+    #[error("the transfer of a large write was interrupted; nothing was written: try again with a new key")]
+    Interrupted,
 }
 
 impl StoreError {
@@ -182,6 +208,11 @@ impl StoreError {
             StoreError::Work { .. } => "work",
             StoreError::Outdated(_) => "outdated",
             StoreError::KeyReused => "key_reused",
+            StoreError::Memory { .. } => "memory",
+            StoreError::TooManyMatches { .. } => "too_many",
+            StoreError::IndexEntries { .. } => "index_entries",
+            StoreError::IndexRefused(_) => "index_refused",
+            StoreError::Interrupted => "interrupted",
         }
     }
 

@@ -1,12 +1,15 @@
 //! An index: an ordered map from field values to document ids.
 //!
 //! A key consists of the encoded fields followed by the id, so equal values are adjacent and sorted by id.
+//! A document has one key for each element of an array field.
 //! The index is built in id order: each log entry after its creation adds some documents. During the build, writes
 //! update the index only for ids that the build has already reached.
 
-use super::command::IndexSpec;
+use super::command::{INDEX_FIELDS_MAX, IndexSpec};
+use super::document::Document;
 use super::error::StoreError;
-use super::query::{Path, encode_field};
+use super::query::Path;
+use super::query::order::encode_text;
 use super::store_query::{IndexState, IndexStats};
 use super::tree::SharedTree;
 use serde_json::Value;
@@ -14,6 +17,10 @@ use std::sync::Arc;
 
 /// Memory overhead of an entry, in bytes: the tree slot, two counters and handles.
 const ENTRY_BYTES: u64 = 80;
+/// Maximum number of entries of one document in one index.
+const ENTRIES_MAX: u64 = 100_000;
+/// Maximum size of these entries' keys, in bytes.
+const KEY_BYTES_MAX: u64 = 16 << 20;
 
 /// A secondary index of a collection.
 #[derive(Clone)]
@@ -22,10 +29,12 @@ pub(super) struct Index {
     pub(super) paths: Arc<[Path]>,
     pub(super) entries: SharedTree<Arc<[u8]>, Arc<str>>,
     pub(super) progress: BuildProgress,
+    /// For each field, the number of documents with several values. Such fields limit the query plans.
+    with_many_values: [u64; INDEX_FIELDS_MAX],
 }
 
 /// The build state of an index.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(serde::Serialize, serde::Deserialize, Clone, PartialEq, Debug)]
 pub(super) enum BuildProgress {
     Ready,
     /// Documents up to and including this id are indexed; `None` before the first document.
@@ -34,18 +43,29 @@ pub(super) enum BuildProgress {
         holders: (String, String),
         values: String,
     },
+    Refused(String),
 }
 
-/// A document's key in an index. The first `values` bytes encode the field values.
-pub(super) struct IndexKey {
-    values: usize,
-    bytes: Vec<u8>,
+/// The keys of one document in one index.
+#[derive(Default, PartialEq)]
+pub(super) struct IndexKeys {
+    /// Sorted, without duplicates.
+    keys: Vec<Arc<[u8]>>,
+    /// Length of the encoded id at the end of each key.
+    id_bytes: usize,
+    has_many_values: [bool; INDEX_FIELDS_MAX],
 }
 
 impl Index {
     pub(super) fn new(spec: IndexSpec) -> Result<Self, StoreError> {
         let paths = spec.paths()?.into();
-        Ok(Index { spec: spec.into(), paths, entries: SharedTree::default(), progress: BuildProgress::Building(None) })
+        Ok(Index {
+            spec: spec.into(),
+            paths,
+            entries: SharedTree::default(),
+            progress: BuildProgress::Building(None),
+            with_many_values: Default::default(),
+        })
     }
 
     /// Returns whether writes to this document must update the index.
@@ -53,31 +73,64 @@ impl Index {
         match &self.progress {
             BuildProgress::Ready => true,
             BuildProgress::Building(through) => through.as_ref().is_some_and(|through| id <= &**through),
-            BuildProgress::Failed { .. } => false,
+            BuildProgress::Failed { .. } | BuildProgress::Refused(_) => false,
         }
     }
 
-    /// Returns the document's key, or `None` if a sparse index skips the document.
-    pub(super) fn key(&self, id: &str, document: &Value) -> Option<IndexKey> {
-        if self.spec.sparse && self.paths.first().is_some_and(|path| path.get(document).is_none()) {
-            return None;
+    pub(super) fn has_failed(&self) -> bool {
+        matches!(self.progress, BuildProgress::Failed { .. } | BuildProgress::Refused(_))
+    }
+
+    /// Returns whether a document has several values in the field at this position.
+    pub(super) fn has_many_values(&self, field: usize) -> bool {
+        self.with_many_values.get(field).is_some_and(|documents| *documents > 0)
+    }
+
+    /// Returns the names of the document's fields that the index reads.
+    pub(super) fn roots(&self) -> impl Iterator<Item = &str> {
+        self.paths.iter().map(Path::root)
+    }
+
+    /// Returns one key for each combination of the fields' values. A sparse index may have no key for a document.
+    pub(super) fn keys(&self, id: &str, document: &Value) -> Result<IndexKeys, StoreError> {
+        let mut found = IndexKeys::default();
+        if self.spec.sparse && self.paths.first().is_some_and(|path| !path.exists(document)) {
+            return Ok(found);
         }
-        let mut bytes = Vec::new();
-        self.paths.iter().for_each(|path| encode_field(path.get(document), &mut bytes));
-        let values = bytes.len();
-        bytes.extend_from_slice(id.as_bytes());
-        Some(IndexKey { values, bytes })
+        let mut encoded_id = Vec::with_capacity(id.len() + 3);
+        encode_text(id, &mut encoded_id);
+        found.id_bytes = encoded_id.len();
+        let mut tails = vec![encoded_id];
+        for (path, has_many) in self.paths.iter().zip(&mut found.has_many_values).rev() {
+            let mut values = Vec::new();
+            path.for_each_key(document, |key| values.extend((values.len() as u64 <= ENTRIES_MAX).then_some(key)));
+            let is_cut = values.len() as u64 > ENTRIES_MAX;
+            values.sort_unstable();
+            values.dedup();
+            *has_many = values.len() > 1;
+            // The combinations may be huge, so their size is checked before they are built.
+            let measure = |keys: &[Vec<u8>]| (keys.len() as u64, keys.iter().map(|key| key.len() as u64).sum::<u64>());
+            let ((heads, head_bytes), (rests, rest_bytes)) = (measure(&values), measure(&tails));
+            if is_cut || heads * rests > ENTRIES_MAX || head_bytes * rests + rest_bytes * heads > KEY_BYTES_MAX {
+                return Err(StoreError::IndexEntries { index: self.spec.name.clone(), id: id.into() });
+            }
+            tails = values.iter().flat_map(|value| tails.iter().map(|tail| [&value[..], tail].concat())).collect();
+        }
+        found.keys = tails.into_iter().map(Arc::from).collect();
+        Ok(found)
     }
 
     /// For a unique index, returns the id of another document with the same values.
-    pub(super) fn holder(&self, id: &str, key: &IndexKey) -> Option<&Arc<str>> {
+    pub(super) fn holder(&self, id: &str, keys: &IndexKeys) -> Option<&Arc<str>> {
         if !self.spec.unique {
             return None;
         }
-        let values = &key.bytes[..key.values];
-        // The encoding is prefix-free, so a matching prefix means equal values.
-        let same = self.entries.from(|it| **it < *values).take_while(|(it, _)| it.starts_with(values));
-        same.map(|(_, holder)| holder).find(|holder| &***holder != id)
+        keys.keys.iter().find_map(|key| {
+            let values = &key[..key.len() - keys.id_bytes];
+            // The encoding is prefix-free, so a matching prefix means equal values.
+            let same = self.entries.from(|it| **it < *values).take_while(|(it, _)| it.starts_with(values));
+            same.map(|(_, holder)| holder).find(|holder| &***holder != id)
+        })
     }
 
     pub(super) fn violation(&self, holder: &str, document: &Value) -> StoreError {
@@ -87,7 +140,11 @@ impl Index {
 
     /// Formats a document's indexed values for an error message.
     fn values(&self, document: &Value) -> String {
-        let values: Vec<&Value> = self.paths.iter().map(|path| path.get(document).unwrap_or(&Value::Null)).collect();
+        let value = |path: &Path| match path.get(document) {
+            None if path.exists(document) => path.values(document).into_iter().cloned().collect(),
+            value => value.cloned().unwrap_or_default(),
+        };
+        let values: Vec<Value> = self.paths.iter().map(value).collect();
         let text = serde_json::to_string(&values).unwrap_or_default();
         match text.char_indices().nth(200) {
             Some((at, _)) => format!("{}..", &text[..at]),
@@ -95,27 +152,40 @@ impl Index {
         }
     }
 
-    pub(super) fn insert(&mut self, id: &Arc<str>, key: IndexKey) {
-        self.entries.insert(key.bytes.into(), id.clone());
+    /// Replaces the keys of a document. Only the keys that differ change the tree.
+    pub(super) fn replace(&mut self, id: &Arc<str>, old: &IndexKeys, new: IndexKeys) {
+        for (field, documents) in self.with_many_values.iter_mut().enumerate() {
+            *documents += u64::from(new.has_many_values[field]);
+            *documents = documents.saturating_sub(old.has_many_values[field].into());
+        }
+        for key in old.keys.iter().filter(|key| new.keys.binary_search(key).is_err()) {
+            self.entries.remove(|it| it.cmp(key));
+        }
+        for key in new.keys.into_iter().filter(|key| old.keys.binary_search(key).is_err()) {
+            self.entries.insert(key, id.clone());
+        }
     }
 
-    pub(super) fn remove(&mut self, key: &IndexKey) {
-        self.entries.remove(|it| (**it).cmp(&key.bytes));
-    }
-
-    /// Adds the next document during the build, and returns the size of its entry in bytes.
-    pub(super) fn take(&mut self, id: &Arc<str>, document: &Value) -> u64 {
-        let key = self.key(id, document);
-        let holder = key.as_ref().and_then(|key| self.holder(id, key)).map(|it| it.to_string());
-        if let Some(holder) = holder {
-            self.progress = BuildProgress::Failed { holders: (holder, id.to_string()), values: self.values(document) };
-            return 0;
-        }
-        let bytes = key.as_ref().map_or(0, IndexKey::size);
-        if let Some(key) = key {
-            self.insert(id, key);
-        }
-        self.progress = BuildProgress::Building(Some(id.clone()));
+    /// Adds the next document during the build, and returns the size of its entries in bytes. The build fails if the
+    /// entries need more than `room` bytes.
+    pub(super) fn take(&mut self, id: &Arc<str>, document: &Document, room: u64) -> u64 {
+        let document = document.fields(&self.roots().collect());
+        let mut bytes = 0;
+        self.progress = match self.keys(id, &document) {
+            Err(why) => BuildProgress::Refused(why.to_string()),
+            Ok(keys) if keys.size() > room => BuildProgress::Refused("the store's memory budget is used up".into()),
+            Ok(keys) => match self.holder(id, &keys) {
+                Some(holder) => BuildProgress::Failed {
+                    holders: (holder.to_string(), id.to_string()),
+                    values: self.values(&document),
+                },
+                None => {
+                    bytes = keys.size();
+                    self.replace(id, &IndexKeys::default(), keys);
+                    BuildProgress::Building(Some(id.clone()))
+                }
+            },
+        };
         bytes
     }
 
@@ -128,6 +198,7 @@ impl Index {
         let entries = self.entries.len() as u64;
         let state = match &self.progress {
             BuildProgress::Ready => IndexState::Ready,
+            BuildProgress::Refused(why) => IndexState::Refused(why.clone()),
             BuildProgress::Building(_) => IndexState::Building(entries),
             BuildProgress::Failed { holders, values } => {
                 IndexState::Failed { holders: holders.clone(), values: values.clone() }
@@ -137,13 +208,9 @@ impl Index {
     }
 }
 
-impl IndexKey {
-    /// Returns the size of the index entry in bytes, including overhead.
+impl IndexKeys {
+    /// Returns the size of the index entries in bytes, including overhead.
     pub(super) fn size(&self) -> u64 {
-        self.bytes.len() as u64 + ENTRY_BYTES
-    }
-
-    pub(super) fn is(&self, other: &IndexKey) -> bool {
-        self.bytes == other.bytes
+        self.keys.iter().map(|key| key.len() as u64 + ENTRY_BYTES).sum()
     }
 }

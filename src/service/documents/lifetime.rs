@@ -17,7 +17,6 @@
 //!
 //! [`StoreCommand::Pass`]: super::StoreCommand::Pass
 
-use super::store::DocumentState;
 use crate::time::Time;
 
 /// Maximum time that one entry adds to the clock, in milliseconds.
@@ -25,16 +24,14 @@ const STEP_MAX: u64 = 1000;
 /// Milliseconds that are added to each lifetime.
 pub(super) const MARGIN: u64 = 2 * STEP_MAX;
 
-impl DocumentState {
-    /// Advances the clock by the time that `passed` since it showed `clock`, and returns
-    /// whether it did: another leader may have counted this time.
-    pub(super) fn pass(&mut self, clock: u64, passed: u64) -> bool {
-        let is_first = self.clock == clock;
-        if is_first {
-            self.clock = self.clock.saturating_add(passed.min(STEP_MAX));
-        }
-        is_first
+/// Advances the store's `clock` by the time that `passed` since the clock showed `shown`. Returns false if another
+/// leader has counted this time.
+pub(super) fn advance(clock: &mut u64, shown: u64, passed: u64) -> bool {
+    let is_first = *clock == shown;
+    if is_first {
+        *clock = clock.saturating_add(passed.min(STEP_MAX));
     }
+    is_first
 }
 
 /// Measures on the leader how long the store's clock has shown the same time.
@@ -82,21 +79,21 @@ mod tests {
 
     #[test]
     fn time_is_counted_once_and_never_before_the_measurement_began() {
-        let (mut store, mut first, mut second) = (DocumentState::default(), Stopwatch::default(), Stopwatch::default());
+        let (mut clock, mut first, mut second) = (0, Stopwatch::default(), Stopwatch::default());
         assert_eq!(first.measure(0, at(60_000)).passed, 0, "nothing is known of the time before");
         second.measure(0, at(60_000));
         let measured = first.measure(0, at(60_250));
-        assert!(store.pass(measured.clock, measured.passed));
+        assert!(advance(&mut clock, measured.clock, measured.passed));
         first.counted(measured);
         // another node was paused and believes that it still leads
         let late = second.measure(0, at(72_000));
-        assert!(!store.pass(late.clock, late.passed), "this time was counted");
-        assert_eq!(store.clock, 250);
-        assert_eq!(second.measure(store.clock, at(72_000)).passed, 0);
+        assert!(!advance(&mut clock, late.clock, late.passed), "this time was counted");
+        assert_eq!(clock, 250);
+        assert_eq!(second.measure(clock, at(72_000)).passed, 0);
         // the time in which the entry was written counts as well
-        assert_eq!(first.measure(store.clock, at(60_550)).passed, 300);
-        let pause = first.measure(store.clock, at(90_000));
-        assert!(store.pass(pause.clock, pause.passed));
-        assert_eq!(store.clock, 250 + STEP_MAX, "a long pause counts as one step");
+        assert_eq!(first.measure(clock, at(60_550)).passed, 300);
+        let pause = first.measure(clock, at(90_000));
+        assert!(advance(&mut clock, pause.clock, pause.passed));
+        assert_eq!(clock, 250 + STEP_MAX, "a long pause counts as one step");
     }
 }

@@ -8,7 +8,8 @@ pub struct StoreLimits {
     pub bytes_max: u64,
     /// Maximum number of changes kept for watches; default: 65 536.
     pub history_max: usize,
-    /// Maximum size of the changes kept for watches, in bytes; default: 16 MiB.
+    /// Maximum size of the changes kept for watches, in bytes; default: 16 MiB. Documents above 512 KiB share
+    /// another 65 MiB.
     pub history_bytes_max: usize,
     /// Maximum number of documents that an index build adds per log entry; default: 4096. A step also ends after 4 MiB.
     pub build_step: usize,

@@ -55,15 +55,17 @@
 //! | file | contents |
 //! |---|---|
 //! | [`query`] | filters, sorts, projections, patches, and the order of values |
-//! | `document` `command` `store_query` `error` | documents, commands, queries, errors |
+//! | `document` `command` `filtered_write` `store_query` `error` | documents, commands, queries, errors |
 //! | `tree` | an ordered map whose clones share unchanged nodes |
 //! | `collection` `index` | documents of a collection, and keys of their values |
-//! | `query_plan` `cursor` `query_answer` | access paths; pagination; query execution |
+//! | `query_plan` `index_scan` `search` | access paths; reading an index in any direction; matching and sorting |
+//! | `query_answer` `results` `cursor` | queries; pages, groups and distinct values; pagination |
+//! | `entry` `encoding` `upload` `first_format` | log entries; large entries in parts; entries of older stores |
 //! | `change_log` | the newest changes, for watches |
-//! | `by_filter` | writes by filter |
+//! | `transaction` `by_filter` | atomic writes; writes by filter |
 //! | `lifetime` | the clock by which documents expire |
 //! | `store` `snapshot` `limits` `work` | the state machine, its snapshots, its limits |
-//! | `calls` `component` `named` | the calls of a node, and the leader's maintenance work |
+//! | `calls` `component` `replies` `named` | the calls of a node, and the leader's maintenance work |
 
 mod by_filter;
 mod calls;
@@ -73,36 +75,50 @@ mod command;
 mod component;
 mod cursor;
 mod document;
+mod encoding;
+mod entry;
 mod error;
+mod filtered_write;
+mod first_format;
 mod index;
+mod index_scan;
 mod lifetime;
 mod limits;
 mod named;
 pub mod query;
 mod query_answer;
 mod query_plan;
+mod replies;
+mod results;
+mod search;
 mod snapshot;
 mod store;
 mod store_query;
+mod transaction;
 mod tree;
+mod upload;
 mod work;
 
 pub use calls::{ReadCommandOutcome, RunCommand, RunQuery};
 pub use command::{
     BatchWrite, COLLECTIONS_MAX, CollectionOptions, CommandOutcome, CommandResult, INDEX_FIELDS_MAX, INDEXES_MAX,
-    IndexSpec, Matched, NAME_BYTES_MAX, STEPS_MAX, StoreCommand, Write, Written, check_name,
+    IndexSpec, NAME_BYTES_MAX, STEPS_MAX, StoreCommand, Write, Written, check_name,
 };
-pub use component::{BATCH_BYTES_MAX, CHANNEL, DocumentStore, NAME, StoreReadResult, Timer, WriteReceipt};
+pub use component::{CHANNEL, DocumentStore, NAME, Timer};
 pub use document::{DOCUMENT_BYTES_MAX, Document, ID_BYTES_MAX};
+pub use entry::BATCH_BYTES_MAX;
 pub use error::{DocumentError, StoreError};
+pub(crate) use filtered_write::next_batch_key;
+pub use filtered_write::{FindAndUpdate, Returned, WriteMany};
 #[cfg(feature = "lab")]
 pub use limits::Mutant;
 pub use limits::StoreLimits;
+pub use replies::{StoreReadResult, WriteReceipt};
 pub use store::DocumentState;
 pub use store_query::{
     ANSWER_MAX, Access, ChangeKind, CollectionStats, DocumentChange, DocumentChanges, DocumentPage, EXAMINED_DEFAULT,
-    EXAMINED_MAX, Find, FoundDocument, IndexState, IndexStats, LIMIT_DEFAULT, MaintenanceNeeded, QueryAnswer,
-    QueryPlan, StoreQuery, StoreStats, WatchQuery,
+    EXAMINED_MAX, Find, FoundDocument, IndexState, IndexStats, LIMIT_DEFAULT, MaintenanceNeeded, Matched, QueryAnswer,
+    QueryPlan, SKIP_MAX, Selector, StoreQuery, StoreStats, WatchQuery,
 };
 
 #[cfg(test)]

@@ -1,23 +1,28 @@
 //! Answers queries from the store's state.
 
+use super::by_filter;
 use super::collection::{Collection, StoredDocument};
-use super::component::encoded;
 use super::cursor::Cursor;
-use super::document::Document;
+use super::document::DOCUMENT_BYTES_MAX;
+use super::encoding::{encoded, encoded_size};
 use super::error::StoreError;
-use super::query::{Filter, Projection, Sort};
-use super::query_plan::{ChosenPlan, ExecutedPlan, choose};
+use super::query::{Path, Projection, Sort};
+use super::results::{self, PageStart};
+use super::search::Search;
 use super::store::DocumentState;
 use super::store_query::{
-    ANSWER_BYTES, ANSWER_MAX, DocumentChanges, DocumentPage, Find, FoundDocument, IndexState, MaintenanceNeeded,
-    QueryAnswer, QueryPlan, StoreQuery, StoreStats,
+    ANSWER_BYTES, ANSWER_MAX, DocumentChanges, EXAMINED_DEFAULT, EXAMINED_MAX, Find, FoundDocument, IndexState,
+    MaintenanceNeeded, QueryAnswer, StoreQuery, StoreStats,
 };
-use super::work::IN_PLACE_BYTES;
+use super::work::{IN_PLACE_BYTES, QUERY_BYTES_MAX, Work};
 use crate::protocol::replicated_log::QueryOutcome;
 use std::sync::Arc;
 
-/// Builds the answer from a plan and the result of its execution.
-type AnswerBuilder = Box<dyn FnOnce(&ChosenPlan<'_>, ExecutedPlan) -> QueryAnswer + Send>;
+/// Maximum size of the documents that one query reads by their ids, in bytes.
+const GET_BYTES_MAX: usize = DOCUMENT_BYTES_MAX + ANSWER_BYTES;
+
+/// Computes the answer to a query from its search.
+type AnswerBuilder = Box<dyn Fn(Search<'_>, &Find, &mut Work) -> Result<QueryAnswer, StoreError> + Send>;
 
 impl DocumentState {
     /// Returns the answer, a job that computes the answer, or `NotYet` if the query has to wait.
@@ -26,11 +31,16 @@ impl DocumentState {
             StoreQuery::Get { collection, ids, projection } => return now(self.get(&collection, ids, projection)),
             StoreQuery::Find(collection, find) => return now(self.find(applied, collection, find)),
             StoreQuery::Count(collection, find) => return now(self.count(&collection, find)),
-            StoreQuery::Explain(collection, find) => return now(self.explain(&collection, find)),
+            StoreQuery::Explain(collection, find) => return now(self.explain(applied, collection, find)),
+            StoreQuery::Distinct(collection, find, path) => return now(self.distinct(&collection, find, &path)),
+            StoreQuery::Group(collection, find, grouping) => {
+                let build: AnswerBuilder = Box::new(move |search, _, work| results::groups(&search, &grouping, work));
+                return now(self.summarize(&collection, find, build));
+            }
             StoreQuery::Collections => Ok(QueryAnswer::Collections(self.stats())),
             StoreQuery::Watch(watch) => {
                 return match self.history.watch(applied, &watch, planted!(self.limits.mutant, WatchLate)) {
-                    Some(watched) => QueryOutcome::Now(encoded(&QueryAnswer::Watched(watched))),
+                    Some(watched) => respond(QueryAnswer::Watched(watched)),
                     None => QueryOutcome::NotYet,
                 };
             }
@@ -41,13 +51,15 @@ impl DocumentState {
                 ))
             }
             StoreQuery::Chores => Ok(QueryAnswer::Chores(self.chores())),
-            StoreQuery::Match(filters) => return self.find_matches(applied, filters),
+            StoreQuery::Match(selectors) => {
+                return by_filter::select(&self.collections, applied, selectors, self.limits.examined_in_place);
+            }
             StoreQuery::Built(collection, index) => match self.index_state(&collection, &index) {
                 Ok(IndexState::Building(_)) => return QueryOutcome::NotYet,
                 state => state.map(QueryAnswer::Built),
             },
         };
-        now(answered.map(|answer| QueryOutcome::Now(encoded(&answer))))
+        now(answered.map(respond))
     }
 
     fn index_state(&self, collection: &str, name: &str) -> Result<IndexState, StoreError> {
@@ -62,25 +74,26 @@ impl DocumentState {
         &self,
         state: Arc<Collection>,
         find: Find,
-        after: Option<Vec<u8>>,
-        counts: bool,
         pages_at: Option<u64>,
-        tell: AnswerBuilder,
+        build: AnswerBuilder,
     ) -> Result<QueryOutcome, StoreError> {
-        let chosen = choose(&state, &find.filter, &find.sort);
-        let went = chosen.go(&find, after.as_deref(), counts, Some(self.limits.examined_in_place))?;
-        if let Some(at) = pages_at.filter(|_| went.as_ref().is_none_or(|went| went.more)) {
+        let examined_max = find.max_examined.unwrap_or(EXAMINED_DEFAULT).min(EXAMINED_MAX);
+        let run = move |state: &Collection, examined_max, bytes_max| {
+            let search = Search::new(state, &find.filter, &find.sort, examined_max);
+            if find.require_index {
+                search.require_index()?;
+            }
+            build(search, &find, &mut Work::new(bytes_max))
+        };
+        let answer = match run(&state, examined_max.min(self.limits.examined_in_place), IN_PLACE_BYTES) {
+            Err(StoreError::Scan { .. } | StoreError::Work { .. }) => None,
+            answer => Some(answer?),
+        };
+        let is_last_page = matches!(&answer, Some(QueryAnswer::Page(page)) if page.cursor.is_none());
+        if let Some(at) = pages_at.filter(|_| !is_last_page) {
             self.pins.borrow_mut().pin(&state, at, self.written, &self.limits);
         }
-        if let Some(went) = went {
-            return Ok(QueryOutcome::Now(encoded(&tell(&chosen, went))));
-        }
-        drop(chosen);
-        Ok(QueryOutcome::Later(Box::new(move || {
-            let chosen = choose(&state, &find.filter, &find.sort);
-            let went = chosen.go(&find, after.as_deref(), counts, None);
-            encoded(&went.map_or_else(QueryAnswer::Refused, |went| tell(&chosen, went.unwrap_or_default())))
-        })))
+        Ok(answer.map_or_else(|| later(move || run(&state, examined_max, QUERY_BYTES_MAX)), respond))
     }
 
     fn get(&self, collection: &str, ids: Vec<String>, projection: Projection) -> Result<QueryOutcome, StoreError> {
@@ -90,11 +103,11 @@ impl DocumentState {
             return Err(StoreError::TooMany { what: "documents in one answer".into(), asked, max });
         }
         let held: Vec<Option<StoredDocument>> = ids.iter().map(|id| collection.get(id).cloned()).collect();
-        // A projection parses the documents. This takes too long here if they are large.
-        let bytes: usize = held.iter().flatten().map(|held| held.document.len()).sum();
-        let parsed = if projection.is_all() { 0 } else { bytes as u64 + projection.cost(bytes) };
-        let answer = move || encoded(&documents(ids, held, &projection).unwrap_or_else(QueryAnswer::Refused));
-        Ok(if parsed > IN_PLACE_BYTES { QueryOutcome::Later(Box::new(answer)) } else { QueryOutcome::Now(answer()) })
+        let read = move |bytes_max| documents(&ids, &held, &projection, &mut Work::new(bytes_max));
+        match read(IN_PLACE_BYTES) {
+            Err(StoreError::Work { .. }) => Ok(later(move || read(QUERY_BYTES_MAX))),
+            answer => answer.map(respond),
+        }
     }
 
     /// The collection's state at a cursor's index.
@@ -115,37 +128,38 @@ impl DocumentState {
                 (self.state_at(&name, at)?, at, Some(place))
             }
         };
-        let asked = find.clone();
-        let tell = move |_: &ChosenPlan<'_>, went: ExecutedPlan| {
-            let last = went.found.last().filter(|_| went.more);
-            let cursor = last.map(|(place, _)| Cursor::new(at, &name, &asked, place.clone()).to_text());
-            let documents = went.found.into_iter().map(|(_, found)| found).collect();
-            QueryAnswer::Page(DocumentPage { documents, at, examined: went.examined, cursor })
-        };
-        self.search(state, find, after, false, Some(at), Box::new(tell))
+        let start = PageStart { collection: name, at, after };
+        let build: AnswerBuilder = Box::new(move |mut search, find, work| {
+            results::page(&mut search, find, &start, work).map(QueryAnswer::Page)
+        });
+        self.search(state, find, Some(at), build)
+    }
+
+    fn explain(&self, at: u64, name: String, find: Find) -> Result<QueryOutcome, StoreError> {
+        let (state, start) = (self.collection(&name)?.clone(), PageStart { collection: name, at, after: None });
+        let build: AnswerBuilder = Box::new(move |mut search, find, work| {
+            results::page(&mut search, find, &start, work).map(|_| QueryAnswer::Plan(search.explained()))
+        });
+        self.search(state, find, None, build)
+    }
+
+    /// Runs a query that needs the matching documents in no particular order.
+    fn summarize(&self, name: &str, find: Find, build: AnswerBuilder) -> Result<QueryOutcome, StoreError> {
+        self.search(self.collection(name)?.clone(), find.sorted(Sort::default()), None, build)
     }
 
     fn count(&self, name: &str, find: Find) -> Result<QueryOutcome, StoreError> {
-        let collection = self.collection(name)?;
-        if find.filter == Filter::default() {
-            return Ok(QueryOutcome::Now(encoded(&QueryAnswer::Count(collection.documents.len() as u64))));
+        if find.filter.is_all() {
+            return Ok(respond(QueryAnswer::Count(self.collection(name)?.documents.len() as u64)));
         }
-        let find = Find { sort: Sort::default(), ..find };
-        self.search(collection.clone(), find, None, true, None, Box::new(|_, went| QueryAnswer::Count(went.matched)))
+        let build: AnswerBuilder =
+            Box::new(|search, _, work| search.for_each(&[], work, &mut |_, _, _| Ok(())).map(QueryAnswer::Count));
+        self.summarize(name, find, build)
     }
 
-    fn explain(&self, name: &str, find: Find) -> Result<QueryOutcome, StoreError> {
-        let tell = |chosen: &ChosenPlan<'_>, went: ExecutedPlan| {
-            QueryAnswer::Plan(QueryPlan {
-                access: chosen.access(),
-                sorts: chosen.sorts,
-                examined: went.examined,
-                matched: went.matched,
-                documents: chosen.documents(),
-                passed_over: chosen.passed_over.clone(),
-            })
-        };
-        self.search(self.collection(name)?.clone(), find, None, false, None, Box::new(tell))
+    fn distinct(&self, name: &str, find: Find, path: &str) -> Result<QueryOutcome, StoreError> {
+        let path: Path = path.parse()?;
+        self.summarize(name, find, Box::new(move |search, _, work| results::distinct(&search, &path, work)))
     }
 
     fn stats(&self) -> StoreStats {
@@ -171,28 +185,35 @@ impl DocumentState {
 
 /// Builds the answer for these ids, with `None` for missing documents.
 fn documents(
-    ids: Vec<String>,
-    held: Vec<Option<StoredDocument>>,
+    ids: &[String],
+    held: &[Option<StoredDocument>],
     projection: &Projection,
+    work: &mut Work,
 ) -> Result<QueryAnswer, StoreError> {
     let (mut all, mut bytes) = (Vec::with_capacity(ids.len()), 0);
-    for (id, held) in ids.into_iter().zip(held) {
+    for (id, held) in ids.iter().zip(held) {
         let Some(StoredDocument { revision, document, .. }) = held else {
             all.push(None);
             continue;
         };
-        let document = match projection.is_all() {
-            true => document,
-            false => Document::new(&projection.apply(&document.value()))?,
-        };
+        let document = results::shown(document, projection, work)?;
         bytes += document.len();
-        if bytes > 2 * ANSWER_BYTES {
-            let (what, max) = ("bytes of documents in one answer".into(), 2 * ANSWER_BYTES as u64);
+        if bytes > GET_BYTES_MAX {
+            let (what, max) = ("bytes of documents in one answer".into(), GET_BYTES_MAX as u64);
             return Err(StoreError::TooMany { what, asked: bytes as u64, max });
         }
-        all.push(Some(FoundDocument { id, revision, document }));
+        all.push(Some(FoundDocument { id: id.clone(), revision: *revision, document }));
     }
     Ok(QueryAnswer::Documents(all))
+}
+
+/// Encodes an answer. Large documents are copied on the worker pool, so that the log can continue.
+fn respond(answer: QueryAnswer) -> QueryOutcome {
+    if encoded_size(&answer) > 2 * ANSWER_BYTES { later(|| Ok(answer)) } else { QueryOutcome::Now(encoded(&answer)) }
+}
+
+fn later(answer: impl FnOnce() -> Result<QueryAnswer, StoreError> + Send + 'static) -> QueryOutcome {
+    QueryOutcome::Later(Box::new(|| encoded(&answer().unwrap_or_else(QueryAnswer::Refused))))
 }
 
 fn now(answered: Result<QueryOutcome, StoreError>) -> QueryOutcome {

@@ -1,305 +1,190 @@
-//! Chooses and executes the access path of a query.
+//! Chooses the access path of a query.
 //!
-//! The access path depends only on the collection's state and the query. So all pages of a cursor use the same
-//! path, and so do all replicas in a write by filter. The planner prefers the path that narrows the most fields,
-//! and then the path that avoids sorting.
+//! The access path depends only on the collection's state and the query, so all replicas choose the same path. The
+//! planner prefers the path that narrows the most fields, and then the path that serves the most fields of the sort.
 
 use super::collection::{Collection, StoredDocument};
 use super::error::StoreError;
 use super::index::{BuildProgress, Index};
-use super::query::sort::Direction;
-use super::query::{Filter, ID, KeyRanges, Path, Range, Sort, TERMS_MAX, encode};
-use super::store_query::{ANSWER_BYTES, ANSWER_MAX, Access, EXAMINED_DEFAULT, EXAMINED_MAX, Find, FoundDocument};
-use super::work::{IN_PLACE_BYTES, QUERY_BYTES_MAX, Work};
-use serde_json::Value;
-use std::collections::BTreeMap;
+use super::index_scan::IndexScan;
+use super::query::order::{encode_text, encoded_len};
+use super::query::{Direction, Filter, KeyRanges, Path, Range, Sort, TERMS_MAX};
+use super::store_query::Access;
+use super::work::Work;
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// Maximum number of key ranges in a plan: one range for each test of a filter.
 const RANGES_MAX: usize = TERMS_MAX;
-/// Maximum number of documents that a write by filter may match.
-pub(super) const WRITTEN_MAX: u64 = 10_000;
-
-/// The method by which a query finds its documents.
-enum AccessPath<'a> {
-    Ids(KeyRanges),
-    Index(&'a Index, KeyRanges),
-    Scan,
-}
+/// The work to skip a further index entry of a document, in bytes.
+const REPEATED_ENTRY_WORK: u64 = 32;
 
 /// The access path chosen for a query.
 pub(super) struct ChosenPlan<'a> {
-    collection: &'a Collection,
-    way: AccessPath<'a>,
-    pub(super) sorts: bool,
+    pub(super) collection: &'a Collection,
+    pub(super) sort: &'a Sort,
+    /// `None` reads the documents by their ids.
+    index: Option<&'a Index>,
+    keys: KeyRanges,
+    /// The fields of the index that are also the first fields of the sort. The id counts as the index's last field.
+    presorted: std::ops::Range<usize>,
     pub(super) passed_over: Vec<(String, String)>,
 }
 
-/// The result of executing a plan.
-#[derive(Default)]
-pub(super) struct ExecutedPlan {
-    /// The documents in order, each with its position for a cursor.
-    pub(super) found: Vec<(Vec<u8>, FoundDocument)>,
-    pub(super) more: bool,
-    pub(super) examined: u64,
-    pub(super) matched: u64,
+/// A document on the access path. The document may not match the filter.
+#[derive(Clone, Copy)]
+pub(super) struct Candidate<'a> {
+    pub(super) id: &'a Arc<str>,
+    pub(super) stored: &'a StoredDocument,
+    /// The index key up to the last presorted field. Only candidates with equal values here may be out of order.
+    pub(super) presorted: &'a [u8],
 }
 
-fn id_path() -> Option<Path> {
-    ID.parse().ok()
-}
+/// Receives candidates, and returns whether the search continues.
+pub(super) type CandidateVisitor<'a, 'v> = &'v mut dyn FnMut(Candidate<'a>, &mut Work) -> Result<bool, StoreError>;
 
 /// Chooses the access path for a filter and a sort.
-pub(super) fn choose<'a>(collection: &'a Collection, filter: &Filter, sort: &Sort) -> ChosenPlan<'a> {
-    let mut passed_over = Vec::new();
-    let by_id = sort.fields().len() == 1 && sort.fields()[0].1 == Direction::Ascending;
-    let ids = id_path().map(|id| filter.key_ranges(&[id], RANGES_MAX)).filter(|found| found.fields > 0);
-    // Rank: (narrowed fields, fields with single values, already sorted).
-    let mut best = match ids {
-        Some(found) => ((2 * found.fields, 2 * found.points, by_id), AccessPath::Ids(found), !by_id),
-        None => ((0, 0, by_id), AccessPath::Scan, !by_id),
-    };
+pub(super) fn choose<'a>(collection: &'a Collection, filter: &Filter, sort: &'a Sort) -> ChosenPlan<'a> {
+    const NO_BETTER: &str = "another access path is at least as selective";
+    let (mut best, mut passed_over) = (ChosenPlan::by_id(collection, filter, sort), Vec::new());
     for index in &collection.indexes {
-        let pass = |why: &str| (index.spec.name.clone(), why.to_string());
-        let found = filter.key_ranges(&index.paths, RANGES_MAX);
-        let ordered = in_order(index, &found, sort);
-        match &index.progress {
-            BuildProgress::Building(_) => passed_over.push(pass("it is being built")),
-            BuildProgress::Failed { .. } => passed_over.push(pass("two documents have the same values: drop it")),
-            BuildProgress::Ready if index.spec.sparse && found.missing => {
-                passed_over.push(pass("it is sparse, and documents without its first field may match"));
+        let keys = filter.key_ranges(&index.paths, |field| index.has_many_values(field), RANGES_MAX);
+        let presorted = presorted(index, &keys, sort);
+        let plan = ChosenPlan { collection, sort, index: Some(index), keys, presorted, passed_over: Vec::new() };
+        let (rejected, why) = match &index.progress {
+            BuildProgress::Building(_) => (plan, "it is being built"),
+            BuildProgress::Failed { .. } => (plan, "two documents have the same values: drop it"),
+            BuildProgress::Refused(why) => (plan, why.as_str()),
+            _ if index.spec.sparse && plan.keys.missing => {
+                (plan, "it is sparse, and documents without its first field may match")
             }
-            BuildProgress::Ready if found.fields == 0 && !(ordered && best.2) => {
-                passed_over.push(pass("the filter does not narrow its first field"));
-            }
-            BuildProgress::Ready => {
-                let rank = (found.fields, found.points + usize::from(index.spec.unique), ordered);
-                if rank > best.0 {
-                    best = (rank, AccessPath::Index(index, found), !ordered);
-                } else {
-                    passed_over.push(pass("another access path is at least as selective"));
-                }
-            }
-        }
+            _ if plan.rank() > best.rank() => (std::mem::replace(&mut best, plan), NO_BETTER),
+            _ if !plan.is_narrowed() => (plan, "the filter does not narrow its first field"),
+            _ => (plan, NO_BETTER),
+        };
+        passed_over.extend(rejected.index.map(|index| (index.spec.name.clone(), why.to_string())));
     }
-    ChosenPlan { collection, way: best.1, sorts: best.2, passed_over }
+    ChosenPlan { passed_over, ..best }
 }
 
-/// Whether keys within these ranges are in this order already: the fields that are
-/// not bound to single values, then the id.
-fn in_order(index: &Index, found: &KeyRanges, sort: &Sort) -> bool {
-    let Some((_, fields)) = sort.fields().split_last() else { return false };
-    let ascending = sort.fields().iter().all(|(_, direction)| *direction == Direction::Ascending);
-    let is = |paths: &[Path]| paths.len() == fields.len() && paths.iter().zip(fields).all(|(a, (b, _))| a == b);
-    let rest = index.paths.get(found.points..).unwrap_or_default();
-    ascending && (is(&index.paths) || found.ranges.len() <= 1 && is(rest))
+/// Returns the longest run of index fields that starts the sort. The run may begin after fields with a fixed value.
+fn presorted(index: &Index, keys: &KeyRanges, sort: &Sort) -> std::ops::Range<usize> {
+    let id = Path::id();
+    // An array sorts by its smallest or largest element. The ranges of a narrowed field may leave out that element.
+    let keeps_order = |field: usize| field >= keys.fields || !index.has_many_values(field);
+    let runs = (0..=keys.fixed).map(|first| {
+        let fields = index.paths.iter().chain([&id]).enumerate().skip(first).zip(sort.fields());
+        first..first + fields.take_while(|((field, path), (sorted, _))| *path == sorted && keeps_order(*field)).count()
+    });
+    runs.max_by_key(ExactSizeIterator::len).unwrap_or(0..0)
 }
 
-impl ChosenPlan<'_> {
-    /// Returns the number of documents in the collection.
-    pub(super) fn documents(&self) -> u64 {
-        self.collection.documents.len() as u64
+/// Returns the first `fields` fields of an index key.
+fn key_prefix(key: &[u8], fields: usize) -> &[u8] {
+    &key[..(0..fields).fold(0, |at, _| at + encoded_len(&key[at..]))]
+}
+
+/// Returns the encoding of an id, which is also its key in the default sort.
+pub(super) fn id_key(id: &str) -> Vec<u8> {
+    let mut key = Vec::with_capacity(id.len() + 3);
+    encode_text(id, &mut key);
+    key
+}
+
+impl<'a> ChosenPlan<'a> {
+    /// Returns the plan that uses no index.
+    pub(super) fn by_id(collection: &'a Collection, filter: &Filter, sort: &'a Sort) -> Self {
+        let keys = filter.key_ranges(&[Path::id()], |_| false, RANGES_MAX);
+        let presorted = 0..usize::from(sort.fields().len() == 1);
+        ChosenPlan { collection, sort, index: None, keys, presorted, passed_over: Vec::new() }
+    }
+
+    fn rank(&self) -> impl Ord + use<> {
+        let KeyRanges { fields, points, .. } = self.keys;
+        // With a whole unique key, each range has at most one document.
+        let is_lookup = self.index.map_or(points == 1, |index| index.spec.unique && points == index.paths.len());
+        (is_lookup, fields, points, self.presorted.len(), self.is_narrowed())
+    }
+
+    /// Returns whether the candidates need a separate sort.
+    pub(super) fn sorts(&self) -> bool {
+        self.presorted.len() < self.sort.fields().len()
+    }
+
+    pub(super) fn is_narrowed(&self) -> bool {
+        self.keys.fields > 0 || self.index.is_some_and(|index| index.spec.sparse)
+    }
+
+    /// Returns whether a document may have several entries on the access path.
+    pub(super) fn repeats(&self) -> bool {
+        self.index.is_some_and(|index| (self.keys.fixed..index.paths.len()).any(|field| index.has_many_values(field)))
     }
 
     pub(super) fn access(&self) -> Access {
-        match &self.way {
-            AccessPath::Ids(found) if found.points > 0 => Access::Ids(found.ranges.len() as u64),
-            AccessPath::Ids(_) => Access::IdRange,
-            AccessPath::Index(index, found) => Access::Index {
-                name: index.spec.name.clone(),
-                fields: found.fields as u64,
-                ranges: found.ranges.len() as u64,
-            },
-            AccessPath::Scan => Access::Scan,
+        let (fields, ranges) = (self.keys.fields as u64, self.keys.ranges.len() as u64);
+        match self.index {
+            Some(index) => Access::Index { name: index.spec.name.clone(), fields, ranges },
+            None if self.keys.points > 0 => Access::Ids(ranges),
+            None if fields > 0 => Access::IdRange,
+            None => Access::Scan,
         }
     }
 
-    fn is_narrowed(&self) -> bool {
-        match &self.way {
-            AccessPath::Ids(_) => true,
-            AccessPath::Index(_, found) => found.fields > 0,
-            AccessPath::Scan => false,
-        }
-    }
-
-    /// Visits the documents after position `after`, in the order of the access path, until `visit` returns `false`.
-    fn visit(
+    /// Visits each candidate once, in the order of the presorted fields, starting after the sort key `after`.
+    ///
+    /// If the plan [sorts](Self::sorts) or [repeats](Self::repeats), candidates up to `after` may still appear.
+    pub(super) fn visit(
         &self,
         after: Option<&[u8]>,
-        mut visit: impl FnMut(&[u8], &Arc<str>, &StoredDocument) -> Result<bool, StoreError>,
+        work: &mut Work,
+        visit: CandidateVisitor<'a, '_>,
     ) -> Result<(), StoreError> {
-        let documents = &self.collection.documents;
-        let behind = |place: &[u8]| after.is_none_or(|after| place > after);
-        match &self.way {
-            AccessPath::Scan => {
-                let from = documents.from(|id| after.is_some_and(|after| id.as_bytes() <= after));
-                for (id, held) in from {
-                    if !visit(id.as_bytes(), id, held)? {
-                        break;
-                    }
-                }
+        let start = after.map_or(Vec::new(), |key| self.sort.index_prefix(key, self.presorted.len()));
+        let directions: Vec<Direction> = self.sort.fields()[..self.presorted.len()].iter().map(|it| it.1).collect();
+        let Some(index) = self.index else { return self.visit_by_id(&directions, &start, work, visit) };
+        let Some(first) = self.keys.ranges.first() else { return Ok(()) };
+        let fixed = key_prefix(&first.from, self.presorted.start);
+        let (mut seen, repeats, mut continues) = (BTreeSet::new(), self.repeats(), Ok(true));
+        let scan = IndexScan { entries: &index.entries, ranges: &self.keys.ranges };
+        let _ = scan.visit(fixed, &directions, &start, &mut |key, id| {
+            let was_last = after.is_some() && !self.sorts() && key[fixed.len()..].starts_with(&start);
+            if was_last || repeats && !seen.insert(id) {
+                continues = work.add(REPEATED_ENTRY_WORK).map(|()| true);
+            } else if let Some(stored) = self.collection.get(id) {
+                continues = visit(Candidate { id, stored, presorted: key_prefix(key, self.presorted.end) }, work);
             }
-            AccessPath::Ids(found) => {
-                for Range { from, to, .. } in &found.ranges {
-                    for (id, held) in documents.from(|id| key_of(id) < *from || !behind(id.as_bytes())) {
-                        if key_of(id) >= *to {
-                            break;
-                        }
-                        if !visit(id.as_bytes(), id, held)? {
-                            return Ok(());
-                        }
-                    }
-                }
-            }
-            AccessPath::Index(index, found) => {
-                for Range { from, to, .. } in &found.ranges {
-                    let entries = index.entries.from(|key| **key < **from || !behind(key));
-                    for (key, id) in entries.take_while(|(key, _)| ***key < **to) {
-                        let Some((id, held)) = documents.get(|it| it.cmp(id)) else { continue };
-                        if !visit(key, id, held)? {
-                            return Ok(());
-                        }
-                    }
-                }
+            if continues == Ok(true) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        continues.map(drop)
+    }
+
+    fn visit_by_id(
+        &self,
+        directions: &[Direction],
+        start: &[u8],
+        work: &mut Work,
+        visit: CandidateVisitor<'a, '_>,
+    ) -> Result<(), StoreError> {
+        let (documents, ranges) = (&self.collection.documents, self.keys.ranges.iter());
+        let is_all = self.keys.fields == 0;
+        let candidates: &mut dyn Iterator<Item = _> = match directions {
+            [Direction::Descending] => &mut ranges.rev().flat_map(|Range { from, to, .. }| {
+                let to = if start.is_empty() { to } else { start.min(to) };
+                let last = documents.last(|id| *id_key(id) < *to);
+                std::iter::successors(last, |(next, _)| documents.last(|id| id < next))
+                    .take_while(move |(id, _)| is_all || id_key(id) >= *from)
+            }),
+            _ => &mut ranges.flat_map(|Range { from, to, .. }| {
+                let is_before = |key: Vec<u8>| key < *from || *key <= *start;
+                documents.from(|id| is_before(id_key(id))).take_while(move |(id, _)| is_all || id_key(id) < *to)
+            }),
+        };
+        for (id, stored) in candidates {
+            if !visit(Candidate { id, stored, presorted: &[] }, work)? {
+                break;
             }
         }
         Ok(())
     }
-
-    /// Returns a page of matching documents after position `after`. With `in_place` the
-    /// search ends after this number of documents, or [`IN_PLACE_BYTES`] of them, and
-    /// returns `None`.
-    ///
-    /// # Errors
-    /// Fails if the query exceeds a work limit, or requires an index and no index fits.
-    pub(super) fn go(
-        &self,
-        find: &Find,
-        after: Option<&[u8]>,
-        counts: bool,
-        in_place: Option<u64>,
-    ) -> Result<Option<ExecutedPlan>, StoreError> {
-        let Find { filter, sort, projection, .. } = find;
-        let max = find.max_examined.unwrap_or(EXAMINED_DEFAULT).min(EXAMINED_MAX);
-        let fix = || match self.is_narrowed() {
-            true => "narrow the filter, or raise the bound".to_string(),
-            false => "make an index on a field of the filter, or raise the bound".into(),
-        };
-        let refused = |fix| StoreError::Scan { collection: self.collection.name.to_string(), max, fix };
-        if find.require_index && !self.is_narrowed() {
-            let why = "the query requires an index, but none fits this filter: create one, or allow a scan";
-            return Err(refused(why.into()));
-        }
-        let mut went = ExecutedPlan::default();
-        let limit = (find.limit as usize).clamp(1, ANSWER_MAX);
-        let parses = !filter.is_all() || self.sorts || !projection.is_all();
-        let (mut bytes, mut best) = (0, BTreeMap::<Vec<u8>, (Arc<str>, StoredDocument)>::new());
-        let starts = if self.sorts { None } else { after };
-        let (mut work, cost) = (Work::new(QUERY_BYTES_MAX), filter.cost());
-        let is_long = |examined: u64, work: Work| {
-            in_place.is_some_and(|documents| examined > documents || work.done() > IN_PLACE_BYTES)
-        };
-        self.visit(starts, |place, id, held| {
-            went.examined += 1;
-            if went.examined > max {
-                return Err(refused(fix()));
-            }
-            if parses {
-                work.add(cost(held.document.len()))?;
-            }
-            if is_long(went.examined, work) {
-                return Ok(false);
-            }
-            let value = if parses { held.document.value() } else { Value::Null };
-            if parses && !filter.matches(&value) {
-                return Ok(true);
-            }
-            if counts {
-                went.matched += 1;
-                return Ok(true);
-            }
-            if self.sorts {
-                let key = sort.key(&value);
-                work.add(key.len() as u64)?;
-                if after.is_none_or(|after| *key > *after) {
-                    went.matched += 1;
-                    best.insert(key, (id.clone(), held.clone()));
-                    if best.len() > limit + 1 {
-                        best.pop_last();
-                    }
-                }
-                return Ok(true);
-            }
-            went.more = went.found.len() == limit || bytes > ANSWER_BYTES;
-            if !went.more {
-                work.add(projection.cost(held.document.len()))?;
-                if is_long(went.examined, work) {
-                    return Ok(false);
-                }
-                went.matched += 1;
-                let found = shown(id, held, find, &value)?;
-                bytes += found.document.len() + found.id.len();
-                went.found.push((place.to_vec(), found));
-            }
-            Ok(!went.more)
-        })?;
-        if is_long(went.examined, work) {
-            return Ok(None);
-        }
-        for (key, (id, held)) in best {
-            went.more = went.found.len() == limit || bytes > ANSWER_BYTES;
-            if went.more {
-                break;
-            }
-            let value = if projection.is_all() { Value::Null } else { held.document.value() };
-            let found = shown(&id, &held, find, &value)?;
-            bytes += found.document.len() + found.id.len();
-            went.found.push((key, found));
-        }
-        Ok(Some(went))
-    }
-
-    /// Returns the ids of all documents that match, in their order.
-    ///
-    /// # Errors
-    /// Too many documents match, or too many would be examined or read.
-    pub(super) fn ids(&self, filter: &Filter, work: &mut Work) -> Result<Vec<Arc<str>>, StoreError> {
-        let (mut ids, mut examined, cost) = (Vec::new(), 0, filter.cost());
-        self.visit(None, |_, id, held| {
-            examined += 1;
-            if examined > EXAMINED_DEFAULT {
-                let fix = "make an index on a field of the filter, or narrow it".to_string();
-                let collection = self.collection.name.to_string();
-                return Err(StoreError::Scan { collection, max: EXAMINED_DEFAULT, fix });
-            }
-            if !filter.is_all() {
-                work.add(cost(held.document.len()))?;
-            }
-            if filter.is_all() || filter.matches(&held.document.value()) {
-                ids.push(id.clone());
-            }
-            Ok(true)
-        })?;
-        ids.sort_unstable();
-        match ids.len() as u64 {
-            asked if asked > WRITTEN_MAX => {
-                Err(StoreError::TooMany { what: "documents match a write's filter".into(), asked, max: WRITTEN_MAX })
-            }
-            _ => Ok(ids),
-        }
-    }
-}
-
-fn key_of(id: &str) -> Vec<u8> {
-    let mut key = Vec::with_capacity(id.len() + 4);
-    encode(&Value::String(id.to_string()), &mut key);
-    key
-}
-
-fn shown(id: &Arc<str>, held: &StoredDocument, find: &Find, value: &Value) -> Result<FoundDocument, StoreError> {
-    let document = match find.projection.is_all() {
-        true => held.document.clone(),
-        false => super::Document::new(&find.projection.apply(value))?,
-    };
-    Ok(FoundDocument { id: id.to_string(), revision: held.revision, document })
 }

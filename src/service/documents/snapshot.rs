@@ -2,18 +2,20 @@
 //! not stored; they are rebuilt from the documents.
 
 use super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
-use super::collection::{Collection, StoredDocument};
+use super::collection::{Collection, Collections, StoredDocument};
 use super::command::{CollectionOptions, IndexSpec};
 use super::document::Document;
+use super::first_format::INCOMPATIBLE;
 use super::index::{BuildProgress, Index};
 use super::limits::StoreLimits;
-use super::store::{Collections, DocumentState};
+use super::store::DocumentState;
+use super::upload::StagedUploads;
 use crate::codec::{Items, put_head, put_item};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Version of the snapshot format. Snapshots with a newer version are rejected.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 #[derive(Serialize, Deserialize)]
 enum SnapshotItem {
@@ -38,20 +40,14 @@ enum SnapshotItem {
     /// An index of the preceding collection. Follows the collection's documents.
     Index {
         spec: IndexSpec,
-        progress: SavedProgress,
+        progress: BuildProgress,
     },
     Change {
         index: u64,
         collection: String,
         what: SnapshotChange,
     },
-}
-
-#[derive(Serialize, Deserialize)]
-enum SavedProgress {
-    Ready,
-    Building(Option<String>),
-    Failed { holders: (String, String), values: String },
+    Uploads(StagedUploads),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -66,12 +62,18 @@ pub(super) struct SnapshotSource {
     clock: u64,
     collections: Collections,
     history: ChangeLog,
+    uploads: StagedUploads,
 }
 
 impl DocumentState {
     /// Captures the current state.
     pub(super) fn image(&self) -> SnapshotSource {
-        SnapshotSource { clock: self.clock, collections: self.collections.clone(), history: self.history.clone() }
+        SnapshotSource {
+            clock: self.clock,
+            collections: self.collections.clone(),
+            history: self.history.clone(),
+            uploads: self.uploads.clone(),
+        }
     }
 }
 
@@ -80,6 +82,7 @@ impl SnapshotSource {
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let mut put = |item: &SnapshotItem| put_item(out, |out| put_head(out, item));
         put(&SnapshotItem::Head { format: FORMAT, clock: self.clock, history_from: self.history.from });
+        put(&SnapshotItem::Uploads(self.uploads.clone()));
         for collection in self.collections.values() {
             put(&SnapshotItem::Collection {
                 name: collection.name.to_string(),
@@ -92,16 +95,7 @@ impl SnapshotSource {
                 put(&SnapshotItem::Document { id: id.to_string(), revision, written, document });
             }
             for index in &collection.indexes {
-                let progress = match &index.progress {
-                    BuildProgress::Ready => SavedProgress::Ready,
-                    BuildProgress::Building(through) => {
-                        SavedProgress::Building(through.as_ref().map(ToString::to_string))
-                    }
-                    BuildProgress::Failed { holders, values } => {
-                        SavedProgress::Failed { holders: holders.clone(), values: values.clone() }
-                    }
-                };
-                put(&SnapshotItem::Index { spec: (*index.spec).clone(), progress });
+                put(&SnapshotItem::Index { spec: (*index.spec).clone(), progress: index.progress.clone() });
             }
         }
         for LoggedChange { index, collection, what } in self.history.iter() {
@@ -132,6 +126,7 @@ pub(super) fn read(limits: StoreLimits, snapshot: &[u8]) -> Result<DocumentState
                 store.clock = clock;
                 store.history.from = history_from;
             }
+            SnapshotItem::Uploads(uploads) => store.uploads = uploads,
             SnapshotItem::Collection { name, options, created, changed } => {
                 keep(&mut store, open.take());
                 let mut next = Collection::new(name.into(), options, created);
@@ -165,28 +160,18 @@ fn keep(store: &mut DocumentState, collection: Option<Collection>) {
 }
 
 /// Rebuilds an index up to its saved progress.
-fn index(collection: &mut Collection, spec: IndexSpec, progress: SavedProgress) -> Result<(), String> {
+fn index(collection: &mut Collection, spec: IndexSpec, progress: BuildProgress) -> Result<(), String> {
     let mut index = Index::new(spec).map_err(|why| format!("invalid index in the document snapshot: {why}"))?;
-    let through = match progress {
-        SavedProgress::Ready => None,
-        SavedProgress::Building(None) => Some("".into()),
-        SavedProgress::Building(Some(through)) => Some(through),
-        SavedProgress::Failed { holders, values } => {
-            index.progress = BuildProgress::Failed { holders, values };
-            collection.indexes.push(index);
-            return Ok(());
+    index.progress = progress;
+    let saved = index.clone();
+    for (id, held) in collection.documents.iter().take_while(|(id, _)| saved.covers(id)) {
+        collection.bytes += index.take(id, &held.document, u64::MAX);
+        if index.has_failed() {
+            return Err(format!("the index '{}' cannot be built again: {INCOMPATIBLE}", index.spec.name));
         }
-    };
-    let is_in = |id: &str| through.as_ref().is_none_or(|through| id <= through.as_str());
-    for (id, held) in collection.documents.iter().take_while(|(id, _)| is_in(id)) {
-        collection.bytes += index.take(id, &held.document.value());
     }
-    match (&index.progress, through) {
-        (BuildProgress::Failed { .. }, _) => return Err("a unique index in the snapshot has duplicate values".into()),
-        (_, None) => index.progress = BuildProgress::Ready,
-        // Use the saved id: the last indexed document may have been deleted.
-        (_, Some(through)) => index.progress = BuildProgress::Building((!through.is_empty()).then(|| through.into())),
-    }
+    // Use the saved progress: the last indexed document may have been deleted.
+    index.progress = saved.progress;
     collection.indexes.push(index);
     Ok(())
 }

@@ -1,14 +1,16 @@
 //! The store's queries and their answers.
 
-use super::command::{CollectionOptions, IndexSpec, Matched};
+use super::command::{CollectionOptions, IndexSpec};
 use super::document::Document;
 use super::error::{DocumentError, StoreError};
-use super::query::{Filter, Projection, Sort};
+use super::query::{Filter, Grouping, Projection, Sort};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// Default number of documents per page.
 pub const LIMIT_DEFAULT: u32 = 100;
+/// Maximum number of documents that a query may skip.
+pub const SKIP_MAX: u32 = 10_000;
 /// Maximum number of documents or changes in one answer. A page also ends at about 1 MiB.
 pub const ANSWER_MAX: usize = 1000;
 pub(super) const ANSWER_BYTES: usize = 1 << 20;
@@ -16,8 +18,8 @@ pub(super) const ANSWER_BYTES: usize = 1 << 20;
 /// asks for more.
 pub const EXAMINED_DEFAULT: u64 = 100_000;
 /// The highest limit that a query may ask for. A query may also read at most 1 GiB of
-/// documents; `$contains`, `$size` and comparisons with arrays or objects read each
-/// document once more.
+/// documents; `$contains`, `$regex` and comparisons with arrays or objects read each
+/// document again.
 pub const EXAMINED_MAX: u64 = 1_000_000;
 
 /// A query, answered from the state at one log index.
@@ -45,12 +47,38 @@ pub enum StoreQuery {
     /// Checks whether maintenance is pending.
     Chores,
     /// The documents that match each filter of a write, with its collection.
-    Match(Vec<(String, Filter)>),
+    Match(Vec<(String, Selector)>),
     /// The state of an index, by its collection and name. The answer waits until the
     /// index is no longer being built.
     Built(String, String),
     /// As [`StoreQuery::Watch`], but answered at once, also if nothing has changed.
     Changes(WatchQuery),
+    /// Returns the different values at a path in the matching documents, in ascending order.
+    Distinct(String, Find, String),
+    /// Groups the matching documents.
+    Group(String, Find, Grouping),
+}
+
+/// The documents that a write by filter needs.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+pub enum Selector {
+    /// All matching documents.
+    All(Filter),
+    /// The first matching document in this order.
+    First(Filter, Sort),
+    /// The next matching documents after an id, up to a number.
+    Batch(Filter, String, u64),
+}
+
+/// The documents that matched a [`Selector`] on the proposing node.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+pub struct Matched {
+    /// The index of the state in which the filter was evaluated.
+    pub at: u64,
+    /// The ids in the selector's order, or why the write is refused.
+    pub ids: Result<Vec<String>, StoreError>,
+    /// The id after which the search stopped; `None` if no further document matched.
+    pub stopped_after: Option<String>,
 }
 
 /// A query with a filter, a sort order and a page size.
@@ -65,6 +93,8 @@ pub struct Find {
     pub projection: Projection,
     /// Maximum number of documents per page, capped at 1,000.
     pub limit: u32,
+    /// Number of documents to leave out before the first page; at most 10,000.
+    pub skip: u32,
     /// Cursor of the previous page. The query resumes in the state of the first page.
     pub cursor: Option<String>,
     /// Rejects the query unless an index (or the id) narrows the search.
@@ -81,10 +111,17 @@ impl Default for Find {
             sort: Sort::default(),
             projection: Projection::default(),
             limit: LIMIT_DEFAULT,
+            skip: 0,
             cursor: None,
             require_index: false,
             max_examined: None,
         }
+    }
+}
+
+impl From<Filter> for Find {
+    fn from(filter: Filter) -> Self {
+        Find::matching(filter)
     }
 }
 
@@ -124,6 +161,12 @@ impl Find {
     #[must_use]
     pub fn limit(self, limit: u32) -> Self {
         Find { limit, ..self }
+    }
+
+    /// Leaves out the first documents, at most 10,000. The query still examines these documents; a cursor does not.
+    #[must_use]
+    pub fn skip(self, skip: u32) -> Self {
+        Find { skip, ..self }
     }
 
     /// Resumes after the page that returned `cursor`.
@@ -179,6 +222,8 @@ pub enum QueryAnswer {
     Matched(Vec<Matched>),
     /// Answers [`StoreQuery::Built`].
     Built(IndexState),
+    /// Answers [`StoreQuery::Distinct`] and [`StoreQuery::Group`] with the text of a JSON array.
+    Rows(String),
 }
 
 /// A document that a query returned.
@@ -223,7 +268,8 @@ pub struct DocumentPage {
 pub struct QueryPlan {
     /// The access path.
     pub access: Access,
-    /// Whether the results need a separate sort. If so, every page examines all matching documents.
+    /// Whether the results need a separate sort. If so, every page examines all matching documents, unless
+    /// the index serves the first fields of the sort.
     pub sorts: bool,
     /// Number of examined documents.
     pub examined: u64,
@@ -296,7 +342,7 @@ pub struct CollectionStats {
 pub struct IndexStats {
     /// Definition of the index.
     pub spec: IndexSpec,
-    /// Number of indexed documents.
+    /// Number of entries: one for each indexed document, or for each element of its array.
     pub entries: u64,
     /// The build state.
     pub state: IndexState,
@@ -307,7 +353,7 @@ pub struct IndexStats {
 pub enum IndexState {
     /// The index is complete and serves queries.
     Ready,
-    /// The build is running and has indexed this number of documents.
+    /// The build is running and has added this number of entries.
     Building(u64),
     /// Two documents have the same values, so the unique index was not created. It has no
     /// effect, and is listed until it is dropped or created again.
@@ -317,6 +363,8 @@ pub enum IndexState {
         /// The values, as JSON.
         values: String,
     },
+    /// The build has exceeded a limit, for this reason. The index has no effect, as after [`IndexState::Failed`].
+    Refused(String),
 }
 
 /// A document was written or deleted.

@@ -46,13 +46,18 @@ impl<K, V> TreeNode<K, V> {
         }
     }
 
-    /// Returns the position of the first key for which `before` is false.
+    /// Returns the position of the first key for which `before` is false, or of the child in which that search starts.
     fn partition(&self, before: &impl Fn(&K) -> bool) -> usize {
         match self {
             TreeNode::Leaf(entries) => entries.partition_point(|(key, _)| before(key)),
-            TreeNode::Inner(children) => children.partition_point(|(key, _)| before(key)),
+            TreeNode::Inner(children) => child_at(children, before),
         }
     }
+}
+
+/// Returns the position of the last child whose bound is `before`. The first child's bound is not in order.
+fn child_at<K, C>(children: &[(K, C)], before: impl Fn(&K) -> bool) -> usize {
+    children.get(1..).map_or(0, |rest| rest.partition_point(|(key, _)| before(key)))
 }
 
 impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
@@ -71,7 +76,7 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
                     return entries.get(at).map(|(key, value)| (key, value));
                 }
                 TreeNode::Inner(children) => {
-                    let at = node.partition(&|key| compare(key).is_le()).saturating_sub(1);
+                    let at = child_at(children, |key| compare(key).is_le());
                     node = &children.get(at)?.1;
                 }
             }
@@ -113,7 +118,6 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
                     return TreeIter { path };
                 }
                 TreeNode::Inner(children) => {
-                    let at = at.saturating_sub(1);
                     path.push((node, at + 1));
                     match children.get(at) {
                         Some((_, child)) => node = child,
@@ -122,6 +126,19 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
                 }
             }
         }
+    }
+
+    /// Returns the last entry for whose key `before` is true.
+    pub(super) fn last(&self, before: impl Fn(&K) -> bool) -> Option<(&K, &V)> {
+        fn below<'t, K, V>(node: &'t TreeNode<K, V>, before: &impl Fn(&K) -> bool) -> Option<(&'t K, &'t V)> {
+            let at = node.partition(before);
+            match node {
+                TreeNode::Leaf(entries) => entries[..at].last().map(|(key, value)| (key, value)),
+                // After deletions, a bound may be less than all keys of its child. Then the previous child has the entry.
+                TreeNode::Inner(children) => children.iter().take(at + 1).rev().find_map(|(_, it)| below(it, before)),
+            }
+        }
+        below(&self.root, &before)
     }
 
     /// All entries.
@@ -178,7 +195,7 @@ fn insert<K: Clone + Ord, V: Clone>(
             Some((middle, Arc::new(TreeNode::Leaf(right))))
         }
         TreeNode::Inner(children) => {
-            let at = children.partition_point(|(it, _)| *it <= key).saturating_sub(1);
+            let at = child_at(children, |it| *it <= key);
             let (middle, right) = insert(&mut children.get_mut(at)?.1, key, value, before)?;
             children.insert(at + 1, (middle, right));
             let right = split(children, Err(at + 1))?;
@@ -206,7 +223,7 @@ fn remove<K: Clone + Ord, V: Clone>(node: &mut Arc<TreeNode<K, V>>, compare: &im
             Some(entries.remove(at).1)
         }
         TreeNode::Inner(children) => {
-            let at = children.partition_point(|(key, _)| compare(key).is_le()).saturating_sub(1);
+            let at = child_at(children, |key| compare(key).is_le());
             let removed = remove(&mut children.get_mut(at)?.1, compare)?;
             let length = children[at].1.len();
             if length == 0 {
@@ -274,6 +291,7 @@ mod tests {
                 }
                 assert_eq!(tree.len(), map.len());
                 let from = rng.u32(0..keys);
+                assert_eq!(tree.last(|it| *it < from), map.range(..from).next_back());
                 let some: Vec<u32> = tree.from(|it| *it < from).take(5).map(|(key, _)| *key).collect();
                 assert_eq!(some, map.range(from..).take(5).map(|(key, _)| *key).collect::<Vec<_>>());
             }

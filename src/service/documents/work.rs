@@ -9,6 +9,8 @@ pub(super) const QUERY_BYTES_MAX: u64 = 1 << 30;
 pub(super) const WRITE_BYTES_MAX: u64 = 64 << 20;
 /// Bytes that a query may read on the thread of the log. Longer queries run on the worker pool.
 pub(super) const IN_PLACE_BYTES: u64 = 1 << 20;
+/// Copying or skipping text is at least this many times faster than parsing.
+pub(super) const COPY_SPEED: u64 = 4;
 /// Bytes of documents that are added to an index with one entry of the log.
 pub(super) const BUILD_BYTES: u64 = 4 << 20;
 
@@ -33,6 +35,11 @@ impl Work {
     pub(super) fn add(&mut self, bytes: u64) -> Result<(), StoreError> {
         self.done = self.done.saturating_add(bytes);
         if self.done > self.max { Err(StoreError::Work { max: self.max }) } else { Ok(()) }
+    }
+
+    /// Adds work that must not fail. Only the next [`Work::add`] checks the limit.
+    pub(super) fn record(&mut self, bytes: u64) {
+        self.done = self.done.saturating_add(bytes);
     }
 
     /// Returns the bytes that were added so far.

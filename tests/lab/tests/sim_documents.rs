@@ -4,8 +4,9 @@ use nodewright::component::{ComponentStack, Factory, SLACK};
 use nodewright::error::Effect;
 use nodewright::protocol::replicated_log::{Config, Consistency, ReadStatus, ReplicatedLog};
 use nodewright::service::documents::{
-    BatchWrite, CHANNEL, CollectionOptions, Document, DocumentError, DocumentState, DocumentStore, IndexSpec,
-    QueryAnswer, RunCommand, RunQuery, StoreCommand, StoreError, StoreLimits, StoreQuery, Write, query::Filter,
+    BatchWrite, CHANNEL, CollectionOptions, CommandResult, Document, DocumentError, DocumentState, DocumentStore, Find,
+    FindAndUpdate, IndexSpec, QueryAnswer, RunCommand, RunQuery, StoreCommand, StoreError, StoreLimits, StoreQuery,
+    Write, query::Filter,
 };
 use nodewright::sim::{NodeIndex, Setup, World, seeds};
 use nodewright_lab::scenario;
@@ -140,4 +141,72 @@ fn creating_a_unique_index_fails_and_names_two_documents_with_the_same_value() {
     let again =
         commit(&mut world, StoreCommand::Write(vec![BatchWrite { collection: "sessions".into(), write: again }]));
     assert!(again.is_err_and(|error| matches!(error.refusal(), Some(StoreError::Unique { .. }))));
+}
+
+/// Sends the writes to `jobs` at once, and repeats each with its key until it succeeds. Meanwhile, nodes crash.
+/// Returns the results, and the number of repeated calls.
+fn write_under_crashes(world: &mut World, writes: Vec<Write>) -> (Vec<CommandResult>, usize) {
+    let command = |write| StoreCommand::Write(vec![BatchWrite { collection: "jobs".into(), write }]);
+    let mut open: Vec<_> = writes
+        .into_iter()
+        .map(|write| RunCommand { command: command(write), key: Some(world.rng().u128(..)) })
+        .collect();
+    let (mut results, mut repeated) = (Vec::new(), 0);
+    for round in 0..10 {
+        let start = |(at, call): (usize, &RunCommand)| world.call_later(NodeIndex(at % 3), call.clone(), TIMEOUT);
+        let tickets: Vec<_> = open.iter().enumerate().map(start).collect();
+        if round < 2 {
+            let (delay, victim) = (world.rng().u64(..30_000), NodeIndex(world.rng().usize(..3)));
+            world.run_for(Duration::from_micros(delay));
+            world.crash(victim);
+            world.run_for(Duration::from_millis(200));
+            world.restart(victim, true);
+        }
+        world.run_for(TIMEOUT + SLACK);
+        for (call, ticket) in std::mem::take(&mut open).into_iter().zip(tickets) {
+            match world.outcome(&ticket) {
+                Some(Ok(receipt)) => results.push(receipt.value),
+                _ => open.push(call),
+            }
+        }
+        repeated += open.len();
+        if open.is_empty() {
+            return (results, repeated);
+        }
+    }
+    panic!("{} writes never succeeded", open.len());
+}
+
+#[test]
+fn large_writes_and_claims_take_effect_once_while_nodes_crash() {
+    let (mut inserts_repeated, mut claims_repeated) = (0, 0);
+    for seed in 0..6 {
+        let mut world = group(seed, StoreLimits::default());
+        commit(&mut world, StoreCommand::CreateCollection("jobs".into(), CollectionOptions::default())).expect("new");
+        let job = |n| Document::new(&json!({"claims": 0, "text": "x".repeat(if n < 2 { 1_100_000 } else { 1 })}));
+        inserts_repeated +=
+            write_under_crashes(&mut world, (0..9).map(|n| Write::Insert(job(n).expect("a job"))).collect()).1;
+
+        let (free, take) =
+            (r#"{"claims": 0}"#.parse().expect("a filter"), r#"{"$inc": {"claims": 1}}"#.parse().expect("a patch"));
+        let claim = FindAndUpdate::patch(free, take).projected(r#""claims""#.parse().expect("a projection"));
+        let (results, repeated) = write_under_crashes(&mut world, vec![Write::First(claim.into()); 12]);
+        claims_repeated += repeated;
+        let claimed = results.iter().filter(|it| matches!(it, CommandResult::Written(it) if it[0].document.is_some()));
+        assert_eq!(claimed.count(), 9, "seed {seed}");
+        for node in 0..3 {
+            let query =
+                StoreQuery::Group("jobs".into(), Find::all(), r#"{"by": "claims"}"#.parse().expect("a grouping"));
+            let groups = world.call(NodeIndex(node), RunQuery { query, level: Consistency::Linearizable }, TIMEOUT);
+            assert_eq!(
+                groups.map(|it| it.value),
+                Ok(QueryAnswer::Rows(r#"[{"_id":1,"count":9}]"#.into())),
+                "seed {seed}"
+            );
+        }
+    }
+    assert!(
+        inserts_repeated > 0 && claims_repeated > 0,
+        "crashes have hit {inserts_repeated} and {claims_repeated} calls"
+    );
 }

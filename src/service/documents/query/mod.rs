@@ -5,10 +5,13 @@
 //! | [`order`] | the total order over mixed types, and bytes in the same order |
 //! | [`path`] | where a field is: `address.city`, `tags.0` |
 //! | [`filter`] | which documents: `{"age": {"$gte": 18}, "$or": [..]}` |
+//! | `filter_parser` `condition` `pattern` | reads filters; evaluates them; regular expressions |
 //! | [`ranges`] | the ranges of index keys that can match a filter |
 //! | [`sort`] | in which order: `["-age", "name"]`, the id last |
 //! | [`projection`] | which fields: `["name", "address.city"]` or `["-secret"]` |
 //! | [`patch`] | what changes: `{"$set": {"a.b": 1}}`, or an RFC 7396 merge patch |
+//! | `field_update` | the effect of each patch operator |
+//! | [`grouping`] `number` | counts, sums and averages of groups of documents |
 //!
 //! A document is an object that holds its id as the string field [`ID`], so that
 //! filters, sorts and indexes treat the id like any other field.
@@ -20,10 +23,16 @@
 //! Filters, sorts, projections and patches are serialised as JSON; binary formats contain the JSON text. This keeps
 //! log entries and snapshots independent of this program's types.
 
+mod condition;
+mod field_update;
 pub mod filter;
+mod filter_parser;
+pub mod grouping;
+mod number;
 pub mod order;
 pub mod patch;
 pub mod path;
+mod pattern;
 pub mod projection;
 pub mod ranges;
 #[cfg(any(test, feature = "lab"))]
@@ -34,8 +43,10 @@ pub mod sort;
 mod tests;
 
 pub use filter::Filter;
-pub use order::{compare, compare_fields, encode, encode_field, equal};
-pub use patch::{Patch, PatchError};
+pub(crate) use filter_parser::PATTERNS_MAX;
+pub use grouping::Grouping;
+pub use order::{compare, encode, equal};
+pub use patch::{Patch, PatchContext, PatchError};
 pub use path::Path;
 pub use projection::Projection;
 pub use ranges::{KeyRanges, Range};
@@ -66,6 +77,33 @@ pub fn too_deep(value: &Value) -> bool {
     beyond(value, DEPTH_MAX)
 }
 
+/// Returns whether a field name is an operator. References and JSON schemas use some names with `$` for data.
+fn is_operator(name: &str) -> bool {
+    name.starts_with('$') && !["$ref", "$id", "$db", "$schema"].contains(&name)
+}
+
+/// Reads `true`, `false`, 1 or 0.
+fn flag(value: &Value) -> Option<bool> {
+    value.as_bool().or_else(|| value.as_u64().filter(|number| *number <= 1).map(|number| number == 1))
+}
+
+/// Returns a copy of a value that stands for itself. An operator inside such a value is almost always a mistake.
+fn literal(value: &Value) -> Result<Value, QueryError> {
+    fn operator(value: &Value) -> Option<&String> {
+        match value {
+            Value::Array(items) => items.iter().find_map(operator),
+            Value::Object(fields) => {
+                fields.iter().find_map(|(name, value)| if is_operator(name) { Some(name) } else { operator(value) })
+            }
+            _ => None,
+        }
+    }
+    match operator(value) {
+        Some(operator) => Err(QueryError::Misplaced { operator: operator.chars().take(80).collect() }),
+        None => Ok(value.clone()),
+    }
+}
+
 /// The reason why a filter, sort, projection or patch is invalid. The request had no effect.
 #[derive(thiserror::Error, Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
@@ -86,6 +124,18 @@ pub enum QueryError {
         /// The operators that are valid in this position.
         known: &'static str,
     },
+    /// An operator stands inside a plain value.
+    #[error(
+        "'{operator}' has no meaning inside a value: filters have the form {{\"a.b\": {{\"$gt\": 1}}}}, patches \
+         have the form {{\"$inc\": {{\"a.b\": 1}}}}, and ids and dates are plain strings"
+    )]
+    Misplaced {
+        /// The operator as written.
+        operator: String,
+    },
+    /// A regular expression is invalid or too large.
+    #[error("'$regex' cannot use this pattern: {0}")]
+    Pattern(String),
     /// An operator has an invalid operand.
     #[error("'{operator}' expects {wants}")]
     Operand {
@@ -201,3 +251,23 @@ macro_rules! as_json {
     };
 }
 use as_json;
+
+/// Compares and shows values by their JSON.
+macro_rules! same_as_json {
+    ($type:ty) => {
+        impl PartialEq for $type {
+            fn eq(&self, other: &Self) -> bool {
+                self.to_json() == other.to_json()
+            }
+        }
+
+        impl Eq for $type {}
+
+        impl std::fmt::Debug for $type {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                std::fmt::Display::fmt(self, f)
+            }
+        }
+    };
+}
+use same_as_json;

@@ -1,13 +1,16 @@
 //! A total order over all JSON values, and a byte encoding with the same order.
 //!
 //! ```text
-//!   missing < null < false < true < numbers < strings < arrays < objects
+//!   null < numbers < strings < objects < arrays < false < true
 //! ```
+//!
+//! This is the order of MongoDB.
 //!
 //! Numbers are compared by their exact value, regardless of notation. So 1 equals 1.0, and 0 equals -0.0.
 //! 64-bit integers keep all their digits when compared with floats: 2^53 + 1 differs from the float 2^53.
 //! Strings are compared by their UTF-8 bytes, which is the order of their code points. Arrays are compared element
-//! by element, and objects by their (key, value) pairs in key order. A prefix sorts before the longer value.
+//! by element, and objects field by field: first the type, then the name, then the value.
+//! A prefix sorts before the longer value.
 //!
 //! **Encoding.** [`encode`] is order-preserving, like FoundationDB's tuple layer, and equal values have equal
 //! bytes. No encoding is a prefix of another, so encodings can be concatenated into the key of a compound index.
@@ -18,19 +21,19 @@ use std::cmp::Ordering;
 
 /// Terminates arrays and objects. Sorts before the first byte of any element.
 const END: u8 = 0x00;
-/// Encodes a missing field.
-pub(super) const MISSING: u8 = 0x08;
-const NULL: u8 = 0x10;
-const FALSE: u8 = 0x20;
-const TRUE: u8 = 0x21;
+/// The key of a field whose array has no elements.
+pub(super) const NO_ELEMENTS: u8 = 0x08;
+pub(super) const NULL: u8 = 0x10;
 const NEGATIVE: u8 = 0x30;
 const ZERO: u8 = 0x31;
 const POSITIVE: u8 = 0x32;
 const STRING: u8 = 0x40;
-const ARRAY: u8 = 0x50;
-const OBJECT: u8 = 0x60;
+const OBJECT: u8 = 0x50;
+const ARRAY: u8 = 0x58;
+const FALSE: u8 = 0x60;
+const TRUE: u8 = 0x61;
 /// Greater than all encodings.
-pub(super) const BEYOND: u8 = 0x70;
+pub(crate) const BEYOND: u8 = 0x70;
 
 /// Makes every exponent of a number positive.
 const BIAS: i16 = 1100;
@@ -40,16 +43,16 @@ const BIAS: i16 = 1100;
 pub enum ValueType {
     /// `null`
     Null,
-    /// `false` and `true`
-    Bool,
     /// All numbers.
     Number,
     /// All strings.
     String,
-    /// All arrays.
-    Array,
     /// All objects.
     Object,
+    /// All arrays.
+    Array,
+    /// `false` and `true`
+    Bool,
 }
 
 impl ValueType {
@@ -151,7 +154,7 @@ pub fn compare(a: &Value, b: &Value) -> Ordering {
         }
         (Value::Object(a), Value::Object(b)) => {
             let pair = |((name, a), (other, b)): ((&String, &Value), (&String, &Value))| {
-                name.as_bytes().cmp(other.as_bytes()).then_with(|| compare(a, b))
+                (ValueType::of(a), name).cmp(&(ValueType::of(b), other)).then_with(|| compare(a, b))
             };
             let differs = a.iter().zip(b).map(pair).find(|order| order.is_ne());
             differs.unwrap_or_else(|| a.len().cmp(&b.len()))
@@ -160,30 +163,43 @@ pub fn compare(a: &Value, b: &Value) -> Ordering {
     }
 }
 
-/// Compares two fields. A missing field sorts before all values.
-pub fn compare_fields(a: Option<&Value>, b: Option<&Value>) -> Ordering {
-    match (a, b) {
-        (Some(a), Some(b)) => compare(a, b),
-        _ => a.is_some().cmp(&b.is_some()),
-    }
-}
-
 /// Returns whether two values compare as equal.
 pub fn equal(a: &Value, b: &Value) -> bool {
     compare(a, b).is_eq()
 }
 
-/// Appends the encoding of a field, which may be missing. Encodings sort in the order of [`compare_fields`].
-pub fn encode_field(value: Option<&Value>, out: &mut Vec<u8>) {
-    match value {
-        Some(value) => encode(value, out),
-        None => out.push(MISSING),
+/// Returns the length of the encoding at the start of `key`, or the length of `key` if the encoding is incomplete.
+pub(crate) fn encoded_len(key: &[u8]) -> usize {
+    let text_end = |mut at: usize| {
+        while at < key.len() && !key[at..].starts_with(&[0, 0]) {
+            at += 1;
+        }
+        at + 2
+    };
+    // One item for each open array or object. A cursor may contain any bytes, so recursion could overflow the stack.
+    let (mut at, mut open) = (0, Vec::new());
+    loop {
+        if open.last() == Some(&OBJECT) && key.get(at) != Some(&END) {
+            at = text_end(at + 2); // the type and the name of a field
+        }
+        let Some(&first) = key.get(at) else { return key.len() };
+        at += 1;
+        match first {
+            NEGATIVE | POSITIVE => at += size_of::<i16>() + size_of::<u64>(),
+            STRING => at = text_end(at),
+            ARRAY | OBJECT => open.push(first),
+            END => _ = open.pop(),
+            _ => {}
+        }
+        if open.is_empty() {
+            return at.min(key.len());
+        }
     }
 }
 
 /// Returns the bytes that [`encode`] appends.
-pub(super) fn encoded(value: &Value) -> Vec<u8> {
-    let mut bytes = Vec::new();
+pub(crate) fn encoded(value: &Value) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(24);
     encode(value, &mut bytes);
     bytes
 }
@@ -204,6 +220,7 @@ pub fn encode(value: &Value, out: &mut Vec<u8>) {
         Value::Object(fields) => {
             out.push(OBJECT);
             for (name, value) in fields {
+                out.push(ValueType::of(value).bytes().0);
                 encode_text(name, out);
                 encode(value, out);
             }
@@ -231,7 +248,7 @@ pub(super) fn encode_beginning(text: &str, out: &mut Vec<u8>) {
 
 /// Returns the smallest key that is greater than every key with the prefix `bytes`. The prefix must contain a byte
 /// other than 255.
-pub(super) fn after(mut bytes: Vec<u8>) -> Vec<u8> {
+pub(crate) fn after(mut bytes: Vec<u8>) -> Vec<u8> {
     while bytes.last() == Some(&0xff) {
         bytes.pop();
     }

@@ -1,91 +1,55 @@
 //! Patches modify documents.
 
-use super::order::{compare, encoded, equal};
-use super::path::{Path, PathSegment};
-use super::{ID, QueryError, TERMS_MAX, as_json, too_deep};
-use crate::error::Effect;
-use serde_json::{Map, Number, Value, json};
-use std::collections::BTreeSet;
+pub use super::field_update::{PatchContext, PatchError};
 
-const OPERATORS: &str = "$set, $unset, $inc, $min, $max, $push, $add, $pull";
+use super::field_update::FieldUpdate;
+use super::filter::Filter;
+use super::filter_parser::{FilterCost, FilterParser, sorted_literals};
+use super::path::Path;
+use super::{ID, QueryError, TERMS_MAX, as_json, is_operator, literal, too_deep};
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+
+const OPERATORS: &str = "$set, $setOnInsert, $unset, $rename, $inc, $mul, $min, $max, $currentDate, $push, $addToSet, \
+                         $add, $pop, $pull, $pullAll";
 
 /// Patches modify documents. There are two formats, distinguished by the first character of the field names:
 ///
-/// - **Operators**, if the names begin with `$`: `{"$set": {"a.b": 1}, "$inc": {"n": 2}}`.
+/// - **Operators** as in MongoDB, if the names begin with `$`: `{"$set": {"a.b": 1}, "$inc": {"n": 2}}`.
 /// - **Merge patch** (RFC 7396), if none does: `{"a": {"b": 1}, "old": null}`; `null`
 ///   removes a field, objects are merged, all else is replaced.
 ///
 /// | operator | effect on the field |
 /// |---|---|
-/// | `$set` | sets the value; creates missing parent objects |
-/// | `$unset` | removes the field; takes a list of paths. Later array elements move up |
-/// | `$inc` | adds a number; a missing field starts at 0. Integers stay integers; overflowing 64 bits is an error |
-/// | `$min` `$max` | replaces it where the operand is less (greater) in the sort order, or it is missing |
-/// | `$push` | appends a value to an array, or several with `{"$each": [..]}`; a missing array starts empty |
-/// | `$add` | like `$push`, but skips values that the array already contains |
-/// | `$pull` | removes equal elements of an array |
+/// | `$set` | sets the value; creates missing parent objects, and fills a short array with null |
+/// | `$setOnInsert` | like `$set`, but only if an upsert creates the document |
+/// | `$unset` | removes the field; also takes a list of paths. An array element becomes null |
+/// | `$rename` | moves the value to another path, outside arrays |
+/// | `$inc` `$mul` | adds or multiplies; a missing field starts at 0. Overflowing 64 bits is an error for integers |
+/// | `$min` `$max` | sets the value if it is less (greater) in the sort order, or if the field is missing |
+/// | `$currentDate` | with `true`, sets the time of the receiving node: `"2026-01-31T08:00:00.000Z"` |
+/// | `$push` | appends a value, or several with `{"$each": [..]}`; `"$slice": -10` then keeps the last ten |
+/// | `$addToSet` `$add` | like `$push`, but skips values that the array already contains |
+/// | `$pop` | removes the last (1) or the first (-1) element |
+/// | `$pull` | removes the elements that equal a value, pass tests (`{"$gt": 3}`) or match a filter |
+/// | `$pullAll` | removes the elements that equal a value of the list |
 ///
 /// A patch is applied atomically. Two changes of the same field are rejected, so the order of operators does not
 /// matter. A change of the id is also rejected.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Patch(PatchKind);
+#[derive(Clone)]
+pub struct Patch(Arc<ParsedPatch>);
 
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum PatchKind {
-    Operators(Vec<(Path, FieldUpdate)>),
-    Merge(Map<String, Value>),
+struct ParsedPatch {
+    source: Map<String, Value>,
+    /// Sorted by path. `None` for a merge patch.
+    updates: Option<Vec<(Path, FieldUpdate)>>,
+    /// The cost of the conditions in `$pull`.
+    cost: FilterCost,
 }
 
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum FieldUpdate {
-    Set(Value),
-    Unset,
-    Inc(Number),
-    Min(Value),
-    Max(Value),
-    Push(Vec<Value>),
-    Add(Vec<Value>),
-    Pull(Value),
-}
-
-/// The reason why a patch cannot be applied. The document is unchanged.
-#[derive(thiserror::Error, Clone, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum PatchError {
-    /// The field has the wrong type.
-    #[error("'{path}' is {found}, expected {wants}")]
-    Type {
-        /// Path of the field.
-        path: String,
-        /// The actual type.
-        found: &'static str,
-        /// The type that the operator needs.
-        wants: &'static str,
-    },
-    /// An array index is out of bounds.
-    #[error("'{path}' is past the end of the array, which has {length} elements")]
-    NoElement {
-        /// Path of the element.
-        path: String,
-        /// Length of the array.
-        length: usize,
-    },
-    /// A sum overflows a 64-bit integer or a float.
-    #[error("'{path}' would be out of range")]
-    Overflow {
-        /// Path of the field.
-        path: String,
-    },
-    /// The result is nested too deep.
-    #[error("the document would be nested deeper than {}", super::DEPTH_MAX)]
-    TooDeep,
-}
-
-impl PatchError {
-    /// Returns [`Effect::NotDone`]: this error never changes data.
-    pub fn effect(&self) -> Effect {
-        Effect::NotDone
-    }
+/// Returns whether `name` is an operator of patches.
+pub(crate) fn is_patch_operator(name: &str) -> bool {
+    name.starts_with('$') && OPERATORS.split(", ").any(|known| known == name)
 }
 
 impl Patch {
@@ -101,146 +65,154 @@ impl Patch {
         if too_deep(value) {
             return Err(QueryError::TooDeep { what: "the patch" });
         }
-        if !fields.keys().any(|name| name.starts_with('$')) {
-            if fields.contains_key(ID) {
-                return Err(QueryError::IdChange);
-            }
-            return Ok(Self(PatchKind::Merge(fields.clone())));
-        }
-        let mut changes = Vec::new();
-        for (operator, operand) in fields {
-            parse_operator(operator, operand, &mut changes)?;
-        }
-        changes.sort_by(|(a, _), (b, _)| a.cmp(b));
-        for pair in changes.windows(2) {
-            // A path sorts directly before its descendants, so comparing neighbours is enough.
-            if pair[0].0.overlaps(&pair[1].0) {
-                return Err(QueryError::Conflict(pair[0].0.to_string(), pair[1].0.to_string()));
-            }
-        }
-        if changes.iter().any(|(path, _)| path.steps()[0].name == ID) {
-            return Err(QueryError::IdChange);
-        }
-        Ok(Self(PatchKind::Operators(changes)))
+        let mut conditions = FilterParser::default();
+        let updates = match fields.keys().any(|name| is_operator(name)) {
+            true => Some(parse_updates(fields, &mut conditions)?),
+            false if fields.contains_key(ID) => return Err(QueryError::IdChange),
+            false => literal(value).map(|_| None)?,
+        };
+        Ok(Self(Arc::new(ParsedPatch { source: fields.clone(), updates, cost: conditions.cost() })))
     }
 
-    /// Returns a patched copy of the document.
+    /// Returns a patched copy of the document. This function reads no clock: `$currentDate` sets the start of 1970.
     ///
     /// # Errors
     /// The patch does not fit; nothing is changed.
     pub fn apply(&self, document: &Value) -> Result<Value, PatchError> {
-        let mut out = document.clone();
-        match &self.0 {
-            PatchKind::Merge(fields) => merge(&mut out, fields),
-            PatchKind::Operators(changes) => {
-                // Apply in reverse, so that removing an array element does not shift the remaining targets.
-                for (path, change) in changes.iter().rev() {
-                    change.apply(path, &mut out)?;
-                }
-            }
-        }
-        if too_deep(&out) { Err(PatchError::TooDeep) } else { Ok(out) }
+        self.apply_in(PatchContext::default(), document.clone())
     }
 
-    /// Returns the work to change a document of this length, as the number of bytes that
-    /// are read and written.
-    pub(crate) fn cost(&self, bytes: usize) -> u64 {
-        let removed = match &self.0 {
-            PatchKind::Operators(changes) => changes.iter().filter(|(_, change)| *change == FieldUpdate::Unset).count(),
-            PatchKind::Merge(_) => 0,
-        };
-        // Each removal shifts the later elements, which takes about a sixteenth of their parsing time.
-        (bytes as u64).saturating_mul(2 + removed as u64 / 16)
+    pub(crate) fn apply_in(&self, context: PatchContext, mut document: Value) -> Result<Value, PatchError> {
+        match &self.0.updates {
+            None => merge(&mut document, &self.0.source),
+            Some(updates) => {
+                updates.iter().try_for_each(|(path, update)| update.apply(path, &mut document, context))?
+            }
+        }
+        if too_deep(&document) { Err(PatchError::TooDeep) } else { Ok(document) }
+    }
+
+    /// Returns the document that an upsert inserts: the values that `filter` demands, changed by this patch.
+    pub(crate) fn new_document(&self, filter: &Filter, unix_ms: u64) -> Result<Value, PatchError> {
+        if let Some((path, _)) = first_overlap(filter.equalities().map(|(path, _)| path).collect()) {
+            return Err(PatchError::Ambiguous { path: path.to_string() });
+        }
+        let (mut document, context) = (json!({}), PatchContext { unix_ms, inserts: true });
+        for (path, value) in filter.equalities() {
+            FieldUpdate::Set(value.clone()).apply(path, &mut document, context)?;
+        }
+        self.apply_in(context, document)
+    }
+
+    /// Returns the names of the document's fields that the patch reads or changes.
+    pub(crate) fn roots(&self) -> Vec<&str> {
+        match &self.0.updates {
+            None => self.0.source.keys().map(String::as_str).collect(),
+            Some(updates) => changed_paths(updates).map(Path::root).collect(),
+        }
+    }
+
+    pub(crate) fn cost(&self) -> FilterCost {
+        self.0.cost
     }
 
     /// Returns the patch as JSON, which [`Patch::parse`] reads.
     pub fn to_json(&self) -> Value {
-        let changes = match &self.0 {
-            PatchKind::Merge(fields) => return Value::Object(fields.clone()),
-            PatchKind::Operators(changes) => changes,
-        };
-        let mut out = Map::new();
-        for (path, change) in changes {
-            let (operator, operand) = match change {
-                FieldUpdate::Set(value) => ("$set", value.clone()),
-                FieldUpdate::Unset => ("$unset", Value::Null),
-                FieldUpdate::Inc(by) => ("$inc", json!(by)),
-                FieldUpdate::Min(value) => ("$min", value.clone()),
-                FieldUpdate::Max(value) => ("$max", value.clone()),
-                FieldUpdate::Push(values) => ("$push", each_to_json(values)),
-                FieldUpdate::Add(values) => ("$add", each_to_json(values)),
-                FieldUpdate::Pull(value) => ("$pull", value.clone()),
-            };
-            let of_operator = out.entry(operator).or_insert_with(|| json!({}));
-            if let Value::Object(fields) = of_operator {
-                fields.insert(path.to_string(), operand);
-            }
-        }
-        if out.is_empty() {
-            out.insert("$set".into(), json!({})); // an empty object would be read as a merge patch
-        }
-        Value::Object(out)
+        Value::Object(self.0.source.clone())
     }
 }
 
-fn parse_operator(operator: &str, operand: &Value, out: &mut Vec<(Path, FieldUpdate)>) -> Result<(), QueryError> {
+fn changed_paths(updates: &[(Path, FieldUpdate)]) -> impl Iterator<Item = &Path> {
+    let targets = updates.iter().filter_map(|(_, update)| match update {
+        FieldUpdate::Rename(target) => Some(target),
+        _ => None,
+    });
+    updates.iter().map(|(path, _)| path).chain(targets)
+}
+
+fn first_overlap(mut paths: Vec<&Path>) -> Option<(&Path, &Path)> {
+    // A path sorts directly before its descendants, so comparing neighbours is enough.
+    paths.sort();
+    paths.windows(2).find(|pair| pair[0].overlaps(pair[1])).map(|pair| (pair[0], pair[1]))
+}
+
+fn parse_updates(
+    operators: &Map<String, Value>,
+    conditions: &mut FilterParser,
+) -> Result<Vec<(Path, FieldUpdate)>, QueryError> {
+    let mut updates: Vec<(Path, FieldUpdate)> = Vec::new();
+    for (operator, operands) in operators {
+        for (name, operand) in parse_operands(operator, operands)? {
+            if updates.len() == TERMS_MAX {
+                return Err(QueryError::TooLong { what: "the patch" });
+            }
+            updates.push((name.parse()?, parse_update(operator, operand, conditions)?));
+        }
+    }
+    updates.sort_by(|(a, _), (b, _)| a.cmp(b));
+    if let Some((a, b)) = first_overlap(changed_paths(&updates).collect()) {
+        return Err(QueryError::Conflict(a.to_string(), b.to_string()));
+    }
+    if changed_paths(&updates).any(|path| path.root() == ID) {
+        return Err(QueryError::IdChange);
+    }
+    Ok(updates)
+}
+
+/// Returns the paths of an operator, each with its operand.
+fn parse_operands<'v>(operator: &str, operands: &'v Value) -> Result<Vec<(&'v str, &'v Value)>, QueryError> {
     let wants = |wants| QueryError::Operand { operator: operator.into(), wants };
-    if !operator.starts_with('$') {
-        return Err(QueryError::Mixed { field: operator.into() });
-    }
-    if !OPERATORS.split(", ").any(|known| known == operator) {
-        return Err(QueryError::UnknownOperator { operator: operator.into(), known: OPERATORS });
-    }
-    let fields: Vec<(&str, &Value)> = match operand {
-        Value::Object(fields) => fields.iter().map(|(name, value)| (name.as_str(), value)).collect(),
-        Value::Array(names) if operator == "$unset" => {
-            let name = |name: &'_ Value| name.as_str().map(str::to_owned);
-            let names: Option<Vec<_>> = names.iter().map(name).collect();
-            for name in names.ok_or_else(|| wants("a list of paths"))? {
-                out.push((name.parse()?, FieldUpdate::Unset));
-            }
-            Vec::new()
+    match operands {
+        _ if !is_operator(operator) => Err(QueryError::Mixed { field: operator.into() }),
+        _ if !is_patch_operator(operator) => {
+            Err(QueryError::UnknownOperator { operator: operator.into(), known: OPERATORS })
         }
-        _ if operator == "$unset" => return Err(wants("a list of paths")),
-        _ => return Err(wants("an object of paths and operands")),
-    };
-    for (name, value) in fields {
-        let change = match operator {
-            "$set" => FieldUpdate::Set(value.clone()),
-            "$unset" => FieldUpdate::Unset,
-            "$inc" => match value {
-                Value::Number(by) => FieldUpdate::Inc(by.clone()),
-                _ => return Err(wants("numbers")),
-            },
-            "$min" => FieldUpdate::Min(value.clone()),
-            "$max" => FieldUpdate::Max(value.clone()),
-            "$push" => FieldUpdate::Push(each(operator, value)?),
-            "$add" => FieldUpdate::Add(each(operator, value)?),
-            _ => FieldUpdate::Pull(value.clone()),
-        };
-        out.push((name.parse()?, change));
-    }
-    if out.len() > TERMS_MAX { Err(QueryError::TooLong { what: "the patch" }) } else { Ok(()) }
-}
-
-/// Parses a single value, or the list in `{"$each": [..]}`.
-fn each(operator: &str, value: &Value) -> Result<Vec<Value>, QueryError> {
-    match value {
-        Value::Object(fields) if fields.contains_key("$each") => match (fields.len(), &fields["$each"]) {
-            (1, Value::Array(values)) => Ok(values.clone()),
-            _ => Err(QueryError::Operand { operator: operator.into(), wants: "a list in '$each', and no other field" }),
-        },
-        value => Ok(vec![value.clone()]),
+        Value::Object(fields) => Ok(fields.iter().map(|(name, operand)| (name.as_str(), operand)).collect()),
+        _ if operator == "$unset" => {
+            let names = operands.as_array().and_then(|names| names.iter().map(|it| Some((it.as_str()?, it))).collect());
+            names.ok_or_else(|| wants("a list of paths"))
+        }
+        _ => Err(wants("an object of paths and operands")),
     }
 }
 
-/// The operand that [`each`] reads. A single value stays as it is: written as a list, it
-/// could be nested deeper than the limit.
-fn each_to_json(values: &[Value]) -> Value {
-    match values {
-        [value] if value.get("$each").is_none() => value.clone(),
-        values => json!({ "$each": values }),
-    }
+fn parse_update(operator: &str, operand: &Value, conditions: &mut FilterParser) -> Result<FieldUpdate, QueryError> {
+    let wants = |wants| QueryError::Operand { operator: operator.into(), wants };
+    let number = || operand.as_number().cloned().ok_or_else(|| wants("numbers"));
+    Ok(match operator {
+        "$set" => FieldUpdate::Set(literal(operand)?),
+        "$setOnInsert" => FieldUpdate::SetOnInsert(literal(operand)?),
+        "$unset" => literal(operand).map(|_| FieldUpdate::Unset)?,
+        "$rename" => FieldUpdate::Rename(operand.as_str().ok_or_else(|| wants("the new paths"))?.parse()?),
+        "$inc" => FieldUpdate::Inc(number()?),
+        "$mul" => FieldUpdate::Mul(number()?),
+        "$min" => FieldUpdate::Min(literal(operand)?),
+        "$max" => FieldUpdate::Max(literal(operand)?),
+        "$currentDate" if *operand == true || *operand == json!({"$type": "date"}) => FieldUpdate::CurrentDate,
+        "$currentDate" => return Err(wants("true")),
+        "$push" => {
+            let slice = operand.get("$slice").map(|it| it.as_i64().ok_or_else(|| wants("an integer in '$slice'")));
+            let values =
+                each(operand, &["$each", "$slice"]).ok_or_else(|| wants("a list in '$each', and at most '$slice'"))?;
+            FieldUpdate::Push(values.iter().map(literal).collect::<Result<_, _>>()?, slice.transpose()?)
+        }
+        "$addToSet" | "$add" => {
+            let values = each(operand, &["$each"]).ok_or_else(|| wants("a list in '$each', and no other field"))?;
+            FieldUpdate::Add(values.iter().map(literal).collect::<Result<_, _>>()?)
+        }
+        "$pop" if *operand == 1 => FieldUpdate::PopLast,
+        "$pop" if *operand == -1 => FieldUpdate::PopFirst,
+        "$pop" => return Err(wants("1 for the last element, or -1 for the first element")),
+        "$pull" if operand.is_object() => FieldUpdate::Pull(conditions.element(operand)?),
+        "$pull" => FieldUpdate::PullAll(vec![literal(operand)?]),
+        _ => FieldUpdate::PullAll(sorted_literals(operand.as_array().ok_or_else(|| wants("lists of values"))?)?),
+    })
+}
+
+/// Returns a single value, or the list in `{"$each": [..]}` if the object has only `allowed` names.
+fn each<'v>(operand: &'v Value, allowed: &[&str]) -> Option<&'v [Value]> {
+    let Some(values) = operand.get("$each") else { return Some(std::slice::from_ref(operand)) };
+    operand.as_object()?.keys().all(|name| allowed.contains(&name.as_str())).then_some(values.as_array()?)
 }
 
 /// RFC 7396, section 2.
@@ -262,139 +234,5 @@ fn merge(target: &mut Value, patch: &Map<String, Value>) {
     }
 }
 
-/// Returns the name of the value's type for error messages.
-fn named(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "true or false",
-        Value::Number(_) => "a number",
-        Value::String(_) => "a string",
-        Value::Array(_) => "an array",
-        Value::Object(_) => "an object",
-    }
-}
-
-impl FieldUpdate {
-    fn apply(&self, path: &Path, document: &mut Value) -> Result<(), PatchError> {
-        let Some((last, before)) = path.steps().split_last() else { return Ok(()) };
-        let makes = !matches!(self, Self::Unset | Self::Pull(_));
-        let Some(parent) = descend(path, before, document, makes)? else { return Ok(()) };
-        match parent {
-            Value::Object(fields) => match self.changed(path, fields.get(&last.name))? {
-                UpdatedValue::To(value) => drop(fields.insert(last.name.clone(), value)),
-                UpdatedValue::Gone => drop(fields.remove(&last.name)),
-                UpdatedValue::Not => {}
-            },
-            Value::Array(items) => {
-                let (length, at) = (items.len(), last.index.unwrap_or(usize::MAX));
-                match items.get(at).map(|old| self.changed(path, Some(old))).transpose()? {
-                    Some(UpdatedValue::To(value)) => items[at] = value,
-                    Some(UpdatedValue::Gone) => drop(items.remove(at)),
-                    None if makes => return Err(PatchError::NoElement { path: path.to_string(), length }),
-                    _ => {}
-                }
-            }
-            other if makes => return Err(not_entered(path, other)),
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn changed(&self, path: &Path, old: Option<&Value>) -> Result<UpdatedValue, PatchError> {
-        let wrong = |found: &Value, wants| PatchError::Type { path: path.to_string(), found: named(found), wants };
-        let array = || match old {
-            None => Ok(Vec::new()),
-            Some(Value::Array(items)) => Ok(items.clone()),
-            Some(other) => Err(wrong(other, "an array")),
-        };
-        Ok(match self {
-            Self::Unset => UpdatedValue::Gone,
-            Self::Set(value) => UpdatedValue::To(value.clone()),
-            Self::Inc(by) => match old {
-                None => UpdatedValue::To(Value::Number(by.clone())),
-                Some(Value::Number(old)) => match sum(old, by) {
-                    Some(sum) => UpdatedValue::To(Value::Number(sum)),
-                    None => return Err(PatchError::Overflow { path: path.to_string() }),
-                },
-                Some(other) => return Err(wrong(other, "a number")),
-            },
-            Self::Min(value) if old.is_some_and(|old| compare(value, old).is_ge()) => UpdatedValue::Not,
-            Self::Max(value) if old.is_some_and(|old| compare(value, old).is_le()) => UpdatedValue::Not,
-            Self::Min(value) | Self::Max(value) => UpdatedValue::To(value.clone()),
-            Self::Push(values) => {
-                let mut items = array()?;
-                items.extend(values.iter().cloned());
-                UpdatedValue::To(Value::Array(items))
-            }
-            Self::Add(values) => {
-                let mut items = array()?;
-                // Equal values have equal encodings. Comparing every pair of values would take minutes for long arrays.
-                let mut present: BTreeSet<Vec<u8>> = items.iter().map(encoded).collect();
-                items.extend(values.iter().filter(|value| present.insert(encoded(value))).cloned());
-                UpdatedValue::To(Value::Array(items))
-            }
-            Self::Pull(value) => {
-                if old.is_none() {
-                    return Ok(UpdatedValue::Not);
-                }
-                let mut items = array()?;
-                items.retain(|item| !equal(item, value));
-                UpdatedValue::To(Value::Array(items))
-            }
-        })
-    }
-}
-
-enum UpdatedValue {
-    To(Value),
-    Gone,
-    Not,
-}
-
-/// Returns the value at `steps`. Creates missing objects along the path if `makes` is set.
-fn descend<'v>(
-    path: &Path,
-    steps: &[PathSegment],
-    value: &'v mut Value,
-    makes: bool,
-) -> Result<Option<&'v mut Value>, PatchError> {
-    let mut value = value;
-    for step in steps {
-        value = match value {
-            Value::Object(fields) => {
-                if makes && !fields.contains_key(&step.name) {
-                    fields.insert(step.name.clone(), json!({}));
-                }
-                match fields.get_mut(&step.name) {
-                    Some(value) => value,
-                    None => return Ok(None),
-                }
-            }
-            Value::Array(items) => {
-                let length = items.len();
-                match step.index.and_then(|at| items.get_mut(at)) {
-                    Some(value) => value,
-                    None if makes => return Err(PatchError::NoElement { path: path.to_string(), length }),
-                    None => return Ok(None),
-                }
-            }
-            other => return if makes { Err(not_entered(path, other)) } else { Ok(None) },
-        };
-    }
-    Ok(Some(value))
-}
-
-fn not_entered(path: &Path, found: &Value) -> PatchError {
-    PatchError::Type { path: path.to_string(), found: named(found), wants: "an object or an array as its parent" }
-}
-
-/// Adds two integers exactly, and other numbers as floats. Returns `None` on overflow.
-fn sum(a: &Number, b: &Number) -> Option<Number> {
-    let integer = |number: &Number| number.as_i64().map(i128::from).or(number.as_u64().map(i128::from));
-    match (integer(a), integer(b)) {
-        (Some(a), Some(b)) => Number::from_i128(a + b).filter(|sum| sum.is_i64() || sum.is_u64()),
-        _ => Number::from_f64(a.as_f64()? + b.as_f64()?),
-    }
-}
-
 as_json!(Patch, "the patch");
+super::same_as_json!(Patch);

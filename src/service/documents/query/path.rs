@@ -3,8 +3,12 @@
 //! `address.city` is the field `city` of the object `address`; `tags.0` the first
 //! element of the array `tags` (or the field `0` of an object). A dot or a backslash
 //! in a name is written with a backslash before it.
+//!
+//! In filters, sorts and indexes, a path also looks into arrays: `items.sku` reaches the field `sku` of each object in
+//! the array `items`.
 
-use super::QueryError;
+use super::order::{NO_ELEMENTS, NULL, encoded};
+use super::{ID, QueryError, is_operator};
 use serde_json::Value;
 use std::fmt;
 use std::str::FromStr;
@@ -20,8 +24,7 @@ pub struct Path(Vec<PathSegment>);
 
 /// One name of a path.
 ///
-/// The position is compared before the name, so that `a.2` comes before `a.10`. Patches
-/// depend on this order: they remove elements of an array from the last to the first.
+/// The position is compared before the name, so that `a.2` comes before `a.10`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct PathSegment {
     /// The position of an array element, if the name is a number.
@@ -46,8 +49,107 @@ impl PathSegment {
     }
 }
 
+/// One end of a path in a document. A path through an array has one end for each element.
+#[derive(Clone, Copy)]
+pub(super) enum Reached<'v> {
+    /// The value of a field. If the value is an array, tests also apply to its elements.
+    Field(&'v Value),
+    /// An element of an array, tested as a whole.
+    Element(&'v Value),
+    /// The field is missing, which counts as null.
+    Missing,
+    /// The path cannot continue inside an array. As in MongoDB, this end sorts like null but does not match null.
+    DeadEnd,
+}
+
+impl<'v> Reached<'v> {
+    pub(super) fn value(self) -> Option<&'v Value> {
+        match self {
+            Self::Field(value) | Self::Element(value) => Some(value),
+            Self::Missing | Self::DeadEnd => None,
+        }
+    }
+
+    /// Returns the elements of an array field, or else the single value.
+    fn values(self) -> &'v [Value] {
+        match self {
+            Self::Field(Value::Array(items)) => items,
+            _ => self.value().map_or(&[], std::slice::from_ref),
+        }
+    }
+}
+
+/// Calls `test` for each end of `steps` below `value`, until `test` returns true.
+fn any_end<'v>(steps: &[PathSegment], value: &'v Value, test: &mut dyn FnMut(Reached<'v>) -> bool) -> bool {
+    let Some((step, rest)) = steps.split_first() else { return test(Reached::Field(value)) };
+    match (value, step.get(value)) {
+        (Value::Array(_), Some(item)) if rest.is_empty() => test(Reached::Element(item)),
+        (Value::Array(_), Some(item)) if !item.is_object() && !item.is_array() => test(Reached::DeadEnd),
+        (_, Some(inner)) => any_end(rest, inner, test),
+        (Value::Array(items), None) if items.is_empty() => test(Reached::DeadEnd),
+        (Value::Array(items), None) => {
+            items.iter().any(|item| if item.is_object() { any_end(steps, item, test) } else { test(Reached::DeadEnd) })
+        }
+        (_, None) => test(Reached::Missing),
+    }
+}
+
 impl Path {
-    /// Returns the value at this path in `document`.
+    /// Returns the path of a document's id.
+    pub(crate) fn id() -> Self {
+        Self(vec![PathSegment::new(ID.into())])
+    }
+
+    /// Returns the name of the document's field in which the path starts.
+    pub(crate) fn root(&self) -> &str {
+        &self.0[0].name
+    }
+
+    /// Returns whether `test` holds for an end of this path.
+    pub(super) fn any<'v>(&self, document: &'v Value, mut test: impl FnMut(Reached<'v>) -> bool) -> bool {
+        any_end(&self.0, document, &mut test)
+    }
+
+    /// Returns whether the path reaches a value.
+    pub(crate) fn exists(&self, document: &Value) -> bool {
+        self.any(document, |end| end.value().is_some())
+    }
+
+    /// Returns all values that the path reaches. An array field gives its elements.
+    pub(crate) fn values<'v>(&self, document: &'v Value) -> Vec<&'v Value> {
+        let mut values = Vec::new();
+        self.any(document, |end| {
+            values.extend(end.values());
+            false
+        });
+        values
+    }
+
+    /// Calls `visit` with each key under which the field is indexed and sorted. There is at least one key.
+    pub(crate) fn for_each_key(&self, document: &Value, mut visit: impl FnMut(Vec<u8>)) {
+        self.any(document, |end| {
+            match (end.value(), end.values()) {
+                (None, _) => visit(vec![NULL]),
+                (_, []) => visit(vec![NO_ELEMENTS]),
+                (_, values) => values.iter().for_each(|value| visit(encoded(value))),
+            }
+            false
+        });
+    }
+
+    /// Returns the path of the first `steps` names. With 0, the path leads to the document itself.
+    pub(super) fn first(&self, steps: usize) -> Self {
+        Self(self.0[..steps].to_vec())
+    }
+
+    pub(super) fn get_mut<'v>(&self, document: &'v mut Value) -> Option<&'v mut Value> {
+        self.0.iter().try_fold(document, |value, step| match value {
+            Value::Array(items) => items.get_mut(step.index?),
+            value => value.get_mut(&step.name),
+        })
+    }
+
+    /// Returns the value at this path in `document`. The path enters an array only by a position.
     pub fn get<'v>(&self, document: &'v Value) -> Option<&'v Value> {
         self.0.iter().try_fold(document, |value, step| step.get(value))
     }
@@ -84,6 +186,9 @@ impl FromStr for Path {
         steps.push(PathSegment::new(name));
         if steps.iter().any(|step| step.name.is_empty()) {
             return refused("has an empty name");
+        }
+        if steps.iter().any(|step| is_operator(&step.name)) {
+            return refused("has a name that starts with '$': name an array element by its position, as in 'items.0'");
         }
         if steps.len() > STEPS_MAX {
             return refused("has more than 32 steps");

@@ -5,7 +5,7 @@
 //! element; numbers are not array positions here.
 
 use super::path::{Path, PathSegment};
-use super::{ID, QueryError, TERMS_MAX, as_json};
+use super::{ID, QueryError, TERMS_MAX, as_json, flag};
 use serde_json::{Map, Value, json};
 
 /// A parsed projection. The default projection returns all fields.
@@ -16,7 +16,7 @@ pub struct Projection {
 }
 
 impl Projection {
-    /// Parses a projection: a list of paths, or a comma-separated string of paths.
+    /// Parses a projection: a list of paths, a comma-separated string of paths, or `{"name": 1, "_id": 0}`.
     ///
     /// # Errors
     /// Fails if the projection is malformed, is too long, or mixes inclusions and exclusions.
@@ -27,6 +27,10 @@ impl Projection {
             Value::Null => Vec::new(),
             Value::String(names) => names.split(',').map(str::trim).collect(),
             Value::Array(list) => list.iter().map(Value::as_str).collect::<Option<_>>().ok_or(shape)?,
+            Value::Object(fields) => {
+                let signed = |(name, shown)| Some(format!("{}{name}", if flag(shown)? { '+' } else { '-' }));
+                return Self::parse(&fields.iter().map(signed).collect::<Option<Value>>().ok_or(shape)?);
+            }
             _ => return Err(shape),
         };
         if names.len() > TERMS_MAX {
@@ -70,6 +74,11 @@ impl Projection {
     pub(crate) fn cost(&self, bytes: usize) -> u64 {
         let paths = self.included.len() + self.excluded.len();
         (bytes as u64).saturating_mul(paths as u64) / 16
+    }
+
+    /// Returns the names of the document's fields that the projection reads; `None` if it reads all fields.
+    pub(crate) fn roots(&self) -> Option<impl Iterator<Item = &str>> {
+        (!self.included.is_empty()).then(|| self.included.iter().map(Path::root).chain([ID]))
     }
 
     /// Returns whether the projection keeps all fields.

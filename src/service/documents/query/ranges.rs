@@ -1,13 +1,13 @@
 //! Derives the ranges of index keys that can match a filter.
 //!
-//! An index key is the concatenation of the [encodings](super::order::encode_field) of its fields, including
-//! missing fields. [`Filter::ranges`] handles one path, and [`Filter::key_ranges`] handles all paths of an index.
-//! The ranges contain every matching document. They may contain other documents too, so callers must still check
-//! [`Filter::matches`].
+//! An index key is the concatenation of one key for each field. An array field has one key for each element.
+//! The ranges contain at least one index key of every matching document. They may contain other documents too, so
+//! callers must still check [`Filter::matches`].
 
-use super::filter::{Filter, FilterNode, Test};
-use super::order::{BEYOND, MISSING, ValueType, after, encode_beginning, encoded};
-use super::path::Path;
+use super::condition::{Condition, Test};
+use super::filter::Filter;
+use super::order::{BEYOND, NO_ELEMENTS, NULL, ValueType, after, encode_beginning, encoded};
+use super::path::{Path, PathSegment};
 use serde_json::Value;
 
 /// A half-open range of keys, compared bytewise.
@@ -23,20 +23,17 @@ pub struct Range {
 
 impl Range {
     fn all() -> Self {
-        Self { from: vec![MISSING], to: vec![BEYOND], point: false }
+        Self { from: vec![NO_ELEMENTS], to: vec![BEYOND], point: false }
     }
 
-    fn missing() -> Self {
-        Self { from: vec![MISSING], to: vec![MISSING + 1], point: true }
-    }
-
-    fn present() -> Self {
-        Self { from: vec![MISSING + 1], to: vec![BEYOND], point: false }
-    }
-
-    fn point(value: &Value) -> Self {
-        let from = encoded(value);
+    fn point(from: Vec<u8>) -> Self {
         Self { to: after(from.clone()), from, point: true }
+    }
+
+    fn starting_with(text: &str) -> Self {
+        let mut from = Vec::new();
+        encode_beginning(text, &mut from);
+        Self { to: after(from.clone()), from, point: false }
     }
 
     fn class(class: ValueType) -> Self {
@@ -59,6 +56,13 @@ impl Range {
 
 /// Disjoint ranges in ascending order.
 type Ranges = Vec<Range>;
+
+/// Maximum size of the lower bounds of a compound index's ranges, in bytes.
+const RANGES_BYTES_MAX: usize = 1 << 20;
+
+fn size(ranges: &[Range]) -> usize {
+    ranges.iter().map(|range| range.from.len()).sum()
+}
 
 fn union(mut ranges: Ranges) -> Ranges {
     ranges.sort();
@@ -87,50 +91,62 @@ fn intersection(a: &[Range], b: &[Range]) -> Ranges {
     out
 }
 
+/// Returns the keys of fields that are equal to `value` or have `value` as an element.
+fn equal_to(value: &Value) -> impl Iterator<Item = Range> {
+    // The index has no key for a whole array field, but a key for its first element.
+    let first = value.as_array().map(|items| items.first().map_or(vec![NO_ELEMENTS], encoded));
+    first.into_iter().chain([encoded(value)]).map(Range::point)
+}
+
 impl Test {
+    /// Returns the ranges for the tested field, or for the tested element.
     fn ranges(&self) -> Ranges {
-        let within = |operand: &Value, from: Option<Vec<u8>>, to: Option<Vec<u8>>| {
-            let class = Range::class(ValueType::of(operand));
-            let range = Range { from: from.unwrap_or(class.from), to: to.unwrap_or(class.to), point: false };
-            if range.from < range.to { vec![range] } else { Vec::new() }
-        };
         match self {
-            Self::Eq(value) => vec![Range::point(value)],
-            Self::Gt(value) => within(value, Some(after(encoded(value))), None),
-            Self::Gte(value) => within(value, Some(encoded(value)), None),
-            Self::Lt(value) => within(value, None, Some(encoded(value))),
-            Self::Lte(value) => within(value, None, Some(after(encoded(value)))),
-            Self::In(list) => union(list.iter().map(Range::point).collect()),
-            Self::Exists(true) => vec![Range::present()],
-            Self::Exists(false) => vec![Range::missing()],
-            Self::Prefix(start) => {
-                let mut from = Vec::new();
-                encode_beginning(start, &mut from);
-                vec![Range { to: after(from.clone()), from, point: false }]
+            Self::In(list) => union(list.iter().flat_map(equal_to).collect()),
+            Self::Exact(value) => union(equal_to(value).collect()),
+            Self::Compare { operand, order, or_equal } if !operand.is_array() => {
+                let (class, point) = (Range::class(ValueType::of(operand)), Range::point(encoded(operand)));
+                let bound = if order.is_gt() == *or_equal { point.from } else { point.to };
+                let range = if order.is_gt() { Range { from: bound, ..class } } else { Range { to: bound, ..class } };
+                if range.from < range.to { vec![range] } else { Vec::new() }
             }
-            Self::Contains(Value::String(_)) => {
-                union(vec![Range::class(ValueType::String), Range::class(ValueType::Array)])
-            }
-            Self::Contains(_) => vec![Range::class(ValueType::Array)],
-            Self::Size(_) => union([ValueType::String, ValueType::Array, ValueType::Object].map(Range::class).to_vec()),
-            Self::Ne(_) | Self::Nin(_) | Self::Not(_) => vec![Range::all()],
+            Self::Prefix(start) => vec![Range::starting_with(start)],
+            Self::Regex(pattern) => vec![Range::starting_with(pattern.prefix())],
+            Self::Type(class) if *class != ValueType::Array => vec![Range::class(*class)],
+            _ => vec![Range::all()],
         }
     }
 }
 
-impl FilterNode {
-    fn ranges(&self, path: &Path) -> Ranges {
+impl Condition {
+    /// Returns the ranges for the field at `steps`. With `has_many_keys`, a document may have several keys there.
+    fn ranges(&self, steps: &[PathSegment], has_many_keys: bool) -> Ranges {
         let all = || vec![Range::all()];
+        // A path that names a position does not visit all elements.
+        let visits_elements = || steps.iter().all(|step| step.index.is_none());
         match self {
-            Self::Fields(nodes) | Self::And(nodes) => {
-                nodes.iter().fold(all(), |ranges, node| intersection(&ranges, &node.ranges(path)))
+            // `[1, 9]` matches `{"$gt": 5, "$lt": 3}`, although no single key passes both tests.
+            Self::And(conditions) if has_many_keys => {
+                let each = conditions.iter().map(|condition| condition.ranges(steps, true));
+                each.min_by_key(|ranges| (*ranges == all(), ranges.iter().any(|range| !range.point)))
+                    .unwrap_or_else(all)
             }
-            Self::Or(nodes) => union(nodes.iter().flat_map(|node| node.ranges(path)).collect()),
-            Self::Not(_) => all(),
-            Self::Field(field, tests) if field == path => {
-                tests.iter().fold(all(), |ranges, test| intersection(&ranges, &test.ranges()))
-            }
-            Self::Field(..) => all(),
+            Self::And(conditions) => conditions
+                .iter()
+                .fold(all(), |ranges, condition| intersection(&ranges, &condition.ranges(steps, false))),
+            Self::Or(conditions) => union(conditions.iter().flat_map(|it| it.ranges(steps, has_many_keys)).collect()),
+            Self::Field(path, Test::Element(condition)) => match steps.strip_prefix(path.steps()) {
+                // The element itself has one key, so all tests narrow the range together.
+                Some(rest) if visits_elements() => condition.ranges(rest, has_many_keys && !rest.is_empty()),
+                _ => all(),
+            },
+            Self::Field(path, Test::Contains(part)) if path.steps() == steps && visits_elements() => match part {
+                Value::String(_) => vec![Range::class(ValueType::String)],
+                element => vec![Range::point(encoded(element))],
+            },
+            Self::Field(path, test) if path.steps() == steps => test.ranges(),
+            Self::Itself(test) if steps.is_empty() => test.ranges(),
+            _ => all(),
         }
     }
 }
@@ -146,28 +162,39 @@ pub struct KeyRanges {
     /// Number of leading fields that are bound to single values. Within each range, keys are in
     /// the order of the fields that follow.
     pub points: usize,
+    /// Number of leading fields that have the same value in all ranges.
+    pub fixed: usize,
     /// Whether documents without the first field may match. If so, a sparse index is unusable, because it omits
     /// these documents.
     pub missing: bool,
 }
 
 impl Filter {
-    /// Returns ranges of a field's encoding that contain all matching documents.
-    pub(crate) fn ranges(&self, path: &Path) -> Vec<Range> {
-        self.0.ranges(path)
-    }
-
     /// Returns the key ranges for an index over `paths`, at most about `ranges_max`. If a further field would exceed
     /// this limit, the remaining fields are left to [`Filter::matches`].
-    pub(crate) fn key_ranges(&self, paths: &[Path], ranges_max: usize) -> KeyRanges {
+    ///
+    /// `has_many_keys` says, for the position of a path, whether a document has several keys there.
+    pub(crate) fn key_ranges(
+        &self,
+        paths: &[Path],
+        has_many_keys: impl Fn(usize) -> bool,
+        ranges_max: usize,
+    ) -> KeyRanges {
         let start = Range { from: Vec::new(), to: vec![BEYOND], point: true };
-        let mut found = KeyRanges { ranges: vec![start], fields: 0, points: 0, missing: true };
+        let mut found = KeyRanges { ranges: vec![start], fields: 0, points: 0, fixed: 0, missing: true };
         for (at, path) in paths.iter().enumerate() {
-            let next = self.ranges(path);
+            let next = self.condition().ranges(path.steps(), has_many_keys(at));
             if at == 0 {
-                found.missing = next.iter().any(|range| range.contains(&[MISSING]));
+                let demands_field = |(tested, test): &(&Path, &Test)| *tested == path && matches!(test, Test::Exists);
+                found.missing = next.iter().any(|range| range.contains(&[NULL]))
+                    && !self.condition().required().iter().any(demands_field);
             }
-            if next == [Range::all()] || found.ranges.len() * next.len() > ranges_max.max(1) {
+            // Each range gets a copy of the earlier fields' values, which may be long.
+            let copied = found.ranges.len() * size(&next) + next.len() * size(&found.ranges);
+            if next == [Range::all()]
+                || at > 0 && copied > RANGES_BYTES_MAX
+                || found.ranges.len() * next.len() > ranges_max.max(1)
+            {
                 break;
             }
             let joined = |first: &Range, next: &Range| Range {
@@ -181,6 +208,7 @@ impl Filter {
                 break;
             }
             found.points = at + 1;
+            found.fixed += usize::from(found.ranges.len() == 1);
         }
         found
     }

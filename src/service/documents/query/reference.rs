@@ -1,8 +1,10 @@
-//! A slow, simple reference implementation of the query language. Tests compare the real implementation with it.
+//! Invariants of the query language, for property tests and the fuzzer, with a slow and simple order of values.
+//!
+//! `tests/python` compares the meaning of filters and patches with independent implementations.
 
 use super::DEPTH_MAX;
 use super::filter::Filter;
-use super::order::{compare, encode, encode_field};
+use super::order::{compare, encode, encoded, encoded_len};
 use super::patch::Patch;
 use super::projection::Projection;
 use super::sort::Sort;
@@ -13,11 +15,11 @@ use std::cmp::Ordering;
 pub fn order(a: &Value, b: &Value) -> Ordering {
     let rank = |value: &Value| match value {
         Value::Null => 0,
-        Value::Bool(_) => 1,
-        Value::Number(_) => 2,
-        Value::String(_) => 3,
+        Value::Number(_) => 1,
+        Value::String(_) => 2,
+        Value::Object(_) => 3,
         Value::Array(_) => 4,
-        Value::Object(_) => 5,
+        Value::Bool(_) => 5,
     };
     match (a, b) {
         (Value::Bool(a), Value::Bool(b)) => a.cmp(b),
@@ -35,7 +37,8 @@ pub fn order(a: &Value, b: &Value) -> Ordering {
         }
         (Value::Object(a), Value::Object(b)) => {
             let list = |fields: &Map<String, Value>| {
-                let pairs = fields.iter().flat_map(|(name, value)| [Value::String(name.clone()), value.clone()]);
+                let pairs =
+                    fields.iter().flat_map(|(name, value)| [rank(value).into(), name.clone().into(), value.clone()]);
                 Value::Array(pairs.collect())
             };
             order(&list(a), &list(b))
@@ -64,94 +67,13 @@ fn with_float(integer: i128, float: f64) -> Ordering {
     integer.cmp(&whole).then_with(|| 0.0f64.partial_cmp(&(float - float.trunc())).unwrap_or(Ordering::Equal))
 }
 
-fn find<'v>(path: &str, document: &'v Value) -> Option<&'v Value> {
-    let (mut names, mut escaped) = (vec![String::new()], false);
-    for c in path.chars() {
-        match c {
-            '\\' if !escaped => escaped = true,
-            '.' if !escaped => names.push(String::new()),
-            c => {
-                names.last_mut()?.push(c);
-                escaped = false;
-            }
-        }
-    }
-    names.iter().try_fold(document, |value, name| match value {
-        Value::Object(fields) => fields.get(name),
-        Value::Array(items) => {
-            let place = (0..items.len()).find(|at| at.to_string() == *name)?;
-            items.get(place)
-        }
-        _ => None,
-    })
-}
-
-/// Returns whether a document matches a filter. The filter must be valid.
-pub fn matches(filter: &Value, document: &Value) -> bool {
-    let Value::Object(fields) = filter else { return false };
-    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    fields.iter().all(|(name, value)| match name.as_str() {
-        "$and" => list(value).iter().all(|filter| matches(filter, document)),
-        "$or" => list(value).iter().any(|filter| matches(filter, document)),
-        "$not" => !matches(value, document),
-        path => tests(value, find(path, document)),
-    })
-}
-
-fn tests(wanted: &Value, field: Option<&Value>) -> bool {
-    let operators = wanted.as_object().filter(|fields| fields.keys().any(|name| name.starts_with('$')));
-    let Some(operators) = operators else {
-        return field.is_some_and(|value| order(value, wanted).is_eq());
-    };
-    operators.iter().all(|(operator, operand)| test(operator, operand, field))
-}
-
-fn test(operator: &str, operand: &Value, field: Option<&Value>) -> bool {
-    let is_equal = |wanted: &Value| field.is_some_and(|value| order(value, wanted).is_eq());
-    let same_type = field.is_some_and(|value| std::mem::discriminant(value) == std::mem::discriminant(operand));
-    let ordered = |orders: &[Ordering]| same_type && field.is_some_and(|value| orders.contains(&order(value, operand)));
-    let any = |list: &Value| list.as_array().is_some_and(|list| list.iter().any(is_equal));
-    match operator {
-        "$eq" => is_equal(operand),
-        "$ne" => !is_equal(operand),
-        "$gt" => ordered(&[Ordering::Greater]),
-        "$gte" => ordered(&[Ordering::Greater, Ordering::Equal]),
-        "$lt" => ordered(&[Ordering::Less]),
-        "$lte" => ordered(&[Ordering::Less, Ordering::Equal]),
-        "$in" => any(operand),
-        "$nin" => !any(operand),
-        "$exists" => field.is_some() == (*operand == Value::Bool(true)),
-        "$prefix" => match (field, operand) {
-            (Some(Value::String(text)), Value::String(start)) => text.as_bytes().starts_with(start.as_bytes()),
-            _ => false,
-        },
-        "$contains" => match (field, operand) {
-            (Some(Value::Array(items)), wanted) => items.iter().any(|item| order(item, wanted).is_eq()),
-            (Some(Value::String(text)), Value::String(part)) => {
-                part.is_empty() || text.as_bytes().windows(part.len()).any(|window| window == part.as_bytes())
-            }
-            _ => false,
-        },
-        "$size" => {
-            let size = match field {
-                Some(Value::Array(items)) => items.len(),
-                Some(Value::Object(fields)) => fields.len(),
-                Some(Value::String(text)) => text.chars().count(),
-                _ => return false,
-            };
-            tests(operand, Some(&Value::from(size)))
-        }
-        "$not" => !tests(operand, field),
-        _ => false,
-    }
-}
-
 /// Checks the invariants of the query language for a filter and two documents.
 ///
 /// # Panics
 /// If an invariant is violated.
 pub fn judge(filter: &Value, a: &Value, b: &Value) {
-    let (key, other) = (field_key(Some(a)), field_key(Some(b)));
+    let (key, other) = (encoded(a), encoded(b));
+    assert_eq!(encoded_len(&[&key[..], &other[..]].concat()), key.len(), "the end of {a} before {b}");
     assert_eq!(compare(a, b), order(a, b), "{a} to {b}");
     assert_eq!(key.cmp(&other), order(a, b), "the bytes of {a} to those of {b}");
     assert!(key == other || !other.starts_with(&key), "the key of {a} is a prefix of the key of {b}");
@@ -163,7 +85,7 @@ pub fn judge(filter: &Value, a: &Value, b: &Value) {
         }
     }
     if let Ok(sort) = Sort::parse(filter) {
-        assert_eq!(sort.key(a).cmp(&sort.key(b)), sort.compare(a, b), "{a} and {b} by {sort}");
+        assert_eq!(sort.index_prefix(&sort.key(a), usize::MAX).len(), sort.key(a).len(), "{a} by {sort}");
         assert_eq!(Sort::parse(&sort.to_json()), Ok(sort));
     }
     if let Ok(projection) = Projection::parse(filter) {
@@ -174,32 +96,29 @@ pub fn judge(filter: &Value, a: &Value, b: &Value) {
     let Ok(parsed) = Filter::parse(filter) else { return };
     assert_eq!(Filter::parse(&parsed.to_json()).as_ref(), Ok(&parsed), "a filter is read as it is written");
     for document in [a, b] {
-        assert_eq!(parsed.matches(document), matches(filter, document), "{filter} of {document}");
         if parsed.matches(document) {
             in_ranges(&parsed, document);
         }
     }
 }
 
-fn field_key(field: Option<&Value>) -> Vec<u8> {
-    let mut key = Vec::new();
-    encode_field(field, &mut key);
-    key
-}
-
-/// Checks for several indexes that the key ranges contain the key of a matching document.
+/// Checks for several indexes that the key ranges contain a key of a matching document.
 fn in_ranges(filter: &Filter, document: &Value) {
-    let paths: Vec<_> = ["a", "b", "a.b", "_id"].iter().filter_map(|path| path.parse().ok()).collect();
+    let paths: Vec<_> = ["a", "b", "a.b", "a.0", "_id"].iter().filter_map(|path| path.parse().ok()).collect();
     for first in 0..paths.len() {
         for ranges_max in [1, 3, 1000] {
-            let paths: Vec<super::Path> = paths.iter().cycle().skip(first).take(paths.len()).cloned().collect();
-            let found = filter.key_ranges(&paths, ranges_max);
-            let mut key = Vec::new();
-            paths.iter().for_each(|path| encode_field(path.get(document), &mut key));
-            let holding = found.ranges.iter().filter(|range| range.contains(&key)).count();
-            assert_eq!(holding, 1, "{filter} of {document} by {paths:?}: {found:?}");
+            let paths: Vec<super::Path> = paths.iter().cycle().skip(first).take(2).cloned().collect();
+            let [firsts, seconds] = [0, 1].map(|at| {
+                let mut keys = std::collections::BTreeSet::new();
+                paths[at].for_each_key(document, |key| _ = keys.insert(key));
+                keys
+            });
+            let found = filter.key_ranges(&paths, |at| [&firsts, &seconds][at].len() > 1, ranges_max);
+            let mut keys = firsts.iter().flat_map(|first| seconds.iter().map(|second| [&first[..], second].concat()));
+            let is_found = keys.any(|key| found.ranges.iter().any(|range| range.contains(&key)));
+            assert!(is_found, "{filter} of {document} by {paths:?}: {found:?}");
             assert!(found.ranges.windows(2).all(|pair| pair[0].to <= pair[1].from), "{found:?}");
-            assert!(found.missing || paths[0].get(document).is_some());
+            assert!(found.missing || paths[0].exists(document));
         }
     }
 }

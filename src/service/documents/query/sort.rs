@@ -1,11 +1,13 @@
 //! Sort orders: a list of fields, each ascending or descending, with the id as the last field.
 //!
 //! `["-age", "name"]` sorts by `age` descending, then by `name`, then by `_id`. The id makes each position unique,
-//! so a page can resume after a [key](Sort::key). Missing fields sort before all values.
+//! so a page can resume after a [key](Sort::key). A missing field sorts like null. An array sorts by its smallest
+//! element, or by its largest element in descending order.
 
-use super::order::{compare_fields, encode_field};
+use super::filter_parser::FilterCost;
+use super::order::encoded_len;
 use super::path::Path;
-use super::{ID, QueryError, TERMS_MAX, as_json};
+use super::{QueryError, TERMS_MAX, as_json};
 use serde_json::{Value, json};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -17,6 +19,16 @@ pub enum Direction {
     Ascending,
     /// Largest value first.
     Descending,
+}
+
+impl Direction {
+    /// Inverts the bytes of a descending field, so that larger values come first.
+    fn turn(self, mut key: Vec<u8>) -> Vec<u8> {
+        if self == Direction::Descending {
+            key.iter_mut().for_each(|byte| *byte = !*byte);
+        }
+        key
+    }
 }
 
 /// A parsed sort. The default sorts by id.
@@ -31,16 +43,13 @@ pub struct Sort {
 
 impl Default for Sort {
     fn default() -> Self {
-        Self { fields: vec![(id(), Direction::Ascending)] }
+        Self { fields: vec![(Path::id(), Direction::Ascending)] }
     }
-}
-
-fn id() -> Path {
-    ID.parse().expect("a plain name is a path")
 }
 
 impl Sort {
     /// Parses a sort: a list of paths, or a comma-separated string of paths. The prefix `-` means descending.
+    /// `{"age": -1}` works for one field only, because the fields of a JSON object have no order.
     ///
     /// # Errors
     /// Fails if the sort is malformed or too long.
@@ -50,6 +59,14 @@ impl Sort {
             Value::Null => Vec::new(),
             Value::String(names) => names.split(',').map(str::trim).collect(),
             Value::Array(list) => list.iter().map(Value::as_str).collect::<Option<_>>().ok_or(shape)?,
+            Value::Object(fields) if fields.len() <= 1 => {
+                let signed = fields.iter().map(|(name, direction)| match direction.as_i64() {
+                    Some(1) => Some(format!("+{name}")),
+                    Some(-1) => Some(format!("-{name}")),
+                    _ => None,
+                });
+                return Self::parse(&signed.collect::<Option<Value>>().ok_or(shape)?);
+            }
             _ => return Err(shape),
         };
         if names.len() > TERMS_MAX {
@@ -63,7 +80,7 @@ impl Sort {
             Ok((name.parse()?, direction))
         };
         let mut fields: Vec<(Path, Direction)> = names.iter().map(field).collect::<Result<_, _>>()?;
-        let id = id();
+        let id = Path::id();
         // A repeated field has no effect on the order.
         let mut named = BTreeSet::new();
         fields.retain(|(path, _)| named.insert(path.clone()));
@@ -81,31 +98,49 @@ impl Sort {
 
     /// Compares two documents in this order.
     pub fn compare(&self, a: &Value, b: &Value) -> Ordering {
-        let orders = self.fields.iter().map(|(path, direction)| {
-            let order = compare_fields(path.get(a), path.get(b));
-            if *direction == Direction::Descending { order.reverse() } else { order }
-        });
-        orders.into_iter().find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+        self.key(a).cmp(&self.key(b))
     }
 
-    /// Returns the document's sort key. Keys compare bytewise in the order of [`Sort::compare`].
+    /// Returns the names of the document's fields that the sort reads.
+    pub(crate) fn roots(&self) -> impl Iterator<Item = &str> {
+        self.fields.iter().map(|(path, _)| path.root())
+    }
+
+    pub(crate) fn cost(&self) -> FilterCost {
+        FilterCost::of_paths(self.fields.len())
+    }
+
+    /// Returns the document's sort key. Keys compare bytewise.
     pub(crate) fn key(&self, document: &Value) -> Vec<u8> {
         let mut key = Vec::new();
         for (path, direction) in &self.fields {
-            let start = key.len();
-            encode_field(path.get(document), &mut key);
-            if *direction == Direction::Descending {
-                key[start..].iter_mut().for_each(|byte| *byte = !*byte);
-            }
+            let mut first: Option<Vec<u8>> = None;
+            path.for_each_key(document, |key| {
+                let key = direction.turn(key);
+                if first.as_ref().is_none_or(|first| key < *first) {
+                    first = Some(key);
+                }
+            });
+            key.extend(first.unwrap_or_default());
         }
         key
+    }
+
+    /// Returns the first `fields` fields of a sort key, encoded as in an index.
+    pub(crate) fn index_prefix(&self, key: &[u8], fields: usize) -> Vec<u8> {
+        let mut prefix = Vec::new();
+        for (_, direction) in self.fields.iter().take(fields) {
+            let rest = direction.turn(key[prefix.len()..].to_vec());
+            prefix.extend_from_slice(&rest[..encoded_len(&rest)]);
+        }
+        prefix
     }
 
     /// Returns the sort as JSON, which [`Sort::parse`] reads.
     pub fn to_json(&self) -> Value {
         // The parser adds the id. With the id a sort of `TERMS_MAX` fields would be too long to be read again.
         let fields = match self.fields.split_last() {
-            Some(((path, Direction::Ascending), fields)) if *path == id() => fields,
+            Some(((path, Direction::Ascending), fields)) if *path == Path::id() => fields,
             _ => &self.fields,
         };
         let name = |(path, direction): &(Path, Direction)| match direction {

@@ -75,8 +75,8 @@ fn document() -> impl Strategy<Value = Value> {
 
 fn filter() -> impl Strategy<Value = Value> {
     let path = || prop::sample::select(vec!["a", "b", "a.b", "a.0", "_id", "b.a"]);
-    let ordering = prop::sample::select(vec!["$eq", "$ne", "$gt", "$gte", "$lt", "$lte", "$contains"]);
-    let listing = prop::sample::select(vec!["$in", "$nin"]);
+    let ordering = prop::sample::select(vec!["$eq", "$ne", "$gt", "$gte", "$lt", "$lte", "$contains", "$exact"]);
+    let listing = prop::sample::select(vec!["$in", "$nin", "$all"]);
     let test = prop_oneof![
         (ordering, value()).prop_map(|(operator, operand)| json!({ operator: operand })),
         (listing, prop::collection::vec(value(), 0..4)).prop_map(|(operator, list)| json!({ operator: list })),
@@ -88,6 +88,11 @@ fn filter() -> impl Strategy<Value = Value> {
         value().prop_map(|operand| json!({ "$not": {"$gt": operand} })),
         value().prop_map(|operand| json!({ "$eq": operand })),
     ];
+    let test = (test, 0..4).prop_map(|(test, form)| match form {
+        0 => json!({ "$elemMatch": test }),
+        1 => json!({"$elemMatch": {"b": test}}),
+        _ => test,
+    });
     let leaf = (path(), test).prop_map(|(path, test)| json!({ path: test }));
     leaf.prop_recursive(3, 12, 3, |inner| {
         prop_oneof![
@@ -131,7 +136,7 @@ proptest! {
     }
 
     #[test]
-    fn filters_are_what_the_naive_ones_are(filter in filter(), a in document(), b in document()) {
+    fn the_ranges_of_a_filter_contain_its_documents(filter in filter(), a in document(), b in document()) {
         reference::judge(&filter, &a, &b);
         let json = postcard::to_stdvec(&Filter::parse(&filter).expect("is one")).expect("memory takes it");
         let back: Filter = postcard::from_bytes(&json).expect("was written so");
@@ -158,19 +163,56 @@ fn refused(filter: Value) -> String {
 #[test]
 fn unknown_operators_are_refused_by_name() {
     assert!(refused(json!({"a": {"$near": 1}})).starts_with("unknown operator '$near': known here are $eq, $ne"));
-    assert!(refused(json!({"$nor": []})).starts_with("unknown operator '$nor': known here are $and, $or, $not"));
+    assert!(refused(json!({"$expr": []})).starts_with("unknown operator '$expr': known here are $and, $or"));
     assert!(refused(json!({"a": {"$size": {"$prefix": "a"}}})).starts_with("unknown operator '$prefix'"));
-    assert_eq!(
-        Patch::parse(&json!({"$rename": {"a": "b"}})).expect_err("unknown").to_string(),
-        format!("unknown operator '$rename': known here are {}", "$set, $unset, $inc, $min, $max, $push, $add, $pull")
-    );
+    assert!(matches!(Patch::parse(&json!({"$bit": {"a": 1}})), Err(QueryError::UnknownOperator { .. })));
+}
+
+#[test]
+fn an_operator_without_a_meaning_in_its_place_is_refused() {
+    for filter in [json!({"a": {"b": {"$gt": 1}}}), json!({"a": {"$in": [{"$gt": 1}]}}), json!({"_id": {"$oid": "1"}})]
+    {
+        assert!(matches!(Filter::parse(&filter), Err(QueryError::Misplaced { .. })), "{filter}");
+    }
+    for patch in
+        [json!({"n": {"$inc": 1}}), json!({"$set": {"n": {"$inc": 1}}}), json!({"$push": {"a": {"$slice": 1}}})]
+    {
+        assert!(matches!(Patch::parse(&patch), Err(QueryError::Misplaced { .. })), "{patch}");
+    }
+    assert!(matches!(Patch::parse(&json!({"$set": {"items.$.n": 1}})), Err(QueryError::Path { .. })));
+    assert!(Patch::parse(&json!({"$set": {"link": {"$ref": "people", "$id": "ada"}}})).is_ok());
+}
+
+#[test]
+fn patterns_have_limits() {
+    let why = |pattern: &str| refused(json!({"a": {"$regex": pattern}}));
+    assert!(why("(a{1000}){1000}").contains("size limit"));
+    assert!(why("(?=a)").contains("look-around"));
+    assert!(why(&"a".repeat(1025)).contains("1024 bytes"));
+    assert!(refused(json!({"$or": vec![json!({"a": {"$regex": "a"}}); 17]})).contains("at most 16"));
+    assert!(passes(json!({"a": {"$regex": r"^[\w.]{1,64}@\w+\b\D", "$options": "i"}}), json!({"a": "A.b@c.d"})));
+}
+
+fn passes(filter: Value, document: Value) -> bool {
+    Filter::parse(&filter).expect("a filter").matches(&document)
+}
+
+#[test]
+fn tests_look_into_arrays() {
+    let order = || json!({"n": [1, 9], "items": [{"sku": "a", "n": 1}, {"sku": "b", "n": 2}], "text": "ab"});
+    assert!(passes(json!({"n": 9, "items.sku": {"$all": ["b", "a"]}}), order()));
+    assert!(passes(json!({"n": {"$gt": 3, "$lt": 5}, "items.sku": "a", "items.n": 2}), order()));
+    assert!(!passes(json!({"n": {"$elemMatch": {"$gt": 3, "$lt": 5}}}), order()));
+    assert!(!passes(json!({"items": {"$elemMatch": {"sku": "a", "n": 2}}}), order()));
+    assert!(!passes(json!({"n": {"$ne": 9}}), order()));
+    assert!(passes(json!({"n": {"$size": 2}}), order()) && !passes(json!({"text": {"$size": 2}}), order()));
 }
 
 #[test]
 fn what_an_operator_cannot_take_is_said() {
     assert_eq!(refused(json!({"$or": []})), "'$or' expects a list of filters, at least one");
     assert_eq!(refused(json!({"a": {"$in": 3}})), "'$in' expects a list of values");
-    assert_eq!(refused(json!({"a": {"$exists": 1}})), "'$exists' expects true or false");
+    assert_eq!(refused(json!({"a": {"$exists": "yes"}})), "'$exists' expects true or false");
     assert!(refused(json!({"a": {"$size": -1}})).starts_with("'$size' expects a count"));
     assert!(refused(json!({"a": {"$gt": 1, "b": 2}})).starts_with("'b' is mixed with operators"));
     assert!(refused(json!([1])).starts_with("a filter must be an object"));
@@ -182,9 +224,8 @@ fn what_an_operator_cannot_take_is_said() {
 }
 
 #[test]
-fn absent_is_not_null() {
-    let passes = |filter: Value, document: Value| Filter::parse(&filter).expect("is one").matches(&document);
-    assert!(!passes(json!({"a": null}), json!({})));
+fn null_matches_a_missing_field() {
+    assert!(passes(json!({"a": null}), json!({})));
     assert!(passes(json!({"a": null}), json!({"a": null})));
     assert!(passes(json!({"a": {"$ne": 1}}), json!({})));
     assert!(passes(json!({"a": {"$exists": false}}), json!({})));
@@ -197,6 +238,7 @@ fn an_exact_match_compares_whole_values() {
     let filter = Filter::exact(example.as_object().expect("is one")).expect("is one");
     assert!(filter.matches(&json!({"name": "a", "at": {"$gt": 1}, "more": 1})));
     assert!(!filter.matches(&json!({"name": "a", "at": 2})));
+    assert!(!filter.matches(&json!({"name": ["a"], "at": {"$gt": 1}})));
 }
 
 #[test]
@@ -205,8 +247,13 @@ fn a_patch_does_what_its_table_says() {
     let patched = |patch: Value| Patch::parse(&patch).expect("is one").apply(&document);
     let done = |patch: Value| patched(patch).expect("fits");
     assert_eq!(done(json!({"$set": {"x.y": 1}}))["x"], json!({"y": 1}));
-    assert_eq!(done(json!({"$unset": ["deep.a", "list.0", "none.at.all"]}))["list"], json!([2, 2]));
-    assert_eq!(done(json!({"$unset": ["list.0", "list.2"]}))["list"], json!([2]));
+    assert_eq!(done(json!({"$unset": ["deep.a", "list.0", "none.at.all"]}))["list"], json!([null, 2, 2]));
+    assert_eq!(done(json!({"$set": {"list.4": 5}}))["list"], json!([1, 2, 2, null, 5]));
+    assert_eq!(done(json!({"$rename": {"deep.a": "deep.c"}, "$mul": {"deep.b": 3}}))["deep"], json!({"b": 6, "c": 1}));
+    assert_eq!(done(json!({"$pop": {"list": -1}}))["list"], json!([2, 2]));
+    assert_eq!(done(json!({"$pull": {"list": {"$gt": 1}}}))["list"], json!([1]));
+    assert_eq!(done(json!({"$push": {"list": {"$each": [3], "$slice": -2}}}))["list"], json!([2, 3]));
+    assert_eq!(done(json!({"$currentDate": {"n": true}}))["n"], "1970-01-01T00:00:00.000Z");
     assert_eq!(done(json!({"$inc": {"n": -3}}))["n"], json!(-2));
     assert_eq!(done(json!({"$inc": {"n": 0.5, "new": 4}}))["new"], json!(4));
     assert_eq!(done(json!({"$min": {"n": 0}, "$max": {"deep.b": 1}}))["deep"]["b"], json!(2));
@@ -217,8 +264,11 @@ fn a_patch_does_what_its_table_says() {
     let error = |patch: Value| patched(patch).expect_err("does not fit").to_string();
     assert_eq!(error(json!({"$inc": {"n": u64::MAX}})), "'n' would be out of range");
     assert_eq!(error(json!({"$push": {"n": 1}})), "'n' is a number, expected an array");
-    assert_eq!(error(json!({"$set": {"n.a": 1}})), "'n.a' is a number, expected an object or an array as its parent");
-    assert_eq!(error(json!({"$set": {"list.3": 1}})), "'list.3' is past the end of the array, which has 3 elements");
+    assert_eq!(error(json!({"$set": {"n.a": 1}})), "'n' is a number, expected an object");
+    assert_eq!(
+        error(json!({"$set": {"list.9999": 1}})),
+        "'list.9999' is too far past the end of the array, which has 3 elements"
+    );
     let none = |patch: Value| Patch::parse(&patch).expect_err("is none").to_string();
     assert_eq!(none(json!({"$set": {"a": 1}, "$inc": {"a.b": 1}})), "'a' and 'a.b' change the same field");
     assert!(none(json!({"$set": {"_id": 1}})).starts_with("a document's '_id' does not change"));
@@ -234,14 +284,7 @@ fn depth_has_a_bound_that_is_met_exactly() {
 }
 
 #[test]
-fn unset_removes_the_named_positions_of_a_long_array() {
-    let document = json!({"_id": "x", "a": (0..12).collect::<Vec<_>>(), "b": [[0, 1], 1, 2]});
-    let patched = |patch: Value| Patch::parse(&patch).expect("a patch").apply(&document).expect("it fits");
-    assert_eq!(patched(json!({"$unset": ["a.2", "a.10"]}))["a"], json!([0, 1, 3, 4, 5, 6, 7, 8, 9, 11]));
-    assert_eq!(patched(json!({"$unset": ["a.11", "a.9", "a.1"]}))["a"], json!([0, 2, 3, 4, 5, 6, 7, 8, 10]));
-    // other changes of the same array refer to the positions before the patch
-    let both = patched(json!({"$set": {"a.10": "ten"}, "$unset": ["a.2", "b.0.1", "b.1"]}));
-    assert_eq!((&both["a"][9], &both["b"]), (&json!("ten"), &json!([[0], 2])));
+fn a_conflict_is_found_between_positions_of_different_lengths() {
     let conflict = Patch::parse(&json!({"$set": {"a.10": 1, "a.2": 1}, "$inc": {"a.10.b": 1}}));
     assert_eq!(conflict.expect_err("the same field").to_string(), "'a.10' and 'a.10.b' change the same field");
 }
@@ -285,7 +328,6 @@ fn every_patch_sort_and_projection_within_the_limits_is_read_by_the_other_nodes(
     let patches = [
         json!({"$push": {"a": deep(DEPTH_MAX - 2)}}),
         json!({"$add": {"a": {"$each": [deep(DEPTH_MAX - 4)]}}}),
-        json!({"$push": {"a": {"$each": [{"$each": 1}]}}}),
         json!({ "$unset": names }),
     ];
     for patch in patches {
@@ -309,7 +351,7 @@ fn values_are_added_to_a_long_array_without_comparing_every_pair() {
 #[test]
 fn ranges_of_a_compound_index_go_on_behind_single_values() {
     let paths: Vec<Path> = ["a", "b"].map(|path| path.parse().expect("is one")).to_vec();
-    let of = |filter: Value| Filter::parse(&filter).expect("is one").key_ranges(&paths, 100);
+    let of = |filter: Value| Filter::parse(&filter).expect("is one").key_ranges(&paths, |_| false, 100);
     let found = of(json!({"a": {"$in": [1, 2]}, "b": {"$gt": 5}}));
     assert_eq!((found.ranges.len(), found.fields, found.points, found.missing), (2, 2, 1, false));
     let found = of(json!({"b": {"$gt": 5}}));

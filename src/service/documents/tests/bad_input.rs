@@ -20,7 +20,8 @@ fn what_is_no_document_is_refused() {
     check_document("{\"_id\": 7}", "not a string");
     check_document("{\"_id\": \"\"}", "is empty");
     check_document(&format!("{{\"_id\": \"{}\"}}", "x".repeat(257)), "257 bytes");
-    check_document(&format!("{{\"a\": \"{}\"}}", "x".repeat(DOCUMENT_BYTES_MAX)), "the limit is 524288");
+    check_document(&format!("{{\"a\": \"{}\"}}", "x".repeat(DOCUMENT_BYTES_MAX)), "the limit is 16777216");
+    check_document("{\"$set\": {}}", "send it as a patch");
     check_document(&format!("{}1{}", "{\"a\":".repeat(1000), "}".repeat(1000)), "not valid JSON");
     check_document(&format!("{}1{}", "{\"a\":".repeat(64), "}".repeat(64)), "deeper than 64");
     let mut deep = json!(1);
@@ -165,7 +166,7 @@ fn a_damaged_or_newer_snapshot_is_refused() {
         damaged[at] ^= 0x55;
         let _ = DocumentState::default().restore(1, &damaged); // never panics
     }
-    bytes[2] = 2; // the format
+    bytes[2] = 3; // the format
     let newer = DocumentState::default().restore(1, &bytes);
-    assert!(newer.as_ref().is_err_and(|why| why.contains("format 2")), "{newer:?}");
+    assert!(newer.as_ref().is_err_and(|why| why.contains("format 3")), "{newer:?}");
 }

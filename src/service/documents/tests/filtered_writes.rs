@@ -2,10 +2,6 @@
 
 use super::*;
 
-fn step(write: Write) -> BatchWrite {
-    BatchWrite { collection: "people".into(), write }
-}
-
 fn written(committed: CommandOutcome) -> Vec<Written> {
     match committed {
         CommandOutcome::Done(CommandResult::Written(written)) => written,
@@ -91,10 +87,7 @@ fn an_expensive_filter_is_refused_for_reads_and_writes_and_the_replicas_do_not_e
     assert_eq!(count, Some(QueryAnswer::Refused(StoreError::Work { max: 1 << 30 })));
     // The log entry contains the error, so the replicas skip the filter.
     let command = it.resolved(StoreCommand::Write(vec![step(Write::DeleteWhere(expensive()))]));
-    match &command {
-        StoreCommand::WriteMatched(_, matched) => assert_eq!(matched[0].ids, Err(StoreError::Work { max: 1 << 30 })),
-        other => panic!("{other:?}"),
-    }
+    assert_eq!(command.matched[0].ids, Err(StoreError::Work { max: 1 << 30 }));
     assert!(matches!(it.commit(command), CommandOutcome::Refused { why: StoreError::Work { .. }, .. }));
 }
 
@@ -110,4 +103,85 @@ fn a_batch_that_reads_too_much_is_refused_and_changes_nothing() {
         other => panic!("{other:?}"),
     }
     assert_eq!(it.find(Find::default()).expect("a page").documents[0].document.value()["n"], 10);
+}
+
+#[test]
+fn workers_that_have_read_the_same_state_claim_different_jobs_in_order() {
+    // Without the index, the entries list spare documents, and there are more workers than spares.
+    for has_index in [false, true] {
+        let mut it = Machinery::with_people();
+        it.load((0..300).map(|n| json!({"_id": format!("{n}"), "state": "new", "rank": n})));
+        if has_index {
+            it.index(IndexSpec::over(["state", "-rank"]));
+        }
+        let claim = FindAndUpdate::patch(filter(json!({"state": "new"})), patch(json!({"state": "taken"})));
+        let claim =
+            it.resolved(StoreCommand::Write(vec![step(Write::First(claim.sorted(sort(json!("-rank"))).into()))]));
+        assert_eq!(claim.matched[0].ids.as_ref().map(Vec::is_empty), Ok(has_index));
+        it.insert(json!({"_id": "300", "state": "new", "rank": 300})).expect("new");
+        for rank in (160..=300).rev() {
+            let job = written(it.commit(claim.clone())).remove(0).document.expect("a job").value();
+            assert_eq!(job, json!({"_id": format!("{rank}"), "state": "taken", "rank": rank}));
+        }
+    }
+}
+
+#[test]
+fn concurrent_upserts_insert_one_document() {
+    let mut it = Machinery::with_people();
+    let count = patch(json!({"$inc": {"n": 1}, "$setOnInsert": {"first": true}}));
+    let upsert = Write::UpsertWhere(filter(json!({"page.name": "home", "n": {"$gt": 0}})), count);
+    let upsert = it.resolved(StoreCommand::Write(vec![step(upsert)]));
+    assert_eq!([0, 1].map(|_| written(it.commit(upsert.clone()))[0].inserted), [1, 0]);
+    let page = it.find(Find::all()).expect("a page");
+    assert_eq!(
+        page.documents[0].document.value(),
+        json!({"_id": "new1", "page": {"name": "home"}, "n": 2, "first": true})
+    );
+}
+
+/// Writes all batches, and returns their sizes.
+fn batches(it: &mut Machinery, write: WriteMany) -> Vec<u64> {
+    let (mut rest, mut sizes) = (Some(write), Vec::new());
+    while let Some(write) = rest {
+        let batch = it.write(Write::Many(write.clone())).expect("a batch");
+        sizes.push(batch.matched);
+        rest = write.remainder(batch.matched, batch.next);
+    }
+    sizes
+}
+
+#[test]
+fn batches_change_each_document_once_although_it_moves_in_the_index() {
+    let mut it = Machinery::with_people();
+    it.index(IndexSpec::over(["n"]));
+    for part in [0..10_000, 10_000..10_050] {
+        it.load(part.map(|n| json!({"_id": format!("{n}"), "n": 0})));
+    }
+    let (all, count) = (filter(json!({"n": {"$gte": 0}})), patch(json!({"$inc": {"n": 1}})));
+    assert_eq!(
+        it.write(Write::PatchWhere(all.clone(), count.clone())),
+        Err(StoreError::TooManyMatches { max: 10_000 })
+    );
+    assert_eq!(batches(&mut it, WriteMany::patch(all, count)), [10_000, 50]);
+    assert_eq!(batches(&mut it, WriteMany::delete(filter(json!({"n": 1}))).limit(10_049)), [10_000, 49]);
+    assert_eq!(it.find(Find::all()).expect("a page").documents[0].document.to_string(), r#"{"_id":"9999","n":1}"#);
+}
+
+#[test]
+fn a_batch_ends_early_if_its_documents_grow() {
+    let mut it = Machinery::with_people();
+    it.load((0..30).map(|n| json!({"_id": format!("{n}")})));
+    let grow = patch(json!({"text": "x".repeat(500_000)}));
+    assert_eq!(batches(&mut it, WriteMany::patch(Filter::default(), grow)), [26, 4]);
+}
+
+#[test]
+fn a_short_reply_names_the_document_that_it_leaves_out() {
+    let mut it = Machinery::with_people();
+    it.insert(json!({"_id": "a"})).expect("new");
+    let take = StoreCommand::Write(vec![step(Write::First(FindAndUpdate::delete(Filter::default()).into()))]);
+    let [first, second] = [0, 1].map(|_| encoding::encoded(&it.commit(it.resolved(take.clone()))));
+    assert_eq!(it.store.short_reply(&first), encoding::encoded(&CommandOutcome::DocumentsForgotten(vec!["a".into()])));
+    assert_eq!(it.store.short_reply(&second), second);
 }

@@ -29,7 +29,7 @@ fn a_million_documents() {
     for start in (0..DOCUMENTS).step_by(1000) {
         let step = |n| BatchWrite { collection: "people".into(), write: Write::Insert(document(n)) };
         let command = StoreCommand::Write((start..start + 1000).map(step).collect());
-        let bytes = postcard::to_stdvec(&command).expect("plain values");
+        let bytes = command.into_entry();
         it.at += 1;
         let clock = Instant::now();
         it.store.apply(LogId { index: it.at, term: 1 }, &bytes);

@@ -2,9 +2,13 @@
 
 mod bad_input;
 mod filtered_writes;
+mod large;
 mod measure;
 mod model;
+mod older_stores;
+mod queries;
 
+use super::entry::{PreparedCommand, StoreEntry};
 use super::query::{Filter, Patch, Sort};
 use super::*;
 use crate::protocol::replicated_log::{LogId, QueryOutcome, StateMachine};
@@ -27,18 +31,27 @@ impl Machinery {
         it
     }
 
-    pub(super) fn commit(&mut self, command: StoreCommand) -> CommandOutcome {
+    pub(super) fn commit(&mut self, command: impl Into<PreparedCommand>) -> CommandOutcome {
+        self.apply(&StoreEntry::Command(command.into()).encode())
+    }
+
+    pub(super) fn apply(&mut self, entry: &[u8]) -> CommandOutcome {
         self.at += 1;
-        let bytes = postcard::to_stdvec(&command).expect("plain values");
-        let reply = self.store.apply(LogId { index: self.at, term: 1 }, &bytes);
+        let reply = self.store.apply(LogId { index: self.at, term: 1 }, entry);
         postcard::from_bytes(&reply).expect("a reply")
     }
 
     /// Evaluates the filters of a command, as the receiving node does before the proposal.
-    pub(super) fn resolved(&self, command: StoreCommand) -> StoreCommand {
-        let Some(question) = by_filter::question(&command) else { return command };
-        let value = self.ask(question).expect("an answer");
-        by_filter::resolved(command, Ok(value)).expect("its answer")
+    pub(super) fn resolved(&self, command: StoreCommand) -> PreparedCommand {
+        let Some(question) = by_filter::question(&command) else { return command.into() };
+        let Some(QueryAnswer::Matched(matched)) = self.ask(question) else { panic!("another answer") };
+        PreparedCommand { matched, new_ids: vec![format!("new{}", self.at)], ..command.into() }
+    }
+
+    /// Inserts up to 10,000 documents with one entry.
+    pub(super) fn load(&mut self, documents: impl IntoIterator<Item = Value>) {
+        let steps = documents.into_iter().map(|value| step(Write::Insert(Document::new(&value).expect("a document"))));
+        assert!(matches!(self.commit(StoreCommand::Write(steps.collect())), CommandOutcome::Done(_)));
     }
 
     /// Lets time pass for the store's clock.
@@ -122,6 +135,10 @@ pub(super) fn patch(value: Value) -> Patch {
 
 pub(super) fn sort(value: Value) -> Sort {
     Sort::parse(&value).expect("a sort")
+}
+
+fn step(write: Write) -> BatchWrite {
+    BatchWrite { collection: "people".into(), write }
 }
 
 fn ids(page: &DocumentPage) -> Vec<&str> {
@@ -312,7 +329,7 @@ fn pages_show_the_state_of_the_first_one_and_say_so_when_it_is_gone() {
         let cursor = first.cursor.clone().expect("more follow");
         let other = Find::matching(filter(json!({"n": 1}))).resume_at(cursor.clone());
         assert!(matches!(it.find(other), Err(StoreError::CursorForeign(_))));
-        assert!(matches!(it.find(find().resume_at("nwc1-00")), Err(StoreError::CursorForeign(_))));
+        assert!(matches!(it.find(find().resume_at("nwc2-00")), Err(StoreError::CursorForeign(_))));
         assert!(matches!(it.find(find().resume_at("é")), Err(StoreError::CursorForeign(_))));
         for n in 0..3 {
             it.insert(json!({"_id": format!("{n}y{}", it.at)})).expect("new");

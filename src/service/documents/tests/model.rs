@@ -1,12 +1,11 @@
 //! Runs random commands and compares the store with a plain map as its model.
 
 use super::*;
-use crate::service::documents::query::reference;
 use std::collections::BTreeMap;
 
 type Model = BTreeMap<String, Value>;
 
-const FILTERS: usize = 7;
+const FILTERS: usize = 13;
 
 fn some_filter(rng: &mut fastrand::Rng) -> Value {
     let n = rng.u32(0..6);
@@ -17,14 +16,21 @@ fn some_filter(rng: &mut fastrand::Rng) -> Value {
         3 => json!({"tag": {"$in": ["t0", "t2"]}, "n": {"$lt": n}}),
         4 => json!({"_id": {"$gte": format!("d{n}")}}),
         5 => json!({"n": {"$ne": n}}),
+        6 => json!({"tag": null}),
+        7 => json!({"tag": {"$gt": "t0", "$lt": "t2"}}),
+        8 => json!({"tag": {"$elemMatch": {"$gt": "t0", "$lt": "t2"}}}),
+        9 => json!({"tag": {"$exists": true}, "n": {"$in": [1, 3, n]}}),
+        10 => json!({"tag": {"$regex": "^t[12]"}}),
+        11 => json!({"_id": {"$in": ["d1", "d17", "d2", "d30", "d4"]}}),
         _ => json!({}),
     }
 }
 
 fn some_document(rng: &mut fastrand::Rng) -> Value {
     let mut document = json!({"_id": format!("d{}", rng.u32(0..60)), "n": rng.u32(0..6)});
-    match rng.u32(0..4) {
+    match rng.u32(0..5) {
         0 => {}
+        4 => document["tag"] = (0..rng.u32(0..4)).map(|_| format!("t{}", rng.u32(0..3))).collect(),
         1 => document["tag"] = json!(rng.u32(0..3)),
         _ => document["tag"] = json!(format!("t{}", rng.u32(0..3))),
     }
@@ -43,23 +49,33 @@ fn modelled(model: &mut Model, write: &Write) -> Option<()> {
             Some(())
         }
         Write::PatchWhere(filter, patch) => {
-            let filter = filter.to_json();
-            for value in model.values_mut().filter(|value| reference::matches(&filter, value)) {
+            for value in model.values_mut().filter(|value| filter.matches(value)) {
                 *value = patch.apply(value).ok()?;
             }
             Some(())
         }
         Write::DeleteWhere(filter) => {
-            let filter = filter.to_json();
-            model.retain(|_, value| !reference::matches(&filter, value));
+            model.retain(|_, value| !filter.matches(value));
             Some(())
         }
         Write::Delete(id, _) => {
             model.remove(id);
             Some(())
         }
+        Write::First(write) => {
+            let matching = model.values_mut().filter(|value| write.filter.matches(value));
+            if let Some(first) = matching.min_by(|a, b| write.sort.compare(a, b)) {
+                *first = write.patch.as_ref()?.apply(first).ok()?;
+            }
+            Some(())
+        }
         _ => None,
     }
+}
+
+fn some_sort(rng: &mut fastrand::Rng) -> Sort {
+    let fields = rng.usize(0..4);
+    sort((0..fields).map(|_| ["n", "-n", "tag", "-tag", "-_id"][rng.usize(0..5)]).collect())
 }
 
 fn some(rng: &mut fastrand::Rng) -> Document {
@@ -68,7 +84,7 @@ fn some(rng: &mut fastrand::Rng) -> Document {
 
 fn some_write(rng: &mut fastrand::Rng) -> Write {
     let document = some(rng);
-    match rng.u32(0..12) {
+    match rng.u32(0..14) {
         0..=4 => Write::Upsert(document),
         5..=6 => Write::Insert(document),
         7..=8 => Write::Delete(document.id().expect("its id"), None),
@@ -79,7 +95,11 @@ fn some_write(rng: &mut fastrand::Rng) -> Write {
                 1 => json!({"$inc": {"n": 1}}),
                 _ => json!({"$push": {"tag": 1}}), // does not fit strings
             };
-            Write::PatchWhere(filter(some_filter(rng)), patch(change))
+            let (filter, patch) = (filter(some_filter(rng)), patch(change));
+            match rng.bool() {
+                true => Write::PatchWhere(filter, patch),
+                false => Write::First(FindAndUpdate::patch(filter, patch).sorted(some_sort(rng)).into()),
+            }
         }
     }
 }
@@ -98,13 +118,13 @@ fn all(it: &Machinery, find: Find) -> Vec<Value> {
 }
 
 fn compare(it: &Machinery, model: &Model, rng: &mut fastrand::Rng) {
-    let (wanted, orders) = (some_filter(rng), [json!([]), json!(["n"]), json!(["-n", "tag"]), json!(["tag"])]);
-    let order = sort(orders[rng.usize(0..orders.len())].clone());
-    let mut expected: Vec<Value> = model.values().filter(|value| reference::matches(&wanted, value)).cloned().collect();
-    expected.sort_by(|a, b| order.compare(a, b));
-    let find = Find::matching(filter(wanted.clone())).sorted(order).limit(rng.u32(1..40));
+    let (wanted, order, skip) = (some_filter(rng), some_sort(rng), rng.usize(0..3));
+    let matching = filter(wanted.clone());
+    let mut expected: Vec<Value> = model.values().filter(|value| matching.matches(value)).cloned().collect();
+    expected.sort_by_cached_key(|value| order.key(value));
+    let find = Find::matching(filter(wanted.clone())).sorted(order).skip(skip as u32).limit(rng.u32(1..20));
     let found = all(it, find.clone());
-    assert_eq!(found, expected, "{wanted} {:?}", it.plan(find));
+    assert_eq!(found, expected[skip.min(expected.len())..], "{find:?} {:?}", it.plan(find.clone()));
     let count = it.ask(StoreQuery::Count("people".into(), Find::matching(filter(wanted))));
     assert_eq!(count, Some(QueryAnswer::Count(expected.len() as u64)));
 }
@@ -127,8 +147,8 @@ fn it_holds_and_finds_what_the_model_does() {
         ];
         for step in 0..160 {
             let command = match rng.u32(0..20) {
-                0 => StoreCommand::CreateIndex("people".into(), specs[rng.usize(0..specs.len())].clone()),
-                1 => StoreCommand::DropIndex("people".into(), specs[rng.usize(0..specs.len())].name.clone()),
+                0 => StoreCommand::CreateIndex("people".into(), specs[rng.usize(0..specs.len())].clone()).into(),
+                1 => StoreCommand::DropIndex("people".into(), specs[rng.usize(0..specs.len())].name.clone()).into(),
                 _ => {
                     let writes: Vec<Write> = (0..rng.usize(1..4)).map(|_| some_write(&mut rng)).collect();
                     // other writes are done between the evaluation of the filters and the command

@@ -1,0 +1,78 @@
+//! Commands that change the first matching document and show it.
+
+use super::read::paths;
+use super::read_json;
+use super::target::StoreArgs;
+use super::write::{IdempotencyArgs, of};
+use crate::cli::CliError;
+use crate::cli::terminal::Terminal;
+use crate::http::client::HttpClientRequest;
+use serde_json::{Value, json};
+
+/// Delete the first matching document atomically, and show it
+#[derive(clap::Args)]
+#[command(after_help = "\
+The exit status is 5 if no document matches.
+
+Example:
+  nodewright docs find-and-delete jobs '{\"state\":\"done\"}' --sort created --dir store")]
+pub(super) struct FirstArgs {
+    /// Name of the collection
+    collection: String,
+    /// Filter as JSON
+    filter: String,
+    /// Fields that decide which document is the first; the prefix '-' sorts in descending order
+    #[arg(long, value_name = "PATHS", allow_hyphen_values = true, value_parser = paths)]
+    sort: Option<String>,
+    /// Fields to show, or fields to omit if each has the prefix '-'
+    #[arg(long, value_name = "PATHS", allow_hyphen_values = true, value_parser = paths)]
+    fields: Option<String>,
+    #[command(flatten)]
+    once: IdempotencyArgs,
+    #[command(flatten)]
+    at: StoreArgs,
+}
+
+/// Change the first matching document atomically, and show it
+#[derive(clap::Args)]
+#[command(after_help = "\
+Two workers never claim the same document. The exit status is 5 if no document matches.
+
+Examples:
+  nodewright docs find-and-update jobs '{\"state\":\"new\"}' '{\"$set\":{\"state\":\"taken\"}}' --sort=-priority --dir store
+  nodewright docs find-and-update people '{\"name\":\"Ada\"}' '{\"$inc\":{\"visits\":1}}' --upsert --dir store")]
+pub(super) struct UpdateFirstArgs {
+    #[command(flatten)]
+    first: FirstArgs,
+    /// Patch as JSON
+    patch: String,
+    /// If no document matches, create one from the filter's values and the patch
+    #[arg(long)]
+    upsert: bool,
+    /// Show the document as it was before the change
+    #[arg(long)]
+    before: bool,
+}
+
+pub(super) fn update(args: &UpdateFirstArgs, terminal: &Terminal) -> Result<(), CliError> {
+    let (patch, returns) = (read_json("the patch", &args.patch)?, if args.before { "before" } else { "after" });
+    send(&args.first, "/find_and_update", json!({ "patch": patch, "upsert": args.upsert, "return": returns }), terminal)
+}
+
+pub(super) fn delete(args: &FirstArgs, terminal: &Terminal) -> Result<(), CliError> {
+    send(args, "/find_and_delete", json!({}), terminal)
+}
+
+fn send(args: &FirstArgs, route: &str, mut body: Value, terminal: &Terminal) -> Result<(), CliError> {
+    body["filter"] = read_json("the filter", &args.filter)?;
+    (body["sort"], body["projection"]) = (json!(args.sort), json!(args.fields));
+    let mut target = args.at.open(terminal)?;
+    let reply = target.write(HttpClientRequest::new("POST", of(&args.collection, route)).json(&body), &args.once)?;
+    let result = target.well(reply.value())?;
+    let is_found = !result["id"].is_null();
+    if is_found || args.at.json {
+        terminal.report(args.at.json, &result, &result["document"].to_string());
+    }
+    let message = if args.at.json { "" } else { "no document matches (nothing was changed)" };
+    if is_found { Ok(()) } else { Err(CliError { status: 5, message: message.into() }) }
+}

@@ -1,0 +1,137 @@
+//! Writes by filter in batches, with a progress report and a way to continue.
+
+use super::target::StoreTarget;
+use super::{failed, status_of};
+use crate::cli::CliError;
+use crate::cli::serving::stop_requests;
+use crate::http::Problem;
+use crate::http::client::{HttpClientRequest, new_key};
+use crate::protocol::replicated_log::IdempotencyKey;
+use crate::service::documents::next_batch_key;
+use crate::words::counted;
+use serde_json::{Value, json};
+
+/// The usual exit status after Ctrl-C.
+const INTERRUPTED: u8 = 130;
+
+/// Options of a write by filter
+#[derive(clap::Args)]
+pub(super) struct BatchArgs {
+    /// Stop after this number of matching documents, in the order of their ids
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// Continue an earlier write after this id
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    after: Option<String>,
+    /// Write all matching documents or none; at most 10,000 documents
+    #[arg(long, conflicts_with_all = ["limit", "after"])]
+    atomic: bool,
+}
+
+/// The state of a write between two batches.
+struct Position {
+    after: Option<String>,
+    limit: Option<u64>,
+    /// The idempotency key of the next batch.
+    key: IdempotencyKey,
+    /// The result of the last batch, with the counters of all batches; null before the first batch.
+    sum: Value,
+}
+
+impl BatchArgs {
+    pub(super) fn refuse_without_filter(&self) -> Result<(), CliError> {
+        match self.limit.is_some() || self.after.is_some() {
+            true => Err(CliError::usage("--limit and --after belong to --where (nothing was done)")),
+            false => Ok(()),
+        }
+    }
+
+    /// Sends `body` to the route `path` until all batches are done, and returns the sums.
+    pub(super) fn write(
+        &self,
+        target: &mut StoreTarget<'_>,
+        path: &str,
+        mut body: Value,
+        key: Option<IdempotencyKey>,
+    ) -> Result<Value, CliError> {
+        let key = key.unwrap_or_else(new_key);
+        let mut position = Position { after: self.after.clone(), limit: self.limit, key, sum: Value::Null };
+        // Ctrl-C waits for the running batch. Otherwise, nobody would know where to continue.
+        let interrupts = stop_requests(false)?;
+        body["batches"] = json!(!self.atomic && body["upsert"] != true);
+        loop {
+            (body["after"], body["limit"]) = (json!(position.after), json!(position.limit));
+            target.client.idempotency_key(position.key);
+            let result = target.client.call(HttpClientRequest::new("POST", path).json(&body)).and_then(|it| it.value());
+            target.terminal.progress_done();
+            match result {
+                Ok(batch) => position.advance(batch),
+                Err(problem) if position.sum.is_null() => return Err(failed(&problem, target.json, target.terminal)),
+                Err(problem) => return Err(position.stopped(Some(&problem), target)),
+            }
+            if position.after.is_none() || position.limit == Some(0) {
+                if !target.json
+                    && let Some(id) = &position.after
+                {
+                    target.terminal.note(&format!("more documents may match: continue with --after {}", quoted(id)));
+                }
+                return Ok(position.sum);
+            }
+            if interrupts.try_recv().is_ok() {
+                return Err(position.stopped(None, target));
+            }
+            match target.json {
+                true => target.terminal.json(&json!({ "progress": position.sum, "continue": position.options(true) })),
+                false => target.terminal.progress(&format!("{} written", position.documents())),
+            }
+        }
+    }
+}
+
+impl Position {
+    fn advance(&mut self, mut batch: Value) {
+        let count = |result: &Value, name: &str| result[name].as_u64().unwrap_or(0);
+        self.after = batch["next"].as_str().map(String::from);
+        self.limit = self.limit.map(|limit| limit.saturating_sub(count(&batch, "matched")));
+        self.key = next_batch_key(self.key);
+        for name in ["matched", "changed", "deleted"] {
+            batch[name] = json!(count(&batch, name) + count(&self.sum, name));
+        }
+        self.sum = batch;
+    }
+
+    fn documents(&self) -> String {
+        counted(self.sum["matched"].as_u64().unwrap_or(0), "document")
+    }
+
+    /// Returns the options that continue the write.
+    fn options(&self, with_key: bool) -> String {
+        let options = [
+            self.after.as_ref().map(|id| format!("--after {}", quoted(id))),
+            self.limit.map(|limit| format!("--limit {limit}")),
+            with_key.then(|| format!("--key {:032x}", self.key)),
+        ];
+        options.into_iter().flatten().collect::<Vec<_>>().join(" ")
+    }
+
+    /// Returns the error for a write that stops after some batches: because of `problem`, or else because of Ctrl-C.
+    fn stopped(&self, problem: Option<&Problem>, target: &StoreTarget<'_>) -> CliError {
+        // A batch that may be done needs its key again. A rejected batch would get the same rejection with that key.
+        let may_be_done = problem.is_some_and(|problem| problem.effect() != crate::error::Effect::NotDone);
+        let (status, options) = (problem.map_or(INTERRUPTED, status_of), self.options(may_be_done));
+        if target.json {
+            target.terminal.json(&json!({ "problem": problem, "progress": self.sum, "continue": options }));
+            return CliError { status, message: String::new() };
+        }
+        let why = problem.map_or("interrupted".into(), |problem| format!("a batch has failed: {problem}"));
+        let when = if may_be_done { " within 10 minutes" } else { "" };
+        let message =
+            format!("{why}\nearlier batches have written {}; continue{when} with {options}", self.documents());
+        CliError { status, message }
+    }
+}
+
+/// Quotes an id for a shell.
+fn quoted(id: &str) -> String {
+    format!("'{}'", id.replace('\'', r"'\''"))
+}

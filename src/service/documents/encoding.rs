@@ -1,0 +1,14 @@
+//! The binary form of the store's entries, queries and replies.
+
+use bytes::Bytes;
+use serde::Serialize;
+
+pub(super) fn encoded<T: Serialize>(value: &T) -> Bytes {
+    // Serializing plain values into memory cannot fail.
+    postcard::to_stdvec(value).unwrap_or_default().into()
+}
+
+/// Returns the length of [`encoded`], without copying the value.
+pub(super) fn encoded_size<T: Serialize>(value: &T) -> usize {
+    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or_default()
+}

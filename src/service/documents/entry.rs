@@ -1,0 +1,138 @@
+//! The store's entries in the replicated log.
+
+use super::command::{BatchWrite, StoreCommand, Write};
+use super::document::DOCUMENT_BYTES_MAX;
+use super::encoding::{encoded, encoded_size};
+use super::error::StoreError;
+use super::store_query::Matched;
+use crate::id::NodeId;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Maximum encoded size of a batch besides its largest write, in bytes.
+pub const BATCH_BYTES_MAX: usize = (1 << 20) - 128;
+/// Maximum encoded size of one write, in bytes.
+const ONE_WRITE_BYTES_MAX: usize = DOCUMENT_BYTES_MAX + (64 << 10);
+/// The first byte of each entry. Entries of the first format start with a smaller byte.
+pub(super) const FORMAT: u8 = 0x42;
+
+/// The content of a log entry.
+#[derive(Serialize, Deserialize)]
+pub(super) enum StoreEntry {
+    Command(PreparedCommand),
+    /// A part of an entry that is too large for the log. See [`super::upload`].
+    Part {
+        upload: UploadId,
+        bytes: Bytes,
+    },
+    /// Applies the entry that consists of the upload's parts, which has this length.
+    Assemble {
+        upload: UploadId,
+        length: u64,
+    },
+    /// Deletes the upload's parts.
+    Discard(UploadId),
+}
+
+/// Identifies the parts of one large entry.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct UploadId {
+    pub(super) node: NodeId,
+    pub(super) random: u64,
+}
+
+/// A command, with all values that the replicas cannot compute in the same way.
+#[derive(Serialize, Deserialize, Clone, Debug)]
+pub struct PreparedCommand {
+    pub(super) command: StoreCommand,
+    /// The documents for each write by filter, in the order of the writes.
+    pub(super) matched: Vec<Matched>,
+    /// One unused id for each upsert by filter.
+    pub(super) new_ids: Vec<String>,
+    /// The time of the proposing node, in milliseconds since 1970.
+    pub(super) unix_ms: u64,
+}
+
+impl StoreEntry {
+    pub(super) fn encode(&self) -> Bytes {
+        encoded(&(FORMAT, self))
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()
+    }
+}
+
+impl StoreCommand {
+    /// Returns the log entry of a command that has no filters and needs no new ids.
+    pub fn into_entry(self) -> Bytes {
+        StoreEntry::Command(self.into()).encode()
+    }
+}
+
+impl From<StoreCommand> for PreparedCommand {
+    fn from(command: StoreCommand) -> Self {
+        PreparedCommand { command, matched: Vec::new(), new_ids: Vec::new(), unix_ms: 0 }
+    }
+}
+
+impl PreparedCommand {
+    /// Checks a command as far as possible without the store, and gives ids to new documents.
+    ///
+    /// # Errors
+    /// Returns the position of the invalid write, and the reason.
+    pub(super) fn new(
+        mut command: StoreCommand,
+        unix_ms: u64,
+        mut new_id: impl FnMut() -> String,
+    ) -> Result<Self, (usize, StoreError)> {
+        command.check()?;
+        let mut new_ids = Vec::new();
+        if let StoreCommand::Write(steps) = &mut command {
+            for (at, BatchWrite { write, .. }) in steps.iter_mut().enumerate() {
+                match write {
+                    Write::Insert(document) | Write::Upsert(document) => {
+                        *document = document.with_id(&mut new_id).map_err(|why| (at, why))?;
+                    }
+                    Write::Replace(document, _) if document.id().is_none() => {
+                        let why = "it has no '_id' to identify the document to replace";
+                        return Err((at, StoreError::Document(why.into())));
+                    }
+                    Write::UpsertWhere(..) => new_ids.push(new_id()),
+                    Write::First(write) if write.upsert => new_ids.push(new_id()),
+                    _ => {}
+                }
+            }
+        }
+        Ok(PreparedCommand { command, matched: Vec::new(), new_ids, unix_ms })
+    }
+
+    /// Returns the bytes of the command's entry.
+    ///
+    /// # Errors
+    /// The command exceeds a limit on its size.
+    pub(super) fn into_entry(self) -> Result<Bytes, StoreError> {
+        let entry = StoreEntry::Command(self);
+        let bytes = entry.encode();
+        if bytes.len() > BATCH_BYTES_MAX
+            && let StoreEntry::Command(prepared) = &entry
+        {
+            let largest = match &prepared.command {
+                StoreCommand::Write(steps) => steps.iter().map(encoded_size).max().unwrap_or(0),
+                _ => 0,
+            };
+            check_size("bytes in a write", largest, ONE_WRITE_BYTES_MAX)?;
+            let others = encoded_size(&prepared.command) - largest;
+            check_size("bytes in a batch besides its largest write", others, BATCH_BYTES_MAX)?;
+        }
+        Ok(bytes)
+    }
+}
+
+fn check_size(what: &str, bytes: usize, max: usize) -> Result<(), StoreError> {
+    if bytes > max {
+        Err(StoreError::TooMany { what: what.into(), asked: bytes as u64, max: max as u64 })
+    } else {
+        Ok(())
+    }
+}

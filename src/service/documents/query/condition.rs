@@ -1,0 +1,118 @@
+//! The parsed form of a filter, and its evaluation.
+
+use super::order::{ValueType, compare, equal};
+use super::path::{Path, Reached};
+use super::pattern::Pattern;
+use serde_json::Value;
+use std::cmp::Ordering;
+
+/// A condition on a document, or on an element of an array.
+#[derive(Clone, Debug)]
+pub(super) enum Condition {
+    And(Vec<Condition>),
+    Or(Vec<Condition>),
+    Not(Box<Condition>),
+    /// At least one end of the path passes the test.
+    Field(Path, Test),
+    /// The value itself passes the test, as in `{"$elemMatch": {"$gt": 3}}`.
+    Itself(Test),
+}
+
+/// A test of one value. Negative operators, such as `$ne`, are a [`Condition::Not`] around a test.
+#[derive(Clone, Debug)]
+pub(super) enum Test {
+    /// `$eq` and `$in`. The values are sorted and have no duplicates.
+    In(Vec<Value>),
+    Compare {
+        operand: Value,
+        order: Ordering,
+        or_equal: bool,
+    },
+    Prefix(String),
+    Regex(Pattern),
+    Type(ValueType),
+    Exists,
+    Exact(Value),
+    Contains(Value),
+    /// A condition on the length of an array.
+    Size(Box<Condition>),
+    /// `$elemMatch`
+    Element(Box<Condition>),
+}
+
+impl Condition {
+    pub(super) fn negated(self) -> Self {
+        Self::Not(Box::new(self))
+    }
+
+    pub(super) fn matches(&self, value: &Value) -> bool {
+        self.holds(Reached::Element(value))
+    }
+
+    pub(super) fn holds(&self, subject: Reached<'_>) -> bool {
+        match self {
+            Self::And(conditions) => conditions.iter().all(|condition| condition.holds(subject)),
+            Self::Or(conditions) => conditions.iter().any(|condition| condition.holds(subject)),
+            Self::Not(condition) => !condition.holds(subject),
+            Self::Field(path, test) => subject.value().is_some_and(|value| path.any(value, |end| test.holds(end))),
+            Self::Itself(test) => test.holds(subject),
+        }
+    }
+
+    /// Returns the first name of each path.
+    pub(super) fn roots(&self) -> Vec<&str> {
+        match self {
+            Self::And(conditions) | Self::Or(conditions) => conditions.iter().flat_map(Self::roots).collect(),
+            Self::Not(condition) => condition.roots(),
+            Self::Field(path, _) => vec![path.root()],
+            Self::Itself(_) => Vec::new(),
+        }
+    }
+
+    /// Returns tests that every matching document passes.
+    pub(super) fn required(&self) -> Vec<(&Path, &Test)> {
+        match self {
+            Self::And(conditions) => conditions.iter().flat_map(Self::required).collect(),
+            Self::Or(conditions) if conditions.len() == 1 => conditions[0].required(),
+            Self::Field(path, test) => vec![(path, test)],
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl Test {
+    fn holds(&self, end: Reached<'_>) -> bool {
+        match end {
+            Reached::Field(array @ Value::Array(items)) if self.applies_to_elements() => {
+                self.accepts(array) || items.iter().any(|item| self.accepts(item))
+            }
+            Reached::Field(value) | Reached::Element(value) => self.accepts(value),
+            Reached::Missing => matches!(self, Self::In(_) | Self::Compare { .. }) && self.accepts(&Value::Null),
+            Reached::DeadEnd => false,
+        }
+    }
+
+    fn applies_to_elements(&self) -> bool {
+        matches!(self, Self::In(_) | Self::Compare { .. } | Self::Prefix(_) | Self::Regex(_) | Self::Type(_))
+    }
+
+    fn accepts(&self, value: &Value) -> bool {
+        match (self, value) {
+            (Self::In(list), _) => list.binary_search_by(|item| compare(item, value)).is_ok(),
+            (Self::Compare { operand, order, or_equal }, _) if ValueType::of(operand) == ValueType::of(value) => {
+                let found = compare(value, operand);
+                found == *order || *or_equal && found.is_eq()
+            }
+            (Self::Prefix(start), Value::String(text)) => text.starts_with(start.as_str()),
+            (Self::Regex(pattern), Value::String(text)) => pattern.matches(text),
+            (Self::Type(wanted), _) => ValueType::of(value) == *wanted,
+            (Self::Exists, _) => true,
+            (Self::Exact(operand), _) => equal(value, operand),
+            (Self::Contains(part), Value::Array(items)) => items.iter().any(|item| equal(item, part)),
+            (Self::Contains(Value::String(part)), Value::String(text)) => text.contains(part.as_str()),
+            (Self::Size(condition), Value::Array(items)) => condition.matches(&items.len().into()),
+            (Self::Element(condition), Value::Array(items)) => items.iter().any(|item| condition.matches(item)),
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Groups of documents, with counts, sums, minima, maxima and averages.
+
+use super::number::Total;
+use super::order::{compare, encoded};
+use super::path::{Path, PathSegment};
+use super::sort::Sort;
+use super::{ID, QueryError, as_json};
+use serde_json::{Map, Number, Value, json};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+const ACCUMULATORS: &str = "$count, $sum, $min, $max, $avg";
+/// Maximum number of paths in `by`, and of computed fields.
+const FIELDS_MAX: usize = 32;
+
+/// Describes groups of documents, and the values to compute for each group. All members are optional.
+///
+/// ```json
+/// {"by": "city", "fields": {"people": {"$count": {}}, "age": {"$avg": "age"}}, "sort": "-people", "limit": 10}
+/// ```
+///
+/// | member | meaning |
+/// |---|---|
+/// | `unwind` | the path of an array: the document counts once for each element, which takes the array's place |
+/// | `by` | a path, or a list of paths. Without `by`, all documents form one group |
+/// | `fields` | at most 32 names, each with `$count`, `$sum`, `$min`, `$max` or `$avg`; default: `count` |
+/// | `sort`, `limit` | the order of the groups (default: by `_id`), and their maximum number |
+///
+/// Each group becomes an object such as `{"_id": "Graz", "people": 3, "age": 41.5}`. For a list of paths, `_id` is an
+/// object. A missing field counts as null. `$sum` and `$avg` use only numbers, and give null beyond 1.8e308. `$min` and
+/// `$max` skip null. Paths may start with `$`, as in MongoDB.
+#[derive(Clone)]
+pub struct Grouping {
+    source: Value,
+    unwind: Option<Path>,
+    by: Vec<Path>,
+    fields: Vec<(String, Accumulator)>,
+    sort: Option<Sort>,
+    limit: usize,
+}
+
+#[derive(Clone)]
+enum Accumulator {
+    /// Adds this number for each document.
+    Count(Number),
+    Sum(Path),
+    Average(Path),
+    Min(Path),
+    Max(Path),
+}
+
+fn parse_path(value: &Value) -> Result<Path, QueryError> {
+    let text =
+        value.as_str().ok_or(QueryError::Shape { what: "a path", wants: "a string, such as \"address.city\"" })?;
+    text.strip_prefix('$').unwrap_or(text).parse()
+}
+
+impl Accumulator {
+    fn parse(name: &str, value: &Value) -> Result<(String, Self), QueryError> {
+        if name == ID || name.parse::<Path>()?.root() != name {
+            return Err(QueryError::Path {
+                path: name.into(),
+                why: "cannot name a computed field: choose a plain name",
+            });
+        }
+        let shape =
+            QueryError::Shape { what: "a computed field", wants: "one operator, such as {\"$sum\": \"price\"}" };
+        let (operator, operand) =
+            value.as_object().filter(|it| it.len() == 1).and_then(|it| it.iter().next()).ok_or(shape)?;
+        let accumulator = match (operator.as_str(), operand) {
+            ("$count", _) if *operand == json!({}) => Self::Count(1.into()),
+            ("$count", _) => return Err(QueryError::Operand { operator: operator.clone(), wants: "{}" }),
+            ("$sum", Value::Number(each)) => Self::Count(each.clone()),
+            ("$sum", _) => Self::Sum(parse_path(operand)?),
+            ("$avg", _) => Self::Average(parse_path(operand)?),
+            ("$min", _) => Self::Min(parse_path(operand)?),
+            ("$max", _) => Self::Max(parse_path(operand)?),
+            _ => return Err(QueryError::UnknownOperator { operator: operator.clone(), known: ACCUMULATORS }),
+        };
+        Ok((name.into(), accumulator))
+    }
+
+    fn path(&self) -> Option<&Path> {
+        match self {
+            Self::Count(_) => None,
+            Self::Sum(path) | Self::Average(path) | Self::Min(path) | Self::Max(path) => Some(path),
+        }
+    }
+}
+
+impl Grouping {
+    /// Parses a grouping.
+    ///
+    /// # Errors
+    /// Fails if the grouping is malformed or exceeds a limit.
+    pub fn parse(value: &Value) -> Result<Self, QueryError> {
+        let shape = |what, wants| QueryError::Shape { what, wants };
+        let is_known = |name: &String| ["unwind", "by", "fields", "sort", "limit"].contains(&name.as_str());
+        if !value.as_object().is_some_and(|members| members.keys().all(is_known)) {
+            return Err(shape("a grouping", "an object with some of 'by', 'fields', 'unwind', 'sort' and 'limit'"));
+        }
+        let member = |name| value.get(name).filter(|member| !member.is_null());
+        let by = match member("by") {
+            Some(Value::Array(paths)) if paths.len() > FIELDS_MAX => return Err(shape("'by'", "at most 32 paths")),
+            Some(Value::Array(paths)) => paths.iter().map(parse_path).collect::<Result<_, _>>()?,
+            path => path.into_iter().map(parse_path).collect::<Result<_, _>>()?,
+        };
+        let fields: Vec<(String, Accumulator)> = match member("fields") {
+            None => vec![("count".into(), Accumulator::Count(1.into()))],
+            Some(Value::Object(fields)) if fields.len() <= FIELDS_MAX => {
+                fields.iter().map(|(name, value)| Accumulator::parse(name, value)).collect::<Result<_, _>>()?
+            }
+            Some(_) => return Err(shape("'fields'", "an object with at most 32 names")),
+        };
+        let sort = member("sort").map(Sort::parse).transpose()?;
+        let is_unknown = |root: &&str| *root != ID && fields.iter().all(|(name, _)| name != root);
+        if let Some(path) = sort.iter().flat_map(Sort::roots).find(is_unknown) {
+            return Err(QueryError::Path {
+                path: path.into(),
+                why: "is not in a group: sort by '_id' or a computed field",
+            });
+        }
+        let limit = member("limit").map_or(Some(u64::MAX), Value::as_u64).filter(|limit| *limit > 0);
+        let limit = limit.ok_or(shape("'limit'", "a positive integer"))?.try_into().unwrap_or(usize::MAX);
+        let unwind = member("unwind").map(parse_path).transpose()?;
+        Ok(Grouping { source: value.clone(), unwind, by, fields, sort, limit })
+    }
+
+    /// Returns the grouping as JSON, which [`Grouping::parse`] reads.
+    pub fn to_json(&self) -> Value {
+        self.source.clone()
+    }
+
+    /// Returns the names of the document's fields that the grouping reads.
+    pub(crate) fn roots(&self) -> impl Iterator<Item = &str> {
+        self.by.iter().chain(&self.unwind).chain(self.fields.iter().filter_map(|(_, it)| it.path())).map(Path::root)
+    }
+
+    /// Calls `visit` with the document or, with `unwind`, once for each element of the array.
+    pub(crate) fn unwind<E>(
+        &self,
+        mut document: Value,
+        mut visit: impl FnMut(&Value) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Some(path) = &self.unwind else { return visit(&document) };
+        let items = match path.get_mut(&mut document).map(Value::take) {
+            None | Some(Value::Null) => Vec::new(),
+            Some(Value::Array(items)) => items,
+            Some(value) => vec![value],
+        };
+        for item in items {
+            if let Some(field) = path.get_mut(&mut document) {
+                *field = item;
+            }
+            visit(&document)?;
+        }
+        Ok(())
+    }
+
+    fn id_of(&self, document: &Value) -> Value {
+        let value = |path: &Path| gather(path.steps(), document).map_or(Value::Null, Cow::into_owned);
+        match self.source["by"].is_array() {
+            true => self.by.iter().map(|path| (path.to_string(), value(path))).collect(),
+            false => self.by.first().map_or(Value::Null, value),
+        }
+    }
+}
+
+/// Returns the value at `steps`. A path through an array gives an array of the values.
+fn gather<'v>(steps: &[PathSegment], value: &'v Value) -> Option<Cow<'v, Value>> {
+    let Some((step, rest)) = steps.split_first() else { return Some(Cow::Borrowed(value)) };
+    match (value, step.index) {
+        (Value::Array(items), Some(at)) => gather(rest, items.get(at)?),
+        (Value::Array(items), None) => {
+            let objects = items.iter().filter(|item| item.is_object());
+            Some(Cow::Owned(objects.filter_map(|item| gather(steps, item)).map(Cow::into_owned).collect()))
+        }
+        _ => gather(rest, value.get(&step.name)?),
+    }
+}
+
+/// Estimates the memory of a value, in bytes.
+pub(crate) fn memory(value: &Value) -> usize {
+    /// The smallest allocation of a map.
+    const MAP_BYTES: usize = 640;
+    size_of::<Value>()
+        + match value {
+            Value::String(text) => text.len(),
+            Value::Array(items) => items.iter().map(memory).sum(),
+            Value::Object(fields) => MAP_BYTES + fields.iter().map(|(name, it)| name.len() + memory(it)).sum::<usize>(),
+            _ => 0,
+        }
+}
+
+/// The state of one computed field in one group.
+#[derive(Default, Clone)]
+struct Accumulated {
+    total: Total,
+    extreme: Value,
+}
+
+/// The groups of the documents that were added so far.
+pub(crate) struct Groups<'g> {
+    grouping: &'g Grouping,
+    /// The id and the fields of each group, by the encoded id.
+    groups: BTreeMap<Vec<u8>, (Value, Vec<Accumulated>)>,
+    bytes: usize,
+}
+
+impl<'g> Groups<'g> {
+    pub(crate) fn new(grouping: &'g Grouping) -> Self {
+        Groups { grouping, groups: BTreeMap::new(), bytes: 0 }
+    }
+
+    /// Returns the estimated memory of all groups, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn add(&mut self, document: &Value) {
+        let (id, fields) = (self.grouping.id_of(document), &self.grouping.fields);
+        let (_, states) = self.groups.entry(encoded(&id)).or_insert_with_key(|key| {
+            let of_fields: usize = fields.iter().map(|(name, _)| name.len() + size_of::<Accumulated>()).sum();
+            self.bytes += key.len() + memory(&id) + of_fields + 2 * size_of::<Vec<u8>>();
+            (id, vec![Accumulated::default(); fields.len()])
+        });
+        for ((_, accumulator), Accumulated { total, extreme }) in fields.iter().zip(states) {
+            let value = accumulator.path().and_then(|path| gather(path.steps(), document));
+            match (accumulator, value.as_deref()) {
+                (Accumulator::Count(number), _)
+                | (Accumulator::Sum(_) | Accumulator::Average(_), Some(Value::Number(number))) => total.add(number),
+                (Accumulator::Min(_), Some(value)) if !extreme.is_null() && compare(value, extreme).is_ge() => {}
+                (Accumulator::Max(_), Some(value)) if compare(value, extreme).is_le() => {}
+                (Accumulator::Min(_) | Accumulator::Max(_), Some(value)) if !value.is_null() => {
+                    self.bytes = self.bytes + memory(value) - memory(extreme);
+                    *extreme = value.clone();
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns one JSON object for each group. Text needs much less memory than values.
+    pub(crate) fn finish(self) -> Vec<String> {
+        let Grouping { fields, sort, limit, .. } = self.grouping;
+        let rows = self.groups.into_values().map(|(id, states)| {
+            let mut row = Map::from_iter([(ID.to_string(), id)]);
+            for ((name, accumulator), state) in fields.iter().zip(states) {
+                let value = match accumulator {
+                    Accumulator::Count(_) | Accumulator::Sum(_) => state.total.sum().into(),
+                    Accumulator::Average(_) => state.total.average().into(),
+                    Accumulator::Min(_) | Accumulator::Max(_) => state.extreme,
+                };
+                row.insert(name.clone(), value);
+            }
+            let row = Value::Object(row);
+            (sort.as_ref().map(|sort| sort.key(&row)), row.to_string())
+        });
+        let mut rows: Vec<_> = rows.collect();
+        rows.sort_by(|(a, _), (b, _)| a.cmp(b));
+        rows.into_iter().take(*limit).map(|(_, row)| row).collect()
+    }
+}
+
+as_json!(Grouping, "the grouping");
+super::same_as_json!(Grouping);

@@ -1,0 +1,96 @@
+//! Regular expressions. Matching takes time in proportion to the text, so no pattern can block a node.
+
+use super::QueryError;
+use regex::{Regex, RegexBuilder};
+use regex_syntax::hir::{Hir, HirKind, Look};
+
+/// Longest pattern, in bytes.
+const PATTERN_BYTES_MAX: usize = 1024;
+/// Memory limit of a compiled pattern, and of its cache, in bytes.
+const COMPILED_BYTES_MAX: usize = 256 << 10;
+
+/// A compiled operand of `$regex`.
+#[derive(Clone, Debug)]
+pub(super) struct Pattern {
+    regex: Regex,
+    prefix: String,
+    states: u64,
+}
+
+impl Pattern {
+    /// Compiles a pattern with the letters of `$options`.
+    pub(super) fn new(pattern: &str, options: &str) -> Result<Self, QueryError> {
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(QueryError::Pattern(format!("the pattern is longer than {PATTERN_BYTES_MAX} bytes")));
+        }
+        if options.len() > 4 || !options.chars().all(|option| "imsx".contains(option)) {
+            return Err(QueryError::Operand {
+                operator: "$options".into(),
+                wants: "some of the letters i, m, s and x",
+            });
+        }
+        let flags = if options.is_empty() { String::new() } else { format!("(?{options})") };
+        let source = flags + &with_ascii_classes(pattern);
+        // The first lines of a message repeat the rewritten pattern, which the user has never seen.
+        let invalid = |message: String| {
+            QueryError::Pattern(message.lines().last().unwrap_or_default().trim_start_matches("error: ").into())
+        };
+        let syntax = regex_syntax::parse(&source).map_err(|error| invalid(error.to_string()))?;
+        let regex =
+            RegexBuilder::new(&source).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(COMPILED_BYTES_MAX).build();
+        let regex = regex.map_err(|error| invalid(error.to_string()))?;
+        Ok(Pattern { regex, prefix: prefix(&syntax).unwrap_or_default(), states: states(&syntax) })
+    }
+
+    pub(super) fn matches(&self, text: &str) -> bool {
+        self.regex.is_match(text)
+    }
+
+    /// Returns a text with which all matching strings start.
+    pub(super) fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// Returns the work of a match, as a number of passes over the text. In the worst case, all states are active.
+    pub(super) fn passes(&self) -> u64 {
+        1 + self.states / 8
+    }
+}
+
+/// Limits `\d`, `\s`, `\w` and `\b` to ASCII, as in MongoDB. A few Unicode classes would exceed the memory limit.
+fn with_ascii_classes(pattern: &str) -> String {
+    let (mut out, mut chars) = (String::new(), pattern.chars());
+    while let Some(c) = chars.next() {
+        match if c == '\\' { chars.next() } else { None } {
+            Some('d') => out += "[[:digit:]]",
+            Some('D') => out += "[[:^digit:]]",
+            Some('s') => out += "[[:space:]]",
+            Some('S') => out += "[[:^space:]]",
+            Some('w') => out += "[[:word:]]",
+            Some('W') => out += "[[:^word:]]",
+            Some('b') => out += r"(?-u:\b)",
+            Some('B') => out += r"(?-u:\B)",
+            // The library would read these escapes as word boundaries.
+            Some(plain @ ('<' | '>')) => out.push(plain),
+            escaped => out.extend(std::iter::once(c).chain(escaped)),
+        }
+    }
+    out
+}
+
+fn prefix(syntax: &Hir) -> Option<String> {
+    let HirKind::Concat(parts) = syntax.kind() else { return None };
+    match (parts.first()?.kind(), parts.get(1)?.kind()) {
+        (HirKind::Look(Look::Start), HirKind::Literal(text)) => String::from_utf8(text.0.to_vec()).ok(),
+        _ => None,
+    }
+}
+
+/// Estimates the number of states in the pattern's automaton.
+fn states(syntax: &Hir) -> u64 {
+    match syntax.kind() {
+        HirKind::Literal(text) => text.0.len() as u64,
+        HirKind::Repetition(part) => states(&part.sub).saturating_mul(part.max.unwrap_or(part.min).max(1).into()),
+        kind => kind.subs().iter().map(states).fold(1, u64::saturating_add),
+    }
+}

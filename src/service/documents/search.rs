@@ -1,0 +1,174 @@
+//! Executes a query plan: tests the candidates, and brings the matching documents into order.
+
+use super::collection::Collection;
+use super::document::{Document, FieldNames};
+use super::error::StoreError;
+use super::query::{Filter, Sort};
+use super::query_plan::{Candidate, CandidateVisitor, ChosenPlan, choose};
+use super::store_query::QueryPlan;
+use super::work::Work;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+/// Tests documents against a filter. Parses only the fields that the filter and the caller need.
+pub(super) struct Matcher<'a> {
+    filter: &'a Filter,
+    names: FieldNames<'a>,
+}
+
+impl<'a> Matcher<'a> {
+    pub(super) fn new(filter: &'a Filter, wanted: impl IntoIterator<Item = &'a str>) -> Self {
+        Matcher { filter, names: filter.roots().into_iter().chain(wanted).collect() }
+    }
+
+    /// Returns the parsed fields if the document matches.
+    pub(super) fn test(&self, document: &Document, work: &mut Work) -> Result<Option<Value>, StoreError> {
+        let cost = self.filter.cost();
+        work.add(if self.names.is_empty() { 0 } else { cost.of_text(document.len()) })?;
+        let fields = document.fields(&self.names);
+        work.add(cost.of_elements(&fields))?;
+        Ok(self.filter.matches(&fields).then_some(fields))
+    }
+}
+
+/// One run of a query on one state of a collection.
+pub(super) struct Search<'a> {
+    plan: ChosenPlan<'a>,
+    filter: &'a Filter,
+    examined_max: u64,
+    examined: u64,
+    matched: u64,
+}
+
+/// Receives the id and the parsed fields of a matching document.
+type MatchVisitor<'v> = &'v mut dyn FnMut(&str, Value, &mut Work) -> Result<(), StoreError>;
+
+impl<'a> Search<'a> {
+    pub(super) fn new(collection: &'a Collection, filter: &'a Filter, sort: &'a Sort, examined_max: u64) -> Self {
+        Search { plan: choose(collection, filter, sort), filter, examined_max, examined: 0, matched: 0 }
+    }
+
+    /// Fails unless an index narrows the search or provides its order.
+    pub(super) fn require_index(&self) -> Result<(), StoreError> {
+        let serves_sort = self.filter.is_all() && !self.plan.sorts() && self.plan.sort.fields().len() > 1;
+        let fix = "the query requires an index, but none fits this filter: create one, or allow a scan";
+        if self.plan.is_narrowed() || serves_sort { Ok(()) } else { Err(self.too_long(fix)) }
+    }
+
+    fn too_long(&self, fix: &str) -> StoreError {
+        StoreError::Scan { collection: self.plan.collection.name.to_string(), max: self.examined_max, fix: fix.into() }
+    }
+
+    /// Counts a further examined document.
+    fn count(&self, examined: &mut u64) -> Result<(), StoreError> {
+        *examined += 1;
+        match self.plan.is_narrowed() {
+            _ if *examined <= self.examined_max => Ok(()),
+            true => Err(self.too_long("narrow the filter, or raise the bound")),
+            false => Err(self.too_long("make an index on a field of the filter, or raise the bound")),
+        }
+    }
+
+    /// Visits all matching documents in any order, with their `wanted` fields. Returns the number of documents.
+    pub(super) fn for_each(
+        &self,
+        wanted: &[&str],
+        work: &mut Work,
+        visit: MatchVisitor<'_>,
+    ) -> Result<u64, StoreError> {
+        let (matcher, mut examined, mut matched) = (Matcher::new(self.filter, wanted.iter().copied()), 0, 0);
+        self.plan.visit(None, work, &mut |candidate, work| {
+            self.count(&mut examined)?;
+            if let Some(fields) = matcher.test(&candidate.stored.document, work)? {
+                matched += 1;
+                visit(candidate.id, fields, work)?;
+            }
+            Ok(true)
+        })?;
+        Ok(matched)
+    }
+
+    /// Returns the first matching document.
+    pub(super) fn first(&mut self, work: &mut Work) -> Result<Option<Candidate<'a>>, StoreError> {
+        let mut first = None;
+        self.in_order(None, 1, work, &mut |found, _| Ok(first.replace(found).is_some()))?;
+        Ok(first)
+    }
+
+    /// Visits the matching documents after the sort key `after` in their order, at most `count` documents.
+    pub(super) fn in_order(
+        &mut self,
+        after: Option<&[u8]>,
+        count: usize,
+        work: &mut Work,
+        visit: CandidateVisitor<'a, '_>,
+    ) -> Result<(), StoreError> {
+        let (sort, sorts) = (self.plan.sort, self.plan.sorts());
+        let needs_keys = sorts || after.is_some() && self.plan.repeats();
+        let matcher = Matcher::new(self.filter, sort.roots().filter(|_| needs_keys));
+        let (mut best, mut examined, mut matched) = (BTreeMap::<Vec<u8>, Candidate<'a>>::new(), 0, 0);
+        self.plan.visit(after, work, &mut |candidate, work| {
+            // From a new value of the presorted fields on, all candidates come after the collected documents.
+            if best.len() == count && best.last_key_value().is_some_and(|(_, it)| it.presorted != candidate.presorted) {
+                return Ok(false);
+            }
+            self.count(&mut examined)?;
+            let Some(fields) = matcher.test(&candidate.stored.document, work)? else { return Ok(true) };
+            let key = if needs_keys { sort_key(sort, &fields, work)? } else { Vec::new() };
+            if needs_keys && after.is_some_and(|after| *key <= *after) {
+                return Ok(true);
+            }
+            matched += 1;
+            if !sorts {
+                return Ok(visit(candidate, work)? && matched < count as u64);
+            }
+            best.insert(key, candidate);
+            if best.len() > count {
+                best.pop_last();
+            }
+            Ok(true)
+        })?;
+        (self.examined, self.matched) = (examined, matched);
+        for found in best.into_values() {
+            if !visit(found, work)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that the last visited document has only shown that a further page exists.
+    pub(super) fn looked_ahead(&mut self) {
+        if !self.plan.sorts() {
+            self.matched -= 1;
+            // Without a filter, the entry alone was enough: the document was not read.
+            self.examined -= u64::from(self.filter.is_all() && !self.plan.repeats());
+        }
+    }
+
+    /// Returns the number of documents that [`Search::in_order`] has examined.
+    pub(super) fn examined(&self) -> u64 {
+        self.examined
+    }
+
+    pub(super) fn explained(self) -> QueryPlan {
+        let Search { plan, examined, matched, .. } = self;
+        let documents = plan.collection.documents.len() as u64;
+        QueryPlan {
+            access: plan.access(),
+            sorts: plan.sorts(),
+            examined,
+            matched,
+            documents,
+            passed_over: plan.passed_over,
+        }
+    }
+}
+
+/// Returns a document's sort key, and counts the work.
+pub(super) fn sort_key(sort: &Sort, fields: &Value, work: &mut Work) -> Result<Vec<u8>, StoreError> {
+    work.add(sort.cost().of_elements(fields))?;
+    let key = sort.key(fields);
+    work.add(key.len() as u64)?;
+    Ok(key)
+}
