@@ -3,13 +3,14 @@
 use super::children::Child;
 use super::figure::{Measurement, median, quantile};
 use super::plain_log::PlainLog;
-use super::rounds::{Measured, TimedSample};
+use super::rounds::{Measure, Measured, TimedSample};
 use super::{Bench, bytes};
 use nodewright::cli::docs::up::DocsCluster as Processes;
 use nodewright::cli::terminal::Terminal;
 use nodewright::http::HttpClient;
 use nodewright::transport::keys::ClusterSecret;
 use serde_json::json;
+use std::cell::RefCell;
 use std::ffi::OsString;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
@@ -115,6 +116,33 @@ impl Bench<'_> {
         )?;
         let (batches, writes) = (format!("batches {BATCH_CLIENTS} MS {batch}"), format!("clients {BATCH_CLIENTS} MS"));
         take("docs batch".into(), batches, writes, &mut limit.first, BATCH_CLIENTS, batch as f64)
+    }
+
+    /// Compares further tasks with simple operations on the same cluster.
+    pub(super) fn docs_tasks(&self, size: usize, documents: u64, show: &dyn Fn(Measurement)) -> io::Result<()> {
+        let cluster = RefCell::new(StoreCluster::start(size)?);
+        let compare = |figure: &str, unit: &'static str, questions: [&str; 2]| {
+            let cluster = &cluster;
+            let [mut ours, mut simple] = questions.map(|question| {
+                Measure(move |time: Duration| {
+                    let question = format!("{question} {}", time.as_millis());
+                    let [p50, p99, done, nanos] = cluster.borrow_mut().nodes[0].numbers(&question)?;
+                    let value = if unit == "us" { p50 as f64 / 1e3 } else { done as f64 / (nanos as f64 / 1e9) };
+                    Ok(TimedSample { value, p99_us: Some(p99 as f64 / 1e3) })
+                })
+            });
+            let paired = self.pair(figure, &mut ours, &mut simple)?;
+            let p50_us = (unit == "us").then_some(paired.ours);
+            show(Measurement { p50_us, ..self.figure(figure.into(), unit, 3, &paired) });
+            io::Result::Ok(())
+        };
+        compare("docs write beside large", "1/s", ["beside 1", "clients 1"])?;
+        cluster.replace(StoreCluster::start(size)?);
+        compare("docs claim 16", "1/s", ["claims 16", "clients 16"])?;
+        cluster.replace(StoreCluster::start(size)?);
+        self.terminal.progress(&format!("loading {documents} documents"));
+        cluster.borrow_mut().nodes[0].ask(&format!("load {documents}"))?;
+        compare("docs newest ten", "us", ["newest 1", "reads 1"])
     }
 
     /// Measures the latency of an indexed search for one document, and the memory used per document.

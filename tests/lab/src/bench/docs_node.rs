@@ -4,12 +4,12 @@ use super::child::serve;
 use super::clients::measure;
 use nodewright::id::NodeId;
 use nodewright::node::{Documents, DocumentsHandle, Node, Running, WriteBatch};
-use nodewright::service::documents::query::Filter;
-use nodewright::service::documents::{Find, IndexSpec, Write};
+use nodewright::service::documents::query::{Filter, Patch, Sort};
+use nodewright::service::documents::{DOCUMENT_BYTES_MAX, Document, Find, FindAndUpdate, IndexSpec, Write};
 use serde_json::{Value, json};
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// Timeout for each operation of a run.
@@ -58,6 +58,9 @@ fn other(error: impl std::fmt::Display) -> io::Error {
 /// - `clients N MS` inserts documents.
 /// - `reads N MS` performs linearizable reads.
 /// - `batches N MS SIZE` inserts documents in batches.
+/// - `beside N MS` inserts documents while one more client writes large documents.
+/// - `claims N MS` moves the first document of a queue to its end.
+/// - `newest N MS` reads the newest ten documents.
 /// - `load N` fills the store.
 /// - `finds MS` looks up single documents through an index.
 /// - `bytes` reports the memory used per document.
@@ -84,6 +87,9 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
         let words: Vec<&str> = question.split_whitespace().collect();
         match &words[..] {
             ["clients", ..] => measure(question, insert),
+            ["beside", ..] => beside_large_writes(&documents, || measure(question, insert)),
+            ["claims", ..] => measure(question, |_| || claim(&documents, next.fetch_add(1, Ordering::Relaxed))),
+            ["newest", ..] => measure(question, |_| || newest_ten(&documents, next.load(Ordering::Relaxed) - 1)),
             ["reads", ..] => measure(question, |client| {
                 let documents = documents.clone();
                 let mut at = client as u64;
@@ -129,6 +135,39 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
             }
             _ => Err(io::Error::other(format!("'{question}' is no question"))),
         }
+    })
+}
+
+fn claim(documents: &DocumentsHandle, position: u64) -> io::Result<()> {
+    let claim = FindAndUpdate::patch(Filter::default(), Patch::parse(&json!({ "n": position })).map_err(other)?);
+    let job = documents.find_and_update::<Value>(COLLECTION, claim.sorted(Sort::parse(&json!("n")).map_err(other)?));
+    job.map_err(other)?.value.map(drop).ok_or_else(|| other("the queue is empty"))
+}
+
+fn newest_ten(documents: &DocumentsHandle, newest: u64) -> io::Result<()> {
+    let find = Find::all().sorted(Sort::parse(&json!("-n")).map_err(other)?).limit(10);
+    let page = documents.find(COLLECTION, find).map_err(other)?.value;
+    let is_right = page.documents.len() == 10 && page.documents[0].id == format!("d{newest:010}");
+    if is_right { Ok(()) } else { Err(other("these documents are not the newest ten")) }
+}
+
+/// Runs `measure` while another thread replaces a document of almost 16 MiB without a pause.
+fn beside_large_writes(
+    documents: &DocumentsHandle,
+    measure: impl FnOnce() -> io::Result<String>,
+) -> io::Result<String> {
+    let items = vec![document(0, 127); DOCUMENT_BYTES_MAX / 128 - 1];
+    let versions = [0, 1].map(|n| Document::new(&json!({"_id": "large", "items": items, "n": n})));
+    let is_over = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let mut versions = versions.iter().cycle().take_while(|_| !is_over.load(Ordering::Relaxed));
+            versions.try_for_each(|version| documents.write(COLLECTION, Write::Upsert(version.clone()?)).map(drop))
+        });
+        let result = measure();
+        is_over.store(true, Ordering::Relaxed);
+        writer.join().map_err(|_| other("the writer panicked"))?.map_err(other)?;
+        result
     })
 }
 

@@ -20,6 +20,10 @@
 //! | `stego service 2 workers` | the same with two workers, in wall-clock time | twice the rate of one worker |
 //! | `stego assignments` | tasks assigned by the leader of three and acknowledged, two entries of the log each | bare group commit, two of three synced |
 //! | `docs write` `docs read` `docs batch` | clients on the leader of three nodes | bare group commit, same sizes |
+//! | `docs claim` | workers take the first job of one queue | inserts by as many clients |
+//! | `docs write beside large` | small inserts, while another client writes 16 MiB again and again | the same inserts alone |
+//! | `docs newest ten` | a descending sort by an index, linearizable | one document by its id |
+//! | `docs array index` | time for one entry of an index on arrays of ten | the same for a plain field |
 //! | `ring ...` | files pushed to and pulled from five processes | bare processes that do the same work: see `ring` |
 //! | `sharing look` | from the call to the decrypted picture | two bare log writes and one decryption |
 //! | `sharing grants` `sharing views` | whole peers, over TCP, on a cloud of three nodes | bare group commit |
@@ -35,6 +39,7 @@ mod children;
 mod clients;
 mod cluster;
 mod docs;
+mod docs_index;
 mod docs_node;
 pub mod figure;
 mod node;
@@ -86,7 +91,7 @@ enum BenchCommand {
     Log,
     /// Steganography: embedding and extraction compared with a memory copy, and processing of whole images.
     Stego,
-    /// Document writes, reads and batch inserts per second, on three processes.
+    /// Document writes, reads, batches and claims on three processes; sorts, large documents and array indexes.
     Docs,
     /// Latency of an indexed search in a million documents, and memory per document.
     DocsFind,
@@ -136,7 +141,7 @@ pub struct Args {
     /// Documents per batch for `docs`
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     batch: u16,
-    /// Number of documents for `docs-find`
+    /// Number of documents for `docs-find`, and for the newest ten in `docs`
     #[arg(long, default_value_t = 1_000_000)]
     documents: u64,
     /// Number of pictures for `sharing`
@@ -252,6 +257,8 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             BenchCommand::Docs => {
                 let size = args.size.unwrap_or(256) as usize;
                 bench.docs(size, &args.clients, args.batch.into(), &show)?;
+                bench.docs_tasks(size, args.documents, &show)?;
+                show(bench.array_index()?);
             }
             BenchCommand::DocsFind => {
                 bench.docs_find(args.size.unwrap_or(256) as usize, args.documents, terminal, args.json)?;
