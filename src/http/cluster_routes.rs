@@ -4,6 +4,7 @@ use super::documents::{ReceiptBody, answer};
 use super::problem::Problem;
 use super::request::{HttpRequest, read_key};
 use super::server::AppState;
+use super::worker;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::{Consistency, GroupMember, ReplicaStatus};
 use crate::service::documents::{CommandResult, DocumentError, QueryAnswer, StoreQuery};
@@ -92,6 +93,7 @@ pub(super) async fn outcome(front: Arc<AppState>, asked: HttpRequest) -> Result<
             "hint": "the key is unknown or has expired; a write that is still in progress may yet take effect",
         }),
         Ok(Some(receipt)) => {
+            worker::move_if_large(worker::result_bytes(&receipt.value)).await;
             let result = match &receipt.value {
                 CommandResult::Written(written) => json!(written),
                 CommandResult::Changed(changed) => json!({ "changed": changed }),

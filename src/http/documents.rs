@@ -79,6 +79,7 @@ impl AppState {
         asked: &HttpRequest,
     ) -> Result<(ReceiptBody, Vec<Written>), Problem> {
         let receipt = self.store.commit(StoreCommand::Write(steps), asked.key()?, asked.timeout()?).await?;
+        worker::move_if_large(worker::result_bytes(&receipt.value)).await;
         let synced = ReceiptBody::from(&receipt);
         match receipt.value {
             CommandResult::Written(written) => Ok((synced, written)),

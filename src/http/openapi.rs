@@ -100,7 +100,8 @@ fn operation(route: &HttpRoute) -> Value {
     if let Ok(example) = serde_json::from_str::<Value>(route.body) {
         let body = value!({"application/json": {"schema": schema(route.takes), "example": example}});
         // Everything in these bodies has a default.
-        let optional = ["CollectionOptions", "Query", "CountQuery", "WatchTokenOptions"].contains(&route.takes);
+        let optional =
+            ["CollectionOptions", "Query", "CountQuery", "GroupQuery", "WatchTokenOptions"].contains(&route.takes);
         operation["requestBody"] = value!({"required": !optional, "content": body});
     }
     operation

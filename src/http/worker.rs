@@ -4,7 +4,9 @@
 //! answer is known only later, so a handler can move in the middle of its work.
 
 use super::problem::Problem;
-use crate::service::documents::{ChangeKind, DocumentChange, DocumentChanges, DocumentError, QueryAnswer};
+use crate::service::documents::{
+    ChangeKind, CommandResult, Document, DocumentChange, DocumentChanges, DocumentError, QueryAnswer,
+};
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::Poll;
@@ -63,6 +65,13 @@ pub(super) fn answer_bytes(answer: &QueryAnswer) -> usize {
         QueryAnswer::Documents(found) => found.iter().flatten().map(|found| found.document.len()).sum(),
         QueryAnswer::Page(page) => page.documents.iter().map(|found| found.document.len()).sum(),
         QueryAnswer::Watched(DocumentChanges::Changes { changes, .. }) => changes.iter().map(change_bytes).sum(),
+        QueryAnswer::Rows(rows) => rows.len(),
         _ => 0,
     }
+}
+
+/// Returns the bytes of the documents in the result of a command.
+pub(super) fn result_bytes(result: &CommandResult) -> usize {
+    let CommandResult::Written(writes) = result else { return 0 };
+    writes.iter().flat_map(|write| &write.document).map(Document::len).sum()
 }

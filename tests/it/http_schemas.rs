@@ -68,7 +68,7 @@ fn check(api: &Value, schema: &Value, value: &Value) -> Result<(), String> {
             }
             "minProperties" => value.as_object().is_none_or(|fields| fields.len() as f64 >= number(wanted)),
             "maxProperties" => value.as_object().is_none_or(|fields| fields.len() as f64 <= number(wanted)),
-            "description" | "pattern" => true,
+            "title" | "description" | "pattern" => true,
             other => panic!("the description uses the keyword '{other}', which this test does not know"),
         };
         if !fits {
@@ -148,6 +148,16 @@ fn what_the_node_takes_and_answers_is_as_its_description_says() {
         ),
         ("GET", format!("/v1/outcome/{key}"), Value::Null, 200),
         ("POST", "/v1/watch_tokens".into(), json!({"collection": "people"}), 200),
+        ("POST", format!("{people}/distinct"), json!({"field": "born"}), 200),
+        ("POST", format!("{people}/group"), json!({"by": ["born"], "fields": {"n": {"$sum": 1}}}), 200),
+        (
+            "POST",
+            format!("{people}/find_and_update"),
+            json!({"filter": {"n": 7}, "patch": {"k": 1}, "upsert": true}),
+            201,
+        ),
+        ("POST", format!("{people}/find_and_delete"), json!({"filter": {"n": 7}, "sort": {"k": -1}}), 200),
+        ("POST", format!("{people}/patch"), json!({"filter": {}, "patch": {"k": 2}, "limit": 1}), 200),
         ("GET", "/v1/changes".into(), Value::Null, 200),
         ("DELETE", ada.into(), Value::Null, 200),
         ("POST", format!("{people}/delete"), json!({"filter": {"born": 1}}), 200),

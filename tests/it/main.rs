@@ -68,6 +68,8 @@ mod private_files;
 #[cfg(feature = "cli")]
 mod process;
 mod proxy;
+#[cfg(feature = "http")]
+mod python_openapi;
 mod requests;
 mod resolver;
 #[cfg(all(feature = "cli", feature = "ring"))]

@@ -251,7 +251,9 @@ impl HttpClient {
     /// refusal before the log, such as a wrong token, proves nothing.
     fn settles_all_attempts(&mut self, refusal: &Problem, key: IdempotencyKey, until: Instant) -> bool {
         // These refusals come after the log, but differ from the outcome that the log stores for the key.
-        if refusal.state == Effect::Done || ["key_reused", "duplicates"].contains(&refusal.code.as_str()) {
+        if refusal.state == Effect::Done
+            || ["key_reused", "duplicates", "index_refused"].contains(&refusal.code.as_str())
+        {
             return true;
         }
         let request = HttpClientRequest::new("GET", format!("/v1/outcome/{key:032x}"));
