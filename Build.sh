@@ -8,11 +8,12 @@ cd "$(dirname "${BASH_SOURCE[0]}")"
 
 usage() {
     cat <<'TEXT'
-usage: ./Build.sh [--small]
+usage: ./Build.sh [--small | -- CARGO_OPTIONS]
 
 Builds target/image/nodewright, and a container image if an engine answers.
 
   --small   only the commands that ./Run.sh needs, built in a third of the time
+  --        passes further options to `cargo build`
 TEXT
 }
 
@@ -20,6 +21,7 @@ options=(--release) profile=release
 case "${1:-}" in
     "") ;;
     --small) use_small; options=(--profile demo --no-default-features --features 'cli,pages') profile=demo ;;
+    --) options+=("${@:2}") ;;
     -h | --help) usage; exit 0 ;;
     *) die "unknown argument '$1' (see ./Build.sh --help)" 2 ;;
 esac
