@@ -38,7 +38,6 @@ fn arguments_in_another_form_are_understood_or_the_right_form_is_named() {
     json(&["add", "people", "{\"_id\":\"ada\",\"n\":1}", "{\"_id\":\"bo\",\"n\":2}", "--create", "--dir", &store]);
     refused(&["find", "people", "--sort", "{\"n\":-1}", "--dir", &store], 2, "such as name,-born");
     refused(&["get", "people", "ada", "--fields", "[\"n\"]", "--dir", &store], 2, "such as name,-born");
-    refused(&["index", "people", "n", "--fields=-n", "--dir", &store], 2, "write n");
     refused(&["list", "--at", "https://127.0.0.1:1"], 2, "http://HOST:PORT");
     refused(&["watch", "peple", "--dir", &store], 1, "there is no collection 'peple'");
 

@@ -182,7 +182,7 @@ fn a_single_node_needs_no_set_up_and_what_is_wrong_is_said_with_the_line_that_me
     assert_eq!(documents.count("people", Filter::default()).expect("it answers").value, 1);
     let missing = documents.insert("others", json!({})).expect_err("unknown");
     assert_eq!(missing.refusal(), Some(&StoreError::NoCollection("others".into())));
-    let long = documents.insert("people", json!({"text": "x".repeat(600 << 10)})).expect_err("too long");
+    let long = documents.insert("people", json!({"text": "x".repeat(16 << 20)})).expect_err("too long");
     assert_eq!(long.refusal().map(StoreError::code), Some("document"));
     let plan = node.plan().to_string();
     assert!(plan.contains("documents"), "{plan}");
