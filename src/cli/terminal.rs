@@ -54,7 +54,7 @@ impl Terminal {
     }
 
     /// Prints a result as JSON or as text.
-    #[cfg(feature = "cloud")]
+    #[cfg(feature = "http")]
     pub fn report(&self, as_json: bool, value: &serde_json::Value, text: &str) {
         if as_json { self.json(value) } else { self.line(text) }
     }

@@ -76,7 +76,11 @@ pub(super) fn group(args: &GroupArgs, terminal: &Terminal) -> Result<(), CliErro
     body["fields"] = json!({"count": {"$count": {}}});
     for (name, paths) in [("sum", &args.sum), ("min", &args.min), ("max", &args.max), ("avg", &args.avg)] {
         for path in paths {
-            body["fields"][format!("{name}_{}", path.replace(['.', '\\'], "_"))] = json!({ format!("${name}"): path });
+            let field = format!("{name}_{}", path.replace(['.', '\\'], "_"));
+            if body["fields"].get(&field).is_some() {
+                return Err(CliError::usage(format!("two results would have the name '{field}': leave out one path")));
+            }
+            body["fields"][field] = json!({ format!("${name}"): path });
         }
     }
     show_rows(args.query.request(&args.collection, "/group", &body), "groups", &args.at, terminal)

@@ -254,6 +254,7 @@ pub(super) struct PatchArgs {
 
 pub(super) fn patch(args: &PatchArgs, terminal: &Terminal) -> Result<(), CliError> {
     let describe = |it: &Value| match it["id"].as_str() {
+        Some(id) if it["inserted"] == 1 => format!("{id} is new, at revision {}", it["revision"]),
         Some(id) => format!("{id} is at revision {}", it["revision"]),
         None => format!("{} matched, {} changed", it["matched"], it["changed"]),
     };

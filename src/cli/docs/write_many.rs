@@ -4,6 +4,7 @@ use super::target::StoreTarget;
 use super::{failed, status_of};
 use crate::cli::CliError;
 use crate::cli::serving::stop_requests;
+use crate::error::Effect;
 use crate::http::Problem;
 use crate::http::client::{HttpClientRequest, new_key};
 use crate::protocol::replicated_log::IdempotencyKey;
@@ -11,6 +12,8 @@ use crate::service::documents::next_batch_key;
 use crate::words::counted;
 use serde_json::{Value, json};
 
+/// The exit status of a rejected request.
+const REJECTED: u8 = 1;
 /// The usual exit status after Ctrl-C.
 const INTERRUPTED: u8 = 130;
 
@@ -116,15 +119,17 @@ impl Position {
 
     /// Returns the error for a write that stops after some batches: because of `problem`, or else because of Ctrl-C.
     fn stopped(&self, problem: Option<&Problem>, target: &StoreTarget<'_>) -> CliError {
-        // A batch that may be done needs its key again. A rejected batch would get the same rejection with that key.
-        let may_be_done = problem.is_some_and(|problem| problem.effect() != crate::error::Effect::NotDone);
-        let (status, options) = (problem.map_or(INTERRUPTED, status_of), self.options(may_be_done));
+        // This run or an earlier run may have written the next batch, so the key is needed again. Only a rejected batch
+        // needs a new key, because the log remembers the rejection.
+        let status = problem.map_or(INTERRUPTED, status_of);
+        let effect = problem.map_or(Effect::NotDone, Problem::effect);
+        let options = self.options(status != REJECTED || effect != Effect::NotDone);
         if target.json {
             target.terminal.json(&json!({ "problem": problem, "progress": self.sum, "continue": options }));
             return CliError { status, message: String::new() };
         }
         let why = problem.map_or("interrupted".into(), |problem| format!("a batch has failed: {problem}"));
-        let when = if may_be_done { " within 10 minutes" } else { "" };
+        let when = if effect == Effect::NotDone { "" } else { " within 10 minutes" };
         let message =
             format!("{why}\nearlier batches have written {}; continue{when} with {options}", self.documents());
         CliError { status, message }

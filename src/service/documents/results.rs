@@ -3,9 +3,9 @@
 use super::cursor::Cursor;
 use super::document::Document;
 use super::error::StoreError;
-use super::query::grouping::{Groups, memory};
+use super::query::grouping::Groups;
 use super::query::order::encoded;
-use super::query::{Grouping, Path, Projection};
+use super::query::{Grouping, Path, Projection, visiting_cost};
 use super::search::{Search, sort_key};
 use super::store_query::{ANSWER_BYTES, ANSWER_MAX, DocumentPage, Find, FoundDocument, QueryAnswer, SKIP_MAX};
 use super::work::{COPY_SPEED, Work};
@@ -13,8 +13,6 @@ use std::collections::BTreeMap;
 
 /// Memory limit for the groups or the distinct values of one query, in bytes.
 const MEMORY_MAX: usize = 32 << 20;
-/// A parsed value needs about this many times the memory of its text.
-const MEMORY_PER_TEXT: usize = 8;
 
 /// The place in a collection at which a page starts.
 pub(super) struct PageStart {
@@ -85,7 +83,7 @@ pub(super) fn groups(search: &Search<'_>, grouping: &Grouping, work: &mut Work) 
     search.for_each(&roots, work, &mut |_, fields, work| {
         grouping.unwind(fields, |row| {
             // `unwind` repeats the other fields for each element, so the document's length is no bound for the work.
-            work.add(roots.iter().map(|root| (memory(&row[*root]) / MEMORY_PER_TEXT) as u64).sum())?;
+            work.add(roots.iter().map(|root| visiting_cost(&row[*root])).sum())?;
             groups.add(row);
             check_memory(groups.bytes())
         })

@@ -134,6 +134,7 @@ impl Transaction<'_> {
         let mut sum = Written::default();
         for id in recheck.all(prepared.next_matched()?, "", work)? {
             sum.add(&self.change(name, &id, None, patch, prepared.unix_ms)?);
+            self.work.record(patch.map_or(0, Patch::operand_cost));
         }
         Ok(sum)
     }
@@ -145,6 +146,7 @@ impl Transaction<'_> {
         let mut ids = recheck.all(matched, &write.after, work)?.into_iter();
         while let Some(id) = ids.next() {
             sum.add(&self.change(name, &id, None, write.patch.as_ref(), prepared.unix_ms)?);
+            self.work.record(write.patch.as_ref().map_or(0, Patch::operand_cost));
             // The proposing node could not know about new matches, or how much the documents grow.
             let is_full = sum.matched >= write.limit.min(WRITTEN_MAX) || self.work.done() > 3 * WRITTEN_BYTES;
             if is_full && ids.len() > 0 {

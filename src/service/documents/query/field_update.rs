@@ -69,8 +69,8 @@ pub enum PatchError {
         /// Path of the field.
         path: String,
     },
-    /// The filter of an upsert demands several values for a field.
-    #[error("the filter has several values for '{path}', so the new document is ambiguous")]
+    /// An upsert demands several values for a field.
+    #[error("the upsert has several values for '{path}', so the new document is ambiguous")]
     Ambiguous {
         /// Path of the field.
         path: String,
@@ -92,6 +92,9 @@ impl FieldUpdate {
         let old = path.get(document);
         match self {
             Self::SetOnInsert(_) if !context.inserts => {}
+            Self::SetOnInsert(id) if *path == Path::id() && old.is_some_and(|old| old != id) => {
+                return Err(PatchError::Ambiguous { path: path.to_string() });
+            }
             Self::Min(value) if old.is_some_and(|old| compare(value, old).is_ge()) => {}
             Self::Max(value) if old.is_some_and(|old| compare(value, old).is_le()) => {}
             Self::PopFirst | Self::PopLast | Self::Pull(_) | Self::PullAll(_) if old.is_none() => {}

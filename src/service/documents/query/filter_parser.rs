@@ -12,8 +12,6 @@ const OF_FILTERS: &str = "$and, $or, $nor, $not";
 const OF_FIELDS: &str = "$eq, $ne, $gt, $gte, $lt, $lte, $in, $nin, $exists, $type, $regex, $all, $elemMatch, $size, \
                          $not, $prefix, $contains, $exact";
 const OF_SIZES: &str = "$eq, $ne, $gt, $gte, $lt, $lte, $in, $nin";
-/// Maximum number of regular expressions in a filter, a patch or a batch. The log's thread compiles them.
-pub(crate) const PATTERNS_MAX: u64 = 16;
 
 type Parsed = Result<Condition, QueryError>;
 
@@ -178,15 +176,10 @@ impl FilterParser {
     }
 
     fn pattern(&mut self, path: Option<&Path>, pattern: &Value, options: Option<&Value>) -> Parsed {
-        self.cost.patterns += 1;
-        if self.cost.patterns > PATTERNS_MAX {
-            return Err(QueryError::Pattern(format!(
-                "at most {PATTERNS_MAX} patterns are allowed: join some with '|'"
-            )));
-        }
         let pattern = pattern.as_str().ok_or_else(|| expects("$regex", "a string"))?;
         let options = options.map_or(Some(""), Value::as_str).ok_or_else(|| expects("$options", "a string"))?;
-        self.leaf(path, Test::Regex(Pattern::new(pattern, options)?))
+        let pattern = Pattern::new(pattern, options, &mut self.cost.patterns)?;
+        self.leaf(path, Test::Regex(pattern))
     }
 
     fn all(&mut self, path: Option<&Path>, list: &[Value]) -> Parsed {

@@ -4,7 +4,7 @@ use super::number::Total;
 use super::order::{compare, encoded};
 use super::path::{Path, PathSegment};
 use super::sort::Sort;
-use super::{ID, QueryError, as_json};
+use super::{ID, QueryError, as_json, memory};
 use serde_json::{Map, Number, Value, json};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -177,19 +177,6 @@ fn gather<'v>(steps: &[PathSegment], value: &'v Value) -> Option<Cow<'v, Value>>
         }
         _ => gather(rest, value.get(&step.name)?),
     }
-}
-
-/// Estimates the memory of a value, in bytes.
-pub(crate) fn memory(value: &Value) -> usize {
-    /// The smallest allocation of a map.
-    const MAP_BYTES: usize = 640;
-    size_of::<Value>()
-        + match value {
-            Value::String(text) => text.len(),
-            Value::Array(items) => items.iter().map(memory).sum(),
-            Value::Object(fields) => MAP_BYTES + fields.iter().map(|(name, it)| name.len() + memory(it)).sum::<usize>(),
-            _ => 0,
-        }
 }
 
 /// The state of one computed field in one group.

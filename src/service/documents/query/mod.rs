@@ -43,11 +43,11 @@ pub mod sort;
 mod tests;
 
 pub use filter::Filter;
-pub(crate) use filter_parser::PATTERNS_MAX;
 pub use grouping::Grouping;
 pub use order::{compare, encode, equal};
 pub use patch::{Patch, PatchContext, PatchError};
 pub use path::Path;
+pub(crate) use pattern::PATTERNS_MAX;
 pub use projection::Projection;
 pub use ranges::{KeyRanges, Range};
 pub use sort::{Direction, Sort};
@@ -75,6 +75,24 @@ pub fn too_deep(value: &Value) -> bool {
         }
     }
     beyond(value, DEPTH_MAX)
+}
+
+/// Estimates the memory of a value, in bytes.
+fn memory(value: &Value) -> usize {
+    /// The smallest allocation of a map.
+    const MAP_BYTES: usize = 640;
+    size_of::<Value>()
+        + match value {
+            Value::String(text) => text.len(),
+            Value::Array(items) => items.iter().map(memory).sum(),
+            Value::Object(fields) => MAP_BYTES + fields.iter().map(|(name, it)| name.len() + memory(it)).sum::<usize>(),
+            _ => 0,
+        }
+}
+
+/// Estimates the work to visit or copy a value, in bytes of text that could be parsed in the same time.
+pub(crate) fn visiting_cost(value: &Value) -> u64 {
+    memory(value) as u64 / 8
 }
 
 /// Returns whether a field name is an operator. References and JSON schemas use some names with `$` for data.

@@ -6,7 +6,7 @@ use super::field_update::FieldUpdate;
 use super::filter::Filter;
 use super::filter_parser::{FilterCost, FilterParser, sorted_literals};
 use super::path::Path;
-use super::{ID, QueryError, TERMS_MAX, as_json, is_operator, literal, too_deep};
+use super::{ID, QueryError, TERMS_MAX, as_json, is_operator, literal, too_deep, visiting_cost};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
@@ -45,6 +45,7 @@ struct ParsedPatch {
     updates: Option<Vec<(Path, FieldUpdate)>>,
     /// The cost of the conditions in `$pull`.
     cost: FilterCost,
+    operand_cost: u64,
 }
 
 /// Returns whether `name` is an operator of patches.
@@ -71,7 +72,12 @@ impl Patch {
             false if fields.contains_key(ID) => return Err(QueryError::IdChange),
             false => literal(value).map(|_| None)?,
         };
-        Ok(Self(Arc::new(ParsedPatch { source: fields.clone(), updates, cost: conditions.cost() })))
+        Ok(Self(Arc::new(ParsedPatch {
+            source: fields.clone(),
+            updates,
+            cost: conditions.cost(),
+            operand_cost: visiting_cost(value),
+        })))
     }
 
     /// Returns a patched copy of the document. This function reads no clock: `$currentDate` sets the start of 1970.
@@ -116,6 +122,11 @@ impl Patch {
         self.0.cost
     }
 
+    /// Returns the work that the patch's own size causes for each document, even for an empty document.
+    pub(crate) fn operand_cost(&self) -> u64 {
+        self.0.operand_cost
+    }
+
     /// Returns the patch as JSON, which [`Patch::parse`] reads.
     pub fn to_json(&self) -> Value {
         Value::Object(self.0.source.clone())
@@ -153,7 +164,9 @@ fn parse_updates(
     if let Some((a, b)) = first_overlap(changed_paths(&updates).collect()) {
         return Err(QueryError::Conflict(a.to_string(), b.to_string()));
     }
-    if changed_paths(&updates).any(|path| path.root() == ID) {
+    let names_new_id =
+        updates.iter().any(|(path, it)| matches!(it, FieldUpdate::SetOnInsert(_)) && *path == Path::id());
+    if !names_new_id && changed_paths(&updates).any(|path| path.root() == ID) {
         return Err(QueryError::IdChange);
     }
     Ok(updates)

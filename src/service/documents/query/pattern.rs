@@ -2,12 +2,15 @@
 
 use super::QueryError;
 use regex::{Regex, RegexBuilder};
+use regex_syntax::ast::{self, Ast, ClassSet, ClassSetItem, Flag};
 use regex_syntax::hir::{Hir, HirKind, Look};
 
+/// Maximum number of regular expressions in a filter, a patch or a batch. The log's thread compiles them.
+pub(crate) const PATTERNS_MAX: u64 = 16;
 /// Longest pattern, in bytes.
 const PATTERN_BYTES_MAX: usize = 1024;
 /// Memory limit of a compiled pattern, and of its cache, in bytes.
-const COMPILED_BYTES_MAX: usize = 256 << 10;
+const COMPILED_BYTES_MAX: usize = 2 << 20;
 
 /// A compiled operand of `$regex`.
 #[derive(Clone, Debug)]
@@ -18,8 +21,8 @@ pub(super) struct Pattern {
 }
 
 impl Pattern {
-    /// Compiles a pattern with the letters of `$options`.
-    pub(super) fn new(pattern: &str, options: &str) -> Result<Self, QueryError> {
+    /// Compiles a pattern with the letters of `$options`, and adds the pattern to the request's `count`.
+    pub(super) fn new(pattern: &str, options: &str, count: &mut u64) -> Result<Self, QueryError> {
         if pattern.len() > PATTERN_BYTES_MAX {
             return Err(QueryError::Pattern(format!("the pattern is longer than {PATTERN_BYTES_MAX} bytes")));
         }
@@ -35,6 +38,13 @@ impl Pattern {
         let invalid = |message: String| {
             QueryError::Pattern(message.lines().last().unwrap_or_default().trim_start_matches("error: ").into())
         };
+        let tree = ast::parse::Parser::new().parse(&source).map_err(|error| invalid(error.to_string()))?;
+        let Ok(slow_classes) = ast::visit(&tree, CaseFolding::default());
+        *count += 1 + slow_classes;
+        if *count > PATTERNS_MAX {
+            let why = "with the option 'i', each large class of characters counts as a pattern";
+            return Err(QueryError::Pattern(format!("at most {PATTERNS_MAX} patterns are allowed; {why}")));
+        }
         let syntax = regex_syntax::parse(&source).map_err(|error| invalid(error.to_string()))?;
         let regex =
             RegexBuilder::new(&source).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(COMPILED_BYTES_MAX).build();
@@ -76,6 +86,52 @@ fn with_ascii_classes(pattern: &str) -> String {
         }
     }
     out
+}
+
+/// Counts the large classes in a pattern that ignores case. The library visits each character of such a class, which
+/// takes milliseconds and does not count against the memory limit.
+#[derive(Default)]
+struct CaseFolding {
+    ignores_case: bool,
+    large_classes: u64,
+}
+
+impl ast::Visitor for CaseFolding {
+    type Output = u64;
+    type Err = std::convert::Infallible;
+
+    fn visit_pre(&mut self, tree: &Ast) -> Result<(), Self::Err> {
+        let ignores_case = |flags: &ast::Flags| flags.flag_state(Flag::CaseInsensitive) == Some(true);
+        match tree {
+            Ast::Flags(set) => self.ignores_case |= ignores_case(&set.flags),
+            Ast::Group(group) => self.ignores_case |= group.flags().is_some_and(ignores_case),
+            Ast::ClassUnicode(_) => self.large_classes += 1,
+            Ast::ClassBracketed(class) => self.large_classes += large_classes(&class.kind, 1),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<u64, Self::Err> {
+        Ok(if self.ignores_case { self.large_classes } else { 0 })
+    }
+}
+
+/// Counts the large classes inside brackets. Each of the `depth` brackets around a class may visit the class again.
+fn large_classes(set: &ClassSet, depth: u64) -> u64 {
+    let items = match set {
+        ClassSet::BinaryOp(both) => return large_classes(&both.lhs, depth + 1) + large_classes(&both.rhs, depth + 1),
+        ClassSet::Item(ClassSetItem::Union(union)) => &union.items,
+        ClassSet::Item(item) => std::slice::from_ref(item),
+    };
+    let count = |item: &ClassSetItem| match item {
+        ClassSetItem::Unicode(_) => depth,
+        ClassSetItem::Ascii(class) if class.negated => depth,
+        ClassSetItem::Range(range) if u32::from(range.end.c).abs_diff(range.start.c.into()) > 1000 => depth,
+        ClassSetItem::Bracketed(class) => u64::from(class.negated) * depth + large_classes(&class.kind, depth + 1),
+        _ => 0,
+    };
+    items.iter().map(count).sum()
 }
 
 fn prefix(syntax: &Hir) -> Option<String> {

@@ -187,6 +187,8 @@ fn an_operator_without_a_meaning_in_its_place_is_refused() {
 fn patterns_have_limits() {
     let why = |pattern: &str| refused(json!({"a": {"$regex": pattern}}));
     assert!(why("(a{1000}){1000}").contains("size limit"));
+    assert!(why(&format!("(?i){}", r"\p{Any}".repeat(20))).contains("large class"));
+    assert!(passes(json!({"a": {"$regex": r"^\p{L}{2,20}.{1,255}$"}}), json!({"a": "Ägypten"})));
     assert!(why("(?=a)").contains("look-around"));
     assert!(why(&"a".repeat(1025)).contains("1024 bytes"));
     assert!(refused(json!({"$or": vec![json!({"a": {"$regex": "a"}}); 17]})).contains("at most 16"));

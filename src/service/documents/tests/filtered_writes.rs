@@ -173,7 +173,7 @@ fn a_batch_ends_early_if_its_documents_grow() {
     let mut it = Machinery::with_people();
     it.load((0..30).map(|n| json!({"_id": format!("{n}")})));
     let grow = patch(json!({"text": "x".repeat(500_000)}));
-    assert_eq!(batches(&mut it, WriteMany::patch(Filter::default(), grow)), [26, 4]);
+    assert_eq!(batches(&mut it, WriteMany::patch(Filter::default(), grow)), [23, 7]);
 }
 
 #[test]
@@ -184,4 +184,20 @@ fn a_short_reply_names_the_document_that_it_leaves_out() {
     let [first, second] = [0, 1].map(|_| encoding::encoded(&it.commit(it.resolved(take.clone()))));
     assert_eq!(it.store.short_reply(&first), encoding::encoded(&CommandOutcome::DocumentsForgotten(vec!["a".into()])));
     assert_eq!(it.store.short_reply(&second), second);
+}
+
+#[test]
+fn a_large_patch_counts_for_each_document_even_without_an_effect() {
+    let mut it = Machinery::with_people();
+    it.load((0..2000).map(|n| json!({"_id": format!("{n}")})));
+    let large = patch(json!({"$push": {"a": {"$each": ["x".repeat(500_000)], "$slice": 0}}}));
+    assert!(matches!(it.write(Write::PatchWhere(Filter::default(), large)), Err(StoreError::Work { .. })));
+}
+
+#[test]
+fn an_upsert_may_name_the_id_of_a_new_document() {
+    let (mut it, named) = (Machinery::with_people(), patch(json!({"$setOnInsert": {"_id": "a"}})));
+    assert_eq!(it.write(Write::UpsertWhere(Filter::default(), named.clone())).map(|it| it.id), Ok(Some("a".into())));
+    let other = it.write(Write::Patch { id: "b".into(), patch: named, revision: None, upsert: true });
+    assert!(matches!(other, Err(StoreError::Patch { .. })), "{other:?}");
 }
