@@ -11,13 +11,13 @@ use serde_json::{Map, Value, json as value};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// An in-process document store with an HTTP server.
-struct Served {
+pub struct Served {
     node: Running,
-    at: String,
+    pub at: String,
 }
 
 impl Served {
-    fn start(dir: &str) -> Self {
+    pub fn start(dir: &str) -> Self {
         let node = Node::new("alone", 0, 5).has_documents(dir).has_http("127.0.0.1:0").start().expect("it starts");
         let at = node.http_addr().expect("it serves").to_string();
         Served { node, at }
