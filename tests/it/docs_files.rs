@@ -54,7 +54,6 @@ fn any_value() -> impl Strategy<Value = Value> {
 #[derive(Clone, Copy, Debug)]
 enum Size {
     Any,
-    Longest,
     /// Three documents of this size do not fit into one log entry.
     Large,
 }
@@ -76,10 +75,9 @@ fn document(number: usize, (mut fields, size, deep): (Map<String, Value>, Size, 
         let inner = (2..DEPTH_MAX).fold(Value::from(1), |inner, _| value!([inner]));
         fields.insert("deep".into(), inner);
     }
-    let wanted = match size {
+    let wanted: usize = match size {
         Size::Any => 0,
         Size::Large => 350 << 10,
-        Size::Longest => DOCUMENT_BYTES_MAX,
     };
     fields.insert("fill".into(), "".into());
     let length = Value::Object(fields.clone()).to_string().len();
@@ -100,22 +98,31 @@ fn assert_round_trips(documents: Vec<(Map<String, Value>, Size, bool)>) {
         let document = document(number, it);
         client.insert("things", &document).expect("the store accepts it");
     }
-    let patient = |args: &[&str]| json(&[args, &["--timeout", "90s"]].concat());
     let [out, again, restored, backup] = ["out", "again", "restored", "backup"].map(|name| dir.path(name));
-    patient(&["export", "things", &out, "--at", &one.at]);
-    patient(&["import", "copies", &out, "--create", "--no-convert", "--at", &one.at]);
-    patient(&["export", "copies", &again, "--at", &one.at]);
+    json(&["export", "things", &out, "--at", &one.at]);
+    json(&["import", "copies", &out, "--create", "--no-convert", "--at", &one.at]);
+    json(&["export", "copies", &again, "--at", &one.at]);
     assert!(read(&again) == read(&out), "an import changed a document");
     client.drop_collection("copies").expect("it was there");
-    patient(&["backup", &backup, "--at", &one.at]);
-    patient(&["restore", &backup, "--at", &two.at]);
-    patient(&["export", "things", &restored, "--at", &two.at]);
+    json(&["backup", &backup, "--at", &one.at]);
+    json(&["restore", &backup, "--at", &two.at]);
+    json(&["export", "things", &restored, "--at", &two.at]);
     assert!(read(&restored) == read(&out), "a restore changed a document");
 }
 
 #[test]
 fn the_longest_document_survives_between_small_ones() {
-    assert_round_trips([Size::Any, Size::Longest, Size::Any].map(|size| (Map::new(), size, false)).into());
+    let dir = Directory::new();
+    let (one, two) = (Served::start(&dir.path("one")), Served::start(&dir.path("two")));
+    let [input, backup, output] = ["input", "backup", "output"].map(|name| dir.path(name));
+    let fill = "x".repeat(DOCUMENT_BYTES_MAX - r#"{"_id":"b","fill":""}"#.len());
+    let text = format!("{{\"_id\":\"a\"}}\n{{\"_id\":\"b\",\"fill\":\"{fill}\"}}\n{{\"_id\":\"c\"}}\n");
+    std::fs::write(&input, &text).expect("it is written");
+    json(&["import", "things", &input, "--create", "--timeout", "90s", "--at", &one.at]);
+    json(&["backup", &backup, "--timeout", "90s", "--at", &one.at]);
+    json(&["restore", &backup, "--timeout", "90s", "--at", &two.at]);
+    json(&["export", "things", &output, "--timeout", "90s", "--at", &two.at]);
+    assert!(read(&output) == text, "a document has changed");
 }
 
 proptest! {
