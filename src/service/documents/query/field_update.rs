@@ -3,7 +3,7 @@
 use super::condition::Condition;
 use super::number::{product, sum};
 use super::order::{compare, encoded};
-use super::path::{Path, Reached};
+use super::path::{Path, PathSegment, Reached};
 use crate::error::Effect;
 use serde_json::{Number, Value, json};
 use std::collections::BTreeSet;
@@ -97,7 +97,12 @@ impl FieldUpdate {
             }
             Self::Min(value) if old.is_some_and(|old| compare(value, old).is_ge()) => {}
             Self::Max(value) if old.is_some_and(|old| compare(value, old).is_le()) => {}
-            Self::PopFirst | Self::PopLast | Self::Pull(_) | Self::PullAll(_) if old.is_none() => {}
+            Self::PopFirst | Self::PopLast | Self::Pull(_) | Self::PullAll(_) | Self::Rename(_) if old.is_none() => {
+                // Without an error, `{"$pull": {"items.tags": 1}}` would seem to work on the elements of `items`.
+                check_parents(path, document, |parent, step| {
+                    parent.is_object() || (parent.is_array() && step.index.is_some())
+                })?;
+            }
             Self::Set(value) | Self::SetOnInsert(value) | Self::Min(value) | Self::Max(value) => {
                 *field(path, document, Value::Null)? = value.clone();
             }
@@ -192,18 +197,21 @@ fn remove(path: &Path, document: &mut Value) -> Option<Value> {
 }
 
 fn rename(source: &Path, target: &Path, document: &mut Value) -> Result<(), PatchError> {
-    let check_parents = |path: &Path, document: &Value| {
-        (1..path.steps().len()).try_for_each(|depth| match path.first(depth).get(document) {
-            Some(parent) if !parent.is_object() => Err(wrong_parent(path, depth, parent)),
-            _ => Ok(()),
-        })
-    };
-    check_parents(source, document)?;
+    for path in [source, target] {
+        check_parents(path, document, |parent, _| parent.is_object())?;
+    }
     if let Some(value) = remove(source, document) {
-        check_parents(target, document)?;
         *field(target, document, Value::Null)? = value;
     }
     Ok(())
+}
+
+/// Checks that each existing parent along `path` fits the name that follows the parent.
+fn check_parents(path: &Path, document: &Value, fits: fn(&Value, &PathSegment) -> bool) -> Result<(), PatchError> {
+    path.steps().iter().enumerate().try_for_each(|(depth, step)| match path.first(depth).get(document) {
+        Some(parent) if !fits(parent, step) => Err(wrong_parent(path, depth, parent)),
+        _ => Ok(()),
+    })
 }
 
 fn wrong_parent(path: &Path, depth: usize, parent: &Value) -> PatchError {

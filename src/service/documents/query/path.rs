@@ -119,7 +119,8 @@ impl Path {
     pub(crate) fn values<'v>(&self, document: &'v Value) -> Vec<&'v Value> {
         let mut values = Vec::new();
         self.any(document, |end| {
-            values.extend(end.values());
+            // Unlike a filter, MongoDB's `distinct` also looks into an array at a position.
+            values.extend(end.value().map_or(end, Reached::Field).values());
             false
         });
         values

@@ -266,6 +266,7 @@ fn a_patch_does_what_its_table_says() {
     let error = |patch: Value| patched(patch).expect_err("does not fit").to_string();
     assert_eq!(error(json!({"$inc": {"n": u64::MAX}})), "'n' would be out of range");
     assert_eq!(error(json!({"$push": {"n": 1}})), "'n' is a number, expected an array");
+    assert_eq!(error(json!({"$pull": {"list.a": 1}})), "'list' is an array, expected an object");
     assert_eq!(error(json!({"$set": {"n.a": 1}})), "'n' is a number, expected an object");
     assert_eq!(
         error(json!({"$set": {"list.9999": 1}})),
