@@ -70,6 +70,8 @@ mod private_files;
 #[cfg(feature = "cli")]
 mod process;
 mod proxy;
+#[cfg(all(feature = "cli", feature = "http"))]
+mod python_mongodb;
 #[cfg(feature = "http")]
 mod python_openapi;
 mod requests;
