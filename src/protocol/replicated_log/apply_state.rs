@@ -15,6 +15,8 @@ use std::io;
 
 /// Number of entries between two comparisons of the replicas' states.
 pub(super) const HASH_EVERY: u64 = 64;
+/// A snapshot is written and synced in pieces of this size.
+const SNAPSHOT_PIECE_BYTES: usize = 4 << 20;
 
 /// Indexes for which hashes are kept.
 const HASHES_MAX: usize = 16;
@@ -91,9 +93,15 @@ impl ApplyState {
         cx: &mut Context<'_, ReplicatedLog>,
     ) {
         let name = || UNFINISHED.to_string();
-        let mut steps = VecDeque::from([
-            DiskOp::Append { name: name(), bytes: bytes.clone() },
-            DiskOp::Sync { name: name() },
+        // Disk operations keep their order. New entries are synced between the pieces, not after the whole snapshot.
+        let mut steps = VecDeque::new();
+        for piece in bytes.chunks(SNAPSHOT_PIECE_BYTES) {
+            steps.extend([
+                DiskOp::Append { name: name(), bytes: bytes.slice_ref(piece) },
+                DiskOp::Sync { name: name() },
+            ]);
+        }
+        steps.extend([
             DiskOp::Rename { from: name(), to: snapshot_name(meta.index) },
             DiskOp::SyncDir { name: SNAPSHOTS.into() },
         ]);
