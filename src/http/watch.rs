@@ -27,7 +27,7 @@ use super::{routes, watch_token, worker};
 use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::query::Filter;
 use crate::service::documents::{
-    DocumentChanges, Find, FoundDocument, QueryAnswer, StoreError, StoreQuery, WatchQuery,
+    DocumentChanges, Find, FoundDocument, QUERY_BYTES_MAX, QueryAnswer, StoreError, StoreQuery, WatchQuery,
 };
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -91,7 +91,7 @@ pub(super) async fn changes(front: Arc<AppState>, asked: HttpRequest) -> Result<
 struct Stream {
     front: Arc<AppState>,
     collection: Option<String>,
-    filter: Arc<Filter>,
+    filter: Filter,
     out: Sender<Bytes, Infallible>,
     _permit: OwnedSemaphorePermit,
 }
@@ -138,6 +138,8 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
         },
         None => asked.number("after")?,
     };
+    // Even a short filter may have patterns that take long to compile.
+    worker::move_if_large(asked.query.get("filter").map_or(0, |_| usize::MAX)).await;
     let filter = match asked.query.get("filter") {
         Some(text) => text.parse::<Filter>().map_err(StoreError::from)?,
         None => Filter::default(),
@@ -156,7 +158,7 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
         return Err(Problem::bad("token", format!("index {after} is in the future: the newest is {}", got.applied)));
     }
     let (out, body) = Channel::<Bytes, Infallible>::new(PIECES);
-    let mut stream = Stream { front, collection, filter: Arc::new(filter), out, _permit: permit };
+    let mut stream = Stream { front, collection, filter, out, _permit: permit };
     let from = if state && after.is_none() { None } else { Some(after.unwrap_or(got.applied)) };
     let lifetime = asked.query.get(watch_token::PARAMETER).map_or(Duration::MAX, |token| watch_token::time_left(token));
     tokio::spawn(async move {
@@ -258,7 +260,7 @@ impl Stream {
         };
         let mut index = start;
         for (at, name) in names.iter().enumerate() {
-            let mut find = Find { filter: Filter::clone(&self.filter), limit: PAGE, ..Find::default() };
+            let mut find = Find { filter: self.filter.clone(), limit: PAGE, ..Find::default() };
             loop {
                 let asked = self
                     .ask(StoreQuery::Find(name.clone(), find.clone()), Consistency::AtLeast(start), timeout)
@@ -298,6 +300,10 @@ impl Stream {
             }
             DocumentChanges::Changes { changes, through } => {
                 let (front, filter) = (self.front.clone(), self.filter.clone());
+                let work = filter.cost().of_text(room.bytes);
+                if work > QUERY_BYTES_MAX {
+                    return Err(Problem::from(StoreError::Work { max: QUERY_BYTES_MAX }).into());
+                }
                 let parsed = match !filter.is_all() && room.bytes > UNCOUNTED_BYTES_MAX {
                     true => self.keep_alive(front.budgets.parsed.reserve(room.bytes)).await?,
                     false => Reservation::default(),
@@ -306,7 +312,7 @@ impl Stream {
                     let _parsed = parsed;
                     change_events(&changes, through, &filter)
                 };
-                self.send_answer(room, render).await?;
+                self.send_answer(Room { bytes: work as usize, ..room }, render).await?;
                 Ok(Some(through))
             }
         }

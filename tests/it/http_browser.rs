@@ -29,8 +29,8 @@ async function watch(query, options) {
 
 /// Serves the page on a new port, and returns its origin.
 fn serve_page() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let origin = format!("http://localhost:{}", listener.local_addr().unwrap().port());
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a local socket");
+    let origin = format!("http://localhost:{}", listener.local_addr().expect("a local socket").port());
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             // Chromium also opens connections that stay silent.
@@ -45,10 +45,10 @@ fn serve_page() -> String {
 
 /// Keeps a port for a server that restarts.
 fn reserve_port() -> (Socket, String) {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
-    socket.set_reuse_address(true).unwrap();
-    socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
-    let address = socket.local_addr().unwrap().as_socket().unwrap().to_string();
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a local socket");
+    socket.set_reuse_address(true).expect("a local socket");
+    socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).expect("a local socket");
+    let address = socket.local_addr().expect("a local socket").as_socket().expect("a local socket").to_string();
     (socket, address)
 }
 
@@ -99,5 +99,5 @@ fn unsafe_and_malformed_origins_are_refused_at_the_start() {
     let config = format!("name = 'a'\nhas_documents = '{}'\nhas_http = '127.0.0.1:0'", dir.path("store"));
     let variable = ("NODEWRIGHT_HTTP_ALLOW_ORIGINS".into(), "https://app.example,*".into());
     let mut node = nodewright::node::Config::parse(&config, "a.toml").with_variables([variable], &[]).node().unwrap();
-    assert!(node.start().err().expect("it is refused").to_string().contains("needs a token"));
+    assert!(node.start().expect_err("it is refused").to_string().contains("needs a token"));
 }

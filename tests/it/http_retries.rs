@@ -10,10 +10,13 @@ use std::time::Duration;
 
 /// Sends a write to a server that never answers, and then to `second`.
 fn retried_at(second: &Served) -> Problem {
-    let first = TcpListener::bind("127.0.0.1:0").unwrap();
-    let addresses = [first.local_addr().unwrap().to_string(), second.address()];
-    std::thread::spawn(move || first.accept().unwrap().0.read_exact(&mut [0]));
-    HttpClient::new(addresses).timeout(Duration::from_secs(60)).insert("missing", &json!({})).unwrap_err()
+    let first = TcpListener::bind("127.0.0.1:0").expect("a local socket");
+    let addresses = [first.local_addr().expect("a local socket").to_string(), second.address()];
+    std::thread::spawn(move || first.accept().expect("a local socket").0.read_exact(&mut [0]));
+    HttpClient::new(addresses)
+        .timeout(Duration::from_secs(60))
+        .insert("missing", &json!({}))
+        .expect_err("the collection is missing")
 }
 
 #[test]

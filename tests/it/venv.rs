@@ -12,10 +12,10 @@ pub fn python(name: &str, packages: &[&str]) -> PathBuf {
         "pin each version, so that runs can be repeated: {packages:?}"
     );
     let parent = Path::new(env!("CARGO_TARGET_TMPDIR")).join("venvs");
-    fs::create_dir_all(&parent).unwrap();
+    fs::create_dir_all(&parent).expect("the target folder is writable");
     // Tests run in parallel, and may share an environment.
-    let lock = File::create(parent.join(format!("{name}.lock"))).unwrap();
-    lock.lock().unwrap();
+    let lock = File::create(parent.join(format!("{name}.lock"))).expect("the target folder is writable");
+    lock.lock().expect("the target folder is writable");
 
     let dir = parent.join(name);
     let (python, installed, wanted) = (dir.join("bin/python"), dir.join("installed.txt"), packages.join("\n"));
@@ -23,7 +23,7 @@ pub fn python(name: &str, packages: &[&str]) -> PathBuf {
         run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&dir), "install Python 3 with the module venv");
         let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"];
         run(Command::new(&python).args(install).args(packages), "check that pip can reach a package index");
-        fs::write(installed, wanted).unwrap();
+        fs::write(installed, wanted).expect("the target folder is writable");
     }
     python
 }

@@ -119,7 +119,7 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
 fn status_of(problem: &Problem) -> u8 {
     match (problem.state, problem.code.as_str()) {
         (Effect::Unknown, _) => 3,
-        (_, "unreachable" | "unavailable" | "connections" | "watches" | "rate") => 4,
+        (_, "unreachable" | "unavailable" | "connections" | "watches" | "rate" | "busy") => 4,
         (_, "no_document") => 5,
         _ => 1,
     }

@@ -258,7 +258,7 @@ impl Recheck<'_> {
         if changed.is_empty() {
             return Ok(unchanged.map(Arc::from));
         }
-        let (matcher, mut best) = (Matcher::new(self.filter, sort.roots()), None);
+        let (matcher, mut best) = (Matcher::new(self.filter, sort.paths()), None);
         for id in changed.into_iter().chain(unchanged) {
             let Some(stored) = self.collection.get(id) else { continue };
             if let Some(fields) = matcher.test(&stored.document, work)? {

@@ -6,6 +6,7 @@ use super::document::Document;
 use super::error::StoreError;
 use super::index::{BuildProgress, Index, IndexKeys};
 use super::lifetime::MARGIN;
+use super::query::text::WantedFields;
 use super::store_query::CollectionStats;
 use super::tree::SharedTree;
 use super::work::BUILD_BYTES;
@@ -51,7 +52,7 @@ pub(super) struct PreparedChange {
     document: Option<Document>,
     /// For each affected index: its position, the old keys and the new keys.
     keys: Vec<(usize, IndexKeys, IndexKeys)>,
-    /// Bytes of the new (`takes`) and the old (`gives`) document, with their index entries.
+    /// Bytes of the new (`takes`) and the old (`gives`) document, with the index entries that were compared.
     pub(super) takes: u64,
     pub(super) gives: u64,
 }
@@ -106,8 +107,10 @@ impl Collection {
             keys: Vec::new(),
             document: None,
         };
-        if self.indexes.iter().any(|index| index.covers(id)) {
-            let names = self.indexes.iter().flat_map(Index::roots).collect();
+        let names: WantedFields<'_> =
+            self.indexes.iter().filter(|it| it.covers(id)).flat_map(|it| &*it.paths).collect();
+        let both = before.zip(document.as_ref());
+        if !names.is_empty() && both.is_none_or(|(old, new)| !names.are_same(old.document.as_bytes(), new.as_bytes())) {
             let old = before.map(|held| held.document.fields(&names));
             let new = document.as_ref().map(|document| document.fields(&names));
             for (at, index) in self.indexes.iter().enumerate().filter(|(_, index)| index.covers(id)) {

@@ -60,9 +60,9 @@ pub enum LogAnswer {
     /// A command is done or failed.
     Done(Reply<RunCommand>, Result<log::ProposalReply, CallError>),
     /// The documents for the filters of a command, which is then proposed.
-    Matched { prepared: PreparedCommand, key: Option<RequestKey>, reply: Reply<RunCommand>, found: StoreRead },
-    /// The outcome of a part of the oldest upload.
-    Part(Result<log::ProposalReply, CallError>),
+    Matched { prepared: Box<PreparedCommand>, key: Option<RequestKey>, reply: Reply<RunCommand>, found: StoreRead },
+    /// The outcome of a part of the oldest upload, and when the part was proposed.
+    Part(Time, Result<log::ProposalReply, CallError>),
     /// The outcome of the oldest upload's write.
     Assembled(Result<log::ProposalReply, CallError>),
     /// The log has created a unique index. The caller gets an answer after the index is built.
@@ -169,9 +169,11 @@ impl DocumentStore {
 
     fn continue_upload(&mut self, cx: Cx<'_, '_>) {
         let Some((entry, (key, reply))) = self.uploads.next_entry() else { return };
-        let (key, deadline) = (*key, reply.deadline());
+        let (key, deadline, now) = (*key, reply.deadline(), cx.now());
         match entry {
-            StoreEntry::Part { .. } => self.propose(entry.encode(), None, deadline, LogAnswer::Part, cx),
+            StoreEntry::Part { .. } => {
+                self.propose(entry.encode(), None, deadline, move |done| LogAnswer::Part(now, done), cx)
+            }
             _ => self.propose(entry.encode(), key, deadline, LogAnswer::Assembled, cx),
         }
     }
@@ -233,13 +235,17 @@ impl DocumentStore {
             }
             LogAnswer::Matched { prepared, key, reply, found } => match answer(found) {
                 Ok(QueryAnswer::Matched(matched)) => {
-                    self.commit(PreparedCommand { matched, ..prepared }, key, reply, cx)
+                    self.commit(PreparedCommand { matched, ..*prepared }, key, reply, cx)
                 }
                 Ok(_) => reply.send(Err(StoreError::Unreadable.into()), cx),
                 Err(error) => reply.send(Err(not_proposed("the filter was not evaluated", error)), cx),
             },
-            LogAnswer::Part(done) => match committed(done) {
-                Ok(_) | Err(DocumentError::Done(_)) => self.continue_upload(cx),
+            LogAnswer::Part(proposed, done) => match committed(done) {
+                Ok(receipt) => match self.uploads.pause_after(receipt.index, cx.now().since(proposed)) {
+                    Some(pause) => cx.set_timer(Timer::NextPart, pause),
+                    None => self.continue_upload(cx),
+                },
+                Err(DocumentError::Done(_)) => self.continue_upload(cx),
                 Err(error) => self.finish_upload(Err(not_proposed("a large write was not transferred", error)), cx),
             },
             LogAnswer::Assembled(done) => self.finish_upload(committed(done), cx),
@@ -351,7 +357,7 @@ impl Answers<RunCommand> for DocumentStore {
             };
         let Some(query) = by_filter::question(&prepared.command) else { return self.commit(prepared, key, reply, cx) };
         let deadline = reply.deadline();
-        let matched = move |found| LogAnswer::Matched { prepared, key, reply, found };
+        let matched = move |found| LogAnswer::Matched { prepared: Box::new(prepared), key, reply, found };
         self.query(&query, Consistency::Linearizable, deadline, matched, cx);
     }
 }
@@ -403,6 +409,8 @@ fn next_id(me: Incarnation, given: &mut u64) -> String {
 pub enum Timer {
     /// Checks for pending maintenance.
     Chores,
+    /// Continues a large write after a pause.
+    NextPart,
 }
 
 /// The component's own inputs.
@@ -446,6 +454,7 @@ impl NetComponent for DocumentStore {
                 cx.set_timer(Timer::Chores, CHORES_EVERY);
             }
             Input::Signal(Signal::Answer(signal)) => self.log_answered(signal, cx),
+            Input::Signal(Signal::Timer(Timer::NextPart)) => self.continue_upload(cx),
             Input::Event(event) => {
                 if let Some(LogLeader { node, .. }) = event.get::<LogLeader>() {
                     self.leads = *node == Some(cx.me().node);

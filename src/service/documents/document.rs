@@ -1,13 +1,13 @@
 //! A document: an immutable, shared JSON object, stored as text.
 
 use super::error::StoreError;
+use super::query::draft::Draft;
 use super::query::patch::is_patch_operator;
-use super::query::{ID, Projection, too_deep};
-use serde::de::{Error as _, IgnoredAny, Visitor};
+use super::query::text::{WantedFields, members};
+use super::query::{ID, Path, Projection, too_deep};
+use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
-use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -46,7 +46,8 @@ impl Document {
         Document::from_text(serde_json::to_vec(value).map_err(|error| StoreError::Document(error.to_string()))?)
     }
 
-    fn from_text(text: Vec<u8>) -> Result<Self, StoreError> {
+    /// Checks only the length of compact text.
+    pub(super) fn from_text(text: Vec<u8>) -> Result<Self, StoreError> {
         if text.len() > DOCUMENT_BYTES_MAX {
             let length = text.len();
             return Err(StoreError::Document(format!("it has {length} bytes, the limit is {DOCUMENT_BYTES_MAX}")));
@@ -99,40 +100,28 @@ impl Document {
 
     /// Returns the `_id` field, if present.
     pub fn id(&self) -> Option<String> {
-        serde_json::from_slice(self.members().find(|member| member.name == ID)?.value).ok()
+        serde_json::from_slice(self.id_text()?).ok()
     }
 
-    /// Returns the document with an id. Calls `id` to generate a missing id.
+    fn id_text(&self) -> Option<&[u8]> {
+        members(&self.0).find(|(name, _)| name == ID).map(|(_, text)| text)
+    }
+
+    /// Returns the document with a valid id. Calls `id` to generate a missing id.
     pub(super) fn with_id(&self, id: impl FnOnce() -> String) -> Result<Self, StoreError> {
-        match self.id() {
-            Some(_) => Ok(self.clone()),
-            None => self.replaced(&FieldNames::new(), &serde_json::json!({ ID: id() })),
+        if let Some(text) = self.id_text() {
+            return check_id(&serde_json::from_slice(text).unwrap_or_default()).map(|()| self.clone());
         }
+        let mut draft = Draft::new(&self.0);
+        if let Draft::Object(fields) = draft.open() {
+            fields.insert(ID.into(), Draft::scalar(id()));
+        }
+        Document::from_text(draft.text().into_owned())
     }
 
     /// Returns an object with only these fields. Skipping the other fields is much faster than parsing them.
-    pub(super) fn fields(&self, names: &FieldNames<'_>) -> Value {
-        let members = self.members().filter(|member| names.contains(&*member.name)).take(names.len());
-        let mut fields = Map::new();
-        for Member { name, value, .. } in members {
-            fields.insert(name.into_owned(), serde_json::from_slice(value).unwrap_or_default());
-        }
-        Value::Object(fields)
-    }
-
-    /// Returns the document without the fields `old`, and with the fields of the object `new`.
-    pub(super) fn replaced(&self, old: &FieldNames<'_>, new: &Value) -> Result<Self, StoreError> {
-        let new = Document::new(new)?;
-        let members = self.members().filter(|member| !old.contains(&*member.name)).chain(new.members());
-        let sorted: BTreeMap<_, _> = members.map(|member| (member.name, member.text)).collect();
-        let mut text = Vec::with_capacity(self.len() + new.len());
-        text.push(b'{');
-        for member in sorted.into_values() {
-            text.extend((text.len() > 1).then_some(b','));
-            text.extend_from_slice(member);
-        }
-        text.push(b'}');
-        Document::from_text(text)
+    pub(super) fn fields(&self, wanted: &WantedFields<'_>) -> Value {
+        wanted.parse(&self.0)
     }
 
     /// Returns the fields that a projection selects.
@@ -140,26 +129,11 @@ impl Document {
         if projection.is_all() {
             return Ok(self.clone());
         }
-        let value = projection.roots().map_or_else(|| self.value(), |roots| self.fields(&roots.collect()));
+        let value = match projection.included() {
+            [] => self.value(),
+            paths => self.fields(&paths.iter().chain([&Path::id()]).collect()),
+        };
         Document::new(&projection.apply(&value))
-    }
-
-    /// Iterates over the fields without parsing their values. The iterator ends early at invalid text.
-    fn members(&self) -> impl Iterator<Item = Member<'_>> {
-        let mut rest = self.as_bytes();
-        std::iter::from_fn(move || {
-            // Compact text has exactly one character before each name and before each value.
-            let text = rest.get(1..)?;
-            let quoted = first_value(text)?;
-            let value = first_value(text.get(quoted.len() + 1..)?)?;
-            let name = match quoted.contains(&b'\\') {
-                true => Cow::Owned(serde_json::from_slice(quoted).ok()?),
-                false => Cow::Borrowed(str::from_utf8(quoted.get(1..quoted.len() - 1)?).ok()?),
-            };
-            let (text, after) = text.split_at(quoted.len() + 1 + value.len());
-            rest = after;
-            Some(Member { name, value, text })
-        })
     }
 
     /// Returns the JSON text.
@@ -176,24 +150,6 @@ impl Document {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
-}
-
-/// Names of top-level fields.
-pub(super) type FieldNames<'a> = BTreeSet<&'a str>;
-
-/// A field in a document's text.
-struct Member<'d> {
-    name: Cow<'d, str>,
-    value: &'d [u8],
-    /// The name, the colon and the value.
-    text: &'d [u8],
-}
-
-/// Returns the JSON value at the start of `text`.
-fn first_value(text: &[u8]) -> Option<&[u8]> {
-    let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
-    values.next()?.ok()?;
-    text.get(..values.byte_offset())
 }
 
 /// Checks that a value is a valid id.

@@ -86,11 +86,6 @@ impl Index {
         self.with_many_values.get(field).is_some_and(|documents| *documents > 0)
     }
 
-    /// Returns the names of the document's fields that the index reads.
-    pub(super) fn roots(&self) -> impl Iterator<Item = &str> {
-        self.paths.iter().map(Path::root)
-    }
-
     /// Returns one key for each combination of the fields' values. A sparse index may have no key for a document.
     pub(super) fn keys(&self, id: &str, document: &Value) -> Result<IndexKeys, StoreError> {
         let mut found = IndexKeys::default();
@@ -169,7 +164,7 @@ impl Index {
     /// Adds the next document during the build, and returns the size of its entries in bytes. The build fails if the
     /// entries need more than `room` bytes.
     pub(super) fn take(&mut self, id: &Arc<str>, document: &Document, room: u64) -> u64 {
-        let document = document.fields(&self.roots().collect());
+        let document = document.fields(&self.paths.iter().collect());
         let mut bytes = 0;
         self.progress = match self.keys(id, &document) {
             Err(why) => BuildProgress::Refused(why.to_string()),

@@ -120,6 +120,7 @@ pub use store_query::{
     EXAMINED_MAX, Find, FoundDocument, IndexState, IndexStats, LIMIT_DEFAULT, MaintenanceNeeded, Matched, QueryAnswer,
     QueryPlan, SKIP_MAX, Selector, StoreQuery, StoreStats, WatchQuery,
 };
+pub use work::QUERY_BYTES_MAX;
 
 #[cfg(test)]
 mod tests;

@@ -50,7 +50,7 @@ pub(super) fn page(
     let mut cursor = None;
     if let Some(last) = last.filter(|_| has_more) {
         search.looked_ahead();
-        let key = sort_key(&find.sort, &last.fields(&find.sort.roots().collect()), work)?;
+        let key = sort_key(&find.sort, &last.fields(&find.sort.paths().collect()), work)?;
         cursor = Some(Cursor::new(start.at, &start.collection, find, key).to_text());
     }
     Ok(DocumentPage { documents, at: start.at, examined: search.examined(), cursor })
@@ -65,7 +65,7 @@ pub(super) fn shown(document: &Document, projection: &Projection, work: &mut Wor
 
 pub(super) fn distinct(search: &Search<'_>, path: &Path, work: &mut Work) -> Result<QueryAnswer, StoreError> {
     let (mut values, mut bytes) = (BTreeMap::new(), 0);
-    search.for_each(&[path.root()], work, &mut |_, fields, _| {
+    search.for_each(&[path], work, &mut |_, fields, _| {
         path.values(&fields).into_iter().try_for_each(|value| {
             values.entry(encoded(value)).or_insert_with_key(|key| {
                 let text = value.to_string();
@@ -79,11 +79,11 @@ pub(super) fn distinct(search: &Search<'_>, path: &Path, work: &mut Work) -> Res
 }
 
 pub(super) fn groups(search: &Search<'_>, grouping: &Grouping, work: &mut Work) -> Result<QueryAnswer, StoreError> {
-    let (mut groups, roots) = (Groups::new(grouping), grouping.roots().collect::<Vec<_>>());
-    search.for_each(&roots, work, &mut |_, fields, work| {
+    let (mut groups, paths) = (Groups::new(grouping), grouping.paths().collect::<Vec<_>>());
+    search.for_each(&paths, work, &mut |_, fields, work| {
         grouping.unwind(fields, |row| {
             // `unwind` repeats the other fields for each element, so the document's length is no bound for the work.
-            work.add(roots.iter().map(|root| visiting_cost(&row[*root])).sum())?;
+            work.add(paths.iter().map(|path| visiting_cost(&row[path.root()])).sum())?;
             groups.add(row);
             check_memory(groups.bytes())
         })

@@ -1,9 +1,10 @@
 //! Executes a query plan: tests the candidates, and brings the matching documents into order.
 
 use super::collection::Collection;
-use super::document::{Document, FieldNames};
+use super::document::Document;
 use super::error::StoreError;
-use super::query::{Filter, Sort};
+use super::query::text::WantedFields;
+use super::query::{Filter, Path, Sort};
 use super::query_plan::{Candidate, CandidateVisitor, ChosenPlan, choose};
 use super::store_query::QueryPlan;
 use super::work::Work;
@@ -13,12 +14,12 @@ use std::collections::BTreeMap;
 /// Tests documents against a filter. Parses only the fields that the filter and the caller need.
 pub(super) struct Matcher<'a> {
     filter: &'a Filter,
-    names: FieldNames<'a>,
+    names: WantedFields<'a>,
 }
 
 impl<'a> Matcher<'a> {
-    pub(super) fn new(filter: &'a Filter, wanted: impl IntoIterator<Item = &'a str>) -> Self {
-        Matcher { filter, names: filter.roots().into_iter().chain(wanted).collect() }
+    pub(super) fn new(filter: &'a Filter, wanted: impl IntoIterator<Item = &'a Path>) -> Self {
+        Matcher { filter, names: filter.paths().into_iter().chain(wanted).collect() }
     }
 
     /// Returns the parsed fields if the document matches.
@@ -72,7 +73,7 @@ impl<'a> Search<'a> {
     /// Visits all matching documents in any order, with their `wanted` fields. Returns the number of documents.
     pub(super) fn for_each(
         &self,
-        wanted: &[&str],
+        wanted: &[&Path],
         work: &mut Work,
         visit: MatchVisitor<'_>,
     ) -> Result<u64, StoreError> {
@@ -105,7 +106,7 @@ impl<'a> Search<'a> {
     ) -> Result<(), StoreError> {
         let (sort, sorts) = (self.plan.sort, self.plan.sorts());
         let needs_keys = sorts || after.is_some() && self.plan.repeats();
-        let matcher = Matcher::new(self.filter, sort.roots().filter(|_| needs_keys));
+        let matcher = Matcher::new(self.filter, sort.paths().filter(|_| needs_keys));
         let (mut best, mut examined, mut matched) = (BTreeMap::<Vec<u8>, Candidate<'a>>::new(), 0, 0);
         self.plan.visit(after, work, &mut |candidate, work| {
             // From a new value of the presorted fields on, all candidates come after the collected documents.

@@ -177,9 +177,9 @@ impl Transaction<'_> {
     /// Inserts the document of an upsert whose filter matches nothing.
     fn upsert(&mut self, name: &str, filter: &Filter, patch: &Patch, prepared: &mut Prepared) -> StoreResult<Written> {
         let id = prepared.new_ids.pop().ok_or(StoreError::Unreadable)?;
-        let value =
+        let text =
             patch.new_document(filter, prepared.unix_ms).map_err(|error| StoreError::Document(error.to_string()))?;
-        let document = Document::new(&value)?.with_id(|| id)?;
+        let document = Document::from_text(text)?.with_id(|| id)?;
         self.work.add(document.len() as u64)?;
         self.insert(name, document)
     }
@@ -219,14 +219,12 @@ impl Transaction<'_> {
         self.put(name, id, after)
     }
 
-    /// Returns a patched document. Fields that the patch does not name are copied as text.
+    /// Returns a patched document, and counts the work.
     fn patched(&mut self, id: &str, before: &Document, patch: &Patch, context: PatchContext) -> StoreResult<Document> {
         self.work.add(patch.cost().of_text(before.len()))?;
-        let names = patch.roots().into_iter().collect();
-        let fields = before.fields(&names);
-        self.work.add(patch.cost().of_elements(&fields))?;
-        let fields = patch.apply_in(context, fields).map_err(|error| StoreError::patch(id, &error))?;
-        let after = before.replaced(&names, &fields)?;
+        self.work.add(patch.cost().of_elements_in(before.as_bytes()))?;
+        let after = patch.apply_to_text(context, before.as_bytes()).map_err(|error| StoreError::patch(id, &error))?;
+        let after = Document::from_text(after)?;
         self.work.add(after.len() as u64)?;
         Ok(after)
     }

@@ -8,9 +8,12 @@ use super::entry::{StoreEntry, UploadId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
+use std::time::Duration;
 
 /// Size of a part in bytes. Smaller parts delay other writes less, but each part costs one sync.
 const PART_BYTES: usize = 128 << 10;
+/// Longest pause between two parts. The pauses add at most 1.3 s to the largest document.
+const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// Maximum number of parts in an upload: 24 MiB are enough for each valid entry.
 const PARTS_MAX: usize = (24 << 20) / PART_BYTES;
 /// Maximum size of the large writes that wait on one node, in bytes.
@@ -27,6 +30,8 @@ struct OutgoingUpload<T> {
     id: UploadId,
     entry: Bytes,
     sent: usize,
+    /// Log index of the last applied part.
+    applied: u64,
     caller: T,
 }
 
@@ -44,18 +49,24 @@ impl<T> UploadQueue<T> {
     }
 
     pub(super) fn push(&mut self, id: UploadId, entry: Bytes, caller: T) {
-        self.0.push_back(OutgoingUpload { id, entry, sent: 0, caller });
+        self.0.push_back(OutgoingUpload { id, entry, sent: 0, applied: 0, caller });
     }
 
     /// Returns the next entry of the oldest upload: a part, or finally [`StoreEntry::Assemble`].
     pub(super) fn next_entry(&mut self) -> Option<(StoreEntry, &T)> {
-        let OutgoingUpload { id, entry, sent, caller } = self.0.front_mut()?;
+        let OutgoingUpload { id, entry, sent, caller, .. } = self.0.front_mut()?;
         let bytes = entry.slice(*sent..entry.len().min(*sent + PART_BYTES));
         *sent += bytes.len();
         match bytes.is_empty() {
             true => Some((StoreEntry::Assemble { upload: *id, length: entry.len() as u64 }, caller)),
             false => Some((StoreEntry::Part { upload: *id, bytes }, caller)),
         }
+    }
+
+    /// Returns the pause after a part that was applied at `index`. Other writers get three quarters of the log's time.
+    pub(super) fn pause_after(&mut self, index: u64, took: Duration) -> Option<Duration> {
+        let has_others = std::mem::replace(&mut self.0.front_mut()?.applied, index) + 1 < index;
+        has_others.then(|| (3 * took).min(PAUSE_MAX))
     }
 
     /// Removes the oldest upload.

@@ -3,7 +3,7 @@
 use super::error::StoreError;
 
 /// Maximum bytes of documents read per query: 1 GiB, the default memory budget of a store.
-pub(super) const QUERY_BYTES_MAX: u64 = 1 << 30;
+pub const QUERY_BYTES_MAX: u64 = 1 << 30;
 /// Bytes of documents that one write may read and change: 64 MiB. All replicas do this
 /// work while they apply the log, and do nothing else meanwhile.
 pub(super) const WRITE_BYTES_MAX: u64 = 64 << 20;

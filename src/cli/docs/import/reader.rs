@@ -14,6 +14,9 @@ const TEXT_BYTES_MAX: usize = 4 * DOCUMENT_BYTES_MAX;
 /// Size of a read from the input, in bytes.
 const CHUNK_BYTES: usize = 64 << 10;
 
+/// The fields of a document.
+type Fields = Map<String, Value>;
+
 /// A place in the input, counted from 1. The column counts bytes. A line alone is not enough, because `mongoexport`
 /// writes a whole array into one line.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -82,7 +85,7 @@ impl<R: Read> DocumentReader<R> {
     }
 
     /// Returns the next document and its start; `None` at the end of the input.
-    pub(super) fn next(&mut self) -> Result<Option<(Position, Map<String, Value>)>, String> {
+    pub(super) fn next(&mut self) -> Result<Option<(Position, Fields)>, String> {
         while let Some(byte) = self.peek()? {
             match byte {
                 b' ' | b'\t' | b'\r' | b'\n' => {}
@@ -116,7 +119,7 @@ impl<R: Read> DocumentReader<R> {
         Ok(())
     }
 
-    fn document(&mut self) -> Result<Map<String, Value>, String> {
+    fn document(&mut self) -> Result<Fields, String> {
         let length = self.document_length()?;
         let document = serde_json::from_slice(&self.unread()[..length]).map_err(|error| self.invalid(&error))?;
         self.consume(length);
@@ -197,7 +200,7 @@ impl<R: Read> DocumentReader<R> {
 mod tests {
     use super::*;
 
-    fn all(input: impl Read, from: Position) -> Result<Vec<(Position, Map<String, Value>)>, String> {
+    fn all(input: impl Read, from: Position) -> Result<Vec<(Position, Fields)>, String> {
         let mut reader = DocumentReader::new(input, from);
         std::iter::from_fn(|| reader.next().transpose()).collect()
     }

@@ -59,12 +59,12 @@ impl Condition {
         }
     }
 
-    /// Returns the first name of each path.
-    pub(super) fn roots(&self) -> Vec<&str> {
+    /// Returns all tested paths.
+    pub(super) fn paths(&self) -> Vec<&Path> {
         match self {
-            Self::And(conditions) | Self::Or(conditions) => conditions.iter().flat_map(Self::roots).collect(),
-            Self::Not(condition) => condition.roots(),
-            Self::Field(path, _) => vec![path.root()],
+            Self::And(conditions) | Self::Or(conditions) => conditions.iter().flat_map(Self::paths).collect(),
+            Self::Not(condition) => condition.paths(),
+            Self::Field(path, _) => vec![path],
             Self::Itself(_) => Vec::new(),
         }
     }

@@ -1,11 +1,15 @@
 //! The effect of each patch operator on one field.
 
+use super::DEPTH_MAX;
 use super::condition::Condition;
+use super::draft::Draft;
 use super::number::{product, sum};
 use super::order::{compare, encoded};
 use super::path::{Path, PathSegment, Reached};
+use super::text::{depth, elements, parsed};
 use crate::error::Effect;
-use serde_json::{Number, Value, json};
+use bytes::Bytes;
+use serde_json::{Number, Value};
 use std::collections::BTreeSet;
 
 /// Maximum number of nulls that one change appends to an array.
@@ -20,20 +24,20 @@ pub struct PatchContext {
     pub inserts: bool,
 }
 
-/// An operator with its operand.
+/// An operator with its operand. `Bytes` are JSON text.
 pub(super) enum FieldUpdate {
-    Set(Value),
-    SetOnInsert(Value),
+    Set(Bytes),
+    SetOnInsert(Bytes),
     Unset,
     Rename(Path),
     Inc(Number),
     Mul(Number),
-    Min(Value),
-    Max(Value),
+    Min(Bytes),
+    Max(Bytes),
     CurrentDate,
-    /// The new elements, and the operand of `$slice`.
-    Push(Vec<Value>, Option<i64>),
-    Add(Vec<Value>),
+    /// An array of new elements, and the operand of `$slice`.
+    Push(Bytes, Option<i64>),
+    Add(Bytes),
     PopFirst,
     PopLast,
     Pull(Condition),
@@ -76,7 +80,7 @@ pub enum PatchError {
         path: String,
     },
     /// The result is nested too deep.
-    #[error("the document would be nested deeper than {}", super::DEPTH_MAX)]
+    #[error("the document would be nested deeper than {}", DEPTH_MAX)]
     TooDeep,
 }
 
@@ -88,53 +92,55 @@ impl PatchError {
 }
 
 impl FieldUpdate {
-    pub(super) fn apply(&self, path: &Path, document: &mut Value, context: PatchContext) -> Result<(), PatchError> {
-        let old = path.get(document);
+    pub(super) fn apply<'t>(
+        &'t self,
+        path: &'t Path,
+        document: &mut Draft<'t>,
+        context: PatchContext,
+    ) -> Result<(), PatchError> {
+        let old = document.at(path.steps()).map(|old| &*old);
+        let order = |operand| old.map(|old| compare(&parsed(operand), &old.value()));
         match self {
             Self::SetOnInsert(_) if !context.inserts => {}
-            Self::SetOnInsert(id) if *path == Path::id() && old.is_some_and(|old| old != id) => {
+            Self::SetOnInsert(id) if *path == Path::id() && order(id).is_some_and(|order| order.is_ne()) => {
                 return Err(PatchError::Ambiguous { path: path.to_string() });
             }
-            Self::Min(value) if old.is_some_and(|old| compare(value, old).is_ge()) => {}
-            Self::Max(value) if old.is_some_and(|old| compare(value, old).is_le()) => {}
+            Self::Min(value) if order(value).is_some_and(|order| order.is_ge()) => {}
+            Self::Max(value) if order(value).is_some_and(|order| order.is_le()) => {}
             Self::PopFirst | Self::PopLast | Self::Pull(_) | Self::PullAll(_) | Self::Rename(_) if old.is_none() => {
                 // Without an error, `{"$pull": {"items.tags": 1}}` would seem to work on the elements of `items`.
-                check_parents(path, document, |parent, step| {
-                    parent.is_object() || (parent.is_array() && step.index.is_some())
-                })?;
+                check_parents(path, document, |step| step.index.is_some())?;
             }
             Self::Set(value) | Self::SetOnInsert(value) | Self::Min(value) | Self::Max(value) => {
-                *field(path, document, Value::Null)? = value.clone();
+                set(path, document, Draft::new(value))?;
             }
-            Self::CurrentDate => *field(path, document, Value::Null)? = date(context.unix_ms).into(),
+            Self::CurrentDate => set(path, document, Draft::scalar(date(context.unix_ms)))?,
             Self::Unset => _ = remove(path, document),
-            Self::Rename(target) => rename(path, target, document)?,
+            Self::Rename(target) => {
+                [path, target].into_iter().try_for_each(|path| check_parents(path, document, |_| false))?;
+                remove(path, document).map_or(Ok(()), |value| set(target, document, value))?;
+            }
             Self::Inc(by) => calculate(path, document, |old| sum(old, by))?,
             Self::Mul(by) => calculate(path, document, |old| product(old, by))?,
             Self::Push(values, slice) => {
-                let items = array(path, document)?;
-                items.extend_from_slice(values);
-                let kept = slice.map_or(u64::MAX, i64::unsigned_abs).min(items.len() as u64) as usize;
-                match slice {
-                    Some(..0) => drop(items.drain(..items.len() - kept)),
-                    _ => items.truncate(kept),
-                }
+                check_depth(path, values)?;
+                push(array(path, document)?, values, *slice);
             }
             Self::Add(values) => {
-                let items = array(path, document)?;
-                // Equal values have equal encodings. Comparing every pair of values would take minutes for long arrays.
-                let mut absent: BTreeSet<Vec<u8>> = values.iter().map(encoded).collect();
-                items.iter().for_each(|item| _ = absent.remove(&encoded(item)));
-                items.extend(values.iter().filter(|value| absent.remove(&encoded(value))).cloned());
+                check_depth(path, values)?;
+                add_absent(array(path, document)?, values);
             }
             Self::PopFirst => {
                 let items = array(path, document)?;
                 items.drain(..items.len().min(1));
             }
             Self::PopLast => _ = array(path, document)?.pop(),
-            Self::Pull(condition) => array(path, document)?.retain(|item| !condition.holds(Reached::Field(item))),
+            Self::Pull(condition) => {
+                array(path, document)?.retain(|item| !condition.holds(Reached::Field(&item.value())))
+            }
             Self::PullAll(values) => {
-                array(path, document)?.retain(|item| values.binary_search_by(|value| compare(value, item)).is_err());
+                let is_kept = |item: Value| values.binary_search_by(|value| compare(value, &item)).is_err();
+                array(path, document)?.retain(|item| is_kept(item.value()));
             }
         }
         Ok(())
@@ -146,86 +152,101 @@ fn date(unix_ms: u64) -> String {
     format!("{:.3}", jiff::Timestamp::from_millisecond(unix_ms as i64).unwrap_or_default())
 }
 
-/// Returns the field at `path`. A missing field gets the value `initial`, and missing parents become objects.
-fn field<'v>(path: &Path, document: &'v mut Value, initial: Value) -> Result<&'v mut Value, PatchError> {
+fn push<'t>(items: &mut Vec<Draft<'t>>, values: &'t [u8], slice: Option<i64>) {
+    items.extend(elements(values).map(Draft::new));
+    let kept = slice.map_or(u64::MAX, i64::unsigned_abs).min(items.len() as u64) as usize;
+    match slice {
+        Some(..0) => drop(items.drain(..items.len() - kept)),
+        _ => items.truncate(kept),
+    }
+}
+
+fn add_absent<'t>(items: &mut Vec<Draft<'t>>, values: &'t [u8]) {
+    // Equal values have equal encodings. Comparing every pair of values would take minutes for long arrays.
+    let key = |text: &[u8]| encoded(&parsed(text));
+    let mut absent: BTreeSet<Vec<u8>> = elements(values).map(key).collect();
+    items.iter().for_each(|item| _ = absent.remove(&key(&item.text())));
+    items.extend(elements(values).filter(|value| absent.remove(&key(value))).map(Draft::new));
+}
+
+fn check_depth(path: &Path, value: &[u8]) -> Result<(), PatchError> {
+    if path.steps().len() + depth(value) > DEPTH_MAX { Err(PatchError::TooDeep) } else { Ok(()) }
+}
+
+pub(super) fn set<'t>(path: &'t Path, document: &mut Draft<'t>, value: Draft<'t>) -> Result<(), PatchError> {
+    check_depth(path, &value.text())?;
+    field(path, document, b"null").map(|field| *field = value)
+}
+
+/// Returns the field at `path`. A missing field gets the text `initial`, and missing parents become objects.
+fn field<'d, 't>(
+    path: &'t Path,
+    document: &'d mut Draft<'t>,
+    initial: &'t [u8],
+) -> Result<&'d mut Draft<'t>, PatchError> {
     let mut value = document;
     for (depth, step) in path.steps().iter().enumerate() {
-        let new = || if depth + 1 == path.steps().len() { initial.clone() } else { json!({}) };
-        value = match (value, step.index) {
-            (Value::Object(fields), _) => fields.entry(step.name.as_str()).or_insert_with(new),
-            (Value::Array(items), Some(at)) => {
+        let new = Draft::new(if depth + 1 == path.steps().len() { initial } else { b"{}" });
+        value = match (value.open(), step.index) {
+            (Draft::Object(fields), _) => fields.entry(step.name.as_str().into()).or_insert(new),
+            (Draft::Array(items), Some(at)) => {
                 if at > items.len() + PADDING_MAX {
                     return Err(PatchError::NoElement { path: path.to_string(), length: items.len() });
                 }
                 if at >= items.len() {
-                    items.resize(at, Value::Null);
-                    items.push(new());
+                    items.resize(at, Draft::NULL);
+                    items.push(new);
                 }
                 &mut items[at]
             }
-            (other, _) => return Err(wrong_parent(path, depth, other)),
+            (other, _) => return Err(wrong_type(&path.first(depth), other, "an object")),
         };
     }
     Ok(value)
 }
 
-fn array<'v>(path: &Path, document: &'v mut Value) -> Result<&'v mut Vec<Value>, PatchError> {
-    match field(path, document, json!([]))? {
-        Value::Array(items) => Ok(items),
-        other => Err(PatchError::Type { path: path.to_string(), found: named(other), wants: "an array" }),
+fn array<'d, 't>(path: &'t Path, document: &'d mut Draft<'t>) -> Result<&'d mut Vec<Draft<'t>>, PatchError> {
+    match field(path, document, b"[]")?.open() {
+        Draft::Array(items) => Ok(items),
+        other => Err(wrong_type(path, other, "an array")),
     }
 }
 
-fn calculate(path: &Path, document: &mut Value, result: impl Fn(&Number) -> Option<Number>) -> Result<(), PatchError> {
-    match field(path, document, json!(0))? {
-        Value::Number(number) => {
-            *number = result(number).ok_or_else(|| PatchError::Overflow { path: path.to_string() })?
-        }
-        other => return Err(PatchError::Type { path: path.to_string(), found: named(other), wants: "a number" }),
-    }
+fn calculate<'t>(
+    path: &'t Path,
+    document: &mut Draft<'t>,
+    result: impl Fn(&Number) -> Option<Number>,
+) -> Result<(), PatchError> {
+    let field = field(path, document, b"0")?;
+    let old = serde_json::from_slice(&field.text()).map_err(|_| wrong_type(path, field, "a number"))?;
+    *field = Draft::scalar(result(&old).ok_or_else(|| PatchError::Overflow { path: path.to_string() })?);
     Ok(())
 }
 
 /// Removes a field and returns its value. An array element becomes null, so the other elements keep their positions.
-fn remove(path: &Path, document: &mut Value) -> Option<Value> {
+fn remove<'t>(path: &Path, document: &mut Draft<'t>) -> Option<Draft<'t>> {
     let (last, parents) = path.steps().split_last()?;
-    match path.first(parents.len()).get_mut(document)? {
-        Value::Object(fields) => fields.remove(&last.name),
-        Value::Array(items) => items.get_mut(last.index?).map(Value::take),
-        _ => None,
+    match document.at(parents)?.open() {
+        Draft::Object(fields) => fields.remove(last.name.as_str()),
+        Draft::Array(items) => items.get_mut(last.index?).map(|item| std::mem::replace(item, Draft::NULL)),
+        Draft::Text(_) => None,
     }
 }
 
-fn rename(source: &Path, target: &Path, document: &mut Value) -> Result<(), PatchError> {
-    for path in [source, target] {
-        check_parents(path, document, |parent, _| parent.is_object())?;
-    }
-    if let Some(value) = remove(source, document) {
-        *field(target, document, Value::Null)? = value;
-    }
-    Ok(())
-}
-
-/// Checks that each existing parent along `path` fits the name that follows the parent.
-fn check_parents(path: &Path, document: &Value, fits: fn(&Value, &PathSegment) -> bool) -> Result<(), PatchError> {
-    path.steps().iter().enumerate().try_for_each(|(depth, step)| match path.first(depth).get(document) {
-        Some(parent) if !fits(parent, step) => Err(wrong_parent(path, depth, parent)),
-        _ => Ok(()),
+/// Checks that each existing parent along `path` is an object, or an array that the next name may enter.
+fn check_parents(
+    path: &Path,
+    document: &mut Draft<'_>,
+    enters_array: fn(&PathSegment) -> bool,
+) -> Result<(), PatchError> {
+    let steps = path.steps();
+    (0..steps.len()).try_for_each(|depth| match document.at(&steps[..depth]).map(Draft::open) {
+        None | Some(Draft::Object(_)) => Ok(()),
+        Some(Draft::Array(_)) if enters_array(&steps[depth]) => Ok(()),
+        Some(parent) => Err(wrong_type(&path.first(depth), parent, "an object")),
     })
 }
 
-fn wrong_parent(path: &Path, depth: usize, parent: &Value) -> PatchError {
-    PatchError::Type { path: path.first(depth).to_string(), found: named(parent), wants: "an object" }
-}
-
-/// Returns the name of the value's type for error messages.
-fn named(value: &Value) -> &'static str {
-    match value {
-        Value::Null => "null",
-        Value::Bool(_) => "true or false",
-        Value::Number(_) => "a number",
-        Value::String(_) => "a string",
-        Value::Array(_) => "an array",
-        Value::Object(_) => "an object",
-    }
+fn wrong_type(path: &Path, found: &Draft<'_>, wants: &'static str) -> PatchError {
+    PatchError::Type { path: path.to_string(), found: found.type_name(), wants }
 }

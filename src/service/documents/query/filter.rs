@@ -101,9 +101,9 @@ impl Filter {
         self.0.cost
     }
 
-    /// Returns the names of the document's fields that the filter reads.
-    pub(crate) fn roots(&self) -> Vec<&str> {
-        self.condition().roots()
+    /// Returns the paths that the filter reads.
+    pub(crate) fn paths(&self) -> Vec<&Path> {
+        self.condition().paths()
     }
 
     /// Returns the fields for which the filter demands one value. An upsert starts with these fields.

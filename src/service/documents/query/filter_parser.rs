@@ -35,6 +35,11 @@ impl FilterCost {
         (bytes as u64).saturating_mul(1 + self.passes).saturating_add(16 * self.tests)
     }
 
+    /// Like [`FilterCost::of_elements`], for text. A comma stands before nearly every element.
+    pub(crate) fn of_elements_in(self, text: &[u8]) -> u64 {
+        if self.tests == 0 { 0 } else { self.tests * memchr::memchr_iter(b',', text).count() as u64 }
+    }
+
     /// Returns the further work for the arrays in `value`: each test may visit each element.
     pub(crate) fn of_elements(self, value: &Value) -> u64 {
         match value {

@@ -114,7 +114,7 @@ impl Grouping {
         };
         let sort = member("sort").map(Sort::parse).transpose()?;
         let is_unknown = |root: &&str| *root != ID && fields.iter().all(|(name, _)| name != root);
-        if let Some(path) = sort.iter().flat_map(Sort::roots).find(is_unknown) {
+        if let Some(path) = sort.iter().flat_map(Sort::paths).map(Path::root).find(is_unknown) {
             return Err(QueryError::Path {
                 path: path.into(),
                 why: "is not in a group: sort by '_id' or a computed field",
@@ -131,9 +131,9 @@ impl Grouping {
         self.source.clone()
     }
 
-    /// Returns the names of the document's fields that the grouping reads.
-    pub(crate) fn roots(&self) -> impl Iterator<Item = &str> {
-        self.by.iter().chain(&self.unwind).chain(self.fields.iter().filter_map(|(_, it)| it.path())).map(Path::root)
+    /// Returns the paths that the grouping reads.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.by.iter().chain(&self.unwind).chain(self.fields.iter().filter_map(|(_, it)| it.path()))
     }
 
     /// Calls `visit` with the document or, with `unwind`, once for each element of the array.

@@ -11,6 +11,7 @@
 //! | [`projection`] | which fields: `["name", "address.city"]` or `["-secret"]` |
 //! | [`patch`] | what changes: `{"$set": {"a.b": 1}}`, or an RFC 7396 merge patch |
 //! | `field_update` | the effect of each patch operator |
+//! | `text` `draft` | read and change JSON text without parsing all of it |
 //! | [`grouping`] `number` | counts, sums and averages of groups of documents |
 //!
 //! A document is an object that holds its id as the string field [`ID`], so that
@@ -24,6 +25,7 @@
 //! log entries and snapshots independent of this program's types.
 
 mod condition;
+pub(super) mod draft;
 mod field_update;
 pub mod filter;
 mod filter_parser;
@@ -38,6 +40,7 @@ pub mod ranges;
 #[cfg(any(test, feature = "lab"))]
 pub mod reference;
 pub mod sort;
+pub(super) mod text;
 
 #[cfg(test)]
 mod tests;
@@ -214,6 +217,9 @@ impl QueryError {
 /// Implements conversions from and to JSON values and text. Binary formats store the JSON text.
 macro_rules! as_json {
     ($type:ty, $what:literal) => {
+        as_json!($type, $what, ToString::to_string, |text: String| text.parse::<$type>());
+    };
+    ($type:ty, $what:literal, $to_text:expr, $from_text:expr) => {
         impl TryFrom<&serde_json::Value> for $type {
             type Error = crate::service::documents::query::QueryError;
 
@@ -251,7 +257,7 @@ macro_rules! as_json {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 match serializer.is_human_readable() {
                     true => self.to_json().serialize(serializer),
-                    false => serializer.collect_str(self),
+                    false => $to_text(self).serialize(serializer),
                 }
             }
         }
@@ -263,7 +269,7 @@ macro_rules! as_json {
                     return Self::parse(&value).map_err(serde::de::Error::custom);
                 }
                 let text = String::deserialize(deserializer)?;
-                text.parse().map_err(serde::de::Error::custom)
+                $from_text(text).map_err(serde::de::Error::custom)
             }
         }
     };

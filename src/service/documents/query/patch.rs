@@ -2,12 +2,17 @@
 
 pub use super::field_update::{PatchContext, PatchError};
 
-use super::field_update::FieldUpdate;
+use super::draft::Draft;
+use super::field_update::{FieldUpdate, set};
 use super::filter::Filter;
 use super::filter_parser::{FilterCost, FilterParser, sorted_literals};
 use super::path::Path;
-use super::{ID, QueryError, TERMS_MAX, as_json, is_operator, literal, too_deep, visiting_cost};
-use serde_json::{Map, Value, json};
+use super::text::{depth, elements, is_object, members, parsed};
+use super::{DEPTH_MAX, ID, QueryError, TERMS_MAX, as_json, is_operator, literal, too_deep};
+use bytes::Bytes;
+use serde_json::{Value, json};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const OPERATORS: &str = "$set, $setOnInsert, $unset, $rename, $inc, $mul, $min, $max, $currentDate, $push, $addToSet, \
@@ -40,13 +45,16 @@ const OPERATORS: &str = "$set, $setOnInsert, $unset, $rename, $inc, $mul, $min, 
 pub struct Patch(Arc<ParsedPatch>);
 
 struct ParsedPatch {
-    source: Map<String, Value>,
+    /// Compact JSON text. Large operands are never parsed on the replicas.
+    source: Bytes,
     /// Sorted by path. `None` for a merge patch.
     updates: Option<Vec<(Path, FieldUpdate)>>,
     /// The cost of the conditions in `$pull`.
     cost: FilterCost,
-    operand_cost: u64,
 }
+
+/// Names with the text of their values.
+type Members<'t> = Vec<(Cow<'t, str>, &'t [u8])>;
 
 /// Returns whether `name` is an operator of patches.
 pub(crate) fn is_patch_operator(name: &str) -> bool {
@@ -59,25 +67,30 @@ impl Patch {
     /// # Errors
     /// Fails if the patch is malformed, exceeds a limit, changes the id, or changes a field twice.
     pub fn parse(value: &Value) -> Result<Self, QueryError> {
-        let Value::Object(fields) = value else {
-            let wants = "an object: operators, such as {\"$set\": {\"a.b\": 1}}, or fields to merge";
-            return Err(QueryError::Shape { what: "a patch", wants });
-        };
         if too_deep(value) {
             return Err(QueryError::TooDeep { what: "the patch" });
         }
-        let mut conditions = FilterParser::default();
-        let updates = match fields.keys().any(|name| is_operator(name)) {
-            true => Some(parse_updates(fields, &mut conditions)?),
-            false if fields.contains_key(ID) => return Err(QueryError::IdChange),
-            false => literal(value).map(|_| None)?,
+        Self::from_compact(value.to_string())
+    }
+
+    /// Reads the text that [`Patch::compact`] has returned.
+    fn from_compact(text: String) -> Result<Self, QueryError> {
+        let source = Bytes::from(text);
+        if !is_object(&source) || depth(&source) > DEPTH_MAX {
+            let wants = "an object: operators, such as {\"$set\": {\"a.b\": 1}}, or fields to merge";
+            return Err(QueryError::Shape { what: "a patch", wants });
+        }
+        let (fields, mut conditions) = (Vec::from_iter(members(&source)), FilterParser::default());
+        let updates = match fields.iter().any(|(name, _)| is_operator(name)) {
+            true => Some(parse_updates(&source, fields, &mut conditions)?),
+            false if fields.iter().any(|(name, _)| name == ID) => return Err(QueryError::IdChange),
+            false => literal_text(source.clone()).map(|_| None)?,
         };
-        Ok(Self(Arc::new(ParsedPatch {
-            source: fields.clone(),
-            updates,
-            cost: conditions.cost(),
-            operand_cost: visiting_cost(value),
-        })))
+        Ok(Self(Arc::new(ParsedPatch { source, updates, cost: conditions.cost() })))
+    }
+
+    fn compact(&self) -> &str {
+        str::from_utf8(&self.0.source).unwrap_or_default()
     }
 
     /// Returns a patched copy of the document. This function reads no clock: `$currentDate` sets the start of 1970.
@@ -85,37 +98,27 @@ impl Patch {
     /// # Errors
     /// The patch does not fit; nothing is changed.
     pub fn apply(&self, document: &Value) -> Result<Value, PatchError> {
-        self.apply_in(PatchContext::default(), document.clone())
+        self.apply_to_text(PatchContext::default(), document.to_string().as_bytes()).map(|text| parsed(&text))
     }
 
-    pub(crate) fn apply_in(&self, context: PatchContext, mut document: Value) -> Result<Value, PatchError> {
+    pub(crate) fn apply_to_text(&self, context: PatchContext, document: &[u8]) -> Result<Vec<u8>, PatchError> {
+        let mut draft = Draft::new(document);
         match &self.0.updates {
-            None => merge(&mut document, &self.0.source),
-            Some(updates) => {
-                updates.iter().try_for_each(|(path, update)| update.apply(path, &mut document, context))?
-            }
+            None => merge(&mut draft, &self.0.source),
+            Some(updates) => updates.iter().try_for_each(|(path, update)| update.apply(path, &mut draft, context))?,
         }
-        if too_deep(&document) { Err(PatchError::TooDeep) } else { Ok(document) }
+        Ok(draft.text().into_owned())
     }
 
     /// Returns the document that an upsert inserts: the values that `filter` demands, changed by this patch.
-    pub(crate) fn new_document(&self, filter: &Filter, unix_ms: u64) -> Result<Value, PatchError> {
+    pub(crate) fn new_document(&self, filter: &Filter, unix_ms: u64) -> Result<Vec<u8>, PatchError> {
         if let Some((path, _)) = first_overlap(filter.equalities().map(|(path, _)| path).collect()) {
             return Err(PatchError::Ambiguous { path: path.to_string() });
         }
-        let (mut document, context) = (json!({}), PatchContext { unix_ms, inserts: true });
-        for (path, value) in filter.equalities() {
-            FieldUpdate::Set(value.clone()).apply(path, &mut document, context)?;
-        }
-        self.apply_in(context, document)
-    }
-
-    /// Returns the names of the document's fields that the patch reads or changes.
-    pub(crate) fn roots(&self) -> Vec<&str> {
-        match &self.0.updates {
-            None => self.0.source.keys().map(String::as_str).collect(),
-            Some(updates) => changed_paths(updates).map(Path::root).collect(),
-        }
+        let values: Vec<_> = filter.equalities().map(|(path, value)| (path, value.to_string())).collect();
+        let mut draft = Draft::new(b"{}");
+        values.iter().try_for_each(|(path, value)| set(path, &mut draft, Draft::new(value.as_bytes())))?;
+        self.apply_to_text(PatchContext { unix_ms, inserts: true }, &draft.text())
     }
 
     pub(crate) fn cost(&self) -> FilterCost {
@@ -124,12 +127,12 @@ impl Patch {
 
     /// Returns the work that the patch's own size causes for each document, even for an empty document.
     pub(crate) fn operand_cost(&self) -> u64 {
-        self.0.operand_cost
+        self.0.source.len() as u64
     }
 
     /// Returns the patch as JSON, which [`Patch::parse`] reads.
     pub fn to_json(&self) -> Value {
-        Value::Object(self.0.source.clone())
+        parsed(&self.0.source)
     }
 }
 
@@ -148,16 +151,17 @@ fn first_overlap(mut paths: Vec<&Path>) -> Option<(&Path, &Path)> {
 }
 
 fn parse_updates(
-    operators: &Map<String, Value>,
+    source: &Bytes,
+    operators: Members<'_>,
     conditions: &mut FilterParser,
 ) -> Result<Vec<(Path, FieldUpdate)>, QueryError> {
     let mut updates: Vec<(Path, FieldUpdate)> = Vec::new();
     for (operator, operands) in operators {
-        for (name, operand) in parse_operands(operator, operands)? {
+        for (name, operand) in parse_operands(&operator, operands)? {
             if updates.len() == TERMS_MAX {
                 return Err(QueryError::TooLong { what: "the patch" });
             }
-            updates.push((name.parse()?, parse_update(operator, operand, conditions)?));
+            updates.push((name.parse()?, parse_update(&operator, source.slice_ref(operand), conditions)?));
         }
     }
     updates.sort_by(|(a, _), (b, _)| a.cmp(b));
@@ -173,79 +177,87 @@ fn parse_updates(
 }
 
 /// Returns the paths of an operator, each with its operand.
-fn parse_operands<'v>(operator: &str, operands: &'v Value) -> Result<Vec<(&'v str, &'v Value)>, QueryError> {
+fn parse_operands<'v>(operator: &str, operands: &'v [u8]) -> Result<Members<'v>, QueryError> {
     let wants = |wants| QueryError::Operand { operator: operator.into(), wants };
     match operands {
         _ if !is_operator(operator) => Err(QueryError::Mixed { field: operator.into() }),
         _ if !is_patch_operator(operator) => {
             Err(QueryError::UnknownOperator { operator: operator.into(), known: OPERATORS })
         }
-        Value::Object(fields) => Ok(fields.iter().map(|(name, operand)| (name.as_str(), operand)).collect()),
-        _ if operator == "$unset" => {
-            let names = operands.as_array().and_then(|names| names.iter().map(|it| Some((it.as_str()?, it))).collect());
-            names.ok_or_else(|| wants("a list of paths"))
+        [b'{', ..] => Ok(members(operands).collect()),
+        [b'[', ..] if operator == "$unset" => {
+            let names = elements(operands).map(|name| serde_json::from_slice(name).map(|path| (path, name)));
+            names.collect::<Result<_, _>>().map_err(|_| wants("a list of paths"))
         }
+        _ if operator == "$unset" => Err(wants("a list of paths")),
         _ => Err(wants("an object of paths and operands")),
     }
 }
 
-fn parse_update(operator: &str, operand: &Value, conditions: &mut FilterParser) -> Result<FieldUpdate, QueryError> {
+fn parse_update(operator: &str, text: Bytes, conditions: &mut FilterParser) -> Result<FieldUpdate, QueryError> {
     let wants = |wants| QueryError::Operand { operator: operator.into(), wants };
-    let number = || operand.as_number().cloned().ok_or_else(|| wants("numbers"));
+    let value = || parsed(&text);
+    let number = || value().as_number().cloned().ok_or_else(|| wants("numbers"));
     Ok(match operator {
-        "$set" => FieldUpdate::Set(literal(operand)?),
-        "$setOnInsert" => FieldUpdate::SetOnInsert(literal(operand)?),
-        "$unset" => literal(operand).map(|_| FieldUpdate::Unset)?,
-        "$rename" => FieldUpdate::Rename(operand.as_str().ok_or_else(|| wants("the new paths"))?.parse()?),
+        "$set" => FieldUpdate::Set(literal_text(text)?),
+        "$setOnInsert" => FieldUpdate::SetOnInsert(literal_text(text)?),
+        "$unset" => literal_text(text).map(|_| FieldUpdate::Unset)?,
+        "$rename" => FieldUpdate::Rename(value().as_str().ok_or_else(|| wants("the new paths"))?.parse()?),
         "$inc" => FieldUpdate::Inc(number()?),
         "$mul" => FieldUpdate::Mul(number()?),
-        "$min" => FieldUpdate::Min(literal(operand)?),
-        "$max" => FieldUpdate::Max(literal(operand)?),
-        "$currentDate" if *operand == true || *operand == json!({"$type": "date"}) => FieldUpdate::CurrentDate,
+        "$min" => FieldUpdate::Min(literal_text(text)?),
+        "$max" => FieldUpdate::Max(literal_text(text)?),
+        "$currentDate" if value() == true || value() == json!({"$type": "date"}) => FieldUpdate::CurrentDate,
         "$currentDate" => return Err(wants("true")),
         "$push" => {
-            let slice = operand.get("$slice").map(|it| it.as_i64().ok_or_else(|| wants("an integer in '$slice'")));
-            let values =
-                each(operand, &["$each", "$slice"]).ok_or_else(|| wants("a list in '$each', and at most '$slice'"))?;
-            FieldUpdate::Push(values.iter().map(literal).collect::<Result<_, _>>()?, slice.transpose()?)
+            let (values, slice) =
+                each(&text).ok_or_else(|| wants("a list in '$each', and at most an integer in '$slice'"))?;
+            FieldUpdate::Push(literal_text(values)?, slice)
         }
-        "$addToSet" | "$add" => {
-            let values = each(operand, &["$each"]).ok_or_else(|| wants("a list in '$each', and no other field"))?;
-            FieldUpdate::Add(values.iter().map(literal).collect::<Result<_, _>>()?)
-        }
-        "$pop" if *operand == 1 => FieldUpdate::PopLast,
-        "$pop" if *operand == -1 => FieldUpdate::PopFirst,
+        "$addToSet" | "$add" => match each(&text) {
+            Some((values, None)) => FieldUpdate::Add(literal_text(values)?),
+            _ => return Err(wants("a list in '$each', and no other field")),
+        },
+        "$pop" if value() == 1 => FieldUpdate::PopLast,
+        "$pop" if value() == -1 => FieldUpdate::PopFirst,
         "$pop" => return Err(wants("1 for the last element, or -1 for the first element")),
-        "$pull" if operand.is_object() => FieldUpdate::Pull(conditions.element(operand)?),
-        "$pull" => FieldUpdate::PullAll(vec![literal(operand)?]),
-        _ => FieldUpdate::PullAll(sorted_literals(operand.as_array().ok_or_else(|| wants("lists of values"))?)?),
+        "$pull" if is_object(&text) => FieldUpdate::Pull(conditions.element(&value())?),
+        "$pull" => FieldUpdate::PullAll(vec![literal(&value())?]),
+        _ => FieldUpdate::PullAll(sorted_literals(value().as_array().ok_or_else(|| wants("lists of values"))?)?),
     })
 }
 
-/// Returns a single value, or the list in `{"$each": [..]}` if the object has only `allowed` names.
-fn each<'v>(operand: &'v Value, allowed: &[&str]) -> Option<&'v [Value]> {
-    let Some(values) = operand.get("$each") else { return Some(std::slice::from_ref(operand)) };
-    operand.as_object()?.keys().all(|name| allowed.contains(&name.as_str())).then_some(values.as_array()?)
+/// Like [`literal`], for text. Only text with a string that starts with `$` is parsed.
+fn literal_text(text: Bytes) -> Result<Bytes, QueryError> {
+    if memchr::memmem::find(&text, b"\"$").is_some() {
+        literal(&parsed(&text))?;
+    }
+    Ok(text)
+}
+
+/// Reads `{"$each": [..], "$slice": 3}`, or a single value. Returns the text of an array, and the slice.
+fn each(operand: &Bytes) -> Option<(Bytes, Option<i64>)> {
+    let mut fields: BTreeMap<_, _> = members(operand).collect();
+    let Some(values) = fields.remove("$each") else { return Some(([b"[", &operand[..], b"]"].concat().into(), None)) };
+    let slice = fields.remove("$slice").map(serde_json::from_slice).transpose().ok()?;
+    (fields.is_empty() && values.starts_with(b"[")).then(|| (operand.slice_ref(values), slice))
 }
 
 /// RFC 7396, section 2.
-fn merge(target: &mut Value, patch: &Map<String, Value>) {
-    if !target.is_object() {
-        *target = json!({});
-    }
-    let Value::Object(fields) = target else { return };
-    for (name, value) in patch {
+fn merge<'t>(target: &mut Draft<'t>, patch: &'t [u8]) {
+    let mut fields = match target.open() {
+        Draft::Object(fields) => std::mem::take(fields),
+        _ => BTreeMap::new(),
+    };
+    for (name, value) in members(patch) {
         match value {
-            Value::Null => {
-                fields.remove(name);
-            }
-            Value::Object(inner) => merge(fields.entry(name.as_str()).or_insert(Value::Null), inner),
-            value => {
-                fields.insert(name.clone(), value.clone());
-            }
+            b"null" => _ = fields.remove(&name),
+            [b'{', ..] => merge(fields.entry(name).or_insert(Draft::NULL), value),
+            _ => _ = fields.insert(name, Draft::new(value)),
         }
     }
+    *target = Draft::Object(fields);
 }
 
-as_json!(Patch, "the patch");
+as_json!(Patch, "the patch", Patch::compact, Patch::from_compact);
 super::same_as_json!(Patch);

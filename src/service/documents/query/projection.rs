@@ -76,9 +76,9 @@ impl Projection {
         (bytes as u64).saturating_mul(paths as u64) / 16
     }
 
-    /// Returns the names of the document's fields that the projection reads; `None` if it reads all fields.
-    pub(crate) fn roots(&self) -> Option<impl Iterator<Item = &str>> {
-        (!self.included.is_empty()).then(|| self.included.iter().map(Path::root).chain([ID]))
+    /// Returns the paths to show besides the id. Without such paths, all fields are shown that are not excluded.
+    pub(crate) fn included(&self) -> &[Path] {
+        &self.included
     }
 
     /// Returns whether the projection keeps all fields.

@@ -81,6 +81,8 @@ pub fn judge(filter: &Value, a: &Value, b: &Value) {
         assert_eq!(Patch::parse(&patch.to_json()).as_ref(), Ok(&patch), "a patch is read as it is written");
         if let Ok(patched) = patch.apply(a) {
             assert_eq!(patch.apply(a).as_ref(), Ok(&patched));
+            let text = patch.apply_to_text(Default::default(), a.to_string().as_bytes());
+            assert_eq!(text, Ok(patched.to_string().into_bytes()), "equal documents have equal text");
             assert!(!super::too_deep(&patched) && patched.get(super::ID) == a.get(super::ID));
         }
     }
@@ -96,6 +98,9 @@ pub fn judge(filter: &Value, a: &Value, b: &Value) {
     let Ok(parsed) = Filter::parse(filter) else { return };
     assert_eq!(Filter::parse(&parsed.to_json()).as_ref(), Ok(&parsed), "a filter is read as it is written");
     for document in [a, b] {
+        let wanted: super::text::WantedFields<'_> = parsed.paths().into_iter().collect();
+        let part = wanted.parse(document.to_string().as_bytes());
+        assert_eq!(parsed.matches(&part), parsed.matches(document), "{filter} needs more of {document}");
         if parsed.matches(document) {
             in_ranges(&parsed, document);
         }

@@ -101,9 +101,9 @@ impl Sort {
         self.key(a).cmp(&self.key(b))
     }
 
-    /// Returns the names of the document's fields that the sort reads.
-    pub(crate) fn roots(&self) -> impl Iterator<Item = &str> {
-        self.fields.iter().map(|(path, _)| path.root())
+    /// Returns the paths that the sort reads.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.fields.iter().map(|(path, _)| path)
     }
 
     pub(crate) fn cost(&self) -> FilterCost {

@@ -42,8 +42,22 @@ fn number() -> impl Strategy<Value = Value> {
 
 fn text() -> impl Strategy<Value = String> {
     prop_oneof![
-        prop::sample::select(vec!["", "a", "ab", "b", "\0", "a\0", "a\u{1}", "ä", "\u{10ffff}", "\u{ffff}", "0"])
-            .prop_map(String::from),
+        prop::sample::select(vec![
+            "",
+            "a",
+            "ab",
+            "b",
+            "\0",
+            "a\0",
+            "a\u{1}",
+            "ä",
+            "\\",
+            "\"],",
+            "\u{10ffff}",
+            "\u{ffff}",
+            "0"
+        ])
+        .prop_map(String::from),
         "[ab]{0,3}",
     ]
 }
@@ -127,6 +141,13 @@ proptest! {
         reference::judge(&Value::Null, &a, &b);
         if compare(&a, &b).is_le() && compare(&b, &c).is_le() {
             prop_assert!(compare(&a, &c).is_le(), "transitive");
+        }
+    }
+
+    #[test]
+    fn invalid_text_causes_no_panic(patch in r#"\{("\$(set|push|inc|each)":|"a"|[\[\]{}",:\\1é]){0,12}"#, text in r#"\{[\[\]{}",:\\a1é]{0,12}"#) {
+        if let Ok(patch) = postcard::from_bytes::<Patch>(&postcard::to_stdvec(&patch).expect("text")) {
+            let _ = patch.apply_to_text(PatchContext::default(), text.as_bytes());
         }
     }
 
@@ -284,6 +305,10 @@ fn depth_has_a_bound_that_is_met_exactly() {
     let deep = |depth: usize| (1..depth).fold(json!(1), |value, _| json!([value]));
     assert!(!too_deep(&deep(DEPTH_MAX)));
     assert!(too_deep(&deep(DEPTH_MAX + 1)));
+    let document = json!({"x": deep(DEPTH_MAX - 2)});
+    let fits = |patch: Value| Patch::parse(&patch).expect("a patch").apply(&document).is_ok();
+    assert!(fits(json!({"$rename": {"x": "a.b"}})) && !fits(json!({"$rename": {"x": "a.b.c"}})));
+    assert!(fits(json!({"$push": {"a": document["x"]}})) && !fits(json!({"$push": {"a.b": document["x"]}})));
 }
 
 #[test]

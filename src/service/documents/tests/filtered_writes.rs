@@ -173,7 +173,7 @@ fn a_batch_ends_early_if_its_documents_grow() {
     let mut it = Machinery::with_people();
     it.load((0..30).map(|n| json!({"_id": format!("{n}")})));
     let grow = patch(json!({"text": "x".repeat(500_000)}));
-    assert_eq!(batches(&mut it, WriteMany::patch(Filter::default(), grow)), [23, 7]);
+    assert_eq!(batches(&mut it, WriteMany::patch(Filter::default(), grow)), [13, 13, 4]);
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn a_short_reply_names_the_document_that_it_leaves_out() {
 #[test]
 fn a_large_patch_counts_for_each_document_even_without_an_effect() {
     let mut it = Machinery::with_people();
-    it.load((0..2000).map(|n| json!({"_id": format!("{n}")})));
+    it.load((0..200).map(|n| json!({"_id": format!("{n}")})));
     let large = patch(json!({"$push": {"a": {"$each": ["x".repeat(500_000)], "$slice": 0}}}));
     assert!(matches!(it.write(Write::PatchWhere(Filter::default(), large)), Err(StoreError::Work { .. })));
 }

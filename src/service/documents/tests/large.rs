@@ -64,8 +64,8 @@ fn a_batch_has_one_large_write() {
 #[test]
 fn fields_are_replaced_in_the_text_whatever_their_names_are() {
     let mut value = json!({"": 1, "\n": "}\",", "\"": [{"b": 1}], "A": -1e-7, "\\": null, "b": true, "é": {}});
-    let (document, names) = (Document::new(&value).expect("a document"), ["\"", "b"].into());
-    assert_eq!(document.fields(&names), json!({"\"": [{"b": 1}], "b": true}));
+    let text = value.to_string();
+    let patched = patch(json!({"\"": 1, "b": 2, "#": 3})).apply_to_text(Default::default(), text.as_bytes());
     (value["\""], value["b"], value["#"]) = (json!(1), json!(2), json!(3));
-    assert_eq!(document.replaced(&names, &json!({"\"": 1, "b": 2, "#": 3})), Document::new(&value));
+    assert_eq!(patched, Ok(value.to_string().into_bytes()));
 }

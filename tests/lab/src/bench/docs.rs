@@ -121,11 +121,11 @@ impl Bench<'_> {
     /// Compares further tasks with simple operations on the same cluster.
     pub(super) fn docs_tasks(&self, size: usize, documents: u64, show: &dyn Fn(Measurement)) -> io::Result<()> {
         let cluster = RefCell::new(StoreCluster::start(size)?);
-        let compare = |figure: &str, unit: &'static str, questions: [&str; 2]| {
+        let compare = |figure: &str, unit: &'static str, questions: [&str; 2], time_min: Duration| {
             let cluster = &cluster;
             let [mut ours, mut simple] = questions.map(|question| {
                 Measure(move |time: Duration| {
-                    let question = format!("{question} {}", time.as_millis());
+                    let question = format!("{question} {}", time.max(time_min).as_millis());
                     let [p50, p99, done, nanos] = cluster.borrow_mut().nodes[0].numbers(&question)?;
                     let value = if unit == "us" { p50 as f64 / 1e3 } else { done as f64 / (nanos as f64 / 1e9) };
                     Ok(TimedSample { value, p99_us: Some(p99 as f64 / 1e3) })
@@ -136,13 +136,14 @@ impl Bench<'_> {
             show(Measurement { p50_us, ..self.figure(figure.into(), unit, 3, &paired) });
             io::Result::Ok(())
         };
-        compare("docs write beside large", "1/s", ["beside 1", "clients 1"])?;
+        // Each round must include whole large writes, and the snapshots that follow.
+        compare("docs write beside large", "1/s", ["beside 1", "clients 1"], Duration::from_secs(4))?;
         cluster.replace(StoreCluster::start(size)?);
-        compare("docs claim 16", "1/s", ["claims 16", "clients 16"])?;
+        compare("docs claim 16", "1/s", ["claims 16", "clients 16"], Duration::ZERO)?;
         cluster.replace(StoreCluster::start(size)?);
         self.terminal.progress(&format!("loading {documents} documents"));
         cluster.borrow_mut().nodes[0].ask(&format!("load {documents}"))?;
-        compare("docs newest ten", "us", ["newest 1", "reads 1"])
+        compare("docs newest ten", "us", ["newest 1", "reads 1"], Duration::ZERO)
     }
 
     /// Measures the latency of an indexed search for one document, and the memory used per document.

@@ -1,0 +1,128 @@
+//! Finds values in compact JSON text without parsing them.
+//!
+//! A parsed value may need eighty times the memory of its text, and seconds for a large document. The store writes all
+//! its text itself, so these functions do not validate. Invalid text gives arbitrary parts, but never a panic.
+
+use super::path::Path;
+use serde_json::{Map, Value};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// Parses text that the store has written.
+pub(super) fn parsed(text: &[u8]) -> Value {
+    serde_json::from_slice(text).unwrap_or_default()
+}
+
+/// Returns the position after the string whose content starts at `at`.
+fn string_end(text: &[u8], mut at: usize) -> usize {
+    while let Some(found) = text.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        if text[at + found] == b'"' {
+            return at + found + 1;
+        }
+        at += found + 2;
+    }
+    text.len()
+}
+
+/// Returns the length and the depth of the value at the start of `text`. See [`DEPTH_MAX`](super::DEPTH_MAX).
+fn measure(text: &[u8]) -> (usize, usize) {
+    let (mut at, mut open, mut deepest) = (0, 0, 0);
+    while let Some(byte) = text.get(at) {
+        at += 1;
+        match byte {
+            b',' | b':' | b']' | b'}' if open == 0 => return (at - 1, deepest + 1),
+            b']' | b'}' => open -= 1,
+            b'[' | b'{' => {
+                open += 1;
+                if open > deepest && !matches!(text.get(at), Some(b']' | b'}')) {
+                    deepest = open;
+                }
+            }
+            b'"' => at = string_end(text, at),
+            _ => {}
+        }
+    }
+    (text.len(), deepest + 1)
+}
+
+pub(super) fn depth(text: &[u8]) -> usize {
+    measure(text).1
+}
+
+/// Iterates over the elements of an array. For an object, names and values alternate.
+pub(super) fn elements(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        // Compact text has exactly one character before each element.
+        let (element, rest) = text.get(1..).map(|rest| rest.split_at(measure(rest).0))?;
+        text = rest;
+        (!element.is_empty()).then_some(element)
+    })
+}
+
+pub(super) fn is_object(text: &[u8]) -> bool {
+    text.starts_with(b"{")
+}
+
+/// Iterates over the names and values of an object. Other values have no members.
+pub(crate) fn members(text: &[u8]) -> impl Iterator<Item = (Cow<'_, str>, &[u8])> {
+    let mut parts = elements(if is_object(text) { text } else { &[] });
+    std::iter::from_fn(move || {
+        let quoted = parts.next()?;
+        let name = match quoted.contains(&b'\\') {
+            true => Cow::Owned(serde_json::from_slice(quoted).ok()?),
+            false => Cow::Borrowed(str::from_utf8(quoted.get(1..quoted.len() - 1)?).ok()?),
+        };
+        Some((name, parts.next()?))
+    })
+}
+
+/// The fields of an object that some paths need.
+#[derive(Default)]
+pub(crate) struct WantedFields<'p> {
+    /// Whether a path ends here.
+    is_whole: bool,
+    inner: BTreeMap<&'p str, WantedFields<'p>>,
+}
+
+impl<'p> FromIterator<&'p Path> for WantedFields<'p> {
+    fn from_iter<I: IntoIterator<Item = &'p Path>>(paths: I) -> Self {
+        let mut all = WantedFields::default();
+        for path in paths {
+            path.steps().iter().fold(&mut all, |wanted, step| wanted.inner.entry(&step.name).or_default()).is_whole =
+                true;
+        }
+        all
+    }
+}
+
+impl WantedFields<'_> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.inner.is_empty()
+    }
+
+    fn members<'t>(&self, text: &'t [u8]) -> impl Iterator<Item = (&str, &Self, &'t [u8])> {
+        let wanted = |(name, value): (Cow<'_, str>, _)| self.inner.get_key_value(&*name).map(|it| (*it.0, it.1, value));
+        members(text).filter_map(wanted).take(self.inner.len())
+    }
+
+    /// Parses only the wanted fields. An array is parsed as a whole.
+    pub(crate) fn parse(&self, text: &[u8]) -> Value {
+        if self.is_whole || !is_object(text) {
+            return parsed(text);
+        }
+        let mut fields = Map::new();
+        self.members(text).for_each(|(name, wanted, value)| _ = fields.insert(name.into(), wanted.parse(value)));
+        Value::Object(fields)
+    }
+
+    /// Returns whether the wanted fields have the same text in two values.
+    pub(crate) fn are_same(&self, a: &[u8], b: &[u8]) -> bool {
+        if self.is_whole || !is_object(a) || !is_object(b) {
+            return a == b;
+        }
+        let mut others = self.members(b);
+        let is_same =
+            |(name, wanted, a): (_, &Self, _)| others.next().is_some_and(|b| name == b.0 && wanted.are_same(a, b.2));
+        self.members(a).all(is_same) && others.next().is_none()
+    }
+}
