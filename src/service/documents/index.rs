@@ -29,7 +29,7 @@ pub(super) struct Index {
     pub(super) paths: Arc<[Path]>,
     pub(super) entries: SharedTree<Arc<[u8]>, Arc<str>>,
     pub(super) progress: BuildProgress,
-    /// For each field, the number of documents with several values. Such fields limit the query plans.
+    /// For each field, the number of documents with several values. The planner needs these numbers.
     with_many_values: [u64; INDEX_FIELDS_MAX],
 }
 

@@ -4,7 +4,7 @@ use super::by_filter;
 use super::collection::{Collection, StoredDocument};
 use super::cursor::Cursor;
 use super::document::DOCUMENT_BYTES_MAX;
-use super::encoding::{encoded, encoded_size};
+use super::encoding::{encoded, encoded_size, encoded_with_capacity};
 use super::error::StoreError;
 use super::query::{Path, Projection, Sort};
 use super::results::{self, PageStart};
@@ -209,7 +209,10 @@ fn documents(
 
 /// Encodes an answer. Large documents are copied on the worker pool, so that the log can continue.
 fn respond(answer: QueryAnswer) -> QueryOutcome {
-    if encoded_size(&answer) > 2 * ANSWER_BYTES { later(|| Ok(answer)) } else { QueryOutcome::Now(encoded(&answer)) }
+    match encoded_size(&answer) {
+        size if size > 2 * ANSWER_BYTES => later(|| Ok(answer)),
+        size => QueryOutcome::Now(encoded_with_capacity(&answer, size)),
+    }
 }
 
 fn later(answer: impl FnOnce() -> Result<QueryAnswer, StoreError> + Send + 'static) -> QueryOutcome {
