@@ -9,8 +9,7 @@ use serde_json::Value;
 /// document's length, and the id that a new document gets.
 const WRITE_BYTES: usize = 160;
 
-/// Writes for `POST /v1/batch`. They fit into one entry of the replicated log, so they take effect together or not at
-/// all.
+/// Writes for `POST /v1/batch`. The writes stay within the limits of a batch, and take effect together or not at all.
 pub(super) struct ImportBatch {
     /// The start of the request's body, as JSON text.
     body: String,
@@ -61,12 +60,15 @@ mod tests {
     use crate::service::documents::DOCUMENT_BYTES_MAX;
 
     #[test]
-    fn a_batch_holds_any_document_and_never_more_than_a_log_entry() {
+    fn a_batch_holds_any_document_and_a_large_document_stays_alone() {
         let largest = "x".repeat(DOCUMENT_BYTES_MAX);
         let mut batch = ImportBatch::new(500);
         assert!(batch.has_room(&largest));
         batch.add("insert", "people", "document", &largest);
-        assert!(!batch.has_room(&largest) && batch.has_room("{}"));
+        assert!(!batch.has_room("{}"));
+        let (half, mut batch) = ("x".repeat(BATCH_BYTES_MAX / 2), ImportBatch::new(500));
+        batch.add("insert", "people", "document", &half);
+        assert!(!batch.has_room(&half) && batch.has_room("{}"));
         let mut few = ImportBatch::new(1);
         few.add("delete", "people", "id", "\"ada\"");
         assert!(!few.has_room("{}"));
