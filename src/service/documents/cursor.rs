@@ -45,7 +45,7 @@ impl Cursor {
         text
     }
 
-    /// Parses a cursor and checks that it belongs to this query.
+    /// Parses a cursor. Rejects the cursor of another query.
     pub(super) fn read(text: &str, collection: &str, find: &Find) -> Result<Self, StoreError> {
         let foreign = |why: &str| StoreError::CursorForeign(why.to_string());
         let none = || foreign("it is not a valid cursor");

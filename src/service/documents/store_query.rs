@@ -14,7 +14,7 @@ pub const SKIP_MAX: u32 = 10_000;
 /// Maximum number of documents or changes in one answer. A page also ends at about 1 MiB.
 pub const ANSWER_MAX: usize = 1000;
 pub(super) const ANSWER_BYTES: usize = 1 << 20;
-/// Documents that a query or a write by filter examines at most, unless a query
+/// Documents that a query or an atomic write by filter examines at most, unless a query
 /// asks for more.
 pub const EXAMINED_DEFAULT: u64 = 100_000;
 /// The highest limit that a query may ask for. A query may also read at most 1 GiB of
