@@ -442,11 +442,6 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ),
     ("protocol::election", &["bully", "component", "safe", "textbook"]),
     (
-        "protocol::replicated_log",
-        &["apply_state", "background", "component", "full_disk", "local_calls", "persist_queue", "replica"],
-    ),
-    ("protocol::replicated_log", &["engine", "members"]),
-    (
         "ring_gateway",
         &[
             "failover_read",

@@ -1,4 +1,4 @@
-//! The calls that a replica accepts from its own node. The module `answers` handles them.
+//! The calls that a replica accepts from its own node.
 
 use super::entry::{IdempotencyKey, RequestKey};
 use crate::id::{Kind, NodeId};

@@ -1,63 +1,45 @@
-//! The component: dispatches each input to its handler.
+//! The component: knows the phase of the replica, and turns inputs and calls into method calls.
+//!
+//! Proposals and reads that arrive before the log is loaded wait for it. [`ReadStatus`] is always answered at once.
 
+use super::callers::Callers;
+use super::calls::{
+    Consistency, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes, TransferLeadership,
+};
 use super::config::Config;
 use super::event::ReplicaDisabled;
-use super::load_directory::DirectoryLoader;
-use super::local_calls::BroadcastProgress;
-use super::members::ReplicaHello;
-use super::message::Message;
-use super::proposals::Proposals;
-use super::reads::Reads;
-use super::reconfiguration::PendingReconfig;
+use super::group::Group;
+use super::load_directory::{DirectoryLoader, LoadAction, LoadedDirectory, make};
+use super::message::{LogMessage, Message, ProposalReply, QueryReply, ReplicaStatus};
+use super::proposals::{Proposal, Proposer};
+use super::reads::ReadRequest;
+use super::reconfiguration::ReconfigRequest;
 use super::replica::Replica;
-use super::wire::WireMessage;
+use super::signal::{Halt, Host, Signal, Timer};
+use super::{NAME, NO_MACHINE};
 use crate::component::{
-    Context, Input, Inspection, Manifest, NetComponent, RequestNumber, RequestState, RestartPolicy, RunMode, StartInfo,
-    Token,
+    Answers, Call, Context, Input, Inspection, Manifest, NetComponent, PeerChange, Reply, RequestNumber, RequestState,
+    RestartPolicy, RunMode, StreamInput, StreamOp, Token,
 };
 use crate::error::{CallError, Fault};
-use crate::id::{Incarnation, Kind, NodeId};
+use crate::id::Incarnation;
 use bytes::Bytes;
-use std::collections::BTreeMap;
 
-/// The component's name.
-pub const NAME: &str = "replicated_log";
-/// Version of the messages.
-pub(super) const VERSION: u8 = 2;
-/// The reason why a removed replica is disabled.
-pub(super) const REMOVED: &str = "it was removed from the group: empty its directory to rejoin";
-
-/// The component's timers.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
-pub enum Timer {
-    /// Advances the engine's clock by one tick.
-    Tick,
-    /// A proposal batch has waited long enough for more proposals.
-    Gather,
-}
+/// Longest command, in bytes.
+const COMMAND_BYTES_MAX: usize = 1 << 20;
 
 /// See [the module](super).
 pub struct ReplicatedLog {
-    pub(super) config: Config,
-    pub(super) boot: Option<StartInfo>,
-    pub(super) hellos: BTreeMap<NodeId, ReplicaHello>,
-    /// The incarnation that runs each replica, according to its hello.
-    pub(super) incarnations: BTreeMap<u64, Incarnation>,
-    pub(super) phase: ReplicaPhase,
-    /// Reads that arrived before the log was loaded.
-    pub(super) early: Reads,
-    pub(super) proposals: Proposals,
-    pub(super) broadcasts: BTreeMap<Kind, BroadcastProgress>,
-    pub(super) wishes: Vec<PendingReconfig>,
-    /// Messages of the engine that leave at the end of the flush.
-    pub(super) outgoing: Vec<WireMessage>,
-    pub(super) unhandled: u64,
-    pub(super) ticks: u64,
-    pub(super) junk: u64,
+    config: Config,
+    phase: Phase,
+    peers: Group,
+    callers: Callers,
+    ticks: u64,
+    junk: u64,
 }
 
 /// The phase of the replica in this incarnation.
-pub(super) enum ReplicaPhase {
+enum Phase {
     /// Before the first input.
     Idle,
     /// Reading the directory.
@@ -66,71 +48,183 @@ pub(super) enum ReplicaPhase {
     Making(u64, Token),
     Running(Box<Replica>),
     /// The replica is disabled for this reason: it neither votes nor answers.
-    Unusable(String),
+    Disabled(String),
 }
+
+type Cx<'a, 'b> = &'a mut Context<'b, ReplicatedLog>;
 
 impl ReplicatedLog {
     /// A replica with this configuration.
     pub fn new(config: Config) -> Self {
-        ReplicatedLog {
-            config,
-            boot: None,
-            hellos: BTreeMap::new(),
-            incarnations: BTreeMap::new(),
-            phase: ReplicaPhase::Idle,
-            early: Reads::default(),
-            proposals: Proposals::default(),
-            broadcasts: BTreeMap::new(),
-            wishes: Vec::new(),
-            outgoing: Vec::new(),
-            unhandled: 0,
-            ticks: 0,
-            junk: 0,
+        let (peers, callers) = (Group::default(), Callers::default());
+        ReplicatedLog { config, phase: Phase::Idle, peers, callers, ticks: 0, junk: 0 }
+    }
+
+    fn dispatch(&mut self, input: Input<'_, Self>, cx: Cx<'_, '_>) -> Result<(), Halt> {
+        #[cfg(feature = "lab")]
+        self.peers.lose_hellos(
+            planted!(self.config.mutant, FirstHellosLost) && (self.config.tick * self.ticks as u32).as_secs() == 0,
+        );
+        match (input, &mut self.phase) {
+            (Input::Started(start), _) => {
+                self.peers = Group::new(start);
+                let (loader, first) = DirectoryLoader::new(start.me.node);
+                cx.disk(first);
+                self.phase = Phase::Loading(Box::new(loader));
+                cx.set_timer(Timer::Tick, self.config.tick);
+            }
+            (Input::Disk { result, .. }, Phase::Loading(loader)) => match loader.done(result)? {
+                LoadAction::Ask(op) => _ = cx.disk(op),
+                LoadAction::Refused(why) => return Err(Halt::Disabled(why)),
+                LoadAction::Loaded(loaded) => self.loaded(*loaded, cx)?,
+            },
+            (Input::Disk { token, result }, &mut Phase::Making(id, last)) => {
+                result?;
+                if token == last {
+                    self.run(id, LoadedDirectory::default(), cx)?;
+                }
+            }
+            (Input::Disk { token, result }, Phase::Running(replica)) => replica.disk_done(token, result, cx)?,
+            (Input::Message { from, head, body }, _) => self.receive(from, head.0, &body, cx)?,
+            (Input::Stream { id, input }, Phase::Running(replica)) => {
+                self.junk += u64::from(!replica.stream(id, input, &self.peers, cx));
+            }
+            (Input::Stream { id, input: StreamInput::Opened { .. } }, _) => {
+                cx.stream(id, StreamOp::Reset("this replica does not run".into()));
+            }
+            (Input::Request { from, target, batch }, phase) => {
+                let Callers { proposals, broadcasts, .. } = &mut self.callers;
+                // The requester's own window bounds the bytes.
+                let propose = |it| !matches!(phase, Phase::Disabled(_)) && proposals.add(it, u64::MAX).is_ok();
+                broadcasts.request(from, target, &batch, propose, cx);
+            }
+            (Input::Consumed { bytes, .. }, Phase::Running(replica)) => replica.consumed(bytes),
+            (Input::Peer(change), _) => self.peer_changed(change, cx),
+            (Input::Signal(Signal::Done(job, result)), Phase::Running(replica)) => replica.job_done(job, result, cx)?,
+            (Input::Signal(Signal::Timer(Timer::Gather)), Phase::Running(replica)) => replica.gathered(),
+            (Input::Signal(Signal::Timer(Timer::Tick)), phase) => {
+                cx.set_timer(Timer::Tick, self.config.tick);
+                self.ticks += 1;
+                self.callers.expire(!matches!(phase, Phase::Running(_) | Phase::Disabled(_)), cx);
+                if let Phase::Running(replica) = phase {
+                    replica.tick(self.ticks, &self.peers, &mut self.callers, cx);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn loaded(&mut self, loaded: LoadedDirectory, cx: Cx<'_, '_>) -> Result<(), Halt> {
+        let id = match loaded.replica {
+            Some(id) if loaded.recovered.is_some() => return self.run(id, loaded, cx),
+            // Write the identity again, because its earlier sync may have failed. No data depends on it yet.
+            Some(id) => id,
+            None => cx.rng().u64(1..),
+        };
+        let [format, identity] = make(cx.me().node, id);
+        cx.disk(format);
+        self.phase = Phase::Making(id, cx.disk(identity));
+        Ok(())
+    }
+
+    fn run(&mut self, id: u64, loaded: LoadedDirectory, cx: Cx<'_, '_>) -> Result<(), Halt> {
+        let mut replica = Replica::start(id, &self.config, loaded, &mut self.callers.reads, cx)?;
+        replica.introduce(&mut self.peers, cx);
+        replica.find_group(&mut self.peers, cx)?;
+        self.phase = Phase::Running(Box::new(replica));
+        Ok(())
+    }
+
+    fn peer_changed(&mut self, change: &PeerChange, cx: Cx<'_, '_>) {
+        match change {
+            PeerChange::Known { incarnation, role, .. } if role.may_vote() => {
+                self.peers.forget(incarnation.node);
+                self.peers.greet(*incarnation, cx);
+            }
+            PeerChange::Ended { incarnation, .. } if cx.ended_peer().is_some_and(|peer| peer.role.may_vote()) => {
+                self.peers.forget(incarnation.node);
+                if let Phase::Running(replica) = &mut self.phase {
+                    replica.peer_ended(*incarnation);
+                }
+            }
+            _ => {}
         }
     }
 
-    pub(super) fn running(&mut self) -> Option<&mut Replica> {
-        match &mut self.phase {
-            ReplicaPhase::Running(replica) => Some(replica),
-            _ => None,
+    fn receive(&mut self, from: Incarnation, message: LogMessage, body: &Bytes, cx: Cx<'_, '_>) -> Result<(), Halt> {
+        if !cx.members().current(from).is_some_and(|peer| peer.role.may_vote()) {
+            return Ok(());
         }
+        match (message, &mut self.phase) {
+            (LogMessage::Hello(hello), phase) => {
+                if !self.peers.meet(from, hello) {
+                    self.junk += 1;
+                } else if let Phase::Running(replica) = phase {
+                    replica.find_group(&mut self.peers, cx)?;
+                }
+            }
+            (LogMessage::HelloRequest, _) => self.peers.greet(from, cx),
+            (message, Phase::Running(replica)) => {
+                self.junk += u64::from(!replica.receive(from, message, body, &self.peers, &self.callers.reads, cx));
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
-    pub(super) fn reads(&mut self) -> &mut Reads {
-        match &mut self.phase {
-            ReplicaPhase::Running(replica) => &mut replica.reads,
-            _ => &mut self.early,
-        }
-    }
-
-    pub(super) fn unusable(&mut self, why: String, cx: &mut Context<'_, Self>) {
+    /// Disables the replica, or passes a fault on to the supervisor.
+    fn halt(&mut self, halt: Halt, cx: Cx<'_, '_>) -> Result<(), Fault> {
+        let why = match halt {
+            Halt::Fault(fault) => return Err(fault),
+            Halt::Disabled(why) => why,
+        };
         log::error!(target: "nodewright::replicated_log", "{}: this replica is disabled: {why}", cx.me());
         cx.publish(ReplicaDisabled { why: why.clone() });
-        for reply in self.reads().take_all() {
+        for reply in self.callers.reads.take_all() {
             reply.send(Err(disabled(&why)), cx);
         }
-        self.phase = ReplicaPhase::Unusable(why);
+        self.peers.withdraw();
+        self.phase = Phase::Disabled(why);
+        Ok(())
+    }
+
+    fn status(&self) -> ReplicaStatus {
+        match &self.phase {
+            Phase::Running(replica) => replica.status(),
+            Phase::Disabled(why) => ReplicaStatus { unusable: Some(why.clone()), ..ReplicaStatus::default() },
+            _ => ReplicaStatus::default(),
+        }
+    }
+
+    /// Answers when the replica has applied the entries that `level` asks for.
+    fn read(&mut self, what: ReadRequest, level: Consistency, reply: Reply<Query>, cx: Cx<'_, '_>) {
+        if let Phase::Disabled(why) = &self.phase {
+            return reply.send(Err(disabled(why)), cx);
+        }
+        let timeout = reply.deadline().since(cx.now());
+        if let Err(reply) = self.callers.reads.add(what, level, reply, timeout) {
+            reply.send(Err(CallError::NotReady), cx); // too many reads wait
+        }
+    }
+
+    fn reconfigure(&mut self, request: ReconfigRequest, reply: Reply<RemoveMember>, cx: Cx<'_, '_>) {
+        if let Phase::Disabled(why) = &self.phase {
+            return reply.send(Err(disabled(why)), cx);
+        }
+        self.callers.reconfigurations.add(request, reply, cx.now());
+        if let Phase::Running(replica) = &mut self.phase {
+            replica.send_reconfigurations(&mut self.callers.reconfigurations, &self.peers, cx);
+        }
     }
 }
 
 /// Returns the error for all calls of a replica that is disabled because of `why`.
-pub(super) fn disabled(why: &str) -> CallError {
+fn disabled(why: &str) -> CallError {
     CallError::Refused(format!("this replica is disabled: {why}"))
 }
 
-/// The component's own inputs.
-pub enum Signal {
-    /// A timer has fired.
-    Timer(Timer),
-    /// A background job is done.
-    Done(Token, Option<Bytes>),
-}
-
-impl From<Timer> for Signal {
-    fn from(timer: Timer) -> Self {
-        Signal::Timer(timer)
-    }
-}
+impl Host for ReplicatedLog {}
 
 impl NetComponent for ReplicatedLog {
     const NAME: &'static str = NAME;
@@ -157,61 +251,33 @@ impl NetComponent for ReplicatedLog {
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        match input {
-            Input::Started(boot) => {
-                self.boot = Some(boot.clone());
-                let (loader, first) = DirectoryLoader::new(boot.me.node);
-                cx.disk(first);
-                self.phase = ReplicaPhase::Loading(Box::new(loader));
-                cx.set_timer(Timer::Tick, self.config.tick);
-            }
-            Input::Disk { token, result } => self.disk(token, result, cx)?,
-            Input::Message { from, head, body } => self.message(from, head.0, body, cx)?,
-            Input::Signal(Signal::Done(token, done)) => self.worked(token, done, cx)?,
-            Input::Stream { id, input } => self.stream(id, input, cx)?,
-            Input::Request { from, target, batch } => self.request(from, target, batch, cx),
-            Input::Consumed { bytes, .. } => self.unhandled = self.unhandled.saturating_sub(bytes),
-            Input::Peer(change) => self.peer(change, cx),
-            Input::Signal(Signal::Timer(Timer::Tick)) => self.tick(cx),
-            Input::Signal(Signal::Timer(Timer::Gather)) => {
-                if let Some(replica) = self.running() {
-                    replica.gathered.waited();
-                }
-            }
-            _ => {}
-        }
-        Ok(())
+        self.dispatch(input, cx).or_else(|halt| self.halt(halt, cx))
     }
 
     /// All inputs of a run share one round of the engine, one write, one sync.
     fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        self.run_until_idle(cx)
+        if let Phase::Running(replica) = &mut self.phase {
+            match replica.run_until_idle(&mut self.peers, &mut self.callers, cx) {
+                Ok(()) => return Ok(()),
+                Err(halt) => self.halt(halt, cx)?,
+            }
+        }
+        self.callers.broadcasts.report(cx);
+        Ok(())
     }
 
     fn inspect(&self, into: &mut Inspection) {
         let status = self.status();
         match &self.phase {
-            ReplicaPhase::Running(replica) => {
-                into.row("replica", format!("{:016x}", replica.id));
-                let role = match (&replica.state, status.leads) {
-                    (None, _) => "outside: waits for the other voters or to be added",
-                    (_, true) => "leads",
-                    _ => "follows",
-                };
-                into.row("role", role);
-                into.row("log segments", replica.wal.segments());
-                into.row("entries in memory", replica.engine.as_ref().map_or(0, |engine| engine.store().bytes()));
-                into.row("newest snapshot", replica.following.newest());
-                into.row("reads waiting, on the pool", format!("{}, {}", replica.reads.len(), replica.elsewhere.len()));
-            }
-            ReplicaPhase::Unusable(why) => into.row("disabled", why),
+            Phase::Running(replica) => replica.inspect(&self.callers.reads, into),
+            Phase::Disabled(why) => into.row("disabled", why),
             _ => into.row("role", "reads its log"),
         }
         into.row("leader", status.leader.map_or("none".to_string(), |node| node.to_string()));
         into.row("term", status.term);
         into.row("committed, applied", format!("{}, {}", status.commit, status.applied));
         into.row("voters, learners", format!("{}, {}", status.voters.len(), status.learners.len()));
-        into.row("proposals open", self.proposals.len());
+        into.row("proposals open", self.callers.proposals.len());
         if self.junk > 0 {
             into.row("messages dropped as junk", self.junk);
         }
@@ -219,7 +285,7 @@ impl NetComponent for ReplicatedLog {
 
     /// Entries have no id before they are committed.
     fn explain_request(&self, _: &RequestNumber) -> Option<RequestState> {
-        if self.proposals.is_empty() {
+        if self.callers.proposals.is_empty() {
             return None;
         }
         let status = self.status();
@@ -229,5 +295,118 @@ impl NetComponent for ReplicatedLog {
             (None, Some(_)) => "a majority of the replicated log's voters has not stored it yet".into(),
         };
         Some(RequestState { id: None, waits_for })
+    }
+}
+
+impl Call for Propose {
+    type To = ReplicatedLog;
+    type Reply = ProposalReply;
+    type Error = CallError;
+}
+
+impl Call for ReadOutcome {
+    type To = ReplicatedLog;
+    type Reply = QueryReply;
+    type Error = CallError;
+}
+
+impl Call for Query {
+    type To = ReplicatedLog;
+    type Reply = QueryReply;
+    type Error = CallError;
+}
+
+impl Call for RemoveMember {
+    type To = ReplicatedLog;
+    type Reply = ();
+    type Error = CallError;
+}
+
+impl Call for TransferLeadership {
+    type To = ReplicatedLog;
+    type Reply = ();
+    type Error = CallError;
+}
+
+impl Call for ReadStatus {
+    type To = ReplicatedLog;
+    type Reply = ReplicaStatus;
+    type Error = CallError;
+}
+
+impl Call for TakeWriteTimes {
+    type To = ReplicatedLog;
+    type Reply = std::collections::BTreeMap<u64, u64>;
+    type Error = CallError;
+}
+
+impl Answers<Propose> for ReplicatedLog {
+    fn answer(&mut self, Propose { channel, command, key }: Propose, reply: Reply<Propose>, cx: Cx<'_, '_>) {
+        if let Phase::Disabled(why) = &self.phase {
+            return reply.send(Err(disabled(why)), cx);
+        }
+        let refused = if !self.config.machines.contains_key(&channel) {
+            NO_MACHINE.to_string()
+        } else if command.len() > COMMAND_BYTES_MAX {
+            format!("the command has {} bytes, the limit is {COMMAND_BYTES_MAX}", command.len())
+        } else {
+            let asker = Proposer::Call(reply.clone(), reply.deadline().since(cx.now()));
+            let proposal = Proposal { asker, key, channel, messages: 0, body: command };
+            if self.callers.proposals.add(proposal, self.config.proposed_bytes_max).is_ok() {
+                return;
+            }
+            format!("busy: {} proposals wait", self.callers.proposals.len())
+        };
+        reply.send(Err(CallError::Refused(refused)), cx);
+    }
+}
+
+impl Answers<ReadOutcome> for ReplicatedLog {
+    fn answer(&mut self, ReadOutcome { key }: ReadOutcome, reply: Reply<ReadOutcome>, cx: Cx<'_, '_>) {
+        self.read(ReadRequest::Outcome(key), Consistency::Linearizable, reply.cast(), cx);
+    }
+}
+
+impl Answers<Query> for ReplicatedLog {
+    fn answer(&mut self, Query { channel, query, level }: Query, reply: Reply<Query>, cx: Cx<'_, '_>) {
+        self.read(ReadRequest::Query(channel, query), level, reply, cx);
+    }
+}
+
+impl Answers<RemoveMember> for ReplicatedLog {
+    fn answer(&mut self, RemoveMember { node }: RemoveMember, reply: Reply<RemoveMember>, cx: Cx<'_, '_>) {
+        let state = match &self.phase {
+            Phase::Disabled(why) => return reply.send(Err(disabled(why)), cx),
+            Phase::Running(replica) => replica.state(),
+            _ => None,
+        };
+        let Some(state) = state else { return reply.send(Err(CallError::NotReady), cx) };
+        match state.members.iter().find(|(_, member)| **member == node) {
+            Some((&replica, _)) => self.reconfigure(ReconfigRequest::Remove(replica), reply, cx),
+            None => reply.send(Ok(()), cx),
+        }
+    }
+}
+
+impl Answers<TransferLeadership> for ReplicatedLog {
+    fn answer(
+        &mut self,
+        TransferLeadership { to }: TransferLeadership,
+        reply: Reply<TransferLeadership>,
+        cx: Cx<'_, '_>,
+    ) {
+        self.reconfigure(ReconfigRequest::Lead(to), reply.cast(), cx);
+    }
+}
+
+impl Answers<ReadStatus> for ReplicatedLog {
+    fn answer(&mut self, ReadStatus: ReadStatus, reply: Reply<ReadStatus>, cx: Cx<'_, '_>) {
+        reply.send(Ok(self.status()), cx);
+    }
+}
+
+impl Answers<TakeWriteTimes> for ReplicatedLog {
+    fn answer(&mut self, _: TakeWriteTimes, reply: Reply<TakeWriteTimes>, cx: Cx<'_, '_>) {
+        reply.send(Ok(self.callers.proposals.take_write_times()), cx);
     }
 }

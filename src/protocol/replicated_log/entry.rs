@@ -1,6 +1,6 @@
 //! The header of a log entry. The header identifies the proposal, so that it is applied only once.
 
-use super::engine::mix;
+use super::mix::mix;
 use crate::codec::{put_head, take_head};
 use crate::id::{Incarnation, Kind};
 use bytes::Bytes;

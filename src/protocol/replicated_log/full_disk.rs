@@ -5,15 +5,10 @@
 //! All other errors of the disk end the node's incarnation, as does a failed sync for
 //! lack of room: the content of the file is unknown after it.
 
-use super::component::{ReplicaPhase, ReplicatedLog};
-use super::replica::Replica;
+use super::signal::Host;
 use super::wal::DiskSubmit;
 use crate::component::{Context, DiskOp, Token};
 use std::io::{self, ErrorKind};
-
-/// Ticks after which a snapshot is written again: 10 s. It can be large, and every try
-/// writes as much of it as fits.
-const SNAPSHOT_TICKS: u64 = 400;
 
 /// The last batch that was written to the log.
 #[derive(Default)]
@@ -32,7 +27,7 @@ pub(super) struct LastWrite {
 
 impl LastWrite {
     /// Hands the disk to `write` and remembers the batch that it writes, if any.
-    pub(super) fn perform(&mut self, cx: &mut Context<'_, ReplicatedLog>, write: impl FnOnce(DiskSubmit<'_>)) {
+    pub(super) fn perform(&mut self, cx: &mut Context<'_, impl Host>, write: impl FnOnce(DiskSubmit<'_>)) {
         let mut operations = Vec::new();
         write(&mut |operation| {
             let token = cx.disk(operation.clone());
@@ -73,7 +68,7 @@ impl LastWrite {
     }
 
     /// Writes the batch again if the disk had no room for it, and returns whether that is so.
-    fn write_again(&mut self, cx: &mut Context<'_, ReplicatedLog>) -> bool {
+    pub(super) fn write_again(&mut self, cx: &mut Context<'_, impl Host>) -> bool {
         let again = std::mem::take(&mut self.ended);
         if again {
             if !std::mem::replace(&mut self.repeated, true) {
@@ -85,33 +80,6 @@ impl LastWrite {
             }
         }
         again
-    }
-}
-
-impl Replica {
-    /// On the leader: returns the most up-to-date of the other active voters.
-    fn successor(&self) -> Option<u64> {
-        let (engine, state) = (self.engine.as_ref().filter(|engine| engine.leads())?, self.state.as_ref()?);
-        let others = state.conf.voters.iter().filter(|id| **id != self.id && engine.is_active(**id));
-        others.max_by_key(|id| engine.matched(**id)).copied()
-    }
-}
-
-impl ReplicatedLog {
-    /// Tries the writes again for which the disk had no room.
-    pub(super) fn write_again(&mut self, cx: &mut Context<'_, Self>) {
-        let (snapshots, unsynced) =
-            (self.ticks.is_multiple_of(SNAPSHOT_TICKS), planted!(self.config.mutant, SnapshotUnsynced));
-        let ReplicaPhase::Running(replica) = &mut self.phase else { return };
-        if snapshots {
-            replica.following.keep_again(unsynced, cx);
-        }
-        if replica.last_write.write_again(cx)
-            && let Some(successor) = replica.successor()
-            && let Some(engine) = &mut replica.engine
-        {
-            engine.transfer(successor);
-        }
     }
 }
 

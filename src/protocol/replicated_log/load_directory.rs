@@ -70,6 +70,7 @@ pub(super) enum LoadAction {
 }
 
 /// A directory as it was found.
+#[derive(Default)]
 pub(super) struct LoadedDirectory {
     /// Its replica; `None` for a new directory.
     pub(super) replica: Option<u64>,

@@ -4,7 +4,7 @@
 //! membership. So a directory that was wiped or exchanged is another replica:
 //! it has no vote until the members give it one, under its new id.
 
-use super::engine::mix;
+use super::mix::mix;
 use super::snapshot::{GroupConfig, SnapshotMeta};
 use crate::id::NodeId;
 use crate::protocol::membership::{VoterEntry, VoterSet};

@@ -43,6 +43,20 @@ pub(super) enum LogMessage {
     Clock(u64, Time),
 }
 
+impl LogMessage {
+    /// Returns the id of the group that the message is meant for.
+    pub(super) fn group(&self) -> Option<u64> {
+        match self {
+            LogMessage::Hello(_) | LogMessage::HelloRequest => None,
+            LogMessage::Engine(group, _)
+            | LogMessage::Propose(group, _)
+            | LogMessage::Wish(group, _)
+            | LogMessage::Hash { group, .. }
+            | LogMessage::Clock(group, _) => Some(*group),
+        }
+    }
+}
+
 /// A command that is done: durable on a majority, applied here.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ProposalReply {

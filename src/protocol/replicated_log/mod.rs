@@ -45,22 +45,23 @@
 //!
 //! | file | content |
 //! |---|---|
+//! | `component` `signal` `load_directory` | the phases of a replica, and its inputs |
+//! | `group` `members` | hellos; founding and joining |
+//! | `calls` `callers` `proposals` `broadcasts` `reads` `reconfiguration` | open requests of this node |
+//! | `replica` | connects the engine with the machines below |
 //! | `engine` `entry_cache` | wrapper of the consensus engine |
-//! | `wire` `members` `entry` | wire formats |
-//! | `record` `wal` `recovery` `snapshot` `full_disk` | storage on disk |
-//! | `state_machine` `state` `outcomes` | the replicated state |
-//! | `component` `load_directory` `startup` | start and phases of a replica |
-//! | `peer_messages` `local_calls` `replica` | input handlers |
-//! | `ready_loop` `persist_queue` `apply` `apply_state` `background` | writing, sending and applying |
-//! | `calls` `answers` `proposals` `leader_clock` `proposal_batcher` `reads` | writes and reads of callers |
-//! | `snapshot_transfer` `reconfiguration` | catching up, and changes of members or leader |
+//! | `leadership` `leader_clock` `proposal_batcher` | the way of a proposal into the engine |
+//! | `persist_queue` `wal` `record` `recovery` `full_disk` | the log on disk |
+//! | `applier` `queries` `state` `state_machine` `outcomes` | the replicated state |
+//! | `snapshots` `snapshot` `snapshot_transfer` | snapshots: files, format and streams |
+//! | `state_hashes` | comparison of the replicas |
+//! | `message` `wire` `entry` | wire formats |
 //!
 //! Tests named `trap_N` cover known pitfalls of the consensus engine.
 
-mod answers;
-mod apply;
-mod apply_state;
-mod background;
+mod applier;
+mod broadcasts;
+mod callers;
 mod calls;
 mod component;
 mod config;
@@ -69,26 +70,29 @@ mod entry;
 mod entry_cache;
 mod event;
 mod full_disk;
+mod group;
 mod leader_clock;
+mod leadership;
 mod load_directory;
-mod local_calls;
 mod members;
 mod message;
+mod mix;
 mod outcomes;
-mod peer_messages;
 mod persist_queue;
 mod proposal_batcher;
 mod proposals;
+mod queries;
 mod reads;
-mod ready_loop;
 mod reconfiguration;
 mod record;
 mod recovery;
 mod replica;
+mod signal;
 mod snapshot;
 mod snapshot_transfer;
-mod startup;
+mod snapshots;
 mod state;
+mod state_hashes;
 mod state_machine;
 mod wal;
 mod wire;
@@ -96,7 +100,7 @@ mod wire;
 pub use calls::{
     Consistency, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes, TransferLeadership,
 };
-pub use component::{NAME, ReplicatedLog, Timer};
+pub use component::ReplicatedLog;
 #[cfg(feature = "lab")]
 pub use config::Mutant;
 pub use config::{Config, Machines};
@@ -108,8 +112,12 @@ pub use load_directory::{IDENTITY, SNAPSHOTS, read_identity};
 pub use members::GroupMember;
 pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
 pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX};
+pub use signal::Timer;
 pub use state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
 
+/// The component's name.
+pub const NAME: &str = "replicated_log";
+const NO_MACHINE: &str = "no state machine of this log has that channel";
 /// The text of [`CallError::Failed`](crate::error::CallError) for a proposal that took effect,
 /// but whose reply is unavailable because a snapshot replaced its entry.
 pub const REPLY_LOST: &str = "it was done, and its reply is not here: ask by its key, or read";

@@ -11,8 +11,8 @@
 //! time is never faster than real time. It is slower while the group has no leader or
 //! leaders change often; keys then live longer.
 
-use super::engine::mix;
 use super::entry::{IdempotencyKey, RequestKey};
+use super::mix::mix;
 use super::state_machine::LogId;
 use crate::time::Time;
 use bytes::Bytes;

@@ -66,7 +66,7 @@ pub(super) struct Proposals {
     sent_to: Option<(u64, u64)>,
     moved_at: Time,
     /// Numbers of applied calls, by their rounded duration in microseconds.
-    pub(super) write_times: BTreeMap<u64, u64>,
+    write_times: BTreeMap<u64, u64>,
 }
 
 impl Proposals {
@@ -78,6 +78,11 @@ impl Proposals {
         self.bytes += proposal.body.len() as u64;
         self.waiting.push_back(proposal);
         Ok(())
+    }
+
+    /// Returns the numbers of applied calls since the last call, by their rounded duration in microseconds.
+    pub(super) fn take_write_times(&mut self) -> BTreeMap<u64, u64> {
+        std::mem::take(&mut self.write_times)
     }
 
     pub(super) fn is_empty(&self) -> bool {

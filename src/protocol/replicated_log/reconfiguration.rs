@@ -10,6 +10,7 @@ use super::members::{ConfChange, GroupMember};
 use super::state::ReplicatedState;
 use crate::component::Reply;
 use crate::id::NodeId;
+use crate::time::Time;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ pub(super) enum ReconfigRequest {
 
 impl ReconfigRequest {
     /// Returns whether the request has taken effect, according to this replica's state.
-    pub(super) fn is_true(&self, state: &ReplicatedState, leader: Option<NodeId>) -> bool {
+    fn is_true(&self, state: &ReplicatedState, leader: Option<NodeId>) -> bool {
         match self {
             ReconfigRequest::Join(member) => state.members.contains_key(&member.replica),
             ReconfigRequest::Remove(replica) => !state.members.contains_key(replica),
@@ -39,24 +40,71 @@ impl ReconfigRequest {
     }
 }
 
-/// A reconfiguration request and its waiting caller.
-pub(super) struct PendingReconfig {
-    pub(super) wish: ReconfigRequest,
-    pub(super) reply: Reply<RemoveMember>,
-    /// How long the caller waits.
-    pub(super) timeout: Duration,
+/// The requests of this node, each with its caller and with how long the caller waits.
+#[derive(Default)]
+pub(super) struct Reconfigurations(Vec<(ReconfigRequest, Reply<RemoveMember>, Duration)>);
+
+impl Reconfigurations {
+    pub(super) fn add(&mut self, request: ReconfigRequest, reply: Reply<RemoveMember>, now: Time) {
+        let timeout = reply.deadline().since(now);
+        self.0.push((request, reply, timeout));
+    }
+
+    pub(super) fn requests(&self) -> impl Iterator<Item = ReconfigRequest> {
+        self.0.iter().map(|(request, ..)| *request)
+    }
+
+    /// Removes the requests that have taken effect, and returns their callers.
+    pub(super) fn take_done(&mut self, state: &ReplicatedState, leader: Option<NodeId>) -> Vec<Reply<RemoveMember>> {
+        self.0.extract_if(.., |(request, ..)| request.is_true(state, leader)).map(|(_, reply, _)| reply).collect()
+    }
+
+    /// Removes the requests whose deadline has passed.
+    pub(super) fn overdue(&mut self, now: Time) -> Vec<(Reply<RemoveMember>, Duration)> {
+        let over = self.0.extract_if(.., |(_, reply, _)| reply.deadline() <= now);
+        over.map(|(_, reply, timeout)| (reply, timeout)).collect()
+    }
+}
+
+/// Takes the next step for a request, if the replica `me` leads.
+pub(super) fn perform(request: &ReconfigRequest, me: u64, state: &ReplicatedState, engine: &mut Engine) {
+    if engine.leads() && !engine.is_changing() {
+        match act(request, me, state, engine) {
+            ReconfigAction::Change(change) => _ = engine.propose_change(&change),
+            ReconfigAction::Transfer(to) => engine.transfer(to),
+            ReconfigAction::Nothing => {}
+        }
+    }
+}
+
+/// Promotes a learner that has caught up, or leaves a joint configuration that remains from an earlier leader.
+pub(super) fn promote(state: &ReplicatedState, engine: &mut Engine) {
+    if engine.leads()
+        && !engine.is_changing()
+        && let Some(change) = state.conf.auto_leave.then(ConfChange::default).or_else(|| promotable(state, engine))
+    {
+        engine.propose_change(&change);
+    }
+}
+
+/// Passes the leadership to the most up-to-date of the other active voters, if the replica `me` leads.
+pub(super) fn hand_over(me: u64, state: &ReplicatedState, engine: &mut Engine) {
+    let others = state.conf.voters.iter().filter(|id| **id != me && engine.is_active(**id));
+    if let Some(successor) = others.max_by_key(|id| engine.matched(**id)) {
+        engine.transfer(*successor);
+    }
 }
 
 /// The leader's next step for a reconfiguration request.
 #[derive(Debug, PartialEq)]
-pub(super) enum ReconfigAction {
+enum ReconfigAction {
     Change(ConfChange),
     Transfer(u64),
     Nothing,
 }
 
 /// Chooses the next step of the leader `me` for the request `wish`.
-pub(super) fn act(wish: &ReconfigRequest, me: u64, state: &ReplicatedState, engine: &Engine) -> ReconfigAction {
+fn act(wish: &ReconfigRequest, me: u64, state: &ReplicatedState, engine: &Engine) -> ReconfigAction {
     let replicas_of = |node: NodeId| state.members.iter().filter(move |(_, it)| **it == node).map(|(id, _)| *id);
     match wish {
         ReconfigRequest::Join(member) if !state.members.contains_key(&member.replica) => {
@@ -108,7 +156,7 @@ fn has_caught_up(id: u64, engine: &Engine) -> bool {
 }
 
 /// Returns the change that promotes a learner that has caught up, if the group has room for a voter.
-pub(super) fn promotable(state: &ReplicatedState, engine: &Engine) -> Option<ConfChange> {
+fn promotable(state: &ReplicatedState, engine: &Engine) -> Option<ConfChange> {
     if state.conf.voters.len() >= VOTERS_MAX || !state.conf.voters_outgoing.is_empty() {
         return None;
     }

@@ -30,6 +30,15 @@ pub(super) struct RecoveredLog {
     pub(super) torn: bool,
 }
 
+impl RecoveredLog {
+    /// Returns the log of a new directory.
+    pub(super) fn empty() -> Self {
+        let start = Start::Begin { segment: 1, header: SegmentHeader::default(), records: Vec::new() };
+        let hard = DurableState::default();
+        RecoveredLog { hard, snapshot: None, entries: vec![], start, live: vec![], dead: vec![], torn: false }
+    }
+}
+
 /// Reads the valid records of a replica's segments.
 struct SegmentReader<'a> {
     replica: u64,

@@ -1,120 +1,560 @@
-//! A running replica: handles requests from peers and reports its status.
+//! A running replica: connects the consensus engine with the machines that write, send and apply.
 
-use super::apply_state::ApplyState;
-use super::background::BackgroundJobs;
-use super::engine::{DurableState, Engine};
+use super::applier::Applier;
+use super::callers::Callers;
+use super::config::Config;
+use super::engine::{DurableState, Engine, EngineReady};
 use super::entry::EntryHeader;
-use super::full_disk::LastWrite;
+use super::event::{EntriesSkipped, LogApplied, SnapshotInstalled, StateDiverged, TornTail};
+use super::group::{Entrance, Group};
 use super::leader_clock::LeaderClock;
-use super::members::{ConfChange, GroupMember};
-use super::message::ReplicaStatus;
-use super::outcomes::PeriodClock;
-use super::persist_queue::PersistQueue;
-use super::proposal_batcher::ProposalBatcher;
+use super::leadership::{Leadership, send_clock};
+use super::load_directory::{LoadedDirectory, snapshot_name};
+use super::members::{GroupMember, InitialMembers};
+use super::message::{LogMessage, Message, ProposalReply, ReplicaStatus};
+use super::persist_queue::{PersistQueue, Round};
+use super::queries::Queries;
 use super::reads::Reads;
-use super::reconfiguration::{ReconfigAction, ReconfigRequest, act, promotable};
-use super::snapshot_transfer::SnapshotTransfers;
+use super::reconfiguration::{self, ReconfigRequest, Reconfigurations};
+use super::recovery::RecoveredLog;
+use super::signal::{Halt, Host};
+use super::snapshot::{self, SnapshotMeta};
+use super::snapshot_transfer::{ReceivedSnapshot, SnapshotTransfers, TransferEnd};
+use super::snapshots::{AfterSnapshot, DurableSnapshot, Snapshots};
 use super::state::ReplicatedState;
-use super::wal::Wal;
+use super::state_hashes::StateHashes;
+use super::wal::Start;
 use super::wire::WireMessage;
+use crate::component::{Context, DiskDone, DiskOp, Inspection, Lane, StreamId, StreamInput, To, Token};
+use crate::error::Fault;
 use crate::id::{Incarnation, NodeId};
-use crate::time::Time;
 use bytes::Bytes;
+use std::io;
+
+/// Ticks between two rounds of repeated requests. Different from the ticks between two quorum checks, because the engine
+/// has just forgotten which replicas answered then.
+const TICKS_PER_ROUND: u64 = 17;
+/// Ticks after which writes are tried again for which the disk had no room: 1 s.
+const WRITE_AGAIN_TICKS: u64 = 40;
+/// The same for a snapshot: 10 s. A snapshot can be large, and every try writes as much of it as fits.
+const SNAPSHOT_AGAIN_TICKS: u64 = 400;
 
 /// A replica with its log on the disk.
 pub(super) struct Replica {
-    pub(super) id: u64,
-    pub(super) seed: u64,
-    pub(super) wal: Wal,
-    pub(super) last_write: LastWrite,
-    pub(super) hard: DurableState,
-    /// A group member has both `engine` and `state`. A joining replica has only an engine.
-    pub(super) engine: Option<Engine>,
-    pub(super) state: Option<ReplicatedState>,
-    pub(super) rounds: PersistQueue,
-    pub(super) following: ApplyState,
-    pub(super) gathered: ProposalBatcher,
-    pub(super) reads: Reads,
-    pub(super) transfers: SnapshotTransfers,
-    pub(super) elsewhere: BackgroundJobs,
-    /// The newest time that a leader sent.
-    pub(super) leader_clock: Option<LeaderClock>,
-    pub(super) periods: PeriodClock,
+    id: u64,
+    seed: u64,
+    config: Config,
+    /// `None` until a group is found. A joining replica has an engine, but no state.
+    engine: Option<Engine>,
+    log: PersistQueue,
+    applier: Applier,
+    snapshots: Snapshots,
+    transfers: SnapshotTransfers,
+    hashes: StateHashes,
+    leadership: Leadership,
+    queries: Queries,
+    /// A leader's snapshot that the engine has yet to accept.
+    arrived: Option<(SnapshotMeta, Bytes, ReplicatedState)>,
+    /// Messages of the engine that leave at the end of the flush.
+    outgoing: Vec<WireMessage>,
 }
 
 impl Replica {
-    /// Passes a peer's message to the engine. Returns false if the message is invalid.
-    pub(super) fn step(&mut self, message: &WireMessage) -> bool {
-        let Some(engine) = &mut self.engine else { return true };
-        if message.answers_read().is_some_and(|context| !self.reads.expects(context)) {
-            return true; // an answer to an expired attempt
+    // --- start ---
+
+    /// Resumes the recovered log, or starts a new log.
+    pub(super) fn start(
+        id: u64,
+        config: &Config,
+        loaded: LoadedDirectory,
+        reads: &mut Reads,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<Self, Halt> {
+        let seed = cx.rng().u64(..);
+        let RecoveredLog { mut hard, snapshot, entries, start, live, dead, torn } =
+            loaded.recovered.unwrap_or_else(RecoveredLog::empty);
+        if planted!(config.mutant, TermForgotten) {
+            let floor = entries.last().map(|entry| entry.term).or(snapshot.as_ref().map(|it| it.0.term));
+            hard = DurableState { term: floor.unwrap_or(0), vote: 0, ..hard };
         }
-        engine.step(message)
+        if torn {
+            cx.publish(TornTail);
+        }
+        let (mut engine, mut applier, mut newest) = (None, Applier::new(config.clone()), 0);
+        if let Some((meta, bytes)) = snapshot {
+            let state = ReplicatedState::restored(meta.index, meta.conf.clone(), &bytes, &config.machines)
+                .map_err(|why| Halt::Disabled(format!("its snapshot was written by another program: {why}")))?;
+            if !state.conf.has(id) {
+                cx.publish(state.seats.list());
+                return Err(Halt::removed());
+            }
+            newest = meta.index;
+            engine = Some(Engine::new(id, seed, hard, meta, &entries)?);
+            applier.replace(state);
+        }
+        let mut first = Vec::new();
+        // No other snapshot connects with the log. An earlier sync of this one's name may have failed.
+        let replaces_log = matches!(&start, Start::Begin { header, .. } if header.after.is_none());
+        if !loaded.newest.is_empty() && (loaded.snapshots.len() == 1 || replaces_log) {
+            first.push(DiskOp::Replace { name: snapshot_name(newest), bytes: loaded.newest.clone() });
+        }
+        let mut log = PersistQueue::new(id, config.clone(), live, hard);
+        log.start(first, start, dead, cx);
+        if newest > 1 {
+            cx.publish(EntriesSkipped { through: newest });
+        }
+        *reads = std::mem::take(reads).of(id, seed);
+        Ok(Replica {
+            id,
+            seed,
+            config: config.clone(),
+            engine,
+            log,
+            applier,
+            snapshots: Snapshots::new(config.clone(), newest, loaded.newest, loaded.snapshots),
+            transfers: SnapshotTransfers::default(),
+            hashes: StateHashes::default(),
+            leadership: Leadership::default(),
+            queries: Queries::default(),
+            arrived: None,
+            outgoing: Vec::new(),
+        })
     }
 
-    /// Takes a peer's proposal for the log, unless its deadline has passed; returns false
-    /// if it is junk.
-    pub(super) fn forwarded(&mut self, from: Incarnation, entry: &Bytes, deadline: Option<Time>, now: Time) -> bool {
-        let sound = EntryHeader::decode(entry).is_some_and(|(head, _)| head.origin == from && head.number > 0);
-        let in_time = deadline.is_none_or(|deadline| now < deadline);
-        if let (true, Some(engine)) = (sound && in_time, &mut self.engine) {
-            self.gathered.add(entry.to_vec(), engine);
-        }
-        sound
+    /// Tells all peers this replica's id and group.
+    pub(super) fn introduce(&self, peers: &mut Group, cx: &mut Context<'_, impl Host>) {
+        peers.introduce(self.id, self.applier.state().map(|state| state.founders.clone()), cx);
     }
 
-    /// Appends an entry for each period in which this replica led, while there are keys to
-    /// be forgotten.
-    pub(super) fn count_period(&mut self, me: Incarnation, now: Time) {
-        let (Some(engine), Some(state)) = (&self.engine, &self.state) else { return };
-        if engine.leads() && self.periods.has_ended(engine.term(), now) && state.has_outcomes() {
-            self.gathered.add(EntryHeader::period(me).encode(&[]), engine);
+    /// Founds or joins a group, if this replica has none and the hellos allow it.
+    pub(super) fn find_group(&mut self, peers: &mut Group, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
+        if self.applier.state().is_some() {
+            return Ok(());
         }
+        match peers.entrance(self.id, self.engine.is_some(), cx) {
+            Entrance::Found(founders) => {
+                self.found(founders, cx)?;
+                self.introduce(peers, cx);
+            }
+            Entrance::Join => {
+                self.engine = Some(Engine::new(self.id, self.seed, self.log.hard(), SnapshotMeta::default(), &[])?);
+            }
+            Entrance::Wait => {}
+        }
+        Ok(())
     }
 
-    pub(super) fn snapshot_ended(&mut self, to: u64, arrived: bool) {
+    fn found(&mut self, founders: InitialMembers, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
+        if !founders.is_sound() {
+            return Err(Halt::Disabled("two nodes have the same data directory, or there are too many voters".into()));
+        }
+        let (meta, hard) = (founders.meta(), self.log.hard());
+        let hard = DurableState { term: hard.term.max(meta.term), commit: meta.index, ..hard };
+        let state = ReplicatedState::founded(founders, &self.config.machines);
+        let bytes = snapshot::encode(&meta, &(state.snapshot().0)());
+        self.snapshots.adopt(meta.clone(), bytes, AfterSnapshot::Begin, cx);
+        // After a crash, entries without the group's first snapshot would be a corrupt log.
+        self.log.hold();
+        self.engine = Some(Engine::new(self.id, self.seed, hard, meta, &[])?);
+        self.applier.replace(state);
+        Ok(())
+    }
+
+    // --- inputs ---
+
+    /// Handles a peer's message other than a hello. Returns false if the message is invalid.
+    pub(super) fn receive(
+        &mut self,
+        from: Incarnation,
+        message: LogMessage,
+        body: &Bytes,
+        peers: &Group,
+        reads: &Reads,
+        cx: &mut Context<'_, impl Host>,
+    ) -> bool {
+        let Some(hello) = peers.hello(from.node) else { return true };
+        // A joining replica has no group yet.
+        let Some(group) = self.group().or(hello.group()) else { return true };
+        if hello.group().is_some_and(|of| of != group) || message.group() != Some(group) {
+            return false;
+        }
+        let sender = GroupMember { replica: hello.replica, node: from.node };
+        match message {
+            LogMessage::Engine(_, message) => {
+                let is_expired = message.answers_read().is_some_and(|context| !reads.expects(context));
+                return message.from == sender.replica && (is_expired || self.step(&message));
+            }
+            LogMessage::Propose(_, deadline) => {
+                if !EntryHeader::decode(body).is_some_and(|(head, _)| head.origin == from && head.number > 0) {
+                    return false;
+                }
+                let deadline = deadline.filter(|_| !planted!(self.config.mutant, DeadlineIgnored));
+                if let Some(engine) = self.engine.as_ref().filter(|_| deadline.is_none_or(|end| cx.now() < end)) {
+                    self.leadership.accept(body, engine);
+                }
+            }
+            LogMessage::Wish(_, ReconfigRequest::Join(member)) if member != sender => return false,
+            LogMessage::Wish(_, request) => self.reconfigure(&request),
+            LogMessage::Hash { index, hash, .. } => return self.hashes.record(sender.replica, index, hash),
+            LogMessage::Clock(_, sent) => {
+                self.leadership.set_clock(LeaderClock { leader: from, sent, received: cx.now() });
+            }
+            LogMessage::Hello(_) | LogMessage::HelloRequest => {}
+        }
+        true
+    }
+
+    fn step(&mut self, message: &WireMessage) -> bool {
+        self.engine.as_mut().is_none_or(|engine| engine.step(message))
+    }
+
+    /// Handles the stream of a snapshot. Returns false if an invalid snapshot has arrived.
+    pub(super) fn stream(
+        &mut self,
+        id: StreamId,
+        input: StreamInput,
+        peers: &Group,
+        cx: &mut Context<'_, impl Host>,
+    ) -> bool {
+        match self.transfers.handle(id, input, cx) {
+            Some(TransferEnd::Sent { to, arrived }) => self.report_snapshot(to, arrived),
+            Some(TransferEnd::Received(snapshot)) => return self.offer(*snapshot, peers),
+            Some(TransferEnd::Invalid) => return false,
+            None => {}
+        }
+        true
+    }
+
+    /// Offers a leader's snapshot to the engine. Returns false if the snapshot is invalid.
+    fn offer(&mut self, snapshot: ReceivedSnapshot, peers: &Group) -> bool {
+        let ReceivedSnapshot { from, group, message, meta, state, bytes } = snapshot;
+        if peers.incarnation(message.from) != Some(from) {
+            return false;
+        }
+        let state = ReplicatedState::restored(meta.index, meta.conf.clone(), &state, &self.config.machines);
+        let Some(state) = state.ok().filter(|state| state.founders.group() == group) else { return false };
+        self.arrived = Some((meta, bytes, state));
+        self.step(&message)
+    }
+
+    fn report_snapshot(&mut self, to: u64, arrived: bool) {
         if let Some(engine) = &mut self.engine {
             engine.report_snapshot(to, arrived);
         }
     }
 
-    /// Handles a reconfiguration request, if this replica leads.
-    pub(super) fn apply_reconfiguration(&mut self, wish: &ReconfigRequest) {
-        let (Some(engine), Some(state)) = (&mut self.engine, &self.state) else { return };
-        if !engine.leads() || engine.is_changing() {
-            return;
-        }
-        match act(wish, self.id, state, engine) {
-            ReconfigAction::Change(change) => drop(engine.propose_change(&change)),
-            ReconfigAction::Transfer(to) => engine.transfer(to),
-            ReconfigAction::Nothing => {}
+    pub(super) fn peer_ended(&mut self, peer: Incarnation) {
+        for to in self.transfers.ended(peer) {
+            self.report_snapshot(to, false);
         }
     }
 
-    /// Promotes a learner that has caught up, or leaves a joint configuration that remains from an earlier leader.
-    pub(super) fn promote(&mut self) {
-        let (Some(engine), Some(state)) = (&mut self.engine, &self.state) else { return };
-        if !engine.leads() || engine.is_changing() {
+    pub(super) fn disk_done(
+        &mut self,
+        token: Token,
+        result: io::Result<DiskDone>,
+        cx: &mut Context<'_, impl Host>,
+    ) -> io::Result<()> {
+        if !self.snapshots.was_refused(token, &result, cx)
+            && let Some(token) = self.log.finished(token, result, cx)?
+            && let Some(DurableSnapshot { meta, then, obsolete }) = self.snapshots.performed(token, cx)
+            && let Some(engine) = &mut self.engine
+        {
+            match then {
+                AfterSnapshot::Truncate => {
+                    engine.compact(meta, obsolete);
+                    self.log.truncate(obsolete, cx);
+                }
+                AfterSnapshot::Restart => self.log.restart(meta.index, cx),
+                AfterSnapshot::Begin => self.log.resume(),
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles a finished job. `result` is `None` if the job panicked.
+    pub(super) fn job_done(
+        &mut self,
+        token: Token,
+        result: Option<Bytes>,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<(), Fault> {
+        self.queries.finished(token, result.clone(), cx);
+        self.snapshots.encoded(token, result, cx)
+    }
+
+    pub(super) fn consumed(&mut self, bytes: u64) {
+        self.applier.consumed(bytes);
+    }
+
+    pub(super) fn gathered(&mut self) {
+        self.leadership.gathered();
+    }
+
+    /// Advances the engine's clock, and repeats what may have been lost. `ticks` counts from the start of the node.
+    pub(super) fn tick(&mut self, ticks: u64, peers: &Group, callers: &mut Callers, cx: &mut Context<'_, impl Host>) {
+        if let Some(engine) = &mut self.engine {
+            engine.tick();
+        }
+        if ticks.is_multiple_of(TICKS_PER_ROUND) {
+            self.send_reconfigurations(&mut callers.reconfigurations, peers, cx);
+            peers.request_hellos(ticks / TICKS_PER_ROUND, cx);
+            if let (Some(engine), Some(state)) = (&self.engine, self.applier.state()) {
+                send_clock(engine, state, peers, cx);
+                self.leadership.count_period(engine, state, cx.me(), cx.now());
+            }
+        }
+        if ticks.is_multiple_of(SNAPSHOT_AGAIN_TICKS) {
+            self.snapshots.write_again(cx);
+        }
+        if ticks.is_multiple_of(WRITE_AGAIN_TICKS)
+            && self.log.write_again(cx)
+            && let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state())
+        {
+            reconfiguration::hand_over(self.id, state, engine);
+        }
+    }
+
+    /// Sends the pending reconfiguration requests to all members. A leader also handles them locally.
+    pub(super) fn send_reconfigurations(
+        &mut self,
+        pending: &mut Reconfigurations,
+        peers: &Group,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        let node = cx.me().node;
+        if let Some(state) = self.applier.state() {
+            pending.take_done(state, self.leader(node)).into_iter().for_each(|reply| reply.send(Ok(()), cx));
+        }
+        let is_joining = self.engine.is_some() && self.applier.state().is_none();
+        let join = is_joining.then_some(ReconfigRequest::Join(GroupMember { replica: self.id, node }));
+        for request in pending.requests().chain(join) {
+            self.reconfigure(&request);
+            peers.request(request, cx);
+        }
+        if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
+            reconfiguration::promote(state, engine);
+        }
+    }
+
+    fn reconfigure(&mut self, request: &ReconfigRequest) {
+        if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
+            reconfiguration::perform(request, self.id, state, engine);
+        }
+    }
+
+    // --- the flush ---
+
+    /// Runs the engine in rounds, until nothing moves.
+    ///
+    /// 1. Proposals and reads go to the leader.
+    /// 2. A leader's messages are sent immediately, in parallel with its sync.
+    ///    Other messages that depend on a write wait for that write.
+    /// 3. Durable writes release their waiting messages.
+    /// 4. Committed entries are applied, delivered and answered.
+    /// 5. The next write begins, if none is under way.
+    pub(super) fn run_until_idle(
+        &mut self,
+        peers: &mut Group,
+        callers: &mut Callers,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<(), Halt> {
+        let mut moved = true;
+        while std::mem::take(&mut moved) {
+            self.ask_leader(peers, callers, cx);
+            while let Some(engine) = &mut self.engine
+                && let Some(ready) = engine.work()?
+            {
+                self.take_round(ready, peers, callers, cx)?;
+                moved = true;
+            }
+            moved |= self.engine.as_mut().is_some_and(|engine| self.log.release(engine, &mut self.outgoing, cx));
+            moved |= self.apply(peers, callers, cx)?;
+        }
+        self.send(peers, cx);
+        if let Some(state) = self.applier.state() {
+            self.queries.answer(&mut callers.reads, state, cx);
+        }
+        self.log.write(cx);
+        callers.broadcasts.report(cx);
+        self.publish_leader(peers, cx);
+        self.applier.publish_voters(cx);
+        self.compare(cx)
+    }
+
+    fn ask_leader(&mut self, peers: &Group, callers: &mut Callers, cx: &mut Context<'_, impl Host>) {
+        let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) else { return };
+        if engine.leader() == 0 {
             return;
         }
-        if state.conf.auto_leave {
-            engine.propose_change(&ConfChange::default());
-        } else if let Some(change) = promotable(state, engine) {
-            engine.propose_change(&change);
+        self.leadership.forward(&mut callers.proposals, engine, state, peers, cx);
+        if planted!(self.config.mutant, AckBeforeMajority) && engine.leads() {
+            let done = ProposalReply { term: engine.term(), index: engine.last(), synced: 1, reply: Bytes::new() };
+            callers.proposals.believe().into_iter().for_each(|reply| reply.send(Ok(done.clone()), cx));
         }
+        self.leadership.propose(engine, cx);
+        if planted!(self.config.mutant, LeaseRead) && engine.leads() {
+            callers.reads.believe(state.applied);
+        }
+        if let Some(context) = callers.reads.attempt(cx.now()) {
+            engine.read_index(context);
+        }
+    }
+
+    fn take_round(
+        &mut self,
+        ready: EngineReady,
+        peers: &mut Group,
+        callers: &mut Callers,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<(), Fault> {
+        self.outgoing.extend(ready.messages);
+        if let Some(meta) = &ready.install {
+            self.install(meta, peers, callers, cx)?;
+        }
+        let installs = ready.install.map(|meta| meta.index);
+        let round = Round { number: ready.number, messages: ready.messages_after_sync, installs, hard: ready.hard };
+        self.log.push(round, ready.entries, ready.must_sync);
+        self.applier.commit(ready.committed);
+        for (context, index) in ready.reads {
+            callers.reads.indexed(&context, index);
+        }
+        Ok(())
+    }
+
+    /// Replaces the state with a leader's snapshot.
+    fn install(
+        &mut self,
+        meta: &SnapshotMeta,
+        peers: &mut Group,
+        callers: &mut Callers,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<(), Fault> {
+        let index = meta.index;
+        let Some((meta, bytes, state)) = self.arrived.take().filter(|(arrived, ..)| arrived == meta) else {
+            return Err(Fault::Broken(format!("the engine took a snapshot at {index} that did not arrive")));
+        };
+        self.snapshots.adopt(meta, bytes, AfterSnapshot::Restart, cx);
+        let (done, was_joining) = (state.done(cx.me()), self.applier.state().is_none());
+        self.applier.replace(state);
+        cx.publish(SnapshotInstalled { index });
+        cx.publish(EntriesSkipped { through: index });
+        callers.settle_unseen(done, cx);
+        if was_joining {
+            // Other joining replicas accept messages only from known members of the group.
+            self.introduce(peers, cx);
+        }
+        Ok(())
+    }
+
+    /// Applies committed entries. Returns whether there were any.
+    fn apply(&mut self, peers: &Group, callers: &mut Callers, cx: &mut Context<'_, impl Host>) -> Result<bool, Halt> {
+        let Some(engine) = &mut self.engine else { return Ok(false) };
+        let mut moved = false;
+        while let Some(entry) = self.applier.next_entry() {
+            self.snapshots.count(&entry);
+            let (outcome, state) = self.applier.apply(&entry, engine, cx)?;
+            if self.config.traced {
+                let (index, term, hard) = (entry.index, entry.term, (self.log.durable_term(), engine.commit()));
+                cx.publish(LogApplied {
+                    index,
+                    term,
+                    entry: crc32c::crc32c(&entry.payload),
+                    state: state.hash(),
+                    hard,
+                });
+            }
+            self.hashes.share(self.id, state, peers, cx);
+            if !state.conf.has(self.id) {
+                return Err(Halt::removed());
+            }
+            self.applier.hand_over(&entry, outcome, callers, cx);
+            moved = true;
+        }
+        if let Some(state) = self.applier.state() {
+            if moved {
+                engine.applied(state.applied);
+            }
+            self.snapshots.take_if_due(state, engine, cx);
+        }
+        Ok(moved)
+    }
+
+    /// Sends the messages of all rounds in this flush, in order.
+    fn send(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) {
+        let group = self.group().or_else(|| peers.any_id()).unwrap_or(0);
+        let mut messages = std::mem::take(&mut self.outgoing).into_iter();
+        while let Some(message) = messages.next() {
+            if messages.as_slice().iter().any(|later| message.is_covered_by(later)) {
+                continue;
+            }
+            let peer = peers.incarnation(message.to);
+            if let Some(meta) = message.snapshot() {
+                self.transfers.cancel(message.to, cx);
+                match peer.zip(self.snapshots.bytes_at(meta.index)) {
+                    Some((peer, bytes)) => self.transfers.begin(peer, group, message, bytes, cx),
+                    None => self.report_snapshot(message.to, false),
+                }
+            } else if let Some(peer) = peer {
+                let lane = if message.carries_entries() { Lane::Data } else { Lane::Control };
+                cx.send(To::Incarnation(peer), lane, &Message(LogMessage::Engine(group, message)));
+            }
+        }
+    }
+
+    fn publish_leader(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) {
+        let leader = self.leader(cx.me().node);
+        // Wait until the term is durable, because a crash could still undo it.
+        if let Some(engine) = self.engine.as_ref().filter(|engine| engine.term() == self.log.durable_term())
+            && self.leadership.publish(engine, leader, cx)
+            && let Some(state) = self.applier.state()
+        {
+            send_clock(engine, state, peers, cx);
+        }
+    }
+
+    /// Disables this replica if its state differs from the other replicas.
+    fn compare(&self, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
+        let Some(state) = self.applier.state() else { return Ok(()) };
+        let Some(index) = self.hashes.diverged(self.id, &state.conf.voters) else { return Ok(()) };
+        cx.publish(StateDiverged { index });
+        let why = format!("its state at index {index} differs from the other replicas: empty its directory to rejoin");
+        Err(Halt::Disabled(why))
+    }
+
+    // --- questions ---
+
+    /// Returns the replicated state; `None` until the replica is a member of a group.
+    pub(super) fn state(&self) -> Option<&ReplicatedState> {
+        self.applier.state()
+    }
+
+    fn group(&self) -> Option<u64> {
+        self.state().map(|state| state.founders.group())
     }
 
     /// The leader's node, as far as it is known.
-    pub(super) fn leader(&self, me: NodeId) -> Option<NodeId> {
+    fn leader(&self, me: NodeId) -> Option<NodeId> {
         let engine = self.engine.as_ref()?;
-        if engine.leads() {
-            return Some(me);
-        }
-        self.state.as_ref()?.members.get(&engine.leader()).copied()
+        if engine.leads() { Some(me) } else { self.state()?.members.get(&engine.leader()).copied() }
+    }
+
+    pub(super) fn inspect(&self, reads: &Reads, into: &mut Inspection) {
+        into.row("replica", format!("{:016x}", self.id));
+        let role = match (self.state(), self.engine.as_ref().is_some_and(Engine::leads)) {
+            (None, _) => "outside: waits for the other voters or to be added",
+            (_, true) => "leads",
+            _ => "follows",
+        };
+        into.row("role", role);
+        into.row("log segments", self.log.segments());
+        into.row("entries in memory", self.engine.as_ref().map_or(0, |engine| engine.store().bytes()));
+        into.row("newest snapshot", self.snapshots.newest());
+        into.row("reads waiting, on the pool", format!("{}, {}", reads.len(), self.queries.len()));
     }
 
     pub(super) fn status(&self) -> ReplicaStatus {
-        let (Some(engine), Some(state)) = (&self.engine, &self.state) else {
+        let (Some(engine), Some(state)) = (&self.engine, self.state()) else {
             return ReplicaStatus { replica: self.id, ..ReplicaStatus::default() };
         };
         let member = |id: &u64| state.members.get(id).map(|node| GroupMember { replica: *id, node: *node });

@@ -9,17 +9,18 @@
 //! to that replica.
 
 use super::message::LogMessage;
+use super::signal::Host;
 use super::snapshot::{SnapshotMeta, decode};
 use super::wire::WireMessage;
-use crate::component::{DiskOp, StreamId, StreamOp};
+use crate::component::{Context, DiskOp, StreamId, StreamInput, StreamOp};
 use crate::id::Incarnation;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// The name of these streams.
-pub(super) const NAME: &str = "snapshot";
+const NAME: &str = "snapshot";
 /// Bytes granted ahead.
-pub(super) const WINDOW: u64 = 1 << 20;
+const WINDOW: u64 = 1 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// Maximum size of a received snapshot, which must fit into one file.
@@ -50,6 +51,13 @@ pub(super) struct ReceivedSnapshot {
     pub(super) bytes: Bytes,
 }
 
+/// The result of a transfer.
+pub(super) enum TransferEnd {
+    Sent { to: u64, arrived: bool },
+    Received(Box<ReceivedSnapshot>),
+    Invalid,
+}
+
 /// All transfers under way.
 #[derive(Default)]
 pub(super) struct SnapshotTransfers {
@@ -58,16 +66,16 @@ pub(super) struct SnapshotTransfers {
 }
 
 impl SnapshotTransfers {
-    /// Begins to send `snapshot` with `message` on a stream just opened.
+    /// Begins to send `snapshot` with the engine's `message`.
     pub(super) fn begin(
         &mut self,
-        id: StreamId,
         incarnation: Incarnation,
-        to: u64,
         group: u64,
         message: WireMessage,
         snapshot: Bytes,
+        cx: &mut Context<'_, impl Host>,
     ) {
+        let (id, to) = (cx.open_stream(StreamOp::OpenPeer { incarnation, name: NAME.into() }), message.to);
         let mut head = vec![0; 4];
         crate::codec::put_head(&mut head, &LogMessage::Engine(group, message));
         let length = (head.len() - 4) as u32;
@@ -75,14 +83,50 @@ impl SnapshotTransfers {
         self.sending.insert(id, OutgoingSnapshot { to, incarnation, left: head.into(), snapshot, writable: 0 });
     }
 
-    /// Streams on which something is still sent to this replica.
-    pub(super) fn sending_to(&self, to: u64) -> Vec<StreamId> {
-        self.sending.iter().filter(|(_, sending)| sending.to == to).map(|(id, _)| *id).collect()
+    /// Stops sending to the replica `to`, because a newer snapshot follows.
+    pub(super) fn cancel(&mut self, to: u64, cx: &mut Context<'_, impl Host>) {
+        for (id, _) in self.sending.extract_if(.., |_, sending| sending.to == to) {
+            cx.stream(id, StreamOp::Reset("a newer snapshot is sent".into()));
+        }
+    }
+
+    /// Handles the input of a stream. Returns the result if a transfer has ended.
+    pub(super) fn handle(
+        &mut self,
+        id: StreamId,
+        input: StreamInput,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Option<TransferEnd> {
+        match input {
+            StreamInput::Opened { peer: Some(from), name } if name == NAME && id.0 & 1 == 0 => {
+                self.opened(id, from);
+                cx.stream(id, StreamOp::Grant(WINDOW));
+                None
+            }
+            StreamInput::Opened { .. } => None,
+            StreamInput::Chunk(bytes) => {
+                let length = bytes.len() as u64;
+                match self.chunk(id, bytes) {
+                    true => cx.stream(id, StreamOp::Grant(length)),
+                    false => cx.stream(id, StreamOp::Reset("too long for a snapshot".into())),
+                }
+                None
+            }
+            StreamInput::Writable(bytes) => {
+                let (ops, sent) = self.writable(id, bytes);
+                ops.into_iter().for_each(|op| cx.stream(id, op));
+                sent.map(|to| TransferEnd::Sent { to, arrived: true })
+            }
+            StreamInput::Finished => {
+                Some(self.finished(id).map(Box::new).map_or(TransferEnd::Invalid, TransferEnd::Received))
+            }
+            StreamInput::Reset(_) => self.cut(id).map(|to| TransferEnd::Sent { to, arrived: false }),
+        }
     }
 
     /// Handles new credit for a stream. Returns the stream operations, and the receiving replica
     /// if the snapshot is now completely sent.
-    pub(super) fn writable(&mut self, id: StreamId, bytes: u64) -> (Vec<StreamOp>, Option<u64>) {
+    fn writable(&mut self, id: StreamId, bytes: u64) -> (Vec<StreamOp>, Option<u64>) {
         let Some(sending) = self.sending.get_mut(&id) else { return (Vec::new(), None) };
         sending.writable += bytes;
         let mut ops = Vec::new();
@@ -106,7 +150,7 @@ impl SnapshotTransfers {
     }
 
     /// Handles a reset stream. Returns the replica whose snapshot was interrupted.
-    pub(super) fn cut(&mut self, id: StreamId) -> Option<u64> {
+    fn cut(&mut self, id: StreamId) -> Option<u64> {
         self.receiving.remove(&id);
         self.sending.remove(&id).map(|sending| sending.to)
     }
@@ -121,13 +165,13 @@ impl SnapshotTransfers {
     }
 
     /// Starts receiving a snapshot, and discards any earlier transfer from the same peer.
-    pub(super) fn opened(&mut self, id: StreamId, from: Incarnation) {
+    fn opened(&mut self, id: StreamId, from: Incarnation) {
         self.receiving.retain(|_, receiving| receiving.from != from);
         self.receiving.insert(id, Receiving { from, chunks: Vec::new(), length: 0 });
     }
 
     /// Stores the next bytes of a snapshot; returns false if the snapshot is too long.
-    pub(super) fn chunk(&mut self, id: StreamId, bytes: Bytes) -> bool {
+    fn chunk(&mut self, id: StreamId, bytes: Bytes) -> bool {
         let Some(receiving) = self.receiving.get_mut(&id) else { return true };
         receiving.length += bytes.len() as u64;
         let room = receiving.length <= SNAPSHOT_BYTES_MAX;
@@ -140,7 +184,7 @@ impl SnapshotTransfers {
     }
 
     /// Handles the end of a stream. Returns the snapshot if it is complete and valid.
-    pub(super) fn finished(&mut self, id: StreamId) -> Option<ReceivedSnapshot> {
+    fn finished(&mut self, id: StreamId) -> Option<ReceivedSnapshot> {
         let Receiving { from, chunks, .. } = self.receiving.remove(&id)?;
         let bytes = Bytes::from(chunks.concat::<u8>());
         let length = u32::from_le_bytes(*bytes.first_chunk()?) as usize;

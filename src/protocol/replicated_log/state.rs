@@ -10,9 +10,9 @@
 //! **Keys.** A request that is repeated with its idempotency key is answered with its
 //! first outcome: see [`super::outcomes`].
 
-use super::engine::mix;
 use super::entry::{EntryHeader, IdempotencyKey, RequestKey};
 use super::members::{ConfChange, GroupMember, InitialMembers, VoterEntries};
+use super::mix::mix;
 use super::outcomes::{KeyRefusal, Outcomes};
 use super::snapshot::GroupConfig;
 use super::state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};

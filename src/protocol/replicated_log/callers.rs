@@ -1,0 +1,62 @@
+//! The open requests of this node. Requests may arrive before the log is loaded, and outlive a disabled replica.
+
+use super::broadcasts::Broadcasts;
+use super::message::ProposalReply;
+use super::proposals::{Proposal, Proposals, Proposer};
+use super::reads::Reads;
+use super::reconfiguration::Reconfigurations;
+use super::signal::Host;
+use crate::component::Context;
+use crate::error::CallError;
+
+/// One machine for each kind of request. The component lends them to the replica.
+#[derive(Default)]
+pub(super) struct Callers {
+    pub(super) proposals: Proposals,
+    pub(super) broadcasts: Broadcasts,
+    pub(super) reads: Reads,
+    pub(super) reconfigurations: Reconfigurations,
+}
+
+type Outcome = Result<ProposalReply, CallError>;
+
+impl Callers {
+    /// Answers the proposal `number`, which this replica has applied.
+    pub(super) fn settle(&mut self, number: u64, outcome: Outcome, cx: &mut Context<'_, impl Host>) {
+        if let Some(proposal) = self.proposals.settle(number, cx.now()) {
+            self.answer(proposal, outcome, cx);
+        }
+    }
+
+    /// Answers the proposals up to `number`, whose entries a snapshot has replaced.
+    pub(super) fn settle_unseen(&mut self, number: u64, cx: &mut Context<'_, impl Host>) {
+        for proposal in self.proposals.settle_through(number, cx.now()) {
+            self.answer(proposal, Err(CallError::Failed(super::REPLY_LOST.into())), cx);
+        }
+    }
+
+    fn answer(&mut self, proposal: Proposal, outcome: Outcome, cx: &mut Context<'_, impl Host>) {
+        match proposal.asker {
+            Proposer::Call(reply, _) => reply.send(outcome, cx),
+            Proposer::Broadcast => self.broadcasts.done(&proposal),
+            Proposer::Gone => {}
+        }
+    }
+
+    /// Answers the calls whose deadline has passed.
+    pub(super) fn expire(&mut self, is_loading: bool, cx: &mut Context<'_, impl Host>) {
+        for (reply, timeout) in self.reads.overdue(cx.now()) {
+            reply.send(Err(if is_loading { CallError::NotReady } else { CallError::TimedOut(timeout) }), cx);
+        }
+        for (reply, timeout, not_done) in self.proposals.overdue(cx.now()) {
+            let error = match not_done {
+                true => CallError::Refused(format!("no leader within {timeout:?}: is a majority of the voters up?")),
+                false => CallError::TimedOut(timeout),
+            };
+            reply.send(Err(error), cx);
+        }
+        for (reply, timeout) in self.reconfigurations.overdue(cx.now()) {
+            reply.send(Err(CallError::TimedOut(timeout)), cx);
+        }
+    }
+}

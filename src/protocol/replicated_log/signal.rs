@@ -1,0 +1,59 @@
+//! The component's own inputs, and the ways in which a replica ends.
+
+use super::message::Message;
+use crate::component::{NetComponent, Token};
+use crate::error::Fault;
+use bytes::Bytes;
+
+/// The component, as its machines see it. So a machine causes effects without importing the component.
+pub(super) trait Host: NetComponent<Message = Message, Signal = Signal> {}
+
+/// The component's timers.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub enum Timer {
+    /// Advances the engine's clock by one tick.
+    Tick,
+    /// A proposal batch has waited long enough for more proposals.
+    Gather,
+}
+
+/// The component's own inputs.
+pub enum Signal {
+    /// A timer has fired.
+    Timer(Timer),
+    /// A background job is done.
+    Done(Token, Option<Bytes>),
+}
+
+impl From<Timer> for Signal {
+    fn from(timer: Timer) -> Self {
+        Signal::Timer(timer)
+    }
+}
+
+/// Why a replica cannot go on.
+pub(super) enum Halt {
+    /// The node restarts, and reads its directory again.
+    Fault(Fault),
+    /// A restart would not help. The node keeps running, and reports this cause and remedy.
+    Disabled(String),
+}
+
+impl Halt {
+    pub(super) fn removed() -> Self {
+        Halt::Disabled("it was removed from the group: empty its directory to rejoin".into())
+    }
+}
+
+impl From<Fault> for Halt {
+    fn from(fault: Fault) -> Self {
+        Halt::Fault(fault)
+    }
+}
+
+impl From<std::io::Error> for Halt {
+    /// The content of the file is unknown after an error, so this incarnation must not use the file again.
+    fn from(error: std::io::Error) -> Self {
+        Halt::Fault(Fault::Broken(format!("the log's disk failed: {error}")))
+    }
+}

@@ -1,0 +1,193 @@
+//! The snapshot files of a replica: when a snapshot is due, how it is written, and which files stay.
+
+use super::config::Config;
+use super::engine::Engine;
+use super::load_directory::{SNAPSHOTS, UNFINISHED, snapshot_name};
+use super::signal::{Host, Signal};
+use super::snapshot::{self, SnapshotMeta};
+use super::state::ReplicatedState;
+use super::wire::WireEntry;
+use crate::component::{Context, DiskDone, DiskOp, Token};
+use crate::error::Fault;
+use bytes::Bytes;
+use std::collections::VecDeque;
+use std::io;
+
+/// A snapshot is written and synced in pieces of this size.
+const PIECE_BYTES: usize = 4 << 20;
+
+/// See the module.
+pub(super) struct Snapshots {
+    config: Config,
+    /// The index of the newest durable snapshot.
+    newest: u64,
+    /// That snapshot, as it is sent.
+    bytes: Bytes,
+    /// Snapshots on the disk, the oldest first.
+    files: Vec<u64>,
+    /// The job that encodes a snapshot on the worker pool.
+    encoding: Option<(Token, SnapshotMeta)>,
+    writing: Option<PendingSnapshot>,
+    /// Bytes of the entries that were applied since the last snapshot.
+    applied_bytes: u64,
+}
+
+struct PendingSnapshot {
+    token: Token,
+    /// The remaining disk operations, in order.
+    steps: VecDeque<DiskOp>,
+    meta: SnapshotMeta,
+    bytes: Bytes,
+    then: AfterSnapshot,
+    /// The disk had no room for it.
+    refused: bool,
+}
+
+/// The action to take once a snapshot is durable.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum AfterSnapshot {
+    /// Delete old log entries.
+    Truncate,
+    /// Start a new log after the snapshot.
+    Restart,
+    /// The log of a new group may be written.
+    Begin,
+}
+
+/// A snapshot that has become durable.
+pub(super) struct DurableSnapshot {
+    pub(super) meta: SnapshotMeta,
+    pub(super) then: AfterSnapshot,
+    /// The entries up to this index are no longer needed.
+    pub(super) obsolete: u64,
+}
+
+impl Snapshots {
+    pub(super) fn new(config: Config, newest: u64, bytes: Bytes, files: Vec<u64>) -> Self {
+        Snapshots { config, newest, bytes, files, encoding: None, writing: None, applied_bytes: 0 }
+    }
+
+    pub(super) fn newest(&self) -> u64 {
+        self.newest
+    }
+
+    /// Returns the bytes of the snapshot at `index`, if it is the newest durable snapshot.
+    pub(super) fn bytes_at(&self, index: u64) -> Option<Bytes> {
+        (index == self.newest).then(|| self.bytes.clone())
+    }
+
+    /// Counts an applied entry.
+    pub(super) fn count(&mut self, entry: &WireEntry) {
+        self.applied_bytes += entry.payload.len() as u64 + 64;
+    }
+
+    /// Takes a snapshot once enough was applied, or if a new member needs one.
+    pub(super) fn take_if_due(&mut self, state: &ReplicatedState, engine: &Engine, cx: &mut Context<'_, impl Host>) {
+        if self.writing.is_some() || self.encoding.is_some() {
+            return; // includes a leader's snapshot that is being written
+        }
+        let wanted = engine.store().wants_snapshot() && state.applied > self.newest;
+        if self.applied_bytes < self.config.snapshot_bytes && !wanted {
+            return;
+        }
+        let Some(term) = engine.term_at(state.applied) else { return };
+        let meta = SnapshotMeta { index: state.applied, term, conf: state.conf.clone() };
+        self.applied_bytes = 0;
+        let (state, is_long) = state.snapshot();
+        if is_long {
+            let copy = meta.clone();
+            self.encoding = Some((cx.job(move || snapshot::encode(&copy, &state()), Signal::Done), meta));
+        } else {
+            let bytes = snapshot::encode(&meta, &state());
+            self.write(meta, bytes, AfterSnapshot::Truncate, cx);
+        }
+    }
+
+    /// Writes a snapshot from the worker pool, unless a leader's snapshot has arrived meanwhile. Ignores other jobs.
+    pub(super) fn encoded(
+        &mut self,
+        token: Token,
+        bytes: Option<Bytes>,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<(), Fault> {
+        let Some((_, meta)) = self.encoding.take_if(|(job, _)| *job == token) else { return Ok(()) };
+        let bytes = bytes.ok_or_else(|| Fault::Broken("a snapshot of the state panicked".into()))?;
+        if self.writing.is_none() && meta.index > self.newest {
+            self.write(meta, bytes, AfterSnapshot::Truncate, cx);
+        }
+        Ok(())
+    }
+
+    /// Writes a snapshot that replaces the state: a leader's snapshot, or the first snapshot of a group.
+    pub(super) fn adopt(
+        &mut self,
+        meta: SnapshotMeta,
+        bytes: Bytes,
+        then: AfterSnapshot,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        self.applied_bytes = 0;
+        self.write(meta, bytes, then, cx);
+    }
+
+    /// Creates a file, syncs it, renames it, and syncs the directory. Each step waits for the previous step.
+    /// So only a synced file gets a snapshot's name, and recovery can rely on that name.
+    fn write(&mut self, meta: SnapshotMeta, bytes: Bytes, then: AfterSnapshot, cx: &mut Context<'_, impl Host>) {
+        let name = || UNFINISHED.to_string();
+        // Disk operations keep their order. New entries are synced between the pieces, not after the whole snapshot.
+        let mut steps = VecDeque::new();
+        for piece in bytes.chunks(PIECE_BYTES) {
+            steps.push_back(DiskOp::Append { name: name(), bytes: bytes.slice_ref(piece) });
+            steps.push_back(DiskOp::Sync { name: name() });
+        }
+        steps.push_back(DiskOp::Rename { from: name(), to: snapshot_name(meta.index) });
+        steps.push_back(DiskOp::SyncDir { name: SNAPSHOTS.into() });
+        if planted!(self.config.mutant, SnapshotUnsynced) && then == AfterSnapshot::Truncate {
+            steps.retain(|step| !matches!(step, DiskOp::Sync { .. } | DiskOp::SyncDir { .. }));
+        }
+        let token = cx.disk(DiskOp::Remove { name: name() });
+        self.files.retain(|index| *index != meta.index);
+        self.files.push(meta.index);
+        self.writing = Some(PendingSnapshot { token, steps, meta, bytes, then, refused: false });
+    }
+
+    /// Returns whether the disk had no room for the snapshot that is being written. The part that
+    /// was written is removed, since the log needs the room more.
+    pub(super) fn was_refused(
+        &mut self,
+        token: Token,
+        result: &io::Result<DiskDone>,
+        cx: &mut Context<'_, impl Host>,
+    ) -> bool {
+        let is_full = result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull);
+        let Some(writing) = self.writing.as_mut().filter(|it| is_full && it.token == token) else { return false };
+        // What a failed sync leaves behind is unknown. The file is removed, so nothing depends on it.
+        writing.refused = true;
+        cx.disk(DiskOp::Remove { name: UNFINISHED.into() });
+        true
+    }
+
+    /// Writes the snapshot again for which the disk had no room.
+    pub(super) fn write_again(&mut self, cx: &mut Context<'_, impl Host>) {
+        if let Some(PendingSnapshot { meta, bytes, then, .. }) = self.writing.take_if(|it| it.refused) {
+            self.write(meta, bytes, then, cx);
+        }
+    }
+
+    /// Handles a successful disk operation. Returns the snapshot if this was its last step.
+    pub(super) fn performed(&mut self, token: Token, cx: &mut Context<'_, impl Host>) -> Option<DurableSnapshot> {
+        let writing = self.writing.as_mut().filter(|it| it.token == token)?;
+        if let Some(step) = writing.steps.pop_front() {
+            writing.token = cx.disk(step);
+            return None;
+        }
+        let PendingSnapshot { meta, bytes, then, .. } = self.writing.take()?;
+        // Keep the previous snapshot and the log after it, in case the new snapshot gets damaged.
+        let obsolete = if planted!(self.config.mutant, SnapshotUnsynced) { meta.index } else { self.newest };
+        (self.newest, self.bytes) = (meta.index, bytes);
+        for index in self.files.extract_if(.., |index| *index < obsolete) {
+            cx.disk(DiskOp::Remove { name: snapshot_name(index) });
+        }
+        Some(DurableSnapshot { meta, then, obsolete })
+    }
+}

@@ -1,0 +1,59 @@
+//! Compares the hashes of the replicas' states at fixed indexes.
+
+use super::group::Group;
+use super::message::{LogMessage, Message};
+use super::signal::Host;
+use super::state::ReplicatedState;
+use crate::component::{Context, Lane, To};
+use std::collections::BTreeMap;
+
+/// Number of entries between two comparisons of the replicas' states.
+const HASH_EVERY: u64 = 64;
+/// Indexes for which hashes are kept.
+const HASHES_MAX: usize = 16;
+
+/// The newest hashes, by index and replica.
+#[derive(Default)]
+pub(super) struct StateHashes {
+    hashes: BTreeMap<u64, BTreeMap<u64, u64>>,
+}
+
+impl StateHashes {
+    /// Sends the hash of the replica `me` to all members, if its state is at a comparison point.
+    pub(super) fn share(&mut self, me: u64, state: &ReplicatedState, peers: &Group, cx: &mut Context<'_, impl Host>) {
+        if state.applied.is_multiple_of(HASH_EVERY) {
+            let (index, hash, group) = (state.applied, state.hash(), state.founders.group());
+            self.record(me, index, hash);
+            for peer in state.members.keys().filter_map(|id| peers.incarnation(*id)) {
+                cx.send(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hash { group, index, hash }));
+            }
+        }
+    }
+
+    /// Records a replica's state hash. Returns false if `index` is not a comparison point.
+    pub(super) fn record(&mut self, replica: u64, index: u64, hash: u64) -> bool {
+        let sound = index.is_multiple_of(HASH_EVERY);
+        if sound {
+            self.hashes.entry(index).or_default().insert(replica, hash);
+            while self.hashes.len() > HASHES_MAX {
+                self.hashes.pop_first();
+            }
+        }
+        sound
+    }
+
+    /// Returns an index at which a majority agrees on a different hash than this replica.
+    /// Also returns an index at which all voters have reported and no hash has a majority.
+    pub(super) fn diverged(&self, me: u64, voters: &[u64]) -> Option<u64> {
+        let majority = voters.len() / 2 + 1;
+        let against = |hashes: &BTreeMap<u64, u64>| {
+            let own = hashes.get(&me)?;
+            let agree = |hash: &u64| voters.iter().filter(|voter| hashes.get(voter) == Some(hash)).count();
+            let spoken = voters.iter().filter(|voter| hashes.contains_key(voter)).count();
+            let outvoted = hashes.values().any(|hash| hash != own && agree(hash) >= majority);
+            let split = spoken == voters.len() && agree(own) < majority;
+            (outvoted || split).then_some(())
+        };
+        self.hashes.iter().find(|(_, hashes)| against(hashes).is_some()).map(|(index, _)| *index)
+    }
+}
