@@ -71,13 +71,9 @@ impl PersistQueue {
             self.wal.hold();
             self.wal.push(WalRecord::Hard(DurableState { commit: index, ..self.hard }), true);
         }
-        if let Some(hard) = round.hard {
-            let vote = if planted!(self.config.mutant, VoteNotPersisted) { 0 } else { hard.vote };
-            self.wal.push(WalRecord::Hard(DurableState { vote, ..hard }), must_sync && entries.is_empty());
-        }
-        for entry in entries {
-            self.wal.push(WalRecord::Entry(entry), true);
-        }
+        let forgets = planted!(self.config.mutant, VoteNotPersisted);
+        let hard = round.hard.map(|hard| if forgets { DurableState { vote: 0, ..hard } } else { hard });
+        self.wal.push_round(hard, entries, must_sync);
         self.waiting.push_back((self.wal.wanted(), round));
     }
 

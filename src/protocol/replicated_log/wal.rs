@@ -10,11 +10,13 @@
 //!   A batch never crosses the end of a segment.
 //! - A new segment is filled with zeros and synced with its directory. The segment starts with the end
 //!   position of its predecessor and with the hard state, so that older segments can be deleted.
+//! - A segment that replaces other segments appears whole or not at all.
 //! - A failed sync ends the node's incarnation. The affected data may stay in the page cache only, even after
 //!   a later successful sync. So each start rewrites the records after the last mark ([`Start`]).
 
 use super::engine::DurableState;
 use super::record::{SegmentHeader, WalPosition, WalRecord, put};
+use super::wire::WireEntry;
 use crate::component::{DiskOp, Token};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -65,6 +67,7 @@ pub(super) struct Wal {
     end: WalPosition,
     /// Segments that are there, and the highest index in each.
     live: Vec<(u64, u64)>,
+    /// The newest hard state among the written records. A waiting one may commit entries that are not written yet.
     hard: DurableState,
     waiting: VecDeque<WalRecord>,
     /// Number of records pushed. `wanted` counts the records that need a sync, `durable` the synced records.
@@ -140,13 +143,24 @@ impl Wal {
 
     /// Appends a record. If `wanted` is false, the record waits for the next record that needs a sync.
     pub(super) fn push(&mut self, record: WalRecord, wanted: bool) {
-        if let WalRecord::Hard(hard) = &record {
-            self.hard = *hard;
-        }
         self.waiting.push_back(record);
         self.pushed += 1;
         if wanted {
             self.wanted = self.pushed;
+        }
+    }
+
+    /// Appends the records of one round of the engine.
+    pub(super) fn push_round(&mut self, hard: Option<DurableState>, entries: Vec<WireEntry>, must_sync: bool) {
+        // A crash may keep any prefix. The term must precede its entries, but the commit index must follow them:
+        // otherwise it would commit the older entries that they replace.
+        let unchanged = entries.first().map_or(u64::MAX, |entry| entry.index - 1);
+        if let Some(hard) = hard {
+            self.push(WalRecord::Hard(DurableState { commit: hard.commit.min(unchanged), ..hard }), must_sync);
+        }
+        entries.into_iter().for_each(|entry| self.push(WalRecord::Entry(entry), true));
+        if let Some(hard) = hard.filter(|hard| hard.commit > unchanged) {
+            self.push(WalRecord::Hard(hard), true);
         }
     }
 
@@ -199,8 +213,16 @@ impl Wal {
         self.take(count, &mut out);
         self.end.offset = out.len() as u64;
         let file = name(segment);
-        disk(DiskOp::Allocate { name: file.clone(), bytes: self.segment_bytes.max(out.len() as u64) });
-        disk(DiskOp::WriteAt { name: file.clone(), offset: 0, bytes: out.into() });
+        let allocate = DiskOp::Allocate { name: file.clone(), bytes: self.segment_bytes.max(out.len() as u64) };
+        if self.obsolete.is_empty() {
+            disk(allocate);
+            disk(DiskOp::WriteAt { name: file.clone(), offset: 0, bytes: out.into() });
+        } else {
+            // Recovery ignores the obsolete segments as soon as it finds this header. A write that is torn behind
+            // the header would lose their vote and their entries.
+            disk(DiskOp::Replace { name: file.clone(), bytes: out.into() });
+            disk(allocate);
+        }
         disk(DiskOp::Sync { name: file });
         let token = disk(DiskOp::SyncDir { name: DIR.into() });
         self.syncing = Some(SyncBatch { token, records: count });
@@ -209,6 +231,9 @@ impl Wal {
     fn take(&mut self, count: u64, out: &mut Vec<u8>) {
         for record in self.waiting.drain(..count as usize) {
             put(out, self.replica, self.end.segment, &record);
+            if let WalRecord::Hard(hard) = &record {
+                self.hard = *hard;
+            }
             if let (WalRecord::Entry(entry), Some((_, highest))) = (&record, self.live.last_mut()) {
                 *highest = entry.index.max(*highest);
             }
@@ -228,7 +253,9 @@ impl Wal {
     /// Deletes the segments that have no entries after `index`. Always keeps the current segment.
     pub(super) fn remove_through(&mut self, index: u64, disk: DiskSubmit<'_>) {
         let removable = self.live.iter().take_while(|(_, highest)| *highest <= index).count();
-        let removable = removable.min(self.live.len().saturating_sub(1));
+        // The running write may be the first of its segment. If it fails, only the segment before it has the vote.
+        let needed = 1 + usize::from(self.syncing.is_some());
+        let removable = removable.min(self.live.len().saturating_sub(needed));
         if removable > 0 {
             for (segment, _) in self.live.drain(..removable) {
                 disk(DiskOp::Remove { name: name(segment) });

@@ -4,7 +4,7 @@ use super::*;
 use crate::component::{DiskOp, Token};
 use crate::protocol::replicated_log::engine::normal;
 use crate::protocol::replicated_log::snapshot::GroupConfig;
-use crate::protocol::replicated_log::wal::{Wal, number};
+use crate::protocol::replicated_log::wal::{DiskSubmit, Wal, number};
 use proptest::prelude::*;
 
 const REPLICA: u64 = 7;
@@ -33,6 +33,7 @@ impl Files {
                 file.resize(file.len().max(end), 0);
                 file[offset as usize..end].copy_from_slice(&bytes);
             }
+            DiskOp::Replace { name, bytes } => drop(self.segments.insert(segment(&name), bytes.to_vec())),
             DiskOp::Remove { name } => drop(self.segments.remove(&segment(&name))),
             _ => {}
         }
@@ -177,4 +178,64 @@ proptest! {
         }
         let _ = files.recover();
     }
+}
+
+/// Returns what a start finds after a crash at each byte of the operations of `write`.
+fn after_each_crash(mut files: Files, write: impl FnOnce(DiskSubmit<'_>)) -> Vec<RecoveredLog> {
+    let mut crashes = Vec::new();
+    write(&mut |op| {
+        if let DiskOp::WriteAt { name, offset, bytes } = &op {
+            for length in 0..bytes.len() {
+                let mut torn = files.clone();
+                torn.perform(DiskOp::WriteAt { name: name.clone(), offset: *offset, bytes: bytes.slice(..length) });
+                crashes.push(torn);
+            }
+        }
+        let token = files.perform(op);
+        crashes.push(files.clone());
+        token
+    });
+    assert!(!crashes.is_empty());
+    crashes.iter().map(|files| files.recover().expect("sound").expect("there")).collect()
+}
+
+#[test]
+fn the_vote_survives_a_crash_while_the_log_restarts_behind_a_snapshot() {
+    let mut files = written(3, 1024);
+    let mut wal = files.restart();
+    for log in after_each_crash(files, |disk| wal.restart(1, disk)) {
+        assert_eq!((log.hard.term, log.hard.vote), (3, 7));
+    }
+}
+
+#[test]
+fn entries_survive_a_crash_while_a_start_copies_the_last_segment() {
+    let files = written(3, 200);
+    let RecoveredLog { start, live, dead, hard, entries, .. } = files.recover().expect("sound").expect("there");
+    assert!(matches!(&start, Start::Begin { records, .. } if !records.is_empty()));
+    for log in after_each_crash(files, |disk| Wal::new(REPLICA, 200, live, hard).start(start, dead, disk)) {
+        assert_eq!(log.entries, entries);
+    }
+}
+
+#[test]
+fn a_torn_write_never_commits_the_entry_that_it_was_to_replace() {
+    for segment_bytes in [200, 1024] {
+        let mut files = written(3, segment_bytes);
+        let mut wal = files.restart();
+        wal.push_round(Some(DurableState { term: 4, vote: 0, commit: 4 }), vec![normal(4, 4, b"the right one")], true);
+        let logs = after_each_crash(files, |disk| wal.write(disk));
+        assert!(logs.iter().all(|log| log.hard.commit < 4 || log.entries[2].term == 4));
+        assert_eq!(logs.last().map(|log| log.hard.commit), Some(4));
+    }
+}
+
+#[test]
+fn the_segment_with_the_vote_stays_until_its_successor_is_durable() {
+    let mut files = written(3, 200);
+    let mut wal = files.restart();
+    wal.push_round(None, vec![normal(3, 5, b"the disk has no room for its segment")], true);
+    wal.write(&mut |_| Token(0));
+    wal.remove_through(4, &mut |op| files.perform(op));
+    assert_eq!(files.segments.len(), 1);
 }
