@@ -66,4 +66,56 @@ pub trait StateMachine: Send + 'static {
     /// Returns a hash of the state, which replicas compare. This must be cheap, so update the hash in
     /// [`StateMachine::apply`].
     fn hash(&self) -> u64;
+
+    /// Returns an empty machine with the same limits that replays a log of the first release,
+    /// 4a6ecef, or `None` if the rules have not changed since then.
+    ///
+    /// Its `restore` reads a snapshot of that release. Its `apply` decides as that release did, and
+    /// returns the same bytes. Its `snapshot` writes what `self` can restore. It answers no queries.
+    fn first_release(&self) -> Option<Box<dyn StateMachine>> {
+        None
+    }
+
+    /// On the machine from [`StateMachine::first_release`], converts a remembered reply to the
+    /// current encoding.
+    fn current_reply(&self, reply: &Bytes) -> Bytes {
+        reply.clone()
+    }
+
+    /// Returns whether the first release wrote `command`, or `None` if the bytes do not tell.
+    fn is_first_release(&self, _command: &[u8]) -> Option<bool> {
+        None
+    }
+
+    /// Returns whether this version can decode `command`. The log asks before each proposal, so
+    /// this must be cheap. A command that passes must never count as [`StateMachine::undecodable`].
+    fn can_decode(&self, _command: &[u8]) -> bool {
+        true
+    }
+
+    /// Returns how many commands [`StateMachine::apply`] could not decode since the machine was
+    /// made. A newer version may have written them, so the log can stop the replica when this rises.
+    fn undecodable(&self) -> u64 {
+        0
+    }
+
+    /// Returns every local setting that influences `apply`, the snapshot or the hash, each with its
+    /// configuration key, such as `documents.bytes_max`.
+    fn limits(&self) -> Vec<(&'static str, u64)> {
+        Vec::new()
+    }
+
+    /// Changes one of the [`StateMachine::limits`], and returns whether the machine has that limit.
+    ///
+    /// The value survives [`StateMachine::restore`], which never drops or refuses data because of a
+    /// limit. A machine above a lowered budget keeps everything, and still allows deletes.
+    fn set_limit(&mut self, _name: &str, _value: u64) -> bool {
+        false
+    }
+
+    /// Returns how many commands and index builds one of the [`StateMachine::limits`] has refused
+    /// since the machine was made.
+    fn refused_for_room(&self) -> u64 {
+        0
+    }
 }
