@@ -95,7 +95,9 @@ pub mod overview {
 #[cfg(feature = "replicated_log")]
 pub mod map {
     pub use crate::node::MapHandle;
-    pub use crate::protocol::replicated_log::{Consistency, GroupMember, IdempotencyKey, LogLeader, ReplicaStatus};
+    pub use crate::protocol::replicated_log::{
+        Consistency, GroupMember, IdempotencyKey, LEVEL_MAX, LevelStatus, LogLeader, NodeVersion, ReplicaStatus,
+    };
     pub use crate::protocol::replicated_map::{
         Condition, KeyChange, KeyPage, KeyValue, MapChanges, Operation, ReadResult, Transaction, TxnError, TxnOutcome,
     };

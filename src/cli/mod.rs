@@ -26,12 +26,15 @@ pub mod verdict;
 mod check;
 #[cfg(feature = "cloud")]
 pub mod cloud;
+mod cluster_args;
 #[cfg(feature = "cloud")]
 mod demo;
 #[cfg(feature = "http")]
 pub mod docs;
 mod health;
 mod keygen;
+#[cfg(feature = "replicated_log")]
+mod levels;
 #[cfg(feature = "pages")]
 mod login;
 pub mod mesh;
@@ -53,11 +56,15 @@ use std::process::ExitCode;
 use terminal::Terminal;
 
 #[derive(Parser)]
-#[command(name = "nodewright", version, about = "Runs nodes, clusters and their services; tests them under faults", after_help = EXAMPLES)]
+#[command(name = "nodewright", version = VERSION, about = "Runs nodes, clusters and their services; tests them under faults", after_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     command: CliCommand,
 }
+
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (cluster levels 1 to 2)");
+#[cfg(feature = "replicated_log")]
+const _: () = assert!(crate::protocol::replicated_log::LEVEL_MAX == 2, "VERSION names the levels");
 
 const EXAMPLES: &str = "\
 Examples:
@@ -90,6 +97,10 @@ enum CliCommand {
     Keygen(keygen::Args),
     Health(health::Args),
     Status(status::Args),
+    #[cfg(feature = "replicated_log")]
+    Upgrade(levels::UpgradeArgs),
+    #[cfg(feature = "replicated_log")]
+    Limits(levels::LimitsArgs),
     Verdict(verdict_args::Args),
     Check(check::Args),
     Trace(trace::Args),
@@ -127,6 +138,10 @@ pub fn main() -> ExitCode {
             CliCommand::Keygen(args) => keygen::run(&args, terminal),
             CliCommand::Health(args) => health::run(&args, terminal),
             CliCommand::Status(args) => status::run(&args, terminal),
+            #[cfg(feature = "replicated_log")]
+            CliCommand::Upgrade(args) => levels::upgrade(&args, terminal),
+            #[cfg(feature = "replicated_log")]
+            CliCommand::Limits(args) => levels::limits(&args, terminal),
             CliCommand::Verdict(args) => verdict_args::run(&args, terminal),
             CliCommand::Check(args) => check::run(&args, terminal),
             CliCommand::Trace(args) => trace::run(&args, terminal),

@@ -121,6 +121,11 @@ impl Node {
         parts.extend(self.lamport_clock.then(|| lamport_part(&clocks)));
         parts.extend(self.vector_clock.then(|| vector_part(&clocks)));
         parts.extend(self.own.iter().cloned());
+        #[cfg(feature = "replicated_log")]
+        if self.log.is_some() {
+            use crate::protocol::replicated_log::{REQUEST, route};
+            routes = routes.handle_by_component(REQUEST, route());
+        }
         if self.overview {
             let host =
                 ThisMachine { dir: self.dir.clone(), delivered: shared.delivered.clone(), runtime: stats.runtime() };

@@ -53,6 +53,8 @@ mod http;
 mod identity;
 mod join;
 #[cfg(feature = "replicated_log")]
+mod levels;
+#[cfg(feature = "replicated_log")]
 mod map;
 mod message;
 mod online;

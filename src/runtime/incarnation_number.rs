@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Generates strictly increasing incarnation numbers. The last number is stored in the file `incarnation` in the
-/// node's directory. Without a directory, the wall clock in milliseconds is used. The first number of a directory
-/// also comes from the wall clock, so old numbers are not reused after a directory was lost.
+/// node's directory. Without a directory, the wall clock in milliseconds is used. The first number of each start
+/// is at least the wall clock, so old numbers are not reused after a directory was lost or replaced by an older copy.
 #[derive(Debug)]
 pub(super) struct IncarnationCounter {
     file: Option<PathBuf>,
     last: u64,
+    has_counted: bool,
     /// Locked while the node runs, so that two processes cannot share the directory.
     _lock: Option<File>,
 }
@@ -44,7 +45,7 @@ pub enum DirError {
 impl IncarnationCounter {
     /// Creates a counter for a node without a directory.
     pub(super) fn by_clock() -> Self {
-        IncarnationCounter { file: None, last: 0, _lock: None }
+        IncarnationCounter { file: None, last: 0, has_counted: false, _lock: None }
     }
 
     /// Opens the counter in `dir`, and creates the directory if necessary.
@@ -53,7 +54,12 @@ impl IncarnationCounter {
         disk::make_dir(dir).map_err(refused)?;
         let lock = private::file_options().write(true).create(true).truncate(false).open(dir.join("lock"));
         let lock = locked(lock.map_err(refused)?, dir)?;
-        Ok(IncarnationCounter { file: Some(dir.join("incarnation")), last: last(dir)?, _lock: Some(lock) })
+        Ok(IncarnationCounter {
+            file: Some(dir.join("incarnation")),
+            last: last(dir)?,
+            has_counted: false,
+            _lock: Some(lock),
+        })
     }
 
     /// Reads the counter in `dir` without ever changing the directory.
@@ -62,7 +68,7 @@ impl IncarnationCounter {
             Err(error) if error.kind() == ErrorKind::NotFound => None, // no node ever ran here
             other => Some(locked(other.map_err(|error| DirError::Io { dir: dir.to_owned(), error })?, dir)?),
         };
-        Ok(IncarnationCounter { file: None, last: last(dir)?, _lock: lock })
+        Ok(IncarnationCounter { file: None, last: last(dir)?, has_counted: false, _lock: lock })
     }
 
     /// Returns the next number, at least `at_least`. Stores it durably if there is a directory.
@@ -70,7 +76,7 @@ impl IncarnationCounter {
         // A peer or the file may have supplied the maximum number, which has no successor.
         let next = self.last.checked_add(1).ok_or_else(|| DirError::NoneLeft(self.file.clone().unwrap_or_default()))?;
         let mut next = next.max(at_least);
-        if self.file.is_none() || self.last == 0 {
+        if !std::mem::replace(&mut self.has_counted, true) || self.file.is_none() {
             let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             next = next.max(since.as_millis() as u64);
         }

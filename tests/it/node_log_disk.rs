@@ -134,7 +134,7 @@ fn a_segment_damaged_in_the_middle_is_told_and_not_served() {
     std::fs::write(&segment, bytes).expect("written");
     let (node, _) = alone(&dir);
     let why = refusal(&node);
-    assert!(why.contains("damaged at byte") && why.contains("empty its directory"), "{why}");
+    assert!(why.contains("damaged at byte") && why.contains("Keep this directory"), "{why}");
     node.stop();
 }
 

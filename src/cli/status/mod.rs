@@ -3,16 +3,14 @@
 mod tables;
 
 use super::CliError;
+use super::cluster_args::{ClusterArgs, unanswered};
 use super::terminal::Terminal;
 use crate::error::CallError;
 use crate::node::NodeClient;
 use crate::service::overview::{Health, Overview, Situation};
 use crate::transport::Security;
-use crate::transport::client::ClientLink;
-use crate::transport::keys::ClusterSecret;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::io::{IsTerminal, Write};
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Exit status if no majority is known to run.
@@ -29,16 +27,8 @@ Examples:
 
 Exit status: 0 healthy, 1 needs a look, 2 no majority, no answer or wrong usage")]
 pub(crate) struct Args {
-    /// Addresses of nodes, separated by commas; the first node that answers is asked
-    #[arg(long, env = "NODEWRIGHT_LISTEN", value_name = "HOST:PORT", value_delimiter = ',')]
-    #[arg(default_value = "127.0.0.1:8888")]
-    at: Vec<String>,
-    /// File with the cluster secret, if the nodes use one
-    #[arg(long, env = "NODEWRIGHT_SECRET_FILE", value_name = "FILE")]
-    secret_file: Option<PathBuf>,
-    /// Directory of `mesh`, or of the `up` command of docs, ring, stego or cloud; replaces --at and --secret-file
-    #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
+    #[command(flatten)]
+    cluster: ClusterArgs,
     /// Repeat once a second, until Ctrl-C
     #[arg(long)]
     watch: bool,
@@ -61,7 +51,7 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let overview = cluster.settled_overview().map_err(no_answer)?;
     match &mut cluster.client {
         Some(client) if args.copies => list_copies(client, &overview, args.json, terminal).map_err(CliError::failed)?,
-        _ => terminal.line(&shown(&overview, args.json, terminal)),
+        _ => terminal.line(&cluster.show(&overview, args.json, terminal)),
     }
     match (overview.verdict.situation, overview.verdict.health) {
         (Situation::MajorityLost, _) => Err(CliError { status: NO_MAJORITY, message: String::new() }),
@@ -70,20 +60,12 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     }
 }
 
-fn shown(overview: &Overview, json: bool, terminal: &Terminal) -> String {
-    if json { serde_json::to_string(overview).unwrap_or_default() } else { tables::overview(overview, terminal) }
-}
-
-fn unanswered(error: &CallError) -> String {
-    format!("no node answers: {error}. Start the cluster, or check --dir, --at and --secret-file")
-}
-
 /// Prints overviews until standard output is closed.
 fn watch(cluster: &mut Cluster, json: bool, terminal: &Terminal) {
     let clear_screen = if !json && std::io::stdout().is_terminal() { "\x1b[H\x1b[J" } else { "" };
     loop {
         let text = match cluster.overview() {
-            Ok(overview) => shown(&overview, json, terminal),
+            Ok(overview) => cluster.show(&overview, json, terminal),
             Err(error) if json => json!({ "unreachable": error.to_string() }).to_string(),
             Err(error) => unanswered(&error),
         };
@@ -116,18 +98,7 @@ struct Cluster {
 
 impl Cluster {
     fn locate(args: &Args) -> Result<Self, CliError> {
-        let (addresses, secret_file) = match &args.dir {
-            Some(dir) => {
-                let missing = || CliError::usage(format!("{} has no cluster: start one, or use --at", dir.display()));
-                (addresses_in(dir).ok_or_else(missing)?, Some(dir.join("cluster.secret")))
-            }
-            None => (args.at.clone(), args.secret_file.clone()),
-        };
-        let security = match secret_file {
-            Some(path) => ClientLink::credentials(ClusterSecret::load(&path).map_err(CliError::usage)?)
-                .map_err(CliError::failed)?,
-            None => Security::LoopbackOnly,
-        };
+        let (addresses, security) = args.cluster.locate()?;
         Ok(Cluster { addresses, security, client: None })
     }
 
@@ -142,6 +113,24 @@ impl Cluster {
         Ok(overview)
     }
 
+    /// Returns the overview as text, with the cluster level if the node knows levels.
+    fn show(&mut self, overview: &Overview, json: bool, terminal: &Terminal) -> String {
+        #[cfg(feature = "replicated_log")]
+        if let Some(levels) = self.client.as_mut().and_then(|client| client.level_status().ok()) {
+            #[derive(serde::Serialize)]
+            struct WithLevels<'a> {
+                #[serde(flatten)]
+                overview: &'a Overview,
+                levels: crate::protocol::replicated_log::LevelStatus,
+            }
+            return match json {
+                true => serde_json::to_string(&WithLevels { overview, levels }).unwrap_or_default(),
+                false => format!("{}\n\n{}", tables::overview(overview, terminal), super::levels::describe(&levels)),
+            };
+        }
+        if json { serde_json::to_string(overview).unwrap_or_default() } else { tables::overview(overview, terminal) }
+    }
+
     /// Asks at least twice, because the first request starts the measurement of round trips and the count of copies.
     fn settled_overview(&mut self) -> Result<Overview, CallError> {
         let mut overview = self.overview()?;
@@ -153,17 +142,4 @@ impl Cluster {
         }
         Ok(overview)
     }
-}
-
-/// Reads the addresses of the nodes from the file that the starting command has written.
-fn addresses_in(dir: &Path) -> Option<Vec<String>> {
-    let read = |name| std::fs::read_to_string(dir.join(name)).ok();
-    if let Some(text) = ["cluster.json", "ring.json", "cloud.json", "mesh.json"].into_iter().find_map(read) {
-        let file: Value = serde_json::from_str(&text).ok()?;
-        let nodes = file.get("nodes").or(file.get("listen"))?.as_array()?;
-        return nodes.iter().map(|node| node.get("listen").unwrap_or(node).as_str().map(String::from)).collect();
-    }
-    let file: toml::Table = read("client.toml")?.parse().ok()?;
-    let servers = file.get("client")?.get("server_addresses")?.as_array()?;
-    servers.iter().map(|server| server.as_str().map(String::from)).collect()
 }

@@ -11,6 +11,8 @@ pub fn of(has: &Composition) -> Sources {
         (has.log, replica),
         #[cfg(feature = "replicated_log")]
         (has.log, write_times),
+        #[cfg(feature = "replicated_log")]
+        (has.log, conflicts),
         #[cfg(feature = "documents")]
         (has.documents, collections),
         #[cfg(feature = "ring")]
@@ -43,6 +45,11 @@ fn replica(deadline: Time, cx: Cx<'_, '_>) {
             disabled: status.unusable,
         }))
     });
+}
+
+#[cfg(feature = "replicated_log")]
+fn conflicts(deadline: Time, cx: Cx<'_, '_>) {
+    probe(crate::protocol::replicated_log::LevelRequest::Read, deadline, cx, |it| Some(Fact::Conflicts(it.conflicts)));
 }
 
 #[cfg(feature = "replicated_log")]

@@ -4,10 +4,11 @@ use super::callers::Callers;
 use super::config::Config;
 use super::engine::Engine;
 use super::entry::EntryHeader;
+use super::level::take_mark;
 use super::members::ConfChange;
 use super::message::ProposalReply;
 use super::signal::{Halt, Host};
-use super::state::{ApplyOutcome, ReplicatedState};
+use super::state::{ApplyOutcome, ReplicatedState, undecodable};
 use super::state_machine::LogId;
 use super::wire::{EntryKind, WireEntry};
 use crate::component::{Context, DeliveredBatch, Timestamps};
@@ -39,8 +40,6 @@ impl Applier {
 
     /// Continues from the state of a snapshot, which includes all waiting entries.
     pub(super) fn replace(&mut self, state: ReplicatedState) {
-        #[cfg(feature = "lab")]
-        let state = state.apply_twice(planted!(self.config.mutant, ApplyTwice));
         self.committed.clear();
         self.state = Some(state);
     }
@@ -69,20 +68,24 @@ impl Applier {
         let mut outcome = ApplyOutcome::Own;
         match entry.kind {
             EntryKind::Normal if entry.payload.is_empty() => state.applied = entry.index,
-            EntryKind::Normal => outcome = state.apply(LogId { index: entry.index, term: entry.term }, &entry.payload),
+            EntryKind::Normal => {
+                outcome = state
+                    .apply(LogId { index: entry.index, term: entry.term }, &entry.payload)
+                    .map_err(Halt::Disabled)?
+            }
             EntryKind::Change => {
-                let change = (!entry.payload.is_empty()).then(|| postcard::from_bytes::<ConfChange>(&entry.payload));
-                let undecodable = |_| Fault::Broken("a committed change of the membership does not decode".into());
-                let change = change.transpose().map_err(undecodable)?;
+                let (level, mark) = take_mark(&entry.payload);
+                let change = postcard::from_bytes::<ConfChange>(&entry.payload[mark..]).ok();
+                // The engine's own change, which leaves a joint configuration, is empty.
+                if change.is_none() && !entry.payload.is_empty() || level > state.rules().level {
+                    return Err(Halt::Disabled(undecodable(entry.index)));
+                }
                 state.change(entry.index, change.as_ref(), engine.apply_change(change.as_ref())?);
                 // Subscribers must see every set, also if the next entry changes the voters again.
                 publish_voters(state, &mut self.published_voters, cx);
             }
         }
-        match state.failure() {
-            Some(why) => Err(Halt::Disabled(why.into())),
-            None => Ok((outcome, state)),
-        }
+        Ok((outcome, state))
     }
 
     /// Delivers an applied broadcast, and answers the caller if this incarnation has proposed the entry.

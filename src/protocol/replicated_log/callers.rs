@@ -43,14 +43,15 @@ impl Callers {
         }
     }
 
-    /// Answers the calls whose deadline has passed.
-    pub(super) fn expire(&mut self, is_loading: bool, cx: &mut Context<'_, impl Host>) {
+    /// Answers the calls whose deadline has passed. `conflict` is a known reason for which there may be no leader.
+    pub(super) fn expire(&mut self, is_loading: bool, conflict: Option<&str>, cx: &mut Context<'_, impl Host>) {
         for (reply, timeout) in self.reads.overdue(cx.now()) {
             reply.send(Err(if is_loading { CallError::NotReady } else { CallError::TimedOut(timeout) }), cx);
         }
+        let why = conflict.unwrap_or("is a majority of the voters up?");
         for (reply, timeout, not_done) in self.proposals.overdue(cx.now()) {
             let error = match not_done {
-                true => CallError::Refused(format!("no leader within {timeout:?}: is a majority of the voters up?")),
+                true => CallError::Refused(format!("no leader within {timeout:?}: {why}")),
                 false => CallError::TimedOut(timeout),
             };
             reply.send(Err(error), cx);

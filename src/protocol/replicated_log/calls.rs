@@ -63,6 +63,25 @@ pub struct TransferLeadership {
     pub to: NodeId,
 }
 
+/// Reads or changes the cluster level and the limits. Each answer shows them afterwards.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum LevelRequest {
+    /// Is answered at once, from this replica's state.
+    Read,
+    /// Includes all changes that were acknowledged before. Needs an answer of a majority.
+    ReadLatest,
+    /// Raises the level to the highest that this program knows.
+    Raise {
+        /// Also if a member doubts the limits with which it has replayed an older log.
+        accept_limits: bool,
+    },
+    /// Sets the limit with this name.
+    SetLimit(String, u64),
+}
+
+/// A [`LevelRequest`] of a client.
+pub struct ClientRequest(pub(super) Bytes);
+
 /// Reads what this replica knows about the log and its group.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadStatus;

@@ -4,26 +4,33 @@
 
 use super::callers::Callers;
 use super::calls::{
-    Consistency, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes, TransferLeadership,
+    ClientRequest, Consistency, LevelRequest, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes,
+    TransferLeadership,
 };
 use super::config::Config;
 use super::event::ReplicaDisabled;
 use super::group::Group;
+use super::level::RULES;
+use super::level_status::LevelStatus;
 use super::load_directory::{DirectoryLoader, LoadAction, LoadedDirectory, make};
 use super::message::{LogMessage, Message, ProposalReply, QueryReply, ReplicaStatus};
 use super::proposals::{Proposal, Proposer};
 use super::reads::ReadRequest;
 use super::reconfiguration::ReconfigRequest;
-use super::replica::Replica;
+use super::replica::{Replica, TICKS_PER_ROUND};
 use super::signal::{Halt, Host, Signal, Timer};
+use super::state_machine::StateMachine;
+use super::upgrade::Upgrade;
 use super::{NAME, NO_MACHINE};
 use crate::component::{
-    Answers, Call, Context, Input, Inspection, Manifest, NetComponent, PeerChange, Reply, RequestNumber, RequestState,
-    RestartPolicy, RunMode, StreamInput, StreamOp, Token,
+    Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, PeerChange, Reply, RequestNumber,
+    RequestState, RestartPolicy, RunMode, StreamInput, StreamOp, Token,
 };
 use crate::error::{CallError, Fault};
-use crate::id::Incarnation;
+use crate::id::{Incarnation, Kind};
+use crate::protocol::request::{ComponentRoute, HandlerReply};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 
 /// Longest command, in bytes.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
@@ -34,6 +41,11 @@ pub struct ReplicatedLog {
     phase: Phase,
     peers: Group,
     callers: Callers,
+    upgrade: Option<Upgrade>,
+    /// An empty state machine for each channel. They check commands, also before the log is loaded.
+    checkers: BTreeMap<Kind, Box<dyn StateMachine>>,
+    /// The status whose conflicts and warnings were logged last.
+    logged: LevelStatus,
     ticks: u64,
     junk: u64,
 }
@@ -57,7 +69,9 @@ impl ReplicatedLog {
     /// A replica with this configuration.
     pub fn new(config: Config) -> Self {
         let (peers, callers) = (Group::default(), Callers::default());
-        ReplicatedLog { config, phase: Phase::Idle, peers, callers, ticks: 0, junk: 0 }
+        let checkers = config.machines.iter().map(|(channel, make)| (*channel, make())).collect();
+        let logged = LevelStatus::default();
+        ReplicatedLog { config, phase: Phase::Idle, peers, callers, upgrade: None, checkers, logged, ticks: 0, junk: 0 }
     }
 
     fn dispatch(&mut self, input: Input<'_, Self>, cx: Cx<'_, '_>) -> Result<(), Halt> {
@@ -67,8 +81,8 @@ impl ReplicatedLog {
         );
         match (input, &mut self.phase) {
             (Input::Started(start), _) => {
-                self.peers = Group::new(start);
-                let (loader, first) = DirectoryLoader::new(start.me.node);
+                self.peers = Group::new(start, self.config.level_max);
+                let (loader, first) = DirectoryLoader::new(start.me.node, self.config.level_max);
                 cx.disk(first);
                 self.phase = Phase::Loading(Box::new(loader));
                 cx.set_timer(Timer::Tick, self.config.tick);
@@ -87,7 +101,7 @@ impl ReplicatedLog {
             (Input::Disk { token, result }, Phase::Running(replica)) => replica.disk_done(token, result, cx)?,
             (Input::Message { from, head, body }, _) => self.receive(from, head.0, &body, cx)?,
             (Input::Stream { id, input }, Phase::Running(replica)) => {
-                self.junk += u64::from(!replica.stream(id, input, &self.peers, cx));
+                self.junk += u64::from(!replica.stream(id, input, &self.peers, cx)?);
             }
             (Input::Stream { id, input: StreamInput::Opened { .. } }, _) => {
                 cx.stream(id, StreamOp::Reset("this replica does not run".into()));
@@ -99,20 +113,68 @@ impl ReplicatedLog {
                 broadcasts.request(from, target, &batch, propose, cx);
             }
             (Input::Consumed { bytes, .. }, Phase::Running(replica)) => replica.consumed(bytes),
+            // A short command may end before the next round.
+            (Input::Stop, _) => self.log_news(cx),
             (Input::Peer(change), _) => self.peer_changed(change, cx),
             (Input::Signal(Signal::Done(job, result)), Phase::Running(replica)) => replica.job_done(job, result, cx)?,
             (Input::Signal(Signal::Timer(Timer::Gather)), Phase::Running(replica)) => replica.gathered(),
-            (Input::Signal(Signal::Timer(Timer::Tick)), phase) => {
-                cx.set_timer(Timer::Tick, self.config.tick);
-                self.ticks += 1;
-                self.callers.expire(!matches!(phase, Phase::Running(_) | Phase::Disabled(_)), cx);
-                if let Phase::Running(replica) = phase {
-                    replica.tick(self.ticks, &self.peers, &mut self.callers, cx);
+            (Input::Signal(Signal::Timer(Timer::Tick)), _) => self.tick(cx),
+            (Input::Signal(Signal::UpgradeStep(outcome)), _) => {
+                if let Some(upgrade) = &mut self.upgrade {
+                    upgrade.step_done(outcome, cx.now());
                 }
             }
+            (Input::Signal(Signal::ForClient(reply, outcome)), _) => reply.send(Ok(for_client(outcome)), cx),
             _ => {}
         }
         Ok(())
+    }
+
+    fn tick(&mut self, cx: Cx<'_, '_>) {
+        cx.set_timer(Timer::Tick, self.config.tick);
+        self.ticks += 1;
+        match &mut self.phase {
+            Phase::Running(replica) => {
+                self.callers.expire(false, self.logged.conflicts.first().map(String::as_str), cx);
+                replica.tick(self.ticks, &self.peers, &mut self.callers, cx);
+            }
+            Phase::Disabled(why) => self.callers.expire(false, Some(why), cx),
+            _ => self.callers.expire(true, None, cx),
+        }
+        self.advance_upgrade(cx);
+        if self.ticks.is_multiple_of(TICKS_PER_ROUND) {
+            self.log_news(cx);
+        }
+    }
+
+    fn advance_upgrade(&mut self, cx: Cx<'_, '_>) {
+        let Some(mut upgrade) = self.upgrade.take() else { return };
+        let mut state = None;
+        if let Phase::Running(replica) = &mut self.phase {
+            upgrade.answered(replica.id(), replica.prepare(upgrade.mark(), cx));
+            state = replica.state();
+        }
+        match upgrade.advance(state, &self.peers, cx) {
+            Ok(false) => self.upgrade = Some(upgrade),
+            outcome => upgrade.into_caller().send(outcome.map(|_| self.level_status(cx)), cx),
+        }
+    }
+
+    /// Logs each conflict and each warning once.
+    fn log_news(&mut self, cx: Cx<'_, '_>) {
+        let now = self.level_status(cx);
+        let is_new = |text: &&String| !self.logged.conflicts.contains(text) && !self.logged.warnings.contains(text);
+        for text in now.conflicts.iter().chain(&now.warnings).filter(is_new) {
+            log::warn!(target: "nodewright::replicated_log", "{text}");
+        }
+        self.logged = now;
+    }
+
+    fn level_status(&self, cx: &Context<'_, Self>) -> LevelStatus {
+        match &self.phase {
+            Phase::Running(replica) => replica.level_status(&self.peers, cx),
+            _ => LevelStatus::default(),
+        }
     }
 
     fn loaded(&mut self, loaded: LoadedDirectory, cx: Cx<'_, '_>) -> Result<(), Halt> {
@@ -131,7 +193,7 @@ impl ReplicatedLog {
     fn run(&mut self, id: u64, loaded: LoadedDirectory, cx: Cx<'_, '_>) -> Result<(), Halt> {
         let mut replica = Replica::start(id, &self.config, loaded, &mut self.callers.reads, cx)?;
         replica.introduce(&mut self.peers, cx);
-        replica.find_group(&mut self.peers, cx)?;
+        replica.meet(&mut self.peers, cx)?;
         self.phase = Phase::Running(Box::new(replica));
         Ok(())
     }
@@ -139,16 +201,22 @@ impl ReplicatedLog {
     fn peer_changed(&mut self, change: &PeerChange, cx: Cx<'_, '_>) {
         match change {
             PeerChange::Known { incarnation, role, .. } if role.may_vote() => {
-                self.peers.forget(incarnation.node);
+                self.forget(*incarnation);
                 self.peers.greet(*incarnation, cx);
             }
             PeerChange::Ended { incarnation, .. } if cx.ended_peer().is_some_and(|peer| peer.role.may_vote()) => {
-                self.peers.forget(incarnation.node);
+                self.forget(*incarnation);
                 if let Phase::Running(replica) = &mut self.phase {
                     replica.peer_ended(*incarnation);
                 }
             }
             _ => {}
+        }
+    }
+
+    fn forget(&mut self, peer: Incarnation) {
+        if let (Some(id), Phase::Running(replica)) = (self.peers.forget(peer.node), &mut self.phase) {
+            replica.forget(id);
         }
     }
 
@@ -158,10 +226,15 @@ impl ReplicatedLog {
         }
         match (message, &mut self.phase) {
             (LogMessage::Hello(hello), phase) => {
-                if !self.peers.meet(from, hello) {
+                if !self.peers.meet(from, hello, body) {
                     self.junk += 1;
                 } else if let Phase::Running(replica) = phase {
-                    replica.find_group(&mut self.peers, cx)?;
+                    replica.meet(&mut self.peers, cx)?;
+                }
+            }
+            (LogMessage::Prepared(_, answer), _) => {
+                if let (Some(upgrade), Some(hello)) = (&mut self.upgrade, self.peers.hello(from.node)) {
+                    upgrade.answered(hello.replica, answer);
                 }
             }
             (LogMessage::HelloRequest, _) => self.peers.greet(from, cx),
@@ -184,7 +257,9 @@ impl ReplicatedLog {
         for reply in self.callers.reads.take_all() {
             reply.send(Err(disabled(&why)), cx);
         }
-        self.peers.withdraw();
+        if let Some(upgrade) = self.upgrade.take() {
+            upgrade.into_caller().send(Err(CallError::Failed(format!("this replica is disabled: {why}"))), cx);
+        }
         self.phase = Phase::Disabled(why);
         Ok(())
     }
@@ -336,7 +411,7 @@ impl Call for ReadStatus {
 
 impl Call for TakeWriteTimes {
     type To = ReplicatedLog;
-    type Reply = std::collections::BTreeMap<u64, u64>;
+    type Reply = BTreeMap<u64, u64>;
     type Error = CallError;
 }
 
@@ -345,8 +420,12 @@ impl Answers<Propose> for ReplicatedLog {
         if let Phase::Disabled(why) = &self.phase {
             return reply.send(Err(disabled(why)), cx);
         }
-        let refused = if !self.config.machines.contains_key(&channel) {
+        let checker = self.checkers.get(&channel);
+        let refused = if checker.is_none() && channel != RULES {
             NO_MACHINE.to_string()
+        } else if checker.is_some_and(|machine| !machine.can_decode(&command)) {
+            // Once it is committed, such a command would stop every replica.
+            "the state machine cannot decode the command".to_string()
         } else if command.len() > COMMAND_BYTES_MAX {
             format!("the command has {} bytes, the limit is {COMMAND_BYTES_MAX}", command.len())
         } else {
@@ -408,5 +487,54 @@ impl Answers<ReadStatus> for ReplicatedLog {
 impl Answers<TakeWriteTimes> for ReplicatedLog {
     fn answer(&mut self, _: TakeWriteTimes, reply: Reply<TakeWriteTimes>, cx: Cx<'_, '_>) {
         reply.send(Ok(self.callers.proposals.take_write_times()), cx);
+    }
+}
+
+impl Call for LevelRequest {
+    type To = ReplicatedLog;
+    type Reply = LevelStatus;
+    type Error = CallError;
+}
+
+impl Answers<LevelRequest> for ReplicatedLog {
+    fn answer(&mut self, request: LevelRequest, reply: Reply<LevelRequest>, cx: Cx<'_, '_>) {
+        match (request, &self.phase) {
+            (LevelRequest::Read, _) => reply.send(Ok(self.level_status(cx)), cx),
+            (_, Phase::Disabled(why)) => reply.send(Err(disabled(why)), cx),
+            _ if self.upgrade.is_some() => {
+                let why = "another change of the level or a limit is under way: repeat the request afterwards";
+                reply.send(Err(CallError::Refused(why.into())), cx);
+            }
+            (request, _) => self.upgrade = Some(Upgrade::begin(request, reply, self.config.level_max, cx)),
+        }
+    }
+}
+
+/// Returns the route for [`REQUEST`](super::REQUEST).
+pub fn route() -> ComponentRoute {
+    ComponentRoute { component: Kind::of(NAME), wrap: |request| AnyCall::new(ClientRequest(request.body)) }
+}
+
+impl Call for ClientRequest {
+    type To = ReplicatedLog;
+    type Reply = HandlerReply;
+    type Error = CallError;
+}
+
+impl Answers<ClientRequest> for ReplicatedLog {
+    fn answer(&mut self, ClientRequest(body): ClientRequest, reply: Reply<ClientRequest>, cx: Cx<'_, '_>) {
+        match serde_json::from_slice::<LevelRequest>(&body) {
+            Ok(request) => cx.call(request, reply.deadline(), move |outcome| Signal::ForClient(reply, outcome)),
+            Err(_) => reply.send(Ok(HandlerReply::Refused("this version does not know the request".into())), cx),
+        }
+    }
+}
+
+fn for_client(outcome: Result<LevelStatus, CallError>) -> HandlerReply {
+    match outcome {
+        Ok(status) => HandlerReply::Done(serde_json::to_vec(&status).unwrap_or_default().into()),
+        Err(CallError::Refused(why)) => HandlerReply::Refused(why),
+        Err(CallError::NotReady) => HandlerReply::Refused("the node is still loading its log: try again".into()),
+        Err(error) => HandlerReply::Failed(error.to_string()),
     }
 }

@@ -1,5 +1,6 @@
 //! Settings of a replica.
 
+use super::level::{LEVEL_MAX, Limits};
 use super::state_machine::StateMachine;
 use crate::id::Kind;
 use std::collections::BTreeMap;
@@ -26,6 +27,8 @@ pub struct Config {
     pub proposed_bytes_max: u64,
     /// Bytes delivered and not yet handled, at which applying waits: 8 MiB.
     pub unhandled_bytes_max: u64,
+    /// The highest cluster level that the replica knows. The simulator lowers it to play an older program.
+    pub level_max: u8,
     /// Publishes [`LogApplied`](super::LogApplied) for every entry, for checkers.
     #[doc(hidden)]
     pub traced: bool,
@@ -42,6 +45,7 @@ impl Default for Config {
             tick: Duration::from_millis(25),
             proposed_bytes_max: 16 << 20,
             unhandled_bytes_max: 8 << 20,
+            level_max: LEVEL_MAX,
             traced: false,
             #[cfg(feature = "lab")]
             mutant: None,
@@ -55,6 +59,11 @@ impl Config {
     pub fn machine(mut self, channel: Kind, make: impl Fn() -> Box<dyn StateMachine> + Send + Sync + 'static) -> Self {
         self.machines.insert(channel, Arc::new(make));
         self
+    }
+
+    /// Returns the configured limits of all state machines.
+    pub(super) fn limits(&self) -> Limits {
+        self.machines.values().flat_map(|make| make().limits()).map(|(name, value)| (name.into(), value)).collect()
     }
 }
 
@@ -82,4 +91,8 @@ pub enum Mutant {
     FirstHellosLost,
     /// A leader appends proposals after their deadline.
     DeadlineIgnored,
+    /// The state machines use the configured limits instead of the recorded limits.
+    LocalLimits,
+    /// A segment that replaces other segments is written in place, so a crash can tear it.
+    SegmentTorn,
 }

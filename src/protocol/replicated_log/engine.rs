@@ -6,10 +6,11 @@
 //! replaces the timeout with a function of seed, replica and term. So runs with the same seed are identical.
 
 use super::entry_cache::EntryCache;
+use super::level::put_mark;
 use super::members::ConfChange;
 use super::mix::mix;
 use super::snapshot::{GroupConfig, SnapshotMeta};
-use super::wire::{LocalPosition, WireEntry, WireMessage};
+use super::wire::{Fingerprint, LocalPosition, WireEntry, WireMessage};
 use crate::error::Fault;
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, Entry, HardState, Message, MessageType,
@@ -165,9 +166,11 @@ impl Engine {
     }
 
     /// Proposes a membership change on the leader. Returns false if that is impossible now.
-    pub(super) fn propose_change(&mut self, change: &ConfChange) -> bool {
-        let context = postcard::to_stdvec(change).unwrap_or_default();
-        self.leads() && !context.is_empty() && self.raw.propose_conf_change(context, change.to_raft()).is_ok()
+    pub(super) fn propose_change(&mut self, change: &ConfChange, level: u8) -> bool {
+        let mut context = Vec::new();
+        put_mark(&mut context, level);
+        crate::codec::put_head(&mut context, change);
+        self.leads() && self.raw.propose_conf_change(context, change.to_raft()).is_ok()
     }
 
     /// Applies a membership change and returns the new configuration.
@@ -254,6 +257,28 @@ impl Engine {
     /// The term of the entry at this index, if that is still held.
     pub(super) fn term_at(&self, index: u64) -> Option<u64> {
         raft::Storage::term(self.raw.store(), index).ok()
+    }
+
+    /// Describes the entry at this index, even if no round has stored it yet.
+    pub(super) fn fingerprint(&self, index: u64) -> Fingerprint {
+        let log = &self.raw.raft.raft_log;
+        let is_held = (log.first_index()..=log.last_index()).contains(&index);
+        let entries = is_held.then(|| log.slice(index, index + 1, None, raft::GetEntriesContext::empty(false)));
+        let entry = entries.and_then(|entries| entries.ok()?.first().map(WireEntry::of));
+        let checksum = entry.map(|entry| crc32c::crc32c(&entry.payload));
+        Fingerprint { term: log.term(index).ok().filter(|term| *term > 0), checksum }
+    }
+
+    /// Forgets how much of the log a replica has. It may return with an older copy of its directory.
+    pub(super) fn forget_progress(&mut self, id: u64) {
+        if id != self.raw.raft.id
+            && let Some(progress) = self.raw.raft.mut_prs().get_mut(id)
+        {
+            if progress.matched > 0 {
+                progress.become_probe();
+            }
+            progress.matched = 0;
+        }
     }
 
     pub(super) fn store(&self) -> &EntryCache {

@@ -1,5 +1,6 @@
 //! The header of a log entry. The header identifies the proposal, so that it is applied only once.
 
+use super::level::{put_mark, take_mark};
 use super::mix::mix;
 use crate::codec::{put_head, take_head};
 use crate::id::{Incarnation, Kind};
@@ -91,8 +92,9 @@ impl EntryHeader {
         self.number == 0 && self.channel == PERIOD
     }
 
-    pub(super) fn encode(&self, body: &[u8]) -> Vec<u8> {
+    pub(super) fn encode(&self, level: u8, body: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(48 + body.len());
+        put_mark(&mut out, level);
         put_head(&mut out, self);
         out.extend_from_slice(body);
         out
@@ -100,7 +102,8 @@ impl EntryHeader {
 
     /// The head and the body of an entry.
     pub(super) fn decode(entry: &Bytes) -> Option<(EntryHeader, Bytes)> {
-        let (head, at) = take_head(entry)?;
-        Some((head, entry.slice(at..)))
+        let (_, mark) = take_mark(entry);
+        let (head, at) = take_head(&entry[mark..])?;
+        Some((head, entry.slice(mark + at..)))
     }
 }

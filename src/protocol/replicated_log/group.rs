@@ -1,41 +1,76 @@
 //! The other replicas, as their hellos describe them. A new replica finds its group here.
+//!
+//! The hellos also show the peers with which this replica cannot work: those with another version, log or limits.
 
-use super::members::{GroupMember, InitialMembers, ReplicaHello};
+use super::level::{Limits, Rules, difference};
+use super::level_status::NodeVersion;
+use super::members::{GroupMember, HelloBody, InitialMembers, ReplicaHello};
 use super::message::{LogMessage, Message};
 use super::reconfiguration::ReconfigRequest;
 use super::signal::Host;
+use super::state::ReplicatedState;
 use crate::component::{Context, Lane, PeerRole, StartInfo, To};
 use crate::id::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 
 /// Version of the messages.
 const VERSION: u8 = 2;
+/// The version in hellos above level 1. The messages are the same, but the releases of level 1 ignore such a peer.
+const VERSION_WITH_LEVELS: u8 = 3;
+const PROGRAM: &str = env!("CARGO_PKG_VERSION");
 
 /// See the module.
 #[derive(Default)]
 pub(super) struct Group {
     /// The number of configured voters, if this node is one of them.
     configured_voters: Option<usize>,
-    own: Option<ReplicaHello>,
+    own_name: String,
+    level_max: u8,
+    own: Option<(ReplicaHello, HelloBody)>,
+    /// The hellos of the peers whose version fits.
     hellos: BTreeMap<NodeId, ReplicaHello>,
+    /// The programs of all peers that have sent a hello.
+    programs: BTreeMap<NodeId, Program>,
     /// The incarnation that runs each replica, according to its hello.
     incarnations: BTreeMap<u64, Incarnation>,
     #[cfg(feature = "lab")]
     loses_hellos: bool,
 }
 
+enum Program {
+    /// The release 4a6ecef, whose messages differ.
+    FirstRelease,
+    /// The release c7e58cf.
+    SecondRelease,
+    Later(HelloBody),
+}
+
+/// Returns the name of a node, for people.
+pub(super) fn name(node: NodeId, cx: &Context<'_, impl Host>) -> String {
+    match cx.members().get(node) {
+        Some(peer) => peer.name.to_string(),
+        None if node == cx.me().node => "this node".into(),
+        None => node.to_string(),
+    }
+}
+
 /// The next step of a replica without a group.
 pub(super) enum Entrance {
     /// Start as one of these initial members.
-    Found(InitialMembers),
+    Found(InitialMembers, Rules),
     /// Ask the leader of an existing group for admission.
     Join,
     Wait,
 }
 
 impl Group {
-    pub(super) fn new(start: &StartInfo) -> Self {
-        Group { configured_voters: start.voter.then_some(start.voters), ..Group::default() }
+    pub(super) fn new(start: &StartInfo, level_max: u8) -> Self {
+        Group {
+            configured_voters: start.voter.then_some(start.voters),
+            own_name: start.name.to_string(),
+            level_max,
+            ..Group::default()
+        }
     }
 
     /// Switches the mutant that loses hellos.
@@ -44,22 +79,20 @@ impl Group {
         self.loses_hellos = loses;
     }
 
-    /// Tells all peers this replica's id and group.
-    pub(super) fn introduce(
-        &mut self,
-        replica: u64,
-        founders: Option<InitialMembers>,
-        cx: &mut Context<'_, impl Host>,
-    ) {
-        self.own = Some(ReplicaHello { version: VERSION, replica, founders });
+    /// Tells all peers this replica's id, group and level. A disabled replica keeps its last hello, so that peers
+    /// that start later still learn of its log.
+    pub(super) fn introduce(&mut self, replica: u64, state: Option<&ReplicatedState>, cx: &mut Context<'_, impl Host>) {
+        let level = state.map_or(1, |state| state.rules().level);
+        let version = if level > 1 { VERSION_WITH_LEVELS } else { VERSION };
+        let hello = ReplicaHello { version, replica, founders: state.map(|state| state.founders.clone()) };
+        let first_rules = state.map(|state| state.first_rules().clone());
+        self.own = Some((hello, HelloBody { version: PROGRAM.into(), level_max: self.level_max, level, first_rules }));
         for peer in cx.members().possible_voters() {
+            if self.misfit(peer.node).is_some() {
+                self.shut_out(peer.node);
+            }
             self.greet(peer, cx);
         }
-    }
-
-    /// Sends no further hellos.
-    pub(super) fn withdraw(&mut self) {
-        self.own = None;
     }
 
     /// Sends this replica's hello to one peer.
@@ -67,15 +100,16 @@ impl Group {
         if planted!(self.loses_hellos) {
             return;
         }
-        if let Some(hello) = &self.own {
-            cx.send(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hello(hello.clone())));
+        if let Some((hello, body)) = &self.own {
+            let body = postcard::to_stdvec(body).unwrap_or_default();
+            cx.send_with(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hello(hello.clone())), &body);
         }
     }
 
     /// Requests the hello of each peer that has not sent one. A replica without a group also asks the peers that
     /// had none. Without this, one lost hello would shut out a node until its next start.
     pub(super) fn request_hellos(&self, round: u64, cx: &mut Context<'_, impl Host>) {
-        let joined = self.own.as_ref().is_some_and(|own| own.founders.is_some());
+        let joined = self.own.as_ref().is_some_and(|(own, _)| own.founders.is_some());
         let enough = |hello: &ReplicaHello| joined || hello.founders.is_some();
         for peer in cx.members().possible_voters().filter(|peer| !self.hello(peer.node).is_some_and(enough)) {
             if round >= 16 && round.is_power_of_two() {
@@ -86,21 +120,72 @@ impl Group {
     }
 
     /// Records a peer's hello. Returns false if the hello is invalid.
-    pub(super) fn meet(&mut self, from: Incarnation, hello: ReplicaHello) -> bool {
-        let sound = hello.version == VERSION && hello.founders.as_ref().is_none_or(InitialMembers::is_sound);
-        if !sound || hello.replica == 0 {
+    pub(super) fn meet(&mut self, from: Incarnation, hello: ReplicaHello, body: &[u8]) -> bool {
+        if hello.replica == 0 || !hello.founders.as_ref().is_none_or(InitialMembers::is_sound) {
             return false;
         }
-        self.forget(from.node);
-        self.incarnations.insert(hello.replica, from);
-        self.hellos.insert(from.node, hello);
+        let program = match (hello.version, postcard::from_bytes(body)) {
+            (1, _) => Program::FirstRelease,
+            (VERSION, _) if body.is_empty() => Program::SecondRelease,
+            (VERSION | VERSION_WITH_LEVELS, Ok(body)) => Program::Later(body),
+            _ => return false,
+        };
+        self.shut_out(from.node);
+        self.programs.insert(from.node, program);
+        if self.misfit(from.node).is_none() {
+            self.incarnations.insert(hello.replica, from);
+            self.hellos.insert(from.node, hello);
+        }
         true
     }
 
-    pub(super) fn forget(&mut self, node: NodeId) {
-        if let Some(hello) = self.hellos.remove(&node) {
-            self.incarnations.remove(&hello.replica);
+    /// Forgets a peer that has ended, and returns its replica.
+    pub(super) fn forget(&mut self, node: NodeId) -> Option<u64> {
+        self.programs.remove(&node);
+        self.shut_out(node)
+    }
+
+    /// Without its hello, no message goes to a peer, and none is accepted from it.
+    fn shut_out(&mut self, node: NodeId) -> Option<u64> {
+        let replica = self.hellos.remove(&node)?.replica;
+        self.incarnations.remove(&replica);
+        Some(replica)
+    }
+
+    fn body(&self, node: NodeId) -> Option<&HelloBody> {
+        if let Program::Later(body) = self.programs.get(&node)? { Some(body) } else { None }
+    }
+
+    /// Returns the version of a peer's program, and the highest level that it knows.
+    pub(super) fn program(&self, node: NodeId) -> Option<(&str, u8)> {
+        Some(match self.programs.get(&node)? {
+            Program::FirstRelease => ("0.1.0 (4a6ecef)", 0),
+            Program::SecondRelease => ("0.1.0 (c7e58cf)", 1),
+            Program::Later(body) => (&body.version, body.level_max),
+        })
+    }
+
+    pub(super) fn version_of(&self, node: NodeId, cx: &Context<'_, impl Host>) -> NodeVersion {
+        let (name, program) = match node == cx.me().node {
+            true => (self.own_name.clone(), Some((PROGRAM, self.level_max))),
+            false => (name(node, cx), self.program(node)),
+        };
+        NodeVersion { name, version: program.map(|it| it.0.into()), level_max: program.map(|it| it.1) }
+    }
+
+    pub(super) fn has_second_release(&self) -> bool {
+        self.programs.values().any(|program| matches!(program, Program::SecondRelease))
+    }
+
+    /// Sends a message that the releases of level 1 do not know, unless the replica runs one of them.
+    pub(super) fn tell(&self, replica: u64, message: LogMessage, cx: &mut Context<'_, impl Host>) {
+        if let Some(peer) = self.incarnation(replica).filter(|peer| self.body(peer.node).is_some()) {
+            cx.send(To::Incarnation(peer), Lane::Control, &Message(message));
         }
+    }
+
+    pub(super) fn replicas(&self) -> impl Iterator<Item = u64> {
+        self.incarnations.keys().copied()
     }
 
     pub(super) fn hello(&self, node: NodeId) -> Option<&ReplicaHello> {
@@ -113,11 +198,6 @@ impl Group {
 
     pub(super) fn incarnations(&self) -> impl Iterator<Item = Incarnation> {
         self.incarnations.values().copied()
-    }
-
-    /// Returns the id of a peer's group.
-    pub(super) fn any_id(&self) -> Option<u64> {
-        self.hellos.values().find_map(ReplicaHello::group)
     }
 
     /// Sends a reconfiguration request to all members, because this node may not know the current leader.
@@ -134,10 +214,17 @@ impl Group {
     ///
     /// Only one voter creates the group, because two voters might list different replicas. For example, a third voter
     /// may lose its disk and return as another replica. The nodes would then be in two groups forever.
-    pub(super) fn entrance(&self, replica: u64, is_joining: bool, cx: &Context<'_, impl Host>) -> Entrance {
+    pub(super) fn entrance(
+        &self,
+        replica: u64,
+        is_joining: bool,
+        limits: Limits,
+        cx: &Context<'_, impl Host>,
+    ) -> Entrance {
         let groups = || self.hellos.values().filter_map(|hello| hello.founders.as_ref());
         if let Some(founders) = groups().find(|founders| founders.has(replica)) {
-            return Entrance::Found(founders.clone());
+            let rules = self.first_rules(founders.group()).cloned().unwrap_or(Rules { level: 1, limits });
+            return Entrance::Found(founders.clone(), rules);
         }
         if is_joining {
             return Entrance::Wait;
@@ -151,6 +238,109 @@ impl Group {
             return Entrance::Wait;
         }
         let others = met().map(|(node, hello)| GroupMember { replica: hello.replica, node: *node });
-        Entrance::Found(InitialMembers::new(others.chain([GroupMember { replica, node: cx.me().node }]).collect()))
+        let founders = InitialMembers::new(others.chain([GroupMember { replica, node: cx.me().node }]).collect());
+        let level = met().filter_map(|(node, _)| self.program(*node)).map(|it| it.1).fold(self.level_max, u8::min);
+        Entrance::Found(founders, Rules { level, limits })
     }
+
+    /// Returns the rules with which a group began, as one of its members has told them.
+    pub(super) fn first_rules(&self, group: u64) -> Option<&Rules> {
+        let mut members = self.hellos.iter().filter(|(_, hello)| hello.group() == Some(group));
+        members.find_map(|(node, _)| self.body(*node)?.first_rules.as_ref())
+    }
+
+    // --- conflicts ---
+
+    /// Returns whether this replica must not lead yet. Its group was founded by fewer voters than are configured now,
+    /// and could serve without ever meeting them. They may have groups of their own.
+    pub(super) fn awaits_voters(&self, state: &ReplicatedState) -> bool {
+        let Some(configured) = self.configured_voters else { return false };
+        let is_as_founded = state.seats.version == 1;
+        is_as_founded && state.members.len() < configured && 2 * (self.hellos.len() + 1) <= configured
+    }
+
+    /// Lists the peers of other groups, each with its group.
+    fn strangers(&self, state: &ReplicatedState) -> impl Iterator<Item = (NodeId, u64)> {
+        let groups = self.hellos.iter().filter_map(|(node, hello)| Some((*node, hello.group()?)));
+        groups.filter(|(_, group)| *group != state.founders.group())
+    }
+
+    /// Lists the voters at level 1 that have recorded other limits, each with a description.
+    fn other_limits(&self, state: &ReplicatedState, cx: &Context<'_, impl Host>) -> Vec<String> {
+        let describe = |replica: &u64| {
+            let node = self.incarnation(*replica)?.node;
+            let rules =
+                self.body(node).filter(|body| body.level == 1 && state.rules().level == 1)?.first_rules.as_ref()?;
+            let (limit, ours, theirs) = difference(&state.rules().limits, &rules.limits)?;
+            Some(format!(
+                "{limit} is {theirs} on {} and {ours} on {}, so they would accept different writes: stop the node with \
+                 the wrong value, and correct its file replicated_log/LIMITS",
+                name(node, cx),
+                self.own_name
+            ))
+        };
+        state.conf.voters.iter().filter_map(describe).collect()
+    }
+
+    /// Returns why this replica must yield to its peers. Of two groups that meet, at most the larger one goes on.
+    pub(super) fn reason_to_yield(&self, state: &ReplicatedState, cx: &Context<'_, impl Host>) -> Option<String> {
+        // A node that comes to join must not stop the group that it has found.
+        let is_guest = |node: NodeId| cx.members().get(node).is_some_and(|peer| peer.role == PeerRole::Joiner);
+        let rivals = || self.strangers(state).filter(|(node, _)| self.configured_voters.is_none() || !is_guest(*node));
+        let present = 1 + self.hellos.values().filter(|hello| hello.group() == Some(state.founders.group())).count();
+        // During a start, the own members may connect last. Without a majority of them, this replica serves nothing.
+        let majority = state.conf.voters.len().min(self.configured_voters.unwrap_or(usize::MAX)) / 2 + 1;
+        let outnumbers = |group: u64| rivals().filter(|(_, of)| *of == group).count() >= present.max(majority);
+        if let Some((node, _)) = rivals().find(|(_, group)| outnumbers(*group)) {
+            return Some(another_log(&name(node, cx), &self.own_name));
+        }
+        let mut others = self.other_limits(state, cx);
+        if 2 * others.len() >= state.conf.voters.len() { others.pop() } else { None }
+    }
+
+    /// Describes the peers with which this replica cannot work.
+    pub(super) fn conflicts(&self, state: Option<&ReplicatedState>, cx: &Context<'_, impl Host>) -> Vec<String> {
+        let unfit =
+            self.programs.keys().filter_map(|node| Some(format!("{} {}", name(*node, cx), self.misfit(*node)?)));
+        let mut conflicts: Vec<String> = unfit.collect();
+        if let Some(state) = state {
+            conflicts.extend(self.strangers(state).map(|(node, _)| another_log(&name(node, cx), &self.own_name)));
+            conflicts.extend(self.other_limits(state, cx));
+            conflicts.extend(self.awaits_voters(state).then(|| {
+                format!(
+                    "the directory of {} was made with fewer peers, so the node waits for a majority of its present \
+                     peers: start them, each with a new directory and not with a copy",
+                    self.own_name
+                )
+            }));
+        }
+        conflicts
+    }
+
+    /// Returns why the program of a peer cannot work with this replica.
+    fn misfit(&self, node: NodeId) -> Option<String> {
+        let (version, level_max) = self.program(node)?;
+        let (level, theirs) =
+            (self.own.as_ref().map_or(1, |own| own.1.level), self.body(node).map_or(1, |it| it.level));
+        if level_max == 0 {
+            Some(format!(
+                "runs version {version}, which works with no other version: restart it with version {PROGRAM}"
+            ))
+        } else if level_max < level {
+            Some(format!(
+                "runs version {version}, but the cluster has level {level}: restart it with version {PROGRAM}"
+            ))
+        } else if theirs > self.level_max {
+            Some(format!("has level {theirs}: restart {} with version {version}", self.own_name))
+        } else {
+            None
+        }
+    }
+}
+
+fn another_log(peer: &str, me: &str) -> String {
+    format!(
+        "{peer} and {me} hold different logs, because their directories began in different clusters or alone (nothing \
+         was changed): choose the log that stays, move the directories of the other nodes aside, and restart the nodes"
+    )
 }

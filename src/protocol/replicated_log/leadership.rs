@@ -1,10 +1,11 @@
 //! The way of a proposal to the leader's engine, and the duties that only a leader has.
 
 use super::engine::Engine;
-use super::entry::EntryHeader;
+use super::entry::{EntryHeader, NO_EFFECT};
 use super::event::LogLeader;
 use super::group::Group;
 use super::leader_clock::LeaderClock;
+use super::level::{RULES, RuleChange};
 use super::message::{LogMessage, Message};
 use super::outcomes::PeriodClock;
 use super::proposal_batcher::ProposalBatcher;
@@ -14,6 +15,7 @@ use super::state::ReplicatedState;
 use crate::component::{Context, Lane, To};
 use crate::id::{Incarnation, NodeId};
 use crate::time::Time;
+use bytes::Bytes;
 
 /// See the module.
 #[derive(Default)]
@@ -24,6 +26,9 @@ pub(super) struct Leadership {
     periods: PeriodClock,
     /// The last published leader and its term.
     published: Option<(u64, u64)>,
+    /// Whether this incarnation has proposed these commands of the log itself.
+    has_ended_first_release: bool,
+    has_added_limits: bool,
 }
 
 impl Leadership {
@@ -36,12 +41,23 @@ impl Leadership {
         peers: &Group,
         cx: &mut Context<'_, impl Host>,
     ) {
+        // The proposals of a node keep their order. So these entries precede every command that depends on them.
+        if state.is_undecided() && !std::mem::replace(&mut self.has_ended_first_release, true) {
+            match peers.has_second_release() {
+                // That peer has decided the old entries by its own rules, and may have answered from the result.
+                true => proposals.add_first(NO_EFFECT, Bytes::new()),
+                false => proposals.add_first(RULES, RuleChange::EndFirstRelease.encode()),
+            }
+        }
+        if !state.unagreed_limits().is_empty() && !std::mem::replace(&mut self.has_added_limits, true) {
+            proposals.add_first(RULES, RuleChange::AddLimits(state.unagreed_limits().clone()).encode());
+        }
         if proposals.is_empty() {
             return;
         }
         let (leader, group) = (peers.incarnation(engine.leader()), state.founders.group());
         let clock = self.clock.as_ref().filter(|clock| Some(clock.leader) == leader);
-        proposals.send(cx.me(), (engine.leader(), engine.term()), cx.now(), |entry, deadline| {
+        proposals.send(cx.me(), state.rules().level, (engine.leader(), engine.term()), cx.now(), |entry, deadline| {
             if engine.leads() {
                 return self.batcher.add(entry, engine);
             }
@@ -80,8 +96,9 @@ impl Leadership {
 
     /// Appends an entry for each period in which this replica led, while there are keys to be forgotten.
     pub(super) fn count_period(&mut self, engine: &Engine, state: &ReplicatedState, me: Incarnation, now: Time) {
-        if engine.leads() && self.periods.has_ended(engine.term(), now) && state.has_outcomes() {
-            self.batcher.add(EntryHeader::period(me).encode(&[]), engine);
+        if engine.leads() && self.periods.has_ended(engine.term(), now) && state.has_outcomes() && !state.is_undecided()
+        {
+            self.batcher.add(EntryHeader::period(me).encode(state.rules().level, &[]), engine);
         }
     }
 

@@ -1,25 +1,23 @@
 //! Loads a replica from its data directory, one file at a time.
 //!
 //! ```text
-//!   FORMAT -> IDENTITY -> list log, snapshot -> each snapshot, each segment -> recover
+//!   FORMAT -> LIMITS -> IDENTITY -> list log, snapshot -> each snapshot, each segment -> recover
 //! ```
 //!
 //! `FORMAT` contains the version of the files as a line of text. Older versions are accepted, newer versions
 //! are rejected. `IDENTITY` contains the replica's random id and its node. So a node detects another node's
 //! directory, and an emptied directory becomes a new replica.
 
+use super::folder_marks::{FORMAT, FolderMarks, LIMITS, write_format};
 use super::recovery::{RecoveredLog, recover};
-use super::snapshot::{SnapshotMeta, decode};
-use super::wal;
+use super::snapshot::{SnapshotMeta, decode, is_newer};
+use super::{MOVE_ASIDE, wal};
 use crate::component::{DiskDone, DiskOp};
 use crate::id::NodeId;
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
-/// Version of the files.
-const VERSION: u32 = 1;
-const FORMAT: &str = "FORMAT";
 /// The file in the log's directory that names the node and the replica.
 pub const IDENTITY: &str = "IDENTITY";
 /// The directory of the snapshots.
@@ -36,7 +34,8 @@ pub(super) fn snapshot_name(index: u64) -> String {
 pub(super) struct DirectoryLoader {
     node: NodeId,
     asked: LoadStep,
-    formatted: bool,
+    level_max: u8,
+    marks: FolderMarks,
     replica: Option<u64>,
     segments: BTreeMap<u64, wal::SegmentBytes>,
     snapshots: BTreeMap<u64, Bytes>,
@@ -47,6 +46,7 @@ pub(super) struct DirectoryLoader {
 #[derive(Clone, Copy, PartialEq)]
 enum LoadStep {
     Format,
+    Limits,
     Identity,
     Logs,
     Snapshots,
@@ -79,15 +79,17 @@ pub(super) struct LoadedDirectory {
     pub(super) snapshots: Vec<u64>,
     /// The bytes of the newest intact snapshot.
     pub(super) newest: Bytes,
+    pub(super) marks: FolderMarks,
 }
 
 impl DirectoryLoader {
     /// Returns a loader for this node's directory, and the first disk operation.
-    pub(super) fn new(node: NodeId) -> (Self, DiskOp) {
+    pub(super) fn new(node: NodeId, level_max: u8) -> (Self, DiskOp) {
         let loader = DirectoryLoader {
             node,
             asked: LoadStep::Format,
-            formatted: false,
+            level_max,
+            marks: FolderMarks::default(),
             replica: None,
             segments: BTreeMap::new(),
             snapshots: BTreeMap::new(),
@@ -111,14 +113,16 @@ impl DirectoryLoader {
             _ => None,
         };
         Ok(match self.asked {
-            LoadStep::Format => match bytes.as_deref().map(format_fault) {
-                Some(Some(fault)) => LoadAction::Refused(fault),
-                there => {
-                    self.formatted = there.is_some();
-                    self.asked = LoadStep::Identity;
-                    LoadAction::Ask(read(IDENTITY.into(), 0))
-                }
-            },
+            LoadStep::Format => {
+                self.asked = LoadStep::Limits;
+                let fault = bytes.and_then(|bytes| self.marks.read_format(&bytes, self.level_max).err());
+                fault.map_or(LoadAction::Ask(read(LIMITS.into(), 0)), LoadAction::Refused)
+            }
+            LoadStep::Limits => {
+                self.asked = LoadStep::Identity;
+                let fault = bytes.and_then(|bytes| self.marks.read_limits(&bytes).err());
+                fault.map_or(LoadAction::Ask(read(IDENTITY.into(), 0)), LoadAction::Refused)
+            }
             LoadStep::Identity => match bytes.as_deref().map(|bytes| self.identity(bytes)) {
                 Some(Err(fault)) => LoadAction::Refused(fault),
                 there => {
@@ -172,28 +176,35 @@ impl DirectoryLoader {
         let snapshots: Vec<u64> = self.snapshots.keys().copied().collect();
         let Some(replica) = self.replica else {
             return if self.segments.is_empty() && snapshots.is_empty() {
-                LoadAction::Loaded(Box::new(LoadedDirectory {
-                    replica: None,
-                    recovered: None,
-                    snapshots,
-                    newest: Bytes::new(),
-                }))
+                LoadAction::Loaded(Box::default())
             } else {
                 LoadAction::Refused(format!(
-                    "{IDENTITY} is missing, and there is a log: restore it, or begin with an empty directory"
+                    "{IDENTITY} is missing, and there is a log: restore that file from a backup. {MOVE_ASIDE}"
                 ))
             };
         };
-        let whole: Vec<(SnapshotMeta, Vec<u8>)> =
+        if self.snapshots.values().any(|bytes| is_newer(bytes)) {
+            let why = "a snapshot was written by a newer version (nothing was changed): use a newer program";
+            return LoadAction::Refused(why.into());
+        }
+        let marks = std::mem::take(&mut self.marks);
+        let mut whole: Vec<(SnapshotMeta, Vec<u8>)> =
             self.snapshots.values().rev().filter_map(|bytes| decode(bytes)).collect();
+        whole.sort_by_key(|(meta, _)| Some(meta.index) != marks.replay_from());
         match recover(replica, &self.segments, whole) {
             Err(why) => LoadAction::Refused(format!(
-                "the log is corrupt ({why}): empty its directory, and this node takes part again as a new replica"
+                "the log is corrupt ({why}). {MOVE_ASIDE}. Otherwise restore a backup elsewhere"
             )),
             Ok(recovered) => {
                 let newest = recovered.as_ref().and_then(|it| it.snapshot.as_ref()).map(|(meta, _)| meta.index);
                 let newest = newest.and_then(|index| self.snapshots.get(&index)).cloned().unwrap_or_default();
-                LoadAction::Loaded(Box::new(LoadedDirectory { replica: Some(replica), recovered, snapshots, newest }))
+                LoadAction::Loaded(Box::new(LoadedDirectory {
+                    replica: Some(replica),
+                    recovered,
+                    snapshots,
+                    newest,
+                    marks,
+                }))
             }
         }
     }
@@ -205,7 +216,7 @@ impl DirectoryLoader {
             Some((node, _)) => {
                 Err(format!("this directory belongs to {node}, not to {}: were two exchanged?", self.node))
             }
-            None => Err(format!("{IDENTITY} is damaged: restore it, or begin with an empty directory")),
+            None => Err(format!("{IDENTITY} is damaged: restore that file from a backup. {MOVE_ASIDE}")),
         }
     }
 }
@@ -222,27 +233,11 @@ pub fn read_identity(bytes: &[u8]) -> Option<(NodeId, u64)> {
 pub(super) fn make(node: NodeId, replica: u64) -> [DiskOp; 2] {
     let said = format!("node {:016x}\nreplica {replica:016x}\n", node.0);
     let sum = crc32c::crc32c(said.as_bytes());
-    let format = format!("nodewright replicated log, version {VERSION}\n");
-    [
-        DiskOp::Replace { name: FORMAT.into(), bytes: format.into() },
-        DiskOp::Replace { name: IDENTITY.into(), bytes: format!("{said}sum {sum:08x}\n").into() },
-    ]
+    [write_format(1), DiskOp::Replace { name: IDENTITY.into(), bytes: format!("{said}sum {sum:08x}\n").into() }]
 }
 
 fn read(name: String, offset: u64) -> DiskOp {
     DiskOp::Read { name, offset, bytes: DiskOp::READ_BYTES_MAX }
-}
-
-fn format_fault(bytes: &[u8]) -> Option<String> {
-    let text = std::str::from_utf8(bytes).unwrap_or_default();
-    let version = text.trim().rsplit(' ').next().and_then(|number| number.parse::<u32>().ok());
-    match version {
-        Some(version) if version <= VERSION => None,
-        Some(version) => Some(format!(
-            "the directory is of version {version}, this program reads up to {VERSION}: use a newer program"
-        )),
-        None => Some(format!("{FORMAT} is damaged: restore it, or begin with an empty directory")),
-    }
 }
 
 #[cfg(test)]
@@ -258,20 +253,13 @@ mod tests {
 
     #[test]
     fn trap_5_an_exchanged_and_a_damaged_directory_are_recognised() {
-        let [format, identity] = make(NodeId(1), 77).map(|op| bytes(&op));
-        let (mine, _) = DirectoryLoader::new(NodeId(1));
-        let (other, _) = DirectoryLoader::new(NodeId(2));
+        let [_, identity] = make(NodeId(1), 77).map(|op| bytes(&op));
+        let (mine, _) = DirectoryLoader::new(NodeId(1), 1);
+        let (other, _) = DirectoryLoader::new(NodeId(2), 1);
         assert_eq!(mine.identity(&identity), Ok(77));
         assert!(other.identity(&identity).is_err_and(|why| why.contains("exchanged")));
         let mut damaged = identity.to_vec();
         damaged[30] ^= 1;
         assert!(mine.identity(&damaged).is_err_and(|why| why.contains("damaged")));
-        assert_eq!(format_fault(&format), None);
-        let newer = format_fault(b"nodewright replicated log, version 2\n");
-        assert_eq!(
-            newer.as_deref(),
-            Some("the directory is of version 2, this program reads up to 1: use a newer program")
-        );
-        assert!(format_fault(b"junk").is_some_and(|why| why.contains("damaged")));
     }
 }

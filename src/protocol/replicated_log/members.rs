@@ -4,6 +4,7 @@
 //! membership. So a directory that was wiped or exchanged is another replica:
 //! it has no vote until the members give it one, under its new id.
 
+use super::level::Rules;
 use super::mix::mix;
 use super::snapshot::{GroupConfig, SnapshotMeta};
 use crate::id::NodeId;
@@ -120,6 +121,18 @@ pub(super) struct ReplicaHello {
     pub(super) replica: u64,
     /// The initial members of the sender's group, if it has a group.
     pub(super) founders: Option<InitialMembers>,
+}
+
+/// The body behind a [`ReplicaHello`]. The releases of level 1 send none, and ignore it. New fields go behind it.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub(super) struct HelloBody {
+    /// The version of the sender's program, and the highest level that it knows.
+    pub(super) version: String,
+    pub(super) level_max: u8,
+    /// The level of the sender's state; 1 without a group.
+    pub(super) level: u8,
+    /// The rules of the group's first snapshot. At level 1, they are still in force.
+    pub(super) first_rules: Option<Rules>,
 }
 
 impl ReplicaHello {

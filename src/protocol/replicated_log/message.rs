@@ -2,7 +2,7 @@
 
 use super::members::{GroupMember, ReplicaHello};
 use super::reconfiguration::ReconfigRequest;
-use super::wire::WireMessage;
+use super::wire::{Fingerprint, WireMessage};
 use crate::id::NodeId;
 use crate::time::Time;
 use bytes::Bytes;
@@ -18,6 +18,8 @@ use serde::{Deserialize, Serialize};
 ///   Wish(join, remove ..)  ->                 reconfiguration request, repeated until it takes effect
 ///   Engine(..)             -><-               consensus
 ///   Hash(index, hash)      -><-               a replica with a different hash is disabled
+///   Position(..)           ->  <-  Differs    at the first contact, and after changes
+///   Prepare(level)         ->  <-  Prepared   before the level rises
 /// ```
 #[derive(Serialize, Deserialize)]
 pub struct Message(pub(super) LogMessage);
@@ -41,6 +43,32 @@ pub(super) enum LogMessage {
     HelloRequest,
     /// The time of the group's leader: see [`super::leader_clock`].
     Clock(u64, Time),
+    // The releases of level 1 do not know the following messages.
+    Position(u64, Position),
+    /// The histories of the sender and the receiver differ at this index.
+    Differs(u64, u64),
+    /// Asks for the [`Readiness`]. With a level, the receiver also marks its directory.
+    Prepare(u64, Option<u8>),
+    Prepared(u64, Readiness),
+}
+
+/// The end of a replica's history. See [`super::histories`].
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq)]
+pub(super) struct Position {
+    pub(super) term: u64,
+    pub(super) has_leader: bool,
+    pub(super) commit: u64,
+    /// The entry at `commit`.
+    pub(super) entry: Fingerprint,
+    /// The applied index, and the state's hash there.
+    pub(super) state: Option<(u64, u64)>,
+}
+
+/// How far a replica is prepared for a higher level. See [`super::upgrade`].
+#[derive(Serialize, Deserialize, Clone, Copy)]
+pub(super) struct Readiness {
+    pub(super) folder_level: u8,
+    pub(super) doubts_limits: bool,
 }
 
 impl LogMessage {
@@ -52,7 +80,11 @@ impl LogMessage {
             | LogMessage::Propose(group, _)
             | LogMessage::Wish(group, _)
             | LogMessage::Hash { group, .. }
-            | LogMessage::Clock(group, _) => Some(*group),
+            | LogMessage::Clock(group, _)
+            | LogMessage::Position(group, _)
+            | LogMessage::Differs(group, _)
+            | LogMessage::Prepare(group, _)
+            | LogMessage::Prepared(group, _) => Some(*group),
         }
     }
 }

@@ -54,7 +54,8 @@
 //! | `persist_queue` `wal` `record` `recovery` `full_disk` | the log on disk |
 //! | `applier` `queries` `state` `state_machine` `outcomes` | the replicated state |
 //! | `snapshots` `snapshot` `snapshot_transfer` | snapshots: files, format and streams |
-//! | `state_hashes` | comparison of the replicas |
+//! | `histories` `state_hashes` | comparison of the replicas |
+//! | `level` `level_status` `upgrade` `folder_marks` `first_release` | versions, the cluster level, and limits |
 //! | `message` `wire` `entry` | wire formats |
 //!
 //! Tests named `trap_N` cover known pitfalls of the consensus engine.
@@ -69,10 +70,15 @@ mod engine;
 mod entry;
 mod entry_cache;
 mod event;
+mod first_release;
+mod folder_marks;
 mod full_disk;
 mod group;
+mod histories;
 mod leader_clock;
 mod leadership;
+mod level;
+mod level_status;
 mod load_directory;
 mod members;
 mod message;
@@ -94,13 +100,15 @@ mod snapshots;
 mod state;
 mod state_hashes;
 mod state_machine;
+mod upgrade;
 mod wal;
 mod wire;
 
 pub use calls::{
-    Consistency, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes, TransferLeadership,
+    Consistency, LevelRequest, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes,
+    TransferLeadership,
 };
-pub use component::ReplicatedLog;
+pub use component::{ReplicatedLog, route};
 #[cfg(feature = "lab")]
 pub use config::Mutant;
 pub use config::{Config, Machines};
@@ -108,6 +116,8 @@ pub use entry::{IdempotencyKey, RequestKey};
 pub use event::{
     EntriesSkipped, LogApplied, LogLeader, LogVote, ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
 };
+pub use level::LEVEL_MAX;
+pub use level_status::{LevelStatus, NodeVersion};
 pub use load_directory::{IDENTITY, SNAPSHOTS, read_identity};
 pub use members::GroupMember;
 pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
@@ -117,6 +127,11 @@ pub use state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
 
 /// The component's name.
 pub const NAME: &str = "replicated_log";
+/// Name of the clients' request whose body is a [`LevelRequest`], and whose answer is a [`LevelStatus`], both in JSON.
+pub const REQUEST: &str = "nodewright.level";
+/// The remedy for a directory that its group cannot use. The directory may be the only copy of some data.
+const MOVE_ASIDE: &str = "Keep this directory. If a majority of the other nodes serves the right data, move the \
+                          directory aside, and start this node again: it then copies their data";
 const NO_MACHINE: &str = "no state machine of this log has that channel";
 /// The text of [`CallError::Failed`](crate::error::CallError) for a proposal that took effect,
 /// but whose reply is unavailable because a snapshot replaced its entry.

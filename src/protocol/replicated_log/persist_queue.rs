@@ -39,6 +39,8 @@ impl PersistQueue {
     /// `live` lists the segments of the log, each with its highest index.
     pub(super) fn new(replica: u64, config: Config, live: Vec<(u64, u64)>, hard: DurableState) -> Self {
         let wal = Wal::new(replica, config.segment_bytes, live, hard);
+        #[cfg(feature = "lab")]
+        let wal = wal.tearing(planted!(config.mutant, SegmentTorn));
         PersistQueue { config, wal, last_write: LastWrite::default(), waiting: VecDeque::new(), hard, durable_term: 0 }
     }
 

@@ -29,7 +29,7 @@ pub(super) enum Proposer {
     Call(Reply<Propose>, Duration),
     /// A component's broadcast.
     Broadcast,
-    /// The caller has stopped waiting.
+    /// Nobody waits: the caller has given up, or the log itself has proposed.
     Gone,
 }
 
@@ -80,6 +80,12 @@ impl Proposals {
         Ok(())
     }
 
+    /// Queues a command of the log itself, before all proposals that have no number yet.
+    pub(super) fn add_first(&mut self, channel: Kind, body: Bytes) {
+        self.bytes += body.len() as u64;
+        self.waiting.push_front(Proposal { asker: Proposer::Gone, key: None, channel, messages: 0, body });
+    }
+
     /// Returns the numbers of applied calls since the last call, by their rounded duration in microseconds.
     pub(super) fn take_write_times(&mut self) -> BTreeMap<u64, u64> {
         std::mem::take(&mut self.write_times)
@@ -98,6 +104,7 @@ impl Proposals {
     pub(super) fn send(
         &mut self,
         me: Incarnation,
+        level: u8,
         leader: (u64, u64),
         now: Time,
         mut send: impl FnMut(Vec<u8>, Option<Time>) -> bool,
@@ -128,7 +135,7 @@ impl Proposals {
                 channel: *channel,
                 messages: *messages,
             };
-            if !send(head.encode(body), proposal.deadline()) {
+            if !send(head.encode(level, body), proposal.deadline()) {
                 return;
             }
             self.sent += 1;
@@ -227,7 +234,7 @@ mod tests {
 
     fn numbers(proposals: &mut Proposals, leader: (u64, u64), now: u64, room: usize) -> Vec<u64> {
         let mut sent = Vec::new();
-        proposals.send(ME, leader, Time(now), |entry, _| {
+        proposals.send(ME, 2, leader, Time(now), |entry, _| {
             let room = sent.len() < room;
             if room {
                 sent.push(EntryHeader::decode(&entry.into()).expect("a head").0.number);
@@ -277,7 +284,7 @@ mod tests {
     fn after_its_deadline_a_proposal_is_sent_again_without_its_effect() {
         let sent = |proposals: &mut Proposals, leader, now| {
             let mut sent = Vec::new();
-            proposals.send(ME, leader, Time(now), |entry, deadline| {
+            proposals.send(ME, 2, leader, Time(now), |entry, deadline| {
                 let (head, body) = EntryHeader::decode(&entry.into()).expect("a head");
                 sent.push((head.number, head.channel, body.len(), deadline));
                 true

@@ -32,6 +32,9 @@ pub(super) struct Queries {
 impl Queries {
     /// Answers the reads whose index is applied.
     pub(super) fn answer(&mut self, reads: &mut Reads, state: &ReplicatedState, cx: &mut Context<'_, impl Host>) {
+        if state.is_undecided() {
+            return;
+        }
         let applied = state.applied;
         reads.answer(applied, |what, is_long, caller| {
             let is_full = self.queued.len() >= QUEUED_MAX;

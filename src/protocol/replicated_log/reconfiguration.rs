@@ -70,7 +70,7 @@ impl Reconfigurations {
 pub(super) fn perform(request: &ReconfigRequest, me: u64, state: &ReplicatedState, engine: &mut Engine) {
     if engine.leads() && !engine.is_changing() {
         match act(request, me, state, engine) {
-            ReconfigAction::Change(change) => _ = engine.propose_change(&change),
+            ReconfigAction::Change(change) => _ = engine.propose_change(&change, state.rules().level),
             ReconfigAction::Transfer(to) => engine.transfer(to),
             ReconfigAction::Nothing => {}
         }
@@ -83,7 +83,7 @@ pub(super) fn promote(state: &ReplicatedState, engine: &mut Engine) {
         && !engine.is_changing()
         && let Some(change) = state.conf.auto_leave.then(ConfChange::default).or_else(|| promotable(state, engine))
     {
-        engine.propose_change(&change);
+        engine.propose_change(&change, state.rules().level);
     }
 }
 

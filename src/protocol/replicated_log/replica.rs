@@ -1,17 +1,22 @@
 //! A running replica: connects the consensus engine with the machines that write, send and apply.
 
+use super::MOVE_ASIDE;
 use super::applier::Applier;
 use super::callers::Callers;
 use super::config::Config;
 use super::engine::{DurableState, Engine, EngineReady};
 use super::entry::EntryHeader;
 use super::event::{EntriesSkipped, LogApplied, SnapshotInstalled, StateDiverged, TornTail};
-use super::group::{Entrance, Group};
+use super::folder_marks::FolderMarks;
+use super::group::{Entrance, Group, name};
+use super::histories::Histories;
 use super::leader_clock::LeaderClock;
 use super::leadership::{Leadership, send_clock};
-use super::load_directory::{LoadedDirectory, snapshot_name};
+use super::level::{Rules, difference};
+use super::level_status::LevelStatus;
+use super::load_directory::{LoadedDirectory, SNAPSHOTS, snapshot_name};
 use super::members::{GroupMember, InitialMembers};
-use super::message::{LogMessage, Message, ProposalReply, ReplicaStatus};
+use super::message::{LogMessage, Message, ProposalReply, Readiness, ReplicaStatus};
 use super::persist_queue::{PersistQueue, Round};
 use super::queries::Queries;
 use super::reads::Reads;
@@ -33,7 +38,7 @@ use std::io;
 
 /// Ticks between two rounds of repeated requests. Different from the ticks between two quorum checks, because the engine
 /// has just forgotten which replicas answered then.
-const TICKS_PER_ROUND: u64 = 17;
+pub(super) const TICKS_PER_ROUND: u64 = 17;
 /// Ticks after which writes are tried again for which the disk had no room: 1 s.
 const WRITE_AGAIN_TICKS: u64 = 40;
 /// The same for a snapshot: 10 s. A snapshot can be large, and every try writes as much of it as fits.
@@ -50,11 +55,14 @@ pub(super) struct Replica {
     applier: Applier,
     snapshots: Snapshots,
     transfers: SnapshotTransfers,
+    marks: FolderMarks,
+    histories: Histories,
     hashes: StateHashes,
     leadership: Leadership,
     queries: Queries,
     /// A leader's snapshot that the engine has yet to accept.
     arrived: Option<(SnapshotMeta, Bytes, ReplicatedState)>,
+    has_new_hellos: bool,
     /// Messages of the engine that leave at the end of the flush.
     outgoing: Vec<WireMessage>,
 }
@@ -81,21 +89,27 @@ impl Replica {
             cx.publish(TornTail);
         }
         let (mut engine, mut applier, mut newest) = (None, Applier::new(config.clone()), 0);
+        let (mut marks, mut files, mut first) = (loaded.marks, loaded.snapshots, Vec::new());
         if let Some((meta, bytes)) = snapshot {
-            let state = ReplicatedState::restored(meta.index, meta.conf.clone(), &bytes, &config.machines)
-                .map_err(|why| Halt::Disabled(format!("its snapshot was written by another program: {why}")))?;
+            let state = ReplicatedState::restored(&meta, &bytes, marks.limits(), config).map_err(Halt::Disabled)?;
             if !state.conf.has(id) {
                 cx.publish(state.seats.list());
                 return Err(Halt::removed());
             }
             newest = meta.index;
+            if marks.replay_from() == Some(newest) {
+                // Later snapshots may come from a replay with other limits.
+                let later = files.extract_if(.., |index| *index > newest);
+                first.extend(later.map(|index| DiskOp::Remove { name: snapshot_name(index) }));
+                first.push(DiskOp::SyncDir { name: SNAPSHOTS.into() });
+            }
+            first.extend(marks.start(&state, newest + entries.len() as u64));
             engine = Some(Engine::new(id, seed, hard, meta, &entries)?);
             applier.replace(state);
         }
-        let mut first = Vec::new();
         // No other snapshot connects with the log. An earlier sync of this one's name may have failed.
         let replaces_log = matches!(&start, Start::Begin { header, .. } if header.after.is_none());
-        if !loaded.newest.is_empty() && (loaded.snapshots.len() == 1 || replaces_log) {
+        if !loaded.newest.is_empty() && (files.len() == 1 || replaces_log) {
             first.push(DiskOp::Replace { name: snapshot_name(newest), bytes: loaded.newest.clone() });
         }
         let mut log = PersistQueue::new(id, config.clone(), live, hard);
@@ -111,29 +125,35 @@ impl Replica {
             engine,
             log,
             applier,
-            snapshots: Snapshots::new(config.clone(), newest, loaded.newest, loaded.snapshots),
+            snapshots: Snapshots::new(config.clone(), newest, loaded.newest, files),
+            marks,
+            histories: Histories::default(),
             transfers: SnapshotTransfers::default(),
             hashes: StateHashes::default(),
             leadership: Leadership::default(),
             queries: Queries::default(),
             arrived: None,
+            has_new_hellos: false,
             outgoing: Vec::new(),
         })
     }
 
-    /// Tells all peers this replica's id and group.
+    /// Tells all peers this replica's id, group and level.
     pub(super) fn introduce(&self, peers: &mut Group, cx: &mut Context<'_, impl Host>) {
-        peers.introduce(self.id, self.applier.state().map(|state| state.founders.clone()), cx);
+        peers.introduce(self.id, self.applier.state(), cx);
     }
 
-    /// Founds or joins a group, if this replica has none and the hellos allow it.
-    pub(super) fn find_group(&mut self, peers: &mut Group, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
-        if self.applier.state().is_some() {
+    /// Handles new hellos: reports to the peers, or founds or joins a group if this replica has none.
+    pub(super) fn meet(&mut self, peers: &mut Group, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
+        if let (Some(engine), Some(state)) = (&self.engine, self.applier.state()) {
+            // The report leaves before the first message of the engine, so the peer compares before it follows.
+            self.histories.report(true, engine, state, peers, cx);
+            self.has_new_hellos = true;
             return Ok(());
         }
-        match peers.entrance(self.id, self.engine.is_some(), cx) {
-            Entrance::Found(founders) => {
-                self.found(founders, cx)?;
+        match peers.entrance(self.id, self.engine.is_some(), self.config.limits(), cx) {
+            Entrance::Found(founders, rules) => {
+                self.found(founders, rules, cx)?;
                 self.introduce(peers, cx);
             }
             Entrance::Join => {
@@ -144,15 +164,15 @@ impl Replica {
         Ok(())
     }
 
-    fn found(&mut self, founders: InitialMembers, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
+    fn found(&mut self, founders: InitialMembers, rules: Rules, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
         if !founders.is_sound() {
             return Err(Halt::Disabled("two nodes have the same data directory, or there are too many voters".into()));
         }
         let (meta, hard) = (founders.meta(), self.log.hard());
         let hard = DurableState { term: hard.term.max(meta.term), commit: meta.index, ..hard };
-        let state = ReplicatedState::founded(founders, &self.config.machines);
+        let state = ReplicatedState::founded(founders, rules, &self.config);
         let bytes = snapshot::encode(&meta, &(state.snapshot().0)());
-        self.snapshots.adopt(meta.clone(), bytes, AfterSnapshot::Begin, cx);
+        self.snapshots.adopt(meta.clone(), bytes, AfterSnapshot::Begin, self.marks.adopt(&state), cx);
         // After a crash, entries without the group's first snapshot would be a corrupt log.
         self.log.hold();
         self.engine = Some(Engine::new(self.id, self.seed, hard, meta, &[])?);
@@ -180,6 +200,16 @@ impl Replica {
         }
         let sender = GroupMember { replica: hello.replica, node: from.node };
         match message {
+            LogMessage::Position(_, position) => {
+                self.histories.record(sender.replica, position);
+                self.compare_histories(peers, cx);
+            }
+            LogMessage::Differs(_, index) => self.histories.told(sender.replica, index),
+            _ if self.histories.differs(sender.replica) => {}
+            LogMessage::Prepare(_, level) => {
+                let answer = self.prepare(level, cx);
+                peers.tell(sender.replica, LogMessage::Prepared(group, answer), cx);
+            }
             LogMessage::Engine(_, message) => {
                 let is_expired = message.answers_read().is_some_and(|context| !reads.expects(context));
                 return message.from == sender.replica && (is_expired || self.step(&message));
@@ -199,9 +229,21 @@ impl Replica {
             LogMessage::Clock(_, sent) => {
                 self.leadership.set_clock(LeaderClock { leader: from, sent, received: cx.now() });
             }
-            LogMessage::Hello(_) | LogMessage::HelloRequest => {}
+            LogMessage::Hello(_) | LogMessage::HelloRequest | LogMessage::Prepared(..) => {}
         }
         true
+    }
+
+    /// Marks the directory with `level`, if one is given. Returns how far this replica is prepared.
+    pub(super) fn prepare(&mut self, level: Option<u8>, cx: &mut Context<'_, impl Host>) -> Readiness {
+        let folder_level = self.marks.mark(level.filter(|level| *level <= self.config.level_max), cx);
+        Readiness { folder_level, doubts_limits: self.marks.doubt().is_some() }
+    }
+
+    fn compare_histories(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) {
+        if let (Some(engine), Some(state)) = (&self.engine, self.applier.state()) {
+            self.histories.compare(engine, state, peers, cx);
+        }
     }
 
     fn step(&mut self, message: &WireMessage) -> bool {
@@ -215,26 +257,32 @@ impl Replica {
         input: StreamInput,
         peers: &Group,
         cx: &mut Context<'_, impl Host>,
-    ) -> bool {
+    ) -> Result<bool, Halt> {
         match self.transfers.handle(id, input, cx) {
             Some(TransferEnd::Sent { to, arrived }) => self.report_snapshot(to, arrived),
             Some(TransferEnd::Received(snapshot)) => return self.offer(*snapshot, peers),
-            Some(TransferEnd::Invalid) => return false,
+            Some(TransferEnd::Invalid) => return Ok(false),
             None => {}
         }
-        true
+        Ok(true)
     }
 
     /// Offers a leader's snapshot to the engine. Returns false if the snapshot is invalid.
-    fn offer(&mut self, snapshot: ReceivedSnapshot, peers: &Group) -> bool {
+    fn offer(&mut self, snapshot: ReceivedSnapshot, peers: &Group) -> Result<bool, Halt> {
         let ReceivedSnapshot { from, group, message, meta, state, bytes } = snapshot;
-        if peers.incarnation(message.from) != Some(from) {
-            return false;
+        let is_ours = self.group().is_none_or(|own| own == group) && !self.histories.differs(message.from);
+        if peers.incarnation(message.from) != Some(from) || !is_ours {
+            return Ok(false);
         }
-        let state = ReplicatedState::restored(meta.index, meta.conf.clone(), &state, &self.config.machines);
-        let Some(state) = state.ok().filter(|state| state.founders.group() == group) else { return false };
+        // A new member of level 1 takes the limits of its group, not those of its configuration.
+        let rules = self.state().map(ReplicatedState::first_rules).or(peers.first_rules(group));
+        let limits = rules.map_or(self.marks.limits(), |rules| &rules.limits);
+        let state = ReplicatedState::restored(&meta, &state, limits, &self.config).map_err(Halt::Disabled)?;
+        if state.founders.group() != group {
+            return Ok(false);
+        }
         self.arrived = Some((meta, bytes, state));
-        self.step(&message)
+        Ok(self.step(&message))
     }
 
     fn report_snapshot(&mut self, to: u64, arrived: bool) {
@@ -249,21 +297,31 @@ impl Replica {
         }
     }
 
+    /// Forgets what this replica knew about the directory of a peer that has ended.
+    pub(super) fn forget(&mut self, replica: u64) {
+        self.histories.forget(replica);
+        if let Some(engine) = &mut self.engine {
+            engine.forget_progress(replica);
+        }
+    }
+
     pub(super) fn disk_done(
         &mut self,
         token: Token,
         result: io::Result<DiskDone>,
         cx: &mut Context<'_, impl Host>,
     ) -> io::Result<()> {
-        if !self.snapshots.was_refused(token, &result, cx)
+        let kept = self.marks.replay_from();
+        if !self.marks.finished(token, &result)
+            && !self.snapshots.was_refused(token, &result, cx)
             && let Some(token) = self.log.finished(token, result, cx)?
-            && let Some(DurableSnapshot { meta, then, obsolete }) = self.snapshots.performed(token, cx)
+            && let Some(DurableSnapshot { meta, then, obsolete }) = self.snapshots.performed(token, kept, cx)
             && let Some(engine) = &mut self.engine
         {
             match then {
                 AfterSnapshot::Truncate => {
                     engine.compact(meta, obsolete);
-                    self.log.truncate(obsolete, cx);
+                    self.log.truncate(kept.unwrap_or(obsolete), cx);
                 }
                 AfterSnapshot::Restart => self.log.restart(meta.index, cx),
                 AfterSnapshot::Begin => self.log.resume(),
@@ -293,7 +351,8 @@ impl Replica {
 
     /// Advances the engine's clock, and repeats what may have been lost. `ticks` counts from the start of the node.
     pub(super) fn tick(&mut self, ticks: u64, peers: &Group, callers: &mut Callers, cx: &mut Context<'_, impl Host>) {
-        if let Some(engine) = &mut self.engine {
+        let waits = self.state().is_some_and(|state| peers.awaits_voters(state));
+        if let Some(engine) = self.engine.as_mut().filter(|engine| !waits || engine.leads()) {
             engine.tick();
         }
         if ticks.is_multiple_of(TICKS_PER_ROUND) {
@@ -302,6 +361,9 @@ impl Replica {
             if let (Some(engine), Some(state)) = (&self.engine, self.applier.state()) {
                 send_clock(engine, state, peers, cx);
                 self.leadership.count_period(engine, state, cx.me(), cx.now());
+                self.histories.report(false, engine, state, peers, cx);
+                self.histories.compare(engine, state, peers, cx);
+                self.histories.count_round(engine);
             }
         }
         if ticks.is_multiple_of(SNAPSHOT_AGAIN_TICKS) {
@@ -371,15 +433,19 @@ impl Replica {
             moved |= self.engine.as_mut().is_some_and(|engine| self.log.release(engine, &mut self.outgoing, cx));
             moved |= self.apply(peers, callers, cx)?;
         }
+        // Both come before the messages and answers, so that nothing leaves that rests on another history.
+        self.publish_leader(peers, cx);
+        self.check_peers(peers, cx)?;
         self.send(peers, cx);
-        if let Some(state) = self.applier.state() {
+        if let (Some(engine), Some(state)) = (&self.engine, self.applier.state())
+            && !self.histories.is_in_doubt(engine)
+        {
             self.queries.answer(&mut callers.reads, state, cx);
         }
         self.log.write(cx);
         callers.broadcasts.report(cx);
-        self.publish_leader(peers, cx);
         self.applier.publish_voters(cx);
-        self.compare(cx)
+        Ok(())
     }
 
     fn ask_leader(&mut self, peers: &Group, callers: &mut Callers, cx: &mut Context<'_, impl Host>) {
@@ -434,13 +500,13 @@ impl Replica {
         let Some((meta, bytes, state)) = self.arrived.take().filter(|(arrived, ..)| arrived == meta) else {
             return Err(Fault::Broken(format!("the engine took a snapshot at {index} that did not arrive")));
         };
-        self.snapshots.adopt(meta, bytes, AfterSnapshot::Restart, cx);
-        let (done, was_joining) = (state.done(cx.me()), self.applier.state().is_none());
+        self.snapshots.adopt(meta, bytes, AfterSnapshot::Restart, self.marks.adopt(&state), cx);
+        let (done, is_news) = (state.done(cx.me()), self.state().is_none_or(|own| own.rules() != state.rules()));
         self.applier.replace(state);
         cx.publish(SnapshotInstalled { index });
         cx.publish(EntriesSkipped { through: index });
         callers.settle_unseen(done, cx);
-        if was_joining {
+        if is_news {
             // Other joining replicas accept messages only from known members of the group.
             self.introduce(peers, cx);
         }
@@ -448,10 +514,19 @@ impl Replica {
     }
 
     /// Applies committed entries. Returns whether there were any.
-    fn apply(&mut self, peers: &Group, callers: &mut Callers, cx: &mut Context<'_, impl Host>) -> Result<bool, Halt> {
+    fn apply(
+        &mut self,
+        peers: &mut Group,
+        callers: &mut Callers,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<bool, Halt> {
         let Some(engine) = &mut self.engine else { return Ok(false) };
         let mut moved = false;
-        while let Some(entry) = self.applier.next_entry() {
+        let era = |state: &ReplicatedState| (state.rules().level, state.is_undecided());
+        let before = self.applier.state().map(era);
+        while !self.histories.is_in_doubt(engine)
+            && let Some(entry) = self.applier.next_entry()
+        {
             self.snapshots.count(&entry);
             let (outcome, state) = self.applier.apply(&entry, engine, cx)?;
             if self.config.traced {
@@ -465,6 +540,7 @@ impl Replica {
                 });
             }
             self.hashes.share(self.id, state, peers, cx);
+            self.histories.applied(state, peers, cx);
             if !state.conf.has(self.id) {
                 return Err(Halt::removed());
             }
@@ -475,20 +551,26 @@ impl Replica {
             if moved {
                 engine.applied(state.applied);
             }
-            self.snapshots.take_if_due(state, engine, cx);
+            if before != Some(era(state)) {
+                self.snapshots.request();
+                peers.introduce(self.id, Some(state), cx);
+            }
+            self.marks.settle(state, cx);
+            self.snapshots.take_if_due(state, engine, &self.marks, cx);
         }
         Ok(moved)
     }
 
     /// Sends the messages of all rounds in this flush, in order.
     fn send(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) {
-        let group = self.group().or_else(|| peers.any_id()).unwrap_or(0);
+        let own = self.group();
         let mut messages = std::mem::take(&mut self.outgoing).into_iter();
         while let Some(message) = messages.next() {
             if messages.as_slice().iter().any(|later| message.is_covered_by(later)) {
                 continue;
             }
-            let peer = peers.incarnation(message.to);
+            let peer = peers.incarnation(message.to).filter(|_| !self.histories.differs(message.to));
+            let group = own.or_else(|| peers.hello(peer?.node)?.group()).unwrap_or(0);
             if let Some(meta) = message.snapshot() {
                 self.transfers.cancel(message.to, cx);
                 match peer.zip(self.snapshots.bytes_at(meta.index)) {
@@ -509,17 +591,29 @@ impl Replica {
             && self.leadership.publish(engine, leader, cx)
             && let Some(state) = self.applier.state()
         {
+            self.histories.compare(engine, state, peers, cx);
             send_clock(engine, state, peers, cx);
         }
     }
 
-    /// Disables this replica if its state differs from the other replicas.
-    fn compare(&self, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
+    /// Disables this replica if it must not serve beside its peers.
+    fn check_peers(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
         let Some(state) = self.applier.state() else { return Ok(()) };
-        let Some(index) = self.hashes.diverged(self.id, &state.conf.voters) else { return Ok(()) };
+        // This follows the replay, because the snapshot alone may list too few members.
+        if std::mem::take(&mut self.has_new_hellos)
+            && let Some(why) = peers.reason_to_yield(state, cx)
+        {
+            return Err(Halt::Disabled(why));
+        }
+        let voters = &state.conf.voters;
+        let Some(index) = self.histories.diverged(voters).or_else(|| self.hashes.diverged(self.id, voters)) else {
+            return Ok(());
+        };
         cx.publish(StateDiverged { index });
-        let why = format!("its state at index {index} differs from the other replicas: empty its directory to rejoin");
-        Err(Halt::Disabled(why))
+        Err(Halt::Disabled(format!(
+            "its state at index {index} differs from the other replicas: older copies of directories were put back, \
+             or the nodes run different services. It may hold writes that the others lack. {MOVE_ASIDE}"
+        )))
     }
 
     // --- questions ---
@@ -537,6 +631,40 @@ impl Replica {
     fn leader(&self, me: NodeId) -> Option<NodeId> {
         let engine = self.engine.as_ref()?;
         if engine.leads() { Some(me) } else { self.state()?.members.get(&engine.leader()).copied() }
+    }
+
+    pub(super) fn id(&self) -> u64 {
+        self.id
+    }
+
+    pub(super) fn level_status(&self, peers: &Group, cx: &Context<'_, impl Host>) -> LevelStatus {
+        let mut conflicts = peers.conflicts(self.state(), cx);
+        let (Some(engine), Some(state)) = (&self.engine, self.state()) else {
+            return LevelStatus { conflicts, ..LevelStatus::default() };
+        };
+        conflicts.extend(self.histories.differing().filter_map(|(replica, index)| {
+            let peer = name(peers.incarnation(replica)?.node, cx);
+            Some(format!(
+                "{peer} has another history than this node at index {index}: start all nodes; those without a majority \
+                 then stop, keep their data, and say what to do"
+            ))
+        }));
+        let Rules { level, limits } = state.rules().clone();
+        let mut warnings = Vec::from_iter(self.marks.doubt().cloned());
+        // The setting with which the cluster began may stay. A replica that catches up may lack the newest limits.
+        let mut changed = self.config.limits();
+        changed.retain(|name, value| state.first_rules().limits.get(name) != Some(value));
+        if engine.term_at(state.applied) == Some(engine.term())
+            && let Some((limit, value, configured)) = difference(&limits, &changed)
+        {
+            warnings.push(format!(
+                "{limit} is {value} in this cluster, so this node's own setting, {configured}, has no effect; \
+                 `nodewright limits --set` changes the limit"
+            ));
+        }
+        let mut nodes: Vec<_> = state.members.values().map(|node| peers.version_of(*node, cx)).collect();
+        nodes.sort_by(|one, other| one.name.cmp(&other.name));
+        LevelStatus { level: Some(level), limits, nodes, conflicts, warnings }
     }
 
     pub(super) fn inspect(&self, reads: &Reads, into: &mut Inspection) {

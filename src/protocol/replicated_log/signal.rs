@@ -1,8 +1,10 @@
 //! The component's own inputs, and the ways in which a replica ends.
 
+use super::calls::ClientRequest;
+use super::level_status::LevelStatus;
 use super::message::Message;
-use crate::component::{NetComponent, Token};
-use crate::error::Fault;
+use crate::component::{NetComponent, Reply, Token};
+use crate::error::{CallError, Fault};
 use bytes::Bytes;
 
 /// The component, as its machines see it. So a machine causes effects without importing the component.
@@ -23,6 +25,10 @@ pub enum Signal {
     Timer(Timer),
     /// A background job is done.
     Done(Token, Option<Bytes>),
+    /// A call that an upgrade has made is answered.
+    UpgradeStep(Result<(), CallError>),
+    /// The answer for a client.
+    ForClient(Reply<ClientRequest>, Result<LevelStatus, CallError>),
 }
 
 impl From<Timer> for Signal {
@@ -41,7 +47,7 @@ pub(super) enum Halt {
 
 impl Halt {
     pub(super) fn removed() -> Self {
-        Halt::Disabled("it was removed from the group: empty its directory to rejoin".into())
+        Halt::Disabled("it was removed from the group: to rejoin, move its directory aside and start it again".into())
     }
 }
 

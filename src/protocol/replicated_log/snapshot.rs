@@ -116,6 +116,11 @@ pub(super) fn encode(meta: &SnapshotMeta, state: &[u8]) -> Bytes {
     bytes.into()
 }
 
+/// Returns whether the bytes begin with the mark of a later format.
+pub(super) fn is_newer(bytes: &[u8]) -> bool {
+    matches!(bytes.strip_prefix(b"NWSNAP"), Some([b'2'..=b'9', ..]))
+}
+
 /// Decodes a snapshot. Returns `None` if the bytes are incomplete or damaged.
 pub(super) fn decode(bytes: &[u8]) -> Option<(SnapshotMeta, Vec<u8>)> {
     let mut rest = bytes.strip_prefix(MAGIC)?;

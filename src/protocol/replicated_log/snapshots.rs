@@ -2,6 +2,7 @@
 
 use super::config::Config;
 use super::engine::Engine;
+use super::folder_marks::FolderMarks;
 use super::load_directory::{SNAPSHOTS, UNFINISHED, snapshot_name};
 use super::signal::{Host, Signal};
 use super::snapshot::{self, SnapshotMeta};
@@ -30,6 +31,8 @@ pub(super) struct Snapshots {
     writing: Option<PendingSnapshot>,
     /// Bytes of the entries that were applied since the last snapshot.
     applied_bytes: u64,
+    /// Writes that must be durable before the next snapshot.
+    guards: Vec<DiskOp>,
 }
 
 struct PendingSnapshot {
@@ -64,7 +67,7 @@ pub(super) struct DurableSnapshot {
 
 impl Snapshots {
     pub(super) fn new(config: Config, newest: u64, bytes: Bytes, files: Vec<u64>) -> Self {
-        Snapshots { config, newest, bytes, files, encoding: None, writing: None, applied_bytes: 0 }
+        Snapshots { config, newest, bytes, files, encoding: None, writing: None, applied_bytes: 0, guards: Vec::new() }
     }
 
     pub(super) fn newest(&self) -> u64 {
@@ -81,9 +84,20 @@ impl Snapshots {
         self.applied_bytes += entry.payload.len() as u64 + 64;
     }
 
+    /// Makes a snapshot due, because the rules have changed.
+    pub(super) fn request(&mut self) {
+        self.applied_bytes = self.config.snapshot_bytes;
+    }
+
     /// Takes a snapshot once enough was applied, or if a new member needs one.
-    pub(super) fn take_if_due(&mut self, state: &ReplicatedState, engine: &Engine, cx: &mut Context<'_, impl Host>) {
-        if self.writing.is_some() || self.encoding.is_some() {
+    pub(super) fn take_if_due(
+        &mut self,
+        state: &ReplicatedState,
+        engine: &Engine,
+        marks: &FolderMarks,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        if self.writing.is_some() || self.encoding.is_some() || state.is_undecided() {
             return; // includes a leader's snapshot that is being written
         }
         let wanted = engine.store().wants_snapshot() && state.applied > self.newest;
@@ -93,6 +107,7 @@ impl Snapshots {
         let Some(term) = engine.term_at(state.applied) else { return };
         let meta = SnapshotMeta { index: state.applied, term, conf: state.conf.clone() };
         self.applied_bytes = 0;
+        self.guards.extend(marks.guard(state));
         let (state, is_long) = state.snapshot();
         if is_long {
             let copy = meta.clone();
@@ -124,9 +139,11 @@ impl Snapshots {
         meta: SnapshotMeta,
         bytes: Bytes,
         then: AfterSnapshot,
+        guards: Vec<DiskOp>,
         cx: &mut Context<'_, impl Host>,
     ) {
         self.applied_bytes = 0;
+        self.guards = guards;
         self.write(meta, bytes, then, cx);
     }
 
@@ -135,7 +152,7 @@ impl Snapshots {
     fn write(&mut self, meta: SnapshotMeta, bytes: Bytes, then: AfterSnapshot, cx: &mut Context<'_, impl Host>) {
         let name = || UNFINISHED.to_string();
         // Disk operations keep their order. New entries are synced between the pieces, not after the whole snapshot.
-        let mut steps = VecDeque::new();
+        let mut steps = VecDeque::from(self.guards.clone());
         for piece in bytes.chunks(PIECE_BYTES) {
             steps.push_back(DiskOp::Append { name: name(), bytes: bytes.slice_ref(piece) });
             steps.push_back(DiskOp::Sync { name: name() });
@@ -174,18 +191,25 @@ impl Snapshots {
         }
     }
 
-    /// Handles a successful disk operation. Returns the snapshot if this was its last step.
-    pub(super) fn performed(&mut self, token: Token, cx: &mut Context<'_, impl Host>) -> Option<DurableSnapshot> {
+    /// Handles a successful disk operation. Returns the snapshot if this was its last step. The snapshot `kept`
+    /// is not removed.
+    pub(super) fn performed(
+        &mut self,
+        token: Token,
+        kept: Option<u64>,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Option<DurableSnapshot> {
         let writing = self.writing.as_mut().filter(|it| it.token == token)?;
         if let Some(step) = writing.steps.pop_front() {
             writing.token = cx.disk(step);
             return None;
         }
         let PendingSnapshot { meta, bytes, then, .. } = self.writing.take()?;
+        self.guards.clear();
         // Keep the previous snapshot and the log after it, in case the new snapshot gets damaged.
         let obsolete = if planted!(self.config.mutant, SnapshotUnsynced) { meta.index } else { self.newest };
         (self.newest, self.bytes) = (meta.index, bytes);
-        for index in self.files.extract_if(.., |index| *index < obsolete) {
+        for index in self.files.extract_if(.., |index| *index < obsolete && Some(*index) != kept) {
             cx.disk(DiskOp::Remove { name: snapshot_name(index) });
         }
         Some(DurableSnapshot { meta, then, obsolete })

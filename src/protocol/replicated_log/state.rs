@@ -10,13 +10,16 @@
 //! **Keys.** A request that is repeated with its idempotency key is answered with its
 //! first outcome: see [`super::outcomes`].
 
-use super::entry::{EntryHeader, IdempotencyKey, RequestKey};
+use super::MEMBERS_MAX;
+use super::config::Config;
+use super::entry::{EntryHeader, IdempotencyKey, NO_EFFECT, RequestKey, StoredKey};
+use super::first_release::FirstRelease;
+use super::level::{Limits, RULES, RuleChange, Rules, take_mark};
 use super::members::{ConfChange, GroupMember, InitialMembers, VoterEntries};
 use super::mix::mix;
 use super::outcomes::{KeyRefusal, Outcomes};
-use super::snapshot::GroupConfig;
+use super::snapshot::{GroupConfig, SnapshotMeta};
 use super::state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
-use super::{MEMBERS_MAX, Machines};
 use crate::codec::{Batch, Items, put_head, put_item, take_head};
 use crate::id::{Incarnation, IncarnationNumber, Kind, NodeId};
 use bytes::Bytes;
@@ -27,6 +30,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 const SEATS: Kind = Kind::of("replicated_log.seats");
 /// Tag of the snapshot section with the outcomes.
 const OUTCOMES: Kind = Kind::of("replicated_log.outcomes");
+/// The reason for refusing data without a state machine. The next snapshot would drop the data.
+const LACKS_SERVICE: &str = "the log holds data of a service that this node does not run, or of a newer version \
+    (nothing was changed): start the node with the command or program that wrote it, such as `docs serve` or `cloud serve`";
 /// A snapshot with more outcomes is encoded on the worker pool.
 const OUTCOMES_FEW: usize = 10_000;
 
@@ -43,7 +49,7 @@ pub(super) enum ApplyOutcome {
     Skipped,
     /// The log's own entry: nobody waits for it.
     Own,
-    /// The entry cannot be decoded.
+    /// An entry of level 1 that cannot be decoded.
     Junk,
 }
 
@@ -58,9 +64,29 @@ pub(super) struct ReplicatedState {
     outcomes: Outcomes,
     delivered: u64,
     machines: BTreeMap<Kind, Box<dyn StateMachine>>,
-    /// Planted: what comes twice is done twice.
-    #[cfg(feature = "lab")]
-    twice: bool,
+    /// The machines that may hold data.
+    used: BTreeSet<Kind>,
+    config: Config,
+    rules: Rules,
+    /// The rules of the group's first snapshot, for an initial member that has yet to start.
+    first_rules: Rules,
+    /// Configured limits for which the rules have no value yet.
+    unagreed_limits: Limits,
+    lineage: Lineage,
+}
+
+/// Whose results the entries of the first release have. See [`super::first_release`].
+enum Lineage {
+    /// The machines have the right state.
+    Current,
+    /// No newer entry has chosen yet.
+    Undecided {
+        first: Box<FirstRelease>,
+        /// Today's machines could not read the snapshot.
+        is_only_reader: bool,
+    },
+    /// The machines have taken over the state of the first release.
+    Converted { refused_for_room: u64 },
 }
 
 /// The first part of a snapshot, before the sections of the state machines.
@@ -75,16 +101,13 @@ struct SnapshotHead {
 }
 
 impl ReplicatedState {
-    /// Switches the mutant that applies duplicates.
-    #[cfg(feature = "lab")]
-    pub(super) fn apply_twice(self, twice: bool) -> Self {
-        ReplicatedState { twice, ..self }
-    }
-
-    /// Returns the initial state of a group with these members.
-    pub(super) fn founded(founders: InitialMembers, machines: &Machines) -> Self {
+    /// Returns the initial state of a group with these members. At level 1, configured limits fill gaps in `rules`.
+    pub(super) fn founded(founders: InitialMembers, mut rules: Rules, config: &Config) -> Self {
         let members = founders.members().iter().map(|member| (member.replica, member.node)).collect();
-        ReplicatedState {
+        if rules.level == 1 {
+            rules.limits = config.limits().into_iter().chain(rules.limits).collect();
+        }
+        let mut state = ReplicatedState {
             applied: founders.meta().index,
             conf: founders.meta().conf,
             seats: VoterEntries::founded(&founders),
@@ -93,50 +116,154 @@ impl ReplicatedState {
             sessions: BTreeMap::new(),
             outcomes: Outcomes::default(),
             delivered: 0,
-            machines: machines.iter().map(|(kind, make)| (*kind, make())).collect(),
-            #[cfg(feature = "lab")]
-            twice: false,
+            machines: config.machines.iter().map(|(kind, make)| (*kind, make())).collect(),
+            used: BTreeSet::new(),
+            config: config.clone(),
+            first_rules: rules.clone(),
+            rules,
+            unagreed_limits: Limits::new(),
+            lineage: Lineage::Current,
+        };
+        state.enforce_limits();
+        state
+    }
+
+    fn enforce_limits(&mut self) {
+        self.unagreed_limits = self.config.limits();
+        self.unagreed_limits.retain(|name, _| !self.rules.limits.contains_key(name));
+        for machine in self.machines.values_mut().filter(|_| !planted!(self.config.mutant, LocalLimits)) {
+            self.rules.limits.iter().for_each(|(name, value)| _ = machine.set_limit(name, *value));
         }
+    }
+
+    fn empty_machines(&self) -> BTreeMap<Kind, Box<dyn StateMachine>> {
+        ReplicatedState::founded(self.founders.clone(), self.rules.clone(), &self.config).machines
+    }
+
+    pub(super) fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    pub(super) fn first_rules(&self) -> &Rules {
+        &self.first_rules
+    }
+
+    pub(super) fn unagreed_limits(&self) -> &Limits {
+        &self.unagreed_limits
+    }
+
+    /// Returns whether the entries so far have two possible results. See [`super::first_release`].
+    pub(super) fn is_undecided(&self) -> bool {
+        matches!(self.lineage, Lineage::Undecided { .. })
+    }
+
+    /// Returns the level that a program must know to reach this state from the log.
+    pub(super) fn reader_level(&self) -> u8 {
+        if matches!(self.lineage, Lineage::Converted { .. }) { self.rules.level.max(2) } else { self.rules.level }
+    }
+
+    /// See [`StateMachine::refused_for_room`].
+    pub(super) fn refused_for_room(&self) -> u64 {
+        let before = if let Lineage::Converted { refused_for_room } = self.lineage { refused_for_room } else { 0 };
+        before + self.machines.values().map(|machine| machine.refused_for_room()).sum::<u64>()
     }
 
     /// Applies an entry.
-    pub(super) fn apply(&mut self, at: LogId, entry: &Bytes) -> ApplyOutcome {
+    ///
+    /// # Errors
+    /// This program cannot apply the entry. The state must not be used afterwards.
+    pub(super) fn apply(&mut self, at: LogId, entry: &Bytes) -> Result<ApplyOutcome, String> {
         self.applied = at.index;
-        let Some((head, body)) = EntryHeader::decode(entry) else { return ApplyOutcome::Junk };
+        let Some((head, body)) = EntryHeader::decode(entry).filter(|_| take_mark(entry).0 <= self.rules.level) else {
+            return self.undecodable();
+        };
         if head.ends_period() {
+            self.choose_lineage(false)?;
             self.outcomes.end_period();
-            return ApplyOutcome::Own;
+            return Ok(ApplyOutcome::Own);
         }
         if !self.is_next(head.origin, head.number) {
-            return ApplyOutcome::Skipped;
-        }
-        let key: Option<RequestKey> = head.key.into();
-        if let Some(key) = &key {
-            match self.outcomes.repeated(key) {
-                Ok(None) => {}
-                Ok(Some((at, reply))) => return ApplyOutcome::Replied(at, reply),
-                Err(why) => return ApplyOutcome::Refused(why),
-            }
+            return Ok(ApplyOutcome::Skipped);
         }
         if head.messages > 0 {
-            let Some(batch) = Batch::checked(body, head.messages) else { return ApplyOutcome::Junk };
+            let Some(batch) = Batch::checked(body, head.messages) else { return self.undecodable() };
             self.delivered = mix(self.delivered ^ mix(head.origin.node.0 ^ head.number).rotate_left(9));
-            return ApplyOutcome::Deliver(head, batch);
+            return Ok(ApplyOutcome::Deliver(head, batch));
         }
-        let reply = match self.machines.get_mut(&head.channel) {
-            Some(machine) => machine.apply(at, &body),
-            None => Bytes::new(), // the plan says which machines there are; all replicas agree on that
-        };
-        if let Some(key) = &key {
-            let machine = self.machines.get(&head.channel).filter(|_| !self.outcomes.has_spare_room(&reply));
-            self.outcomes.insert(key, at, machine.map_or_else(|| reply.clone(), |machine| machine.short_reply(&reply)));
+        if let Lineage::Undecided { first, .. } = &mut self.lineage {
+            let is_old = self.machines.get(&head.channel).is_some_and(|it| it.is_first_release(&body) != Some(false));
+            match is_old && !matches!(head.key, StoredKey::Request(..)) {
+                true => first.apply(at, &head, &body),
+                false => self.choose_lineage(head.channel == RULES)?,
+            }
         }
-        ApplyOutcome::Replied(at, reply)
+        match head.channel {
+            NO_EFFECT => Ok(ApplyOutcome::Replied(at, Bytes::new())),
+            RULES => self.change_rules(at, &body),
+            channel => self.command(at, channel, head.key.into(), &body),
+        }
     }
 
-    /// See [`StateMachine::failure`].
-    pub(super) fn failure(&self) -> Option<&'static str> {
-        self.machines.values().find_map(|machine| machine.failure())
+    fn command(
+        &mut self,
+        at: LogId,
+        channel: Kind,
+        key: Option<RequestKey>,
+        body: &[u8],
+    ) -> Result<ApplyOutcome, String> {
+        match key.as_ref().map_or(Ok(None), |key| self.outcomes.repeated(key)) {
+            Ok(None) => {}
+            Ok(Some((at, reply))) => return Ok(ApplyOutcome::Replied(at, reply)),
+            Err(why) => return Ok(ApplyOutcome::Refused(why)),
+        }
+        let is_decided = !self.is_undecided();
+        let machine = self.machines.get_mut(&channel).ok_or(LACKS_SERVICE)?;
+        self.used.insert(channel);
+        let undecodable = machine.undecodable();
+        let reply = machine.apply(at, body);
+        if let Some(key) = &key {
+            let kept = if self.outcomes.has_spare_room(&reply) { reply.clone() } else { machine.short_reply(&reply) };
+            self.outcomes.insert(key, at, kept);
+        }
+        if is_decided {
+            if let Some(why) = machine.failure() {
+                return Err(why.into());
+            }
+            if machine.undecodable() > undecodable {
+                self.undecodable()?;
+            }
+        }
+        Ok(ApplyOutcome::Replied(at, reply))
+    }
+
+    fn change_rules(&mut self, at: LogId, body: &[u8]) -> Result<ApplyOutcome, String> {
+        let Ok(change) = postcard::from_bytes::<RuleChange>(body) else { return self.undecodable() };
+        self.rules.change(change, self.members.keys().copied());
+        check_level(self.rules.level, &self.config)?;
+        self.enforce_limits();
+        Ok(ApplyOutcome::Replied(at, Bytes::new()))
+    }
+
+    /// Handles an entry that cannot be decoded. Level 1 must skip it, because the releases have done so.
+    fn undecodable(&self) -> Result<ApplyOutcome, String> {
+        if self.rules.level > 1 {
+            return Err(undecodable(self.applied));
+        }
+        log::warn!(target: "nodewright::replicated_log", "entry {} cannot be decoded, and has no effect", self.applied);
+        Ok(ApplyOutcome::Junk)
+    }
+
+    /// Ends the replay of the first release, if there is one.
+    fn choose_lineage(&mut self, keeps_first: bool) -> Result<(), String> {
+        if self.is_undecided()
+            && let Lineage::Undecided { first, is_only_reader } = std::mem::replace(&mut self.lineage, Lineage::Current)
+            && (keeps_first || is_only_reader || self.machines.values().any(|machine| machine.failure().is_some()))
+        {
+            self.lineage = Lineage::Converted { refused_for_room: first.refused_for_room() };
+            self.machines.clear();
+            (self.machines, self.outcomes) = first.convert(self.applied - 1, self.empty_machines())?;
+        }
+        Ok(())
     }
 
     /// Returns whether `number` is the next proposal of `origin`, and records it in that case.
@@ -147,7 +274,7 @@ impl ReplicatedState {
         if turn {
             self.sessions.insert(origin.node, (origin.number, number));
         }
-        turn || planted!(self.twice) && origin.number == incarnation_number && number <= done
+        turn || planted!(self.config.mutant, ApplyTwice) && origin.number == incarnation_number && number <= done
     }
 
     /// Returns the number of applied proposals of `origin`.
@@ -190,7 +317,7 @@ impl ReplicatedState {
             mix(hash ^ mix(node.0 ^ mix(incarnation_number.0)) ^ last)
         });
         let machines = self.machines.values().fold(self.delivered, |hash, machine| mix(hash ^ machine.hash()));
-        mix(sessions ^ self.outcomes.hash().rotate_left(20)) ^ machines
+        mix(sessions ^ self.outcomes.hash().rotate_left(20)) ^ machines ^ self.rules.hash()
     }
 
     /// Captures the current state in a closure that can encode it later.
@@ -213,12 +340,19 @@ impl ReplicatedState {
             machine.snapshot(&mut bytes);
             Box::new(move |out| out.extend_from_slice(&bytes))
         };
+        // A section ties the directory to its service. The releases of level 1 wrote all sections.
+        let machines = self.machines.iter().filter(|(kind, _)| self.used.contains(kind) || self.reader_level() == 1);
         let parts: Vec<(Kind, SnapshotWork)> =
-            self.machines.iter().map(|(kind, machine)| (*kind, part(machine.as_ref()))).collect();
+            machines.map(|(kind, machine)| (*kind, part(machine.as_ref()))).collect();
         let (seats, outcomes) = (self.seats.clone(), self.outcomes.clone());
+        let rules = (self.rules.level > 1).then(|| (RULES, self.rules.clone(), self.first_rules.clone()));
         let bytes = move || {
             let mut out = Vec::new();
             put_head(&mut out, &frame);
+            // The level comes first, because it is the version of all other sections.
+            if let Some(rules) = &rules {
+                put_item(&mut out, |out| put_head(out, rules));
+            }
             put_item(&mut out, |out| {
                 put_head(out, &SEATS);
                 put_head(out, &seats);
@@ -240,41 +374,91 @@ impl ReplicatedState {
         (bytes, long)
     }
 
-    /// The state of a snapshot.
+    /// The state of a snapshot. A snapshot of level 1 holds no limits, and gets `limits`.
     ///
     /// # Errors
     /// The bytes are not a valid snapshot of these state machines.
-    pub(super) fn restored(index: u64, conf: GroupConfig, bytes: &[u8], machines: &Machines) -> Result<Self, String> {
-        let (frame, at) = take_head::<SnapshotHead>(bytes).ok_or("a snapshot's frame does not decode")?;
+    pub(super) fn restored(
+        meta: &SnapshotMeta,
+        bytes: &[u8],
+        limits: &Limits,
+        config: &Config,
+    ) -> Result<Self, String> {
+        let (frame, at) = take_head::<SnapshotHead>(bytes).ok_or_else(|| unreadable("its head"))?;
         let SnapshotHead { founders, members, sessions, keys, delivered } = frame;
         if !founders.is_sound() || members.len() > MEMBERS_MAX {
-            return Err("a snapshot's member list is invalid".into());
+            return Err(unreadable("its member list"));
         }
-        let mut state = ReplicatedState {
-            members,
-            sessions,
-            delivered,
-            conf,
-            applied: index,
-            ..ReplicatedState::founded(founders, machines)
-        };
-        state.seats = VoterEntries::unknown(state.voting()); // default for older snapshots
-        for (key, (index, term), reply) in keys {
-            state.outcomes.insert(&RequestKey { key, request: None }, LogId { index, term }, reply);
-        }
-        let mut items = Items::new(&bytes[at..]);
-        for (_, item) in items.by_ref() {
-            let (kind, body) = take_head::<Kind>(item).ok_or("a snapshot's machine has no name")?;
-            if kind == SEATS {
-                (state.seats, _) = take_head(&item[body..]).ok_or("a snapshot's voter entries do not decode")?;
-            } else if kind == OUTCOMES {
-                state.outcomes = Outcomes::decode(&item[body..]).ok_or("a snapshot's outcomes do not decode")?;
-            } else if let Some(machine) = state.machines.get_mut(&kind) {
-                machine.restore(index, &item[body..])?;
+        let mut sections = sections(&bytes[at..]).ok_or_else(|| unreadable("its sections"))?;
+        let (rules, first_rules) = match sections.remove(&RULES) {
+            Some(section) => {
+                check_level(section.first().copied().unwrap_or(0), config)?;
+                let ((rules, first_rules), _) = take_head(section).ok_or_else(|| unreadable("its limits"))?;
+                (rules, Some(first_rules))
             }
+            None => (Rules { level: 1, limits: limits.clone() }, None),
+        };
+        let (empty, applied, conf) = (ReplicatedState::founded(founders, rules, config), meta.index, meta.conf.clone());
+        let first_rules = first_rules.unwrap_or_else(|| empty.rules.clone());
+        let mut state = ReplicatedState { members, sessions, delivered, conf, applied, first_rules, ..empty };
+        state.seats = match sections.remove(&SEATS) {
+            Some(section) => take_head(section).ok_or_else(|| unreadable("its voters"))?.0,
+            None => VoterEntries::unknown(state.voting()),
+        };
+        if let Some(section) = sections.remove(&OUTCOMES) {
+            state.outcomes = Outcomes::decode(section).ok_or_else(|| unreadable("its outcomes"))?;
+        } else {
+            let mut first = Box::new(FirstRelease::new(state.empty_machines()));
+            for (key, (index, term), reply) in keys {
+                first.remember(key, None, LogId { index, term }, reply.clone());
+                state.outcomes.insert(&RequestKey { key, request: None }, LogId { index, term }, reply);
+            }
+            state.lineage = Lineage::Undecided { first, is_only_reader: false };
         }
-        if items.malformed() { Err("a snapshot ends too early".into()) } else { Ok(state) }
+        sections.into_iter().try_for_each(|(channel, section)| state.restore_machine(channel, section))?;
+        Ok(state)
     }
+
+    fn restore_machine(&mut self, channel: Kind, section: &[u8]) -> Result<(), String> {
+        if self.applied == self.founders.meta().index {
+            return Ok(()); // the first snapshot of a group holds no data
+        }
+        let machine = self.machines.get_mut(&channel).ok_or(LACKS_SERVICE)?;
+        self.used.insert(channel);
+        let mut result = machine.restore(self.applied, section);
+        if let Lineage::Undecided { first, is_only_reader } = &mut self.lineage {
+            *is_only_reader |= result.is_err();
+            result = first.restore(channel, self.applied, section);
+        }
+        result.map_err(|why| unreadable(&why))
+    }
+}
+
+fn sections(bytes: &[u8]) -> Option<BTreeMap<Kind, &[u8]>> {
+    let mut items = Items::new(bytes);
+    let sections: Option<_> =
+        items.by_ref().map(|(_, item)| take_head(item).map(|(tag, at)| (tag, &item[at..]))).collect();
+    sections.filter(|_| !items.malformed())
+}
+
+fn check_level(level: u8, config: &Config) -> Result<(), String> {
+    match config.level_max {
+        max if level > max => {
+            Err(format!("the log has level {level}, this program knows up to {max}: use a newer program"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn unreadable(what: &str) -> String {
+    format!(
+        "a snapshot is intact, but this program cannot read it ({what}): use the version that wrote it, or a newer one"
+    )
+}
+
+/// Returns why a replica stops at an entry.
+pub(super) fn undecodable(index: u64) -> String {
+    format!("this program cannot decode entry {index}, and stops there (nothing is lost): use a newer program")
 }
 
 #[cfg(test)]

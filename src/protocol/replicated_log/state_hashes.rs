@@ -1,4 +1,4 @@
-//! Compares the hashes of the replicas' states at fixed indexes.
+//! Compares the hashes of the replicas' states at fixed indexes. The releases of level 1 take part in this, too.
 
 use super::group::Group;
 use super::message::{LogMessage, Message};
@@ -21,7 +21,7 @@ pub(super) struct StateHashes {
 impl StateHashes {
     /// Sends the hash of the replica `me` to all members, if its state is at a comparison point.
     pub(super) fn share(&mut self, me: u64, state: &ReplicatedState, peers: &Group, cx: &mut Context<'_, impl Host>) {
-        if state.applied.is_multiple_of(HASH_EVERY) {
+        if state.applied.is_multiple_of(HASH_EVERY) && !state.is_undecided() {
             let (index, hash, group) = (state.applied, state.hash(), state.founders.group());
             self.record(me, index, hash);
             for peer in state.members.keys().filter_map(|id| peers.incarnation(*id)) {

@@ -78,6 +78,8 @@ pub(super) struct Wal {
     /// Segments to be removed once the present batch is durable.
     obsolete: Vec<u64>,
     held: bool,
+    #[cfg(feature = "lab")]
+    tears: bool,
 }
 
 struct SyncBatch {
@@ -101,7 +103,15 @@ impl Wal {
             syncing: None,
             obsolete: Vec::new(),
             held: false,
+            #[cfg(feature = "lab")]
+            tears: false,
         }
+    }
+
+    /// Switches the mutant that writes every segment in place.
+    #[cfg(feature = "lab")]
+    pub(super) fn tearing(self, tears: bool) -> Self {
+        Wal { tears, ..self }
     }
 
     /// Continues the log after a start. The obsolete segments are removed once the
@@ -214,7 +224,7 @@ impl Wal {
         self.end.offset = out.len() as u64;
         let file = name(segment);
         let allocate = DiskOp::Allocate { name: file.clone(), bytes: self.segment_bytes.max(out.len() as u64) };
-        if self.obsolete.is_empty() {
+        if planted!(self.tears) || self.obsolete.is_empty() {
             disk(allocate);
             disk(DiskOp::WriteAt { name: file.clone(), offset: 0, bytes: out.into() });
         } else {

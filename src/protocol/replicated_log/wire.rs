@@ -49,6 +49,21 @@ impl WireEntry {
     }
 }
 
+/// What a replica still knows about one entry.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq)]
+pub(super) struct Fingerprint {
+    pub(super) term: Option<u64>,
+    pub(super) checksum: Option<u32>,
+}
+
+impl Fingerprint {
+    /// Returns whether the two entries are known to be different.
+    pub(super) fn differs(self, other: Self) -> bool {
+        self.term.zip(other.term).is_some_and(|(one, other)| one != other)
+            || self.checksum.zip(other.checksum).is_some_and(|(one, other)| one != other)
+    }
+}
+
 /// A message between two engines.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(super) struct WireMessage {

@@ -133,8 +133,15 @@ fn every_start_is_a_later_incarnation_and_two_nodes_do_not_share_a_directory() {
     let kept = fs::read_to_string(dir.path().join("incarnation")).expect("kept");
     assert_eq!(kept.trim(), incarnation.number.0.to_string());
     let second = start(ComponentStack::default(), options()).expect("starts again");
-    assert_eq!(second.incarnation().number.0, incarnation.number.0 + 1);
+    assert!(second.incarnation().number > incarnation.number);
     second.stop();
+    // An older copy of the directory must not reuse numbers, and a clock that went back must not either.
+    for (stored, expected) in [(7, incarnation.number.0..1 << 50), (1u64 << 50, (1 << 50) + 1..(1 << 50) + 2)] {
+        fs::write(dir.path().join("incarnation"), stored.to_string()).expect("written");
+        let node = start(ComponentStack::default(), options()).expect("starts again");
+        assert!(expected.contains(&node.incarnation().number.0));
+        node.stop();
+    }
     fs::write(dir.path().join("incarnation"), "many").expect("written");
     let broken = start(ComponentStack::default(), options());
     assert!(matches!(&broken, Err(RuntimeStartError::Dir(DirError::NoNumber(_)))), "{broken:?}");

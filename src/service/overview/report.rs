@@ -51,6 +51,9 @@ values! {
         /// Each collection with the index of its last change. Only the local node needs the list.
         #[serde(skip)]
         pub collections: Option<Vec<(CollectionOverview, u64)>>,
+        /// Why the replica does not work with some peers. Not sent, because older versions decode this struct.
+        #[serde(skip)]
+        pub conflicts: Vec<String>,
     }
 
     /// The state of a replica.
@@ -76,6 +79,7 @@ pub enum Fact {
     Log(LogFacts),
     /// Numbers of writes since the last answer, by their duration in microseconds.
     WriteTimes(BTreeMap<u64, u64>),
+    Conflicts(Vec<String>),
     Ring(RingFacts),
     Tasks(TaskCounts),
     Collections(Vec<(CollectionOverview, u64)>),

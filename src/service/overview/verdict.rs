@@ -12,6 +12,7 @@ const TOGETHER_MS: u64 = 2000;
 /// Returns the verdict of the first rule that applies.
 pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[NodeOverview]) -> ClusterVerdict {
     let rules = [
+        Evidence::conflict,
         Evidence::majority_lost,
         Evidence::files_out_of_reach,
         Evidence::two_parts,
@@ -58,6 +59,31 @@ struct Evidence<'a> {
 }
 
 impl Evidence<'_> {
+    /// Names a cause that would otherwise look like nodes that are down or catching up.
+    fn conflict(&self) -> Option<ClusterVerdict> {
+        let (survey, has_majority) = (self.survey, self.survey.has_majority());
+        let disabled = survey.all().find_map(|node| Some((&node.name, node.log()?.disabled.as_ref()?)));
+        let (name, why) = match disabled {
+            Some(_) if has_majority => return None,
+            Some(disabled) => disabled,
+            None => survey.all().find_map(|node| Some((&node.name, node.report()?.services.conflicts.first()?)))?,
+        };
+        let (situation, consequence) = match has_majority {
+            true if self.lacks_leader() => (Situation::LogDisabled, "Writes wait."),
+            true => (Situation::LogDisabled, "Writes go on, but not on all nodes."),
+            false => (Situation::MajorityLost, "What is stored stays stored, but no majority takes writes here."),
+        };
+        let headline = match disabled {
+            Some(_) => format!("{} have stopped: {name} no longer takes part.", writes(survey)),
+            None => "Some nodes cannot work together.".into(),
+        };
+        Some(stated(
+            situation,
+            std::slice::from_ref(name),
+            [&headline, &format!("{name} reports: {why}."), consequence, ""],
+        ))
+    }
+
     fn majority_lost(&self) -> Option<ClusterVerdict> {
         let survey = Some(self.survey).filter(|survey| !survey.has_majority())?;
         let up = survey.running_voters();

@@ -8,6 +8,7 @@ use nodewright::service::sharing::peer::{
 };
 use nodewright::sharing::{GrantOptions, PersonId, PictureId, RequestStatus, SharingError};
 use nodewright::sim::{NodeIndex, Setup, World, seeds};
+use nodewright_lab::scenario::changes::Changes;
 use nodewright_lab::scenario::find;
 use nodewright_lab::scenario::sharing::stacks::{PIECE_BYTES, add_peer, entropy, publication, start_cluster};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,8 @@ struct SimulatedCircle {
 impl SimulatedCircle {
     fn new(people: usize) -> Self {
         let mut world = World::new(7);
-        let invitation = start_cluster(&mut world, 3, |time| time.0 / 11_574, None).expect("no faults");
+        let invitation =
+            start_cluster(&mut world, &Changes::new(0), 3, |time| time.0 / 11_574, None).expect("no faults");
         let mut join = |name: String| {
             let profile = Profile::new(&name, invitation.clone(), &mut entropy(&mut world));
             (add_peer(&mut world, &name, &profile, None), profile.identity().id())

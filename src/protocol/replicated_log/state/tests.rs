@@ -1,7 +1,6 @@
 //! The replicated state, entry by entry.
 
 use super::*;
-use std::sync::Arc;
 
 /// Counts what it applies.
 struct Counter(u64);
@@ -28,24 +27,32 @@ impl StateMachine for Counter {
 
 const CHANNEL: Kind = Kind(7);
 
-fn machines() -> Machines {
-    Machines::from([(CHANNEL, Arc::new(|| Box::new(Counter(0)) as Box<dyn StateMachine>) as _)])
+fn config() -> Config {
+    Config::default().machine(CHANNEL, || Box::new(Counter(0)))
+}
+
+fn rules(level: u8) -> Rules {
+    Rules { level, limits: Limits::new() }
+}
+
+fn restore(index: u64, conf: GroupConfig, bytes: &[u8]) -> Result<ReplicatedState, String> {
+    ReplicatedState::restored(&SnapshotMeta { index, term: 1, conf }, bytes, &Limits::new(), &config())
 }
 
 fn state() -> ReplicatedState {
     let founders = InitialMembers::new(vec![GroupMember { replica: 5, node: NodeId(1) }]);
-    ReplicatedState::founded(founders, &machines())
+    ReplicatedState::founded(founders, rules(1), &config())
 }
 
 fn command(incarnation_number: u64, number: u64, key: Option<IdempotencyKey>) -> Bytes {
     let key = key.map(|key| RequestKey::new(key, b"abc"));
     let origin = Incarnation::new(NodeId(1), incarnation_number);
-    EntryHeader { origin, number, key: key.into(), channel: CHANNEL, messages: 0 }.encode(b"abc").into()
+    EntryHeader { origin, number, key: key.into(), channel: CHANNEL, messages: 0 }.encode(1, b"abc").into()
 }
 
 fn applied(state: &mut ReplicatedState, entry: &Bytes) -> Option<u64> {
     let at = LogId { index: state.applied + 1, term: 1 };
-    match state.apply(at, entry) {
+    match state.apply(at, entry).unwrap() {
         ApplyOutcome::Replied(_, reply) => Some(u64::from_le_bytes(reply[..].try_into().expect("eight"))),
         ApplyOutcome::Skipped => None,
         other => panic!("{other:?}"),
@@ -85,8 +92,8 @@ fn a_key_that_was_used_for_another_request_is_refused_and_nothing_is_done() {
         messages: 0,
     };
     let at = LogId { index: 3, term: 1 };
-    let refused = state.apply(at, &other.encode(b"another request").into());
-    assert_eq!(refused, ApplyOutcome::Refused(KeyRefusal::OtherRequest));
+    let refused = state.apply(at, &other.encode(1, b"another request").into());
+    assert_eq!(refused, Ok(ApplyOutcome::Refused(KeyRefusal::OtherRequest)));
     assert_eq!(applied(&mut state, &command(1, 3, None)), Some(6), "the refused request changed nothing");
 }
 
@@ -109,8 +116,7 @@ fn keys_in_logs_and_snapshots_of_earlier_versions_are_read() {
     };
     let mut snapshot = Vec::new();
     put_head(&mut snapshot, &frame);
-    let restored =
-        ReplicatedState::restored(9, state.conf.clone(), &snapshot, &machines()).unwrap_or_else(|why| panic!("{why}"));
+    let restored = restore(9, state.conf.clone(), &snapshot).unwrap_or_else(|why| panic!("{why}"));
     assert_eq!(restored.outcome(43), Some((LogId { index: 9, term: 1 }, "done".into())));
 }
 
@@ -120,16 +126,16 @@ fn a_snapshot_holds_everything_that_the_hash_says() {
     for n in 1..20 {
         applied(&mut state, &command(1, n, (n % 3 == 0).then_some(u128::from(n))));
         if n == 9 {
-            let period = EntryHeader::period(Incarnation::new(NodeId(1), 1)).encode(b"").into();
-            assert_eq!(state.apply(LogId { index: state.applied + 1, term: 1 }, &period), ApplyOutcome::Own);
+            let period = EntryHeader::period(Incarnation::new(NodeId(1), 1)).encode(1, b"").into();
+            assert_eq!(state.apply(LogId { index: state.applied + 1, term: 1 }, &period), Ok(ApplyOutcome::Own));
         }
     }
-    let restored = ReplicatedState::restored(state.applied, state.conf.clone(), &(state.snapshot().0)(), &machines());
+    let restored = restore(state.applied, state.conf.clone(), &(state.snapshot().0)());
     let mut restored = restored.unwrap_or_else(|why| panic!("{why}"));
     assert_eq!(restored.hash(), state.hash());
     assert_eq!(applied(&mut restored, &command(1, 20, Some(3))), Some(9), "keys are part of it");
     assert_eq!(applied(&mut restored, &command(1, 20, None)), None, "numbers are part of it");
-    assert!(ReplicatedState::restored(1, GroupConfig::default(), b"junk", &machines()).is_err());
+    assert!(restore(1, GroupConfig::default(), b"junk").is_err());
 }
 
 #[test]
@@ -139,8 +145,7 @@ fn a_snapshot_tells_since_when_each_votes_and_an_older_one_need_not() {
     let conf = GroupConfig { voters: vec![5, 9], ..GroupConfig::default() };
     state.change(7, Some(&ConfChange { voters: vec![joined], ..ConfChange::default() }), conf.clone());
     let bytes = (state.snapshot().0)();
-    let restored =
-        |bytes: &[u8]| ReplicatedState::restored(8, conf.clone(), bytes, &machines()).map(|state| state.seats);
+    let restored = |bytes: &[u8]| restore(8, conf.clone(), bytes).map(|state| state.seats);
     assert_eq!(restored(&bytes), Ok(state.seats.clone()));
     assert_eq!(state.seats.list().seat(NodeId(4)).map(|seat| seat.since), Some(7));
     let (_, frame) = take_head::<SnapshotHead>(&bytes).expect("a frame");
@@ -152,4 +157,56 @@ fn a_snapshot_tells_since_when_each_votes_and_an_older_one_need_not() {
     }
     assert!(older.len() < bytes.len());
     assert_eq!(restored(&older), Ok(VoterEntries::unknown([NodeId(1), NodeId(4)].into())));
+}
+
+/// Applies the next proposal of the only node.
+fn propose(state: &mut ReplicatedState, channel: Kind, key: StoredKey, body: &[u8]) {
+    let origin = Incarnation::new(NodeId(1), 1);
+    let head = EntryHeader { origin, number: state.done(origin) + 1, key, channel, messages: 0 };
+    state.apply(LogId { index: state.applied + 1, term: 1 }, &head.encode(1, body).into()).unwrap();
+}
+
+fn raise(state: &mut ReplicatedState, confirmed: Vec<u64>) {
+    propose(state, RULES, StoredKey::None, &RuleChange::RaiseLevel { rules: rules(2), confirmed }.encode());
+}
+
+#[test]
+fn the_level_stays_if_a_member_has_not_confirmed() {
+    let (mut state, mut older) = (state(), state());
+    raise(&mut state, vec![6]);
+    propose(&mut older, NO_EFFECT, StoredKey::None, b"");
+    assert_eq!((state.rules().level, state.hash()), (1, older.hash()));
+    raise(&mut state, vec![5, 6]);
+    assert_eq!(state.rules().level, 2);
+}
+
+#[test]
+fn only_level_1_skips_what_it_cannot_decode() {
+    let newer = EntryHeader::period(Incarnation::new(NodeId(1), 1)).encode(3, b"");
+    for entry in [Bytes::from_static(b"\xff"), newer.into()] {
+        let mut state = state();
+        assert_eq!(state.apply(LogId { index: 2, term: 1 }, &entry), Ok(ApplyOutcome::Junk));
+        raise(&mut state, vec![5]);
+        assert_eq!(state.apply(LogId { index: 4, term: 1 }, &entry), Err(undecodable(4)));
+    }
+}
+
+#[test]
+fn a_snapshot_with_an_unknown_section_is_refused() {
+    let mut bytes = (state().snapshot().0)();
+    put_item(&mut bytes, |out| put_head(out, &Kind(8)));
+    assert_eq!(restore(9, state().conf, &bytes).err().as_deref(), Some(LACKS_SERVICE));
+}
+
+#[test]
+fn the_first_newer_entry_chooses_whether_an_old_key_was_forgotten() {
+    for (channel, commands) in [(RULES, 4098), (NO_EFFECT, 4097)] {
+        let bytes = (state().snapshot().0)();
+        let (_, head) = take_head::<SnapshotHead>(&bytes).unwrap();
+        let mut state = restore(1, state().conf, &bytes[..head]).unwrap();
+        (0..=4096).chain([1, 0]).for_each(|key| propose(&mut state, CHANNEL, StoredKey::Key(key), b"x"));
+        assert!(state.is_undecided());
+        propose(&mut state, channel, StoredKey::None, &RuleChange::EndFirstRelease.encode());
+        assert_eq!((state.is_undecided(), state.machines[&CHANNEL].hash()), (false, commands));
+    }
 }

@@ -10,18 +10,20 @@
 pub(super) mod judge;
 mod register;
 
+use super::changes::{Changes, older_copies};
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
 use bytes::Bytes;
-use nodewright::component::{ComponentStack, Factory};
+use nodewright::component::ComponentStack;
 use nodewright::error::CallError;
 use nodewright::id::{Kind, NodeId};
 use nodewright::protocol::replicated_log::{
-    Config, Consistency, Mutant, Propose, Query, ReadStatus, RemoveMember, ReplicaStatus, ReplicatedLog, VOTERS_MAX,
+    Config, Consistency, Mutant, Propose, Query, ReadStatus, RemoveMember, ReplicaStatus, SnapshotInstalled, VOTERS_MAX,
 };
 use nodewright::sim::check::Violation;
 use nodewright::sim::{
-    CallTicket, EventCounts, FaultClass, FaultPlan, NodeIndex, RecurringFault, RunResult, Setup, SurvivingDisk, World,
+    CallTicket, EventCounts, FaultClass, FaultPlan, NodeIndex, RecurringFault, RunResult, Setup, SimTraceEvent,
+    SurvivingDisk, World,
 };
 use nodewright::time::Time;
 use register::CommandRegister;
@@ -37,7 +39,10 @@ struct LogScenario;
 
 const CRASHING: &[FaultClass] = &[FaultClass::Crash];
 
-const GOALS: [Goal; 16] = [
+const GOALS: [Goal; 19] = [
+    Goal { what: "levels raised", by: CRASHING },
+    Goal { what: "levels mixed", by: &[] },
+    Goal { what: "disks older", by: CRASHING },
     Goal { what: "log_leader", by: &[] },
     Goal { what: "acknowledged", by: &[] },
     Goal { what: "reads", by: &[] },
@@ -56,7 +61,7 @@ const GOALS: [Goal; 16] = [
     Goal { what: "partitions", by: &[FaultClass::Partition] },
 ];
 
-const MUTANTS: [(PlantedBug, Mutant); 7] = [
+const MUTANTS: [(PlantedBug, Mutant); 8] = [
     (
         PlantedBug {
             name: "sync-dropped",
@@ -109,10 +114,18 @@ const MUTANTS: [(PlantedBug, Mutant); 7] = [
         PlantedBug { name: "term-forgotten", property: "terms only rise", about: "a new life forgets term and vote" },
         Mutant::TermForgotten,
     ),
+    (
+        PlantedBug {
+            name: "segment-torn",
+            property: "votes are kept",
+            about: "a segment that replaces the log is written in place",
+        },
+        Mutant::SegmentTorn,
+    ),
 ];
 
-const PLANTED: [PlantedBug; 7] =
-    [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0, MUTANTS[5].0, MUTANTS[6].0];
+const PLANTED: [PlantedBug; 8] =
+    [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0, MUTANTS[5].0, MUTANTS[6].0, MUTANTS[7].0];
 
 /// Names of the joining nodes.
 const JOINERS: [&str; 2] = ["zeta", "eta"];
@@ -124,12 +137,9 @@ const TIMEOUT: Duration = millis(3000);
 const CHANNEL: Kind = Kind::of("register");
 
 /// Returns the components of a log node, tuned for short runs: small segments, many snapshots.
-pub fn stack(mutant: Option<Mutant>) -> ComponentStack {
-    let config = move || {
-        let base = Config { segment_bytes: 4096, snapshot_bytes: 2500, traced: true, mutant, ..Config::default() };
-        base.machine(CHANNEL, || Box::new(CommandRegister::default()))
-    };
-    ComponentStack { factories: vec![Factory::new(move || ReplicatedLog::new(config()))] }
+fn stack(mutant: Option<Mutant>, changes: &Changes) -> ComponentStack {
+    let config = Config { segment_bytes: 4096, snapshot_bytes: 2500, traced: true, mutant, ..Config::default() };
+    ComponentStack { factories: vec![changes.log(config.machine(CHANNEL, || Box::new(CommandRegister::default())))] }
 }
 
 /// A call that is not answered yet.
@@ -180,6 +190,10 @@ impl Scenario for LogScenario {
         run.chaos();
         let settled = run.settle();
         let result = judge::judge(&run.world, &run.operations, &run.wiped).and(settled);
+        let mut result = result.and_then(|()| run.changes.judge(&mut run.world, &mut run.counts));
+        if setup.faults.has(FaultClass::Crash) && run.world.len() <= VOTERS_MAX && run.world.rng().u32(..4) == 0 {
+            result = result.and_then(|()| older_copies::put_back(&mut run.world, &mut run.counts));
+        }
         let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
         outcome
@@ -189,6 +203,7 @@ impl Scenario for LogScenario {
 struct LogRun<'a> {
     setup: &'a Setup,
     world: World,
+    changes: Changes,
     operations: Vec<LogOperation>,
     next: u64,
     counts: EventCounts,
@@ -204,9 +219,10 @@ struct LogRun<'a> {
 impl<'a> LogRun<'a> {
     fn new(setup: &'a Setup, mutant: Option<Mutant>) -> Self {
         let mut world = World::new(setup.seed);
+        let changes = Changes::new(setup.seed);
         let mut drawn = world.rng().fork();
         for name in &NAMES[..setup.nodes] {
-            world.add_node(name, stack(mutant));
+            world.add_node(name, stack(mutant, &changes));
         }
         let drawn = faults(setup, &mut drawn);
         world.run_for(millis(4000));
@@ -216,7 +232,7 @@ impl<'a> LogRun<'a> {
             joins = (0..world.rng().usize(1..=2)).map(|_| world.rng().usize(0..=setup.calls)).collect();
         }
         let (counts, wiped, operations) = (EventCounts::new(), Vec::new(), Vec::new());
-        LogRun { setup, world, operations, next: 1, counts, wiped, leaving: None, mutant, joins }
+        LogRun { setup, world, changes, operations, next: 1, counts, wiped, leaving: None, mutant, joins }
     }
 
     fn chaos(&mut self) {
@@ -224,6 +240,7 @@ impl<'a> LogRun<'a> {
         let crashes = self.setup.faults.has(FaultClass::Crash);
         for call in 0..self.setup.calls {
             self.join(call);
+            self.changes.strike(&mut self.world, self.setup);
             for _ in 0..self.world.rng().usize(1..=6) {
                 let there = self.world.all().count();
                 let at = NodeIndex(self.world.rng().usize(0..there));
@@ -237,6 +254,7 @@ impl<'a> LogRun<'a> {
                 1 if crashes => self.wipe(),
                 2 if crashes => self.remove(),
                 3 | 4 if crashes => self.crash_before_sync(),
+                5 if crashes => self.crash_while_log_is_replaced(),
                 _ => {}
             }
             self.replace();
@@ -249,7 +267,7 @@ impl<'a> LogRun<'a> {
     fn join(&mut self, call: usize) {
         for _ in self.joins.extract_if(.., |at| *at == call) {
             let name = JOINERS[self.world.all().count() - self.setup.nodes];
-            self.world.add_joiner(name, stack(self.mutant));
+            self.world.add_joiner(name, stack(self.mutant, &self.changes));
             *self.counts.entry("joiners").or_insert(0) += 1;
         }
     }
@@ -262,6 +280,34 @@ impl<'a> LogRun<'a> {
         self.world.run_until(|world| world.has_unsynced_writes(node), millis(500));
         self.world.crash(node);
         self.world.restart(node, true);
+    }
+
+    /// Lets a node miss enough entries to need a snapshot. Then crashes the node at one of the writes that follow.
+    fn crash_while_log_is_replaced(&mut self) {
+        let there = self.world.len();
+        let node = NodeIndex(self.world.rng().usize(0..there));
+        self.world.crash(node);
+        for _ in 0..6 {
+            (0..5).for_each(|_| self.append(NodeIndex((node.0 + 1) % there)));
+            self.world.run_for(millis(60));
+        }
+        self.world.restart(node, true);
+        let mut seen = self.world.trace().records().len();
+        let installs = |world: &World| {
+            let records = world.trace().records();
+            let mut new = records.iter().skip(std::mem::replace(&mut seen, records.len()));
+            new.any(
+                |it| matches!(&it.what, SimTraceEvent::Published(event) if event.get::<SnapshotInstalled>().is_some()),
+            )
+        };
+        self.world.run_until(installs, millis(1000));
+        for _ in 0..2 {
+            let moment = millis(8).mul_f64(self.world.rng().f64());
+            self.world.run_for(moment);
+            self.world.run_until(|world| world.has_unsynced_writes(node), millis(50));
+            self.world.crash(node);
+            self.world.restart(node, true);
+        }
     }
 
     /// Erases a node's disk, at most once per world, because a majority must keep its synced data.

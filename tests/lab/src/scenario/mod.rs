@@ -20,12 +20,14 @@
 //! | `sharing` | counted views on several devices |
 //! | `overview` | "May I stop this node?" against a real stop |
 //! | `voters` | a delivery's voters change as entries of the log |
+//! | `changes` | other settings, mixed levels and older copies, for the scenarios with a log |
 //! | `chaos` `stacks` | shared helpers: fault injection, and the components of simulated nodes |
 //!
 //! The planted bugs ([`PlantedBug`]) are for a person who wants to see a failure
 //! and for the tests that must catch them.
 
 mod block_sender;
+pub mod changes;
 mod chaos;
 mod core;
 mod delivery;

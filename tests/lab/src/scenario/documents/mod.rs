@@ -14,9 +14,10 @@ mod users;
 use super::log::faults;
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
+use crate::scenario::changes::Changes;
 use collection_watcher::Watcher;
 use nodewright::component::{ComponentStack, Factory};
-use nodewright::protocol::replicated_log::{self as log, Config, ReplicatedLog};
+use nodewright::protocol::replicated_log::{self as log, Config};
 use nodewright::service::documents::{CHANNEL, DocumentState, DocumentStore, IndexSpec, Mutant, StoreLimits};
 use nodewright::sim::check::Violation;
 use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, SurvivingDisk, World};
@@ -60,7 +61,7 @@ pub(super) enum StoreMutant {
     Log(log::Mutant),
 }
 
-const MUTANTS: [(PlantedBug, StoreMutant); 11] = [
+const MUTANTS: [(PlantedBug, StoreMutant); 12] = [
     (
         PlantedBug {
             name: "read-without-quorum",
@@ -129,9 +130,17 @@ const MUTANTS: [(PlantedBug, StoreMutant); 11] = [
         },
         StoreMutant::Store(Mutant::FilterUnchecked),
     ),
+    (
+        PlantedBug {
+            name: "local-limits",
+            property: "equal replays",
+            about: "a replica decides entries by its own memory budget",
+        },
+        StoreMutant::Log(log::Mutant::LocalLimits),
+    ),
 ];
 
-const PLANTED: [PlantedBug; 11] = [
+const PLANTED: [PlantedBug; 12] = [
     MUTANTS[0].0,
     MUTANTS[1].0,
     MUTANTS[2].0,
@@ -143,10 +152,11 @@ const PLANTED: [PlantedBug; 11] = [
     MUTANTS[8].0,
     MUTANTS[9].0,
     MUTANTS[10].0,
+    MUTANTS[11].0,
 ];
 
 /// Returns the components of a document store node, with small limits for short runs.
-fn stack(bug: Option<StoreMutant>, first: bool, history_max: usize) -> ComponentStack {
+fn stack(bug: Option<StoreMutant>, first: bool, history_max: usize, changes: &Changes) -> ComponentStack {
     let (store, log) = match bug {
         Some(StoreMutant::Store(mutant)) => (Some(mutant), None),
         Some(StoreMutant::OfOne(mutant)) => (first.then_some(mutant), None),
@@ -168,7 +178,7 @@ fn stack(bug: Option<StoreMutant>, first: bool, history_max: usize) -> Component
     };
     let names = users::COLLECTIONS.map(str::to_string).to_vec();
     let service = Factory::new(move || DocumentStore::new(names.clone()).planted(store));
-    ComponentStack { factories: vec![Factory::new(move || ReplicatedLog::new(config())), service] }
+    ComponentStack { factories: vec![changes.log(config()), service] }
 }
 
 impl Scenario for DocumentsScenario {
@@ -198,6 +208,10 @@ impl Scenario for DocumentsScenario {
         let settled = run.settle();
         let watched = run.watcher.last_known(&run.users);
         let result = judge::judge(&run.world, &run.users, &run.watcher, &run.wiped).and(settled).and(watched);
+        let replays = run.changes.judge(&mut run.world, &mut run.counts);
+        // Different replays break other properties too. A run reports one, and a planted bug names its own.
+        let is_aimed = planted.is_some_and(|bug| bug.property == "equal replays");
+        let result = if is_aimed { replays.and(result) } else { result.and(replays) };
         run.count();
         let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
@@ -208,6 +222,7 @@ impl Scenario for DocumentsScenario {
 struct DocumentsRun<'a> {
     setup: &'a Setup,
     world: World,
+    changes: Changes,
     users: StoreUsers,
     watcher: Watcher,
     counts: EventCounts,
@@ -217,17 +232,26 @@ struct DocumentsRun<'a> {
 impl<'a> DocumentsRun<'a> {
     fn new(setup: &'a Setup, bug: Option<StoreMutant>) -> Self {
         let mut world = World::new(setup.seed);
+        let changes = Changes::new(setup.seed);
         let mut drawn = world.rng().fork();
         let history_max = if world.rng().bool() { 8 } else { 4096 };
         for (at, name) in NAMES[..setup.nodes].iter().enumerate() {
-            world.add_node(name, stack(bug, at == 0, history_max));
+            world.add_node(name, stack(bug, at == 0, history_max, &changes));
         }
         let drawn = faults(setup, &mut drawn);
         world.run_for(millis(4000));
         let mut users = StoreUsers::new(setup.nodes);
         users.open(&mut world);
         world.set_faults(drawn);
-        DocumentsRun { setup, world, users, watcher: Watcher::default(), counts: EventCounts::new(), wiped: Vec::new() }
+        DocumentsRun {
+            setup,
+            world,
+            changes,
+            users,
+            watcher: Watcher::default(),
+            counts: EventCounts::new(),
+            wiped: Vec::new(),
+        }
     }
 
     fn chaos(&mut self) {
@@ -241,6 +265,7 @@ impl<'a> DocumentsRun<'a> {
                 self.users.create_index(&mut self.world, "docs", IndexSpec::over(["tag"]));
             }
             let pause = Duration::from_nanos(self.world.rng().u64(0..=longest));
+            self.changes.strike(&mut self.world, self.setup);
             self.run_for(pause);
             match self.world.rng().u32(0..30) {
                 0 if crashes => chaos::crash_all(&mut self.world, &mut self.counts),

@@ -16,9 +16,10 @@ mod users;
 use super::log::faults;
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
+use crate::scenario::changes::Changes;
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
-use nodewright::protocol::replicated_log::{Config as LogConfig, ReplicatedLog};
+use nodewright::protocol::replicated_log::Config as LogConfig;
 use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
 use nodewright::service::ring::member::{Config, Mutant, RingMember};
 use nodewright::service::ring::part_store::{self, PartStore};
@@ -88,22 +89,19 @@ const MUTANTS: [(PlantedBug, RingMutant); 3] = [
 const PLANTED: [PlantedBug; 3] = [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0];
 
 /// Returns the components of a ring node, tuned for short runs.
-fn stack(bug: Option<RingMutant>, copies: u8, undo: Duration) -> ComponentStack {
+fn stack(bug: Option<RingMutant>, copies: u8, undo: Duration, changes: &Changes) -> ComponentStack {
     let (member, holder) = match bug {
         Some(RingMutant::Member(mutant)) => (Some(mutant), None),
         Some(RingMutant::Holder(mutant)) => (None, Some(mutant)),
         None => (None, None),
     };
-    let log = || {
-        let small = LogConfig { segment_bytes: 16384, snapshot_bytes: 20_000, ..LogConfig::default() };
-        ReplicatedLog::new(small.machine(CHANNEL, || Box::new(MapState::default())))
-    };
+    let log = LogConfig { segment_bytes: 16384, snapshot_bytes: 20_000, ..LogConfig::default() };
     let config = Config { copies, undo, mutant: member, ..Config::default() };
     let detector = detector::Config::phi(8.0, millis(200));
     ComponentStack {
         factories: vec![
             Factory::new(move || Detector::new(detector)),
-            Factory::new(log),
+            changes.log(log.machine(CHANNEL, || Box::new(MapState::default()))),
             Factory::new(ReplicatedMap::default),
             Factory::new(move || PartStore::planted(holder)),
             Factory::new(move || RingMember::new(config.clone())),
@@ -136,6 +134,7 @@ impl Scenario for RingScenario {
         let mut run = RingRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
         let result = run.settle().and_then(|()| judge::judge(&mut run));
+        let result = result.and_then(|()| run.changes.judge(&mut run.world, &mut run.counts));
         run.users.count(&mut run.counts);
         let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
@@ -146,6 +145,7 @@ impl Scenario for RingScenario {
 pub(super) struct RingRun<'a> {
     setup: &'a Setup,
     world: World,
+    changes: Changes,
     users: RingUsers,
     counts: EventCounts,
     copies: u8,
@@ -165,12 +165,13 @@ pub(super) struct RingRun<'a> {
 impl<'a> RingRun<'a> {
     fn new(setup: &'a Setup, bug: Option<RingMutant>) -> Self {
         let mut world = World::new(setup.seed);
+        let changes = Changes::new(setup.seed);
         let mut drawn = world.rng().fork();
         let copies = world.rng().u8(2..=3);
         let short_undo = world.rng().bool();
         let undo = if short_undo { millis(10_000) } else { millis(600_000) };
         for name in &NAMES[..setup.nodes] {
-            world.add_node(name, stack(bug, copies, undo));
+            world.add_node(name, stack(bug, copies, undo, &changes));
         }
         let drawn = faults(setup, &mut drawn);
         let rots = NodeIndex(world.rng().usize(0..setup.nodes));
@@ -186,6 +187,7 @@ impl<'a> RingRun<'a> {
         RingRun {
             setup,
             world,
+            changes,
             users,
             counts: EventCounts::new(),
             copies,
@@ -211,6 +213,7 @@ impl<'a> RingRun<'a> {
                 self.users.ask_something(&mut self.world);
             }
             let pause = Duration::from_nanos(self.world.rng().u64(0..=longest));
+            self.changes.strike(&mut self.world, self.setup);
             self.run_for(pause);
             match self.world.rng().u32(0..30) {
                 0 if crashes => chaos::crash_all(&mut self.world, &mut self.counts),

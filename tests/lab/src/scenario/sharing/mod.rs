@@ -7,6 +7,7 @@ mod judge;
 pub mod stacks;
 mod users;
 
+use super::changes::Changes;
 use super::log::faults;
 use super::stacks::{chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
@@ -98,12 +99,15 @@ impl Scenario for SharingScenario {
 
 fn run(world: &mut World, setup: &Setup, mutants: Mutants, counts: &mut EventCounts) -> Result<(), Violation> {
     let plan = faults(setup, &mut world.rng().fork());
-    let invitation = stacks::start_cluster(world, setup.nodes, |time| time.0 / 5787, mutants.0).map_err(stuck)?;
+    let changes = Changes::new(setup.seed);
+    let invitation =
+        stacks::start_cluster(world, &changes, setup.nodes, |time| time.0 / 5787, mutants.0).map_err(stuck)?;
     let mut users = SharingUsers::start(world, &invitation, mutants.1).map_err(stuck)?;
     world.set_faults(plan);
     for _ in 0..setup.calls {
         users.change_something(world);
         users.look(world);
+        changes.strike(world, setup);
         strike(world, setup, &users, counts);
     }
     chaos::end(world);
@@ -115,7 +119,8 @@ fn run(world: &mut World, setup: &Setup, mutants: Mutants, counts: &mut EventCou
     counts.insert("displays during faults", users.displays.len() as u64);
     counts.insert("looks unknown", users.unknown_looks);
     counts.insert("revocations", users.is_revoked.into());
-    judge::judge(world, &mut users, counts)
+    judge::judge(world, &mut users, counts)?;
+    changes.judge(world, counts)
 }
 
 /// Lets time pass, perhaps with an aimed fault.

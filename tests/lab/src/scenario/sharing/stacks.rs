@@ -1,10 +1,11 @@
 //! The components of simulated cluster nodes and peers. Channels, signatures and encryption are real.
 
+use crate::scenario::changes::Changes;
 use crate::scenario::stacks::{NAMES, millis};
 use nodewright::component::{ComponentStack, Factory, Time};
 use nodewright::node::sharing::copies_in_ring;
 use nodewright::protocol::failure_detector::{self as detector, Detector};
-use nodewright::protocol::replicated_log::{self as log, ReplicatedLog};
+use nodewright::protocol::replicated_log::{self as log};
 use nodewright::protocol::replicated_map::{self as map, MapState, ReplicatedMap};
 use nodewright::service::ring::member::{self, RingMember};
 use nodewright::service::ring::part_store::PartStore;
@@ -49,6 +50,7 @@ pub fn entropy(world: &mut World) -> Entropy {
 /// Starts a cluster in an empty world, and creates a circle. `clock` can make days pass in virtual seconds.
 pub fn start_cluster(
     world: &mut World,
+    changes: &Changes,
     nodes: usize,
     clock: fn(Time) -> u64,
     mutant: Option<directory::Mutant>,
@@ -72,7 +74,7 @@ pub fn start_cluster(
         };
         let factories = vec![
             Factory::new(|| Detector::new(detector::Config::phi(8.0, millis(200)))),
-            Factory::new(move || ReplicatedLog::new(log.clone())),
+            changes.log(log),
             Factory::new(ReplicatedMap::default),
             Factory::new(|| PartStore::planted(None)),
             Factory::new(|| RingMember::new(member::Config { min_part: PIECE_BYTES.into(), ..Default::default() })),

@@ -1,0 +1,64 @@
+//! The options by which a command finds the nodes of a running cluster.
+
+use super::CliError;
+use crate::error::CallError;
+use crate::transport::Security;
+use crate::transport::client::ClientLink;
+use crate::transport::keys::ClusterSecret;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+
+#[derive(clap::Args)]
+pub(super) struct ClusterArgs {
+    /// Addresses of nodes, separated by commas; the first node that answers is asked
+    #[arg(long, env = "NODEWRIGHT_LISTEN", value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(default_value = "127.0.0.1:8888")]
+    at: Vec<String>,
+    /// File with the cluster secret, if the nodes use one
+    #[arg(long, env = "NODEWRIGHT_SECRET_FILE", value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Directory of `mesh`, or of the `up` command of docs, ring, stego or cloud; replaces --at and --secret-file
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+}
+
+impl ClusterArgs {
+    #[cfg(feature = "replicated_log")]
+    pub(super) fn dir(&self) -> Option<&Path> {
+        self.dir.as_deref()
+    }
+
+    /// Returns the addresses of the nodes, and the credentials for them.
+    pub(super) fn locate(&self) -> Result<(Vec<String>, Security), CliError> {
+        let (addresses, secret_file) = match &self.dir {
+            Some(dir) => {
+                let missing = || CliError::usage(format!("{} has no cluster: start one, or use --at", dir.display()));
+                (addresses_in(dir).ok_or_else(missing)?, Some(dir.join("cluster.secret")))
+            }
+            None => (self.at.clone(), self.secret_file.clone()),
+        };
+        let security = match secret_file {
+            Some(path) => ClientLink::credentials(ClusterSecret::load(&path).map_err(CliError::usage)?)
+                .map_err(CliError::failed)?,
+            None => Security::LoopbackOnly,
+        };
+        Ok((addresses, security))
+    }
+}
+
+pub(super) fn unanswered(error: &CallError) -> String {
+    format!("no node answers: {error}. Start the cluster, or check --dir, --at and --secret-file")
+}
+
+/// Reads the addresses of the nodes from the file that the starting command has written.
+fn addresses_in(dir: &Path) -> Option<Vec<String>> {
+    let read = |name| std::fs::read_to_string(dir.join(name)).ok();
+    if let Some(text) = ["cluster.json", "ring.json", "cloud.json", "mesh.json"].into_iter().find_map(read) {
+        let file: Value = serde_json::from_str(&text).ok()?;
+        let nodes = file.get("nodes").or(file.get("listen"))?.as_array()?;
+        return nodes.iter().map(|node| node.get("listen").unwrap_or(node).as_str().map(String::from)).collect();
+    }
+    let file: toml::Table = read("client.toml")?.parse().ok()?;
+    let servers = file.get("client")?.get("server_addresses")?.as_array()?;
+    servers.iter().map(|server| server.as_str().map(String::from)).collect()
+}

@@ -1,0 +1,169 @@
+//! `nodewright upgrade` and `nodewright limits`: change the rules that all replicas share.
+
+use super::CliError;
+use super::cluster_args::ClusterArgs;
+use super::terminal::Terminal;
+use super::values::duration;
+use crate::error::{CallError, Effect};
+use crate::node::{Node, NodeClient};
+use crate::protocol::replicated_log::{self as log, LEVEL_MAX, LevelRequest, LevelStatus};
+use crate::settings::Setting;
+use crate::words::list;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+/// Raise the cluster level, after all nodes have been restarted with this version
+#[derive(clap::Args)]
+#[command(after_help = "\
+Until this command, a node can go back to the previous version. Afterwards, that version refuses the directories.
+All nodes must be up. Reads and writes go on, and the command is safe to repeat. Use the port on which the nodes
+reach each other, not an HTTP port. --dir also takes the directory of a single node that is not running.
+
+Examples:
+  nodewright upgrade --dir cluster
+  nodewright upgrade --at 10.0.0.1:7000 --secret-file cluster.secret
+
+Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node answers (not done)")]
+pub(crate) struct UpgradeArgs {
+    #[command(flatten)]
+    target: Target,
+    /// Go on although a node warns that it has refused old writes for lack of room; they stay refused for good
+    #[arg(long)]
+    accept_limits: bool,
+}
+
+/// Show or change the limits of a cluster, such as the memory budget of its documents
+#[derive(clap::Args)]
+#[command(after_help = "\
+A new value holds on all nodes, for all later writes, also after restarts. A lower budget deletes nothing. Use the port
+on which the nodes reach each other, not an HTTP port. --dir also takes the directory of a single node that is not running.
+
+Examples:
+  nodewright limits --dir cluster
+  nodewright limits --set documents.bytes_max=4GiB --at 10.0.0.1:7000 --secret-file cluster.secret
+
+Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node answers (not done)")]
+pub(crate) struct LimitsArgs {
+    #[command(flatten)]
+    target: Target,
+    /// The limit to change; the value is a whole number, or a size such as 512MiB or 4GiB
+    #[arg(long, value_name = "NAME=VALUE", value_parser = assignment)]
+    set: Option<(String, u64)>,
+}
+
+#[derive(clap::Args)]
+struct Target {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+    /// Time limit for the request
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
+    timeout: Duration,
+    /// Print the level, the limits and the versions as one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+fn assignment(text: &str) -> Result<(String, u64), String> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE, such as documents.bytes_max=4GiB")?;
+    let value = u64::read(&value.trim().into()).ok_or("write a whole number, which may end in KiB, MiB or GiB")?;
+    Ok((name.trim().into(), value))
+}
+
+pub(crate) fn upgrade(args: &UpgradeArgs, terminal: &Terminal) -> Result<(), CliError> {
+    args.target.run(LevelRequest::Raise { accept_limits: args.accept_limits }, describe, terminal)
+}
+
+pub(crate) fn limits(args: &LimitsArgs, terminal: &Terminal) -> Result<(), CliError> {
+    let request =
+        args.set.clone().map_or(LevelRequest::ReadLatest, |(name, value)| LevelRequest::SetLimit(name, value));
+    let line = |(name, value): (&String, &u64)| match name.contains("bytes") {
+        true => format!("{name} = {value} ({})", crate::words::size(*value)),
+        false => format!("{name} = {value}"),
+    };
+    args.target.run(request, |status| status.limits.iter().map(line).collect::<Vec<_>>().join("\n"), terminal)
+}
+
+/// Describes the level, the versions and the warnings in a few lines.
+pub(super) fn describe(status: &LevelStatus) -> String {
+    let Some(level) = status.level else { return "This node does not know the cluster level.".into() };
+    let mut versions: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for node in &status.nodes {
+        versions.entry(node.version.as_deref().unwrap_or("unknown")).or_default().push(node.name.clone());
+    }
+    let mut text = format!("Cluster level {level}.");
+    text.extend(versions.iter().map(|(version, names)| format!(" Version {version}: {}.", list(names, "and"))));
+    if level < LEVEL_MAX && status.nodes.iter().all(|node| node.level_max >= Some(LEVEL_MAX)) {
+        text += &format!(" All nodes know level {LEVEL_MAX}: `nodewright upgrade` raises it.");
+    }
+    text.extend(status.warnings.iter().map(|warning| format!("\nWarning: {warning}.")));
+    text
+}
+
+impl Target {
+    fn run(
+        &self,
+        request: LevelRequest,
+        text: impl Fn(&LevelStatus) -> String,
+        terminal: &Terminal,
+    ) -> Result<(), CliError> {
+        terminal.progress("waiting for the nodes");
+        let status = match self.cluster.dir().filter(|dir| dir.join(log::NAME).is_dir()) {
+            Some(dir) => self.ask_directory(dir, request),
+            None => self.ask_cluster(&request),
+        };
+        terminal.progress_done();
+        if self.json {
+            terminal.json(&status?)
+        } else {
+            terminal.line(&text(&status?))
+        }
+        Ok(())
+    }
+
+    fn ask_cluster(&self, request: &LevelRequest) -> Result<LevelStatus, CliError> {
+        let (addresses, security) = self.cluster.locate()?;
+        let no_answer = |error| CliError { status: 4, message: super::cluster_args::unanswered(&error) };
+        let mut client = NodeClient::connect(addresses, security).map_err(no_answer)?.timeout(self.timeout);
+        client.request_level(request).map_err(failed)
+    }
+
+    /// Opens the directory of a single node in this process.
+    fn ask_directory(&self, dir: &Path, request: LevelRequest) -> Result<LevelStatus, CliError> {
+        let use_at = |why: String| CliError::failed(format!("{why}. Start the nodes, and use --at (nothing was done)"));
+        let open = |only_reads: bool| {
+            let mut node = Node::new("this store", 0, 1);
+            #[cfg(feature = "documents")]
+            node.has_documents(dir);
+            #[cfg(not(feature = "documents"))]
+            node.has_replicated_log(dir);
+            if only_reads {
+                node.dir_unchanged();
+            }
+            node.id_from(dir).start().map_err(|error| use_at(error.to_string()))
+        };
+        // The first look changes nothing. The directory of a larger cluster must not record this process's limits.
+        let node = open(true)?;
+        let status = node.call(LevelRequest::ReadLatest, self.timeout);
+        node.stop();
+        let status = status.map_err(|why| use_at(format!("{} cannot be opened alone: {why}", dir.display())))?;
+        if let LevelRequest::ReadLatest = request {
+            return Ok(status);
+        }
+        let node = open(false)?;
+        let status = node.call(request, self.timeout);
+        node.stop();
+        status.map_err(failed)
+    }
+}
+
+fn failed(error: CallError) -> CliError {
+    // The name of the request means nothing to an operator.
+    let lacks = "runs version 0.1, or has no replicated log: restart all nodes with this version first";
+    let text = error.to_string().replace(&format!("has no {}", log::REQUEST), lacks);
+    let message = text.replace(&format!("refused {}", log::REQUEST), "says");
+    match error.effect() {
+        Effect::NotDone => CliError::failed(message),
+        _ => CliError { status: 3, message: format!("{message}. The command is safe to repeat") },
+    }
+}

@@ -1,0 +1,164 @@
+//! Finds replicas of the same group whose histories differ.
+//!
+//! Consensus assumes that a majority keeps what it has synced. If older copies of their directories are put back, the
+//! same index and term can hold two different entries, and the engine does not notice. So each replica reports its
+//! [`Position`] at the first contact, and in each round after a change. Two replicas differ if:
+//!
+//! - they have committed different entries at one index, or
+//! - a leader lacks an entry that was committed in its own or an earlier term, or
+//! - their states have different hashes at one index.
+//!
+//! Replicas that differ exchange no entries and no votes, so both keep their data. The side with a majority goes on,
+//! and the other side is disabled. A difference within entries that a snapshot has replaced shows only in the hashes.
+
+use super::engine::Engine;
+use super::group::Group;
+use super::message::{LogMessage, Position};
+use super::signal::Host;
+use super::state::ReplicatedState;
+use crate::component::Context;
+use std::collections::BTreeMap;
+
+/// Rounds after which a replica without a leader yields to a side that has one. A leader without a majority resigns
+/// within 3 rounds, and an election takes up to 4.
+const ROUNDS_TO_YIELD: u32 = 10;
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Histories {
+    /// The newest report of each replica.
+    positions: BTreeMap<u64, Position>,
+    /// For each replica, a reported index that this replica has yet to apply, and the hash there.
+    awaited: BTreeMap<u64, (u64, u64)>,
+    /// The replicas that differ, each with the index at which this was found.
+    differing: BTreeMap<u64, u64>,
+    reported: Option<Position>,
+    rounds_outside: u32,
+}
+
+fn position(engine: &Engine, state: &ReplicatedState) -> Position {
+    Position {
+        term: engine.term(),
+        has_leader: engine.leader() != 0,
+        commit: engine.commit(),
+        entry: engine.fingerprint(engine.commit()),
+        state: (!state.is_undecided()).then(|| (state.applied, state.hash())),
+    }
+}
+
+impl Histories {
+    /// Sends this replica's position to all peers: at a first contact, or if it has changed.
+    pub(super) fn report(
+        &mut self,
+        is_contact: bool,
+        engine: &Engine,
+        state: &ReplicatedState,
+        peers: &Group,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        let now = position(engine, state);
+        if self.reported.replace(now) != Some(now) || is_contact {
+            for replica in peers.replicas() {
+                peers.tell(replica, LogMessage::Position(state.founders.group(), now), cx);
+            }
+        }
+    }
+
+    /// Records a peer's report for the next comparison.
+    pub(super) fn record(&mut self, replica: u64, position: Position) {
+        self.positions.insert(replica, position);
+        // The first index stays, because a replica that lags under load would never reach the newest.
+        if let Some(state) = position.state {
+            self.awaited.entry(replica).or_insert(state);
+        }
+    }
+
+    /// Records a difference that the peer has found.
+    pub(super) fn told(&mut self, replica: u64, index: u64) {
+        self.differing.entry(replica).or_insert(index);
+    }
+
+    /// Forgets a peer that has ended. It may return with another directory.
+    pub(super) fn forget(&mut self, replica: u64) {
+        self.positions.remove(&replica);
+        self.awaited.remove(&replica);
+        self.differing.remove(&replica);
+    }
+
+    /// Compares the log and the state with the newest reports.
+    pub(super) fn compare(
+        &mut self,
+        engine: &Engine,
+        state: &ReplicatedState,
+        peers: &Group,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        let conflict = |theirs: &Position| {
+            let must_have = theirs.commit <= engine.commit() || engine.leads() && theirs.term <= engine.term();
+            if must_have && (theirs.commit > engine.last() || engine.fingerprint(theirs.commit).differs(theirs.entry)) {
+                return Some(theirs.commit);
+            }
+            theirs.state.is_some_and(|theirs| contradicts(state, theirs)).then_some(state.applied)
+        };
+        let found: Vec<_> = self.positions.iter().filter_map(|(id, theirs)| Some((*id, conflict(theirs)?))).collect();
+        for (replica, index) in found {
+            self.found(replica, index, state, peers, cx);
+        }
+        self.applied(state, peers, cx);
+    }
+
+    /// Compares the state with the hashes that wait for its index.
+    pub(super) fn applied(&mut self, state: &ReplicatedState, peers: &Group, cx: &mut Context<'_, impl Host>) {
+        while let Some((&replica, &theirs)) = self.awaited.iter().find(|(_, (index, _))| *index <= state.applied) {
+            self.awaited.remove(&replica);
+            if contradicts(state, theirs) {
+                self.found(replica, state.applied, state, peers, cx);
+            }
+        }
+    }
+
+    fn found(
+        &mut self,
+        replica: u64,
+        index: u64,
+        state: &ReplicatedState,
+        peers: &Group,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        if !self.differs(replica) {
+            self.differing.insert(replica, index);
+            peers.tell(replica, LogMessage::Differs(state.founders.group(), index), cx);
+        }
+    }
+
+    pub(super) fn differs(&self, replica: u64) -> bool {
+        self.differing.contains_key(&replica)
+    }
+
+    /// Returns whether this replica may be on the wrong side. It must neither apply nor answer then.
+    pub(super) fn is_in_doubt(&self, engine: &Engine) -> bool {
+        !self.differing.is_empty() && (engine.leader() == 0 || self.differs(engine.leader()))
+    }
+
+    /// Counts the rounds in which only the other side has a leader.
+    pub(super) fn count_round(&mut self, engine: &Engine) {
+        let others_go_on = self.positions.iter().any(|(replica, it)| it.has_leader && self.differs(*replica));
+        self.rounds_outside = if others_go_on && self.is_in_doubt(engine) { self.rounds_outside + 1 } else { 0 };
+    }
+
+    /// Returns the index of a difference, if this replica's side cannot have the majority.
+    pub(super) fn diverged(&self, voters: &[u64]) -> Option<u64> {
+        let index = self.differing.values().min()?;
+        let against = voters.iter().filter(|voter| self.differs(**voter)).count();
+        (2 * against >= voters.len() || self.rounds_outside >= ROUNDS_TO_YIELD).then_some(*index)
+    }
+
+    /// Lists the replicas that differ, each with the index of the difference.
+    pub(super) fn differing(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.differing.iter().map(|(replica, index)| (*replica, *index))
+    }
+}
+
+fn contradicts(state: &ReplicatedState, (index, hash): (u64, u64)) -> bool {
+    index == state.applied && !state.is_undecided() && hash != state.hash()
+}

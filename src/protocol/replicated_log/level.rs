@@ -1,0 +1,97 @@
+//! The rules by which all replicas decide entries: the cluster level, and the limits of the state machines.
+//!
+//! | level | entries, snapshots and hashes | limits | an entry that cannot be decoded |
+//! |---|---|---|---|
+//! | 1 | those of the release c7e58cf | recorded in each directory | is reported, and has no effect |
+//! | 2 | name their level | replicated | disables the replica |
+//!
+//! A new command, another result of a command, or another state machine needs a new level.
+
+use super::mix::mix;
+use crate::id::Kind;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The highest cluster level that this program knows.
+pub const LEVEL_MAX: u8 = 2;
+/// The channel of [`RuleChange`], and the tag of the snapshot section with the [`Rules`].
+pub(super) const RULES: Kind = Kind::of("replicated_log.rules");
+/// Precedes the level of an entry. Entries of level 1 begin with a number, and postcard never pads a number like this.
+const MARK: [u8; 2] = [0x80, 0];
+
+/// Values of [`StateMachine::limits`](super::StateMachine::limits), by name.
+pub(super) type Limits = BTreeMap<String, u64>;
+
+/// See the module.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub(super) struct Rules {
+    pub(super) level: u8,
+    pub(super) limits: Limits,
+}
+
+/// A command of the log itself.
+#[derive(Serialize, Deserialize, Debug)]
+pub(super) enum RuleChange {
+    /// Ends the entries of the release 4a6ecef. See [`super::first_release`].
+    EndFirstRelease,
+    /// Raises the level, if all members are among the replicas that have marked their directories.
+    RaiseLevel {
+        rules: Rules,
+        confirmed: Vec<u64>,
+    },
+    SetLimits(Limits),
+    /// Sets the limits that have no value yet, for a service that was added after the start of the group.
+    AddLimits(Limits),
+}
+
+impl Rules {
+    /// Applies a committed change in a group with these members.
+    pub(super) fn change(&mut self, change: RuleChange, mut members: impl Iterator<Item = u64>) {
+        match change {
+            RuleChange::RaiseLevel { rules, confirmed } => {
+                if rules.level > self.level && members.all(|member| confirmed.contains(&member)) {
+                    *self = rules;
+                }
+            }
+            RuleChange::SetLimits(limits) if self.level > 1 => self.limits.extend(limits),
+            RuleChange::AddLimits(mut limits) if self.level > 1 => {
+                limits.append(&mut self.limits);
+                self.limits = limits;
+            }
+            RuleChange::EndFirstRelease | RuleChange::SetLimits(_) | RuleChange::AddLimits(_) => {}
+        }
+    }
+
+    /// Returns the share of the rules in the state's hash, which is 0 at level 1.
+    pub(super) fn hash(&self) -> u64 {
+        match self.level {
+            1 => 0,
+            level => self.limits.values().fold(mix(level.into()), |hash, limit| mix(hash ^ limit)),
+        }
+    }
+}
+
+impl RuleChange {
+    pub(super) fn encode(&self) -> bytes::Bytes {
+        let mut out = Vec::new();
+        crate::codec::put_head(&mut out, self);
+        out.into()
+    }
+}
+
+/// Begins an entry of this level.
+pub(super) fn put_mark(out: &mut Vec<u8>, level: u8) {
+    if level > 1 {
+        out.extend([MARK[0], MARK[1], level]);
+    }
+}
+
+/// Returns the level of an entry, and the length of its mark.
+pub(super) fn take_mark(entry: &[u8]) -> (u8, usize) {
+    entry.strip_prefix(&MARK).and_then(<[u8]>::first).map_or((1, 0), |level| (*level, MARK.len() + 1))
+}
+
+/// Returns the first limit that has different values, with both values.
+pub(super) fn difference<'a>(one: &'a Limits, other: &Limits) -> Option<(&'a str, u64, u64)> {
+    one.iter().find_map(|(name, value)| Some((name.as_str(), *value, *other.get(name).filter(|it| *it != value)?)))
+}

@@ -1,0 +1,32 @@
+//! What operators learn about versions, the cluster level and the limits.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The cluster level and the limits, as one node knows them.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LevelStatus {
+    /// The cluster level. `None` while the node is loading, joining or disabled.
+    pub level: Option<u8>,
+    /// The limits in force, such as `documents.bytes_max`. Limits with `bytes` in their name count bytes.
+    pub limits: BTreeMap<String, u64>,
+    /// The members of the replicated log.
+    pub nodes: Vec<NodeVersion>,
+    /// Why this node does not work with some of its peers. Each text names the peer and the remedy.
+    pub conflicts: Vec<String>,
+    /// Other things that an operator should read.
+    pub warnings: Vec<String>,
+}
+
+/// The program that a member runs.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeVersion {
+    /// The name of the node, or its id if the node is not connected.
+    pub name: String,
+    /// The version of Nodewright. `None` if the node is not connected.
+    pub version: Option<String>,
+    /// The highest cluster level that the program knows; 0 for the first release. `None` as for `version`.
+    pub level_max: Option<u8>,
+}

@@ -1,0 +1,269 @@
+//! Versions, levels and limits of the replicated log, in hand-written schedules.
+
+use bytes::Bytes;
+use nodewright::component::ComponentStack;
+use nodewright::error::CallError;
+use nodewright::id::Kind;
+use nodewright::protocol::replicated_log::{
+    Config, Consistency, LevelRequest, LevelStatus, LogId, Propose, Query, QueryOutcome, ReadStatus, ReplicatedLog,
+    StateMachine,
+};
+use nodewright::sim::{NodeIndex, SurvivingDisk, World};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+const SHELF: Kind = Kind(5);
+const RAISE: LevelRequest = LevelRequest::Raise { accept_limits: false };
+const WAIT: Duration = Duration::from_secs(8);
+
+/// Stores bytes while it has room.
+struct Shelf {
+    items: Vec<u8>,
+    program: Program,
+    undecodable: u64,
+}
+
+impl StateMachine for Shelf {
+    fn apply(&mut self, _: LogId, command: &[u8]) -> Bytes {
+        self.undecodable += u64::from(!self.can_decode(command));
+        let fits = self.can_decode(command) && (self.items.len() as u64) < self.program.room;
+        self.items.extend(fits.then_some(command[0]));
+        vec![u8::from(fits)].into()
+    }
+    fn query(&self, _: u64, _: &[u8]) -> QueryOutcome {
+        QueryOutcome::Now(self.items.clone().into())
+    }
+    fn snapshot(&self, out: &mut Vec<u8>) {
+        out.extend(&self.items);
+    }
+    fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
+        self.items = snapshot.into();
+        Ok(())
+    }
+    fn hash(&self) -> u64 {
+        self.items.iter().fold(1, |hash, item| hash.wrapping_mul(257) ^ u64::from(*item))
+    }
+    fn can_decode(&self, command: &[u8]) -> bool {
+        command[0] <= self.program.item_max
+    }
+    fn undecodable(&self) -> u64 {
+        self.undecodable
+    }
+    fn limits(&self) -> Vec<(&'static str, u64)> {
+        vec![("room", self.program.room)]
+    }
+    fn set_limit(&mut self, _: &str, value: u64) -> bool {
+        self.program.room = value;
+        true
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Program {
+    level_max: u8,
+    room: u64,
+    item_max: u8,
+    has_shelf: bool,
+}
+
+const NEW: Program = Program { level_max: 2, room: 100, item_max: 200, has_shelf: true };
+const OLD: Program = Program { level_max: 1, ..NEW };
+
+struct Cluster {
+    world: World,
+    programs: Arc<Mutex<[Program; 3]>>,
+}
+
+impl Cluster {
+    fn new(seed: u64, programs: [Program; 3]) -> Self {
+        let (mut world, programs) = (World::new(seed), Arc::new(Mutex::new(programs)));
+        for (at, name) in ["alpha", "beta", "gamma"].into_iter().enumerate() {
+            let programs = programs.clone();
+            let log = move || {
+                let program = programs.lock().unwrap()[at];
+                let config = Config { level_max: program.level_max, segment_bytes: 4096, ..Config::default() };
+                let shelf = move || Box::new(Shelf { items: vec![], program, undecodable: 0 }) as _;
+                ReplicatedLog::new(if program.has_shelf { config.machine(SHELF, shelf) } else { config })
+            };
+            world.add_node(name, ComponentStack::new(log));
+        }
+        world.run_for(WAIT / 2);
+        Cluster { world, programs }
+    }
+
+    fn restart_with(&mut self, nodes: &[usize], program: Program, disk: SurvivingDisk) {
+        for &node in nodes {
+            self.programs.lock().unwrap()[node] = program;
+            self.world.crash(NodeIndex(node));
+            self.world.restart_with(NodeIndex(node), disk);
+        }
+        self.world.run_for(WAIT / 2);
+    }
+
+    fn restart(&mut self, nodes: &[usize], program: Program) {
+        self.restart_with(nodes, program, SurvivingDisk::All);
+    }
+
+    fn put(&mut self, node: usize, item: u8) -> Result<bool, CallError> {
+        let propose = Propose { channel: SHELF, command: vec![item].into(), key: None };
+        self.world.call(NodeIndex(node), propose, WAIT).map(|done| done.reply[0] == 1)
+    }
+
+    fn items(&mut self, node: usize, level: Consistency) -> Result<Vec<u8>, CallError> {
+        let query = Query { channel: SHELF, query: Bytes::new(), level };
+        self.world.call(NodeIndex(node), query, WAIT).map(|answer| answer.reply.into())
+    }
+
+    #[track_caller]
+    fn all_hold(&mut self, items: &[u8]) {
+        for node in 0..3 {
+            assert_eq!(self.items(node, Consistency::Linearizable).as_deref(), Ok(items), "node {node}");
+        }
+    }
+
+    fn ask(&mut self, node: usize, request: LevelRequest) -> Result<LevelStatus, CallError> {
+        self.world.call(NodeIndex(node), request, WAIT)
+    }
+
+    #[track_caller]
+    fn refuses(&mut self, request: LevelRequest, words: &str) {
+        let answer = self.ask(0, request);
+        assert!(matches!(&answer, Err(CallError::Refused(why)) if why.contains(words)), "{answer:?}");
+    }
+
+    /// Returns why the node is disabled, or an empty text.
+    fn disabled(&mut self, node: usize) -> String {
+        self.world.call(NodeIndex(node), ReadStatus, WAIT).unwrap().unusable.unwrap_or_default()
+    }
+}
+
+#[test]
+fn a_new_group_has_the_highest_level_that_all_founders_know() {
+    for (programs, level) in [([NEW; 3], 2), ([OLD, NEW, NEW], 1), ([NEW, NEW, OLD], 1)] {
+        assert_eq!(Cluster::new(1, programs).ask(1, LevelRequest::Read).unwrap().level, Some(level));
+    }
+}
+
+#[test]
+fn a_refused_upgrade_names_the_node_and_leaves_the_way_back_open() {
+    let mut cluster = Cluster::new(2, [NEW, NEW, OLD]);
+    assert_eq!(cluster.put(0, 1), Ok(true));
+    cluster.refuses(RAISE, "gamma runs version");
+    cluster.refuses(LevelRequest::SetLimit("room".into(), 5), "nodewright upgrade");
+    cluster.restart(&[2], NEW);
+    cluster.world.crash(NodeIndex(1));
+    cluster.refuses(RAISE, "beta does not answer");
+    cluster.restart(&[0, 1, 2], OLD);
+    cluster.all_hold(&[1]);
+}
+
+#[test]
+fn a_crash_or_an_older_program_at_any_moment_of_an_upgrade_loses_nothing() {
+    let mut seen = std::collections::BTreeSet::new();
+    for (moment, victims) in (0..20).flat_map(|moment| [&[0][..], &[1], &[0, 1, 2]].map(|it| (moment, it))) {
+        let mut cluster = Cluster::new(moment, [NEW, NEW, OLD]);
+        cluster.restart(&[2], NEW);
+        assert_eq!(cluster.put(1, 1), Ok(true));
+        cluster.world.call_later(NodeIndex(0), RAISE, WAIT);
+        cluster.world.run_for(Duration::from_millis(10 * moment));
+        cluster.restart(victims, OLD);
+        let is_refused = cluster.disabled(victims[0]).contains("use a newer program");
+        cluster.restart(&[0, 1, 2], NEW);
+        seen.insert((cluster.ask(2, LevelRequest::ReadLatest).unwrap().level, is_refused));
+        assert_eq!(cluster.ask(2, RAISE).map(|status| status.level), Ok(Some(2)));
+        assert_eq!(cluster.put(0, 2), Ok(true));
+        cluster.all_hold(&[1, 2]);
+    }
+    // The older program never opens a directory of level 2.
+    assert_eq!(Vec::from_iter(seen), [(Some(1), false), (Some(1), true), (Some(2), true)]);
+}
+
+#[test]
+fn an_older_program_with_an_empty_directory_is_named_and_stays_outside() {
+    let mut cluster = Cluster::new(3, [NEW; 3]);
+    cluster.restart_with(&[2], OLD, SurvivingDisk::Nothing);
+    assert_eq!(cluster.put(0, 1), Ok(true));
+    assert!(cluster.ask(0, LevelRequest::Read).unwrap().conflicts[0].starts_with("gamma runs version"));
+    assert!(cluster.items(2, Consistency::Stale).is_err());
+    cluster.restart(&[2], NEW);
+    cluster.all_hold(&[1]);
+    cluster.restart(&[2], OLD);
+    assert!(cluster.disabled(2).contains("the directory is of version 2"));
+}
+
+#[test]
+fn no_local_limit_changes_an_outcome() {
+    for program in [OLD, NEW] {
+        let mut cluster = Cluster::new(4, [2, 3, 4].map(|room| Program { room, ..program }));
+        let stored: Vec<u8> = (0..6).filter(|item| cluster.put(usize::from(*item) % 3, *item).unwrap()).collect();
+        assert!((2..=4).contains(&stored.len()));
+        for room in [1, 50] {
+            cluster.restart(&[0, 1, 2], Program { room, ..program });
+            cluster.restart_with(&[1], Program { room, ..program }, SurvivingDisk::Nothing);
+            assert_eq!(cluster.put(1, 9), Ok(false));
+            cluster.all_hold(&stored);
+            assert!(cluster.ask(0, LevelRequest::Read).unwrap().warnings[0].contains("has no effect"));
+        }
+    }
+}
+
+#[test]
+fn a_changed_limit_holds_for_later_writes_only() {
+    let mut cluster = Cluster::new(5, [Program { room: 1, ..NEW }; 3]);
+    assert_eq!((cluster.put(0, 1), cluster.put(0, 2)), (Ok(true), Ok(false)));
+    cluster.refuses(LevelRequest::SetLimit("rooms".into(), 2), "no limit");
+    assert_eq!(cluster.ask(1, LevelRequest::SetLimit("room".into(), 2)).unwrap().limits["room"], 2);
+    assert_eq!((cluster.put(2, 3), cluster.put(2, 4)), (Ok(true), Ok(false)));
+    cluster.restart(&[0, 1, 2], NEW);
+    cluster.all_hold(&[1, 3]);
+}
+
+#[test]
+fn a_service_that_is_added_later_gets_one_limit_and_cannot_be_dropped() {
+    let mut cluster = Cluster::new(6, [Program { has_shelf: false, ..NEW }; 3]);
+    cluster.restart(&[0, 1, 2], Program { room: 1, ..NEW });
+    assert_eq!((cluster.put(0, 1), cluster.put(0, 2)), (Ok(true), Ok(false)));
+    cluster.restart(&[0, 1, 2], Program { has_shelf: false, ..NEW });
+    assert!(cluster.disabled(0).contains("a service that this node does not run"));
+    cluster.restart(&[0, 1, 2], NEW);
+    cluster.all_hold(&[1]);
+}
+
+#[test]
+fn level_2_stops_at_a_command_that_it_cannot_decode() {
+    let mut cluster = Cluster::new(7, [NEW, NEW, Program { item_max: 10, ..NEW }]);
+    assert!(matches!(cluster.put(2, 11), Err(CallError::Refused(_))));
+    assert_eq!(cluster.put(0, 12), Ok(true));
+    cluster.world.run_for(WAIT);
+    assert!(cluster.disabled(2).contains("cannot decode entry"));
+    cluster.restart(&[2], NEW);
+    cluster.all_hold(&[12]);
+}
+
+#[test]
+fn a_node_with_another_history_answers_no_read_from_it() {
+    for new_writes in 0..5 {
+        let mut cluster = Cluster::new(8, [NEW; 3]);
+        cluster.restart(&[0, 1, 2], NEW);
+        assert_eq!((cluster.put(2, 101), cluster.put(2, 102)), (Ok(true), Ok(true)));
+        cluster.world.crash(NodeIndex(2));
+        cluster.restart_with(&[0, 1], NEW, SurvivingDisk::Older);
+        let stored: Vec<u8> = (0..new_writes).filter(|item| cluster.put(0, *item).unwrap()).collect();
+        cluster.world.restart(NodeIndex(2), true);
+        let read = cluster.items(2, Consistency::Linearizable);
+        assert!(matches!(&read, Err(CallError::Refused(why)) if why.contains("Keep this directory")), "{read:?}");
+        assert_eq!(cluster.items(0, Consistency::Linearizable), Ok(stored));
+        (0..2).for_each(|node| cluster.world.crash(NodeIndex(node)));
+        cluster.restart(&[2], NEW);
+        assert!(cluster.items(2, Consistency::Stale).unwrap().starts_with(&[101]), "it has kept its data");
+    }
+}
+
+#[test]
+fn one_older_copy_catches_up_in_an_idle_cluster() {
+    let mut cluster = Cluster::new(9, [NEW; 3]);
+    cluster.restart(&[2], NEW);
+    assert_eq!(cluster.put(2, 1), Ok(true));
+    cluster.restart_with(&[2], NEW, SurvivingDisk::Older);
+    cluster.all_hold(&[1]);
+}
