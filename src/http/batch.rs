@@ -4,6 +4,7 @@ use super::documents::{ReceiptBody, answer, receipt_headers};
 use super::problem::Problem;
 use super::request::HttpRequest;
 use super::server::AppState;
+use crate::service::documents::json::Plain;
 use crate::service::documents::query::{Filter, Patch, Sort};
 use crate::service::documents::{
     BatchWrite, Document, DocumentError, FindAndUpdate, Returned, StoreError, Write, Written,
@@ -31,46 +32,46 @@ struct BatchBody {
 enum BatchOperation {
     Insert {
         collection: String,
-        document: Value,
+        document: Plain,
     },
     Replace {
         collection: String,
-        document: Value,
+        document: Plain,
         revision: Option<u64>,
     },
     Upsert {
         collection: String,
-        document: Value,
+        document: Plain,
     },
     Patch {
         collection: String,
         id: String,
-        patch: Value,
+        patch: Plain,
         revision: Option<u64>,
         #[serde(default)]
         upsert: bool,
     },
     PatchWhere {
         collection: String,
-        filter: Value,
-        patch: Value,
+        filter: Plain,
+        patch: Plain,
         #[serde(default)]
         upsert: bool,
     },
     PatchOne {
         collection: String,
-        filter: Value,
-        patch: Value,
+        filter: Plain,
+        patch: Plain,
         #[serde(default)]
-        sort: Value,
+        sort: Plain,
         #[serde(default)]
         upsert: bool,
     },
     DeleteOne {
         collection: String,
-        filter: Value,
+        filter: Plain,
         #[serde(default)]
-        sort: Value,
+        sort: Plain,
     },
     Delete {
         collection: String,
@@ -79,7 +80,7 @@ enum BatchOperation {
     },
     DeleteWhere {
         collection: String,
-        filter: Value,
+        filter: Plain,
     },
 }
 

@@ -86,7 +86,10 @@ fn of_refusal(why: &StoreError) -> (StatusCode, &'static str) {
         StoreError::Revision { .. } => {
             (StatusCode::PRECONDITION_FAILED, "read the document again, and repeat with its revision")
         }
-        StoreError::Full { .. } => (StatusCode::INSUFFICIENT_STORAGE, "delete something, or raise the memory budget"),
+        StoreError::Full { .. } => (
+            StatusCode::INSUFFICIENT_STORAGE,
+            "delete something, or run `nodewright limits --set documents.bytes_max=SIZE`",
+        ),
         StoreError::Patch { .. } => {
             (StatusCode::UNPROCESSABLE_ENTITY, "read the document, and write a patch that fits it")
         }
@@ -150,7 +153,8 @@ impl From<QueryError> for Problem {
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let mut response = (status, axum::Json(&self)).into_response();
+        let body = serde_json::to_vec(&self).unwrap_or_default(); // plain values cannot fail
+        let mut response = (status, [(header::CONTENT_TYPE, "application/json")], body).into_response();
         let retry = match status {
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => Some("1"),
             _ => None,

@@ -5,20 +5,22 @@ use super::problem::Problem;
 use super::request::HttpRequest;
 use super::routes::json;
 use super::server::AppState;
+use crate::service::documents::json::{Plain, object};
 use crate::service::documents::query::{Filter, Grouping, Patch, Projection, Sort};
 use crate::service::documents::{Find, FindAndUpdate, QueryAnswer, Returned, StoreError, StoreQuery, Write, WriteMany};
 use axum::response::Response;
 use serde::Deserialize;
-use serde_json::{Map, Value, json as value};
+use serde_json::{Value, json as value};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The body of a query. The parts are parsed separately, so that an error can name the invalid part.
 #[derive(Deserialize, Default)]
 #[serde(deny_unknown_fields, default)]
 struct FindBody {
-    filter: Option<Value>,
-    sort: Value,
-    projection: Value,
+    filter: Option<Plain>,
+    sort: Plain,
+    projection: Plain,
     limit: Option<u32>,
     skip: Option<u32>,
     cursor: Option<String>,
@@ -28,7 +30,7 @@ struct FindBody {
     max_examined: Option<u64>,
 }
 
-fn filter(value: Option<&Value>) -> Result<Filter, StoreError> {
+fn filter(value: Option<&Plain>) -> Result<Filter, StoreError> {
     value.map_or(Ok(Filter::default()), |value| Ok(Filter::parse(value)?))
 }
 
@@ -74,7 +76,7 @@ pub(super) async fn count(front: Arc<AppState>, asked: HttpRequest) -> Result<Re
     #[derive(Deserialize, Default)]
     #[serde(deny_unknown_fields, default)]
     struct Body {
-        filter: Option<Value>,
+        filter: Option<Plain>,
         #[serde(alias = "demand_index")]
         require_index: bool,
         #[serde(alias = "examined_max")]
@@ -100,7 +102,7 @@ pub(super) async fn distinct(front: Arc<AppState>, asked: HttpRequest) -> Result
     #[serde(deny_unknown_fields)]
     struct Body {
         field: String,
-        filter: Option<Value>,
+        filter: Option<Plain>,
         #[serde(default)]
         require_index: bool,
         max_examined: Option<u64>,
@@ -114,15 +116,15 @@ pub(super) async fn group(front: Arc<AppState>, asked: HttpRequest) -> Result<Re
     #[derive(Deserialize, Default)]
     #[serde(default)]
     struct Body {
-        filter: Option<Value>,
+        filter: Option<Plain>,
         require_index: bool,
         max_examined: Option<u64>,
         #[serde(flatten)]
-        grouping: Map<String, Value>,
+        grouping: BTreeMap<String, Plain>,
     }
     let Body { filter: wanted, require_index, max_examined, grouping } = asked.json_or_default()?;
     let find = Find { filter: filter(wanted.as_ref())?, require_index, max_examined, ..Find::default() };
-    let query = StoreQuery::Group(asked.param("collection"), find, Grouping::parse(&grouping.into())?);
+    let query = StoreQuery::Group(asked.param("collection"), find, Grouping::parse(&object(grouping).into())?);
     rows(&front, &asked, query, "groups").await
 }
 
@@ -138,12 +140,12 @@ pub(super) async fn find_and_update(front: Arc<AppState>, asked: HttpRequest) ->
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
-        filter: Value,
-        patch: Value,
+        filter: Plain,
+        patch: Plain,
         #[serde(default)]
-        sort: Value,
+        sort: Plain,
         #[serde(default)]
-        projection: Value,
+        projection: Plain,
         #[serde(default)]
         upsert: bool,
         #[serde(default, rename = "return")]
@@ -162,11 +164,11 @@ pub(super) async fn find_and_delete(front: Arc<AppState>, asked: HttpRequest) ->
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
-        filter: Value,
+        filter: Plain,
         #[serde(default)]
-        sort: Value,
+        sort: Plain,
         #[serde(default)]
-        projection: Value,
+        projection: Plain,
     }
     let body: Body = asked.json()?;
     let delete = FindAndUpdate::delete(Filter::parse(&body.filter)?)
@@ -185,8 +187,8 @@ pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Re
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
-        filter: Value,
-        patch: Value,
+        filter: Plain,
+        patch: Plain,
         #[serde(default)]
         upsert: bool,
         #[serde(default)]
@@ -212,8 +214,8 @@ pub(super) async fn delete(front: Arc<AppState>, asked: HttpRequest) -> Result<R
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
     struct Body {
-        filter: Option<Value>,
-        exact: Option<Map<String, Value>>,
+        filter: Option<Plain>,
+        exact: Option<BTreeMap<String, Plain>>,
         #[serde(default)]
         batches: bool,
         after: Option<String>,
@@ -222,7 +224,7 @@ pub(super) async fn delete(front: Arc<AppState>, asked: HttpRequest) -> Result<R
     let Body { filter, exact, batches, after, limit } = asked.json()?;
     let filter = match (filter, exact) {
         (Some(filter), None) => Filter::parse(&filter)?,
-        (None, Some(example)) => Filter::exact(&example)?,
+        (None, Some(example)) => Filter::exact(&object(example))?,
         _ => {
             let why = "either a 'filter' or 'exact' says what is deleted; {\"filter\":{}} is all";
             return Err(Problem::bad("request", why));

@@ -3,6 +3,7 @@
 use super::IDEMPOTENCY_KEY;
 use super::problem::Problem;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
+use crate::service::documents::json;
 use crate::service::documents::query::DEPTH_MAX;
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
@@ -37,7 +38,7 @@ impl HttpRequest {
 
     /// The body as JSON. Documents, filters and patches check their own depth; the parser stops at 128 levels.
     pub(super) fn value(&self) -> Result<Value, Problem> {
-        serde_json::from_slice(&self.body).map_err(|error| {
+        json::parse(&self.body).map_err(|error| {
             if error.to_string().starts_with("recursion limit") {
                 deep()
             } else {

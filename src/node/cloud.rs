@@ -4,13 +4,14 @@ use super::sharing::{draw_landscape, system_entropy};
 use super::{Node, Ring, Running, Steganography};
 use crate::error::Effect;
 use crate::protocol::request::{self, Request};
+use crate::service::documents::json::{Plain, object};
 use crate::service::documents::query::Filter;
 use crate::service::documents::{DocumentError, Find};
 use crate::service::sharing::records::PIECE_BYTES;
 use crate::service::stego::{self, EmbedOptions, Format, PasswordSession, Payload};
 use crate::settings::settings;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use std::path::PathBuf;
 
 /// Maximum size of the data for `Encrypt`. The resulting image must fit into one answer.
@@ -48,7 +49,7 @@ const SERVICES: [(&str, NamedService); 7] = [
         Ok(text(&json!({ "deleted": deleted.map_err(failed)?.value })))
     }),
     ("AddDocument", |node, request| {
-        let added = node.documents().timeout(request.timeout).insert(collection(request)?, data::<Value>(request)?);
+        let added = node.documents().timeout(request.timeout).insert(collection(request)?, data::<Plain>(request)?.0);
         Ok(text(&json!({ "id": added.map_err(failed)?.value.id })))
     }),
     ("DeleteDocument", delete_documents),
@@ -96,7 +97,7 @@ fn encrypt(_: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
 }
 
 fn delete_documents(node: &Running, request: &Request) -> Result<Vec<u8>, ServiceError> {
-    let fields: Map<String, Value> = data(request)?;
+    let fields = object(data(request)?);
     if fields.is_empty() {
         return Err(refused("an empty object matches all documents: use DeleteCollection for that"));
     }

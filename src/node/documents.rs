@@ -3,6 +3,7 @@
 use super::running::Running;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
 use crate::runtime::Pending;
+use crate::service::documents::json;
 use crate::service::documents::query::{Filter, Grouping, Patch, Projection};
 use crate::service::documents::{
     BatchWrite, CollectionOptions, CommandResult, Document, DocumentChanges, DocumentError, DocumentPage, Find,
@@ -403,7 +404,7 @@ impl DocumentsHandle {
     ) -> Result<WriteReceipt<Option<T>>, DocumentError> {
         let receipt = self.write(collection, Write::First(Box::new(update)))?;
         let Written { id, document, .. } = &receipt.value;
-        let value = document.as_ref().map(|it| serde_json::from_slice(it.as_bytes())).transpose().map_err(|error| {
+        let value = document.as_ref().map(|it| json::read(it.as_bytes())).transpose().map_err(|error| {
             DocumentError::Done(format!("'{}' does not fit the type: {error}", id.as_deref().unwrap_or_default()))
         })?;
         Ok(receipt.map(|_| value))
@@ -512,7 +513,7 @@ impl DocumentsHandle {
     fn rows<T: DeserializeOwned>(&self, query: StoreQuery) -> Result<StoreReadResult<Vec<T>>, DocumentError> {
         let answer = self.query(query)?;
         let QueryAnswer::Rows(text) = &answer.value else { return Err(StoreError::Unreadable.into()) };
-        let rows = serde_json::from_str(text);
+        let rows = json::read(text.as_bytes());
         let rows = rows.map_err(|error| DocumentError::NotDone(format!("a result does not fit the type: {error}")))?;
         Ok(answer.map(|_| rows))
     }

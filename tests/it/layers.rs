@@ -475,7 +475,6 @@ const CIRCLES: &[(&str, &[&str])] = &[
         ],
     ),
     ("runtime", &["component_thread", "supervisor"]),
-    ("service::documents", &["snapshot", "store"]),
     ("service::ring::part_store", &["ballast", "compact", "component", "group", "operations"]),
     (
         "service::ring::member",

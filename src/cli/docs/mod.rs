@@ -33,6 +33,7 @@ use super::CliError;
 use super::terminal::Terminal;
 use crate::error::Effect;
 use crate::http::Problem;
+use crate::service::documents::json;
 use clap::Subcommand;
 use serde_json::{Value, json};
 use std::io::Read;
@@ -142,9 +143,9 @@ fn read_json(what: &str, text: &str) -> Result<Value, CliError> {
         std::io::stdin()
             .read_to_string(&mut all)
             .map_err(|error| CliError::failed(format!("standard input: {error}")))?;
-        serde_json::from_str(&all)
+        json::parse(all.as_bytes())
     } else {
-        serde_json::from_str(text)
+        json::parse(text.as_bytes())
     };
     read.map_err(|error| CliError::usage(format!("{what} is not valid JSON: {error} (nothing was done)")))
 }

@@ -63,12 +63,22 @@ pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError>
     Ok(())
 }
 
+/// Returns whether a listed unique index works, although it has duplicates from the first release.
+pub(super) fn has_duplicates(index: &Value) -> bool {
+    index["state"].get("Failed").is_some() && index["entries"] != 0
+}
+
 /// Returns the name of an index, and its state unless the index is ready.
 fn index_text(index: &Value) -> String {
     let (name, state) = (index["spec"]["name"].as_str().unwrap_or_default(), &index["state"]);
+    let holders = &state["Failed"]["holders"];
+    let documents = format!(" in {} and {}", holders[0], holders[1]);
     match state["Refused"].as_str() {
         Some(why) => format!("{name} (not created: {why})"),
-        None if state.get("Failed").is_some() => format!("{name} (not created: duplicate values)"),
+        None if has_duplicates(index) => {
+            format!("{name} (works, but has duplicate values from an earlier version{documents}: change one of them)")
+        }
+        None if state.get("Failed").is_some() => format!("{name} (not created: duplicate values{documents})"),
         None if state.get("Building").is_some() => format!("{name} (being built)"),
         None => name.into(),
     }

@@ -10,6 +10,7 @@ use crate::cli::terminal::Terminal;
 use crate::error::Effect;
 use crate::http::client::{HttpClientRequest, segment};
 use crate::service::documents::DOCUMENT_BYTES_MAX;
+use crate::service::documents::json::parse;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -91,8 +92,7 @@ impl RestorePlan {
         while let Some(line) = lines.next()? {
             number += 1;
             let text = line.strip_suffix(b"\n").unwrap_or(line);
-            let mut value: Value =
-                serde_json::from_slice(text).map_err(|error| format!("line {number} is damaged: {error}"))?;
+            let mut value = parse(text).map_err(|error| format!("line {number} is damaged: {error}"))?;
             if end.is_some() {
                 return Err(format!("line {number} follows the end marker"));
             }
@@ -182,7 +182,7 @@ impl<'a> Restoring<'a, '_> {
     }
 
     fn line(&mut self, number: u64, line: &[u8]) -> Result<(), CliError> {
-        let value: Value = serde_json::from_slice(line).map_err(CliError::failed)?;
+        let value = parse(line).map_err(CliError::failed)?;
         let name = value["c"].as_str().unwrap_or_default();
         if self.plan.collections.get(name).is_none_or(|collection| number < collection.dropped) {
             return Ok(());

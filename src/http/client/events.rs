@@ -4,6 +4,7 @@ use super::connection::{ConnectionError, HttpConnection, whole};
 use super::{HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, judged, nobody};
 use crate::http::problem::Problem;
 use crate::service::documents::DOCUMENT_BYTES_MAX;
+use crate::service::documents::json;
 use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -215,7 +216,7 @@ impl OpenStream {
                 ("data", data) => self.event.data = data.to_string(),
                 ("", "") if !self.event.name.is_empty() => {
                     let PartialEvent { name, token, data } = std::mem::take(&mut self.event);
-                    let data = serde_json::from_str(&data).unwrap_or(Value::Null);
+                    let data = json::parse(data.as_bytes()).unwrap_or(Value::Null);
                     events.push(ServerEvent { name, token, data });
                 }
                 _ => {}

@@ -31,6 +31,7 @@ use super::problem::Problem;
 use super::{HttpLimits, IDEMPOTENCY_KEY, RECEIPT, body};
 use crate::error::Effect;
 use crate::protocol::replicated_log::IdempotencyKey;
+use crate::service::documents::json;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
 use connection::{ConnectionError, HttpConnection};
@@ -141,7 +142,7 @@ impl HttpResponse {
     /// # Errors
     /// The body is not valid JSON, so the server is probably another program.
     pub fn value(&self) -> Result<Value, Problem> {
-        serde_json::from_slice(&self.body).map_err(|error| foreign(&error.to_string()))
+        json::parse(&self.body).map_err(|error| foreign(&error.to_string()))
     }
 
     /// Returns the receipt header of a write.

@@ -28,6 +28,7 @@ pub struct RemoteDocument {
     /// The log index of the document's last change.
     pub revision: u64,
     /// The document.
+    #[serde(deserialize_with = "crate::service::documents::json::value")]
     pub document: Value,
 }
 

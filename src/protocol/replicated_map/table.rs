@@ -14,6 +14,8 @@ pub const HISTORY_MAX: usize = 8192;
 const HISTORY_BYTES_MAX: usize = 8 << 20;
 /// Memory limit of the map: bytes of keys and values, plus 96 per entry. The same on all replicas.
 pub const MEMORY_BYTES_MAX: usize = 64 << 20;
+/// The name of the memory limit among the limits of the log.
+const BYTES_MAX_NAME: &str = "map.bytes_max";
 /// Memory overhead of an entry, in bytes.
 const ENTRY_BYTES: usize = 96;
 /// Maximum number of entries or changes in one answer. `ANSWER_BYTES` is its approximate size limit.
@@ -36,6 +38,10 @@ pub struct MapState {
     history_bytes: usize,
     /// All changes after this index are in the history.
     told_from: u64,
+    /// See [`StateMachine::undecodable`]. Not part of the replicated state.
+    undecodable: u64,
+    /// See [`StateMachine::refused_for_room`]. Not part of the replicated state.
+    refused_for_room: u64,
 }
 
 impl Default for MapState {
@@ -55,11 +61,14 @@ impl MapState {
             history: VecDeque::new(),
             history_bytes: 0,
             told_from: 0,
+            undecodable: 0,
+            refused_for_room: 0,
         }
     }
 
     fn commit(&mut self, index: u64, command: &[u8]) -> TxnOutcome {
         let Ok(transaction) = postcard::from_bytes::<Transaction>(command) else {
+            self.undecodable += 1;
             return TxnOutcome::Refused(TxnError::Unreadable);
         };
         if let Some(refusal) = transaction.refusal() {
@@ -78,6 +87,7 @@ impl MapState {
         });
         let grows: usize = grows.sum();
         if grows > 0 && self.bytes + grows > self.bytes_max {
+            self.refused_for_room += 1;
             return TxnOutcome::Refused(TxnError::Full);
         }
         for operation in transaction.operations {
@@ -245,7 +255,8 @@ impl StateMachine for MapState {
     }
 
     fn restore(&mut self, index: u64, snapshot: &[u8]) -> Result<(), String> {
-        *self = MapState { told_from: index, ..MapState::with_budget(self.bytes_max) };
+        let MapState { undecodable, refused_for_room, .. } = *self;
+        *self = MapState { told_from: index, undecodable, refused_for_room, ..MapState::with_budget(self.bytes_max) };
         let mut items = crate::codec::Items::new(snapshot);
         for (_, item) in items.by_ref() {
             let (key, value, version) =
@@ -260,6 +271,29 @@ impl StateMachine for MapState {
 
     fn hash(&self) -> u64 {
         self.hash
+    }
+
+    fn can_decode(&self, command: &[u8]) -> bool {
+        postcard::from_bytes::<Transaction>(command).is_ok()
+    }
+
+    fn undecodable(&self) -> u64 {
+        self.undecodable
+    }
+
+    fn limits(&self) -> Vec<(&'static str, u64)> {
+        vec![(BYTES_MAX_NAME, self.bytes_max as u64)]
+    }
+
+    fn set_limit(&mut self, name: &str, value: u64) -> bool {
+        if name == BYTES_MAX_NAME {
+            self.bytes_max = usize::try_from(value).unwrap_or(usize::MAX);
+        }
+        name == BYTES_MAX_NAME
+    }
+
+    fn refused_for_room(&self) -> u64 {
+        self.refused_for_room
     }
 }
 

@@ -74,9 +74,14 @@ pub(super) struct ChangeLog {
 }
 
 impl ChangeLog {
-    pub(super) fn push(&mut self, told: LoggedChange, limits: &StoreLimits) {
+    /// Appends a change without dropping older changes.
+    pub(super) fn append(&mut self, told: LoggedChange) {
         *self.counter(&told) += told.bytes();
         self.changes.push_back(told);
+    }
+
+    pub(super) fn push(&mut self, told: LoggedChange, limits: &StoreLimits) {
+        self.append(told);
         while self.changes.len() > limits.history_max
             || self.bytes > limits.history_bytes_max
             || self.large_bytes > LARGE_BYTES_MAX

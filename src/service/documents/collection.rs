@@ -15,6 +15,8 @@ use std::sync::Arc;
 
 /// Memory overhead of a document, in bytes: the tree slot, two counters and handles, and allocator padding.
 const DOCUMENT_BYTES: u64 = 144;
+/// Maximum number of pairs of duplicates in a log line.
+const DUPLICATES_SHOWN: usize = 100;
 
 /// A document with its revision and write time.
 #[derive(Clone, Debug)]
@@ -124,7 +126,7 @@ impl Collection {
                 }
                 if let Some(new) = &new
                     && !blind
-                    && let Some(holder) = index.holder(id, &new_keys)
+                    && let Some(holder) = index.holder(&old_keys, &new_keys)
                 {
                     return Err(index.violation(holder, new));
                 }
@@ -181,6 +183,33 @@ impl Collection {
         self.put(&id, held);
     }
 
+    /// Builds the entries of the indexes from a snapshot, and reports what today's rules would have refused.
+    pub(super) fn fill_indexes(&mut self) {
+        for index in &mut self.indexes {
+            let filled = index.fill(self.documents.iter().map(|(id, held)| (id, &held.document)));
+            self.bytes += index.bytes();
+            let (collection, name) = (&self.name, &index.spec.name);
+            if let Err(why) = filled {
+                log::warn!(
+                    target: "nodewright::documents",
+                    "the index '{name}' of '{collection}' comes from an earlier version and has no effect now; all \
+                     documents are kept: {why}; then create the index again"
+                );
+            }
+            let pairs: Vec<_> =
+                index.duplicates().take(DUPLICATES_SHOWN).map(|(a, b)| format!("{a:?} and {b:?}")).collect();
+            if !pairs.is_empty() {
+                log::warn!(
+                    target: "nodewright::documents",
+                    "the unique index '{name}' of '{collection}' holds values that differed in an earlier version and \
+                     are equal now; all documents are kept, and new duplicates are refused: change or delete one \
+                     document of each pair ({} in all): {}",
+                    index.duplicates().count(), pairs.join(", ")
+                );
+            }
+        }
+    }
+
     /// Returns the ids of documents that have expired when the store's clock shows
     /// `clock`, up to `most` ids.
     pub(super) fn due(&self, clock: u64, most: usize) -> Vec<Arc<str>> {
@@ -191,8 +220,8 @@ impl Collection {
     }
 
     /// Adds the next documents to the first index that is being built: at most `step`
-    /// documents, and about [`BUILD_BYTES`]. The store has `room` free bytes.
-    pub(super) fn build(&mut self, at: u64, step: usize, room: u64) {
+    /// documents, and about [`BUILD_BYTES`]. The store has `room` free bytes. Returns whether they were too few.
+    pub(super) fn build(&mut self, at: u64, step: usize, room: u64) -> bool {
         let Collection { indexes, documents, bytes, changed, .. } = self;
         for index in indexes {
             let BuildProgress::Building(through) = index.progress.clone() else { continue };
@@ -219,8 +248,9 @@ impl Collection {
                 }
                 _ => {}
             }
-            return;
+            return index.lacked_room();
         }
+        false
     }
 
     pub(super) fn is_building(&self) -> bool {
@@ -235,7 +265,7 @@ impl Collection {
             changed: self.changed,
             documents: self.documents.len() as u64,
             bytes: self.bytes,
-            indexes: self.indexes.iter().map(Index::stats).collect(),
+            indexes: self.indexes.iter().map(|index| index.stats(|id| Some(&self.get(id)?.document))).collect(),
         }
     }
 

@@ -300,6 +300,12 @@ impl IndexSpec {
         self.paths().map(|_| ())
     }
 
+    /// Converts an index of the first release, in which a leading sign belonged to the name of a field.
+    pub(crate) fn of_first_release(mut self) -> Self {
+        self.fields.iter_mut().filter(|field| field.starts_with(['-', '+'])).for_each(|field| field.insert(0, '+'));
+        self
+    }
+
     pub(super) fn paths(&self) -> Result<Vec<super::query::Path>, StoreError> {
         self.fields.iter().map(|field| unsigned(field).parse().map_err(StoreError::from)).collect()
     }

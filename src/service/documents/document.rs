@@ -1,6 +1,7 @@
 //! A document: an immutable, shared JSON object, stored as text.
 
 use super::error::StoreError;
+use super::json;
 use super::query::draft::Draft;
 use super::query::patch::is_patch_operator;
 use super::query::text::{WantedFields, members};
@@ -40,10 +41,11 @@ impl Document {
         if let Some(id) = fields.get(ID) {
             check_id(id)?;
         }
-        if let Some(name) = fields.keys().find(|name| is_patch_operator(name)) {
+        if let Some(name) = fields.keys().filter(|name| is_patch_operator(name)).min() {
             return Err(StoreError::Document(format!("'{name}' is an operator: send it as a patch")));
         }
-        Document::from_text(serde_json::to_vec(value).map_err(|error| StoreError::Document(error.to_string()))?)
+        let text = json::normalized(value).and_then(|value| serde_json::to_vec(&value));
+        Document::from_text(text.map_err(|error| StoreError::Document(error.to_string()))?)
     }
 
     /// Checks only the length of compact text.
@@ -84,7 +86,7 @@ impl Document {
     /// # Errors
     /// As [`Document::new`], and if the text is invalid JSON. `NaN` and infinities are invalid.
     pub fn parse(json: &[u8]) -> Result<Self, StoreError> {
-        let value = serde_json::from_slice::<Value>(json);
+        let value = json::parse(json);
         Document::new(&value.map_err(|error| StoreError::Document(format!("it is not valid JSON: {error}")))?)
     }
 
@@ -95,7 +97,7 @@ impl Document {
 
     /// Returns the document as a JSON value. Invalid text, which only a faulty program writes, gives an empty object.
     pub fn value(&self) -> Value {
-        serde_json::from_slice(&self.0).unwrap_or_else(|_| Value::Object(Map::new()))
+        json::parse(&self.0).unwrap_or_else(|_| Value::Object(Map::new()))
     }
 
     /// Returns the `_id` field, if present.
@@ -110,7 +112,7 @@ impl Document {
     /// Returns the document with a valid id. Calls `id` to generate a missing id.
     pub(super) fn with_id(&self, id: impl FnOnce() -> String) -> Result<Self, StoreError> {
         if let Some(text) = self.id_text() {
-            return check_id(&serde_json::from_slice(text).unwrap_or_default()).map(|()| self.clone());
+            return check_id(&json::parse(text).unwrap_or_default()).map(|()| self.clone());
         }
         let mut draft = Draft::new(&self.0);
         if let Draft::Object(fields) = draft.open() {
@@ -220,7 +222,7 @@ impl<'de> Deserialize<'de> for Document {
             }
         }
         match deserializer.is_human_readable() {
-            true => Document::new(&Value::deserialize(deserializer)?).map_err(D::Error::custom),
+            true => Document::new(&json::value(deserializer)?).map_err(D::Error::custom),
             false => deserializer.deserialize_bytes(TextKey),
         }
     }

@@ -58,6 +58,14 @@ impl StoreEntry {
         encoded(&(FORMAT, self))
     }
 
+    /// Returns whether the bytes start like an entry.
+    ///
+    /// Decoding each proposal would copy its documents and compile its patterns once more. That is not needed: only
+    /// [`StoreEntry::encode`] makes proposals, and each part of a command exists only if its encoded form is valid.
+    pub(super) fn is_marked(bytes: &[u8]) -> bool {
+        matches!(bytes, [FORMAT, 0..=3, _, ..])
+    }
+
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()
     }

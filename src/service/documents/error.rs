@@ -58,7 +58,10 @@ pub enum StoreError {
         values: String,
     },
     /// The memory budget is used up.
-    #[error("the store uses {held} of {budget} bytes and has no room for this: delete something, or raise the budget")]
+    #[error(
+        "the store uses {held} of {budget} bytes and has no room for this: delete something, or raise the budget with \
+         `nodewright limits --set documents.bytes_max=SIZE`"
+    )]
     Full {
         /// Bytes in use.
         held: u64,

@@ -1,8 +1,9 @@
-//! Reads log entries that were written before the query language followed MongoDB.
+//! Reads entries of the first release as c7e58cf did. See [`super::first_release`] for all other logs.
 //!
-//! A replica applies its log again at each start. Most old entries have the same effect as before. Some entries may
-//! not: for example, `$unset` used to remove an array element, and null differed from a missing field. At such an
-//! entry, the replica stops instead of changing acknowledged data. When in doubt, these checks stop the replica.
+//! c7e58cf decided these entries by today's rules, and has acknowledged writes on top of the result. So a log that it
+//! has continued must keep that result. It stopped at an entry whose effect may have changed: for example, `$unset` used
+//! to remove an array element, and null differed from a missing field. No result exists for such an entry, so these
+//! checks still stop the replica there.
 
 use super::change_log::ChangeLog;
 use super::collection::{Collection, Collections};
@@ -15,9 +16,9 @@ use super::store_query::Matched;
 use serde_json::Value;
 
 /// The reason for which the replica stops.
-pub(super) const INCOMPATIBLE: &str = "an earlier version has written these documents, and some writes would have \
-    another effect now; no document was changed: run `docs backup` with the earlier version, then `docs restore` with \
-    this version into a new directory";
+pub(super) const INCOMPATIBLE: &str = "the release 4a6ecef and a later release have both written to this log, and \
+    they disagree about the effect of a write; no document was changed: keep this directory, run `docs backup` on a \
+    copy of it with the release that served it last, then `docs restore` with this version into a new directory";
 /// The first byte of a batch with filters.
 const WRITE_MATCHED: u8 = 6;
 /// An entry with more work may have exceeded the earlier limit, which counted the work differently.

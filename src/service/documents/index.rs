@@ -4,6 +4,9 @@
 //! A document has one key for each element of an array field.
 //! The index is built in id order: each log entry after its creation adds some documents. During the build, writes
 //! update the index only for ids that the build has already reached.
+//!
+//! A unique index of the first release may hold *duplicates*: values that differed then and are equal now, such as null
+//! and a missing field. Such an index keeps all documents, serves queries, and refuses further duplicates.
 
 use super::command::{INDEX_FIELDS_MAX, IndexSpec};
 use super::document::Document;
@@ -13,6 +16,7 @@ use super::query::order::encode_text;
 use super::store_query::{IndexState, IndexStats};
 use super::tree::SharedTree;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Memory overhead of an entry, in bytes: the tree slot, two counters and handles.
@@ -21,6 +25,8 @@ const ENTRY_BYTES: u64 = 80;
 const ENTRIES_MAX: u64 = 100_000;
 /// Maximum size of these entries' keys, in bytes.
 const KEY_BYTES_MAX: u64 = 16 << 20;
+/// The reason for a build that the memory budget has ended.
+const NO_ROOM: &str = "the store's memory budget is used up";
 
 /// A secondary index of a collection.
 #[derive(Clone)]
@@ -31,6 +37,8 @@ pub(super) struct Index {
     pub(super) progress: BuildProgress,
     /// For each field, the number of documents with several values. The planner needs these numbers.
     with_many_values: [u64; INDEX_FIELDS_MAX],
+    /// The encoded values that were duplicates when the index was restored.
+    duplicates: Arc<BTreeSet<Vec<u8>>>,
 }
 
 /// The build state of an index.
@@ -56,25 +64,70 @@ pub(super) struct IndexKeys {
     has_many_values: [bool; INDEX_FIELDS_MAX],
 }
 
+impl BuildProgress {
+    /// Returns whether the build has reached this document.
+    pub(super) fn covers(&self, id: &str) -> bool {
+        match self {
+            BuildProgress::Ready => true,
+            BuildProgress::Building(through) => through.as_ref().is_some_and(|through| id <= &**through),
+            BuildProgress::Failed { .. } | BuildProgress::Refused(_) => false,
+        }
+    }
+}
+
 impl Index {
-    pub(super) fn new(spec: IndexSpec) -> Result<Self, StoreError> {
-        let paths = spec.paths()?.into();
-        Ok(Index {
+    /// Creates an index without entries. If the build has begun, [`Index::fill`] must follow.
+    pub(super) fn unfilled(spec: IndexSpec, progress: BuildProgress) -> Self {
+        Index {
+            paths: spec.paths().unwrap_or_default().into(),
             spec: spec.into(),
-            paths,
             entries: SharedTree::default(),
-            progress: BuildProgress::Building(None),
+            progress,
             with_many_values: Default::default(),
+            duplicates: Arc::default(),
+        }
+    }
+
+    /// Adds the entries of all documents that the build has reached. The documents come in the order of their ids.
+    ///
+    /// # Errors
+    /// Today's rules refuse this index of the first release. The index then has no effect, and shows the reason.
+    pub(super) fn fill<'d>(
+        &mut self,
+        documents: impl Iterator<Item = (&'d Arc<str>, &'d Document)>,
+    ) -> Result<(), StoreError> {
+        let filled = self.spec.paths().and_then(|paths| {
+            let (wanted, progress) = (paths.iter().collect(), self.progress.clone());
+            for (id, document) in documents.take_while(|(id, _)| progress.covers(id)) {
+                let keys = self.keys(id, &document.fields(&wanted))?;
+                for values in keys.keys.iter().map(|key| keys.values(key)) {
+                    if self.spec.unique && self.holders(values).next().is_some() {
+                        Arc::make_mut(&mut self.duplicates).insert(values.to_vec());
+                    }
+                }
+                self.replace(id, &IndexKeys::default(), keys);
+            }
+            Ok(())
+        });
+        filled.inspect_err(|why| *self = Index::unfilled((*self.spec).clone(), BuildProgress::Refused(why.to_string())))
+    }
+
+    /// Returns, for each value that is still a duplicate, the first document with each further document.
+    pub(super) fn duplicates(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
+        self.duplicates.iter().flat_map(|values| {
+            let mut holders = self.holders(values);
+            holders.next().into_iter().cycle().zip(holders)
         })
     }
 
     /// Returns whether writes to this document must update the index.
     pub(super) fn covers(&self, id: &str) -> bool {
-        match &self.progress {
-            BuildProgress::Ready => true,
-            BuildProgress::Building(through) => through.as_ref().is_some_and(|through| id <= &**through),
-            BuildProgress::Failed { .. } | BuildProgress::Refused(_) => false,
-        }
+        self.progress.covers(id)
+    }
+
+    /// Returns whether the memory budget has ended the build.
+    pub(super) fn lacked_room(&self) -> bool {
+        matches!(&self.progress, BuildProgress::Refused(why) if why == NO_ROOM)
     }
 
     pub(super) fn has_failed(&self) -> bool {
@@ -115,17 +168,18 @@ impl Index {
         Ok(found)
     }
 
-    /// For a unique index, returns the id of another document with the same values.
-    pub(super) fn holder(&self, id: &str, keys: &IndexKeys) -> Option<&Arc<str>> {
+    /// For a unique index, returns another document with values that a document gains. It may keep its duplicates.
+    pub(super) fn holder(&self, old: &IndexKeys, new: &IndexKeys) -> Option<&Arc<str>> {
         if !self.spec.unique {
             return None;
         }
-        keys.keys.iter().find_map(|key| {
-            let values = &key[..key.len() - keys.id_bytes];
-            // The encoding is prefix-free, so a matching prefix means equal values.
-            let same = self.entries.from(|it| **it < *values).take_while(|(it, _)| it.starts_with(values));
-            same.map(|(_, holder)| holder).find(|holder| &***holder != id)
-        })
+        let mut gained = new.keys.iter().filter(|key| old.keys.binary_search(key).is_err());
+        gained.find_map(|key| self.holders(new.values(key)).next())
+    }
+
+    fn holders<'i>(&'i self, values: &[u8]) -> impl Iterator<Item = &'i Arc<str>> {
+        // The encoding is prefix-free, so a matching prefix means equal values.
+        self.entries.from(|it| **it < *values).take_while(move |(it, _)| it.starts_with(values)).map(|(_, id)| id)
     }
 
     pub(super) fn violation(&self, holder: &str, document: &Value) -> StoreError {
@@ -139,12 +193,7 @@ impl Index {
             None if path.exists(document) => path.values(document).into_iter().cloned().collect(),
             value => value.cloned().unwrap_or_default(),
         };
-        let values: Vec<Value> = self.paths.iter().map(value).collect();
-        let text = serde_json::to_string(&values).unwrap_or_default();
-        match text.char_indices().nth(200) {
-            Some((at, _)) => format!("{}..", &text[..at]),
-            None => text,
-        }
+        shown_values(self.paths.iter().map(value))
     }
 
     /// Replaces the keys of a document. Only the keys that differ change the tree.
@@ -168,8 +217,8 @@ impl Index {
         let mut bytes = 0;
         self.progress = match self.keys(id, &document) {
             Err(why) => BuildProgress::Refused(why.to_string()),
-            Ok(keys) if keys.size() > room => BuildProgress::Refused("the store's memory budget is used up".into()),
-            Ok(keys) => match self.holder(id, &keys) {
+            Ok(keys) if keys.size() > room => BuildProgress::Refused(NO_ROOM.into()),
+            Ok(keys) => match self.holder(&IndexKeys::default(), &keys) {
                 Some(holder) => BuildProgress::Failed {
                     holders: (holder.to_string(), id.to_string()),
                     values: self.values(&document),
@@ -189,23 +238,46 @@ impl Index {
         self.entries.iter().map(|(key, _)| key.len() as u64 + ENTRY_BYTES).sum()
     }
 
-    pub(super) fn stats(&self) -> IndexStats {
-        let entries = self.entries.len() as u64;
-        let state = match &self.progress {
+    /// Returns the state of the build. Duplicates do not count: a program may create its indexes at each start.
+    pub(super) fn state(&self) -> IndexState {
+        match &self.progress {
             BuildProgress::Ready => IndexState::Ready,
             BuildProgress::Refused(why) => IndexState::Refused(why.clone()),
-            BuildProgress::Building(_) => IndexState::Building(entries),
+            BuildProgress::Building(_) => IndexState::Building(self.entries.len() as u64),
             BuildProgress::Failed { holders, values } => {
                 IndexState::Failed { holders: holders.clone(), values: values.clone() }
             }
-        };
-        IndexStats { spec: (*self.spec).clone(), entries, state }
+        }
+    }
+
+    /// Describes the index, with its first duplicate. `document` looks up an id.
+    pub(super) fn stats<'d>(&self, document: impl Fn(&str) -> Option<&'d Document>) -> IndexStats {
+        let duplicate = self.duplicates().next().and_then(|(first, second)| {
+            let values = self.values(&document(second)?.fields(&self.paths.iter().collect()));
+            Some(IndexState::Failed { holders: (first.to_string(), second.to_string()), values })
+        });
+        let state = duplicate.unwrap_or_else(|| self.state());
+        IndexStats { spec: (*self.spec).clone(), entries: self.entries.len() as u64, state }
     }
 }
 
 impl IndexKeys {
+    /// Returns one of these keys without its id.
+    fn values<'k>(&self, key: &'k [u8]) -> &'k [u8] {
+        &key[..key.len() - self.id_bytes]
+    }
+
     /// Returns the size of the index entries in bytes, including overhead.
     pub(super) fn size(&self) -> u64 {
         self.keys.iter().map(|key| key.len() as u64 + ENTRY_BYTES).sum()
+    }
+}
+
+/// Formats values as a JSON list, cut after 200 characters.
+pub(super) fn shown_values(values: impl Iterator<Item = Value>) -> String {
+    let text = values.collect::<Value>().to_string();
+    match text.char_indices().nth(200) {
+        Some((at, _)) => format!("{}..", &text[..at]),
+        None => text,
     }
 }

@@ -61,3 +61,34 @@ impl Default for StoreLimits {
         }
     }
 }
+
+const BYTES_MAX: &str = "documents.bytes_max";
+const HISTORY_MAX: &str = "documents.history_max";
+const HISTORY_BYTES_MAX: &str = "documents.history_bytes_max";
+const BUILD_STEP: &str = "documents.build_step";
+
+impl StoreLimits {
+    /// Returns the limits that influence the outcome of an entry, by name. Writes by filter depend on the history.
+    pub(super) fn replicated(&self) -> Vec<(&'static str, u64)> {
+        vec![
+            (BYTES_MAX, self.bytes_max),
+            (HISTORY_MAX, self.history_max as u64),
+            (HISTORY_BYTES_MAX, self.history_bytes_max as u64),
+            (BUILD_STEP, self.build_step as u64),
+        ]
+    }
+
+    /// Changes one of the [`StoreLimits::replicated`] limits. Returns false for another name.
+    pub(super) fn set(&mut self, name: &str, value: u64) -> bool {
+        let count = usize::try_from(value).unwrap_or(usize::MAX);
+        match name {
+            BYTES_MAX => self.bytes_max = value,
+            HISTORY_MAX => self.history_max = count,
+            HISTORY_BYTES_MAX => self.history_bytes_max = count,
+            // Without progress, the leader would propose build steps forever.
+            BUILD_STEP => self.build_step = count.max(1),
+            _ => return false,
+        }
+        true
+    }
+}

@@ -60,7 +60,9 @@
 //! | `collection` `index` | documents of a collection, and keys of their values |
 //! | `query_plan` `index_scan` `search` | access paths; reading an index in any direction; matching and sorting |
 //! | `query_answer` `results` `cursor` | queries; pages, groups and distinct values; pagination |
-//! | `entry` `encoding` `upload` `first_format` | log entries; large entries in parts; entries of older stores |
+//! | `entry` `encoding` `upload` | log entries; large entries in parts |
+//! | `first_release` `first_format` | entries of 4a6ecef: by its own rules; in a log that c7e58cf has continued |
+//! | `json` | reads JSON, independently of the features of `serde_json` |
 //! | `change_log` | the newest changes, for watches |
 //! | `transaction` `by_filter` | atomic writes; writes by filter |
 //! | `lifetime` | the clock by which documents expire |
@@ -80,8 +82,10 @@ mod entry;
 mod error;
 mod filtered_write;
 mod first_format;
+mod first_release;
 mod index;
 mod index_scan;
+pub(crate) mod json;
 mod lifetime;
 mod limits;
 mod named;

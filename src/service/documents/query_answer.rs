@@ -65,7 +65,7 @@ impl DocumentState {
     fn index_state(&self, collection: &str, name: &str) -> Result<IndexState, StoreError> {
         let index = self.collection(collection)?.indexes.iter().find(|index| index.spec.name == name);
         let missing = || StoreError::NoIndex { collection: collection.to_string(), index: name.to_string() };
-        index.map(|index| index.stats().state).ok_or_else(missing)
+        index.map(|index| index.state()).ok_or_else(missing)
     }
 
     /// Runs a short search on this thread; a long search starts again on the worker pool.

@@ -5,10 +5,7 @@ use super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
 use super::collection::{Collection, Collections, StoredDocument};
 use super::command::{CollectionOptions, IndexSpec};
 use super::document::Document;
-use super::first_format::INCOMPATIBLE;
 use super::index::{BuildProgress, Index};
-use super::limits::StoreLimits;
-use super::store::DocumentState;
 use super::upload::StagedUploads;
 use crate::codec::{Items, put_head, put_item};
 use serde::{Deserialize, Serialize};
@@ -57,27 +54,16 @@ enum SnapshotChange {
     Dropped,
 }
 
-/// The data for a snapshot. Shares its memory with the store's state.
-pub(super) struct SnapshotSource {
-    clock: u64,
-    collections: Collections,
-    history: ChangeLog,
-    uploads: StagedUploads,
+/// The content of a snapshot. Shares its memory with the store's state.
+#[derive(Default)]
+pub(super) struct SnapshotContent {
+    pub(super) clock: u64,
+    pub(super) collections: Collections,
+    pub(super) history: ChangeLog,
+    pub(super) uploads: StagedUploads,
 }
 
-impl DocumentState {
-    /// Captures the current state.
-    pub(super) fn image(&self) -> SnapshotSource {
-        SnapshotSource {
-            clock: self.clock,
-            collections: self.collections.clone(),
-            history: self.history.clone(),
-            uploads: self.uploads.clone(),
-        }
-    }
-}
-
-impl SnapshotSource {
+impl SnapshotContent {
     /// Appends the state.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let mut put = |item: &SnapshotItem| put_item(out, |out| put_head(out, item));
@@ -107,82 +93,68 @@ impl SnapshotSource {
             put(&SnapshotItem::Change { index: *index, collection: collection.to_string(), what });
         }
     }
-}
 
-/// Restores the state from a snapshot.
-///
-/// # Errors
-/// Fails if the snapshot is corrupt or has a newer format.
-pub(super) fn read(limits: StoreLimits, snapshot: &[u8]) -> Result<DocumentState, String> {
-    let mut store = DocumentState::new(limits);
-    let mut open: Option<Collection> = None;
-    let mut items = Items::new(snapshot);
-    for (_, bytes) in items.by_ref() {
-        match postcard::from_bytes::<SnapshotItem>(bytes).map_err(|_| "corrupt item in the document snapshot")? {
-            SnapshotItem::Head { format, .. } if format > FORMAT => {
-                return Err(format!("the documents are of format {format}, this program reads up to {FORMAT}"));
-            }
-            SnapshotItem::Head { clock, history_from, .. } => {
-                store.clock = clock;
-                store.history.from = history_from;
-            }
-            SnapshotItem::Uploads(uploads) => store.uploads = uploads,
-            SnapshotItem::Collection { name, options, created, changed } => {
-                keep(&mut store, open.take());
-                let mut next = Collection::new(name.into(), options, created);
-                next.changed = changed;
-                open = Some(next);
-            }
-            SnapshotItem::Document { id, revision, written, document } => {
-                let collection = open.as_mut().ok_or("a document precedes its collection in the snapshot")?;
-                collection.restore(id.into(), StoredDocument { revision, written, document });
-            }
-            SnapshotItem::Index { spec, progress } => {
-                let collection = open.as_mut().ok_or("an index precedes its collection in the snapshot")?;
-                index(collection, spec, progress)?;
-            }
-            SnapshotItem::Change { index, collection, what } => {
-                keep(&mut store, open.take());
-                let told = told(&store, index, collection, what);
-                store.history.push(told, &limits);
+    /// Reads a snapshot of either release. The indexes have no entries yet.
+    ///
+    /// # Errors
+    /// Fails if the snapshot is corrupt or has a newer format.
+    pub(super) fn read(snapshot: &[u8]) -> Result<Self, String> {
+        let mut store = SnapshotContent::default();
+        let mut open: Option<Collection> = None;
+        let mut items = Items::new(snapshot);
+        for (_, bytes) in items.by_ref() {
+            match postcard::from_bytes::<SnapshotItem>(bytes).map_err(|_| "corrupt item in the document snapshot")? {
+                SnapshotItem::Head { format, .. } if format > FORMAT => {
+                    return Err(format!(
+                        "the documents were written by a newer version (format {format}, this program reads up to \
+                         {FORMAT}): start that version"
+                    ));
+                }
+                SnapshotItem::Head { clock, history_from, .. } => {
+                    store.clock = clock;
+                    store.history.from = history_from;
+                }
+                SnapshotItem::Uploads(uploads) => store.uploads = uploads,
+                SnapshotItem::Collection { name, options, created, changed } => {
+                    keep(&mut store, open.take());
+                    let mut next = Collection::new(name.into(), options, created);
+                    next.changed = changed;
+                    open = Some(next);
+                }
+                SnapshotItem::Document { id, revision, written, document } => {
+                    let collection = open.as_mut().ok_or("a document precedes its collection in the snapshot")?;
+                    collection.restore(id.into(), StoredDocument { revision, written, document });
+                }
+                SnapshotItem::Index { spec, progress } => {
+                    let collection = open.as_mut().ok_or("an index precedes its collection in the snapshot")?;
+                    collection.indexes.push(Index::unfilled(spec, progress));
+                }
+                SnapshotItem::Change { index, collection, what } => {
+                    keep(&mut store, open.take());
+                    let told = told(&store, index, collection, what);
+                    store.history.append(told);
+                }
             }
         }
+        keep(&mut store, open);
+        if items.malformed() { Err("a snapshot of the documents ends too early".into()) } else { Ok(store) }
     }
-    keep(&mut store, open);
-    store.recount();
-    if items.malformed() { Err("a snapshot of the documents ends too early".into()) } else { Ok(store) }
 }
 
-fn keep(store: &mut DocumentState, collection: Option<Collection>) {
+fn keep(store: &mut SnapshotContent, collection: Option<Collection>) {
     if let Some(collection) = collection {
         store.collections.insert(collection.name.clone(), Arc::new(collection));
     }
 }
 
-/// Rebuilds an index up to its saved progress.
-fn index(collection: &mut Collection, spec: IndexSpec, progress: BuildProgress) -> Result<(), String> {
-    let mut index = Index::new(spec).map_err(|why| format!("invalid index in the document snapshot: {why}"))?;
-    index.progress = progress;
-    let saved = index.clone();
-    for (id, held) in collection.documents.iter().take_while(|(id, _)| saved.covers(id)) {
-        collection.bytes += index.take(id, &held.document, u64::MAX);
-        if index.has_failed() {
-            return Err(format!("the index '{}' cannot be built again: {INCOMPATIBLE}", index.spec.name));
-        }
-    }
-    // Use the saved progress: the last indexed document may have been deleted.
-    index.progress = saved.progress;
-    collection.indexes.push(index);
-    Ok(())
-}
-
-/// Restores a change. Shares the document with the state if that revision is still current.
-fn told(store: &DocumentState, index: u64, collection: String, what: SnapshotChange) -> LoggedChange {
+/// Restores a change. Shares the document with the state if the document is still current.
+fn told(store: &SnapshotContent, index: u64, collection: String, what: SnapshotChange) -> LoggedChange {
     let state = store.collections.get(&*collection);
     let collection = state.map_or_else(|| collection.into(), |state| state.name.clone());
     let what = match what {
         SnapshotChange::Put(id, document) => {
-            let held = state.and_then(|state| state.get(&id)).filter(|held| held.revision == index);
+            // A batch can write a document twice, so an equal revision is not enough.
+            let held = state.and_then(|state| state.get(&id)).filter(|held| held.document == document);
             LoggedChangeKind::Put(id.into(), held.map_or(document, |held| held.document.clone()))
         }
         SnapshotChange::Deleted(id) => LoggedChangeKind::Deleted(id.into()),

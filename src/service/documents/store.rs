@@ -9,8 +9,10 @@ use super::cursor::PinnedStates;
 use super::encoding::encoded;
 use super::entry::{FORMAT, PreparedCommand, StoreEntry};
 use super::error::StoreError;
-use super::index::Index;
+use super::first_release::{self, FirstStore};
+use super::index::{BuildProgress, Index};
 use super::limits::StoreLimits;
+use super::snapshot::SnapshotContent;
 use super::store_query::{QueryAnswer, StoreQuery};
 use super::transaction::Transaction;
 use super::upload::StagedUploads;
@@ -41,6 +43,10 @@ pub struct DocumentState {
     pub(super) uploads: StagedUploads,
     /// Whether an entry of the first format may have had another effect than before.
     is_incompatible: bool,
+    /// See [`StateMachine::undecodable`]. Not part of the replicated state.
+    undecodable: u64,
+    /// See [`StateMachine::refused_for_room`]. Not part of the replicated state.
+    refused_for_room: u64,
 }
 
 type StoreResult<T> = Result<T, StoreError>;
@@ -64,14 +70,32 @@ impl DocumentState {
         Ok(Arc::make_mut(found))
     }
 
+    /// Captures the current state.
+    fn image(&self) -> SnapshotContent {
+        SnapshotContent {
+            clock: self.clock,
+            collections: self.collections.clone(),
+            history: self.history.clone(),
+            uploads: self.uploads.clone(),
+        }
+    }
+
+    fn decode(&mut self, entry: &[u8]) -> Option<StoreEntry> {
+        let entry = StoreEntry::decode(entry);
+        self.undecodable += u64::from(entry.is_none());
+        entry
+    }
+
     fn apply_entry(&mut self, at: u64, entry: &[u8]) -> CommandOutcome {
         let (refused, mut work) = (|why| CommandOutcome::Refused { step: 0, why }, Work::new(WRITE_BYTES_MAX));
-        match StoreEntry::decode(entry) {
+        match self.decode(entry) {
             Some(StoreEntry::Command(prepared)) => return self.commit(at, prepared, &mut work),
-            Some(StoreEntry::Assemble { upload, length }) => match self.uploads.assemble(upload, length) {
-                Some(StoreEntry::Command(prepared)) => return self.commit(at, prepared, &mut work),
-                _ => return refused(StoreError::Interrupted),
-            },
+            Some(StoreEntry::Assemble { upload, length }) => {
+                match self.uploads.assemble(upload, length).and_then(|entry| self.decode(&entry)) {
+                    Some(StoreEntry::Command(prepared)) => return self.commit(at, prepared, &mut work),
+                    _ => return refused(StoreError::Interrupted),
+                }
+            }
             Some(StoreEntry::Part { upload, bytes }) => self.uploads.add(at, upload, bytes),
             Some(StoreEntry::Discard(upload)) => _ = self.uploads.remove(upload),
             None => return refused(StoreError::Unreadable),
@@ -149,7 +173,7 @@ impl DocumentState {
         if asked > max {
             return Err(StoreError::TooMany { what: "indexes of a collection".into(), asked, max });
         }
-        let index = Index::new(spec)?;
+        let index = Index::unfilled(spec, BuildProgress::Building(None));
         let collection = self.collection_mut(collection)?;
         collection.indexes.push(index);
         collection.indexes.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
@@ -174,7 +198,8 @@ impl DocumentState {
     /// an entry stays fast.
     fn build(&mut self, at: u64) {
         if let Some(building) = self.collections.values_mut().find(|collection| collection.is_building()) {
-            Arc::make_mut(building).build(at, self.limits.build_step, self.limits.bytes_max.saturating_sub(self.bytes));
+            let room = self.limits.bytes_max.saturating_sub(self.bytes);
+            self.refused_for_room += u64::from(Arc::make_mut(building).build(at, self.limits.build_step, room));
             self.recount();
         }
     }
@@ -211,6 +236,8 @@ impl StateMachine for DocumentState {
             Some(..FORMAT) => self.apply_first_format(at.index, command),
             _ => self.apply_entry(at.index, command),
         };
+        self.refused_for_room +=
+            u64::from(matches!(committed, CommandOutcome::Refused { why: StoreError::Full { .. }, .. }));
         self.uploads.drop_abandoned(at.index);
         let (written, limits) = (self.written, self.limits);
         self.pins.get_mut().age(written, &limits);
@@ -246,11 +273,43 @@ impl StateMachine for DocumentState {
     }
 
     fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
-        *self = super::snapshot::read(self.limits, snapshot)?;
+        let SnapshotContent { clock, mut collections, history, uploads } = SnapshotContent::read(snapshot)?;
+        collections.values_mut().for_each(|collection| Arc::make_mut(collection).fill_indexes());
+        (self.clock, self.collections, self.history, self.uploads) = (clock, collections, history, uploads);
+        (self.written, self.pins, self.is_incompatible) = Default::default();
+        self.recount();
         Ok(())
     }
 
     fn hash(&self) -> u64 {
         self.collections.values().fold(self.clock ^ self.uploads.hash(), |all, collection| mix(all ^ collection.hash()))
+    }
+
+    fn first_release(&self) -> Option<Box<dyn StateMachine>> {
+        Some(Box::new(FirstStore::new(self.limits)))
+    }
+
+    fn is_first_release(&self, command: &[u8]) -> Option<bool> {
+        first_release::is_first_release(command)
+    }
+
+    fn can_decode(&self, command: &[u8]) -> bool {
+        StoreEntry::is_marked(command)
+    }
+
+    fn undecodable(&self) -> u64 {
+        self.undecodable
+    }
+
+    fn limits(&self) -> Vec<(&'static str, u64)> {
+        self.limits.replicated()
+    }
+
+    fn set_limit(&mut self, name: &str, value: u64) -> bool {
+        self.limits.set(name, value)
+    }
+
+    fn refused_for_room(&self) -> u64 {
+        self.refused_for_room
     }
 }

@@ -243,7 +243,7 @@ impl FoundDocument {
     /// # Errors
     /// The document does not fit the type.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, DocumentError> {
-        serde_json::from_slice(self.document.as_bytes()).map_err(|error| {
+        super::json::read(self.document.as_bytes()).map_err(|error| {
             let id = &self.id;
             DocumentError::NotDone(format!("document '{id}' is not a valid {}: {error}", std::any::type_name::<T>()))
         })
@@ -357,6 +357,9 @@ pub enum IndexState {
     Building(u64),
     /// Two documents have the same values, so the unique index was not created. It has no
     /// effect, and is listed until it is dropped or created again.
+    ///
+    /// One exception has [`IndexStats::entries`] above 0: an index of the release 4a6ecef, for which the values
+    /// differed. That index serves queries, refuses new duplicates, and is ready when the last duplicate is gone.
     Failed {
         /// Ids of the two documents.
         holders: (String, String),

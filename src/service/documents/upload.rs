@@ -107,9 +107,9 @@ impl StagedUploads {
     }
 
     /// Deletes an upload and returns its entry; `None` if parts are missing.
-    pub(super) fn assemble(&mut self, id: UploadId, length: u64) -> Option<StoreEntry> {
+    pub(super) fn assemble(&mut self, id: UploadId, length: u64) -> Option<Vec<u8>> {
         let entry = self.remove(id).concat();
-        if entry.len() as u64 == length { StoreEntry::decode(&entry) } else { None }
+        (entry.len() as u64 == length).then_some(entry)
     }
 
     pub(super) fn drop_abandoned(&mut self, at: u64) {

@@ -270,3 +270,51 @@ fn long_lists_come_in_pages_and_forgotten_deletions_restart_the_feed() -> Result
     assert_eq!((after.restart, after.changes.len()), (true, 4));
     Ok(())
 }
+
+#[test]
+fn a_snapshot_and_the_rest_of_the_log_equal_the_live_directory() {
+    let snapshot = |state: &DirectoryState| {
+        let mut bytes = Vec::new();
+        state.snapshot(&mut bytes);
+        bytes
+    };
+    let circle = TestCircle::new();
+    for seed in 0..20 {
+        let (mut live, mut restored) = (circle.state.clone(), circle.state.clone());
+        let (mut rng, mut now) = (fastrand::Rng::with_seed(seed), 0);
+        for index in 100..160 {
+            let (version, ticket) =
+                loan(&live, circle.runs[VIEWER].0).map_or((0, 0), |it| (it.terms().version, it.reserved));
+            let (run, action) = match rng.u8(..30) {
+                0 => (OWNER, Action::Withdraw(PICTURE)),
+                1..3 => (OWNER, circle.revocation()),
+                3..8 => (
+                    OWNER,
+                    circle.grant(Terms { until: Some(now + 2_000_000), ..circle.terms(version + 1, ticket + 2) }),
+                ),
+                8..12 => (rng.usize(VIEWER..=OTHER), Action::Request { picture: PICTURE, views: 3 }),
+                12..21 => (VIEWER, Action::Reserve(PICTURE)),
+                _ => (VIEWER, Action::Open { picture: PICTURE, ticket, version }),
+            };
+            now += rng.u64(..500_000);
+            // Some numbers repeat, so that the sessions matter.
+            let change = circle.command(run, index - rng.u64(..2), action);
+            let (at, entry) = (LogId { index, term: 1 }, encode(&DirectoryEntry { now, copy_quota: None, change }));
+            assert!(live.can_decode(&entry));
+            assert_eq!(live.apply(at, &entry), restored.apply(at, &entry), "seed {seed}");
+            if rng.bool() {
+                let bytes = snapshot(&std::mem::take(&mut restored));
+                restored.restore(index, &bytes).expect("its own");
+            }
+            assert!(live.hash() == restored.hash() && snapshot(&live) == snapshot(&restored), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn entries_and_snapshots_of_a_newer_version_are_noticed() {
+    let (mut state, unknown) = (DirectoryState::default(), [0, 0, 99]);
+    state.apply(LogId { index: 1, term: 1 }, &unknown);
+    assert_eq!((state.can_decode(&unknown), state.undecodable()), (false, 1));
+    assert!(state.restore(1, &[2, 0, 0]).is_err_and(|why| why.contains("written by a newer version")));
+}

@@ -1,6 +1,6 @@
 //! Reads the documents of a JSON file, one at a time.
 
-use crate::service::documents::DOCUMENT_BYTES_MAX;
+use crate::service::documents::{DOCUMENT_BYTES_MAX, json};
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 use std::fmt;
@@ -123,7 +123,7 @@ impl<R: Read> DocumentReader<R> {
         let length = self.document_length()?;
         let document = serde_json::from_slice(&self.unread()[..length]).map_err(|error| self.invalid(&error))?;
         self.consume(length);
-        Ok(document)
+        Ok(json::object(document))
     }
 
     /// Reads until the buffer holds a whole document. Builds no values, because values need much more memory than text.

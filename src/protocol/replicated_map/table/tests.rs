@@ -103,12 +103,26 @@ fn a_watch_hears_every_change_and_when_some_are_gone() {
     assert!(table.history.len() <= HISTORY_MAX);
 }
 
+#[test]
+fn a_map_above_its_lowered_budget_keeps_everything_and_allows_deletes() {
+    let (mut table, mut snapshot) = (MapState::default(), Vec::new());
+    commit(&mut table, 1, put("a", "1").put("b", "2"));
+    assert!(table.set_limit("map.bytes_max", 1) && !table.set_limit("other", 2) && !table.can_decode(&[1, 9]));
+    assert_eq!(commit(&mut table, 2, put("c", "3")), TxnOutcome::Refused(TxnError::Full));
+    table.apply(LogId { index: 3, term: 1 }, &[1, 9]);
+    table.snapshot(&mut snapshot);
+    table.restore(3, &snapshot).expect("its own");
+    assert_eq!(commit(&mut table, 4, Transaction::default().delete("a")), TxnOutcome::Done { version: 4 });
+    assert_eq!((table.entries.len(), table.refused_for_room(), table.undecodable()), (1, 1, 1));
+    assert_eq!(table.limits(), [("map.bytes_max", 1)]);
+}
+
 proptest! {
     /// The same commands give the same hash, also over a snapshot, and what is
     /// watched adds up to the state.
     #[test]
     fn hash_snapshot_and_watch_agree(steps in prop::collection::vec((0u8..6, 0u8..4, any::<bool>()), 1..60), cut in 0usize..60) {
-        let (mut one, mut two) = (MapState::default(), MapState::default());
+        let (mut one, mut two) = (MapState::with_budget(500), MapState::with_budget(500));
         let mut seen: BTreeMap<Bytes, Bytes> = BTreeMap::new();
         let mut after = 0;
         for (n, (key, value, delete)) in steps.iter().enumerate() {
@@ -122,9 +136,12 @@ proptest! {
             if n == cut {
                 let mut snapshot = Vec::new();
                 two.snapshot(&mut snapshot);
+                two = MapState::with_budget(1);
                 two.restore(index, &snapshot).expect("its own");
+                prop_assert!(one.limits().into_iter().all(|(name, value)| two.set_limit(name, value)));
             }
             prop_assert_eq!(one.hash(), two.hash());
+            prop_assert!(one.entries == two.entries && one.bytes == two.bytes);
             if let Some(MapChanges::Changes { changes, through }) = one.watch(index, &Bytes::new(), after, 3) {
                 after = through;
                 for change in changes {

@@ -218,7 +218,10 @@ fn calculate<'t>(
     result: impl Fn(&Number) -> Option<Number>,
 ) -> Result<(), PatchError> {
     let field = field(path, document, b"0")?;
-    let old = serde_json::from_slice(&field.text()).map_err(|_| wrong_type(path, field, "a number"))?;
+    let is_number = matches!(field.text().first(), Some(b'-' | b'0'..=b'9'));
+    let Some(Value::Number(old)) = is_number.then(|| field.value()) else {
+        return Err(wrong_type(path, field, "a number"));
+    };
     *field = Draft::scalar(result(&old).ok_or_else(|| PatchError::Overflow { path: path.to_string() })?);
     Ok(())
 }

@@ -3,7 +3,7 @@
 use super::condition::{Condition, Test};
 use super::filter_parser::{FilterCost, FilterParser};
 use super::path::Path;
-use super::{QueryError, as_json, too_deep};
+use super::{QueryError, as_json, checked};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
@@ -57,12 +57,10 @@ impl Filter {
     /// # Errors
     /// Fails if the filter is malformed or exceeds a limit.
     pub fn parse(value: &Value) -> Result<Self, QueryError> {
-        if too_deep(value) {
-            return Err(QueryError::TooDeep { what: "the filter" });
-        }
+        let source = checked(value, "the filter")?.into_owned();
         let mut parser = FilterParser::default();
-        let condition = parser.filter(value)?;
-        Ok(Self(Arc::new(ParsedFilter { source: value.clone(), condition, cost: parser.cost() })))
+        let condition = parser.filter(&source)?;
+        Ok(Self(Arc::new(ParsedFilter { source, condition, cost: parser.cost() })))
     }
 
     /// Creates a filter that matches documents that are equal to `example` in all of its fields. The keys of

@@ -4,7 +4,7 @@ use super::number::Total;
 use super::order::{compare, encoded};
 use super::path::{Path, PathSegment};
 use super::sort::Sort;
-use super::{ID, QueryError, as_json, memory};
+use super::{ID, QueryError, VALUE_BYTES, as_json, checked, memory};
 use serde_json::{Map, Number, Value, json};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -94,6 +94,7 @@ impl Grouping {
     /// # Errors
     /// Fails if the grouping is malformed or exceeds a limit.
     pub fn parse(value: &Value) -> Result<Self, QueryError> {
+        let value = &*checked(value, "the grouping")?;
         let shape = |what, wants| QueryError::Shape { what, wants };
         let is_known = |name: &String| ["unwind", "by", "fields", "sort", "limit"].contains(&name.as_str());
         if !value.as_object().is_some_and(|members| members.keys().all(is_known)) {
@@ -207,7 +208,7 @@ impl<'g> Groups<'g> {
     pub(crate) fn add(&mut self, document: &Value) {
         let (id, fields) = (self.grouping.id_of(document), &self.grouping.fields);
         let (_, states) = self.groups.entry(encoded(&id)).or_insert_with_key(|key| {
-            let of_fields: usize = fields.iter().map(|(name, _)| name.len() + size_of::<Accumulated>()).sum();
+            let of_fields: usize = fields.iter().map(|(name, _)| name.len() + size_of::<Total>() + VALUE_BYTES).sum();
             self.bytes += key.len() + memory(&id) + of_fields + 2 * size_of::<Vec<u8>>();
             (id, vec![Accumulated::default(); fields.len()])
         });
@@ -240,7 +241,8 @@ impl<'g> Groups<'g> {
                 };
                 row.insert(name.clone(), value);
             }
-            let row = Value::Object(row);
+            let mut row = Value::Object(row);
+            row.sort_all_objects();
             (sort.as_ref().map(|sort| sort.key(&row)), row.to_string())
         });
         let mut rows: Vec<_> = rows.collect();

@@ -30,7 +30,7 @@ mod field_update;
 pub mod filter;
 mod filter_parser;
 pub mod grouping;
-mod number;
+pub(super) mod number;
 pub mod order;
 pub mod patch;
 pub mod path;
@@ -57,6 +57,7 @@ pub use sort::{Direction, Sort};
 
 use crate::error::Effect;
 use serde_json::Value;
+use std::borrow::Cow;
 
 /// The field that holds a document's id.
 pub const ID: &str = "_id";
@@ -80,11 +81,22 @@ pub fn too_deep(value: &Value) -> bool {
     beyond(value, DEPTH_MAX)
 }
 
+/// Checks the depth of a caller's value, and returns the value as other nodes will read it from its text.
+fn checked<'v>(value: &'v Value, what: &'static str) -> Result<Cow<'v, Value>, QueryError> {
+    if too_deep(value) {
+        return Err(QueryError::TooDeep { what });
+    }
+    super::json::normalized(value).map_err(|error| QueryError::NoJson { what, why: error.to_string() })
+}
+
+/// The size of a [`Value`]. `size_of` would depend on the features of `serde_json`.
+const VALUE_BYTES: usize = 32;
+
 /// Estimates the memory of a value, in bytes.
 fn memory(value: &Value) -> usize {
     /// The smallest allocation of a map.
     const MAP_BYTES: usize = 640;
-    size_of::<Value>()
+    VALUE_BYTES
         + match value {
             Value::String(text) => text.len(),
             Value::Array(items) => items.iter().map(memory).sum(),
@@ -240,7 +252,7 @@ macro_rules! as_json {
             type Err = crate::service::documents::query::QueryError;
 
             fn from_str(text: &str) -> Result<Self, Self::Err> {
-                let value = serde_json::from_str(text).map_err(|error| {
+                let value = crate::service::documents::json::parse(text.as_bytes()).map_err(|error| {
                     crate::service::documents::query::QueryError::NoJson { what: $what, why: error.to_string() }
                 })?;
                 Self::parse(&value)
@@ -265,7 +277,7 @@ macro_rules! as_json {
         impl<'de> serde::Deserialize<'de> for $type {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 if deserializer.is_human_readable() {
-                    let value = serde_json::Value::deserialize(deserializer)?;
+                    let value = crate::service::documents::json::value(deserializer)?;
                     return Self::parse(&value).map_err(serde::de::Error::custom);
                 }
                 let text = String::deserialize(deserializer)?;

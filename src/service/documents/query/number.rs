@@ -1,11 +1,12 @@
 //! Arithmetic on JSON numbers. Integers stay exact.
 
+use crate::service::documents::json::integer;
 use serde_json::Number;
 
 /// Adds two numbers. Returns `None` on overflow.
-pub(super) fn sum(a: &Number, b: &Number) -> Option<Number> {
+pub(crate) fn sum(a: &Number, b: &Number) -> Option<Number> {
     match (a.as_i128(), b.as_i128()) {
-        (Some(a), Some(b)) => Number::from_i128(a + b),
+        (Some(a), Some(b)) => integer(a + b),
         _ => Number::from_f64(a.as_f64()? + b.as_f64()?),
     }
 }
@@ -13,7 +14,7 @@ pub(super) fn sum(a: &Number, b: &Number) -> Option<Number> {
 /// Multiplies two numbers. Returns `None` on overflow.
 pub(super) fn product(a: &Number, b: &Number) -> Option<Number> {
     match (a.as_i128(), b.as_i128()) {
-        (Some(a), Some(b)) => Number::from_i128(a.checked_mul(b)?),
+        (Some(a), Some(b)) => integer(a.checked_mul(b)?),
         _ => Number::from_f64(a.as_f64()? * b.as_f64()?),
     }
 }
@@ -46,7 +47,7 @@ impl Total {
 
     /// Returns the sum, or `None` beyond the range of floats. A sum beyond 64 bits becomes a float.
     pub(super) fn sum(&self) -> Option<Number> {
-        Number::from_i128(self.integers).filter(|_| self.floats.is_none()).or_else(|| Number::from_f64(self.float()))
+        integer(self.integers).filter(|_| self.floats.is_none()).or_else(|| Number::from_f64(self.float()))
     }
 
     /// Returns the average, or `None` without numbers.

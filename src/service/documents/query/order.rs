@@ -16,6 +16,7 @@
 //! bytes. No encoding is a prefix of another, so encodings can be concatenated into the key of a compound index.
 //! An integer that exceeds 64 bits is a float, as in `serde_json`.
 
+use crate::service::documents::json::sorted;
 use serde_json::{Number, Value};
 use std::cmp::Ordering;
 
@@ -156,7 +157,7 @@ pub fn compare(a: &Value, b: &Value) -> Ordering {
             let pair = |((name, a), (other, b)): ((&String, &Value), (&String, &Value))| {
                 (ValueType::of(a), name).cmp(&(ValueType::of(b), other)).then_with(|| compare(a, b))
             };
-            let differs = a.iter().zip(b).map(pair).find(|order| order.is_ne());
+            let differs = sorted(a).iter().zip(sorted(b).iter()).map(pair).find(|order| order.is_ne());
             differs.unwrap_or_else(|| a.len().cmp(&b.len()))
         }
         _ => ValueType::of(a).cmp(&ValueType::of(b)),
@@ -219,7 +220,7 @@ pub fn encode(value: &Value, out: &mut Vec<u8>) {
         }
         Value::Object(fields) => {
             out.push(OBJECT);
-            for (name, value) in fields {
+            for (name, value) in sorted(fields).iter() {
                 out.push(ValueType::of(value).bytes().0);
                 encode_text(name, out);
                 encode(value, out);

@@ -8,7 +8,8 @@ use super::filter::Filter;
 use super::filter_parser::{FilterCost, FilterParser, sorted_literals};
 use super::path::Path;
 use super::text::{depth, elements, is_object, members, parsed};
-use super::{DEPTH_MAX, ID, QueryError, TERMS_MAX, as_json, is_operator, literal, too_deep};
+use super::{DEPTH_MAX, ID, QueryError, TERMS_MAX, as_json, checked, is_operator, literal};
+use crate::service::documents::json::RAW_KEY;
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::borrow::Cow;
@@ -67,10 +68,12 @@ impl Patch {
     /// # Errors
     /// Fails if the patch is malformed, exceeds a limit, changes the id, or changes a field twice.
     pub fn parse(value: &Value) -> Result<Self, QueryError> {
-        if too_deep(value) {
-            return Err(QueryError::TooDeep { what: "the patch" });
+        let text = checked(value, "the patch")?.to_string();
+        // Like each name with `$`, this name is no data in a patch. `operand` would hide it from that check.
+        if has_raw_key(text.as_bytes()) {
+            return Err(QueryError::Misplaced { operator: RAW_KEY.into() });
         }
-        Self::from_compact(value.to_string())
+        Self::from_compact(text)
     }
 
     /// Reads the text that [`Patch::compact`] has returned.
@@ -196,7 +199,7 @@ fn parse_operands<'v>(operator: &str, operands: &'v [u8]) -> Result<Members<'v>,
 
 fn parse_update(operator: &str, text: Bytes, conditions: &mut FilterParser) -> Result<FieldUpdate, QueryError> {
     let wants = |wants| QueryError::Operand { operator: operator.into(), wants };
-    let value = || parsed(&text);
+    let value = || operand(&text);
     let number = || value().as_number().cloned().ok_or_else(|| wants("numbers"));
     Ok(match operator {
         "$set" => FieldUpdate::Set(literal_text(text)?),
@@ -227,10 +230,23 @@ fn parse_update(operator: &str, text: Bytes, conditions: &mut FilterParser) -> R
     })
 }
 
+/// Parses an operand. The release c7e58cf read an operand with [`RAW_KEY`] as null, and so accepted the patch. Its
+/// log entries must stay valid.
+fn operand(text: &[u8]) -> Value {
+    if has_raw_key(text) { Value::Null } else { parsed(text) }
+}
+
+/// Returns whether an object in compact text starts with [`RAW_KEY`].
+fn has_raw_key(text: &[u8]) -> bool {
+    let is_first_key =
+        |at: usize| text[at..].strip_prefix(RAW_KEY.as_bytes()).is_some_and(|rest| rest.starts_with(b"\":"));
+    memchr::memchr_iter(b'$', text).any(|at| text[..at].ends_with(b"{\"") && is_first_key(at))
+}
+
 /// Like [`literal`], for text. Only text with a string that starts with `$` is parsed.
 fn literal_text(text: Bytes) -> Result<Bytes, QueryError> {
     if memchr::memmem::find(&text, b"\"$").is_some() {
-        literal(&parsed(&text))?;
+        literal(&operand(&text))?;
     }
     Ok(text)
 }

@@ -6,6 +6,7 @@
 
 use super::path::{Path, PathSegment};
 use super::{ID, QueryError, TERMS_MAX, as_json, flag};
+use crate::service::documents::json::sorted;
 use serde_json::{Map, Value, json};
 
 /// A parsed projection. The default projection returns all fields.
@@ -28,6 +29,7 @@ impl Projection {
             Value::String(names) => names.split(',').map(str::trim).collect(),
             Value::Array(list) => list.iter().map(Value::as_str).collect::<Option<_>>().ok_or(shape)?,
             Value::Object(fields) => {
+                let fields = sorted(fields);
                 let signed = |(name, shown)| Some(format!("{}{name}", if flag(shown)? { '+' } else { '-' }));
                 return Self::parse(&fields.iter().map(signed).collect::<Option<Value>>().ok_or(shape)?);
             }

@@ -4,13 +4,14 @@
 //! its text itself, so these functions do not validate. Invalid text gives arbitrary parts, but never a panic.
 
 use super::path::Path;
+use crate::service::documents::json;
 use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Parses text that the store has written.
 pub(super) fn parsed(text: &[u8]) -> Value {
-    serde_json::from_slice(text).unwrap_or_default()
+    json::parse(text).unwrap_or_default()
 }
 
 /// Returns the position after the string whose content starts at `at`.

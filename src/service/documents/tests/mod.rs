@@ -6,7 +6,9 @@ mod large;
 mod measure;
 mod model;
 mod older_stores;
+mod plain_json;
 mod queries;
+mod replay;
 
 use super::entry::{PreparedCommand, StoreEntry};
 use super::query::{Filter, Patch, Sort};

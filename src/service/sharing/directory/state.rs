@@ -80,6 +80,8 @@ pub struct DirectoryState {
     /// The private key with which all nodes accept channels.
     key: Option<Secret>,
     circles: BTreeMap<CircleId, Circle>,
+    /// See [`StateMachine::undecodable`]. Not part of the replicated state.
+    undecodable: u64,
     #[cfg(feature = "lab")]
     pub mutant: Option<super::Mutant>,
 }
@@ -172,7 +174,10 @@ fn check_piece(
 
 impl StateMachine for DirectoryState {
     fn apply(&mut self, at: LogId, entry: &[u8]) -> Bytes {
-        let Ok(DirectoryEntry { now, copy_quota, change }) = postcard::from_bytes(entry) else { return Bytes::new() };
+        let Ok(DirectoryEntry { now, copy_quota, change }) = postcard::from_bytes(entry) else {
+            self.undecodable += 1;
+            return Bytes::new();
+        };
         let entry = EntryContext {
             index: at.index,
             now,
@@ -211,13 +216,28 @@ impl StateMachine for DirectoryState {
     }
 
     fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
-        let content =
-            snapshot.strip_prefix(&[SNAPSHOT_VERSION]).ok_or("the sharing directory has an unknown version")?;
+        let content = match snapshot {
+            [SNAPSHOT_VERSION, content @ ..] => content,
+            [] | [0, ..] => return Err("the snapshot of the sharing directory has no version".into()),
+            _ => return Err("the sharing directory was written by a newer version: start that version".into()),
+        };
         (self.key, self.circles) = postcard::from_bytes(content).map_err(|error| error.to_string())?;
         Ok(())
     }
 
     fn hash(&self) -> u64 {
         self.circles.iter().fold(0, |hash, (id, circle)| hash.rotate_left(7) ^ id ^ u64::from(circle.feed.checksum))
+    }
+
+    fn is_first_release(&self, _: &[u8]) -> Option<bool> {
+        Some(false) // that release had no directory
+    }
+
+    fn can_decode(&self, command: &[u8]) -> bool {
+        postcard::from_bytes::<DirectoryEntry>(command).is_ok()
+    }
+
+    fn undecodable(&self) -> u64 {
+        self.undecodable
     }
 }
