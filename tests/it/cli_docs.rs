@@ -350,7 +350,7 @@ fn documents_come_back_as_they_went_out() {
     std::fs::write(&backup, &whole[..whole.len() / 2]).expect("is written");
     refused(&["restore", &backup, "--dir", &three], 2, "nothing was done");
     std::fs::write(&backup, whole.replacen("\"backup\":2", "\"backup\":3", 1)).expect("is written");
-    refused(&["restore", &backup, "--dir", &three], 2, "this program reads 2");
+    refused(&["restore", &backup, "--dir", &three], 2, "this program reads up to 2");
 
     // A failed import reports its position and can resume from there.
     std::fs::write(&lines, "{\"_id\":\"a\"}\n{\"_id\":\"b\"}\n{\"_id\":\"a\"}\n{\"_id\":\"c\"}\n").expect("is written");

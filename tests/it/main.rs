@@ -25,6 +25,8 @@ mod disk_conformance;
 #[cfg(all(feature = "cli", feature = "http"))]
 mod docs_files;
 #[cfg(all(feature = "cli", feature = "http"))]
+mod docs_first_backups;
+#[cfg(all(feature = "cli", feature = "http"))]
 mod docs_from_mongodb;
 #[cfg(all(feature = "cli", feature = "http"))]
 mod docs_join;

@@ -13,6 +13,7 @@
 //! copy consistent: repeating a change that a document already contains has no effect. The changes end at the index
 //! at which the collections were listed, so the file shows exactly the state at that index.
 
+use super::read::has_duplicates;
 use super::target::{StoreArgs, StoreTarget};
 use super::transfer::{AtomicFile, progress};
 use super::write::of;
@@ -70,8 +71,10 @@ fn listed(target: &mut StoreTarget<'_>) -> Result<(u64, Vec<Value>), CliError> {
     let stats = target.client.collections();
     let stats = target.well(stats)?;
     let described = |it: &Value| {
-        // An index that failed or was refused has no effect. The index would fail again, and with it the restore.
-        let works = |index: &&Value| ["Failed", "Refused"].iter().all(|state| index["state"].get(state).is_none());
+        // An index that failed or was refused has no effect. A restore would only report it again.
+        let works = |index: &&Value| {
+            has_duplicates(index) || ["Failed", "Refused"].iter().all(|state| index["state"].get(state).is_none())
+        };
         let indexes = it["indexes"].as_array().into_iter().flatten().filter(works);
         let indexes: Vec<&Value> = indexes.map(|index| &index["spec"]).collect();
         json!({ "name": it["name"], "options": it["options"], "indexes": indexes, "documents": it["documents"] })

@@ -1,4 +1,6 @@
 //! Restores a backup into a store. See [`super::backup`] for the file format.
+//!
+//! Version 1 of the format lists the collections in its first line, as they were when the backup began.
 
 use super::backup::{VERSION, documents};
 use super::batch::ImportBatch;
@@ -22,10 +24,15 @@ const BATCH: usize = 500;
 /// Longest line of a backup, in bytes: a document, the name of its collection, and some punctuation.
 const LINE_BYTES_MAX: u64 = DOCUMENT_BYTES_MAX as u64 + 4096;
 
+/// Codes of the errors for an index that does not fit its documents. Another try would fail again.
+const INDEX_REFUSALS: [&str; 3] = ["duplicates", "index_refused", "query"];
+
 /// Restore a backup; its collections must not exist in the store yet
 #[derive(clap::Args)]
 #[command(after_help = "\
 The whole file is checked first. If the restore fails later, the collections that it created are dropped again.
+Backups of all earlier versions can be restored. If their documents break today's rules for an index, all documents are
+restored, and a warning names the index that was not created.
 
 Example:
   nodewright docs restore monday.backup --dir new-store")]
@@ -54,16 +61,23 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
         )));
     }
     let bar = progress(file.metadata().ok().map(|it| it.len()), "restore", args.at.json);
-    let mut restoring =
-        Restoring { target: &mut target, plan: &plan, batch: ImportBatch::new(BATCH), created: Vec::new() };
+    let (batch, created, refused_indexes) = (ImportBatch::new(BATCH), Vec::new(), Vec::new());
+    let mut restoring = Restoring { target: &mut target, plan: &plan, batch, created, refused_indexes };
     if let Err(failure) = restoring.run(&file, |bytes| bar.inc(bytes)) {
         bar.abandon();
         return Err(restoring.undo(failure));
     }
     bar.finish_and_clear();
     let names: Vec<&str> = plan.collections.keys().map(String::as_str).collect();
+    for RefusedIndex { collection, index, why } in &restoring.refused_indexes {
+        terminal.complain(&format!(
+            "the index '{index}' of '{collection}' was not created, and all documents are restored: {why}. Correct \
+             the documents, then create the index with `nodewright docs index`"
+        ));
+    }
     if args.at.json {
-        terminal.json(&json!({ "restored": plan.documents, "collections": names }));
+        let refused = &restoring.refused_indexes;
+        terminal.json(&json!({ "restored": plan.documents, "collections": names, "refused_indexes": refused }));
     } else {
         terminal.line(&format!("{} documents restored into {}", plan.documents, names.join(", ")));
     }
@@ -83,12 +97,21 @@ struct RestoredCollection {
     dropped: u64,
 }
 
+/// An index that an earlier version allowed over these documents.
+#[derive(serde::Serialize)]
+struct RefusedIndex<'a> {
+    collection: &'a str,
+    index: &'a str,
+    why: String,
+}
+
 impl RestorePlan {
     /// Verifies the whole file. The error describes the first defect.
     fn read(file: &File) -> Result<Self, String> {
         let mut lines = Lines::new(BufReader::new(file));
         let (mut checksum, mut number, mut end) = (0, 0, None);
         let (mut collections, mut dropped) = (Vec::new(), BTreeMap::new());
+        let mut first_version = None;
         while let Some(line) = lines.next()? {
             number += 1;
             let text = line.strip_suffix(b"\n").unwrap_or(line);
@@ -98,8 +121,9 @@ impl RestorePlan {
             }
             match value["backup"].as_u64() {
                 Some(VERSION) if number == 1 => {}
+                Some(1) if number == 1 => first_version = Some(FirstVersion::new(&value)),
                 Some(other) if number == 1 => {
-                    return Err(format!("it has version {other}, this program reads {VERSION}"));
+                    return Err(format!("it has version {other}, this program reads up to {VERSION}: use a newer one"));
                 }
                 _ if number == 1 => return Err("it is not a backup".into()),
                 _ => {}
@@ -111,6 +135,9 @@ impl RestorePlan {
             checksum = crc32c::crc32c_append(checksum, text);
             if let Some(name) = value["dropped"].as_str() {
                 dropped.insert(name.to_string(), number);
+            }
+            if let Some(first_version) = &mut first_version {
+                first_version.follow(&value);
             }
             if let Some(it) = value.get_mut("collection") {
                 collections.push(it.take());
@@ -124,6 +151,7 @@ impl RestorePlan {
             }
             Some(_) => {}
         }
+        collections.extend(first_version.into_iter().flat_map(|it| it.collections.into_values()));
         let described = |it: &Value| {
             let name = it["name"].as_str()?.to_string();
             let dropped = dropped.get(&name).copied().unwrap_or(0);
@@ -135,11 +163,34 @@ impl RestorePlan {
     }
 }
 
+/// Works out the list of collections that later versions write at the end of the file.
+struct FirstVersion {
+    collections: BTreeMap<String, Value>,
+}
+
+impl FirstVersion {
+    fn new(first_line: &Value) -> Self {
+        let listed = first_line["collections"].as_array().into_iter().flatten();
+        FirstVersion { collections: listed.filter_map(|it| Some((it["name"].as_str()?.into(), it.clone()))).collect() }
+    }
+
+    fn follow(&mut self, line: &Value) {
+        if let Some(name) = line["dropped"].as_str() {
+            self.collections.remove(name);
+        } else if let Some(name) = line["c"].as_str() {
+            // The file does not describe a collection that was created during the backup.
+            let it = self.collections.entry(name.into()).or_insert_with(|| json!({ "name": name, "options": {} }));
+            it["documents"] = (it["documents"].as_u64().unwrap_or(0) + u64::from(line.get("d").is_some())).into();
+        }
+    }
+}
+
 struct Restoring<'a, 't> {
     target: &'a mut StoreTarget<'t>,
     plan: &'a RestorePlan,
     batch: ImportBatch,
     created: Vec<&'a str>,
+    refused_indexes: Vec<RefusedIndex<'a>>,
 }
 
 impl<'a> Restoring<'a, '_> {
@@ -158,12 +209,23 @@ impl<'a> Restoring<'a, '_> {
         // Building an index after loading the documents is faster.
         for (name, collection) in &plan.collections {
             for index in collection.indexes.as_array().into_iter().flatten() {
-                let path = of(name, &format!("/indexes/{}", segment(index["name"].as_str().unwrap_or_default())));
-                let body = json!({ "fields": index["fields"], "unique": index["unique"], "sparse": index["sparse"] });
-                self.call(HttpClientRequest::new("PUT", path).json(&body))?;
+                self.create_index(name, index)?;
             }
         }
         Ok(())
+    }
+
+    fn create_index(&mut self, collection: &'a str, spec: &'a Value) -> Result<(), CliError> {
+        let index = spec["name"].as_str().unwrap_or_default();
+        let path = of(collection, &format!("/indexes/{}", segment(index)));
+        let body = json!({ "fields": spec["fields"], "unique": spec["unique"], "sparse": spec["sparse"] });
+        match self.target.client.call(HttpClientRequest::new("PUT", path).json(&body)) {
+            Err(problem) if INDEX_REFUSALS.contains(&problem.code.as_str()) => {
+                self.refused_indexes.push(RefusedIndex { collection, index, why: problem.message });
+                Ok(())
+            }
+            reply => self.target.well(reply).map(drop),
+        }
     }
 
     fn create(&mut self, name: &'a str, options: &Value) -> Result<(), CliError> {
@@ -197,11 +259,6 @@ impl<'a> Restoring<'a, '_> {
         }
         self.batch.add(op, name, field, &value);
         Ok(())
-    }
-
-    fn call(&mut self, request: HttpClientRequest) -> Result<(), CliError> {
-        let reply = self.target.client.call(request);
-        self.target.well(reply).map(drop)
     }
 
     fn send(&mut self) -> Result<(), CliError> {
