@@ -60,7 +60,13 @@ impl<'a> SurveyedNode<'a> {
 
     /// Returns whether the node seems to run, but the node or one of its services has not answered.
     pub fn is_unknown(&self) -> bool {
-        self.standing == Standing::Unanswered || self.report().is_some_and(|report| report.services.missing > 0)
+        let lacks_answers = self.report().is_some_and(|report| report.services.missing > 0);
+        // The services of a disabled replica cannot answer, and the reason is known.
+        self.standing == Standing::Unanswered || lacks_answers && !self.is_disabled()
+    }
+
+    pub fn is_disabled(&self) -> bool {
+        self.log().is_some_and(|log| log.disabled.is_some())
     }
 }
 

@@ -262,7 +262,8 @@ impl Evidence<'_> {
     }
 
     fn writes_now(&self) -> String {
-        let answers = self.survey.all().filter(|node| node.votes && node.standing == Standing::Linked).count();
+        let linked = self.survey.all().filter(|node| node.votes && node.standing == Standing::Linked);
+        let answers = linked.filter(|node| !node.is_disabled()).count();
         let leader = self.survey.leader().filter(|_| self.survey.has.log).and_then(|id| self.survey.nodes.get(&id));
         let cut_off = self
             .survey
