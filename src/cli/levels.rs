@@ -132,15 +132,12 @@ impl Target {
     fn ask_directory(&self, dir: &Path, request: LevelRequest) -> Result<LevelStatus, CliError> {
         let use_at = |why: String| CliError::failed(format!("{why}. Start the nodes, and use --at (nothing was done)"));
         let open = |only_reads: bool| {
-            let mut node = Node::new("this store", 0, 1);
-            #[cfg(feature = "documents")]
-            node.has_documents(dir);
-            #[cfg(not(feature = "documents"))]
-            node.has_replicated_log(dir);
+            let mut node = Node::new("local", 0, 1);
+            node.opens_any_log(dir);
             if only_reads {
                 node.dir_unchanged();
             }
-            node.id_from(dir).start().map_err(|error| use_at(error.to_string()))
+            node.start().map_err(|error| use_at(error.to_string()))
         };
         // The first look changes nothing. The directory of a larger cluster must not record this process's limits.
         let node = open(true)?;

@@ -1,6 +1,7 @@
 //! Error responses, as JSON: `{"code", "message", "state", "hint"}`.
 
 use crate::error::Effect;
+use crate::protocol::replicated_log::DISABLED;
 use crate::service::documents::query::QueryError;
 use crate::service::documents::{DocumentError, StoreError};
 use axum::http::{HeaderValue, StatusCode, header};
@@ -86,10 +87,7 @@ fn of_refusal(why: &StoreError) -> (StatusCode, &'static str) {
         StoreError::Revision { .. } => {
             (StatusCode::PRECONDITION_FAILED, "read the document again, and repeat with its revision")
         }
-        StoreError::Full { .. } => (
-            StatusCode::INSUFFICIENT_STORAGE,
-            "delete something, or run `nodewright limits --set documents.bytes_max=SIZE`",
-        ),
+        StoreError::Full { .. } => (StatusCode::INSUFFICIENT_STORAGE, "make room, then send it again"),
         StoreError::Patch { .. } => {
             (StatusCode::UNPROCESSABLE_ENTITY, "read the document, and write a patch that fits it")
         }
@@ -117,6 +115,12 @@ impl From<DocumentError> for Problem {
                 let (status, hint) = of_refusal(why);
                 (status, why.code(), hint, Some(*step).filter(|step| *step > 0))
             }
+            DocumentError::NotDone(why) if why.contains(DISABLED) => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "unavailable",
+                "ask another node; `nodewright status` shows them",
+                None,
+            ),
             DocumentError::NotDone(_) => {
                 let hint = "ask again, here or at another node: a majority of the nodes must be up and connected";
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", hint, None)

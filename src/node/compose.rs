@@ -171,10 +171,16 @@ impl Node {
         use crate::protocol::replicated_log::{Config, ReplicatedLog};
         use crate::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
         let Some(call) = &self.log else { return Vec::new() };
-        let config = Config::default().machine(CHANNEL, || Box::new(MapState::default()));
-        let config = documents_machine(self.documents.as_ref().map(|(documents, _)| documents), config);
+        let config = Config { keeps_limits: self.keeps_limits, ..Config::default() };
+        let config = config.machine(CHANNEL, || Box::new(MapState::default()));
+        let unconfigured = self.has_every_machine.then(super::Documents::default);
+        let config = documents_machine(self.documents.as_ref().map(|it| &it.0).or(unconfigured.as_ref()), config);
         #[cfg(feature = "sharing")]
-        let config = if self.sharing.is_some() { super::sharing::DirectoryPart::add_machine(config) } else { config };
+        let config = if self.sharing.is_some() || self.has_every_machine {
+            super::sharing::DirectoryPart::add_machine(config)
+        } else {
+            config
+        };
         let log = Factory::new(move || ReplicatedLog::new(config.clone()));
         let mut parts = vec![
             RequestedComponent::new(log, call),

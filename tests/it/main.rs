@@ -6,6 +6,8 @@ mod advisories;
 mod cli_commands;
 #[cfg(all(feature = "cli", feature = "http"))]
 mod cli_docs;
+#[cfg(all(feature = "cli", feature = "cloud"))]
+mod cli_levels;
 #[cfg(feature = "cli")]
 mod cli_mesh;
 #[cfg(all(feature = "cli", feature = "http", feature = "ring"))]

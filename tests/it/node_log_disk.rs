@@ -110,7 +110,7 @@ fn a_newer_format_is_refused_an_older_one_opens_and_a_damaged_one_is_named() {
     let (_dirs, dir) = kept();
     let format = file(&dir, "FORMAT");
     for (content, why) in [
-        ("nodewright replicated log, version 2\n", "use a newer program"),
+        ("nodewright replicated log, version 200\n", "use a newer program"),
         ("nodewright replicated log, versio", "FORMAT is damaged"),
     ] {
         std::fs::write(&format, content).expect("written");

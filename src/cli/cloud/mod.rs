@@ -218,7 +218,7 @@ fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
 
 fn serve_node(args: &ServeArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let mut node = Node::new(args.name.as_ref().or(args.advertise.as_ref()).unwrap_or(&args.listen), 0, 16);
-    node.id_from(&args.dir).listen(&args.listen).has_peers(&args.peers);
+    node.id_from(&args.dir).keeps_limits().listen(&args.listen).has_peers(&args.peers);
     node.has_cloud(Cloud { dir: args.dir.clone(), token_file: args.token_file.clone() });
     if let Some(address) = &args.advertise {
         node.advertise(address);

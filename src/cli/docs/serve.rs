@@ -71,7 +71,7 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let name = args.name.clone().unwrap_or_else(|| args.listen.clone());
     let mut node = Node::new(name, 0, 16);
-    node.id_from(&args.dir).listen(&args.listen).has_peers(&args.peers).join(&args.join);
+    node.id_from(&args.dir).keeps_limits().listen(&args.listen).has_peers(&args.peers).join(&args.join);
     node.has_documents(Documents::from(&args.dir).collections(&args.collections));
     let http = Http::from(&args.http).allow_origins(args.origins.checked(args.token_file.is_some())?);
     node.has_pages(&args.http).has_http(match &args.token_file {

@@ -146,7 +146,7 @@ impl StoreArgs {
         }
         let token = BearerToken::new(format!("{:032x}", client::new_key())).map_err(CliError::failed)?;
         let mut node = Node::new(EMBEDDED, 0, 1);
-        node.id_from(dir).has_documents(dir);
+        node.id_from(dir).keeps_limits().has_documents(dir);
         if only_reads {
             node.dir_unchanged();
         }

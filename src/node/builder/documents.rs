@@ -12,7 +12,8 @@ settings! {
         /// Collections that the node creates at its start if they do not exist.
         collections: Vec<String> = Vec::new(),
             from |names: impl IntoIterator<Item: Into<String>>| names.into_iter().map(Into::into).collect();
-        /// Memory limit in bytes, including all indexes. Writes beyond the limit are refused. The same on all voters.
+        /// Memory limit in bytes, including all indexes. Writes beyond the limit are refused. A new value holds for
+        /// later writes once all voters have it; a lower value deletes nothing.
         bytes_max: u64 = 1 << 30;
     }
 }

@@ -76,6 +76,10 @@ pub struct Node {
     pub(in crate::node) joins: Vec<PeerAddr>,
     pub(in crate::node) dir: Option<PathBuf>,
     pub(in crate::node) dir_unchanged: bool,
+    #[cfg(feature = "replicated_log")]
+    pub(in crate::node) keeps_limits: bool,
+    #[cfg(feature = "replicated_log")]
+    pub(in crate::node) has_every_machine: bool,
     pub(in crate::node) trace: Option<PathBuf>,
     pub(in crate::node) detectors: Vec<(failure_detector::Config, String)>,
     pub(in crate::node) assume_synchrony: bool,
@@ -144,6 +148,10 @@ impl Node {
             joins: Vec::new(),
             dir: None,
             dir_unchanged: false,
+            #[cfg(feature = "replicated_log")]
+            keeps_limits: false,
+            #[cfg(feature = "replicated_log")]
+            has_every_machine: false,
             trace: None,
             detectors: Vec::new(),
             assume_synchrony: false,

@@ -21,7 +21,7 @@ use super::replica::{Replica, TICKS_PER_ROUND};
 use super::signal::{Halt, Host, Signal, Timer};
 use super::state_machine::StateMachine;
 use super::upgrade::Upgrade;
-use super::{NAME, NO_MACHINE};
+use super::{DISABLED, NAME, NO_MACHINE};
 use crate::component::{
     Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, PeerChange, Reply, RequestNumber,
     RequestState, RestartPolicy, RunMode, StreamInput, StreamOp, Token,
@@ -81,7 +81,7 @@ impl ReplicatedLog {
         );
         match (input, &mut self.phase) {
             (Input::Started(start), _) => {
-                self.peers = Group::new(start, self.config.level_max);
+                self.peers = Group::new(start, &self.config);
                 let (loader, first) = DirectoryLoader::new(start.me.node, self.config.level_max);
                 cx.disk(first);
                 self.phase = Phase::Loading(Box::new(loader));
@@ -252,13 +252,13 @@ impl ReplicatedLog {
             Halt::Fault(fault) => return Err(fault),
             Halt::Disabled(why) => why,
         };
-        log::error!(target: "nodewright::replicated_log", "{}: this replica is disabled: {why}", cx.me());
+        log::error!(target: "nodewright::replicated_log", "{}: {DISABLED}: {why}", cx.me());
         cx.publish(ReplicaDisabled { why: why.clone() });
         for reply in self.callers.reads.take_all() {
             reply.send(Err(disabled(&why)), cx);
         }
         if let Some(upgrade) = self.upgrade.take() {
-            upgrade.into_caller().send(Err(CallError::Failed(format!("this replica is disabled: {why}"))), cx);
+            upgrade.into_caller().send(Err(CallError::Failed(format!("{DISABLED}: {why}"))), cx);
         }
         self.phase = Phase::Disabled(why);
         Ok(())
@@ -296,7 +296,7 @@ impl ReplicatedLog {
 
 /// Returns the error for all calls of a replica that is disabled because of `why`.
 fn disabled(why: &str) -> CallError {
-    CallError::Refused(format!("this replica is disabled: {why}"))
+    CallError::Refused(format!("{DISABLED}: {why}"))
 }
 
 impl Host for ReplicatedLog {}
@@ -365,7 +365,7 @@ impl NetComponent for ReplicatedLog {
         }
         let status = self.status();
         let waits_for = match (status.unusable, status.leader) {
-            (Some(why), _) => format!("this replica is disabled: {why}"),
+            (Some(why), _) => format!("{DISABLED}: {why}"),
             (None, None) => "the replicated log has no leader: a majority of its voters must be connected".into(),
             (None, Some(_)) => "a majority of the replicated log's voters has not stored it yet".into(),
         };

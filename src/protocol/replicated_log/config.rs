@@ -27,6 +27,8 @@ pub struct Config {
     pub proposed_bytes_max: u64,
     /// Bytes delivered and not yet handled, at which applying waits: 8 MiB.
     pub unhandled_bytes_max: u64,
+    /// Whether nobody has chosen the limits of the machines, so that they never replace the limits of an existing group.
+    pub keeps_limits: bool,
     /// The highest cluster level that the replica knows. The simulator lowers it to play an older program.
     pub level_max: u8,
     /// Publishes [`LogApplied`](super::LogApplied) for every entry, for checkers.
@@ -45,6 +47,7 @@ impl Default for Config {
             tick: Duration::from_millis(25),
             proposed_bytes_max: 16 << 20,
             unhandled_bytes_max: 8 << 20,
+            keeps_limits: false,
             level_max: LEVEL_MAX,
             traced: false,
             #[cfg(feature = "lab")]
@@ -64,6 +67,11 @@ impl Config {
     /// Returns the configured limits of all state machines.
     pub(super) fn limits(&self) -> Limits {
         self.machines.values().flat_map(|make| make().limits()).map(|(name, value)| (name.into(), value)).collect()
+    }
+
+    /// Returns the limits that this node wants for its group.
+    pub(super) fn settings(&self) -> Limits {
+        if self.keeps_limits { Limits::new() } else { self.limits() }
     }
 }
 

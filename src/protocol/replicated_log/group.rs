@@ -2,6 +2,7 @@
 //!
 //! The hellos also show the peers with which this replica cannot work: those with another version, log or limits.
 
+use super::config::Config;
 use super::level::{Limits, Rules, difference};
 use super::level_status::NodeVersion;
 use super::members::{GroupMember, HelloBody, InitialMembers, ReplicaHello};
@@ -26,6 +27,7 @@ pub(super) struct Group {
     configured_voters: Option<usize>,
     own_name: String,
     level_max: u8,
+    settings: Limits,
     own: Option<(ReplicaHello, HelloBody)>,
     /// The hellos of the peers whose version fits.
     hellos: BTreeMap<NodeId, ReplicaHello>,
@@ -64,11 +66,12 @@ pub(super) enum Entrance {
 }
 
 impl Group {
-    pub(super) fn new(start: &StartInfo, level_max: u8) -> Self {
+    pub(super) fn new(start: &StartInfo, config: &Config) -> Self {
         Group {
             configured_voters: start.voter.then_some(start.voters),
             own_name: start.name.to_string(),
-            level_max,
+            level_max: config.level_max,
+            settings: config.settings(),
             ..Group::default()
         }
     }
@@ -86,7 +89,8 @@ impl Group {
         let version = if level > 1 { VERSION_WITH_LEVELS } else { VERSION };
         let hello = ReplicaHello { version, replica, founders: state.map(|state| state.founders.clone()) };
         let first_rules = state.map(|state| state.first_rules().clone());
-        self.own = Some((hello, HelloBody { version: PROGRAM.into(), level_max: self.level_max, level, first_rules }));
+        let (level_max, settings) = (self.level_max, self.settings.clone());
+        self.own = Some((hello, HelloBody { version: PROGRAM.into(), level_max, level, first_rules, settings }));
         for peer in cx.members().possible_voters() {
             if self.misfit(peer.node).is_some() {
                 self.shut_out(peer.node);
@@ -223,7 +227,7 @@ impl Group {
     ) -> Entrance {
         let groups = || self.hellos.values().filter_map(|hello| hello.founders.as_ref());
         if let Some(founders) = groups().find(|founders| founders.has(replica)) {
-            let rules = self.first_rules(founders.group()).cloned().unwrap_or(Rules { level: 1, limits });
+            let rules = self.first_rules(founders.group()).cloned().unwrap_or(Rules::new(1, limits));
             return Entrance::Found(founders.clone(), rules);
         }
         if is_joining {
@@ -240,13 +244,22 @@ impl Group {
         let others = met().map(|(node, hello)| GroupMember { replica: hello.replica, node: *node });
         let founders = InitialMembers::new(others.chain([GroupMember { replica, node: cx.me().node }]).collect());
         let level = met().filter_map(|(node, _)| self.program(*node)).map(|it| it.1).fold(self.level_max, u8::min);
-        Entrance::Found(founders, Rules { level, limits })
+        Entrance::Found(founders, Rules::new(level, limits))
     }
 
     /// Returns the rules with which a group began, as one of its members has told them.
     pub(super) fn first_rules(&self, group: u64) -> Option<&Rules> {
         let mut members = self.hellos.iter().filter(|(_, hello)| hello.group() == Some(group));
         members.find_map(|(node, _)| self.body(*node)?.first_rules.as_ref())
+    }
+
+    /// Returns the changed settings of this node, `me`, that all voters have.
+    pub(super) fn common_changes(&self, state: &ReplicatedState, me: NodeId) -> Limits {
+        let others = || state.conf.voters.iter().filter_map(|it| state.members.get(it)).filter(|node| **node != me);
+        let is_common = |(name, value): &(&String, &u64)| {
+            others().all(|node| self.body(*node).is_some_and(|body| body.settings.get(*name) == Some(*value)))
+        };
+        state.changed_settings().iter().filter(is_common).map(|(name, value)| (name.clone(), *value)).collect()
     }
 
     // --- conflicts ---

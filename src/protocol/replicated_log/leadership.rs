@@ -5,7 +5,7 @@ use super::entry::{EntryHeader, NO_EFFECT};
 use super::event::LogLeader;
 use super::group::Group;
 use super::leader_clock::LeaderClock;
-use super::level::{RULES, RuleChange};
+use super::level::{Limits, RULES, RuleChange};
 use super::message::{LogMessage, Message};
 use super::outcomes::PeriodClock;
 use super::proposal_batcher::ProposalBatcher;
@@ -29,6 +29,8 @@ pub(super) struct Leadership {
     /// Whether this incarnation has proposed these commands of the log itself.
     has_ended_first_release: bool,
     has_added_limits: bool,
+    /// The changed settings that were proposed, and have not become limits yet.
+    proposed_settings: Limits,
 }
 
 impl Leadership {
@@ -41,17 +43,7 @@ impl Leadership {
         peers: &Group,
         cx: &mut Context<'_, impl Host>,
     ) {
-        // The proposals of a node keep their order. So these entries precede every command that depends on them.
-        if state.is_undecided() && !std::mem::replace(&mut self.has_ended_first_release, true) {
-            match peers.has_second_release() {
-                // That peer has decided the old entries by its own rules, and may have answered from the result.
-                true => proposals.add_first(NO_EFFECT, Bytes::new()),
-                false => proposals.add_first(RULES, RuleChange::EndFirstRelease.encode()),
-            }
-        }
-        if !state.unagreed_limits().is_empty() && !std::mem::replace(&mut self.has_added_limits, true) {
-            proposals.add_first(RULES, RuleChange::AddLimits(state.unagreed_limits().clone()).encode());
-        }
+        self.propose_rules(proposals, state, peers, cx.me().node);
         if proposals.is_empty() {
             return;
         }
@@ -71,6 +63,29 @@ impl Leadership {
             cx.send_with(To::Incarnation(leader), lane, &Message(LogMessage::Propose(group, in_leader_time)), &entry);
             true
         });
+    }
+
+    /// The proposals of a node keep their order. So these entries precede every command that depends on them.
+    fn propose_rules(&mut self, proposals: &mut Proposals, state: &ReplicatedState, peers: &Group, me: NodeId) {
+        if state.is_undecided() && !std::mem::replace(&mut self.has_ended_first_release, true) {
+            match peers.has_second_release() {
+                // That peer has decided the old entries by its own rules, and may have answered from the result.
+                true => proposals.add_first(NO_EFFECT, Bytes::new()),
+                false => proposals.add_first(RULES, RuleChange::EndFirstRelease.encode()),
+            }
+        }
+        // A replica of the release c7e58cf must never meet the following entries.
+        if state.rules().level == 1 {
+            return;
+        }
+        if !state.unagreed_limits().is_empty() && !std::mem::replace(&mut self.has_added_limits, true) {
+            proposals.add_first(RULES, RuleChange::AddLimits(state.unagreed_limits().clone()).encode());
+        }
+        let settings = peers.common_changes(state, me);
+        if !settings.is_empty() && settings != self.proposed_settings {
+            proposals.add_first(RULES, RuleChange::Configure(settings.clone()).encode());
+        }
+        self.proposed_settings = settings;
     }
 
     /// Takes a peer's proposal, if this replica leads.

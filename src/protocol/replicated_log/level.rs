@@ -27,6 +27,8 @@ pub(super) type Limits = BTreeMap<String, u64>;
 pub(super) struct Rules {
     pub(super) level: u8,
     pub(super) limits: Limits,
+    /// The configured values that last became limits. So only a changed setting replaces an operator's value.
+    pub(super) settings: Limits,
 }
 
 /// A command of the log itself.
@@ -42,9 +44,15 @@ pub(super) enum RuleChange {
     SetLimits(Limits),
     /// Sets the limits that have no value yet, for a service that was added after the start of the group.
     AddLimits(Limits),
+    /// All voters have these settings. Those that have changed become limits.
+    Configure(Limits),
 }
 
 impl Rules {
+    pub(super) fn new(level: u8, limits: Limits) -> Self {
+        Rules { level, settings: limits.clone(), limits }
+    }
+
     /// Applies a committed change in a group with these members.
     pub(super) fn change(&mut self, change: RuleChange, mut members: impl Iterator<Item = u64>) {
         match change {
@@ -53,20 +61,39 @@ impl Rules {
                     *self = rules;
                 }
             }
-            RuleChange::SetLimits(limits) if self.level > 1 => self.limits.extend(limits),
-            RuleChange::AddLimits(mut limits) if self.level > 1 => {
-                limits.append(&mut self.limits);
-                self.limits = limits;
-            }
-            RuleChange::EndFirstRelease | RuleChange::SetLimits(_) | RuleChange::AddLimits(_) => {}
+            RuleChange::EndFirstRelease => {}
+            _ if self.level == 1 => {}
+            RuleChange::SetLimits(limits) => self.limits.extend(limits),
+            RuleChange::AddLimits(settings) => self.adopt(self.without_limit(settings)),
+            RuleChange::Configure(settings) => self.adopt(self.changed(settings)),
         }
+    }
+
+    /// Returns those of the settings for which there is no limit yet.
+    pub(super) fn without_limit(&self, mut settings: Limits) -> Limits {
+        settings.retain(|name, _| !self.limits.contains_key(name));
+        settings
+    }
+
+    /// Returns those of the settings that had another value before.
+    pub(super) fn changed(&self, mut settings: Limits) -> Limits {
+        settings.retain(|name, value| self.settings.get(name).is_some_and(|before| before != value));
+        settings
+    }
+
+    fn adopt(&mut self, settings: Limits) {
+        self.limits.extend(settings.clone());
+        self.settings.extend(settings);
     }
 
     /// Returns the share of the rules in the state's hash, which is 0 at level 1.
     pub(super) fn hash(&self) -> u64 {
         match self.level {
             1 => 0,
-            level => self.limits.values().fold(mix(level.into()), |hash, limit| mix(hash ^ limit)),
+            level => {
+                let values = self.limits.values().chain(self.settings.values());
+                values.fold(mix(level.into()), |hash, value| mix(hash ^ value))
+            }
         }
     }
 }

@@ -4,7 +4,7 @@
 //! membership. So a directory that was wiped or exchanged is another replica:
 //! it has no vote until the members give it one, under its new id.
 
-use super::level::Rules;
+use super::level::{Limits, Rules};
 use super::mix::mix;
 use super::snapshot::{GroupConfig, SnapshotMeta};
 use crate::id::NodeId;
@@ -133,6 +133,8 @@ pub(super) struct HelloBody {
     pub(super) level: u8,
     /// The rules of the group's first snapshot. At level 1, they are still in force.
     pub(super) first_rules: Option<Rules>,
+    /// The limits that the sender's configuration asks for.
+    pub(super) settings: Limits,
 }
 
 impl ReplicaHello {

@@ -132,6 +132,8 @@ pub const REQUEST: &str = "nodewright.level";
 /// The remedy for a directory that its group cannot use. The directory may be the only copy of some data.
 const MOVE_ASIDE: &str = "Keep this directory. If a majority of the other nodes serves the right data, move the \
                           directory aside, and start this node again: it then copies their data";
+/// Precedes the reason in each error of a disabled replica.
+pub const DISABLED: &str = "this replica is disabled";
 const NO_MACHINE: &str = "no state machine of this log has that channel";
 /// The text of [`CallError::Failed`](crate::error::CallError) for a proposal that took effect,
 /// but whose reply is unavailable because a snapshot replaced its entry.

@@ -649,17 +649,17 @@ impl Replica {
                  then stop, keep their data, and say what to do"
             ))
         }));
-        let Rules { level, limits } = state.rules().clone();
+        let Rules { level, limits, .. } = state.rules().clone();
         let mut warnings = Vec::from_iter(self.marks.doubt().cloned());
-        // The setting with which the cluster began may stay. A replica that catches up may lack the newest limits.
-        let mut changed = self.config.limits();
-        changed.retain(|name, value| state.first_rules().limits.get(name) != Some(value));
+        // A replica that catches up may lack the newest limits. Common settings are about to take effect.
         if engine.term_at(state.applied) == Some(engine.term())
-            && let Some((limit, value, configured)) = difference(&limits, &changed)
+            && (level == 1 || peers.common_changes(state, cx.me().node).is_empty())
+            && let Some((limit, value, configured)) = difference(&limits, state.changed_settings())
         {
+            let upgrade = if level == 1 { ", and `nodewright upgrade` has run" } else { "" };
             warnings.push(format!(
-                "{limit} is {value} in this cluster, so this node's own setting, {configured}, has no effect; \
-                 `nodewright limits --set` changes the limit"
+                "{limit} is {value} in this cluster. This node's own setting, {configured}, has no effect until all \
+                 voters have it{upgrade}"
             ));
         }
         let mut nodes: Vec<_> = state.members.values().map(|node| peers.version_of(*node, cx)).collect();

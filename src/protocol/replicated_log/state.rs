@@ -72,6 +72,8 @@ pub(super) struct ReplicatedState {
     first_rules: Rules,
     /// Configured limits for which the rules have no value yet.
     unagreed_limits: Limits,
+    /// This node's settings that differ from those in the rules.
+    changed_settings: Limits,
     lineage: Lineage,
 }
 
@@ -105,7 +107,7 @@ impl ReplicatedState {
     pub(super) fn founded(founders: InitialMembers, mut rules: Rules, config: &Config) -> Self {
         let members = founders.members().iter().map(|member| (member.replica, member.node)).collect();
         if rules.level == 1 {
-            rules.limits = config.limits().into_iter().chain(rules.limits).collect();
+            rules = Rules::new(1, config.limits().into_iter().chain(rules.limits).collect());
         }
         let mut state = ReplicatedState {
             applied: founders.meta().index,
@@ -122,6 +124,7 @@ impl ReplicatedState {
             first_rules: rules.clone(),
             rules,
             unagreed_limits: Limits::new(),
+            changed_settings: Limits::new(),
             lineage: Lineage::Current,
         };
         state.enforce_limits();
@@ -129,8 +132,8 @@ impl ReplicatedState {
     }
 
     fn enforce_limits(&mut self) {
-        self.unagreed_limits = self.config.limits();
-        self.unagreed_limits.retain(|name, _| !self.rules.limits.contains_key(name));
+        self.unagreed_limits = self.rules.without_limit(self.config.limits());
+        self.changed_settings = self.rules.changed(self.config.settings());
         for machine in self.machines.values_mut().filter(|_| !planted!(self.config.mutant, LocalLimits)) {
             self.rules.limits.iter().for_each(|(name, value)| _ = machine.set_limit(name, *value));
         }
@@ -150,6 +153,10 @@ impl ReplicatedState {
 
     pub(super) fn unagreed_limits(&self) -> &Limits {
         &self.unagreed_limits
+    }
+
+    pub(super) fn changed_settings(&self) -> &Limits {
+        &self.changed_settings
     }
 
     /// Returns whether the entries so far have two possible results. See [`super::first_release`].
@@ -340,8 +347,8 @@ impl ReplicatedState {
             machine.snapshot(&mut bytes);
             Box::new(move |out| out.extend_from_slice(&bytes))
         };
-        // A section ties the directory to its service. The releases of level 1 wrote all sections.
-        let machines = self.machines.iter().filter(|(kind, _)| self.used.contains(kind) || self.reader_level() == 1);
+        // A section ties the directory to its service. All versions start a machine without a section empty.
+        let machines = self.machines.iter().filter(|(kind, _)| self.used.contains(kind));
         let parts: Vec<(Kind, SnapshotWork)> =
             machines.map(|(kind, machine)| (*kind, part(machine.as_ref()))).collect();
         let (seats, outcomes) = (self.seats.clone(), self.outcomes.clone());
@@ -396,7 +403,7 @@ impl ReplicatedState {
                 let ((rules, first_rules), _) = take_head(section).ok_or_else(|| unreadable("its limits"))?;
                 (rules, Some(first_rules))
             }
-            None => (Rules { level: 1, limits: limits.clone() }, None),
+            None => (Rules::new(1, limits.clone()), None),
         };
         let (empty, applied, conf) = (ReplicatedState::founded(founders, rules, config), meta.index, meta.conf.clone());
         let first_rules = first_rules.unwrap_or_else(|| empty.rules.clone());

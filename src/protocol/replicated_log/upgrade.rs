@@ -163,7 +163,7 @@ impl Upgrade {
                 Ok(None)
             }
             (None, Some(_)) => {
-                let rules = Rules { level, limits: state.rules().limits.clone() };
+                let rules = Rules::new(level, state.rules().limits.clone());
                 Ok(Some(RuleChange::RaiseLevel { rules, confirmed: state.members.keys().copied().collect() }))
             }
         }

@@ -64,9 +64,10 @@ struct Program {
     room: u64,
     item_max: u8,
     has_shelf: bool,
+    keeps_limits: bool,
 }
 
-const NEW: Program = Program { level_max: 2, room: 100, item_max: 200, has_shelf: true };
+const NEW: Program = Program { level_max: 2, room: 100, item_max: 200, has_shelf: true, keeps_limits: false };
 const OLD: Program = Program { level_max: 1, ..NEW };
 
 struct Cluster {
@@ -81,7 +82,8 @@ impl Cluster {
             let programs = programs.clone();
             let log = move || {
                 let program = programs.lock().unwrap()[at];
-                let config = Config { level_max: program.level_max, segment_bytes: 4096, ..Config::default() };
+                let Program { level_max, keeps_limits, .. } = program;
+                let config = Config { level_max, keeps_limits, segment_bytes: 4096, ..Config::default() };
                 let shelf = move || Box::new(Shelf { items: vec![], program, undecodable: 0 }) as _;
                 ReplicatedLog::new(if program.has_shelf { config.machine(SHELF, shelf) } else { config })
             };
@@ -198,7 +200,8 @@ fn no_local_limit_changes_an_outcome() {
         let stored: Vec<u8> = (0..6).filter(|item| cluster.put(usize::from(*item) % 3, *item).unwrap()).collect();
         assert!((2..=4).contains(&stored.len()));
         for room in [1, 50] {
-            cluster.restart(&[0, 1, 2], Program { room, ..program });
+            cluster.restart(&[2], Program { room: room + 1, ..program });
+            cluster.restart(&[0, 1], Program { room, ..program });
             cluster.restart_with(&[1], Program { room, ..program }, SurvivingDisk::Nothing);
             assert_eq!(cluster.put(1, 9), Ok(false));
             cluster.all_hold(&stored);
@@ -214,7 +217,37 @@ fn a_changed_limit_holds_for_later_writes_only() {
     cluster.refuses(LevelRequest::SetLimit("rooms".into(), 2), "no limit");
     assert_eq!(cluster.ask(1, LevelRequest::SetLimit("room".into(), 2)).unwrap().limits["room"], 2);
     assert_eq!((cluster.put(2, 3), cluster.put(2, 4)), (Ok(true), Ok(false)));
+    cluster.restart(&[0, 1, 2], Program { room: 1, ..NEW });
+    let status = cluster.ask(0, LevelRequest::ReadLatest).unwrap();
+    assert_eq!((status.limits["room"], status.warnings), (2, vec![]), "the unchanged setting undoes nothing");
+    cluster.all_hold(&[1, 3]);
+}
+
+#[test]
+fn a_changed_setting_holds_for_later_writes_once_all_voters_have_it() {
+    let mut cluster = Cluster::new(5, [Program { room: 1, ..NEW }; 3]);
+    assert_eq!((cluster.put(0, 1), cluster.put(0, 2)), (Ok(true), Ok(false)));
+    for node in 0..3 {
+        assert_eq!(cluster.put(node, 3), Ok(false));
+        cluster.restart(&[node], NEW);
+    }
+    assert_eq!((cluster.put(0, 4), cluster.put(1, 5)), (Ok(true), Ok(true)));
+    cluster.restart(&[0, 1, 2], Program { room: 7, keeps_limits: true, ..NEW });
+    assert_eq!(cluster.ask(0, LevelRequest::ReadLatest).unwrap().limits["room"], NEW.room);
+    cluster.restart(&[0, 1, 2], Program { room: 1, ..NEW });
+    assert_eq!(cluster.put(2, 6), Ok(false));
+    cluster.all_hold(&[1, 4, 5]);
+}
+
+#[test]
+fn at_level_1_a_changed_setting_waits_for_the_upgrade() {
+    let mut cluster = Cluster::new(5, [Program { room: 1, ..OLD }; 3]);
+    assert_eq!(cluster.put(0, 1), Ok(true));
     cluster.restart(&[0, 1, 2], NEW);
+    assert_eq!(cluster.put(0, 2), Ok(false));
+    assert!(cluster.ask(0, LevelRequest::Read).unwrap().warnings[0].contains("`nodewright upgrade`"));
+    cluster.ask(0, RAISE).unwrap();
+    assert_eq!(cluster.put(0, 3), Ok(true));
     cluster.all_hold(&[1, 3]);
 }
 

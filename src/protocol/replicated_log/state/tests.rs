@@ -32,7 +32,7 @@ fn config() -> Config {
 }
 
 fn rules(level: u8) -> Rules {
-    Rules { level, limits: Limits::new() }
+    Rules::new(level, Limits::new())
 }
 
 fn restore(index: u64, conf: GroupConfig, bytes: &[u8]) -> Result<ReplicatedState, String> {

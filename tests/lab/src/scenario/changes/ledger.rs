@@ -16,6 +16,14 @@ const SNAPSHOT_EVERY: usize = 7;
 
 type Limits = Vec<(&'static str, u64)>;
 
+/// How the settings of a node differ from the limits of the scenario.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum LocalLimits {
+    Same,
+    Doubled,
+    AllAt(u64),
+}
+
 #[derive(Clone, Default)]
 pub(super) struct Ledger(Arc<Mutex<Records>>);
 
@@ -38,13 +46,13 @@ struct Applied {
 }
 
 impl Ledger {
-    /// Makes the machines report to this ledger. `local_limit` replaces each of their configured limits.
-    pub(super) fn watch(&self, machines: &mut Machines, local_limit: Option<u64>) {
+    /// Makes the machines report to this ledger.
+    pub(super) fn watch(&self, machines: &mut Machines, local: LocalLimits) {
         locked(&self.0).machines = machines.clone();
         for (&channel, make) in machines {
             let (plain, ledger) = (make.clone(), self.clone());
             *make = Arc::new(move || {
-                Box::new(Watched { machine: configured(plain(), local_limit), channel, ledger: ledger.clone() })
+                Box::new(Watched { machine: configured(plain(), local), channel, ledger: ledger.clone() })
             });
         }
     }
@@ -75,7 +83,7 @@ impl Ledger {
                 }
                 if count.is_multiple_of(SNAPSHOT_EVERY) {
                     let bytes = snapshot(&*restored);
-                    restored = configured(make(), Some(1));
+                    restored = configured(make(), LocalLimits::AllAt(1));
                     restored.restore(live.at.index, &bytes).map_err(violation)?;
                 }
             }
@@ -87,8 +95,15 @@ impl Ledger {
     }
 }
 
-fn configured(mut machine: Box<dyn StateMachine>, limit: Option<u64>) -> Box<dyn StateMachine> {
-    machine.limits().into_iter().for_each(|(name, value)| _ = machine.set_limit(name, limit.unwrap_or(value)));
+fn configured(mut machine: Box<dyn StateMachine>, local: LocalLimits) -> Box<dyn StateMachine> {
+    for (name, value) in machine.limits() {
+        let value = match local {
+            LocalLimits::Same => value,
+            LocalLimits::Doubled => 2 * value,
+            LocalLimits::AllAt(value) => value,
+        };
+        machine.set_limit(name, value);
+    }
     machine
 }
 

@@ -7,7 +7,7 @@ mod ledger;
 pub mod older_copies;
 
 use super::stacks::millis;
-use ledger::Ledger;
+use ledger::{Ledger, LocalLimits};
 use nodewright::component::Factory;
 use nodewright::protocol::replicated_log::{Config, LEVEL_MAX, LevelRequest, ReplicatedLog};
 use nodewright::sim::check::Violation;
@@ -62,11 +62,17 @@ impl Changes {
         operator.levels[node] = config.level_max;
         config.snapshot_bytes = config.snapshot_bytes * operator.rng.u64(2..=6) / 4;
         config.segment_bytes = config.segment_bytes * operator.rng.u64(2..=6) / 4;
-        let local_limit = (is_founded && operator.rng.bool()).then(|| operator.rng.u64(1..2000));
-        if local_limit.is_some() {
+        let local = match operator.rng.u32(..4) {
+            0 if is_founded => LocalLimits::AllAt(operator.rng.u64(1..2000)),
+            1 | 2 if is_founded => LocalLimits::Doubled,
+            _ => LocalLimits::Same,
+        };
+        // A tiny setting of all voters would become the limit, and leave the scenario no room for its writes.
+        config.keeps_limits = matches!(local, LocalLimits::AllAt(_));
+        if local != LocalLimits::Same {
             operator.counts.insert("starts with other limits", 1);
         }
-        self.ledger.watch(&mut config.machines, local_limit);
+        self.ledger.watch(&mut config.machines, local);
         config
     }
 

@@ -1,0 +1,114 @@
+//! `nodewright limits` and `nodewright upgrade`, changed settings, and directories that do not belong together.
+
+use crate::cli_docs::{DEADLINE, Directory, Up, json, refused};
+use crate::docs_join::Member;
+use crate::process::Port;
+use nodewright::documents::{Documents, Filter};
+use nodewright::map::Transaction;
+use nodewright::{Node, Running};
+use serde_json::{Value, json};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+const BUDGET: &str = "documents.bytes_max";
+
+fn run(args: &[&str]) -> (Option<i32>, String) {
+    let output = Command::new(env!("CARGO_BIN_EXE_nodewright")).args(args).output().expect("the command starts");
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+/// Asserts success without a warning.
+#[track_caller]
+fn levels(args: &[&str]) -> Value {
+    let (status, text) = run(&[args, &["--json", "--timeout", "90s"]].concat());
+    assert_eq!(status, Some(0), "{text}");
+    serde_json::from_str(&text).unwrap_or_else(|_| panic!("only JSON: {text}"))
+}
+
+fn store(dir: &str, bytes_max: u64) -> Running {
+    let documents = Documents::from(dir).bytes_max(bytes_max);
+    let node = Node::new("alpha", 0, 1).has_documents(documents).start().expect("it starts");
+    node.documents().timeout(DEADLINE).create_collection("c").expect("it is there");
+    node
+}
+
+/// Inserts documents of 300 kB until one is refused or five are stored. Returns the number of all documents.
+fn fill(node: &Running) -> u64 {
+    let documents = node.documents().timeout(DEADLINE);
+    (0..5).take_while(|_| documents.insert("c", json!({ "text": "x".repeat(300_000) })).is_ok()).for_each(drop);
+    let count = documents.count("c", Filter::default()).expect("a count").value;
+    node.stop();
+    count
+}
+
+#[test]
+fn a_restart_with_another_budget_changes_only_later_writes() {
+    let dir = Directory::new();
+    let path = dir.path("store");
+    assert_eq!(fill(&store(&path, 1 << 20)), 3);
+    assert_eq!(fill(&store(&path, 8 << 20)), 8);
+    assert_eq!(fill(&store(&path, 1 << 20)), 8);
+    // Commands without the setting keep the budget.
+    refused(&["add", "c", "{}", "--dir", &path], 1, "nodewright limits --set documents.bytes_max=");
+    assert_eq!(levels(&["limits", "--dir", &path])["limits"][BUDGET], 1 << 20);
+    assert_eq!(levels(&["limits", "--set", "documents.bytes_max=8MiB", "--dir", &path])["limits"][BUDGET], 8 << 20);
+    assert_eq!(fill(&store(&path, 1 << 20)), 13);
+}
+
+#[test]
+fn the_budget_of_a_running_cluster_changes_on_all_nodes() {
+    let dir = Directory::new();
+    let cluster = dir.path("cluster");
+    let up = Up::start(&cluster);
+    json(&["add", "c", "{}", "--create", "--at", up.at(0)]);
+    assert_eq!(levels(&["upgrade", "--dir", &cluster])["level"], 2);
+    levels(&["limits", "--set", "documents.bytes_max=1", "--dir", &cluster]);
+    (0..3).for_each(|node| refused(&["add", "c", "{}", "--at", up.at(node)], 1, "no room"));
+    let (status, text) = run(&["limits", "--set", "documents.bytes=1GiB", "--dir", &cluster]);
+    assert!(status == Some(1) && text.contains(BUDGET), "{text}");
+    levels(&["limits", "--set", "documents.bytes_max=1GiB", "--dir", &cluster]);
+    json(&["add", "c", "{}", "--at", up.at(2)]);
+}
+
+#[test]
+fn the_directory_of_a_single_node_opens_with_any_services_and_gains_none() {
+    let dir = Directory::new();
+    let path = dir.path("node");
+    let start = || Node::new("alpha", 0, 1).has_replicated_log(&path).start().expect("it starts");
+    let node = start();
+    node.map().commit(Transaction::default().put("key", "value"), DEADLINE).expect("done");
+    node.stop();
+    assert_eq!(levels(&["upgrade", "--dir", &path])["level"], 2);
+    assert_eq!(levels(&["limits", "--set", "map.bytes_max=1MiB", "--dir", &path])["limits"]["map.bytes_max"], 1 << 20);
+    let node = start();
+    node.map().commit(Transaction::default().put("other", "value"), DEADLINE).expect("done");
+    assert_eq!(node.level_status().expect("known").limits["map.bytes_max"], 1 << 20);
+    node.stop();
+}
+
+#[test]
+fn nodes_that_began_alone_refuse_to_serve_together_and_keep_their_data() {
+    let dir = Directory::new();
+    let dirs = ["a", "b", "c"].map(|name| dir.path(name));
+    let ports = [(); 3].map(|()| Port::keep());
+    let addresses = ports.each_ref().map(|port| port.address.to_string());
+    let serve = |node: usize, more: &[&str]| {
+        Member::serve(&[&["--dir", &dirs[node], "--listen", &addresses[node]], more].concat())
+    };
+    for node in 0..3 {
+        let alone = serve(node, &[]);
+        json(&["add", "c", &json!({ "_id": "same", "by": node }).to_string(), "--create", "--at", &alone.http]);
+    }
+    let together = [0, 1, 2].map(|node| serve(node, &["--peers", &addresses.join(",")]));
+    let end = Instant::now() + DEADLINE;
+    while run(&["status", "--at", &addresses[0]]).1.matches("Disabled").count() < 3 {
+        assert!(Instant::now() < end, "all nodes notice it without a write");
+        std::thread::sleep(Duration::from_millis(100)); // polling interval
+    }
+    for member in together {
+        refused(&["add", "c", "{}", "--timeout", "1s", "--at", &member.http], 4, "hold different logs");
+    }
+    for (node, dir) in dirs.iter().enumerate() {
+        assert_eq!(json(&["get", "c", "same", "--dir", dir])[0]["document"]["by"], node);
+    }
+}
