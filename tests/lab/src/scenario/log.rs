@@ -260,6 +260,7 @@ impl<'a> LogRun<'a> {
             self.replace();
         }
         self.join(self.setup.calls);
+        self.changes.finish_upgrade(&mut self.world, self.setup);
         chaos::end(&mut self.world);
     }
 

@@ -86,16 +86,25 @@ impl Changes {
         let (mut rng, levels) = (operator.rng.fork(), operator.levels.clone());
         // A restart draws its settings, and needs the lock.
         drop(operator);
-        let old = levels.iter().position(|level| *level < LEVEL_MAX).map(NodeIndex);
-        if let Some(old) = old.filter(|old| world.is_up(*old) && setup.faults.has(FaultClass::Crash)) {
-            world.crash(old);
-            world.restart(old, true);
+        if let Some(old) = levels.iter().position(|level| *level < LEVEL_MAX) {
+            restart(NodeIndex(old), world, setup);
         }
         let request = match rng.choice(self.ledger.limits()).filter(|_| rng.u32(..3) == 0) {
             Some((name, value)) => LevelRequest::SetLimit(name.into(), value + rng.u64(..=value)),
             None => LevelRequest::Raise { accept_limits: false },
         };
         world.call_later(NodeIndex(rng.usize(..levels.len())), request, millis(3000));
+    }
+
+    /// Restarts the nodes that an upgrade has left behind. The level can rise while a node waits to join with the older
+    /// program, and that node rightly stays outside until its restart.
+    pub fn finish_upgrade(&self, world: &mut World, setup: &Setup) {
+        let operator = locked(&self.operator);
+        let levels = if operator.mixes_levels { Vec::new() } else { operator.levels.clone() };
+        drop(operator);
+        for (node, _) in levels.into_iter().enumerate().filter(|(_, level)| *level < LEVEL_MAX) {
+            restart(NodeIndex(node), world, setup);
+        }
     }
 
     /// Checks the property "equal replays" for each state machine, and counts the changes that have happened.
@@ -106,5 +115,13 @@ impl Changes {
             counts.insert(if level == Some(LEVEL_MAX) { "levels raised" } else { "levels mixed" }, 1);
         }
         self.ledger.judge()
+    }
+}
+
+/// Restarts a running node, if the world may have crashes.
+fn restart(node: NodeIndex, world: &mut World, setup: &Setup) {
+    if world.is_up(node) && setup.faults.has(FaultClass::Crash) {
+        world.crash(node);
+        world.restart(node, true);
     }
 }
