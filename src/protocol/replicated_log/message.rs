@@ -25,7 +25,6 @@ use serde::{Deserialize, Serialize};
 pub struct Message(pub(super) LogMessage);
 
 #[derive(Serialize, Deserialize)]
-#[expect(clippy::large_enum_variant, reason = "most of them are the large one, and each lives for one step")]
 pub(super) enum LogMessage {
     Hello(ReplicaHello),
     /// A message of the group's engine.

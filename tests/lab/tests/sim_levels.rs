@@ -81,7 +81,7 @@ impl Cluster {
         for (at, name) in ["alpha", "beta", "gamma"].into_iter().enumerate() {
             let programs = programs.clone();
             let log = move || {
-                let program = programs.lock().unwrap()[at];
+                let program = programs.lock().expect("no panic")[at];
                 let Program { level_max, keeps_limits, .. } = program;
                 let config = Config { level_max, keeps_limits, segment_bytes: 4096, ..Config::default() };
                 let shelf = move || Box::new(Shelf { items: vec![], program, undecodable: 0 }) as _;
@@ -95,7 +95,7 @@ impl Cluster {
 
     fn restart_with(&mut self, nodes: &[usize], program: Program, disk: SurvivingDisk) {
         for &node in nodes {
-            self.programs.lock().unwrap()[node] = program;
+            self.programs.lock().expect("no panic")[node] = program;
             self.world.crash(NodeIndex(node));
             self.world.restart_with(NodeIndex(node), disk);
         }
@@ -135,7 +135,7 @@ impl Cluster {
 
     /// Returns why the node is disabled, or an empty text.
     fn disabled(&mut self, node: usize) -> String {
-        self.world.call(NodeIndex(node), ReadStatus, WAIT).unwrap().unusable.unwrap_or_default()
+        self.world.call(NodeIndex(node), ReadStatus, WAIT).expect("a status").unusable.unwrap_or_default()
     }
 }
 
