@@ -193,7 +193,7 @@ impl Node {
         parts.extend(self.documents_part());
         #[cfg(feature = "ring")]
         if let Some((ring, call)) = &self.ring {
-            parts.extend(ring.parts(call, &self.reached_at, self.ring_may_join));
+            parts.extend(ring.parts(call, &self.reached_at, self.ring_may_join, self.shares_log_with_ring()));
         }
         #[cfg(feature = "sharing")]
         parts.extend(self.sharing.as_ref().map(|sharing| sharing.component(self.ring.is_some())));

@@ -9,12 +9,15 @@ use crate::service::ring::text::RingRequest;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// File in a ring's directory that lists the nodes.
 const RING_FILE: &str = "ring.json";
 /// Delay before all addresses are tried again.
 const AGAIN_AFTER: Duration = Duration::from_millis(200);
+/// Time in which a node must tell that it was removed.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Location of the ring, and request options
 #[derive(clap::Args, Clone, Debug)]
@@ -75,6 +78,8 @@ pub(super) struct RingTarget<'t> {
     pub(super) terminal: &'t Terminal,
     /// Whether reads use the local state of one node instead of a majority.
     stale: bool,
+    /// Number of addresses at the front that are skipped.
+    removed: OnceLock<usize>,
 }
 
 impl RingArgs {
@@ -90,7 +95,7 @@ impl RingArgs {
             None => self.at.clone(),
         };
         let token = token(self.token_file.as_ref())?;
-        Ok(RingTarget { addresses, token, timeout: self.timeout, json: self.json, terminal, stale: false })
+        Ok(RingTarget { addresses, token, timeout: self.timeout, json: self.json, terminal, stale: false, removed: OnceLock::new() })
     }
 }
 
@@ -109,13 +114,28 @@ impl RingTarget<'_> {
     /// Connects to the first address that answers.
     pub(super) fn talk(&self) -> Result<RingConnection, RingClientError> {
         let mut whys = Vec::new();
-        for address in &self.addresses {
+        for address in &self.addresses[*self.removed.get_or_init(|| self.count_removed())..] {
             match RingConnection::open(address, self.token.as_deref(), self.timeout) {
                 Ok(talk) => return Ok(talk),
                 Err(why) => whys.push(format!("{address}: {why}")),
             }
         }
         Err(RingClientError::Nobody(format!("nobody answers ({})", whys.join("; "))))
+    }
+
+    /// Counts the addresses at the front whose nodes were removed or are down, up to the last removed node. A removed
+    /// node accepts connections but refuses all requests. The last address is always tried.
+    fn count_removed(&self) -> usize {
+        let mut count = 0;
+        for (at, address) in self.addresses.iter().enumerate().take(self.addresses.len().saturating_sub(1)) {
+            // A connection of its own, because a gateway chooses the node by the first request.
+            let Ok(mut talk) = RingConnection::open(address, self.token.as_deref(), PING_TIMEOUT) else { continue };
+            if !talk.is_removed() {
+                break;
+            }
+            count = at + 1;
+        }
+        count
     }
 
     /// Sends an idempotent request. Retries after temporary errors until the timeout expires.

@@ -140,6 +140,8 @@ struct RingProcesses<'a> {
     args: &'a Args,
     terminal: &'a Terminal,
     members: Vec<RingProcess>,
+    /// The ring has run before, so nodes may have left it.
+    has_run: bool,
     events: (Sender<RingInput>, Receiver<RingInput>),
 }
 
@@ -150,7 +152,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         let _ = interrupt.send(RingInput::Interrupted); // the main thread ends with it
     });
     handled.map_err(CliError::failed)?;
-    let mut ring = RingProcesses { args, terminal, members: members(args)?, events };
+    let members = members(args)?;
+    let mut ring = RingProcesses { args, terminal, members, has_run: RingFile::load(&args.dir)?.is_some(), events };
     let secret = args.dir.join(SECRET_FILE);
     if !secret.exists() {
         ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
@@ -395,29 +398,27 @@ impl RingProcesses<'_> {
         Ok(())
     }
 
-    /// Returns whether every running node answers and sees all running nodes as alive.
+    /// Returns whether every running node of the ring answers, and sees all these nodes as alive.
     fn is_ready(&mut self) -> bool {
-        let here = self.members.iter().filter(|member| member.process.is_some()).count();
         let token = self.args.token_file.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
-        for member in self.members.iter_mut().filter(|member| member.process.is_some() && !member.ready) {
-            if !member.up {
-                return false;
+        let waits = |member: &RingProcess| member.process.is_some() && !member.ready;
+        for number in 0..self.members.len() {
+            let member = &self.members[number];
+            if !waits(member) || !member.up {
+                continue;
             }
-            let asked = || {
-                let token = token.as_deref().map(str::trim);
-                let mut talk = RingConnection::open(&member.address.to_string(), token, READY_TIMEOUT).ok()?;
-                let lines = talk.ask(&RingRequest::Netmap { all: true }, |line| line == "OK").ok()?;
-                let map = Netmap::from_lines(lines.iter().map(String::as_str)).ok()?;
-                let listing = ListRequest { prefix: Vec::new(), after: Vec::new(), limit: 1 };
-                talk.ask(&RingRequest::ListPage(listing), |line| line.starts_with("OK")).ok()?;
-                Some(map.0.values().filter(|status| **status == NodeStatus::Alive).count() >= here)
+            let Some(map) = netmap_if_serving(member.address, token.as_deref().map(str::trim)) else { continue };
+            let state = |member: &RingProcess| {
+                map.0.get(&member.port().to_string()).or_else(|| map.0.get(&member.address.to_string())).copied()
             };
-            member.ready = asked() == Some(true);
-            if !member.ready {
-                return false;
+            let has_left = |member: &RingProcess| self.has_run && state(member).is_none();
+            let mut running = self.members.iter().filter(|member| member.process.is_some());
+            if running.all(|member| has_left(member) || state(member) == Some(NodeStatus::Alive)) {
+                self.members.iter_mut().for_each(|member| member.ready |= has_left(member));
+                self.members[number].ready = true;
             }
         }
-        true
+        !self.members.iter().any(waits)
     }
 
     fn tell_ready(&self, gateway: Option<&str>) {
@@ -440,4 +441,13 @@ impl RingProcesses<'_> {
     fn stop(&mut self) {
         supervise::stop(self.members.iter_mut().filter_map(|member| member.process.take()).collect());
     }
+}
+
+/// Returns the node's netmap, if the node can also list files.
+fn netmap_if_serving(node: SocketAddr, token: Option<&str>) -> Option<Netmap> {
+    let mut talk = RingConnection::open(&node.to_string(), token, READY_TIMEOUT).ok()?;
+    let lines = talk.ask(&RingRequest::Netmap { all: true }, |line| line == "OK").ok()?;
+    let listing = ListRequest { prefix: Vec::new(), after: Vec::new(), limit: 1 };
+    talk.ask(&RingRequest::ListPage(listing), |line| line.starts_with("OK")).ok()?;
+    Netmap::from_lines(lines.iter().map(String::as_str)).ok()
 }

@@ -93,6 +93,9 @@ pub struct Node {
     pub(in crate::node) ring: Option<(super::ring::Ring, String)>,
     #[cfg(feature = "ring")]
     pub(in crate::node) ring_may_join: bool,
+    /// The user has asked for the log itself, and not only for a service that needs it.
+    #[cfg(feature = "ring")]
+    pub(in crate::node) log_asked: bool,
     #[cfg(feature = "sharing")]
     pub(in crate::node) sharing: Option<super::sharing::DirectoryPart>,
     #[cfg(feature = "http")]
@@ -163,6 +166,8 @@ impl Node {
             ring: None,
             #[cfg(feature = "ring")]
             ring_may_join: false,
+            #[cfg(feature = "ring")]
+            log_asked: false,
             #[cfg(feature = "sharing")]
             sharing: None,
             #[cfg(feature = "http")]

@@ -177,6 +177,10 @@ impl Node {
     pub fn has_replicated_log(&mut self, dir: impl Into<std::path::PathBuf>) -> &mut Self {
         let dir = dir.into();
         let call = format!(".has_replicated_log({dir:?})");
+        #[cfg(feature = "ring")]
+        {
+            self.log_asked = true;
+        }
         self.log_at(dir, call)
     }
 

@@ -98,6 +98,20 @@ impl Node {
         self.has_ring(dir.into())
     }
 
+    /// Returns whether anything besides the ring depends on this node's replica of the log.
+    pub(in crate::node) fn shares_log_with_ring(&self) -> bool {
+        #[cfg(feature = "sharing")]
+        if self.sharing.is_some() {
+            return true;
+        }
+        let is_of_log = |need: &&str| ["replicated_log", "replicated_map", "delivery.total"].contains(need);
+        self.log_asked
+            || self.documents.is_some()
+            || self.total.is_some()
+            || self.election.is_some()
+            || self.own.iter().any(|part| part.factory.manifest().requires.iter().any(is_of_log))
+    }
+
     /// Lets `NODE NEXT` connect this node with the ring of a node that was started separately. The program has to act on
     /// the events [`Meeting`](member::Meeting), as `nodewright run` does.
     #[cfg(feature = "cli")]
@@ -126,6 +140,7 @@ impl Ring {
         call: &str,
         address: &Arc<OnceLock<String>>,
         may_join: bool,
+        shares_log: bool,
     ) -> Vec<RequestedComponent> {
         let usual = member::Config::default();
         let config = member::Config {
@@ -142,6 +157,7 @@ impl Ring {
             size_max: self.max_file_size.map_or(usual.size_max, |bytes| bytes.min(usual.size_max)),
             access: self.access().unwrap_or_default(), // a node with a wrong token file does not start
             may_join,
+            shares_log,
             #[cfg(feature = "lab")]
             mutant: None,
         };

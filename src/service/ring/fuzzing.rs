@@ -94,7 +94,7 @@ fn records(found: &[ScanItem]) {
                 assert!(end <= *from && from < to);
                 end = *to;
             }
-            ScanItem::Torn { from } => assert!(end <= *from),
+            ScanItem::Torn { from } | ScanItem::Newer { at: from } => assert!(end <= *from),
         }
     }
 }

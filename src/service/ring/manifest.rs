@@ -97,7 +97,7 @@ pub struct FileManifest {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ManifestError {
     /// A newer program version wrote the manifest.
-    #[error("the manifest has format {0}, which is newer than {FORMAT}: run the same version on all nodes")]
+    #[error("the manifest was written by a newer version (format {0}): use a newer program")]
     Newer(u8),
     /// The manifest cannot be decoded or is inconsistent.
     #[error("the manifest cannot be decoded")]
@@ -232,7 +232,8 @@ fn encoded<T: Serialize>(value: &T) -> Vec<u8> {
     postcard::to_extend(value, vec![FORMAT]).unwrap_or_default()
 }
 
-fn whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, ManifestError> {
+/// Decodes a value without further bytes. A later format may append fields, which must not be dropped unseen.
+pub(super) fn whole<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, ManifestError> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
         _ => Err(ManifestError::Damaged),

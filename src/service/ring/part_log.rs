@@ -10,11 +10,15 @@
 //! survive an earlier one. In both cases only the complete records show which parts were acknowledged.
 //! A part without a record must be verified again.
 //!
+//! **Versions.** The magic is the format's mark. A later format keeps the frame and the first byte, and changes at least
+//! two bits of the magic, or adds records. A frame with a right checksum that this program cannot read is therefore
+//! [`ScanItem::Newer`], not damage.
+//!
 //! **Bounds.** A scanner buffers one record, at most [`FRAME_BYTES_MAX`] bytes.
 //! The scanner never allocates memory based on a length field.
 
 use super::hashing::Hash;
-use super::manifest::{FileManifest, PushId};
+use super::manifest::{FileManifest, PushId, whole};
 use super::name::FileName;
 use serde::{Deserialize, Serialize};
 
@@ -128,6 +132,11 @@ pub enum ScanItem {
         /// The record.
         record: PartRecord,
     },
+    /// An intact record of a later format.
+    Newer {
+        /// Offset in the file.
+        at: u64,
+    },
     /// Invalid bytes that are followed by a complete record.
     Damaged {
         /// Offset of the first invalid byte.
@@ -158,7 +167,8 @@ pub struct Scanner {
 }
 
 enum ParsedFrame {
-    Whole(PartRecord, usize),
+    /// The record, unless it has a later format, and the length of its frame.
+    Whole(Option<PartRecord>, usize),
     Short,
     Bad,
 }
@@ -194,7 +204,7 @@ impl Scanner {
             match frame(&self.bytes[self.read..]) {
                 ParsedFrame::Whole(record, length) => {
                     self.read += length;
-                    let found = ScanItem::Record { at, record };
+                    let found = record.map_or(ScanItem::Newer { at }, |record| ScanItem::Record { at, record });
                     let Some(from) = self.bad.take() else { return Some(found) };
                     self.next = Some(found);
                     return Some(ScanItem::Damaged { from, to: at });
@@ -215,8 +225,7 @@ impl Scanner {
 }
 
 fn frame(bytes: &[u8]) -> ParsedFrame {
-    let known = bytes.len().min(MAGIC.len());
-    if bytes[..known] != MAGIC[..known] {
+    if bytes.first().is_some_and(|first| *first != MAGIC[0]) {
         return ParsedFrame::Bad;
     }
     let Some((head, rest)) = bytes.split_at_checked(HEAD_BYTES) else { return ParsedFrame::Short };
@@ -229,9 +238,15 @@ fn frame(bytes: &[u8]) -> ParsedFrame {
     if crc32c::crc32c_append(crc32c::crc32c(&head[4..8]), record) != word(8) {
         return ParsedFrame::Bad;
     }
-    match postcard::take_from_bytes(record) {
-        Ok((record, [])) => ParsedFrame::Whole(record, HEAD_BYTES + length),
-        _ => ParsedFrame::Bad,
+    let is_known = |record: &PartRecord| match record {
+        PartRecord::Committed(manifest) => FileManifest::decode_whole(manifest).is_ok(),
+        _ => true,
+    };
+    // The checksum does not cover the magic.
+    match (word(0) ^ u32::from_le_bytes(MAGIC)).count_ones() {
+        0 => ParsedFrame::Whole(whole(record).ok().filter(is_known), HEAD_BYTES + length),
+        1 => ParsedFrame::Bad,
+        _ => ParsedFrame::Whole(None, HEAD_BYTES + length),
     }
 }
 

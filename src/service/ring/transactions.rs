@@ -55,12 +55,15 @@ pub enum Known {
 
 impl Known {
     /// Reads any entry of the ring. Returns `None` if it describes no parts.
-    pub fn read(entry: &KeyValue) -> Option<Self> {
+    ///
+    /// # Errors
+    /// Fails if the entry should describe parts, but contains an invalid manifest.
+    pub fn read(entry: &KeyValue) -> Result<Option<Self>, ManifestError> {
         if entry.key.starts_with(PUSHES) {
-            return FileManifest::decode_whole(&entry.value).ok().map(Known::Push);
+            return FileManifest::decode_whole(&entry.value).map(|intent| Some(Known::Push(intent)));
         }
-        let prefix = [FILES, OLD].into_iter().find(|prefix| entry.key.starts_with(prefix))?;
-        VersionedManifest::read(prefix, entry).ok().map(|seen| Known::Content(seen.manifest))
+        let Some(prefix) = [FILES, OLD].into_iter().find(|prefix| entry.key.starts_with(prefix)) else { return Ok(None) };
+        VersionedManifest::read(prefix, entry).map(|seen| Some(Known::Content(seen.manifest)))
     }
 }
 

@@ -10,12 +10,12 @@ use super::pull_session::PartReadRequest;
 use super::{ClientId, part_store};
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
-use crate::protocol::replicated_map::TxnOutcome;
+use crate::protocol::replicated_map::{KeyValue, TxnOutcome};
 use crate::service::ring::manifest::{FILES, FileManifest, ManifestState};
 use crate::service::ring::part_log::{PartId, PartLocation};
 use crate::service::ring::part_store::PartCallError;
 use crate::service::ring::text::RingRequest;
-use crate::service::ring::text::reply::{self, ErrorCode, error, error_with_code};
+use crate::service::ring::text::reply::{self, ErrorCode, RequestError, error, error_with_code};
 use crate::service::ring::transactions::FileState;
 use crate::service::ring::what_if::{AvailabilitySummary, outcome};
 use bytes::Bytes;
@@ -51,6 +51,8 @@ pub(super) enum ClusterCommand {
         writes: bool,
     },
     Drain(Drain),
+    /// This node has left the ring, and is leaving the log.
+    Vote(NodeId),
     Explain {
         lines: Vec<(u16, NodeId, String)>,
         open: usize,
@@ -143,7 +145,10 @@ impl RingMember {
                 None
             }
             MetadataReply::Entries(entries) if !*writes => {
-                let file = FileState::read(entries).unwrap_or_default();
+                let file = match FileState::read(entries) {
+                    Ok(file) => file,
+                    Err(wrong) => return self.chore_fails(id, error(&format!("not all files were checked: {wrong}")), cx),
+                };
                 let restore = todo.last().and_then(|next| file.restore(next, self.unknown.log()));
                 if restore.is_none() {
                     todo.pop();
@@ -176,21 +181,23 @@ impl RingMember {
         let (files, more) = match told {
             MetadataReply::Page(page) => {
                 let last = page.value.entries.last().map(|entry| entry.key.clone());
-                let files = page.value.entries.iter().filter_map(|entry| {
-                    let manifest = FileManifest::decode(FILES, &entry.key, &entry.value, entry.version).ok()?;
-                    (manifest.state == ManifestState::Live).then_some(manifest)
-                });
-                (files.collect::<Vec<_>>(), last.filter(|_| page.value.more))
-            }
-            MetadataReply::Entries(entries) => {
-                match FileState::read(&entries).ok().and_then(|file| file.current().cloned()) {
-                    Some(manifest) => (vec![manifest], None),
-                    None => {
-                        self.chores.remove(&id);
-                        return self.answer(id, error_with_code(ErrorCode::NotFound, "file not found"), cx);
+                let read = |entry: &KeyValue| {
+                    FileManifest::decode(FILES, &entry.key, &entry.value, entry.version)
+                        .map_err(|why| reply::unreadable(&entry.key, why))
+                };
+                match page.value.entries.iter().map(read).collect::<Result<Vec<_>, _>>() {
+                    Ok(mut files) => {
+                        files.retain(|file| file.state == ManifestState::Live);
+                        (files, last.filter(|_| page.value.more))
                     }
+                    Err(why) => return self.chore_fails(id, why, cx),
                 }
             }
+            MetadataReply::Entries(entries) => match FileState::read(&entries).map(|file| file.current().cloned()) {
+                Ok(Some(manifest)) => (vec![manifest], None),
+                Ok(None) => return self.chore_fails(id, error_with_code(ErrorCode::NotFound, "file not found"), cx),
+                Err(wrong) => return self.chore_fails(id, error(&wrong.to_string()), cx),
+            },
             _ => {
                 self.chores.remove(&id);
                 let text = self.unread(id);
@@ -224,6 +231,11 @@ impl RingMember {
             }
             _ => {}
         }
+    }
+
+    fn chore_fails(&mut self, id: ClientId, why: RequestError, cx: Cx<'_, '_>) {
+        self.chores.remove(&id);
+        self.answer(id, why, cx);
     }
 
     // --- scrub ---

@@ -3,14 +3,15 @@
 use super::ClientId;
 use super::component::{Cx, RingMember};
 use super::metadata_client::{MetadataCaller, MetadataReply, MetadataRequest, TIMEOUT};
-use super::topology::{RingMembership, RingNode};
+use super::topology::{RingMembership, RingNode, TOPOLOGY};
 use super::view::RingView;
+use crate::id::NodeId;
 use crate::protocol::replicated_map::{KeyPage, TxnOutcome};
-use crate::service::ring::manifest::{FILES, FileManifest, ManifestState};
+use crate::service::ring::manifest::{FILES, FileManifest, ManifestError, ManifestState};
 use crate::service::ring::name::FileName;
 use crate::service::ring::rebalance::RebalanceStatus;
 use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine};
-use crate::service::ring::text::reply::{self, ErrorCode, RingReply, error, error_with_code};
+use crate::service::ring::text::reply::{self, ErrorCode, RequestError, RingReply, error, error_with_code};
 use crate::service::ring::text::{ExpectedVersion, ListRequest, RebalanceRate, RingRequest};
 use crate::service::ring::transactions::{Conflict, FileState};
 use bytes::Bytes;
@@ -35,7 +36,8 @@ pub(super) enum PendingCommand {
     /// A transaction is changing the file to this version.
     Changing(FileName, FileChange, u64),
     List(FileListing),
-    Order(TopologyChange, u32),
+    /// The change, the node that it names, and the number of attempts.
+    Order(TopologyChange, NodeId, u32),
     /// This node will join the ring at this address, if its own ring has no files.
     Join(String),
     /// The requested rate, the number of attempts, and the status that is being written.
@@ -142,15 +144,8 @@ impl RingMember {
             (None, _) => {}
             (Some(PendingCommand::List(list)), MetadataReply::Page(page)) => self.listed(id, list, page.value, cx),
             (Some(PendingCommand::List(list)), _) => {
-                // Some rows were already sent. Reset the connection, so that the client sees the list as incomplete.
-                if list.begun {
-                    return self.cut(id, "the map does not answer", cx);
-                }
-                let text = self.unread(id);
-                self.answer(id, text, cx);
-                if list.left.is_none() {
-                    self.close(id, cx);
-                }
+                let why = self.unread(id);
+                self.list_fails(id, &list, why, cx);
             }
             (Some(PendingCommand::Rebalance(rate, tries, order)), told) => {
                 self.rebalance_told(id, (rate, tries), order, &told, cx);
@@ -158,7 +153,7 @@ impl RingMember {
             (Some(PendingCommand::Join(address)), MetadataReply::Page(page)) => {
                 self.join_told(id, address, &page.value, cx)
             }
-            (Some(PendingCommand::Order(order, tries)), told) => self.ordered(id, order, tries, &told, cx),
+            (Some(PendingCommand::Order(order, node, tries)), told) => self.ordered(id, order, node, tries, &told, cx),
             (
                 Some(PendingCommand::Changing(_, _, version)),
                 MetadataReply::Committed(Some(TxnOutcome::Done { version: written })),
@@ -240,14 +235,22 @@ impl RingMember {
 
     fn listed(&mut self, id: ClientId, mut list: FileListing, page: KeyPage, cx: Cx<'_, '_>) {
         // an error has to be the first line of its answer, so the header waits for the first page
-        let mut rows = if std::mem::replace(&mut list.begun, true) { Vec::new() } else { vec![ListLine::Header] };
+        let mut rows = if list.begun { Vec::new() } else { vec![ListLine::Header] };
         list.waits = false;
         for entry in &page.entries {
             if list.left == Some(0) {
                 break;
             }
             list.after = Some(entry.key.clone());
-            let Ok(manifest) = FileManifest::decode(FILES, &entry.key, &entry.value, entry.version) else { continue };
+            let manifest = match FileManifest::decode(FILES, &entry.key, &entry.value, entry.version) {
+                Ok(manifest) => manifest,
+                // The page ends here, so that the error is the first line of the next answer.
+                Err(_) if list.left.is_some() && list.last.is_some() => {
+                    list.left = Some(0);
+                    break;
+                }
+                Err(why) => return self.list_fails(id, &list, reply::unreadable(&entry.key, why), cx),
+            };
             if manifest.state != ManifestState::Live {
                 continue;
             }
@@ -256,6 +259,7 @@ impl RingMember {
             list.left = list.left.map(|left| left - 1);
             list.last = Some(manifest.name);
         }
+        list.begun = true;
         self.write_to_client(id, RingReply::Listed(rows), cx);
         let full = list.left == Some(0);
         if page.more && !full {
@@ -268,6 +272,17 @@ impl RingMember {
                 let more = list.last.filter(|_| full).map(|name| name.as_str().as_bytes().to_vec());
                 self.answer(id, RingReply::Listed(vec![ListLine::End(more)]), cx);
             }
+        }
+    }
+
+    fn list_fails(&mut self, id: ClientId, list: &FileListing, why: RequestError, cx: Cx<'_, '_>) {
+        // Some rows were already sent. Reset the connection, so that the client sees the list as incomplete.
+        if list.begun {
+            return self.cut(id, &why.text, cx);
+        }
+        self.answer(id, why, cx);
+        if list.left.is_none() {
+            self.close(id, cx);
         }
     }
 
@@ -287,6 +302,9 @@ impl RingMember {
 
     /// Changes the ring's order for a client.
     pub(super) fn order(&mut self, id: ClientId, order: TopologyChange, tries: u32, cx: Cx<'_, '_>) {
+        if self.topology.is_unreadable() {
+            return self.answer(id, reply::unreadable(TOPOLOGY, ManifestError::Damaged), cx);
+        }
         let me = cx.me().node;
         let (TopologyChange::Next(address) | TopologyChange::Drains(address) | TopologyChange::Leaves(address)) =
             &order;
@@ -295,7 +313,7 @@ impl RingMember {
             return match (order, self.topology.left(&address)) {
                 (TopologyChange::Next(_), _) => self.meet(id, address, cx),
                 (TopologyChange::Drains(_), Some(node)) => self.wait_for_copies(id, node, cx),
-                (TopologyChange::Leaves(_), Some(_)) => self.answer(id, "OK\n", cx),
+                (TopologyChange::Leaves(_), Some(node)) => self.remove_vote(id, node, cx),
                 _ => self.answer(id, error(&format!("no node of the ring is at {address}")), cx),
             };
         };
@@ -317,25 +335,25 @@ impl RingMember {
             }
         };
         let transaction = self.topology.change(change);
-        self.verbs.insert(id, PendingCommand::Order(order, tries));
+        self.verbs.insert(id, PendingCommand::Order(order, node, tries));
         self.transact(MetadataCaller::Client(id), transaction, cx);
     }
 
-    fn ordered(&mut self, id: ClientId, order: TopologyChange, tries: u32, told: &MetadataReply, cx: Cx<'_, '_>) {
+    fn ordered(&mut self, id: ClientId, order: TopologyChange, node: NodeId, tries: u32, told: &MetadataReply, cx: Cx<'_, '_>) {
         match told {
             MetadataReply::Committed(Some(TxnOutcome::Done { .. })) => match order {
                 TopologyChange::Next(address) => self.answer(id, format!("OK next={address}\n"), cx),
-                TopologyChange::Leaves(_) => self.answer(id, "OK\n", cx),
-                TopologyChange::Drains(address) => match self.topology.named(&address).or(self.topology.left(&address))
-                {
-                    Some(node) => self.wait_for_copies(id, node, cx),
-                    None => self.answer(id, reply::drain_unknown(), cx),
-                },
+                TopologyChange::Leaves(_) => self.remove_vote(id, node, cx),
+                TopologyChange::Drains(_) => self.wait_for_copies(id, node, cx),
             },
             // Retry when the watch has delivered the current membership record.
             MetadataReply::Committed(Some(TxnOutcome::Failed { .. })) if tries < TRIES_MAX => {
-                self.verbs.insert(id, PendingCommand::Order(order, tries + 1));
+                self.verbs.insert(id, PendingCommand::Order(order, node, tries + 1));
                 self.topology.changing.push(id);
+            }
+            MetadataReply::Committed(None) => {
+                let text = "no quorum: it is not known whether the ring's order was changed; repeat the request";
+                self.answer(id, error_with_code(ErrorCode::Unavailable, text), cx);
             }
             _ => self.answer(id, error_with_code(ErrorCode::Unavailable, "the ring's order was not changed"), cx),
         }
@@ -344,7 +362,7 @@ impl RingMember {
     /// Retries the commands that waited for a change of the ring's order.
     pub(super) fn topology_changed(&mut self, cx: Cx<'_, '_>) {
         for id in std::mem::take(&mut self.topology.changing) {
-            if let Some(PendingCommand::Order(order, tries)) = self.verbs.remove(&id) {
+            if let Some(PendingCommand::Order(order, _, tries)) = self.verbs.remove(&id) {
                 self.order(id, order, tries, cx);
             }
         }

@@ -24,13 +24,15 @@ use crate::error::{CallError, Fault};
 use crate::event::EventType;
 use crate::id::NodeId;
 use crate::protocol::failure_detector::Suspicion;
-use crate::protocol::replicated_log::{LogLeader, ReplicaStatus};
+use crate::protocol::membership::VoterSet;
+use crate::protocol::replicated_log::{LogLeader, ReplicaDisabled, ReplicaStatus};
 use crate::service::ring::manifest::FileManifest;
 use crate::service::ring::part_log::PartId;
 use crate::service::ring::part_store::{PartCallError, StoredPartInfo};
 use crate::service::ring::text::RingRequest;
+use crate::service::ring::text::reply::RingReply;
 use crate::time::Time;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,6 +77,10 @@ pub struct RingMember {
     pub(super) voters: usize,
     /// Clients that wait for memory, in order of arrival.
     pub(super) queue: VecDeque<ClientId>,
+    /// This node was removed from the log. It cannot learn of changes, so it refuses all clients.
+    pub(super) is_removed: bool,
+    /// The voters of the log, without those that a warning has named since the voters last changed.
+    pub(super) unreported_voters: BTreeSet<NodeId>,
 }
 
 pub(super) type Cx<'a, 'b> = &'a mut Context<'b, RingMember>;
@@ -105,6 +111,8 @@ impl RingMember {
             started: Time::ZERO,
             voters: 0,
             queue: VecDeque::new(),
+            is_removed: false,
+            unreported_voters: BTreeSet::new(),
         }
     }
 
@@ -174,6 +182,7 @@ impl RingMember {
             Signal::LogStatus(status) => self.log_known(status),
             Signal::Contents(contents) => self.contents_known(contents, cx),
             Signal::Rebuild(client, files) => self.rebuild(client, files, cx),
+            Signal::Vote(client, answer) => self.vote_told(client, answer, cx),
         }
     }
 
@@ -199,6 +208,7 @@ impl RingMember {
         self.unknown_tick(cx);
         self.rebalance_tick(cx);
         self.drain_tick(cx);
+        self.vote_tick(cx);
         cx.set_timer(Timer::Tick, TICK);
     }
 }
@@ -225,6 +235,8 @@ pub enum Signal {
     Contents(Result<Vec<FileManifest>, PartCallError>),
     /// The part store has listed its files for a client that restores them.
     Rebuild(ClientId, Result<Vec<FileManifest>, PartCallError>),
+    /// The log has answered the last step of a client's drain or forget.
+    Vote(ClientId, RingReply),
 }
 
 impl From<Timer> for Signal {
@@ -242,7 +254,7 @@ impl NetComponent for RingMember {
         Manifest {
             provides: vec![NAME],
             requires: vec!["replicated_map", part_store::NAME, "failure_detector"],
-            subscribes: vec![EventType::of::<Suspicion>(), EventType::of::<LogLeader>()],
+            subscribes: vec![EventType::of::<Suspicion>(), EventType::of::<LogLeader>(), EventType::of::<VoterSet>(), EventType::of::<ReplicaDisabled>()],
             restart_policy: RestartPolicy::RestartNode,
             client_protocols: vec![b""],
             guarantee: "an acknowledged file is synced in all its copies and committed by a majority; a read \
@@ -271,6 +283,12 @@ impl NetComponent for RingMember {
                 }
                 if let Some(leader) = event.get::<LogLeader>() {
                     self.expiry.leads = leader.node == Some(cx.me().node);
+                }
+                if let Some(voters) = event.get::<VoterSet>() {
+                    self.unreported_voters = voters.seats.iter().map(|seat| seat.node).collect();
+                }
+                if let Some(disabled) = event.get::<ReplicaDisabled>() {
+                    self.replica_disabled(disabled, cx);
                 }
             }
             Input::Signal(signal) => self.signal(signal, cx),

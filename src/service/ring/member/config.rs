@@ -32,6 +32,8 @@ pub struct Config {
     /// `NODE NEXT` connects this node with the ring of a node that was started separately. The program has to act on
     /// [`Meeting`](super::Meeting) events. Default: no.
     pub may_join: bool,
+    /// Other services use the log, so a node that leaves the ring keeps its vote. Default: no.
+    pub shares_log: bool,
     #[cfg(feature = "lab")]
     pub mutant: Option<Mutant>,
 }
@@ -49,6 +51,7 @@ impl Default for Config {
             undo: Duration::from_secs(600),
             access: ClientAccess::default(),
             may_join: false,
+            shares_log: false,
             #[cfg(feature = "lab")]
             mutant: None,
         }

@@ -21,7 +21,7 @@ use crate::component::{StreamId, StreamOp};
 use crate::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
 use crate::error::Effect;
 use crate::protocol::replicated_log::Consistency;
-use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply, error, error_with_code, unconfirmed};
+use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply, error, error_with_code, removed, unconfirmed};
 use crate::service::ring::text::{AfterError, InvalidRequest, ParsedInput, RequestParser, RingRequest};
 use crate::time::Time;
 use bytes::Bytes;
@@ -407,7 +407,7 @@ impl RingMember {
     /// `EARLY`. Requests wait for this, so that new files are placed on their final nodes.
     fn sees_enough_members(&mut self, cx: Cx<'_, '_>) -> bool {
         let age = cx.now().since(self.started);
-        if age >= EARLY {
+        if age >= EARLY || self.is_removed {
             return true;
         }
         let (me, now, ring) = (cx.me().node, cx.now(), self.topology.ring());
@@ -429,6 +429,7 @@ impl RingMember {
 
     fn admitted(&mut self, id: ClientId, request: RingRequest, cx: Cx<'_, '_>) {
         match request {
+            _ if self.is_removed => self.answer(id, removed(), cx),
             RingRequest::Push { size, name } => self.push(id, name, size, None, cx),
             RingRequest::PushIf { expected, size, name } => self.push(id, name, size, Some(expected), cx),
             RingRequest::Pull(name) => self.pull(id, name, RingView::Whole, cx),

@@ -7,7 +7,7 @@
 //!   membership record = the node has left           new files avoid it, other nodes fetch its parts
 //!   each file, older content and push in progress   (a map entry, read with linearizable consistency)
 //!     each part -> current replica nodes, without the node -> stored there? no: the part remains
-//!   no parts remain: OK          some remain: check again, for at most ANSWERED_WITHIN
+//!   no parts remain: the vote goes, OK          some remain: check again, for at most ANSWERED_WITHIN
 //! ```
 
 use super::cluster_commands::ClusterCommand;
@@ -20,7 +20,7 @@ use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
 use crate::protocol::replicated_map::KeyValue;
 use crate::service::ring::part_log::{PartId, PartLocation};
-use crate::service::ring::text::reply;
+use crate::service::ring::text::reply::{self, RequestError};
 use crate::service::ring::transactions::Known;
 use crate::time::Time;
 use bytes::Bytes;
@@ -55,14 +55,14 @@ pub(super) struct Drain {
 
 impl Drain {
     /// Adds the parts of a map entry to the check, if the leaving node is in the entry's placement.
-    fn add(&mut self, entry: &KeyValue, members: &BTreeSet<NodeId>) {
-        let (content, under_way) = match Known::read(entry) {
+    fn add(&mut self, entry: &KeyValue, members: &BTreeSet<NodeId>) -> Result<(), RequestError> {
+        let (content, under_way) = match Known::read(entry).map_err(|why| reply::unreadable(&entry.key, why))? {
             Some(Known::Content(content)) => (content, false),
             Some(Known::Push(intent)) => (intent, true),
-            None => return,
+            None => return Ok(()),
         };
         if !content.placement.contains(&self.node) {
-            return;
+            return Ok(());
         }
         let wanted = usize::from(content.replication_factor).min(members.len());
         for part in 1..=content.cuts.parts() {
@@ -74,6 +74,7 @@ impl Drain {
                 self.todo.extend(holders.into_iter().map(|holder| (holder, id)));
             }
         }
+        Ok(())
     }
 }
 
@@ -101,7 +102,10 @@ impl RingMember {
             return self.answer(id, reply::drain_unknown(), cx);
         };
         members.remove(&drain.node);
-        page.value.entries.iter().for_each(|entry| drain.add(entry, &members));
+        if let Err(why) = page.value.entries.iter().try_for_each(|entry| drain.add(entry, &members)) {
+            self.chores.remove(&id);
+            return self.answer(id, reply::error(&format!("{why}. Keep the node running: it may store that data")), cx);
+        }
         drain.after = page.value.entries.last().filter(|_| page.value.more).map(|entry| entry.key.clone());
         self.drain_on(id, cx);
     }
@@ -144,8 +148,12 @@ impl RingMember {
             drain.again_at = Some(now + AGAIN_AFTER);
             return;
         }
+        if left == 0 {
+            let node = drain.node;
+            return self.remove_vote(id, node, cx);
+        }
         self.chores.remove(&id);
-        self.answer(id, reply::drained(left), cx);
+        self.answer(id, reply::parts_left(left), cx);
     }
 
     pub(super) fn drain_tick(&mut self, cx: Cx<'_, '_>) {

@@ -32,7 +32,9 @@ use bytes::Bytes;
 use std::time::Duration;
 
 /// How long the old copies of a moved file are kept for running reads.
-pub(super) const KEPT_FOR: Duration = Duration::from_secs(30);
+const KEPT_FOR: Duration = Duration::from_secs(30);
+/// The same for a file that moves because its nodes have left: a drain waits until the old copies are given up.
+const LEAVING_KEPT_FOR: Duration = Duration::from_secs(1);
 /// Timeout of a request to a replica node. After a timeout, the move stops using that node.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -55,6 +57,23 @@ impl RingMember {
         choose_nodes(&ring, first, width, takes)
     }
 
+    /// Returns how many copies of each part the file can have in the current ring.
+    fn copies_wanted(&self, manifest: &FileManifest) -> usize {
+        self.topology.members().len().min(manifest.replication_factor.into())
+    }
+
+    /// Returns whether too few nodes of the file's placement remain for all copies.
+    pub(super) fn is_short_of_nodes(&self, manifest: &FileManifest) -> bool {
+        let members = self.topology.members();
+        manifest.placement.iter().filter(|slot| members.contains(slot)).count() < self.copies_wanted(manifest)
+    }
+
+    /// Returns how long the old copies of `file` stay after its move.
+    pub(super) fn kept_after_move(&self, file: &FileState) -> Duration {
+        let is_leaving = file.current().is_some_and(|old| self.is_short_of_nodes(old));
+        self.config.undo.min(if is_leaving { LEAVING_KEPT_FOR } else { KEPT_FOR })
+    }
+
     pub(super) fn is_placed_well(&self, manifest: &FileManifest, cx: Cx<'_, '_>) -> bool {
         let today = self.slots_today(manifest, cx);
         today.is_empty() || today == manifest.placement
@@ -62,7 +81,11 @@ impl RingMember {
 
     pub(super) fn move_file(&mut self, manifest: FileManifest, cx: Cx<'_, '_>) {
         let slots = self.slots_today(&manifest, cx);
-        let members = self.holding(&manifest);
+        let mut members = self.holding(&manifest);
+        if slots.len() < self.copies_wanted(&manifest) {
+            // The move would end with fewer copies than the file was stored with.
+            return self.moved(None, cx);
+        }
         self.pushed += 1;
         let cuts = PartLayout::new(manifest.cuts.size(), slots.len() as u16, manifest.cuts.is_exact());
         let intent = FileManifest {
@@ -75,7 +98,13 @@ impl RingMember {
         let moves = MoveSource { push: manifest.push, root: manifest.root };
         self.pushes.insert(MOVER, Push::moving(intent, moves));
         let (from, bytes) = (manifest.push, manifest.cuts.size());
-        let pull = Pull::new(manifest, &members, 0, bytes);
+        let mut source = manifest;
+        if !source.placement.iter().any(|node| members.contains(node)) {
+            // All nodes of the file are being drained. Any of them may have a part.
+            members = source.placement.iter().copied().collect();
+            source.replication_factor = u8::MAX;
+        }
+        let pull = Pull::new(source, &members, 0, bytes);
         let asks: Vec<(u16, NodeId)> = pull.part_queries().collect();
         self.rebalance.moving = Some(FileMove { pull, from, bytes });
         for (part, node) in asks {

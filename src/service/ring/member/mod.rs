@@ -13,6 +13,7 @@
 //! | `cluster_commands` | commands that involve all members: heal, scrub, what-if |
 //! | `meeting` | connects nodes that were started separately |
 //! | `drain` | a node leaves, and the client learns when it may be switched off |
+//! | `vote` | a node that has left also leaves the replicated log |
 //! | `topology` | the ring's order, its members and their states |
 //! | `reconciler` | makes this node's disk match the map |
 //! | `unknown` | contents on this node's disk that the map does not know |
@@ -46,6 +47,7 @@ mod status;
 mod topology;
 mod unknown;
 mod view;
+mod vote;
 
 use super::manifest::PushId;
 use super::part_store;

@@ -18,17 +18,19 @@ use super::memory::GRANTED_BYTES_MAX;
 use super::message::{PartReply, PartRequest, ReplyWithBytes};
 use super::metadata_client::{MetadataCaller, MetadataRequest, TIMEOUT};
 use super::part_client::ReplyTarget;
+use super::topology::TOPOLOGY;
 use super::{ClientId, MOVER};
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
+use crate::service::ring::durability::Durability;
 use crate::service::ring::hashing::{FileHasher, Hash};
-use crate::service::ring::manifest::{FileManifest, ManifestState, Origin, PushId};
+use crate::service::ring::manifest::{FileManifest, ManifestError, ManifestState, Origin, PushId};
 use crate::service::ring::name::FileName;
 use crate::service::ring::part_layout::PartLayout;
 use crate::service::ring::part_log::{PartId, PartLocation};
 use crate::service::ring::part_store::PartStoreError;
 use crate::service::ring::placement::choose_nodes;
-use crate::service::ring::text::reply::{ErrorCode, error, error_with_code};
+use crate::service::ring::text::reply::{ErrorCode, error, error_with_code, unreadable};
 use crate::service::ring::text::{ExpectedVersion, RingRequest};
 use crate::service::ring::transactions::{self, FileState};
 use bytes::Bytes;
@@ -154,6 +156,9 @@ impl RingMember {
         if size > self.config.size_max {
             let text = format!("invalid size for FILE PUSH: at most {} bytes are allowed", self.config.size_max);
             return self.answer(id, error(&text), cx);
+        }
+        if self.topology.is_unreadable() {
+            return self.answer(id, unreadable(TOPOLOGY, ManifestError::Damaged), cx);
         }
         if !self.admit_or_queue(id) {
             self.verbs.insert(id, super::commands::PendingCommand::Push(name, size, expected));
@@ -341,7 +346,9 @@ impl RingMember {
         push.intent.root = root;
         push.intent.digests = digests;
         push.stage = PushStage::Sealing;
-        let (of, durability) = (push.intent.push, self.config.durability);
+        // A move gives up copies that may be synced, whatever the setting of this node is.
+        let durability = if push.moves.is_some() { Durability::Strict } else { self.config.durability };
+        let of = push.intent.push;
         let mut asks = Vec::new();
         for (part, digest) in (1..=push.intent.cuts.parts()).zip(push.intent.digests.clone()) {
             asks.extend(push.holders(part).into_iter().map(|node| (node, PartId { push: of, part }, digest)));
@@ -374,13 +381,14 @@ impl RingMember {
         if of != push.intent.push {
             return;
         }
-        let refusal = match got.map(|got| got.answer) {
-            Some(PartReply::Done(Ok(()))) => None,
-            Some(PartReply::Done(Err(refusal))) => Some(refusal),
-            _ => Some(PartStoreError::Disk("it does not answer".into())),
-        };
-        if let Some(refusal) = refusal {
-            return self.push_refused(id, step, node, &refusal, cx);
+        match got.map(|got| got.answer) {
+            Some(PartReply::Done(Ok(()))) => {}
+            Some(PartReply::Done(Err(refusal))) => return self.push_refused(id, step, node, &refusal, cx),
+            _ => {
+                let port = self.topology.port(node);
+                let text = format!("node {port} has stopped or does not answer: nothing was stored, try again");
+                return self.fail_push(id, error_with_code(ErrorCode::Unavailable, &text), cx);
+            }
         }
         match step {
             PushRequest::Write(_, chunk) => {

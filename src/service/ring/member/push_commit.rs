@@ -5,7 +5,6 @@
 //! through the map.
 
 use super::component::{Cx, RingMember};
-use super::file_move::KEPT_FOR;
 use super::message::PartRequest;
 use super::metadata_client::{MetadataCaller, MetadataReply, MetadataRequest, TIMEOUT};
 use super::part_client::ReplyTarget;
@@ -18,7 +17,6 @@ use crate::service::ring::text::client_replies::PushReceipt;
 use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply, error, error_with_code};
 use crate::service::ring::transactions::FileState;
 use bytes::Bytes;
-use std::time::Duration;
 
 /// Maximum number of commit retries after concurrent changes to the same file.
 const TRIES_MAX: u32 = 32;
@@ -89,7 +87,7 @@ impl RingMember {
         if let Some(why) = moves.and_then(|moves| self.forbids_move(moves, file)) {
             return self.fail_push(id, why, cx);
         }
-        let undo = self.config.undo.min(if moves.is_some() { KEPT_FOR } else { Duration::MAX });
+        let undo = if moves.is_some() { self.kept_after_move(file) } else { self.config.undo };
         let until = wall + undo.as_millis() as u64;
         let Some(push) = self.pushes.get_mut(&id) else { return };
         let version = match file.next_version(push.expected) {

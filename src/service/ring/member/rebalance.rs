@@ -24,10 +24,10 @@ use super::file_move::FileMove;
 use super::metadata_client::{MetadataCaller, MetadataReply, MetadataRequest, TIMEOUT};
 use crate::protocol::replicated_log::Consistency;
 use crate::protocol::replicated_map::{Condition, KeyValue, Transaction, TxnOutcome};
-use crate::service::ring::manifest::{FILES, FileManifest, ManifestState};
+use crate::service::ring::manifest::{FILES, FileManifest, ManifestState, whole};
 use crate::service::ring::rebalance::{RebalanceState, RebalanceStatus, USUAL_RATE};
 use crate::service::ring::text::RebalanceRate;
-use crate::service::ring::text::reply::{ErrorCode, error_with_code, rebalanced};
+use crate::service::ring::text::reply::{ErrorCode, error_with_code, rebalanced, unreadable};
 use crate::service::ring::transactions::FileState;
 use crate::time::Time;
 use bytes::Bytes;
@@ -101,7 +101,7 @@ impl Rebalance {
 
 fn read(value: &Bytes) -> RebalanceStatus {
     // If the value is damaged or has a newer format, the default status moves no files.
-    postcard::from_bytes(value).unwrap_or_default()
+    whole(value).inspect_err(|why| log::error!(target: "nodewright::ring", "{}", unreadable(REBALANCE, *why))).unwrap_or_default()
 }
 
 fn write(order: &RebalanceStatus, version: u64) -> Transaction {
@@ -140,6 +140,9 @@ impl RingMember {
         match (told, ordered) {
             (MetadataReply::Entries(entries), _) => {
                 let now: Option<&KeyValue> = entries.first().and_then(Option::as_ref);
+                if let Some(Err(why)) = now.map(|entry| whole::<RebalanceStatus>(&entry.value)) {
+                    return self.answer(id, unreadable(REBALANCE, why), cx);
+                }
                 let (before, version) = now.map_or_else(Default::default, |entry| (read(&entry.value), entry.version));
                 let Some(order) = before.apply_request(rate) else {
                     return self.answer(id, rebalanced(&before), cx);
@@ -176,11 +179,9 @@ impl RingMember {
 
     /// Whether the file can stay on its nodes.
     fn stays(&self, manifest: &FileManifest, moves: Moves, cx: Cx<'_, '_>) -> bool {
-        let members = self.topology.members();
-        let left = manifest.placement.iter().filter(|slot| members.contains(slot)).count();
         match moves {
             Moves::Ordered => self.is_placed_well(manifest, cx),
-            Moves::ShortOfNodes => left >= members.len().min(manifest.replication_factor.into()),
+            Moves::ShortOfNodes => !self.is_short_of_nodes(manifest),
         }
     }
 
@@ -306,11 +307,13 @@ impl RingMember {
     pub(super) fn rebalance_heard(&mut self, told: MetadataReply, cx: Cx<'_, '_>) {
         match (self.rebalance.asked.take(), told) {
             (Some(RebalanceStep::Page), MetadataReply::Page(page)) => {
-                let live = page.value.entries.iter().filter_map(|entry| {
-                    let manifest = FileManifest::decode(FILES, &entry.key, &entry.value, entry.version).ok()?;
-                    (manifest.state == ManifestState::Live).then_some(manifest)
-                });
-                self.rebalance.todo = live.collect();
+                for entry in &page.value.entries {
+                    match FileManifest::decode(FILES, &entry.key, &entry.value, entry.version) {
+                        Ok(manifest) if manifest.state == ManifestState::Live => self.rebalance.todo.push_back(manifest),
+                        Ok(_) => {}
+                        Err(_) => self.rebalance.left += 1,
+                    }
+                }
                 self.rebalance.listed = !page.value.more;
                 self.rebalance.after = page.value.entries.last().map(|entry| entry.key.clone());
             }

@@ -15,6 +15,8 @@
 //! All commands are idempotent and are repeated after every restart. A node thus catches up on the decisions that it
 //! missed while it was down. A push is registered in the map before its bytes are sent. So if a staged push has no
 //! map entry, its entry was deleted permanently.
+//!
+//! An entry that this program cannot read may refer to any push. While the map has such an entry, no part is deleted.
 
 use super::PushId;
 use super::component::{Cx, RingMember, Signal};
@@ -24,8 +26,9 @@ use super::rebalance::REBALANCE;
 use super::topology::TOPOLOGY;
 use crate::protocol::replicated_log::Consistency;
 use crate::protocol::replicated_map::{KeyPage, MapChanges, ReadResult};
-use crate::service::ring::manifest::{FILES, FileManifest, ManifestState, OLD, PUSHES};
+use crate::service::ring::manifest::{FILES, FileManifest, ManifestError, ManifestState, OLD, PUSHES};
 use crate::service::ring::part_log::PartLocation;
+use crate::service::ring::text::reply::unreadable;
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,6 +115,10 @@ pub(super) struct Reconciler {
     manifests: BTreeMap<PushId, FileManifest>,
     todo: BTreeMap<PushId, StoreAction>,
     busy: BTreeSet<PushId>,
+    /// Map keys whose values this program cannot read.
+    unreadable: BTreeSet<Bytes>,
+    /// Pushes that are dropped when all entries can be read again, unless an entry then refers to them.
+    spared: BTreeSet<PushId>,
     /// Pushes that were staged at startup. They are compared with the map when the listing is complete.
     staged: BTreeSet<PushId>,
     /// Pushes that reserved space in this incarnation, with the log index that registered each one. A push that is
@@ -143,6 +150,11 @@ impl Reconciler {
         self.caught_up
     }
 
+    /// Whether this node has read all entries, so that a content without an entry is garbage.
+    pub(super) fn sees_all(&self) -> bool {
+        self.caught_up && self.unreadable.is_empty()
+    }
+
     /// Whether the map has a file, an older content or a push in progress with this id.
     pub(super) fn knows(&self, push: PushId) -> bool {
         self.claims.contains_key(&push)
@@ -160,6 +172,10 @@ impl Reconciler {
         if !self.knows(push) {
             self.todo.insert(push, StoreAction::Drop);
         }
+    }
+
+    fn spare_drops(&mut self) {
+        self.spared.extend(self.todo.extract_if(.., |_, op| *op == StoreAction::Drop).map(|(push, _)| push));
     }
 
     /// Returns the state of a push in the map, or `None` if no key refers to it.
@@ -189,6 +205,7 @@ impl Reconciler {
 
     fn read(&mut self, key: &Bytes, value: Option<&Bytes>, written: u64) {
         let manifest = |prefix: &[u8], value: &Bytes| FileManifest::decode(prefix, key, value, written);
+        self.unreadable.remove(key);
         let (found, pending) = match value {
             None => return self.set(key.clone(), None),
             Some(value) if key.starts_with(FILES) => (manifest(FILES, value), false),
@@ -199,7 +216,8 @@ impl Reconciler {
         let manifest = match found {
             Ok(manifest) => manifest,
             Err(wrong) => {
-                log::error!(target: "nodewright::ring", "skipping an invalid map entry: {wrong}");
+                log::error!(target: "nodewright::ring", "{}, and no parts are deleted", unreadable(key, wrong));
+                self.unreadable.insert(key.clone());
                 return;
             }
         };
@@ -279,6 +297,7 @@ impl RingMember {
                 let keys = std::mem::take(&mut self.following.keys);
                 self.following.staged = staged.into_iter().chain(keys.into_values().map(|(push, _)| push)).collect();
                 self.following.claims.clear();
+                self.following.unreadable.clear();
                 (self.following.stage, self.following.after) = (SyncStage::Listing, None);
                 self.following.caught_up = false;
             }
@@ -311,6 +330,9 @@ impl RingMember {
             if self.topology.seen(value, version) && self.following.caught_up {
                 self.check_inventory(cx);
             }
+            if self.topology.is_unreadable() {
+                log::error!(target: "nodewright::ring", "{}", unreadable(key, ManifestError::Damaged));
+            }
             return self.topology_changed(cx);
         }
         if key == REBALANCE {
@@ -341,6 +363,11 @@ impl RingMember {
         let following = &mut self.following;
         if !following.inventory {
             return;
+        }
+        if following.sees_all() {
+            std::mem::take(&mut following.spared).into_iter().for_each(|push| following.remove(push));
+        } else {
+            following.spare_drops();
         }
         let free = BUSY_MAX.saturating_sub(following.busy.len());
         let next: Vec<PushId> =
@@ -419,6 +446,11 @@ impl RingMember {
     /// Returns whether the content is current or can still be restored.
     pub(super) fn is_wanted(&self, push: PushId) -> bool {
         matches!(self.following.standing(push), Some(ContentState::Is | ContentState::Was(_)))
+    }
+
+    /// Returns whether the content is the current content of its file. False until this node has caught up.
+    pub(super) fn is_current(&self, push: PushId) -> bool {
+        self.following.caught_up && self.following.standing(push) == Some(ContentState::Is)
     }
 
     /// Handles a part that arrived late: hides or deletes it if its content is no longer current.

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //!   check    inventory of the part store -> all files in the map -> missing parts
+//!   search   a file on this disk without a record, with the part's digest? -> commit
 //!   repair   find a source -> reserve space -> fetch and verify each block -> seal -> commit
 //! ```
 //!
@@ -41,6 +42,8 @@ const WAITING_MAX: usize = 10_000;
 const PAGE: u32 = 200;
 /// Timeout of a request to a part store.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of the search on this node's disk, which reads a whole part.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Delay before the first retry of a repair. The delay doubles after each failure.
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
 /// The background scrub verifies every part once within this period.
@@ -56,6 +59,14 @@ struct MissingPart {
     at: Time,
     /// Number of nodes that should store the part.
     holders: usize,
+    /// No file on this node's disk can be the part.
+    searched: bool,
+}
+
+impl MissingPart {
+    fn role(&self) -> PartLocation {
+        if self.own { PartLocation::Content } else { PartLocation::Backup }
+    }
 }
 
 /// A part that is being fetched.
@@ -71,6 +82,7 @@ struct PartRepair {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum RepairStep {
+    Searching,
     Planning,
     Preparing,
     Body,
@@ -143,14 +155,15 @@ impl RingMember {
         let (me, now) = (cx.me().node, cx.now());
         let mut found = Vec::new();
         for entry in &page.value.entries {
-            // Older contents need their copies too, because undo can restore them.
-            let Some(Known::Content(manifest)) = Known::read(entry) else { continue };
+            // Older contents need their copies too, because undo can restore them. The reconciler reports entries
+            // that cannot be read.
+            let Ok(Some(Known::Content(manifest))) = Known::read(entry) else { continue };
             let members = self.holding(&manifest);
             for (part, own) in manifest.parts_of(me, &members) {
                 let id = PartId { push: manifest.push, part };
                 if !stock.contains(&id) {
                     let holders = manifest.replica_nodes(part, &members).len();
-                    found.push((id, MissingPart { manifest: manifest.clone(), own, tries: 0, at: now, holders }));
+                    found.push((id, MissingPart { manifest: manifest.clone(), own, tries: 0, at: now, holders, searched: false }));
                 }
             }
         }
@@ -229,7 +242,7 @@ impl RingMember {
         }
     }
 
-    fn refill(&mut self, id: PartId, missing: MissingPart, cx: Cx<'_, '_>) {
+    fn refill(&mut self, id: PartId, mut missing: MissingPart, cx: Cx<'_, '_>) {
         let me = cx.me().node;
         let manifest = missing.manifest.clone();
         // Try the nodes that the file was pushed to. On every second attempt, try the current replica nodes
@@ -241,9 +254,22 @@ impl RingMember {
         let (start, bytes) = (manifest.cuts.start(id.part), manifest.cuts.bytes(id.part));
         let mut pull = Pull::new(manifest, &members, start, bytes);
         pull.part_info_received(id.part, me, None);
-        let asks: Vec<(u16, NodeId)> = pull.part_queries().collect();
-        let refill = PartRepair { missing, pull, offset: 0, waits: false, step: RepairStep::Planning };
+        let (is_current, role) = (self.is_current(id.push), missing.role());
+        let find = (!missing.searched)
+            .then(|| part_store::Find { manifest: Box::new(missing.manifest.clone()), part: id.part, role, is_current });
+        missing.searched |= is_current;
+        let refill = PartRepair { missing, pull, offset: 0, waits: false, step: RepairStep::Searching };
         self.refills.under_way.insert(id, refill);
+        match find {
+            Some(find) => cx.call(find, cx.now() + SEARCH_TIMEOUT, move |found| Signal::Refilled(id, found)),
+            None => self.ask_sources(id, cx),
+        }
+    }
+
+    fn ask_sources(&mut self, id: PartId, cx: Cx<'_, '_>) {
+        let Some(refill) = self.refills.under_way.get_mut(&id) else { return };
+        refill.step = RepairStep::Planning;
+        let asks: Vec<(u16, NodeId)> = refill.pull.part_queries().collect();
         for (part, node) in asks {
             let why = ReplyTarget::Refill(PartReadRequest::Has(id.push, part));
             self.send_part_request(node, PartRequest::Has(id), Bytes::new(), why, HOLDER_TIMEOUT, cx);
@@ -286,7 +312,7 @@ impl RingMember {
                 Some(Err(_)) => return self.refill_fails(id, false, cx),
                 Some(Ok(())) => {
                     refill.step = RepairStep::Preparing;
-                    let role = if refill.missing.own { PartLocation::Content } else { PartLocation::Backup };
+                    let role = refill.missing.role();
                     let (name, cuts) = (refill.missing.manifest.name.clone(), refill.missing.manifest.cuts);
                     return self.ask_own(id, part_store::Prepare { id, name, cuts, role }, cx);
                 }
@@ -351,7 +377,8 @@ impl RingMember {
                 self.refill_on(id, cx);
             }
             (Ok(()), RepairStep::Body) => self.refill_on(id, cx),
-            (Ok(()), RepairStep::Sealing) => {
+            (Err(_), RepairStep::Searching) => self.ask_sources(id, cx),
+            (Ok(()), RepairStep::Searching | RepairStep::Sealing) => {
                 refill.step = RepairStep::Committing;
                 let manifest = Box::new(refill.missing.manifest.clone());
                 self.ask_own(id, part_store::CommitPush(manifest), cx);

@@ -10,7 +10,7 @@ use super::metadata_client::{MetadataCaller, MetadataReply};
 use crate::component::Members;
 use crate::id::{Incarnation, NodeId};
 use crate::protocol::replicated_map::{Condition, Transaction};
-use crate::service::ring::manifest::FileManifest;
+use crate::service::ring::manifest::{FileManifest, whole};
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::time::Time;
 use bytes::Bytes;
@@ -53,6 +53,8 @@ pub(super) struct Topology {
     version: u64,
     /// Whether the record, or its absence, was read from the map.
     known: bool,
+    /// The map has a newer record that this program cannot decode.
+    unreadable: bool,
     entering: bool,
     enter_at: Time,
     /// Clients that wait for a change of the record: see [`commands`](super::commands).
@@ -130,6 +132,11 @@ impl Topology {
         self.record.members.iter().filter(|member| !member.left)
     }
 
+    /// The nodes that have left.
+    pub(super) fn former(&self) -> impl Iterator<Item = &RingNode> + Clone {
+        self.record.members.iter().filter(|member| member.left)
+    }
+
     /// Returns the node's name in netmaps: its port, or its full address if several members use that port.
     pub(super) fn port(&self, node: NodeId) -> String {
         let Some(member) = self.record.members.iter().find(|member| member.node == node) else {
@@ -147,7 +154,7 @@ impl Topology {
 
     /// Returns the node with this address or port that has left the ring.
     pub(super) fn left(&self, text: &str) -> Option<NodeId> {
-        named(text, self.record.members.iter().filter(|member| member.left))
+        named(text, self.former())
     }
 
     /// Returns the address of the node's successor in the ring.
@@ -161,6 +168,10 @@ impl Topology {
     pub(super) fn text(&self) -> String {
         let members: Vec<String> = self.present().map(|member| member.address.clone()).collect();
         format!("{} (version {})", members.join(" "), self.version)
+    }
+
+    pub(super) fn is_unreadable(&self) -> bool {
+        self.unreadable
     }
 
     /// The record's version in the map; 0 before there is one.
@@ -192,7 +203,9 @@ impl Topology {
         }
         let before = self.members();
         self.known = true;
-        if let Some(record) = value.and_then(|value| postcard::from_bytes(value).ok()) {
+        let read = value.map(|value| whole(value));
+        self.unreadable = read.as_ref().map_or(self.unreadable, Result::is_err);
+        if let Some(Ok(record)) = read {
             self.record = record;
             self.version = version;
         }
@@ -241,7 +254,7 @@ impl RingMember {
     pub(super) fn topology_tick(&mut self, cx: Cx<'_, '_>) {
         let (me, address) = (cx.me().node, self.own_address());
         let topology = &mut self.topology;
-        if !topology.known || topology.entering || cx.now() < topology.enter_at {
+        if !topology.known || topology.unreadable || topology.entering || cx.now() < topology.enter_at {
             return;
         }
         let own = topology.record.members.iter().find(|member| member.node == me);

@@ -46,7 +46,7 @@ impl RingMember {
         if !unknown.waits && unknown.log == 0 {
             unknown.waits = true;
             cx.call(ReadStatus, deadline, Signal::LogStatus);
-        } else if !unknown.waits && !unknown.compared && self.following.caught_up() {
+        } else if !unknown.waits && !unknown.compared && self.following.sees_all() {
             unknown.waits = true;
             cx.call(part_store::Contents, deadline, Signal::Contents);
         }
@@ -70,7 +70,9 @@ impl RingMember {
     /// Handles the part store's list of all contents on this node's disk.
     pub(super) fn contents_known(&mut self, contents: Result<Vec<FileManifest>, PartCallError>, cx: Cx<'_, '_>) {
         self.unknown.waits = false;
-        if let Ok(contents) = contents {
+        if let Ok(contents) = contents
+            && self.following.sees_all()
+        {
             self.compare(contents, cx);
         }
     }

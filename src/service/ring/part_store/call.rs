@@ -78,6 +78,21 @@ pub struct Files;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Contents;
 
+/// Looks for a part among the files without a record. A file with the right digest becomes a sealed part again.
+/// Fails with [`PartStoreError::Unknown`] if there is no such file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Find {
+    /// The content.
+    pub manifest: Box<FileManifest>,
+    /// The part number, from 1.
+    pub part: u16,
+    /// See [`Prepare::role`].
+    pub role: PartLocation,
+    /// The content is the current content of its file. Only such a content may take a file that is named after the
+    /// file: an older content can have the same bytes, and would be deleted with them.
+    pub is_current: bool,
+}
+
 /// Describes a part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Has(pub PartId);

@@ -51,6 +51,11 @@ impl PartStore {
         for sealed in written.flatten().chain(waiting) {
             records.extend(PartIndex::staged(sealed.id, sealed.part()));
         }
+        for work in &self.waiting {
+            if let AfterLogSync::Found(found) = work {
+                records.extend(found.records());
+            }
+        }
         let mut log = Vec::new();
         records.iter().for_each(|record| record.put(&mut log));
         let size = LogSize::compact(log.len() as u64);

@@ -3,14 +3,15 @@
 use super::super::part_log::{PartId, PartLocation};
 use super::ballast::Ballast;
 use super::call::{
-    Abort, CommitPush, Contents, Files, GiveUp, Has, Inventory, PartCallError, PartInfo, Prepare, Purge, Read, Retire,
+    Abort, CommitPush, Contents, Files, Find, GiveUp, Has, Inventory, PartCallError, PartInfo, Prepare, Purge, Read, Retire,
     Scrub, ScrubResult, Seal, StoredPartInfo, WritePart,
 };
 use super::compact::LogSize;
 use super::group::GroupSync;
 use super::operations::{AfterDisk, AfterLogSync, PartWrite};
-use super::part_index::PartIndex;
+use super::part_index::{LOG, PartIndex};
 use super::recovery::{Recovery, RecoveryAction};
+use super::unlisted::Unlisted;
 use crate::component::{Call, Context, DiskDone, Input, Inspection, Manifest, NetComponent, RestartPolicy, Token};
 use crate::error::Fault;
 use crate::event::Event;
@@ -74,6 +75,7 @@ pub struct PartStore {
     /// Parts whose path is occupied by a directory.
     pub(super) blocked: std::collections::BTreeSet<PartId>,
     pub(super) shelf: PartIndex,
+    pub(super) unlisted: Unlisted,
     pub(super) growing: BTreeMap<PartId, PartWrite>,
     pub(super) work: BTreeMap<Token, AfterDisk>,
     /// Records for the next write of the log. `waiting` stores the work that follows their sync.
@@ -114,6 +116,12 @@ impl PartStore {
         let Some(boot) = &mut self.boot else { return Ok(()) };
         match boot.done(result).map_err(broken)? {
             RecoveryAction::Ask(op) => _ = cx.disk(op),
+            RecoveryAction::Newer(at) => {
+                return Err(Fault::Stop(format!(
+                    "{LOG} was written by a newer version (see the record at byte {at}): use a newer program; no stored \
+                     file was changed"
+                )));
+            }
             RecoveryAction::Done(booted) => {
                 self.boot = None;
                 let (parts, lost, damaged) = (booted.shelf.parts.len(), booted.lost.len(), booted.scanned.damaged);
@@ -122,6 +130,7 @@ impl PartStore {
                 }
                 self.shelf = booted.shelf;
                 self.blocked = booted.blocked;
+                self.unlisted = booted.unlisted;
                 self.log_size = LogSize::compact(booted.log_bytes);
                 let ops: Vec<_> = self.ballast.before_boot().into_iter().chain(booted.ops).collect();
                 self.settling = ops.len();
@@ -156,6 +165,7 @@ replies! {
     Inventory => Vec<StoredPartInfo>,
     Files => Vec<super::super::manifest::FileManifest>,
     Contents => Vec<super::super::manifest::FileManifest>,
+    Find => (),
     Has => PartInfo,
     Read => bytes::Bytes,
     Scrub => ScrubResult,

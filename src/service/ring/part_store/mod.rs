@@ -8,6 +8,7 @@
 //!   old/<push>.part-002-of-003          replaced or deleted; undo is possible
 //!   quarantine/<push>.part-002-of-003   corrupt and never served; gets the suffix `.bad`
 //!                                       once an intact copy is stored here
+//!   unlisted/<key>.part-002-of-003      was in content/ or backup/ without a record
 //!   parts.log                           metadata of all parts
 //!   ballast                             reserves space for deletions on a full disk
 //! ```
@@ -34,7 +35,9 @@
 //!
 //! | state at startup | recovery action |
 //! |---|---|
-//! | bytes without a record | deletes them, because they were never acknowledged |
+//! | bytes in `stage/` without a record | deletes them, because they were never acknowledged |
+//! | other parts without a record | keeps them, until [`Find`] recognises them by their digests |
+//! | a record of a later format | stops the node, and changes nothing |
 //! | a record, the part in `stage/`, no commit | waits for the commit or the abort |
 //! | a commit, the part in `stage/` or under its file's name | moves older content away, moves the part, syncs |
 //! | a record, no file of that length | reports the part as lost and drops it; repair fetches another copy |
@@ -50,11 +53,13 @@ mod part_index;
 mod reading_parts;
 mod recovery;
 mod room;
+mod search;
+mod unlisted;
 
 #[cfg(feature = "lab")]
 pub use call::Rot;
 pub use call::{
-    Abort, CommitPush, Contents, Files, GiveUp, Has, Inventory, PartCallError, PartInfo, PartStoreError, Prepare,
+    Abort, CommitPush, Contents, Files, Find, GiveUp, Has, Inventory, PartCallError, PartInfo, PartStoreError, Prepare,
     Purge, PushState, Read, Retire, Scrub, ScrubResult, Seal, StoredPartInfo, WritePart,
 };
 #[cfg(feature = "lab")]

@@ -14,6 +14,7 @@ use super::compact::LogSize;
 use super::component::{Cx, PartStore};
 use super::part_index::{LOG, PartIndex, QUARANTINE, STAGE, StoredPart, growing};
 use super::recovery::move_to_final_place;
+use super::search::{FoundPart, Search};
 use crate::component::{Answers, Call, DiskDone, DiskOp, Reply, Token};
 use crate::error::Fault;
 use std::collections::BTreeSet;
@@ -61,6 +62,8 @@ pub(super) enum AfterDisk {
     Read(Reply<Read>),
     /// A block was read, to be compared.
     Scrub(ScrubProgress),
+    /// A block of a file without a record was read.
+    Searched(Box<Search>),
     /// An attempt to create the ballast file has finished.
     Ballast,
     /// Records were written for parts that are acknowledged without a sync.
@@ -95,6 +98,7 @@ impl SealedPart {
 /// Work that waits for the next sync of the log.
 pub(super) enum AfterLogSync {
     Staged(SealedPart),
+    Found(FoundPart),
     Settle(Vec<PartId>, StepReply),
 }
 
@@ -352,6 +356,7 @@ impl PartStore {
                 Ok(_) => refuse(reply, PartStoreError::Unknown, cx),
                 Err(error) => refuse(reply, PartStoreError::Disk(error.to_string()), cx),
             },
+            AfterDisk::Searched(search) => self.searched(search, result, cx),
             AfterDisk::Ballast => self.ballast_made(&result.map(drop), cx),
             AfterDisk::Scrub(scrubbing) => match result {
                 Ok(DiskDone::Read(bytes)) => self.compare(scrubbing, &bytes, cx),
@@ -393,6 +398,7 @@ impl PartStore {
         for work in waiting {
             match work {
                 AfterLogSync::Staged(sealed) => self.staged(sealed, cx),
+                AfterLogSync::Found(found) => self.take_in(found, cx),
                 AfterLogSync::Settle(parts, answer) => {
                     moved.extend(parts);
                     answers.push(answer);

@@ -14,6 +14,7 @@ pub(super) const CONTENT: &str = "content";
 pub(super) const BACKUP: &str = "backup";
 pub(super) const OLD: &str = "old";
 pub(super) const QUARANTINE: &str = "quarantine";
+pub(super) const UNLISTED: &str = "unlisted";
 /// The log.
 pub(super) const LOG: &str = "parts.log";
 
@@ -99,6 +100,7 @@ impl PartIndex {
                 );
             }
             PartRecord::Committed(manifest) => {
+                // The scanner has reported a manifest that cannot be decoded as a newer record.
                 if let Ok(manifest) = FileManifest::decode_whole(&manifest) {
                     self.commit(manifest);
                 }
@@ -229,6 +231,8 @@ impl PartIndex {
 pub(super) struct ScanSummary {
     pub(super) damaged: u64,
     pub(super) torn: bool,
+    /// Offset of the first record of a later format.
+    pub(super) newer: Option<u64>,
 }
 
 impl ScanSummary {
@@ -238,6 +242,7 @@ impl ScanSummary {
             ScanItem::Record { record, .. } => shelf.take(record),
             ScanItem::Damaged { .. } => self.damaged += 1,
             ScanItem::Torn { .. } => self.torn = true,
+            ScanItem::Newer { at } => _ = self.newer.get_or_insert(at),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Recovery at startup: matches the files in the directory with the records in the log.
 //!
 //! ```text
-//!   read parts.log -> list the five directories -> finish moves -> rewrite parts.log
+//!   read parts.log -> list the six directories -> finish moves -> rewrite parts.log
 //! ```
 //!
 //! Renames are atomic, even in a crash. A path that contains a push id identifies its part directly. Paths in
@@ -12,7 +12,8 @@
 //! written again, to a new file.
 
 use super::super::part_log::{PartId, PartLocation, Scanner};
-use super::part_index::{BACKUP, CONTENT, LOG, OLD, PartIndex, QUARANTINE, STAGE, ScanSummary, StoredPart, file};
+use super::part_index::{BACKUP, CONTENT, LOG, OLD, PartIndex, QUARANTINE, STAGE, ScanSummary, StoredPart, UNLISTED, file};
+use super::unlisted::Unlisted;
 use crate::component::{DiskDone, DiskOp};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
@@ -35,6 +36,8 @@ pub(super) struct Recovery {
 pub(super) enum RecoveryAction {
     Ask(DiskOp),
     Done(Box<RecoveredStore>),
+    /// The log has a record of a later format at this offset. The directory is unchanged.
+    Newer(u64),
 }
 
 /// The result of reading the directory.
@@ -43,6 +46,7 @@ pub(super) struct RecoveredStore {
     pub(super) scanned: ScanSummary,
     /// Parts that are in the log but missing from the disk.
     pub(super) lost: Vec<(PartId, StoredPart)>,
+    pub(super) unlisted: Unlisted,
     /// Parts whose path is occupied by a directory.
     pub(super) blocked: std::collections::BTreeSet<PartId>,
     /// The committed pushes that have lost parts.
@@ -60,7 +64,7 @@ impl Recovery {
             offset: 0,
             shelf: PartIndex::default(),
             scanned: ScanSummary::default(),
-            listing: [STAGE, CONTENT, BACKUP, OLD, QUARANTINE].into(),
+            listing: [STAGE, CONTENT, BACKUP, OLD, QUARANTINE, UNLISTED].into(),
             files: BTreeMap::new(),
             probing: VecDeque::new(),
             booted: None,
@@ -101,6 +105,9 @@ impl Recovery {
                 self.files.extend(files.into_iter().map(|(name, bytes)| (format!("{directory}/{name}"), bytes)));
             }
             DiskDone::Ok => {}
+        }
+        if let Some(at) = self.scanned.newer {
+            return Ok(RecoveryAction::Newer(at));
         }
         Ok(match self.listing.front() {
             Some(directory) => RecoveryAction::Ask(DiskOp::List { name: (*directory).into() }),
@@ -176,11 +183,19 @@ impl Recovery {
                 None => lost.push(id),
             }
         }
-        let places = lost.iter().map(|id| id.push).filter(|push| shelf.committed.contains_key(push)).collect();
+        let places: std::collections::BTreeSet<_> = lost.iter().map(|id| id.push).filter(|push| shelf.committed.contains_key(push)).collect();
         let lost: Vec<(PartId, StoredPart)> =
             lost.into_iter().filter_map(|id| Some((id, shelf.parts.get(&id)?.clone()))).collect();
         lost.iter().for_each(|(id, _)| shelf.forget(*id));
-        let mut ops = self.clean(&files);
+        let mut ops = self.clean(&mut files);
+        if self.scanned.damaged == 0 {
+            // A recorded part with a wrong length is useless, and its repair replaces it.
+            for (id, part) in &lost {
+                let paths = [PartLocation::Content, PartLocation::Backup].map(|place| part.file(*id, place));
+                paths.iter().filter(|_| places.contains(&id.push)).for_each(|path| _ = files.remove(path));
+            }
+        }
+        let unlisted = Unlisted::collect(files, &mut ops);
         let ids: Vec<PartId> = shelf.parts.keys().copied().collect();
         ops.extend(move_to_final_place(&mut shelf, ids));
         let mut log = Vec::new();
@@ -188,15 +203,15 @@ impl Recovery {
         let log_bytes = log.len() as u64;
         ops.push(DiskOp::Replace { name: LOG.into(), bytes: log.into() });
         let scanned = std::mem::take(&mut self.scanned);
-        RecoveredStore { shelf, scanned, lost, blocked: Default::default(), places, log_bytes, ops }
+        RecoveredStore { shelf, scanned, lost, unlisted, blocked: Default::default(), places, log_bytes, ops }
     }
 
     /// Deletes staged files without a record, which were never acknowledged. If the log is damaged, records may be
     /// missing, so only unfinished files are deleted.
-    fn clean(&self, left: &BTreeMap<String, u64>) -> Vec<DiskOp> {
-        let is_staged = |file: &&String| file.starts_with(STAGE) && file.as_bytes()[STAGE.len()] == b'/';
-        let junk = left.keys().filter(is_staged).filter(|file| self.scanned.damaged == 0 || file.ends_with(".new"));
-        junk.map(|file| DiskOp::Remove { name: file.clone() }).collect()
+    fn clean(&self, left: &mut BTreeMap<String, u64>) -> Vec<DiskOp> {
+        let is_staged = |file: &str| file.starts_with(STAGE) && file.as_bytes()[STAGE.len()] == b'/';
+        let junk = left.extract_if(.., |file, _| is_staged(file) && (self.scanned.damaged == 0 || file.ends_with(".new")));
+        junk.map(|(name, _)| DiskOp::Remove { name }).collect()
     }
 }
 

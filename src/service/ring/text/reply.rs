@@ -3,7 +3,7 @@
 
 use super::super::durability::Durability;
 use super::super::hashing::Hash;
-use super::super::manifest::{FileManifest, ManifestState};
+use super::super::manifest::{FileManifest, ManifestError, ManifestState};
 use super::super::netmap::Netmap;
 use super::super::rebalance::{RebalanceState, RebalanceStatus};
 use super::super::what_if::AvailabilitySummary;
@@ -262,11 +262,17 @@ pub fn unconfirmed() -> RequestError {
     error_with_code(ErrorCode::Unavailable, text)
 }
 
-/// The answer to `NODE DRAIN`. `left` is the number of parts that lack a copy on another node.
-pub fn drained(left: usize) -> RingReply {
-    if left == 0 {
-        return "OK\n".into();
-    }
+/// The answer to a request that needs the map entry `key`, which this program cannot read.
+pub fn unreadable(key: &[u8], why: ManifestError) -> RequestError {
+    let cause = match why {
+        ManifestError::Newer(format) => format!("was written by a newer version (format {format})"),
+        ManifestError::Damaged | ManifestError::Misplaced => "was written by a newer version or another program".into(),
+    };
+    error(&format!("the entry '{}' {cause}: use a newer program. Its data is kept", String::from_utf8_lossy(key)))
+}
+
+/// The answer to `NODE DRAIN` while `left` parts lack a copy on another node.
+pub fn parts_left(left: usize) -> RingReply {
     let text = format!(
         "{left} parts are left that have too few copies on other nodes: keep the node running, and repeat NODE DRAIN \
          until the answer is OK. The node takes no new files, and copying goes on"
@@ -279,6 +285,30 @@ pub fn drain_unknown() -> RequestError {
     let text = "no majority of the nodes answers, so it is not known whether parts are left: keep the node running, and \
                 repeat NODE DRAIN until the answer is OK";
     error_with_code(ErrorCode::Unavailable, text)
+}
+
+/// The answer to `NODE DRAIN` and `NODE FORGET` if the log has not confirmed the removal.
+pub fn vote_unknown() -> RequestError {
+    let text = "the node has left the ring, but it is not known whether it still votes: a majority of the other nodes \
+                must answer. Keep the node running if you can, and repeat the request at another node";
+    error_with_code(ErrorCode::Unavailable, text)
+}
+
+/// The answer to `NODE DRAIN` and `NODE FORGET` if other services use the log.
+pub fn still_votes(node: NodeId) -> String {
+    format!(
+        "OK the node has left the ring, but it still votes, because other services use its log. Before you switch it off \
+         for good, remove its vote: `nodewright docs members --remove {}`, or `Running::log_remove` in a program\n",
+        node.0
+    )
+}
+
+/// These words are in every answer of a node that was removed.
+pub const REMOVED: &str = "this node was removed from the ring";
+
+/// The answer to every request at a node that was removed.
+pub fn removed() -> RequestError {
+    error_with_code(ErrorCode::Unavailable, &format!("{REMOVED}: nothing was done. Ask another node"))
 }
 
 /// The answer to `NODE DRAIN` and `NODE FORGET` if too few nodes would remain.
