@@ -251,6 +251,12 @@ pub mod fuzzing {
     }
 }
 
+/// Returns whether `bytes` begin with a later version of `mark`, whose last digit is its version.
+pub(crate) fn has_newer_mark(bytes: &[u8], mark: &[u8]) -> bool {
+    let Some((version, name)) = mark.split_last() else { return false };
+    bytes.strip_prefix(name).and_then(<[u8]>::first).is_some_and(|found| found.is_ascii_digit() && found > version)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

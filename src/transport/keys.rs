@@ -222,6 +222,9 @@ fn parse(place: &str, line: &str, prefix: &str) -> Result<[u8; 32], KeyError> {
     let line = line.trim();
     let wrong = |found| KeyError::Text { place: place.to_string(), found, wanted: kind(prefix) };
     let Some(hex) = line.strip_prefix(prefix) else {
+        if crate::codec::has_newer_mark(line.as_bytes(), prefix.trim_end_matches('-').as_bytes()) {
+            return Err(wrong("a key of a newer version (use a newer program)"));
+        }
         let other = [SECRET, PRIVATE, PUBLIC].into_iter().find(|other| line.starts_with(other));
         return Err(wrong(if line.is_empty() { "empty" } else { kind(other.unwrap_or_default()) }));
     };
@@ -276,6 +279,7 @@ mod tests {
         }
         std::fs::remove_dir_all(&dir).expect("ours");
         assert!(ClusterSecret::parse("nws1-xyz").is_err());
+        assert!(ClusterSecret::parse("nws2-xyz").is_err_and(|error| error.to_string().contains("newer version")));
         assert!(ClusterSecret::parse(&format!("nws1-{}", "ä".repeat(32))).is_err());
     }
 }

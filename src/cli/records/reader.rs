@@ -1,6 +1,6 @@
 //! Reads the history of an incarnation, up to its last complete record.
 
-use super::{HistoryRecord, RECORD_BYTES_MAX};
+use super::{FORMAT, HistoryRecord, RECORD_BYTES_MAX};
 use std::io::{self, Read};
 use thiserror::Error;
 
@@ -19,6 +19,9 @@ pub enum HistoryError {
     /// The file cannot be read.
     #[error(transparent)]
     Io(#[from] io::Error),
+    /// The file has a later format.
+    #[error("written by a newer version (format {0}): use a newer program")]
+    Newer(u16),
     /// A frame is corrupt.
     #[error("damaged at byte {at}: {what}")]
     Damaged {
@@ -55,6 +58,12 @@ pub fn read(mut input: impl Read, mut each: impl FnMut(HistoryRecord)) -> Result
         }
         if crc32c::crc32c(&body) != crc {
             return Err(HistoryError::Damaged { at, what: "a checksum that does not match" });
+        }
+        // Each format begins its first record with the variant 0 and the format's number.
+        if let Ok((0, format)) = postcard::from_bytes::<(u32, u16)>(&body)
+            && format > FORMAT
+        {
+            return Err(HistoryError::Newer(format));
         }
         match postcard::from_bytes(&body) {
             Ok(record) => each(record),
@@ -113,6 +122,16 @@ mod tests {
         assert_eq!(tail.unwrap(), HistoryEnd::Whole);
         assert!(HistoryWriter::create(&path, &first).is_err());
         std::fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[test]
+    fn a_file_of_a_later_format_is_refused() {
+        let (incarnation, text) = (Incarnation::new(NodeId(7), 3), String::new);
+        let first =
+            HistoryRecord::Incarnation { format: FORMAT + 1, incarnation, name: text(), delivery: text(), unix_ms: 0 };
+        let mut bytes = Vec::new();
+        frame(&mut bytes, &first);
+        assert!(matches!(all(&bytes), (records, Err(HistoryError::Newer(2))) if records.is_empty()));
     }
 
     #[test]

@@ -54,6 +54,15 @@ fn invite(address: &str, own: &str, token: Option<&str>) {
 
 /// Deletes the directory of an empty ring, and starts this program again as a member of another ring.
 pub(super) fn join(dir: &Path, address: &str) -> CliError {
+    // A ring that has lost its log looks empty, although its parts are there.
+    let has_files = |folder| std::fs::read_dir(dir.join(folder)).is_ok_and(|mut files| files.next().is_some());
+    if ["content", "backup", "unlisted"].into_iter().any(has_files) {
+        return CliError::failed(format!(
+            "{} holds parts of files that its ring does not list, so this node does not join {address} (nothing was \
+             deleted): start it again and run `ring rebuild`, or move the directory aside",
+            dir.display()
+        ));
+    }
     if let Err(error) = std::fs::remove_dir_all(dir) {
         return CliError::failed(format!("{}: {error}", dir.display()));
     }

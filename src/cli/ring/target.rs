@@ -95,7 +95,15 @@ impl RingArgs {
             None => self.at.clone(),
         };
         let token = token(self.token_file.as_ref())?;
-        Ok(RingTarget { addresses, token, timeout: self.timeout, json: self.json, terminal, stale: false, removed: OnceLock::new() })
+        Ok(RingTarget {
+            addresses,
+            token,
+            timeout: self.timeout,
+            json: self.json,
+            terminal,
+            stale: false,
+            removed: OnceLock::new(),
+        })
     }
 }
 

@@ -1,5 +1,6 @@
 //! The folder of a profile: its lock, and the file with the person's keys.
 
+use crate::codec::has_newer_mark;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::invitation::{checked, with_checksum};
 use crate::service::sharing::peer::{MIRROR, Profile};
@@ -48,6 +49,9 @@ impl ProfileFolder {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|error| problem(&path, error))?,
         };
+        if has_newer_mark(&bytes, FORMAT) {
+            return Err(problem(&path, "the profile was written by a newer version: use a newer program"));
+        }
         let profile = bytes.strip_prefix(FORMAT).and_then(checked).and_then(|bytes| postcard::from_bytes(bytes).ok());
         profile.map(Some).ok_or_else(|| problem(&path, "the file is damaged: restore it from any older copy"))
     }

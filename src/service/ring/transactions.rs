@@ -62,7 +62,9 @@ impl Known {
         if entry.key.starts_with(PUSHES) {
             return FileManifest::decode_whole(&entry.value).map(|intent| Some(Known::Push(intent)));
         }
-        let Some(prefix) = [FILES, OLD].into_iter().find(|prefix| entry.key.starts_with(prefix)) else { return Ok(None) };
+        let Some(prefix) = [FILES, OLD].into_iter().find(|prefix| entry.key.starts_with(prefix)) else {
+            return Ok(None);
+        };
         VersionedManifest::read(prefix, entry).map(|seen| Some(Known::Content(seen.manifest)))
     }
 }

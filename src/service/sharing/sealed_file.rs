@@ -15,10 +15,12 @@
 use super::identity::Signed;
 use super::records::{Grant, PICTURE_BYTES_MAX, Terms};
 use super::secret::{Secret, encode};
+use crate::codec::has_newer_mark;
 use ring::aead::{Aad, Nonce};
 
 const BODY_MAGIC: &[u8; 8] = b"NWPICT01";
 const TRAILER_MAGIC: &[u8; 8] = b"NWGRANT1";
+const NEWER: &str = "the file was written by a newer version: use a newer program";
 const HEADER_BYTES: usize = 16;
 const BLOCK_BYTES: usize = 64 << 10;
 const TAG_BYTES: usize = 16;
@@ -43,6 +45,9 @@ pub fn encrypt(picture: &[u8], key: &Secret) -> Vec<u8> {
 /// The body is malformed or was changed, or the key is wrong.
 pub fn decrypt(mut body: Vec<u8>, key: &Secret) -> Result<Vec<u8>, &'static str> {
     let header: [u8; HEADER_BYTES] = *body.first_chunk().ok_or("the file is too short")?;
+    if has_newer_mark(&header, BODY_MAGIC) {
+        return Err(NEWER);
+    }
     let size = header.strip_prefix(BODY_MAGIC).and_then(<[u8]>::first_chunk).ok_or("the file has an unknown format")?;
     let size = u64::from_le_bytes(*size);
     if !(1..=PICTURE_BYTES_MAX).contains(&size) || body_bytes(size as usize) != body.len() {
@@ -82,6 +87,10 @@ pub fn trailer(grant: &Signed<Grant>) -> Vec<u8> {
 /// # Errors
 /// The file has no grant, or the grant or the body was changed.
 pub fn read_terms(file: &[u8]) -> Result<Terms, &'static str> {
+    let has_newer_grant = file.last_chunk::<8>().is_some_and(|mark| has_newer_mark(mark, TRAILER_MAGIC));
+    if has_newer_grant || has_newer_mark(file, BODY_MAGIC) {
+        return Err(NEWER);
+    }
     let split = || {
         let (rest, length) = file.strip_suffix(TRAILER_MAGIC)?.split_last_chunk()?;
         let (body, grant) = rest.split_at(rest.len().checked_sub(u32::from_le_bytes(*length) as usize)?);

@@ -105,7 +105,7 @@ pub(super) fn open(source: &mut Source<'_>) -> Result<BoxHeader, Error> {
         return Err(Error::Damaged("its header's checksum is wrong"));
     }
     if header[4] != VERSION {
-        return Err(Error::Damaged("it was written by a version that this one does not know"));
+        return Err(Error::Newer);
     }
     let (bits, channels) = (Bits::new(header[6]), Channels::from_bits(header[7]));
     let (bits, channels) = bits.zip(channels).ok_or(Error::Damaged("its header has invalid values"))?;

@@ -10,7 +10,7 @@ pub enum ErrorKind {
     WrongUse,
     /// The image was read and contains no payload.
     NothingFound,
-    /// The image or its payload is damaged.
+    /// The image or its payload is damaged, or this version cannot read the payload.
     Damaged,
 }
 
@@ -72,6 +72,9 @@ pub enum Error {
     /// The payload is not valid UTF-8.
     #[error("the payload is not UTF-8 text; read it as bytes")]
     NotText,
+    /// A payload is present, but has a later format.
+    #[error("a message was found, but a newer version has written it: use a newer program; nothing was extracted")]
+    Newer,
 }
 
 impl Error {
@@ -84,7 +87,9 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Error::NothingFound(_) => ErrorKind::NothingFound,
-            Error::BadImage(_) | Error::Damaged(_) | Error::Sealed | Error::NotText => ErrorKind::Damaged,
+            Error::BadImage(_) | Error::Damaged(_) | Error::Sealed | Error::NotText | Error::Newer => {
+                ErrorKind::Damaged
+            }
             _ => ErrorKind::WrongUse,
         }
     }

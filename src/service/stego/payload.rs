@@ -107,7 +107,7 @@ impl EncodedPayload {
                 let name = std::str::from_utf8(name).map_err(|_| Error::Damaged("the file name is not UTF-8"))?;
                 Ok(Payload::File { name: name.to_string(), bytes: bytes.to_vec() })
             }
-            _ => Err(Error::Damaged("its kind is unknown to this version")),
+            _ => Err(Error::Newer),
         }
     }
 }

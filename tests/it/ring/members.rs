@@ -73,3 +73,15 @@ fn files_are_found_again_from_the_disks_alone() {
         assert!(read(&ring, (number + 1) % 3, &name).is_some_and(|found| found == *bytes), "{name}");
     }
 }
+
+#[test]
+fn a_command_skips_a_removed_node_that_still_runs() {
+    let ring = Cluster::start(3, &[]);
+    ring.stores(0, "file", b"content");
+    let (removed, other) = (ring.address(0), ring.address(1));
+    ring.until(1, &format!("NODE DRAIN {removed}\n"), |answer| answer == "OK\n");
+    ring.until(0, "NODE PING\n", |answer| answer.contains("was removed from the ring"));
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_nodewright"));
+    let output = command.args(["ring", "stat", "file", "--at", &format!("{removed},{other}")]).output().expect("runs");
+    assert!(output.status.success(), "{output:?}");
+}

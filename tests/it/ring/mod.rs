@@ -7,6 +7,7 @@ mod members;
 mod old_verbs;
 mod separate;
 mod slow_clients;
+mod versions;
 mod web_pages;
 
 use cluster::{Cluster, DEADLINE, content};

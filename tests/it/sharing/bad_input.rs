@@ -107,3 +107,16 @@ fn without_a_majority_lists_are_old_and_nothing_is_counted_or_deleted() {
     signal(&nodes[1], Signal::CONT);
     scene.expect("viewer view a.png --out b.png", 0, "View 1 of 1");
 }
+
+#[test]
+fn what_a_newer_version_has_written_is_not_called_damaged() {
+    let scene = Scene::new("newer");
+    scene.shell("mkdir owner && printf NWPROFILE2xyz >owner/identity && printf NWPICT02 >a && printf xNWGRANT2 >b");
+    let (status, said) = scene.run("peer --profile owner --timeout 1s");
+    assert!(status != 0 && said.contains("written by a newer version"), "{said}");
+    assert_eq!(scene.read("owner/identity"), b"NWPROFILE2xyz");
+    for file in ["a", "b"] {
+        scene.expect(&format!("viewer inspect {file}"), 1, "written by a newer version");
+    }
+    scene.expect("viewer --invitation nw2abc", 2, "use a newer program");
+}

@@ -2,9 +2,10 @@
 
 use super::{Folder, PATIENCE, Server, cover, work};
 use bytes::Bytes;
+use nodewright::map::Transaction;
 use nodewright::service::stego::Format;
 use nodewright::service::stego::service::frame::head;
-use nodewright::service::stego::service::{OwnerKey, TaskId, TaskInput, TaskRejection, TaskReply, TaskRequest};
+use nodewright::service::stego::service::{OwnerKey, PREFIX, TaskId, TaskInput, TaskRejection, TaskReply, TaskRequest};
 use nodewright::stego::Steganography;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -229,4 +230,28 @@ fn keys_that_are_not_known_are_named() {
     send(&format!("{client}[requests]\nmin_delay_ms = 3\n"), "total_requests is missing");
     send(&format!("{client}[requests]\ntotal_requests = 3\nrate_per_second = 1\n"), "one of the two groups");
     send(&format!("{client}[requests]\ntotal_requests = 3\nmin_delay_ms = 3\nmax_delay_ms = 2\n"), "max_delay_ms = 2");
+}
+
+#[test]
+fn a_client_of_the_first_release_is_refused_in_its_own_protocol() {
+    let server = Server::start("first-release", Steganography::default());
+    let mut connection = connect(&server);
+    connection.write_all(&[&head(2)[..], b"\x01\x00"].concat()).expect("is written");
+    let said = rest(connection);
+    assert!(said[4..].starts_with("\x01\x07\x05") && said.contains("older than the server"), "{said:?}");
+}
+
+#[test]
+fn a_task_of_a_newer_version_is_refused_and_kept() {
+    let server = Server::start("newer-task", Steganography::default());
+    assert!(matches!(assign(&server, 1, None), TaskReply::Assigned(_)));
+    let key = |request: u64| [PREFIX, &request.to_be_bytes(), task(request).client.as_bytes()].concat();
+    let map = server.running.map();
+    let stored = |request| map.get(key(request), PATIENCE).expect("read").expect("is there");
+    let newer = [&stored(1).value[..], &[2]].concat();
+    map.commit(Transaction::default().put(key(2), newer.clone()), PATIENCE).expect("is written");
+    for reply in [assign(&server, 2, None), server.ask(&ack(2))] {
+        assert!(matches!(&reply, TaskReply::Refused(why) if why.to_string().contains("newer version")), "{reply:?}");
+    }
+    assert_eq!(stored(2).value, newer);
 }

@@ -12,7 +12,7 @@ use nodewright::service::ring::name::FileName;
 use nodewright::service::ring::part_layout::PartLayout;
 use nodewright::service::ring::part_log::{PartId, PartLocation};
 use nodewright::service::ring::part_store::{
-    Abort, CommitPush, Has, Mutant, NAME, PartCallError, PartInfo, PartStore, PartStoreError, Prepare, Purge,
+    Abort, CommitPush, Find, Has, Mutant, NAME, PartCallError, PartInfo, PartStore, PartStoreError, Prepare, Purge,
     PushState, Read, Retire, Scrub, ScrubResult, Seal, WritePart,
 };
 use nodewright::sim::check::Violation;
@@ -463,4 +463,53 @@ fn undo_brings_the_older_content_back() {
     assert_eq!(once(&mut world, Retire(push.id.push)), Some(Ok(())));
     assert_eq!(once(&mut world, Purge(push.id.push)), Some(Ok(())));
     assert_eq!(once(&mut world, Has(push.id)), Some(Err(PartStoreError::Unknown)));
+}
+
+/// Restarts the part store with a log in which no record is left.
+fn lose_records(world: &mut World) {
+    world.crash(NODE);
+    (0..).step_by(32).take_while(|bit| world.flip_bit(NODE, kind(), "parts.log", *bit)).count();
+    world.restart(NODE, true);
+}
+
+fn find(push: &Push) -> Find {
+    Find { manifest: Box::new(push.manifest.clone()), part: push.id.part, role: push.role, is_current: true }
+}
+
+#[test]
+fn a_part_without_a_record_is_found_again_wherever_the_node_crashes() {
+    for micros in (0..30_000).step_by(250) {
+        let (mut world, push) = with_a_file();
+        lose_records(&mut world);
+        world.call_later(NODE, find(&push), millis(400));
+        world.run_for(Duration::from_micros(micros));
+        world.crash(NODE);
+        world.restart(NODE, true);
+        if ask(&mut world, &Has(push.id)).expect("an answer").is_err() {
+            assert_eq!(ask(&mut world, &find(&push)), Ok(Ok(())), "after {micros} µs");
+        }
+        assert_eq!(once(&mut world, CommitPush(Box::new(push.manifest.clone()))), Some(Ok(1)));
+        judge(&mut world, &[push]).expect("is there");
+    }
+}
+
+#[test]
+fn another_content_neither_takes_nor_overwrites_a_part_without_a_record() {
+    let (mut world, push) = with_a_file();
+    lose_records(&mut world);
+    let mut other = push.clone();
+    other.id.push.number = 2;
+    other.manifest.push = other.id.push;
+    let refused = Ok(Err(PartStoreError::Unknown));
+    assert_eq!(ask(&mut world, &Find { is_current: false, ..find(&other) }), refused, "the same bytes");
+    let mut wrong = find(&other);
+    wrong.manifest.digests.reverse();
+    assert_eq!(ask(&mut world, &wrong), refused, "the same name and length");
+    assert_eq!(write(&mut world, &other, false), Ok(true));
+    assert_eq!(once(&mut world, CommitPush(Box::new(other.manifest.clone()))), Some(Ok(1)));
+    assert_eq!(once(&mut world, Retire(other.id.push)), Some(Ok(())));
+    assert_eq!(once(&mut world, Purge(other.id.push)), Some(Ok(())));
+    assert_eq!(ask(&mut world, &find(&push)), Ok(Ok(())));
+    let read = Read { id: push.id, offset: 0, bytes: 2500 };
+    assert_eq!(once(&mut world, read), Some(Ok(push.bytes)));
 }

@@ -147,7 +147,9 @@ impl RingMember {
             MetadataReply::Entries(entries) if !*writes => {
                 let file = match FileState::read(entries) {
                     Ok(file) => file,
-                    Err(wrong) => return self.chore_fails(id, error(&format!("not all files were checked: {wrong}")), cx),
+                    Err(wrong) => {
+                        return self.chore_fails(id, error(&format!("not all files were checked: {wrong}")), cx);
+                    }
                 };
                 let restore = todo.last().and_then(|next| file.restore(next, self.unknown.log()));
                 if restore.is_none() {

@@ -339,7 +339,15 @@ impl RingMember {
         self.transact(MetadataCaller::Client(id), transaction, cx);
     }
 
-    fn ordered(&mut self, id: ClientId, order: TopologyChange, node: NodeId, tries: u32, told: &MetadataReply, cx: Cx<'_, '_>) {
+    fn ordered(
+        &mut self,
+        id: ClientId,
+        order: TopologyChange,
+        node: NodeId,
+        tries: u32,
+        told: &MetadataReply,
+        cx: Cx<'_, '_>,
+    ) {
         match told {
             MetadataReply::Committed(Some(TxnOutcome::Done { .. })) => match order {
                 TopologyChange::Next(address) => self.answer(id, format!("OK next={address}\n"), cx),

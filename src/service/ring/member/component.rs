@@ -254,7 +254,12 @@ impl NetComponent for RingMember {
         Manifest {
             provides: vec![NAME],
             requires: vec!["replicated_map", part_store::NAME, "failure_detector"],
-            subscribes: vec![EventType::of::<Suspicion>(), EventType::of::<LogLeader>(), EventType::of::<VoterSet>(), EventType::of::<ReplicaDisabled>()],
+            subscribes: vec![
+                EventType::of::<Suspicion>(),
+                EventType::of::<LogLeader>(),
+                EventType::of::<VoterSet>(),
+                EventType::of::<ReplicaDisabled>(),
+            ],
             restart_policy: RestartPolicy::RestartNode,
             client_protocols: vec![b""],
             guarantee: "an acknowledged file is synced in all its copies and committed by a majority; a read \

@@ -21,7 +21,9 @@ use crate::component::{StreamId, StreamOp};
 use crate::connection_limit::{ConnectionId, ConnectionLimit, NoRoom};
 use crate::error::Effect;
 use crate::protocol::replicated_log::Consistency;
-use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply, error, error_with_code, removed, unconfirmed};
+use crate::service::ring::text::reply::{
+    ErrorCode, RequestError, RingReply, error, error_with_code, removed, unconfirmed,
+};
 use crate::service::ring::text::{AfterError, InvalidRequest, ParsedInput, RequestParser, RingRequest};
 use crate::time::Time;
 use bytes::Bytes;

@@ -101,7 +101,9 @@ impl Rebalance {
 
 fn read(value: &Bytes) -> RebalanceStatus {
     // If the value is damaged or has a newer format, the default status moves no files.
-    whole(value).inspect_err(|why| log::error!(target: "nodewright::ring", "{}", unreadable(REBALANCE, *why))).unwrap_or_default()
+    whole(value)
+        .inspect_err(|why| log::error!(target: "nodewright::ring", "{}", unreadable(REBALANCE, *why)))
+        .unwrap_or_default()
 }
 
 fn write(order: &RebalanceStatus, version: u64) -> Transaction {
@@ -309,7 +311,9 @@ impl RingMember {
             (Some(RebalanceStep::Page), MetadataReply::Page(page)) => {
                 for entry in &page.value.entries {
                     match FileManifest::decode(FILES, &entry.key, &entry.value, entry.version) {
-                        Ok(manifest) if manifest.state == ManifestState::Live => self.rebalance.todo.push_back(manifest),
+                        Ok(manifest) if manifest.state == ManifestState::Live => {
+                            self.rebalance.todo.push_back(manifest)
+                        }
                         Ok(_) => {}
                         Err(_) => self.rebalance.left += 1,
                     }

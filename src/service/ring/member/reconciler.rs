@@ -117,7 +117,7 @@ pub(super) struct Reconciler {
     busy: BTreeSet<PushId>,
     /// Map keys whose values this program cannot read.
     unreadable: BTreeSet<Bytes>,
-    /// Pushes that are dropped when all entries can be read again, unless an entry then refers to them.
+    /// Pushes that are dropped when this node has read all entries, unless an entry then refers to them.
     spared: BTreeSet<PushId>,
     /// Pushes that were staged at startup. They are compared with the map when the listing is complete.
     staged: BTreeSet<PushId>,
@@ -172,10 +172,6 @@ impl Reconciler {
         if !self.knows(push) {
             self.todo.insert(push, StoreAction::Drop);
         }
-    }
-
-    fn spare_drops(&mut self) {
-        self.spared.extend(self.todo.extract_if(.., |_, op| *op == StoreAction::Drop).map(|(push, _)| push));
     }
 
     /// Returns the state of a push in the map, or `None` if no key refers to it.
@@ -366,14 +362,16 @@ impl RingMember {
         }
         if following.sees_all() {
             std::mem::take(&mut following.spared).into_iter().for_each(|push| following.remove(push));
-        } else {
-            following.spare_drops();
         }
         let free = BUSY_MAX.saturating_sub(following.busy.len());
         let next: Vec<PushId> =
             following.todo.keys().filter(|push| !following.busy.contains(push)).take(free).copied().collect();
         for push in next {
             let Some(op) = self.following.todo.remove(&push) else { continue };
+            if op == StoreAction::Drop && !self.following.sees_all() {
+                self.following.spared.insert(push);
+                continue;
+            }
             self.following.busy.insert(push);
             let first = if op == StoreAction::Drop { SentCommand::Abort } else { SentCommand::Commit };
             self.tell(push, op, first, cx);

@@ -163,7 +163,10 @@ impl RingMember {
                 let id = PartId { push: manifest.push, part };
                 if !stock.contains(&id) {
                     let holders = manifest.replica_nodes(part, &members).len();
-                    found.push((id, MissingPart { manifest: manifest.clone(), own, tries: 0, at: now, holders, searched: false }));
+                    found.push((
+                        id,
+                        MissingPart { manifest: manifest.clone(), own, tries: 0, at: now, holders, searched: false },
+                    ));
                 }
             }
         }
@@ -255,8 +258,12 @@ impl RingMember {
         let mut pull = Pull::new(manifest, &members, start, bytes);
         pull.part_info_received(id.part, me, None);
         let (is_current, role) = (self.is_current(id.push), missing.role());
-        let find = (!missing.searched)
-            .then(|| part_store::Find { manifest: Box::new(missing.manifest.clone()), part: id.part, role, is_current });
+        let find = (!missing.searched).then(|| part_store::Find {
+            manifest: Box::new(missing.manifest.clone()),
+            part: id.part,
+            role,
+            is_current,
+        });
         missing.searched |= is_current;
         let refill = PartRepair { missing, pull, offset: 0, waits: false, step: RepairStep::Searching };
         self.refills.under_way.insert(id, refill);

@@ -3,8 +3,8 @@
 use super::super::part_log::{PartId, PartLocation};
 use super::ballast::Ballast;
 use super::call::{
-    Abort, CommitPush, Contents, Files, Find, GiveUp, Has, Inventory, PartCallError, PartInfo, Prepare, Purge, Read, Retire,
-    Scrub, ScrubResult, Seal, StoredPartInfo, WritePart,
+    Abort, CommitPush, Contents, Files, Find, GiveUp, Has, Inventory, PartCallError, PartInfo, Prepare, Purge, Read,
+    Retire, Scrub, ScrubResult, Seal, StoredPartInfo, WritePart,
 };
 use super::compact::LogSize;
 use super::group::GroupSync;

@@ -12,7 +12,9 @@
 //! written again, to a new file.
 
 use super::super::part_log::{PartId, PartLocation, Scanner};
-use super::part_index::{BACKUP, CONTENT, LOG, OLD, PartIndex, QUARANTINE, STAGE, ScanSummary, StoredPart, UNLISTED, file};
+use super::part_index::{
+    BACKUP, CONTENT, LOG, OLD, PartIndex, QUARANTINE, STAGE, ScanSummary, StoredPart, UNLISTED, file,
+};
 use super::unlisted::Unlisted;
 use crate::component::{DiskDone, DiskOp};
 use bytes::Bytes;
@@ -183,7 +185,8 @@ impl Recovery {
                 None => lost.push(id),
             }
         }
-        let places: std::collections::BTreeSet<_> = lost.iter().map(|id| id.push).filter(|push| shelf.committed.contains_key(push)).collect();
+        let places: std::collections::BTreeSet<_> =
+            lost.iter().map(|id| id.push).filter(|push| shelf.committed.contains_key(push)).collect();
         let lost: Vec<(PartId, StoredPart)> =
             lost.into_iter().filter_map(|id| Some((id, shelf.parts.get(&id)?.clone()))).collect();
         lost.iter().for_each(|(id, _)| shelf.forget(*id));
@@ -210,7 +213,8 @@ impl Recovery {
     /// missing, so only unfinished files are deleted.
     fn clean(&self, left: &mut BTreeMap<String, u64>) -> Vec<DiskOp> {
         let is_staged = |file: &str| file.starts_with(STAGE) && file.as_bytes()[STAGE.len()] == b'/';
-        let junk = left.extract_if(.., |file, _| is_staged(file) && (self.scanned.damaged == 0 || file.ends_with(".new")));
+        let junk =
+            left.extract_if(.., |file, _| is_staged(file) && (self.scanned.damaged == 0 || file.ends_with(".new")));
         junk.map(|(name, _)| DiskOp::Remove { name }).collect()
     }
 }

@@ -17,8 +17,8 @@ use std::io;
 /// A running search.
 pub(super) struct Search {
     find: Find,
-    /// The wanted part, without its block hashes.
     id: PartId,
+    /// The wanted part, without its block hashes.
     part: StoredPart,
     /// The files that may be the part. The last one is being read.
     paths: Vec<String>,

@@ -6,7 +6,7 @@
 
 use super::component::{Cx, StegoService};
 use super::dispatch::ReplyRecipient;
-use super::history_sync::{MapAnswer, without_outcome};
+use super::history_sync::{MapAnswer, unreadable, without_outcome};
 use super::message::{Message, TaskAssigned};
 use super::request::{TaskRejection, TaskReply};
 use super::servers::LeaderState;
@@ -153,7 +153,7 @@ impl StegoService {
                         TaskReply::Refused(TaskRejection::OtherImage)
                     }
                     Some(other) => TaskReply::Assigned(other),
-                    None => TaskReply::Refused(TaskRejection::NoLeader),
+                    None => TaskReply::Refused(unreadable()),
                 },
                 None => TaskReply::Refused(TaskRejection::NoLeader),
             },

@@ -21,6 +21,8 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay before a failed listing or watch is retried.
 const AGAIN: Duration = Duration::from_millis(50);
 const PAGE: u32 = 1000;
+const UNREADABLE: &str =
+    "a newer version has stored this task: use a newer program on the servers (nothing was changed)";
 
 /// Answers of the replicated map.
 pub enum MapAnswer {
@@ -113,9 +115,9 @@ impl StegoService {
         };
         let applied = applied.unwrap_or(now_applied);
         for KeyValue { key, value, version } in page.entries {
-            if let (Some(task), Some(assignment)) = (TaskId::of_key(&key), Assignment::decoded(&value)) {
+            if let Some((task, assignment)) = read(&key, Some(&value)) {
                 listed.insert(task.clone());
-                self.history.set(task, Some(assignment), version, cx.now());
+                self.history.set(task, assignment, version, cx.now());
             }
         }
         if page.more {
@@ -133,8 +135,7 @@ impl StegoService {
                 // Skip changes that a listing has covered in the meantime.
                 let known = self.history.through;
                 for change in changes.into_iter().filter(|change| Some(change.index) > known) {
-                    let Some(task) = TaskId::of_key(&change.key) else { continue };
-                    let assignment = change.value.as_deref().and_then(Assignment::decoded);
+                    let Some((task, assignment)) = read(&change.key, change.value.as_deref()) else { continue };
                     if self.history.set(task.clone(), assignment, change.index, cx.now()) {
                         self.moved_on(&task, cx);
                     }
@@ -165,7 +166,11 @@ impl StegoService {
         };
         let Ok(got) = answer else { return self.refuse(waiter, TaskRejection::NoLeader, cx) };
         let entry = got.value.into_iter().next().flatten();
-        let held = entry.and_then(|entry| Some((Assignment::decoded(&entry.value)?, entry.version)));
+        let held = match entry.map(|entry| (Assignment::decoded(&entry.value), entry.version)) {
+            Some((None, _)) => return self.refuse(waiter, unreadable(), cx),
+            Some((Some(assignment), version)) => Some((assignment, version)),
+            None => None,
+        };
         if let Some((assignment, version)) = &held {
             self.history.set(task.clone(), Some(assignment.clone()), *version, cx.now());
         }
@@ -189,10 +194,10 @@ impl StegoService {
                 self.reply(waiter, TaskReply::Acked(true), cx);
             }
             // The task was reassigned in the meantime, but the client already has its result.
-            Ok(TxnOutcome::Failed { found: Some(found), .. }) => {
-                let held = Assignment::decoded(&found.value).and_then(|assignment| assignment.owner);
-                self.remove(Removal { version: found.version, ..removal }, held, cx);
-            }
+            Ok(TxnOutcome::Failed { found: Some(found), .. }) => match Assignment::decoded(&found.value) {
+                Some(held) => self.remove(Removal { version: found.version, ..removal }, held.owner, cx),
+                None => self.refuse(waiter, unreadable(), cx),
+            },
             Ok(TxnOutcome::Failed { found: None, at, .. }) => {
                 self.history.set(task, None, at, cx.now());
                 self.reply(waiter, TaskReply::Acked(false), cx);
@@ -205,6 +210,21 @@ impl StegoService {
     pub(super) fn waiting(&mut self, task: &TaskId) -> Vec<ReplyRecipient> {
         self.assigning.remove(task).map_or_else(Vec::new, |PendingAssignment { waiters, .. }| waiters)
     }
+}
+
+/// Reads an entry of the history. An entry that this program cannot read is reported, and stays in the map as it is.
+fn read(key: &[u8], value: Option<&[u8]>) -> Option<(TaskId, Option<Assignment>)> {
+    let (task, assignment) = (TaskId::of_key(key), value.and_then(Assignment::decoded));
+    if value.is_some() && (task.is_none() || assignment.is_none()) {
+        let name = task.as_ref().map_or_else(|| key.escape_ascii().to_string(), TaskId::to_string);
+        log::error!(target: "nodewright::steganography", "{name}: {UNREADABLE}");
+    }
+    Some((task?, assignment))
+}
+
+/// The answer to each request for a task whose entry this program cannot read.
+pub(super) fn unreadable() -> TaskRejection {
+    TaskRejection::Bad(UNREADABLE.into())
 }
 
 /// Returns the client's reply for a transaction that ended without an outcome.

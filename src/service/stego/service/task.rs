@@ -105,10 +105,14 @@ impl Assignment {
         postcard::to_stdvec(self).unwrap_or_default().into() // serializing plain values cannot fail
     }
 
+    /// Returns `None` for a value of a later format, also if that format only appends bytes.
     pub(super) fn decoded(value: &[u8]) -> Option<Self> {
+        let whole = |value: &[u8]| match postcard::take_from_bytes(value) {
+            Ok((assignment, [])) => Some(assignment),
+            _ => None,
+        };
         // Data folders of earlier versions have no owner: a zero byte stands for `None`.
-        let without_owner = || postcard::from_bytes(&[value, &[0]].concat());
-        postcard::from_bytes(value).or_else(|_| without_owner()).ok()
+        whole(value).or_else(|| whole(&[value, &[0]].concat()))
     }
 
     /// Returns whether both image hashes are known and differ.

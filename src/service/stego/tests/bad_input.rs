@@ -221,3 +221,17 @@ fn what_inflates_beyond_the_limit_is_not_taken() {
     let refused = extract(&image, &ExtractOptions { limits, ..ExtractOptions::default() }, None);
     assert!(matches!(refused, Err(Error::Damaged(_))), "{refused:?}");
 }
+
+#[test]
+fn a_header_of_a_newer_version_is_not_called_damaged() {
+    let hidden = embed(&rgb(24, 20), &text("hi"), &EmbedOptions::default(), None, &mut random(1)).expect("fits");
+    let mut image = Cover::read(&hidden.image, &ImageLimits::default(), false).expect("an image");
+    let mut header = [0; 36];
+    crate::lsb::extract(&image.pixels[..288], &mut header, crate::lsb::Bits::ONE);
+    header[4] += 1;
+    let crc = crc32c::crc32c(&header[..32]);
+    header[32..].copy_from_slice(&crc.to_be_bytes());
+    crate::lsb::embed(&mut image.pixels[..288], &header, crate::lsb::Bits::ONE);
+    let file = image.write(Output::Store).expect("is written");
+    assert_eq!(Pair::new(EmbedOptions::default()).extract(&file).err(), Some(Error::Newer));
+}

@@ -4,14 +4,17 @@ mod drain;
 mod majority;
 mod returns;
 mod room;
+mod settings;
+mod unreadable;
+mod votes;
 
 use bytes::Bytes;
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
-use nodewright::protocol::replicated_log::{Config as LogConfig, ReplicatedLog};
+use nodewright::protocol::replicated_log::{Config as LogConfig, ReadStatus, ReplicaStatus, ReplicatedLog};
 use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
 use nodewright::service::ring::member::{Config, RingMember, Talk};
-use nodewright::service::ring::part_store::PartStore;
+use nodewright::service::ring::part_store::{Inventory, PartStore};
 use nodewright::sim::{CallTicket, NodeIndex, World};
 use std::time::Duration;
 
@@ -43,11 +46,30 @@ fn stack(config: Config) -> ComponentStack {
 impl RingWorld {
     /// Starts a ring of at most six nodes, and waits until they know each other.
     pub(crate) fn start(nodes: usize, config: &Config) -> Self {
+        Self::start_each(&vec![config.clone(); nodes])
+    }
+
+    /// The same, with other settings for each node.
+    pub(crate) fn start_each(configs: &[Config]) -> Self {
         let mut world = World::new(7);
-        NAMES[..nodes].iter().for_each(|name| _ = world.add_node(name, stack(config.clone())));
+        NAMES.iter().zip(configs).for_each(|(name, config)| _ = world.add_node(name, stack(config.clone())));
         let mut ring = RingWorld { world };
-        ring.until_alive(nodes);
+        ring.until_alive(configs.len());
         ring
+    }
+
+    /// Adds a node to the running ring.
+    pub(crate) fn join(&mut self, config: &Config) {
+        self.world.add_joiner(NAMES[self.world.len()], stack(config.clone()));
+    }
+
+    pub(crate) fn log(&mut self, node: usize) -> ReplicaStatus {
+        self.world.call(NodeIndex(node), ReadStatus, DEADLINE).expect("an answer")
+    }
+
+    /// How many parts a node stores, in whatever folder.
+    pub(crate) fn parts(&mut self, node: usize) -> usize {
+        self.world.call(NodeIndex(node), Inventory, DEADLINE).expect("an answer").len()
     }
 
     /// Waits until the first node reports `nodes` nodes as alive.

@@ -2,16 +2,9 @@
 
 use super::RingWorld;
 use nodewright::service::ring::member::Config;
-use nodewright::service::ring::part_store::Inventory;
-use nodewright::sim::NodeIndex;
 use std::time::Duration;
 
 const UNDO: Duration = Duration::from_secs(20);
-
-/// How many parts a node stores, in whatever folder.
-fn parts(ring: &mut RingWorld, node: usize) -> usize {
-    ring.world.call(NodeIndex(node), Inventory, UNDO).expect("an answer").len()
-}
 
 #[test]
 fn a_rebuild_on_a_returning_node_changes_no_file() {
@@ -41,7 +34,7 @@ fn a_rebuild_on_a_returning_node_changes_no_file() {
         }
     }
     ring.world.run_for(UNDO * 2);
-    assert_eq!(parts(&mut ring, 2), 0, "the one file that is there was pushed to the two other nodes");
+    assert_eq!(ring.parts(2), 0, "the one file that is there was pushed to the two other nodes");
 }
 
 #[test]
