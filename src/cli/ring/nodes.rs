@@ -19,6 +19,12 @@ pub(super) struct TopologyArgs {
 
 /// Returns each node with its successor in the ring.
 pub(super) fn hops(target: &RingTarget<'_>) -> Result<Vec<(String, String)>, CliError> {
+    // A ring of one node refuses the walk.
+    if let [only, _ok] = &target.ask(&RingRequest::Netmap { all: true }, |line| line == "OK")?[..]
+        && let Some((port, _)) = only.split_once('=')
+    {
+        return Ok(vec![(port.to_owned(), port.to_owned())]);
+    }
     let lines = target.ask(&RingRequest::Walk, |line| line == "OK")?;
     let hop = |line: &String| line.split_once("->").map(|(from, to)| (from.to_owned(), to.to_owned()));
     Ok(lines.iter().filter_map(hop).collect())

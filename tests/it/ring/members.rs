@@ -85,3 +85,15 @@ fn a_command_skips_a_removed_node_that_still_runs() {
     let output = command.args(["ring", "stat", "file", "--at", &format!("{removed},{other}")]).output().expect("runs");
     assert!(output.status.success(), "{output:?}");
 }
+
+#[test]
+fn a_ring_of_one_node_has_a_status_and_a_topology() {
+    let ring = Cluster::start(1, &[]);
+    ring.stores(0, "file", b"content");
+    for verb in ["status", "topology"] {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_nodewright"));
+        let output = command.args(["ring", verb, "--at", &ring.address(0).to_string()]).output().expect("runs");
+        let shows_node = String::from_utf8_lossy(&output.stdout).contains(&ring.port(0));
+        assert!(output.status.success() && shows_node, "{output:?}");
+    }
+}

@@ -354,8 +354,11 @@ impl RingMember {
                 TopologyChange::Leaves(_) => self.remove_vote(id, node, cx),
                 TopologyChange::Drains(_) => self.wait_for_copies(id, node, cx),
             },
-            // Retry when the watch has delivered the current membership record.
-            MetadataReply::Committed(Some(TxnOutcome::Failed { .. })) if tries < TRIES_MAX => {
+            // Retry when the watch has delivered the current membership record. It may have come before this answer.
+            MetadataReply::Committed(Some(TxnOutcome::Failed { found, .. })) if tries < TRIES_MAX => {
+                if found.as_ref().is_none_or(|found| found.version <= self.topology.version()) {
+                    return self.order(id, order, tries + 1, cx);
+                }
                 self.verbs.insert(id, PendingCommand::Order(order, node, tries + 1));
                 self.topology.changing.push(id);
             }
