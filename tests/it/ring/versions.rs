@@ -23,9 +23,9 @@ fn parts_whose_records_an_old_program_has_dropped_are_found_again() {
     for (name, bytes) in &files {
         assert!(read(&ring, 1, name).as_ref() == Some(bytes), "{name}");
     }
+    wait_until("each node has taken its files back", || (0..3).all(|node| ring.files(node, "unlisted").is_empty()));
     ring.until(0, "FILE UNDO replaced\n", |answer| answer.starts_with("OK"));
     assert!(read(&ring, 1, "replaced") == Some(older));
-    wait_until("each node has taken its files back", || (0..3).all(|node| ring.files(node, "unlisted").is_empty()));
 }
 
 #[test]

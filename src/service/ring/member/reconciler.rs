@@ -446,9 +446,9 @@ impl RingMember {
         matches!(self.following.standing(push), Some(ContentState::Is | ContentState::Was(_)))
     }
 
-    /// Returns whether the content is the current content of its file. False until this node has caught up.
+    /// Returns whether the content is the current content of its file.
     pub(super) fn is_current(&self, push: PushId) -> bool {
-        self.following.caught_up && self.following.standing(push) == Some(ContentState::Is)
+        self.following.standing(push) == Some(ContentState::Is)
     }
 
     /// Handles a part that arrived late: hides or deletes it if its content is no longer current.

@@ -236,7 +236,8 @@ impl RingMember {
 
     /// Starts the next repairs. Parts with the fewest copies come first.
     fn refill_next(&mut self, cx: Cx<'_, '_>) {
-        while self.refills.under_way.len() < AT_ONCE {
+        // The search on this node's disk must know which contents are current.
+        while self.following.caught_up() && self.refills.under_way.len() < AT_ONCE {
             let now = cx.now();
             let due = self.refills.missing.iter().filter(|(_, missing)| missing.at <= now);
             let Some(id) = due.min_by_key(|(_, missing)| missing.holders).map(|(id, _)| *id) else { return };

@@ -14,7 +14,7 @@ use super::compact::LogSize;
 use super::component::{Cx, PartStore};
 use super::part_index::{LOG, PartIndex, QUARANTINE, STAGE, StoredPart, growing};
 use super::recovery::move_to_final_place;
-use super::search::{FoundPart, Search};
+use super::unlisted::{FoundPart, Search};
 use crate::component::{Answers, Call, DiskDone, DiskOp, Reply, Token};
 use crate::error::Fault;
 use std::collections::BTreeSet;

@@ -6,39 +6,14 @@
 
 use super::super::hashing::{PartHasher, part_digest};
 use super::super::part_layout::BLOCK_BYTES;
-use super::super::part_log::{PartId, PartLocation, PartRecord};
+use super::super::part_log::{PartId, PartLocation};
 use super::call::{Find, PartStoreError};
 use super::component::{Cx, PartStore};
 use super::operations::{AfterDisk, AfterLogSync, refuse};
-use super::part_index::{PartIndex, STAGE, StoredPart, UNLISTED};
+use super::part_index::{STAGE, StoredPart, UNLISTED};
+use super::unlisted::{FoundPart, Search};
 use crate::component::{Answers, DiskDone, DiskOp, Reply};
 use std::io;
-
-/// A running search.
-pub(super) struct Search {
-    find: Find,
-    id: PartId,
-    /// The wanted part, without its block hashes.
-    part: StoredPart,
-    /// The files that may be the part. The last one is being read.
-    paths: Vec<String>,
-    sums: PartHasher,
-    reply: Reply<Find>,
-}
-
-/// A recognised part that waits for the sync of its record.
-pub(super) struct FoundPart {
-    id: PartId,
-    part: Box<StoredPart>,
-    path: String,
-    reply: Reply<Find>,
-}
-
-impl FoundPart {
-    pub(super) fn records(&self) -> Vec<PartRecord> {
-        PartIndex::staged(self.id, &self.part)
-    }
-}
 
 impl Answers<Find> for PartStore {
     fn answer(&mut self, find: Find, reply: Reply<Find>, cx: Cx<'_, '_>) {

@@ -3,14 +3,43 @@
 //!
 //! A file in `content/` or `backup/` moves to `unlisted/`, because any other content of that name would overwrite it.
 
+use super::super::hashing::PartHasher;
 use super::super::name::parse_part_file;
-use super::part_index::{BACKUP, CONTENT, OLD, STAGE, UNLISTED};
-use crate::component::DiskOp;
+use super::super::part_log::{PartId, PartRecord};
+use super::call::Find;
+use super::part_index::{BACKUP, CONTENT, OLD, PartIndex, STAGE, StoredPart, UNLISTED};
+use crate::component::{DiskOp, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The paths of the files, with their lengths in bytes.
 #[derive(Default)]
 pub(super) struct Unlisted(BTreeMap<String, u64>);
+
+/// A running search for a part among these files.
+pub(super) struct Search {
+    pub(super) find: Find,
+    pub(super) id: PartId,
+    /// The wanted part, without its block hashes.
+    pub(super) part: StoredPart,
+    /// The files that may be the part. The last one is being read.
+    pub(super) paths: Vec<String>,
+    pub(super) sums: PartHasher,
+    pub(super) reply: Reply<Find>,
+}
+
+/// A recognised part that waits for the sync of its record.
+pub(super) struct FoundPart {
+    pub(super) id: PartId,
+    pub(super) part: Box<StoredPart>,
+    pub(super) path: String,
+    pub(super) reply: Reply<Find>,
+}
+
+impl FoundPart {
+    pub(super) fn records(&self) -> Vec<PartRecord> {
+        PartIndex::staged(self.id, &self.part)
+    }
+}
 
 impl Unlisted {
     /// Takes the files that no record claims, and adds the moves that protect them to `ops`.
