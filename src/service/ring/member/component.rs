@@ -77,8 +77,9 @@ pub struct RingMember {
     pub(super) voters: usize,
     /// Clients that wait for memory, in order of arrival.
     pub(super) queue: VecDeque<ClientId>,
-    /// This node was removed from the log. It cannot learn of changes, so it refuses all clients.
+    /// This node has applied its own removal from the log.
     pub(super) is_removed: bool,
+    pub(super) knows_leader: bool,
     /// The voters of the log, without those that a warning has named since the voters last changed.
     pub(super) unreported_voters: BTreeSet<NodeId>,
 }
@@ -112,6 +113,7 @@ impl RingMember {
             voters: 0,
             queue: VecDeque::new(),
             is_removed: false,
+            knows_leader: false,
             unreported_voters: BTreeSet::new(),
         }
     }
@@ -288,6 +290,7 @@ impl NetComponent for RingMember {
                 }
                 if let Some(leader) = event.get::<LogLeader>() {
                     self.expiry.leads = leader.node == Some(cx.me().node);
+                    self.knows_leader = leader.node.is_some();
                 }
                 if let Some(voters) = event.get::<VoterSet>() {
                     self.unreported_voters = voters.seats.iter().map(|seat| seat.node).collect();

@@ -409,7 +409,7 @@ impl RingMember {
     /// `EARLY`. Requests wait for this, so that new files are placed on their final nodes.
     fn sees_enough_members(&mut self, cx: Cx<'_, '_>) -> bool {
         let age = cx.now().since(self.started);
-        if age >= EARLY || self.is_removed {
+        if age >= EARLY || self.is_retired(cx.me().node) {
             return true;
         }
         let (me, now, ring) = (cx.me().node, cx.now(), self.topology.ring());
@@ -431,7 +431,7 @@ impl RingMember {
 
     fn admitted(&mut self, id: ClientId, request: RingRequest, cx: Cx<'_, '_>) {
         match request {
-            _ if self.is_removed => self.answer(id, removed(), cx),
+            _ if self.is_retired(cx.me().node) => self.answer(id, removed(), cx),
             RingRequest::Push { size, name } => self.push(id, name, size, None, cx),
             RingRequest::PushIf { expected, size, name } => self.push(id, name, size, Some(expected), cx),
             RingRequest::Pull(name) => self.pull(id, name, RingView::Whole, cx),

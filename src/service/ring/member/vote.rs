@@ -48,6 +48,12 @@ impl RingMember {
         }
     }
 
+    /// Returns whether this node refuses all clients, so that they choose another node. After a restart, a replica may
+    /// not know of its removal: it only finds no leader.
+    pub(super) fn is_retired(&self, me: NodeId) -> bool {
+        self.is_removed || !self.knows_leader && self.topology.former().any(|member| member.node == me)
+    }
+
     /// Warns of each node that has left the ring, but has a vote and does not answer.
     pub(super) fn vote_tick(&mut self, cx: Cx<'_, '_>) {
         let (me, now) = (cx.me().node, cx.now());

@@ -45,7 +45,11 @@ fn leaders_and_followers_can_be_removed_through_any_node() {
             assert_eq!(ring.text(asked, &request), "OK\n", "{request} at {asked}");
             assert_eq!(ring.text(stays, &request), "OK\n", "repeated");
             assert_eq!(members(&mut ring, stays), 3);
-            ring.until(gone, "FILE LIST\n", |answer| answer.contains("this node was removed from the ring"));
+            for _ in 0..2 {
+                ring.until(gone, "FILE LIST\n", |answer| answer.contains("this node was removed from the ring"));
+                ring.crash(&[gone]);
+                ring.restart(&[gone]);
+            }
         }
     }
 }
