@@ -280,6 +280,7 @@ impl NetComponent for Broadcast {
         self.broadcast_requested(cx);
         self.join_if_ready(cx);
         self.install_pending_voter_sets(cx)?;
+        self.announce_joining(cx);
         self.process_changed_origins(cx);
         self.feed(cx);
         self.watch_memory(cx);

@@ -25,6 +25,7 @@ use super::message::{DeliveryState, Message, StoredRange};
 use super::voters::{CONFIGURED, VoterReport};
 use crate::component::{Lane, To};
 use crate::id::Incarnation;
+use crate::protocol::membership::Joining;
 use std::collections::BTreeSet;
 
 /// This incarnation's progress in joining.
@@ -43,12 +44,15 @@ pub(super) struct JoinState {
     /// `together` lists the other new voters, if this node detected the cold start itself.
     pub(super) cold: bool,
     together: Vec<Incarnation>,
+    /// Whether the last [`Joining`] event said that this node waits.
+    announced: bool,
 }
 
 impl JoinState {
     /// Resets the state for another voter set. `step` is true for a switch, and false for a start without state.
     pub(super) fn anew(&mut self, step: bool) {
-        *self = JoinState { under: if step { self.under } else { 0 }, round: self.round, ..JoinState::default() };
+        let under = if step { self.under } else { 0 };
+        *self = JoinState { under, round: self.round, announced: self.announced, ..JoinState::default() };
     }
 }
 
@@ -170,6 +174,15 @@ impl Broadcast {
             for (incarnation, end) in forgotten {
                 self.begin_after(incarnation, end, cx);
             }
+        }
+    }
+
+    /// Tells the membership whether this node still counts as failed. After a cold start it does not: no majority
+    /// is left to protect, and the join may have to wait for the exclusion of a survivor that has crashed.
+    pub(super) fn announce_joining(&mut self, cx: Cx<'_, '_>) {
+        let waiting = self.guarantee == Guarantee::Uniform && !self.joining.joined && !self.joining.cold;
+        if std::mem::replace(&mut self.joining.announced, waiting) != waiting {
+            cx.publish(Joining { delivery: self.kind, waiting });
         }
     }
 

@@ -1,21 +1,25 @@
 //! The membership component: turns peer faults into votes, and a majority of votes into an exclusion.
 
+mod confirming;
 mod describe;
 mod observers;
 mod voting;
 
+#[cfg(feature = "lab")]
+use super::Mutant;
+use super::claims::Claims;
 use super::excluded::{AddOutcome, ExcludedSet};
 use super::exclusion_votes::ExclusionVotes;
 use super::peer_faults::PeerFaults;
 use super::view::{role_by, view};
-use super::{AckStalled, Config, MembershipMessage, PeerEnded, View, VoterSet};
+use super::{AckStalled, Config, Joining, MembershipMessage, PeerEnded, View, VoterSet};
 use crate::component::{
     Context, EndReason, Input, Inspection, Lane, Manifest, Members, NetComponent, Peer, PeerChange, PeerRole,
     RestartPolicy, StartInfo, To,
 };
 use crate::error::Fault;
 use crate::event::{AnyEvent, EventType};
-use crate::id::{Incarnation, MessageId, NodeId};
+use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::failure_detector::{SelfPaused, Suspicion};
 use crate::time::Time;
 use std::collections::BTreeSet;
@@ -40,6 +44,9 @@ pub struct Membership {
     version: u64,
     /// Ticks for which a withdrawal is still repeated.
     withdrawing: u32,
+    claims: Claims,
+    /// The delivery components of this node that have not joined yet.
+    joining: BTreeSet<Kind>,
     ended: ExcludedSet,
     ended_untold: bool,
     ended_count: u64,
@@ -51,9 +58,8 @@ pub struct Membership {
     /// For an observer: the time since which no sync source is connected.
     alone: Option<Time>,
     junk: u64,
-    /// The planted bug: one accusation is enough.
     #[cfg(feature = "lab")]
-    one_is_enough: bool,
+    mutant: Option<Mutant>,
 }
 
 impl Membership {
@@ -68,6 +74,8 @@ impl Membership {
             said: BTreeSet::new(),
             version: 0,
             withdrawing: 0,
+            claims: Claims::default(),
+            joining: BTreeSet::new(),
             ended: ExcludedSet::default(),
             ended_untold: false,
             ended_count: 0,
@@ -77,14 +85,14 @@ impl Membership {
             alone: None,
             junk: 0,
             #[cfg(feature = "lab")]
-            one_is_enough: false,
+            mutant: None,
         }
     }
 
-    /// The same with a planted bug: one voter's vote excludes a peer.
+    /// The same with a planted bug.
     #[cfg(feature = "lab")]
-    pub fn one_opinion_ends(config: Config) -> Self {
-        Membership { one_is_enough: true, ..Membership::new(config) }
+    pub fn mutant(config: Config, mutant: Mutant) -> Self {
+        Membership { mutant: Some(mutant), ..Membership::new(config) }
     }
 
     /// Returns whether this node votes. If a log defines the voters, this is false until the first voter set arrives.
@@ -116,7 +124,8 @@ impl Membership {
 
     /// Installs a voter set from the log. Discards the votes by and against removed nodes.
     fn listed(&mut self, list: &VoterSet, members: &Members) {
-        self.ended.retain(|node| list.seat(node).is_some());
+        self.ended.retain(|ended| list.seat(ended.node).is_some());
+        self.claims.retain_abandoned(|target| list.seat(target.node).is_some());
         for peer in members.iter().filter(|peer| list.seat(peer.incarnation.node).is_none()) {
             self.exclusion_votes.forget(peer.incarnation);
         }
@@ -137,8 +146,9 @@ impl Membership {
             return;
         }
         self.had_sync_source |= role == PeerRole::Voter;
+        let reported = role.may_vote() && self.report(incarnation, true, cx);
         let ended = self.ended.incarnations();
-        if !ended.is_empty() {
+        if !reported && !ended.is_empty() {
             cx.send(To::Incarnation(incarnation), Lane::Control, &MembershipMessage::Ended(ended));
         }
     }
@@ -152,6 +162,7 @@ impl Membership {
         log::info!(target: "nodewright::membership", "{name} ({incarnation}) ended: {}", why_text(why));
         cx.publish(PeerEnded { incarnation, name, why });
         self.forget(incarnation);
+        self.claims.peer_ended(incarnation, self.configured());
         // A voter that left is reported to the nodes that vote against it. An earlier report could
         // overtake its last messages. A restart is never reported: nodes stop waiting for an excluded
         // voter, but must keep waiting for a restarted voter until they meet its new incarnation.
@@ -245,6 +256,9 @@ impl Membership {
             event.get::<AckStalled>().filter(|holding| !self.ended.covers(holding.incarnation))
         {
             self.peer_faults.holding_back(holding.incarnation, holding.holding, now);
+        } else if let Some(Joining { delivery, waiting }) = event.get() {
+            self.joining.remove(delivery);
+            self.joining.extend(waiting.then_some(delivery));
         } else if event.get::<SelfPaused>().is_some() {
             self.restart_fault_timers(now);
         } else if let Some(list) = event.get::<VoterSet>().filter(|_| self.config.voters_from_log) {
@@ -299,6 +313,7 @@ impl NetComponent for Membership {
             subscribes: vec![
                 EventType::of::<Suspicion>(),
                 EventType::of::<AckStalled>(),
+                EventType::of::<Joining>(),
                 EventType::of::<SelfPaused>(),
                 EventType::of::<VoterSet>(),
             ],
@@ -306,7 +321,7 @@ impl NetComponent for Membership {
             guarantee: "an incarnation is excluded only by a majority of the voters, and then on all nodes; \
             a minority excludes nobody, so work that waits for a crashed node waits until a \
             majority is connected again",
-            memory_ceiling: Some(|peers| 1024 + peers as u64 * (512 + 64 * peers as u64)),
+            memory_ceiling: Some(|peers| 1024 + peers as u64 * (1024 + 160 * peers as u64)),
             ..Manifest::new(Self::NAME)
         }
     }
@@ -317,7 +332,15 @@ impl NetComponent for Membership {
                 self.start_info = Some(start_info.clone());
                 self.tick(cx)
             }
-            Input::Message { from, head, .. } => self.message(from, head, cx),
+            Input::Message { from, head, body } => {
+                // The ended set comes first: the report may withdraw a claim that has succeeded.
+                self.message(from, head, cx)?;
+                // A report is not repeated, so it is also kept from a node whose vote this node has yet to learn.
+                if cx.members().current(from).is_some_and(|peer| peer.role.may_vote()) {
+                    self.report_arrived(from, &body);
+                }
+                Ok(())
+            }
             Input::Signal(MembershipTimer) => self.tick(cx),
             Input::Event(event) => {
                 self.event(event, cx.now(), cx.members());
@@ -339,16 +362,8 @@ impl NetComponent for Membership {
         if self.start_info.is_none() {
             return Ok(());
         }
-        let majority = match (planted!(self.one_is_enough), self.is_voter()) {
-            (true, _) => 1,
-            (_, true) => self.majority(),
-            // Other nodes may not know the number of voters, so they rely on the voters' reports.
-            (_, false) => usize::MAX,
-        };
         self.update_votes(cx);
-        for incarnation in self.exclusion_votes.excluded_by_majority(majority, cx.now(), self.config.exclude_after) {
-            self.end(incarnation, "a majority of the voters voted to exclude it", cx)?;
-        }
+        self.decide(cx)?;
         self.tell_ended(cx);
         let view = self
             .start_info

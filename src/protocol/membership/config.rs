@@ -33,3 +33,15 @@ impl Default for Config {
         Config::new(Duration::from_secs(30))
     }
 }
+
+/// A planted bug, for the tests that must catch it.
+#[cfg(feature = "lab")]
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub enum Mutant {
+    /// One voter's vote excludes a peer.
+    OneOpinionEnds,
+    /// A majority of votes excludes a peer without a claim. Version 0.1.0 behaves like this.
+    VotesEndAtOnce,
+    /// A voter that has not joined confirms claims.
+    UnjoinedWitness,
+}

@@ -27,9 +27,13 @@ impl ExcludedSet {
         AddOutcome::New
     }
 
-    /// Keeps only the nodes for which `nodes` returns true.
-    pub(super) fn retain(&mut self, nodes: impl Fn(NodeId) -> bool) {
-        self.greatest.retain(|node, _| nodes(*node));
+    /// Keeps only the nodes for whose highest incarnation `keep` returns true.
+    pub(super) fn retain(&mut self, keep: impl Fn(Incarnation) -> bool) {
+        self.greatest.retain(|node, number| keep(Incarnation { node: *node, number: *number }));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.greatest.is_empty()
     }
 
     /// Returns the highest ended incarnation of each node.
@@ -38,6 +42,16 @@ impl ExcludedSet {
             .iter()
             .map(|(node, incarnation_number)| Incarnation { node: *node, number: *incarnation_number })
             .collect()
+    }
+}
+
+impl FromIterator<Incarnation> for ExcludedSet {
+    fn from_iter<I: IntoIterator<Item = Incarnation>>(incarnations: I) -> Self {
+        let mut set = ExcludedSet::default();
+        for incarnation in incarnations {
+            set.add(incarnation, usize::MAX);
+        }
+        set
     }
 }
 

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 /// ```text
 /// alpha ---- Accuses [delta.1] ----> beta, gamma     repeated while the fault lasts
 /// beta  ---- Accuses [delta.1] ----> alpha, gamma    a majority of four is three
-/// gamma ---- Accuses [delta.1] ----> alpha, beta     third vote: each node excludes delta
+/// gamma ---- Accuses [delta.1] ----> alpha, beta     third vote: each node claims the exclusion
+/// alpha <--- Ended [] + report ----> beta, gamma     two rounds confirm the claim of alpha
 /// alpha ---- Ended [delta.1] ------> all             for nodes that missed a vote
 /// ```
 ///
@@ -24,5 +25,29 @@ pub enum MembershipMessage {
         incarnations: Vec<Incarnation>,
     },
     /// These incarnations, and all earlier incarnations of their nodes, have ended.
+    /// The body may hold a `ClaimReport`. Version 0.1.0 ignores the body.
     Ended(Vec<Incarnation>),
+}
+
+/// A voter's intention to exclude `targets`: see [`super::claims`]. Without targets, there is no claim.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Claim {
+    /// Increases with every question, across all claims of an incarnation.
+    pub(super) round: u64,
+    /// Whether the first round is over, so that the claim can succeed at any moment.
+    pub(super) confirming: bool,
+    pub(super) targets: Vec<Incarnation>,
+}
+
+/// All that the receiver needs to know about the sender's claims. Each report replaces the previous one.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct ClaimReport {
+    /// Whether the sender has just met the receiver.
+    pub(super) greeting: bool,
+    /// The sender's own claim.
+    pub(super) claim: Claim,
+    /// The round of the receiver's claim that the sender holds. `None` if the sender cannot be a witness.
+    pub(super) answers: Option<u64>,
+    /// The targets of all claims that the sender holds.
+    pub(super) at_risk: Vec<Incarnation>,
 }

@@ -3,15 +3,18 @@
 //! The configuration or the node's replicated log ([`VoterSet`]) defines the voters. This module only
 //! decides which *incarnation* of each voter counts. A voter *votes to exclude* a peer that has been
 //! suspected, or has stalled a broadcast, for `exclude_after`. The vote goes to all voters and is withdrawn
-//! when the peer responds again. When a majority votes against an incarnation at the same time, the
-//! incarnation is *excluded* permanently. The set of excluded incarnations only grows, so nodes may learn
-//! it in any order. An excluded node returns as a new incarnation.
+//! when the peer responds again. When a majority votes against an incarnation at the same time, and a
+//! majority that will remain has confirmed this (`claims`), the incarnation is *excluded* permanently. The set
+//! of excluded incarnations only grows, so nodes may learn it in any order.
+//! An excluded node returns as a new incarnation.
 //!
 //! - *Agreement*: if one node excludes an incarnation, all connected nodes exclude it.
 //! - *Majority decision*: every exclusion needs the votes of a majority.
 //!   A minority partition cannot exclude a voter.
-//! - *A majority remains*: the votes of an excluded incarnation are discarded, so at most a
-//!   minority of the voters is excluded at a time.
+//! - *A majority remains*: at most a minority of the voters is excluded at a time. With uniform delivery, an
+//!   excluded voter counts until its new incarnation has joined ([`Joining`]), because it has lost its messages.
+//!   A voter of version 0.1.0 excludes on votes alone and confirms nothing. While such a voter runs, it makes
+//!   the exclusions, and this property does not hold.
 //!
 //! Only votes that were repeated within the last `exclude_after` count. Otherwise a minority could
 //! add votes from before a partition to the votes that the partition causes.
@@ -33,6 +36,7 @@
 //! Asynchronous Environments*, PODC 1991), without its agreed order of views:
 //! a set that only grows needs none.
 
+mod claims;
 mod component;
 mod config;
 mod excluded;
@@ -46,12 +50,14 @@ mod voter_set;
 
 pub use component::{Membership, MembershipTimer};
 pub use config::Config;
+#[cfg(feature = "lab")]
+pub use config::Mutant;
 pub use message::MembershipMessage;
 pub use view::{Member, PeerEnded, View};
 pub use voter_set::{VoterEntry, VoterSet};
 
 use crate::event::Event;
-use crate::id::Incarnation;
+use crate::id::{Incarnation, Kind};
 
 /// A delivery component stores more than its limit, because `incarnation` does not acknowledge.
 /// Counts as a peer fault while `holding` is true. The latest event for each node is retained.
@@ -69,5 +75,24 @@ impl Event for AckStalled {
 
     fn retained_key(&self) -> u64 {
         self.incarnation.node.0
+    }
+}
+
+/// A delivery component of this node waits for the state of other voters, so the node still counts as failed.
+/// Such a node confirms no exclusion. The latest event of each component is retained.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub struct Joining {
+    /// The delivery component.
+    pub delivery: Kind,
+    /// Whether the component still waits.
+    pub waiting: bool,
+}
+
+impl Event for Joining {
+    const NAME: &'static str = "joining";
+    const RETAINED: bool = true;
+
+    fn retained_key(&self) -> u64 {
+        self.delivery.0.into()
     }
 }

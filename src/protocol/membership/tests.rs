@@ -1,4 +1,6 @@
+use super::message::ClaimReport;
 use super::*;
+use crate::codec::{put_head, take_head};
 use crate::component::{EndReason, ErasedInput, Lane, PeerChange, PeerRole, To};
 use crate::error::Fault;
 use crate::id::NodeId;
@@ -39,6 +41,31 @@ fn said(did: &Did, on: Lane) -> Vec<(Incarnation, MembershipMessage)> {
     sent.map(|(target, _, claims, _)| (to(target), claims)).collect()
 }
 
+impl Did {
+    fn reports(&self) -> Vec<(To, ClaimReport)> {
+        let sent = self.sent::<MembershipMessage>().into_iter();
+        sent.filter_map(|(to, _, _, body)| Some((to, take_head(&body)?.0))).collect()
+    }
+
+    /// Returns the incarnations whose exclusion has begun or is complete.
+    fn claimed_or_ended(&self) -> Vec<Incarnation> {
+        let claimed = self.reports().into_iter().flat_map(|(_, report)| report.claim.targets);
+        claimed.chain(self.ended()).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+    }
+}
+
+fn reports(driven: &mut TestDriver<Membership>, from: Incarnation, report: &ClaimReport) -> Did {
+    let mut body = Vec::new();
+    put_head(&mut body, report);
+    driven.message(from, &MembershipMessage::Ended(Vec::new()), &body)
+}
+
+/// Lets `witness` answer the claim that `asked` has sent.
+fn answers(driven: &mut TestDriver<Membership>, witness: Incarnation, asked: &Did) -> Did {
+    let claim = asked.reports().pop().expect("a claim").1.claim;
+    reports(driven, witness, &ClaimReport { answers: Some(claim.round), at_risk: claim.targets, ..<_>::default() })
+}
+
 #[test]
 fn a_long_suspicion_accuses_and_a_majority_of_accusers_ends() {
     let mut driven = linked(3);
@@ -48,12 +75,19 @@ fn a_long_suspicion_accuses_and_a_majority_of_accusers_ends() {
     let did = driven.run_for(TICK);
     let claim = MembershipMessage::VotesToExclude { version: 1, incarnations: vec![incarnation(3, 1)] };
     assert_eq!(said(&did, Lane::Probe), [(incarnation(2, 1), claim.clone()), (incarnation(3, 1), claim)]);
-    assert!(did.ended().is_empty(), "one opinion ends nobody");
-    let did = accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]);
+    assert!(did.claimed_or_ended().is_empty(), "one opinion ends nobody");
+    let mut did = accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]);
+    for _ in 0..2 {
+        assert!(did.ended().is_empty(), "not confirmed yet");
+        did = answers(&mut driven, incarnation(2, 1), &did);
+    }
     assert_eq!(did.ended(), [incarnation(3, 1)]);
     let fact = MembershipMessage::Ended(vec![incarnation(3, 1)]);
-    assert_eq!(said(&did, Lane::Control), [(incarnation(2, 1), fact.clone()), (incarnation(3, 1), fact)]);
-    assert!(accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).ended().is_empty(), "ended once");
+    assert_eq!(said(&did, Lane::Control)[..2], [(incarnation(2, 1), fact.clone()), (incarnation(3, 1), fact)]);
+    assert!(
+        accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).claimed_or_ended().is_empty(),
+        "ended once"
+    );
 }
 
 #[test]
@@ -65,10 +99,10 @@ fn a_minority_never_ends_anybody() {
     }
     for _ in 0..200 {
         let did = driven.run_for(TICK);
-        assert!(did.ended().is_empty());
+        assert!(did.claimed_or_ended().is_empty());
         let did =
             accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1), incarnation(4, 1), incarnation(5, 1)]);
-        assert!(did.ended().is_empty());
+        assert!(did.claimed_or_ended().is_empty());
     }
     assert_eq!(driven.row("accused n3.1"), Some("by 2 of 3 needed: me, node 2".to_owned()));
 }
@@ -80,8 +114,8 @@ fn of_two_voters_neither_can_end_the_other() {
     driven.run_for(LONG);
     for version in 1..50 {
         let did = accuses(&mut driven, incarnation(2, 1), version, &[incarnation(1, 1), incarnation(2, 1)]);
-        assert!(did.ended().is_empty(), "nobody counts against itself");
-        assert!(driven.run_for(TICK).ended().is_empty());
+        assert!(did.claimed_or_ended().is_empty(), "nobody counts against itself");
+        assert!(driven.run_for(TICK).claimed_or_ended().is_empty());
     }
 }
 
@@ -93,16 +127,16 @@ fn a_withdrawn_accusation_counts_no_more_on_either_side() {
     let did = suspect(&mut driven, incarnation(3, 1), false);
     let withdrawal = MembershipMessage::VotesToExclude { version: 2, incarnations: vec![] };
     assert_eq!(said(&did, Lane::Probe)[0], (incarnation(2, 1), withdrawal.clone()), "at once");
-    assert!(accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).ended().is_empty());
+    assert!(accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).claimed_or_ended().is_empty());
     // The withdrawal may be lost: it is repeated, and then silence is enough.
     let repeated = said(&driven.run_for(LONG * 2), Lane::Probe);
     assert_eq!(repeated.iter().filter(|(to, claims)| *to == incarnation(2, 1) && *claims == withdrawal).count(), 4);
 
     accuses(&mut driven, incarnation(2, 1), 2, &[]);
     suspect(&mut driven, incarnation(3, 1), true);
-    assert!(driven.run_for(LONG).ended().is_empty(), "theirs was withdrawn");
+    assert!(driven.run_for(LONG).claimed_or_ended().is_empty(), "theirs was withdrawn");
     accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]);
-    assert!(driven.run_for(TICK).ended().is_empty(), "an overtaken claim");
+    assert!(driven.run_for(TICK).claimed_or_ended().is_empty(), "an overtaken claim");
 }
 
 /// Node 2 votes against node 3. Then node 1 is cut off from both nodes.
@@ -114,10 +148,11 @@ fn an_accusation_from_before_a_cut_does_not_help_a_minority() {
     suspect(&mut driven, incarnation(2, 1), true);
     suspect(&mut driven, incarnation(3, 1), true);
     for _ in 0..100 {
-        assert!(driven.run_for(TICK).ended().is_empty());
+        assert!(driven.run_for(TICK).claimed_or_ended().is_empty());
     }
+    assert!(suspect(&mut driven, incarnation(2, 1), false).claimed_or_ended().is_empty());
     assert_eq!(
-        accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).ended(),
+        accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).claimed_or_ended(),
         [incarnation(3, 1)],
         "repeated, it counts"
     );
@@ -132,12 +167,15 @@ fn an_accusers_new_incarnation_voids_what_its_earlier_one_said() {
     accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]);
     driven.ended(incarnation(2, 1), EndReason::Restarted);
     driven.joined(incarnation(2, 2), PeerRole::Voter, "node 2");
-    assert!(driven.run_for(TICK).ended().is_empty());
+    assert!(driven.run_for(TICK).claimed_or_ended().is_empty());
     assert!(
-        accuses(&mut driven, incarnation(2, 1), 2, &[incarnation(3, 1)]).ended().is_empty(),
+        accuses(&mut driven, incarnation(2, 1), 2, &[incarnation(3, 1)]).claimed_or_ended().is_empty(),
         "sent by an incarnation that has ended"
     );
-    assert_eq!(accuses(&mut driven, incarnation(2, 2), 1, &[incarnation(3, 1)]).ended(), [incarnation(3, 1)]);
+    assert_eq!(
+        accuses(&mut driven, incarnation(2, 2), 1, &[incarnation(3, 1)]).claimed_or_ended(),
+        [incarnation(3, 1)]
+    );
 }
 
 #[test]
@@ -158,7 +196,10 @@ fn an_ended_node_comes_back_as_a_new_incarnation_and_is_told_what_ended() {
     // The new incarnation has a vote, and can be excluded again.
     suspect(&mut driven, incarnation(2, 1), true);
     driven.run_for(LONG);
-    assert_eq!(accuses(&mut driven, incarnation(3, 2), 1, &[incarnation(2, 1)]).ended(), [incarnation(2, 1)]);
+    assert_eq!(
+        accuses(&mut driven, incarnation(3, 2), 1, &[incarnation(2, 1)]).claimed_or_ended(),
+        [incarnation(2, 1)]
+    );
 }
 
 #[test]
@@ -184,8 +225,8 @@ fn a_node_that_learns_that_its_incarnation_is_ended_stops() {
     accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(1, 1)]);
     accuses(&mut driven, incarnation(3, 1), 1, &[incarnation(1, 1)]);
     let third = MembershipMessage::VotesToExclude { version: 1, incarnations: vec![incarnation(1, 1)] };
-    let convicted = driven.try_message(incarnation(4, 1), &third, b"");
-    assert!(matches!(convicted.err(), Some(Fault::Excluded(_))));
+    let outvoted = driven.message(incarnation(4, 1), &third, b"");
+    assert!(outvoted.claimed_or_ended().is_empty(), "the others decide whether a majority remains without this node");
 }
 
 #[test]
@@ -193,7 +234,10 @@ fn holding_back_for_long_accuses_too() {
     let mut driven = linked(3);
     driven.event(AckStalled { incarnation: incarnation(3, 1), holding: true });
     driven.run_for(LONG);
-    assert_eq!(accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).ended(), [incarnation(3, 1)]);
+    assert_eq!(
+        accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).claimed_or_ended(),
+        [incarnation(3, 1)]
+    );
 }
 
 #[test]
@@ -209,7 +253,7 @@ fn a_pause_of_this_node_is_nobodys_fault() {
         }
         let did = driven.run_for(TICK);
         assert!(said(&did, Lane::Probe).is_empty(), "accused over its own pause");
-        assert!(accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).ended().is_empty());
+        assert!(accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).claimed_or_ended().is_empty());
     }
 }
 
@@ -240,14 +284,19 @@ fn observers_and_strangers_have_no_say() {
     driven.joined(incarnation(8, 1), PeerRole::Observer, "ear");
     driven.joined(Incarnation::new(NodeId::client(9), 1), PeerRole::Client, "client");
     for stranger in [incarnation(8, 1), Incarnation::new(NodeId::client(9), 1), incarnation(77, 1), incarnation(2, 9)] {
-        assert!(driven.message(stranger, &MembershipMessage::Ended(vec![incarnation(3, 1)]), b"").ended().is_empty());
+        assert!(
+            driven
+                .message(stranger, &MembershipMessage::Ended(vec![incarnation(3, 1)]), b"")
+                .claimed_or_ended()
+                .is_empty()
+        );
         accuses(&mut driven, stranger, 1, &[incarnation(3, 1)]);
     }
     suspect(&mut driven, incarnation(3, 1), true);
-    assert!(driven.run_for(LONG).ended().is_empty());
+    assert!(driven.run_for(LONG).claimed_or_ended().is_empty());
     // Nor can a voter make this node remember more nodes than there are voters.
     let many: Vec<Incarnation> = (100..200).map(|node| incarnation(node, 1)).collect();
-    assert!(driven.message(incarnation(2, 1), &MembershipMessage::Ended(many), b"").ended().len() <= 3);
+    assert!(driven.message(incarnation(2, 1), &MembershipMessage::Ended(many), b"").claimed_or_ended().len() <= 3);
 }
 
 #[test]
@@ -325,21 +374,21 @@ fn where_a_log_names_the_voters_a_majority_is_one_of_its_list() {
     driven.event(listed(1, 0, &[1, 2, 3]));
     let did = driven.run_for(LONG);
     assert!(said(&did, Lane::Probe).is_empty(), "it is none of the voters");
-    assert_eq!(did.ended(), [incarnation(5, 1)], "and ended by each for itself");
+    assert_eq!(did.claimed_or_ended(), [incarnation(5, 1)], "and ended by each for itself");
     driven.joined(incarnation(5, 2), PeerRole::Joiner, "node 5");
     driven.event(listed(9, 1, &[1, 2, 3, 4, 5]));
     suspect(&mut driven, incarnation(5, 2), true);
     assert!(!said(&driven.run_for(LONG), Lane::Probe).is_empty(), "now it is accused");
     let did = accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(5, 2)]);
-    assert!(did.ended().is_empty(), "two of five");
+    assert!(did.claimed_or_ended().is_empty(), "two of five");
     assert_eq!(
-        accuses(&mut driven, incarnation(4, 1), 1, &[incarnation(5, 2)]).ended(),
+        accuses(&mut driven, incarnation(4, 1), 1, &[incarnation(5, 2)]).claimed_or_ended(),
         [incarnation(5, 2)],
         "three of five"
     );
     driven.event(listed(12, 9, &[1, 2, 3]));
     assert!(
-        accuses(&mut driven, incarnation(4, 1), 2, &[incarnation(3, 1)]).ended().is_empty(),
+        accuses(&mut driven, incarnation(4, 1), 2, &[incarnation(3, 1)]).claimed_or_ended().is_empty(),
         "whoever was removed has no say"
     );
 }
@@ -352,5 +401,36 @@ fn before_the_log_has_named_the_voters_nobody_has_a_say() {
     driven.joined(incarnation(3, 1), PeerRole::Voter, "node 3");
     suspect(&mut driven, incarnation(3, 1), true);
     assert!(said(&driven.run_for(LONG), Lane::Probe).is_empty());
-    assert!(accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).ended().is_empty());
+    assert!(accuses(&mut driven, incarnation(2, 1), 1, &[incarnation(3, 1)]).claimed_or_ended().is_empty());
+}
+
+#[test]
+fn a_node_that_has_not_joined_confirms_nothing() {
+    let mut driven = linked(3);
+    let joining = |name, waiting| Joining { delivery: crate::id::Kind::of(name), waiting };
+    driven.event(joining("uniform", true));
+    driven.event(joining("uniform.fifo", true));
+    let claim = message::Claim { round: 7, confirming: false, targets: vec![incarnation(3, 1)] };
+    let answer = |did: Did| did.reports().into_iter().find_map(|(_, report)| report.answers);
+    assert_eq!(answer(reports(&mut driven, incarnation(2, 1), &ClaimReport { claim, ..<_>::default() })), None);
+    assert_eq!(answer(driven.event(joining("uniform", false))), None);
+    assert_eq!(answer(driven.event(joining("uniform.fifo", false))), Some(7));
+
+    // A restarted voter is greeted with the open claim.
+    driven.ended(incarnation(3, 1), EndReason::Restarted);
+    let (_, greeting) = driven.joined(incarnation(3, 2), PeerRole::Voter, "node 3").reports().remove(0);
+    assert_eq!((greeting.greeting, greeting.at_risk), (true, vec![incarnation(3, 1)]));
+}
+
+#[test]
+fn a_malformed_or_oversized_report_is_dropped() {
+    let mut driven = linked(3);
+    let at_risk = (0..100).map(|node| incarnation(node, 1)).collect();
+    assert!(
+        reports(&mut driven, incarnation(2, 1), &ClaimReport { greeting: true, at_risk, ..<_>::default() })
+            .0
+            .is_empty()
+    );
+    assert!(driven.message(incarnation(2, 1), &MembershipMessage::Ended(Vec::new()), &[9, 9]).0.is_empty());
+    assert_eq!(driven.row("claims dropped"), Some("2".to_owned()));
 }

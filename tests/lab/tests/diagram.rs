@@ -72,9 +72,11 @@ fn the_data_of_the_page_are_those_of_the_trace() {
 fn only_a_weak_guarantee_loses_messages() {
     let losses = |name: &str| {
         let scenario = scenario::find(name).expect("a shipped scenario");
-        let verdict =
-            |seed| data(&record(&scenario.run(&Setup::default().seeded(seed), None).trace, ""))["verdict"].take();
-        (0..10).map(verdict).filter(|verdict| verdict["state"] == "down").collect::<Vec<_>>()
+        let worlds = (0..15).map(|seed| scenario.run(&Setup::default().seeded(seed), None));
+        // Under every guarantee, an observer may skip what became stable while it had no sync source.
+        let of_voters = worlds.filter(|world| !world.counts.contains_key("listeners joined"));
+        let verdicts = of_voters.map(|world| data(&record(&world.trace, ""))["verdict"].take());
+        verdicts.filter(|verdict| verdict["state"] == "down").collect::<Vec<_>>()
     };
     assert_eq!(losses("uniform.causal"), [Value::Null; 0]);
     assert!(!losses("best-effort").is_empty());

@@ -20,6 +20,12 @@ impl Membership {
         for accused in self.exclusion_votes.accused() {
             into.row(format!("accused {accused}"), self.describe_votes(accused, members));
         }
+        for incarnation in self.claims.at_risk().incarnations() {
+            into.row(format!("claimed {incarnation}"), "its exclusion waits for a majority that would remain");
+        }
+        if !self.joining.is_empty() {
+            into.row("confirms exclusions", "no: this node has not joined yet");
+        }
         for incarnation in self.ended.incarnations() {
             into.row(format!("ended of {}", self.name(incarnation.node, members)), incarnation);
         }

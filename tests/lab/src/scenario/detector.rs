@@ -165,7 +165,7 @@ fn stack(detector: Config, bug: Option<DetectorMutant>) -> ComponentStack {
     };
     let config = membership::Config::new(millis(3000));
     let membership = move || match bug {
-        Some(DetectorMutant::OneOpinion) => Membership::one_opinion_ends(config),
+        Some(DetectorMutant::OneOpinion) => Membership::mutant(config, membership::Mutant::OneOpinionEnds),
         _ => Membership::new(config),
     };
     let factories = vec![
