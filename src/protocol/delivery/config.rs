@@ -104,4 +104,6 @@ pub enum Mutant {
     CountAcrossLists,
     /// Causal order compares one number, how many were delivered of whomever.
     LamportForVectors,
+    /// An observer takes a sync source's end of an origin for its own, although it has received more.
+    TrustFeedEnd,
 }

@@ -7,6 +7,7 @@
 //!
 //! If the sync source ends, the observer asks another voter, which starts after its own stable batches.
 //! The observer drops duplicates by number, and receives the last batch number of origins that ended meanwhile.
+//! The highest number that an observer has received of an origin never falls, so no batch is delivered twice.
 //! A sync source that is removed from the voters stops forwarding. Its observers notice this only when it stops.
 
 use super::GapReason;
@@ -204,11 +205,15 @@ impl Broadcast {
                 }
             }
             Message::FeedEnd { origin, end } => {
-                if let Some(mark) = self.listening.marks.remove(&origin).filter(|mark| *mark < end)
-                    && self.stores_batches()
-                {
-                    self.gap(origin, mark + 1, end, GapReason::BeforeThisIncarnation, cx);
+                let known = self.listening.marks.contains_key(&origin) || self.closed.contains_key(&origin);
+                let heard = self.heard_upto(origin);
+                self.listening.marks.remove(&origin);
+                if known && heard < end && self.stores_batches() {
+                    self.gap(origin, heard + 1, end, GapReason::BeforeThisIncarnation, cx);
                 }
+                // The voters may have retired the origin without batches that an earlier sync source forwarded.
+                // Such batches return if a voter still stores them, so the number must not fall.
+                let end = if planted!(self.mutant, TrustFeedEnd) { end } else { end.max(heard) };
                 // Another sync source may still send batches of this origin. Reject them from now on,
                 // because their causal successors may already be delivered.
                 self.remember_closed(origin, end);

@@ -1,11 +1,14 @@
 //! Tests of observers and their sync sources.
 
 use super::{has, id};
-use crate::codec::BatchBuilder;
-use crate::component::{FailureReason, PeerRole, Target};
+use crate::codec::{BatchBuilder, put_head, put_item};
+use crate::component::{ErasedInput, FailureReason, PeerRole, Target, Timestamps};
 use crate::id::{Incarnation, NodeId};
-use crate::protocol::delivery::Delivery;
-use crate::protocol::delivery::cluster::Cluster;
+use crate::protocol::delivery::cluster::{CHANNEL, Cluster};
+use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
+use crate::protocol::delivery::message::Message;
+use crate::protocol::delivery::stored_batch::StoredBatch;
+use crate::protocol::delivery::{Delivery, Mutant};
 use std::time::Duration;
 
 #[test]
@@ -127,38 +130,88 @@ fn an_observer_is_told_what_its_sync_source_itself_begins_after() {
     }
 }
 
-/// An observer has forgotten the last batch number of an origin, because many later incarnations have ended.
-/// The observer must drop that origin's batches if a sync source sends them again.
-#[test]
-fn what_an_observer_has_heard_and_forgotten_does_not_come_again() {
-    use crate::codec::{put_head, put_item};
-    use crate::component::{ErasedInput, Timestamps};
-    use crate::protocol::delivery::cluster::CHANNEL;
-    use crate::protocol::delivery::ended_origins::CLOSED_KEPT;
-    use crate::protocol::delivery::message::Message;
-    use crate::protocol::delivery::stored_batch::StoredBatch;
-    let mut cluster = Cluster::started(Delivery::UniformCausal, 3, 4);
-    cluster.start_as(9, PeerRole::Observer);
-    cluster.run_for(Duration::from_secs(1));
-    let sync_source = cluster.core(9).listening.sync_source.expect("has one");
-    let past = |incarnation_number| Incarnation::new(NodeId(0), 100 + incarnation_number);
-    let mut batch = BatchBuilder::default();
-    batch.push(|out| out.push(7));
-    let held = StoredBatch::new(CHANNEL, batch.take().expect("one message"), Timestamps::default());
-    let feed = |cluster: &mut Cluster, message: &Message, body: &[u8]| {
+/// An observer whose sync source sends messages that the test makes up.
+struct Fed {
+    cluster: Cluster,
+    held: StoredBatch,
+}
+
+impl Fed {
+    fn new(delivery: Delivery, mutant: Option<Mutant>) -> Self {
+        let mut cluster = Cluster::started(delivery, 3, 4);
+        cluster.mutant = mutant;
+        cluster.start_as(9, PeerRole::Observer);
+        cluster.run_for(Duration::from_secs(1));
+        let mut batch = BatchBuilder::default();
+        batch.push(|out| out.push(7));
+        Fed { cluster, held: StoredBatch::new(CHANNEL, batch.take().expect("one message"), Timestamps::default()) }
+    }
+
+    fn feed(&mut self, message: &Message, body: &[u8]) {
+        let from = self.cluster.core(9).listening.sync_source.expect("has one");
         let mut block = Vec::new();
         put_item(&mut block, |out| {
             put_head(out, message);
             out.extend_from_slice(body);
         });
-        cluster.step(NodeId(9), vec![ErasedInput::Messages { from: sync_source, block: block.into() }]);
-    };
-    let again = Message::Feed { origin: past(0), head: held.head(1) };
-    feed(&mut cluster, &again, held.body());
-    assert_eq!(cluster.of(9).delivered.len(), 1);
-    for incarnation_number in 0..=CLOSED_KEPT as u64 {
-        feed(&mut cluster, &Message::FeedEnd { origin: past(incarnation_number), end: 1 }, &[]);
+        self.cluster.step(NodeId(9), vec![ErasedInput::Messages { from, block: block.into() }]);
     }
-    feed(&mut cluster, &again, held.body());
-    assert_eq!(cluster.of(9).delivered.len(), 1);
+
+    fn batch(&mut self, origin: Incarnation, seq: u64) {
+        let held = self.held.clone();
+        self.feed(&Message::Feed { origin, head: held.head(seq) }, held.body());
+    }
+
+    fn end(&mut self, origin: Incarnation, end: u64) {
+        self.feed(&Message::FeedEnd { origin, end }, &[]);
+    }
+
+    fn delivered(&self) -> Vec<u64> {
+        self.cluster.of(9).delivered.iter().map(|id| id.batch).collect()
+    }
+}
+
+fn past(incarnation_number: u64) -> Incarnation {
+    Incarnation::new(NodeId(0), 100 + incarnation_number)
+}
+
+/// An observer has forgotten the last batch number of an origin, because many later incarnations have ended.
+/// The observer must drop that origin's batches if a sync source sends them again.
+#[test]
+fn what_an_observer_has_heard_and_forgotten_does_not_come_again() {
+    let mut fed = Fed::new(Delivery::UniformCausal, None);
+    fed.batch(past(0), 1);
+    for incarnation_number in 0..=CLOSED_KEPT as u64 {
+        fed.end(past(incarnation_number), 1);
+    }
+    fed.batch(past(0), 1);
+    assert_eq!(fed.delivered(), [1]);
+}
+
+/// The voters retired an origin without two batches that its observer had. One voter still stored these batches,
+/// so the next sync source first named the low end, and then sent the batches. The observer delivered them again.
+#[test]
+fn a_low_end_of_an_origin_makes_an_observer_forget_nothing() {
+    let delivered = |delivery, mutant| {
+        let mut fed = Fed::new(delivery, mutant);
+        (1..=3).for_each(|seq| fed.batch(past(0), seq));
+        fed.end(past(0), 1);
+        fed.end(past(0), 0); // from a further sync source
+        (1..=4).for_each(|seq| fed.batch(past(0), seq));
+        fed.delivered()
+    };
+    for delivery in Delivery::ALL {
+        assert_eq!(delivered(delivery, None), [1, 2, 3, 4], "{delivery}");
+        assert_eq!(delivered(delivery, Some(Mutant::TrustFeedEnd)), [1, 2, 3, 1, 2, 3, 4], "{delivery}");
+    }
+}
+
+#[test]
+fn an_observer_is_told_when_the_end_of_a_retired_origin_rises() {
+    let mut fed = Fed::new(Delivery::ReliableFifo, None);
+    fed.batch(past(0), 1);
+    fed.end(past(0), 1);
+    fed.end(past(0), 3);
+    let gaps: Vec<_> = fed.cluster.of(9).gaps.iter().map(|gap| (gap.origin, gap.from, gap.to)).collect();
+    assert_eq!(gaps, [(past(0), 2, 3)]);
 }
