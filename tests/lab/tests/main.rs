@@ -15,6 +15,7 @@ mod sim_delivery;
 mod sim_detector;
 mod sim_documents;
 mod sim_election;
+mod sim_exclusions;
 mod sim_levels;
 mod sim_log;
 mod sim_map;

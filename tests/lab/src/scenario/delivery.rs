@@ -6,11 +6,18 @@
 //!
 //! In a quarter of the uniform worlds, nodes restart in turn without a disk, as fast as they can join,
 //! while others are partitioned. This reveals whether acknowledgements count although their sender lost its state.
+//!
+//! A third of the reliable and uniform worlds end with a rare schedule: see [`episodes`].
 
-use super::stacks::{NAMES, against, joined, last_words, millis, missing, no_fault, stack};
+mod episodes;
+
+use super::exclusions::{a_majority_remains, is_being_excluded};
+use super::stacks::{NAMES, against, chosen, joined, last_words, millis, missing, no_fault, stack_with};
 use super::{Goal, PlantedBug, Scenario};
+use nodewright::component::ComponentStack;
 use nodewright::id::Kind;
 use nodewright::protocol::delivery::{Delivery, Guarantee, Mutant, Order};
+use nodewright::protocol::membership;
 use nodewright::sim::check::{self, DeliveryHistory, Violation};
 use nodewright::sim::{EventCounts, FaultClass, FaultPlan, NodeIndex, RecurringFault, RunResult, Setup, World};
 use std::ops::RangeInclusive;
@@ -36,6 +43,23 @@ const GOALS: [Goal; 9] = [
     Goal { what: "listeners joined", by: &[] },
     Goal { what: "sponsors changed", by: &[] },
 ];
+
+/// The goals that only an episode reaches.
+const EPISODE_GOALS: [Goal; 3] = [
+    Goal { what: episodes::BATCH_RETURNED, by: &[FaultClass::Partition] },
+    Goal { what: episodes::ALL_AGAINST_ALL, by: &[FaultClass::Partition] },
+    Goal { what: episodes::LAST_COPY, by: &[FaultClass::Crash] },
+];
+const RELIABLE_GOALS: [Goal; 10] = goals_with(&[EPISODE_GOALS[0]]);
+const UNIFORM_GOALS: [Goal; 11] = goals_with(&[EPISODE_GOALS[1], EPISODE_GOALS[2]]);
+
+const fn goals_with<const N: usize>(more: &[Goal]) -> [Goal; N] {
+    let mut goals = [GOALS[0]; N];
+    let (common, own) = goals.split_at_mut(GOALS.len());
+    common.copy_from_slice(&GOALS);
+    own.copy_from_slice(more);
+    goals
+}
 
 /// The goals that are reachable in a synchronous network.
 const SYNCHRONOUS_GOALS: [Goal; 4] = [GOALS[1], GOALS[2], Goal { by: &[FaultClass::Crash], ..GOALS[4] }, GOALS[7]];
@@ -89,6 +113,24 @@ const LAMPORT: PlantedBug = PlantedBug {
     about: "waits for as many deliveries as the sender had, of whomever",
 };
 
+const FEED_END: PlantedBug = PlantedBug {
+    name: "feed-end-trusted",
+    property: "no duplication",
+    about: "an observer forgets what it has received beyond the end that its sync source names",
+};
+const UNCONFIRMED: PlantedBug = PlantedBug {
+    name: "votes-end-at-once",
+    property: "a majority remains",
+    about: "each voter excludes as soon as it has counted a majority of votes",
+};
+const UNJOINED: PlantedBug = PlantedBug {
+    name: "unjoined-witness",
+    property: "uniform agreement",
+    about: "a restarted voter confirms exclusions before it has joined",
+};
+const OF_MEMBERSHIP: [(PlantedBug, membership::Mutant); 2] =
+    [(UNCONFIRMED, membership::Mutant::VotesEndAtOnce), (UNJOINED, membership::Mutant::UnjoinedWitness)];
+
 /// Which bug a name stands for.
 pub(super) fn mutant(planted: Option<&PlantedBug>) -> Option<Mutant> {
     Some(match planted?.name {
@@ -101,6 +143,7 @@ pub(super) fn mutant(planted: Option<&PlantedBug>) -> Option<Mutant> {
         "amnesiac-acks" => Mutant::CountAmnesiacAcks,
         "on-arrival" => Mutant::DeliverOnArrival,
         "lamport-for-vectors" => Mutant::LamportForVectors,
+        "feed-end-trusted" => Mutant::TrustFeedEnd,
         _ => return None,
     })
 }
@@ -131,8 +174,14 @@ impl Scenario for DeliveryScenario {
     fn goals(&self) -> &'static [Goal] {
         match self.rung.guarantee() {
             Guarantee::UniformAllAck => &SYNCHRONOUS_GOALS,
-            _ => &GOALS,
+            Guarantee::Uniform => &UNIFORM_GOALS,
+            Guarantee::Reliable => &RELIABLE_GOALS,
+            Guarantee::BestEffort => &GOALS,
         }
+    }
+
+    fn reaches(&self, goal: &Goal, setup: &Setup) -> bool {
+        goal.applies(setup) && (!EPISODE_GOALS.contains(goal) || episodes::is_possible(self.rung.guarantee(), setup))
     }
 
     fn nodes(&self) -> RangeInclusive<usize> {
@@ -140,11 +189,16 @@ impl Scenario for DeliveryScenario {
     }
 
     fn mutants(&self) -> &'static [PlantedBug] {
-        planted(self.rung)
+        // The scenarios `core.*` have no observers and no membership, so they lack these mutants.
+        match self.rung {
+            Delivery::Reliable => &[NO_RELAY, DEDUPE, INCARNATION, FEED_END],
+            Delivery::Uniform => &[FIRST_COPY, AMNESIAC, DEDUPE, INCARNATION, UNCONFIRMED, UNJOINED],
+            rung => planted(rung),
+        }
     }
 
     fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
-        let mut run = DeliveryRun::new(self.rung, setup, mutant(planted));
+        let mut run = DeliveryRun::new(self.rung, setup, planted);
         run.chaos();
         let result = run.settle().and_then(|()| run.judge());
         let mut outcome = RunResult::from((run.world, result));
@@ -157,29 +211,46 @@ struct DeliveryRun<'a> {
     rung: Delivery,
     via: Kind,
     setup: &'a Setup,
-    mutant: Option<Mutant>,
+    stack: ComponentStack,
     exclude_after: Duration,
     world: World,
     /// The number of the call before which an observer joins, and of the call before which it changes its sync source.
     listens: Option<(usize, Option<usize>)>,
+    /// The observer and its sync source.
+    observer: Option<(NodeIndex, NodeIndex)>,
+    /// The faults of the chaos phase, if an episode follows.
+    episode: Option<FaultPlan>,
     counts: EventCounts,
 }
 
 impl<'a> DeliveryRun<'a> {
-    fn new(rung: Delivery, setup: &'a Setup, mutant: Option<Mutant>) -> Self {
+    fn new(rung: Delivery, setup: &'a Setup, planted: Option<&PlantedBug>) -> Self {
         let mut world = World::new(setup.seed);
         let mut drawn = world.rng().fork();
         let faults = faults(rung, setup, &mut drawn);
         let exclude_after = millis([500, 1500, 3000][drawn.usize(0..3)]);
+        let stack = stack_with(rung, mutant(planted), chosen(&OF_MEMBERSHIP, planted), exclude_after);
         for name in &NAMES[..setup.nodes] {
-            world.add_node(name, stack(rung, mutant, exclude_after));
+            world.add_node(name, stack.clone());
         }
-        world.set_ready_check(move |world, node| joined(world, node, rung));
+        let needs_majority = rung.guarantee() == Guarantee::Uniform;
+        world.set_ready_check(move |world, node| {
+            joined(world, node, rung) && !(needs_majority && is_being_excluded(world, node))
+        });
         let (joins, changes) = (drawn.usize(0..=setup.calls), drawn.usize(0..=setup.calls));
         let listens = (drawn.u32(0..3) == 0).then(|| (joins, drawn.bool().then_some(joins.max(changes))));
+        let episode = (drawn.u32(0..3) == 0 && episodes::is_possible(rung.guarantee(), setup)).then(|| faults.clone());
         world.run_for(millis(100));
         world.set_faults(faults);
-        DeliveryRun { rung, via: rung.kind(), setup, mutant, exclude_after, world, listens, counts: EventCounts::new() }
+        let (via, counts) = (rung.kind(), EventCounts::new());
+        DeliveryRun { rung, via, setup, stack, exclude_after, world, listens, observer: None, episode, counts }
+    }
+
+    /// Starts the observer. Returns it with its sync source.
+    fn add_observer(&mut self) -> (NodeIndex, NodeIndex) {
+        let sync_source = self.any_voter();
+        self.counts.insert("listeners joined", 1);
+        *self.observer.insert((self.world.add_observer("ear", self.stack.clone(), sync_source), sync_source))
     }
 
     fn any_voter(&mut self) -> NodeIndex {
@@ -188,18 +259,15 @@ impl<'a> DeliveryRun<'a> {
 
     fn chaos(&mut self) {
         let longest = self.setup.chaos(millis(500)).as_nanos() as u64;
-        let mut observer = None;
         for n in 0..=self.setup.calls {
             if let Some((joins, changes)) = self.listens {
                 if n == joins {
-                    let sync_source = self.any_voter();
-                    let stack = stack(self.rung, self.mutant, self.exclude_after);
-                    observer = Some(self.world.add_observer("ear", stack, sync_source));
-                    self.counts.insert("listeners joined", 1);
+                    self.add_observer();
                 }
-                if let (Some(observer), true) = (observer, changes == Some(n)) {
+                if let (Some((observer, _)), true) = (self.observer, changes == Some(n)) {
                     let sync_source = self.any_voter();
                     self.world.change_sync_source(observer, sync_source);
+                    self.observer = Some((observer, sync_source));
                     self.counts.insert("sponsors changed", 1);
                 }
             }
@@ -212,6 +280,9 @@ impl<'a> DeliveryRun<'a> {
         }
         self.world.heal();
         self.world.restart_all();
+        if let Some(faults) = self.episode.take() {
+            self.episode(&faults);
+        }
     }
 
     /// After the faults have stopped, waits until all nodes have joined and exclusions have ceased.
@@ -242,7 +313,8 @@ impl<'a> DeliveryRun<'a> {
         let told = self.rung.guarantee() != Guarantee::BestEffort;
         let history = DeliveryHistory::of(trace, self.via).reporting(trace, &missing);
         judge(self.rung, &history.listening(self.world.observers(), told))?;
-        check::decided_by_majority(trace, &self.world.voters(), &against)
+        check::decided_by_majority(trace, &self.world.voters(), &against)?;
+        if self.rung.guarantee() == Guarantee::Uniform { a_majority_remains(&self.world) } else { Ok(()) }
     }
 }
 

@@ -21,6 +21,7 @@
 //! | `overview` | "May I stop this node?" against a real stop |
 //! | `voters` | a delivery's voters change as entries of the log |
 //! | `changes` | other settings, mixed levels and older copies, for the scenarios with a log |
+//! | `exclusions` | excluded voters count as failed, and must stay a minority |
 //! | `chaos` `stacks` | shared helpers: fault injection, and the components of simulated nodes |
 //!
 //! The planted bugs ([`PlantedBug`]) are for a person who wants to see a failure
@@ -34,6 +35,7 @@ mod delivery;
 mod detector;
 mod documents;
 mod election;
+mod exclusions;
 mod leader_balancer;
 mod link;
 mod log;
@@ -64,6 +66,11 @@ pub trait Scenario: Send + Sync {
     fn mutants(&self) -> &'static [PlantedBug];
     /// Runs the scenario and checks its properties. The same setup gives the same trace.
     fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult;
+
+    /// Returns whether a batch of seeds with this setup must reach `goal`.
+    fn reaches(&self, goal: &Goal, setup: &Setup) -> bool {
+        goal.applies(setup)
+    }
 
     /// Returns the lower limits for shrinking.
     fn smallest(&self) -> Smallest {

@@ -23,6 +23,16 @@ pub const fn millis(n: u64) -> Duration {
 
 /// Returns the components of a node with this delivery guarantee, a failure detector and membership.
 pub fn stack(rung: Delivery, mutant: Option<Mutant>, exclude_after: Duration) -> ComponentStack {
+    stack_with(rung, mutant, None, exclude_after)
+}
+
+/// Like [`stack`], with a mutant of the membership.
+pub fn stack_with(
+    rung: Delivery,
+    mutant: Option<Mutant>,
+    of_membership: Option<membership::Mutant>,
+    exclude_after: Duration,
+) -> ComponentStack {
     let config = move || Config { absent_after: millis(60_000), ..Config::new(rung) };
     let detector = match rung.guarantee() {
         Guarantee::UniformAllAck => detector::Config::fixed(millis(1000), millis(200)).assuming_synchrony(),
@@ -32,7 +42,11 @@ pub fn stack(rung: Delivery, mutant: Option<Mutant>, exclude_after: Duration) ->
         Some(mutant) => Broadcast::mutant(config(), mutant),
         None => Broadcast::new(config()),
     });
-    let membership = Factory::new(move || Membership::new(membership::Config::new(exclude_after)));
+    let members = membership::Config::new(exclude_after);
+    let membership = Factory::new(move || match of_membership {
+        Some(mutant) => Membership::mutant(members, mutant),
+        None => Membership::new(members),
+    });
     ComponentStack { factories: vec![Factory::new(move || Detector::new(detector)), membership, broadcast] }
 }
 
@@ -42,6 +56,20 @@ pub fn joined(world: &mut World, node: NodeIndex, rung: Delivery) -> bool {
         Some(row) => row == "yes",
         None => world.is_up(node),
     }
+}
+
+/// Opens the blocked link between two nodes just until `node` knows `peer`. A node votes only against peers that it knows.
+pub fn meet_briefly(world: &mut World, node: NodeIndex, peer: NodeIndex) {
+    let (from, me, other) = (world.trace().records().len(), world.incarnation(node), world.incarnation(peer));
+    world.unblock(node, peer);
+    world.unblock(peer, node);
+    let met = |world: &World| {
+        let mut own = world.trace().records()[from..].iter().filter(|record| record.incarnation == me);
+        own.any(|record| matches!(record.what, SimTraceEvent::Joined(it) if it == other))
+    };
+    world.run_until(met, millis(1000));
+    world.block(node, peer);
+    world.block(peer, node);
 }
 
 /// Marks the trace as settled and lets the first `voters` nodes broadcast once more.

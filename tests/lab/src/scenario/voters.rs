@@ -5,6 +5,7 @@
 //! and each node broadcasts once more.
 
 use super::delivery::judge;
+use super::exclusions::is_being_excluded;
 use super::log::status;
 use super::stacks::{EXCLUDE_AFTER, NAMES, against, chosen, joined, last_words, millis, missing, no_fault};
 use super::{Goal, PlantedBug, Scenario, chaos};
@@ -125,7 +126,7 @@ impl<'a> VotersRun<'a> {
         }
         // A voter counts as failed until it has joined under its current voter set.
         world.set_ready_check(move |world, node| match world.inspect_row(node, rung.name(), "joined") {
-            Some(row) => row == "yes" || row.ends_with("does not vote"),
+            Some(row) => row == "yes" && !is_being_excluded(world, node) || row.ends_with("does not vote"),
             None => false,
         });
         // No disk faults: they would end incarnations in addition to the tolerated crashes.

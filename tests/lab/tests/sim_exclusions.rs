@@ -1,0 +1,65 @@
+//! Exclusions on whole stacks: they leave a majority, and they still happen.
+
+use crate::sim_delivery::{EXCLUDE_AFTER, joined, millis};
+use nodewright::protocol::delivery::Delivery;
+use nodewright::protocol::membership::{Mutant, PeerEnded};
+use nodewright::sim::{NodeIndex, World};
+use nodewright_lab::scenario::stacks::{NAMES, meet_briefly, stack_with};
+
+/// Starts voters of which the first `old` exclude like version 0.1.0: on votes alone, and without reading reports.
+fn mesh(seed: u64, rung: Delivery, voters: usize, old: usize) -> World {
+    let mut world = World::new(seed);
+    for (at, name) in NAMES[..voters].iter().enumerate() {
+        world.add_node(name, stack_with(rung, None, (at < old).then_some(Mutant::VotesEndAtOnce), EXCLUDE_AFTER));
+    }
+    world.run_for(millis(2000));
+    world
+}
+
+fn has_seen_the_end(world: &World, at: NodeIndex, of: NodeIndex) -> bool {
+    world.events::<PeerEnded>(at).any(|(_, _, ended)| ended.incarnation == world.incarnation(of))
+}
+
+#[test]
+fn a_dead_minority_is_excluded_and_returns_in_every_mix_of_versions() {
+    for (voters, dead) in [(3, 1), (4, 1), (5, 2)] {
+        for (old, first_dead) in (0..=voters).flat_map(|old| [(old, 0), (old, voters - dead)]) {
+            let mut world = mesh(old as u64, Delivery::Uniform, voters, old);
+            let dead: Vec<NodeIndex> = (first_dead..first_dead + dead).map(NodeIndex).collect();
+            dead.iter().for_each(|node| world.crash(*node));
+            world.run_for(3 * EXCLUDE_AFTER);
+            for node in world.all().filter(|node| !dead.contains(node)) {
+                let excluded = dead.iter().all(|dead| has_seen_the_end(&world, node, *dead));
+                assert!(excluded, "{voters} voters, {old} old: {:?}", world.inspect(node));
+            }
+            world.restart_all();
+            world.run_for(EXCLUDE_AFTER);
+            assert!(world.all().all(|node| joined(&mut world, node, Delivery::Uniform)), "{voters} voters, {old} old");
+        }
+    }
+}
+
+/// Alpha and gamma deliver a message that beta lacks. Alpha restarts, and cannot join without gamma.
+/// If alpha and beta excluded gamma now, gamma would restart too, and the message would be gone.
+#[test]
+fn a_voter_that_cannot_join_does_not_help_to_exclude_the_last_copy() {
+    let [alpha, beta, gamma] = [0, 1, 2].map(NodeIndex);
+    let keeps_the_message = |old| {
+        let mut world = mesh(1, Delivery::Uniform, 3, old);
+        world.partition(&[beta]);
+        world.broadcast(gamma, Delivery::Uniform.kind(), "precious");
+        world.run_for(millis(100));
+        assert_eq!(world.delivered(gamma).count(), 1);
+        world.crash(alpha);
+        world.heal();
+        world.partition(&[gamma]);
+        world.restart(alpha, false);
+        meet_briefly(&mut world, alpha, gamma);
+        world.run_for(5 * EXCLUDE_AFTER);
+        world.heal();
+        world.run_for(5 * EXCLUDE_AFTER);
+        world.delivered(beta).count() == 1
+    };
+    assert!(keeps_the_message(0));
+    assert!(!keeps_the_message(3), "votes alone lose it");
+}
