@@ -7,18 +7,18 @@ use nodewright_lab::sim::range;
 use serde_json::Value;
 use std::process::{Command, Output};
 
-fn sim(arguments: &[&str]) -> Output {
+pub fn sim(arguments: &[&str]) -> Output {
     let mut command = Command::new(nodewright_lab::built());
     command.arg("sim").args(arguments).output().expect("starts")
 }
 
-fn json(output: &Output) -> Vec<Value> {
+pub fn json(output: &Output) -> Vec<Value> {
     let text = String::from_utf8_lossy(&output.stdout);
     text.lines().map(|line| serde_json::from_str(line).expect("one object a line")).collect()
 }
 
 /// Returns the arguments of a replay command that follow the word `sim`.
-fn arguments(replay: &Value) -> Vec<String> {
+pub fn arguments(replay: &Value) -> Vec<String> {
     let text = replay
         .as_str()
         .expect("a command")

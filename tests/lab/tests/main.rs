@@ -6,6 +6,7 @@ mod browser;
 mod cli_sim;
 mod diagram;
 mod fuzzing;
+mod hunt;
 mod models;
 mod mutants;
 mod recorded;

@@ -4,16 +4,18 @@
 //! of the smallest run with the same failure. Except for the rate, the output is independent of the number of threads.
 
 mod failure;
+pub mod hunt;
 mod summary;
 
 use crate::scenario::{self, PlantedBug, Scenario};
 use failure::{FailedSeed, ReplayCommand};
 use nodewright::cli::terminal::{Colour, Terminal};
+use nodewright::cli::values::duration;
 use nodewright::cli::{CliError, traces};
 use nodewright::sim::{FaultClasses, ParallelRun, RunResult, SeedSummary, Setup, recorded};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use summary::Summary;
 
 /// A batch with at least this many worlds must reach every goal.
@@ -29,17 +31,35 @@ Examples:
       Run one world and save its trace, for nodewright trace and nodewright check
   nodewright-lab sim --scenario uniform --mutant first-copy --seeds 0..500
       Enable a mutant, find a failing seed and shrink the run
+  nodewright-lab sim --hunt --for 10m
+      Run all scenarios in all their sizes from a random first seed, and list every violation
+  nodewright-lab sim --hunt --scenario 'uniform*,voters' --nodes 3,5 --worlds 10000 --first-seed 7
+      Run ten thousand worlds of each of these scenarios; the same first seed gives the same worlds
   nodewright-lab sim --list
       List the scenarios and their mutants
 
-Exit status: 0 all properties hold, 1 one does not or a goal was never reached, 2 wrong usage")]
+Exit status: 0 all properties hold, 1 one does not or a goal was never reached, 2 wrong usage.
+A hunt checks no goals, and counts a panic as a violation")]
+#[command(group = clap::ArgGroup::new("limit").multiple(true).requires("hunt"))]
 pub struct Args {
-    /// The scenario to run; see --list
-    #[arg(long = "scenario", alias = "what", value_name = "NAME", default_value = "uniform")]
-    what: String,
-    /// Number of voters; default: 5
-    #[arg(long)]
-    nodes: Option<usize>,
+    /// The scenario to run; see --list; default: uniform. A hunt takes several, also as `core.*`; default: all
+    #[arg(long = "scenario", alias = "what", value_name = "NAME", value_delimiter = ',')]
+    what: Vec<String>,
+    /// Number of voters; default: 5. A hunt takes several; default: all that a scenario supports
+    #[arg(long, value_delimiter = ',')]
+    nodes: Vec<usize>,
+    /// Search new worlds for violations, and go on after a violation; requires --for or --worlds
+    #[arg(long, requires = "limit", conflicts_with_all = ["seeds", "seed", "trace", "list"])]
+    hunt: bool,
+    /// End the hunt after this time, such as 90s or 2h; the scenarios share it equally
+    #[arg(long = "for", value_name = "TIME", group = "limit", value_parser = duration)]
+    run_for: Option<Duration>,
+    /// End the hunt after this many worlds of each scenario
+    #[arg(long, value_name = "N", group = "limit", value_parser = clap::value_parser!(u64).range(1..))]
+    worlds: Option<u64>,
+    /// The first seed of the hunt; default: a random one, which is printed
+    #[arg(long, value_name = "SEED", requires = "hunt")]
+    first_seed: Option<u64>,
     /// Range of seeds; the end is exclusive
     #[arg(long, default_value = "0..1000", value_parser = range, conflicts_with = "seed")]
     seeds: Range<u64>,
@@ -89,21 +109,34 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if std::env::var_os("RUST_LOG").is_none() {
         log::set_max_level(log::LevelFilter::Off); // thousands of simulated nodes would log their failures
     }
-    let scenario = scenario::find(&args.what).map_err(CliError::usage)?;
+    let setup = Setup { calls: args.calls as usize, faults: args.faults, chaos: args.chaos, ..Setup::default() };
+    if args.hunt {
+        return hunt::run(args, setup, terminal);
+    }
+    if args.what.len() > 1 || args.nodes.len() > 1 {
+        return Err(CliError::usage("several scenarios or sizes need --hunt: add it, or name only one"));
+    }
+    let scenario = scenario::find(args.what.first().map_or("uniform", String::as_str)).map_err(CliError::usage)?;
     let scenario = &*scenario;
     let planted = args.mutant.as_deref().map(|name| mutant(scenario, name)).transpose()?;
-    let nodes = args.nodes.unwrap_or(Setup::default().nodes);
-    if !scenario.nodes().contains(&nodes) {
-        let (least, most) = scenario.nodes().into_inner();
-        return Err(CliError::usage(format!("{} takes {least} to {most} nodes, not {nodes}", args.what)));
-    }
-    let (calls, faults, chaos) = (args.calls as usize, args.faults, args.chaos);
-    let setup = Setup { seed: 0, nodes, calls, faults, chaos };
+    let nodes = args.nodes.first().copied().unwrap_or(setup.nodes);
+    let setup = Setup { nodes: sizes(scenario, &[nodes])?[0], ..setup };
     let command = ReplayCommand { scenario, planted };
     match args.seed {
         Some(seed) => one(&command, &setup.seeded(seed), args, terminal),
         None => many(&command, &setup, args, terminal),
     }
+}
+
+/// Returns the `wanted` cluster sizes that the scenario supports, or all that it supports if none is wanted.
+fn sizes(scenario: &dyn Scenario, wanted: &[usize]) -> Result<Vec<usize>, CliError> {
+    let sizes: Vec<usize> = scenario.nodes().filter(|size| wanted.is_empty() || wanted.contains(size)).collect();
+    if sizes.is_empty() {
+        let (least, most) = scenario.nodes().into_inner();
+        let wanted = wanted.iter().map(usize::to_string).collect::<Vec<_>>().join(" or ");
+        return Err(CliError::usage(format!("{} takes {least} to {most} nodes, not {wanted}", scenario.name())));
+    }
+    Ok(sizes)
 }
 
 fn mutant<'a>(scenario: &'a dyn Scenario, name: &str) -> Result<&'a PlantedBug, CliError> {
@@ -146,7 +179,7 @@ fn many(command: &ReplayCommand<'_>, setup: &Setup, args: &Args, terminal: &Term
 
 /// Goals that a batch large enough never reached.
 fn missed(scenario: &dyn Scenario, setup: &Setup, tally: &SeedSummary) -> Vec<&'static str> {
-    let goals = scenario.goals().iter().filter(|goal| tally.seeds >= GOALS_FROM && goal.applies(setup));
+    let goals = scenario.goals().iter().filter(|goal| tally.seeds >= GOALS_FROM && scenario.reaches(goal, setup));
     goals.map(|goal| goal.what).filter(|what| tally.counts.get(what).is_none_or(|count| *count == 0)).collect()
 }
 
