@@ -187,7 +187,7 @@ const FROM: &[(&str, &str, u64)] = &[
     ("election.textbook", "epoch-not-persisted", 16),
     ("stego", "no-fence", 42),
     ("stego", "recorded-twice", 297),
-    ("voters", "first-copy", 41),
+    ("voters", "first-copy", 102),
 ];
 
 fn simulated() -> Vec<Row> {
