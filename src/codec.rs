@@ -258,6 +258,9 @@ pub(crate) fn has_newer_mark(bytes: &[u8], mark: &[u8]) -> bool {
 }
 
 #[cfg(test)]
+pub(crate) mod pinned;
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;

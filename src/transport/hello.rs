@@ -220,3 +220,6 @@ impl HandshakeError {
         }
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(handshake: HandshakeHello, DialerAnswer, HandshakeAnswer);

@@ -73,6 +73,8 @@ mod pinning;
 mod private_files;
 #[cfg(feature = "cli")]
 mod process;
+#[cfg(all(feature = "cli", feature = "cloud"))]
+mod promises;
 mod proxy;
 #[cfg(all(feature = "cli", feature = "http"))]
 mod python_mongodb;

@@ -77,6 +77,9 @@ impl PartialOrd for VectorClock {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(vector_clock: VectorClock);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::id::NodeId;

@@ -95,3 +95,6 @@ pub enum Message {
     FeedEnd { origin: Incarnation, end: u64 },
     FeedAck { bytes: u64 },
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(delivery: Message, BatchHeader);

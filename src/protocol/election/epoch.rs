@@ -90,6 +90,9 @@ impl StaleEpoch {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(fence: Fence);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -57,3 +57,6 @@ pub struct ElectionStatus {
     /// The load score in tenths of a point; `None` if it is no candidate by load.
     pub score: Option<u16>,
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(election: Message);

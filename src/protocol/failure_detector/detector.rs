@@ -284,3 +284,6 @@ impl NetComponent for Detector {
         origin.suspected.is_some().then(|| format!("its origin {} is {}", peer.name, origin.describe()))
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(heartbeat: Heartbeat);

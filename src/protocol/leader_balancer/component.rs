@@ -224,3 +224,6 @@ impl NetComponent for LeaderBalancer {
         into.row("moves asked for, done", format!("{}, {}", self.moves.0, self.moves.1));
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(leader_balancer: Message);

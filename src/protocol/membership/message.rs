@@ -51,3 +51,6 @@ pub(super) struct ClaimReport {
     /// The targets of all claims that the sender holds.
     pub(super) at_risk: Vec<Incarnation>,
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(membership: MembershipMessage);

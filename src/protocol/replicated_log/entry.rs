@@ -107,3 +107,6 @@ impl EntryHeader {
         Some((head, entry.slice(mark + at..)))
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(log_entry: EntryHeader);

@@ -122,3 +122,6 @@ pub(super) fn take_mark(entry: &[u8]) -> (u8, usize) {
 pub(super) fn difference<'a>(one: &'a Limits, other: &Limits) -> Option<(&'a str, u64, u64)> {
     one.iter().find_map(|(name, value)| Some((name.as_str(), *value, *other.get(name).filter(|it| *it != value)?)))
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(log_rules: RuleChange, Rules);

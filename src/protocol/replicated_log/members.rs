@@ -145,6 +145,9 @@ impl ReplicaHello {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(log_members: ConfChange, VoterEntries);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -136,3 +136,6 @@ pub struct ReplicaStatus {
     /// The reason why the replica is disabled, if any.
     pub unusable: Option<String>,
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(log_message: Message);

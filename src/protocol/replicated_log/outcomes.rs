@@ -190,6 +190,9 @@ impl PeriodClock {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(log_outcomes: Period, Outcome);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

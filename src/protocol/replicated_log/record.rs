@@ -144,6 +144,9 @@ fn find(bytes: &[u8], wanted: &[u8; 8]) -> Option<usize> {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(log_segment: SegmentHeader);
+
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::protocol::replicated_log::engine::normal;

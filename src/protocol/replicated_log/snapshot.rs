@@ -149,6 +149,9 @@ pub(super) fn decode(bytes: &[u8]) -> Option<(SnapshotMeta, Vec<u8>)> {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(log_snapshot_meta: SnapshotMeta);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

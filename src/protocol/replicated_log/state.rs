@@ -469,4 +469,7 @@ pub(super) fn undecodable(index: u64) -> String {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(log_snapshot_head: SnapshotHead);
+
+#[cfg(test)]
 mod tests;

@@ -209,3 +209,6 @@ pub enum MapChanges {
         oldest: u64,
     },
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(map: Transaction, TxnOutcome);

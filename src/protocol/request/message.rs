@@ -83,6 +83,9 @@ pub fn lane_for(body_bytes: usize) -> Lane {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(request: Message);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

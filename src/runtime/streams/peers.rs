@@ -211,3 +211,6 @@ impl ActiveIncarnation {
         }
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(stream: StreamHeader);

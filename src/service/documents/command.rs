@@ -334,3 +334,6 @@ pub fn check_name(name: &str) -> Result<(), StoreError> {
     };
     Err(StoreError::Name { name: name.chars().take(80).collect(), why: why.into() })
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(documents_outcome: CommandOutcome);

@@ -113,3 +113,6 @@ impl PinnedStates {
         self.0.len()
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(documents_cursor: Cursor);

@@ -144,3 +144,6 @@ fn check_size(what: &str, bytes: usize, max: usize) -> Result<(), StoreError> {
         Ok(())
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(documents_entry: StoreEntry);

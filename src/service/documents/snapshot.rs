@@ -162,3 +162,6 @@ fn told(store: &SnapshotContent, index: u64, collection: String, what: SnapshotC
     };
     LoggedChange { index, collection, what }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(documents_snapshot: SnapshotItem);

@@ -122,3 +122,6 @@ pub enum Content {
     AskInventory { census: u64 },
     Inventory { census: u64, parts: Inventory, more: bool },
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(overview: Message);

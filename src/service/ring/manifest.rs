@@ -285,6 +285,9 @@ impl std::str::FromStr for PushId {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(ring_manifest: Fields, Origin);
+
+#[cfg(test)]
 pub(super) mod tests {
     use super::*;
     use proptest::prelude::*;

@@ -260,4 +260,7 @@ pub fn scan(bytes: &[u8]) -> Vec<ScanItem> {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(ring_part_log: PartRecord);
+
+#[cfg(test)]
 mod tests;

@@ -346,3 +346,6 @@ impl Records {
         }
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(sharing_records: Records, Label);

@@ -182,3 +182,6 @@ pub struct ChangePage {
     /// Whether further pages follow. The records are consistent only after the last page.
     pub more: bool,
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(sharing_message: PeerRequest, PeerResponse);

@@ -108,3 +108,6 @@ impl PartRequest {
         }
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(ring_message: Message);

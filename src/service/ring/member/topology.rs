@@ -289,3 +289,6 @@ impl RingMember {
         }
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(ring_topology: RingMembership);

@@ -313,3 +313,6 @@ impl Circle {
         }
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(sharing_snapshot: Circle);

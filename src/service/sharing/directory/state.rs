@@ -241,3 +241,6 @@ impl StateMachine for DirectoryState {
         self.undecodable
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(sharing_entry: DirectoryEntry);

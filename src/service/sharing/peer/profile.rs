@@ -77,3 +77,6 @@ pub struct Config {
     #[cfg(feature = "lab")]
     pub mutant: Option<super::Mutant>,
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(sharing_profile: Profile);

@@ -179,6 +179,9 @@ pub fn decode_answer(body: &Bytes) -> Option<TaskReply> {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(stego_client: BinaryRequest, BinaryReply);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -108,3 +108,6 @@ pub struct TaskRecorded {
 impl Event for TaskRecorded {
     const NAME: &'static str = "task_recorded";
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(stego_message: Message);

@@ -122,6 +122,9 @@ impl Assignment {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(stego_history: Assignment);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 

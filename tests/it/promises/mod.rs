@@ -1,0 +1,70 @@
+//! What users have stored with a release opens, whole, in every later version.
+//!
+//! Each archive in `tests/golden/folders` holds folders that a release has written, and in `steps.json` what that
+//! release answered when it opened them again. `tests/python/promises/make_folders.py` has made the archives.
+
+mod map_user;
+mod replay;
+
+macro_rules! archives {
+    ($($release:ident $commit:literal: $($test:ident $name:literal,)*;)*) => {
+        $(mod $release {$(
+            #[test]
+            fn $test() {
+                super::replay::check(concat!($commit, "-", $name));
+            }
+        )*})*
+        const ARCHIVES: &[&str] = &[$($(concat!($commit, "-", $name, ".tar.xz"),)*)*];
+    };
+}
+
+archives! {
+    of_4a6ecef "4a6ecef":
+        backup_1_stopped "backup-1-stopped",
+        continued_1_killed "continued-1-killed",
+        continued_3_stopped_snapshot "continued-3-stopped-snapshot",
+        docs_1_killed "docs-1-killed",
+        docs_3_killed_snapshot "docs-3-killed-snapshot",
+        docs_3_stopped "docs-3-stopped",
+        image_tasks_1_stopped "image_tasks-1-stopped",
+        image_tasks_3_killed "image_tasks-3-killed",
+        keys_1_killed "keys-1-killed",
+        keys_1_stopped_snapshot "keys-1-stopped-snapshot",
+        large_index_1_stopped "large_index-1-stopped",
+        map_1_stopped_snapshot "map-1-stopped-snapshot",
+        map_3_killed "map-3-killed",
+        records_and_trace_3_stopped "records_and_trace-3-stopped",
+        refused_1_stopped "refused-1-stopped",
+        ring_1_stopped "ring-1-stopped",
+        ring_3_killed "ring-3-killed",
+        ring_and_docs_1_killed_snapshot "ring_and_docs-1-killed-snapshot",
+    ;
+    of_c7e58cf "c7e58cf":
+        backup_1_stopped "backup-1-stopped",
+        cloud_1_stopped "cloud-1-stopped",
+        cloud_3_killed_snapshot "cloud-3-killed-snapshot",
+        docs_1_killed "docs-1-killed",
+        docs_3_killed_snapshot "docs-3-killed-snapshot",
+        docs_3_stopped "docs-3-stopped",
+        image_tasks_1_stopped "image_tasks-1-stopped",
+        image_tasks_3_killed "image_tasks-3-killed",
+        keys_1_killed "keys-1-killed",
+        keys_1_stopped_snapshot "keys-1-stopped-snapshot",
+        large_index_1_stopped "large_index-1-stopped",
+        map_1_stopped_snapshot "map-1-stopped-snapshot",
+        map_3_killed "map-3-killed",
+        profiles_1_killed "profiles-1-killed",
+        records_and_trace_3_stopped "records_and_trace-3-stopped",
+        ring_1_stopped "ring-1-stopped",
+        ring_3_killed "ring-3-killed",
+        special_key_1_killed "special_key-1-killed",
+    ;
+}
+
+#[test]
+fn each_archive_has_a_test() {
+    for file in std::fs::read_dir(replay::ARCHIVES).unwrap() {
+        let name = file.unwrap().file_name();
+        assert!(ARCHIVES.iter().any(|it| name == *it), "add {} to the list in {}", name.display(), file!());
+    }
+}
