@@ -6,7 +6,7 @@ use nodewright::{Delivery, MessageType, Node, Running, start_together};
 use std::error::Error;
 use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -31,7 +31,15 @@ impl MapUser {
                     .take(),
             );
         }
-        Ok(MapUser { nodes: start_together(nodes)?, delivered })
+        let (user, deadline) = (MapUser { nodes: start_together(nodes)?, delivered }, Instant::now() + TIMEOUT);
+        // The first release refuses reads while it starts.
+        while let Err(error) = user.list() {
+            if Instant::now() > deadline {
+                return Err(error);
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        Ok(user)
     }
 
     /// Carries out one order, and describes the result.

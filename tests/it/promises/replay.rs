@@ -118,9 +118,7 @@ impl Folder {
             Question::Http(address, method, path, body, key) => http(address, method, path, body, key.as_deref()),
             Question::Text(address, request) => text(address, request),
             Question::Task(address, message) => task(address, message),
-            Question::Same(one, other) => {
-                Ok(json!(fs::read(self.path.join(one))? == fs::read(self.path.join(other))?))
-            }
+            Question::Same(one, other) => Ok(json!(fs::read(self.path.join(one))? == fs::read(self.path.join(other))?)),
             Question::Map(nodes, orders) => {
                 let user = MapUser::start(&self.path, *nodes)?;
                 let obey = |order: &String| match order.as_str() {

@@ -1,5 +1,6 @@
 """A cloud with two people, alpha and beta."""
 
+import os
 from typing import Any
 
 from programs import TOKEN, Folder, picture, until
@@ -28,6 +29,11 @@ class Addresses:
 
     def cloud(self) -> dict[str, list[str]]:
         return self.serve("cloud", *SECRET, "--token-file", "client.token")
+
+
+def own_host() -> str:
+    """Returns a loopback address that no other process of these scripts uses."""
+    return "127.{}.{}.{}".format(*(os.getpid() | 1 << 23).to_bytes(3))
 
 
 def found_cloud(folder: Folder, nodes: Addresses) -> None:

@@ -2,10 +2,12 @@
 
 from typing import Any
 
+import releases
 from programs import request, until
 from recording import Recording, without
 
 YEAR_MS = 365 * 86_400_000
+EQUAL_TODAY = ("overlapping", "null_and_missing")
 SPECIAL_KEY = "$serde_json::private::RawValue"
 
 
@@ -38,7 +40,9 @@ class Collection:
 
     def index(self, field: str, **options: bool) -> None:
         self.write("PUT", f"/indexes/{field.replace('.', '_')}", {"fields": [field], **options})
-        until("the index", lambda: all(it["state"] == "Ready" for it in self.send("GET", "/indexes")["body"]["indexes"]))
+        until(
+            "the index", lambda: all(it["state"] == "Ready" for it in self.send("GET", "/indexes")["body"]["indexes"])
+        )
 
 
 def write_by_id(case: Recording, name: str) -> None:
@@ -84,7 +88,9 @@ def write_where_rules_changed(case: Recording, prefix: str) -> None:
     for field, value in {"n": 3, "text": 1, "none": 1, "list": {}, "missing": 1}.items():
         it.send("PATCH", "/documents/a", {"$min": {field: value}})
         it.send("PATCH", "/documents/a", {"$max": {field: 0}})
-    Collection(case, f"{prefix}unset", {"_id": "a", "l": [1, 2, 3]}).write("PATCH", "/documents/a", {"$unset": {"l.1": True}})
+    Collection(case, f"{prefix}unset", {"_id": "a", "l": [1, 2, 3]}).write(
+        "PATCH", "/documents/a", {"$unset": {"l.1": True}}
+    )
     it = Collection(case, f"{prefix}overlapping")
     it.index("l", unique=True)
     it.offer({"_id": "a", "l": [1, 2]}, {"_id": "b", "l": [2, 3]}, {"_id": "c", "l": 1}, {"_id": "d", "l": [1, 2]})
@@ -129,7 +135,10 @@ def ask_everything(case: Recording, node: int = 0, revisions: bool = True) -> No
 
     def described(answer: Any) -> Any:
         def collection(it: Any) -> Any:
-            indexes = [{"spec": index["spec"], "state": index["state"]} for index in it["indexes"]]
+            # Today's rules call these values of a unique index equal. The documents stay, and the index reports them.
+            is_reported = case.program == releases.program(releases.FIRST) and it["name"].endswith(EQUAL_TODAY)
+            states = [{"Failed": {}} if is_reported else index["state"] for index in it["indexes"]]
+            indexes = [{"spec": index["spec"], "state": state} for index, state in zip(it["indexes"], states)]
             return {"name": it["name"], "documents": it["documents"], "options": it["options"], "indexes": indexes}
 
         return {"status": 200, "body": {"collections": [*map(collection, answer["body"]["collections"])]}}
@@ -140,7 +149,9 @@ def ask_everything(case: Recording, node: int = 0, revisions: bool = True) -> No
         ranges = [{"n": {"$gte": n, "$lt": n + 1000}} for n in range(0, it["documents"], 1000)]
         queries = [{"filter": part, "sort": ["n"], "demand_index": True} for part in ranges]
         path = f"/v1/collections/{it['name']}/find"
-        pages = [case.http(node, "POST", path, it | {"limit": 1000}, keep) for it in (queries if len(ranges) > 1 else [{}])]
+        pages = [
+            case.http(node, "POST", path, it | {"limit": 1000}, keep) for it in (queries if len(ranges) > 1 else [{}])
+        ]
         assert sum(len(page["body"]["documents"]) for page in pages) == it["documents"], it
 
 
@@ -149,5 +160,6 @@ def write_new(case: Recording, name: str, node: int = 0) -> None:
         assert answer["status"] < 300, answer
         return {"status": answer["status"]}
 
-    case.http(node, "PUT", "/v1/collections/new", {}, status)
+    # The releases answer this with different statuses.
+    case.http(node, "PUT", "/v1/collections/new", {}, lambda it: {"body": {"changed": it["body"]["changed"]}})
     case.http(node, "POST", "/v1/collections/new/documents", {"_id": name}, status, key(int.from_bytes(name.encode())))

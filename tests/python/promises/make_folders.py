@@ -28,7 +28,7 @@ def rounds(
     processes: dict[str, list[str]],
     ask: Callable[[], None],
     write: Callable[[str], None],
-    upgrade: list[str] | None = None,
+    *secret: str,
 ) -> None:
     """The steps of every store: read and write, before and after the level rises, with a crash after each write."""
     case.start_all(processes)
@@ -37,7 +37,7 @@ def rounds(
     case.kill_all()
     case.start_all(processes)
     ask()
-    case.upgrade(*(upgrade or ["--at", case.nodes.links[0]]))
+    case.upgrade("--at", case.nodes.links[0], *secret)
     write("after")
     case.kill_all()
     case.start_all(processes)
@@ -154,6 +154,7 @@ def backup(case: Recording) -> None:
     case.steps.clear()
     documents.ask_everything(case, revisions=False)
     answers = case.steps.copy()
+    answers[0]["eventually"] = True  # the indexes are built after the restore
     case.end(kill=False)
     shutil.rmtree(case.path / "n1")
     case.freeze()
@@ -298,7 +299,7 @@ def whole_cloud(case: Recording) -> None:
         look(case, name)
 
     ask_state_hash(case, case.nodes.cloud())
-    rounds(case, case.nodes.cloud() | PEOPLE, ask, write, ["--at", case.nodes.links[0], *SECRET])
+    rounds(case, case.nodes.cloud() | PEOPLE, ask, write, *SECRET)
 
 
 def profiles(case: Recording) -> None:
@@ -308,12 +309,13 @@ def profiles(case: Recording) -> None:
     cloud.join(case, "beta", cloud.peer(case, "alpha", "invite")["invitation"])
     write_grants(case, "")
     case.freeze()
-    # Nobody knows the secret of this cluster, so `nodewright upgrade` cannot reach it.
     for name in ["before", "after"]:
         case.start_all(processes)
         ask_grants(case)
         look(case, name)
         case.kill_all()
+        if name == "before":
+            case.upgrade("--dir", "alpha/cluster")
 
 
 def records_and_trace(case: Recording) -> None:

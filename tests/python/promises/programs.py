@@ -23,6 +23,9 @@ class NotYet(Exception):
     """The request may succeed later."""
 
 
+UNANSWERED = (NotYet, OSError, http.client.HTTPException)
+
+
 def until(what: str, attempt: Callable[[], T]) -> T:
     """Repeats `attempt` until it returns a true value."""
     deadline, last = time.monotonic() + DEADLINE, None
@@ -30,7 +33,7 @@ def until(what: str, attempt: Callable[[], T]) -> T:
         try:
             if last := attempt():
                 return last
-        except (NotYet, OSError, http.client.HTTPException) as error:
+        except UNANSWERED as error:
             last = error
         time.sleep(0.1)
     raise AssertionError(f"not within {DEADLINE} s: {what}: {last!r}")
@@ -44,11 +47,11 @@ def parsed(text: str) -> Any:
 
 
 def request(address: str, method: str, path: str, body: Any = None, key: str | None = None) -> dict[str, Any]:
-    """Sends an HTTP request with the token, and with `key` as its idempotency key."""
+    """Sends an HTTP request with the token, and with `key` as its idempotency key. `body` is bytes or JSON."""
     connection = http.client.HTTPConnection(address, timeout=DEADLINE)
     try:
         headers = {"authorization": f"Bearer {TOKEN}"} | ({"idempotency-key": key} if key else {})
-        connection.request(method, path, None if body is None else json.dumps(body), headers)
+        connection.request(method, path, body if isinstance(body, bytes | None) else json.dumps(body), headers)
         response = connection.getresponse()
         answer = {"status": response.status, "body": parsed(response.read().decode(errors="replace"))}
     finally:
@@ -65,7 +68,7 @@ def exchange(address: str, text: str) -> str:
         connection.sendall(text.encode("latin-1"))
         connection.shutdown(socket.SHUT_WR)
         answer = connection.makefile("rb").read().decode("latin-1")
-    if not answer or answer.startswith(("ERR UNAVAILABLE", "ERR UNKNOWN")):
+    if not answer or "ERR UNAVAILABLE" in answer or "ERR UNKNOWN" in answer:
         raise NotYet(answer)
     return answer
 
@@ -126,7 +129,14 @@ class Folder:
         """Runs a command once. Returns its exit status, the lines of its output, and its errors."""
         command = [program or self.program, *arguments]
         done = subprocess.run(
-            command, cwd=self.path, env=ENVIRONMENT, input="", capture_output=True, text=True, timeout=DEADLINE, check=False
+            command,
+            cwd=self.path,
+            env=ENVIRONMENT,
+            input="",
+            capture_output=True,
+            text=True,
+            timeout=DEADLINE,
+            check=False,
         )
         return {"status": done.returncode, "lines": [*map(parsed, done.stdout.splitlines())], "errors": done.stderr}
 

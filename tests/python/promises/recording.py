@@ -87,7 +87,9 @@ class Recording(Folder):
 
     def task(self, node: int, message: Any, keep: Keep) -> Any:
         address = self.nodes.links[node]
-        return self.expect({"task": [address, message]}, keep(until(str(message), lambda: ask_for_task(address, message))))
+        return self.expect(
+            {"task": [address, message]}, keep(until(str(message), lambda: ask_for_task(address, message)))
+        )
 
     def command(self, arguments: list[str], keep: Keep, status: int = 0) -> Any:
         answer = self.answer(*arguments)

@@ -1,11 +1,8 @@
 """Builds released programs from the git history."""
 
-import io
 import os
 import shutil
 import subprocess
-import tarfile
-import time
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -33,21 +30,14 @@ MAP_IN_FIRST = {
 }
 
 
-def files(commit: str, *paths: str) -> tarfile.TarFile:
-    """Returns these paths of a commit, or all of them."""
-    archive = subprocess.run(["git", "archive", commit, *paths], cwd=ROOT, stdout=subprocess.PIPE, check=True)
-    return tarfile.open(fileobj=io.BytesIO(archive.stdout))
-
-
 def sources(commit: str) -> Path:
     """Unpacks a commit into the target folder."""
     folder = TARGET / "releases" / commit / "sources"
     shutil.rmtree(folder, ignore_errors=True)
-    archive = files(commit)
+    folder.mkdir(parents=True)
+    archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
     # Both releases have the version 0.1.0. Only newer files keep cargo from taking one for the other.
-    for member in archive:
-        member.mtime = int(time.time()) + 1
-    archive.extractall(folder, filter="data")
+    subprocess.run(["tar", "-xm"], input=archive, cwd=folder, check=True)
     manifest = folder / "Cargo.toml"
     if "[workspace]" not in manifest.read_text():
         manifest.write_text(manifest.read_text() + "\n[workspace]\n")
