@@ -473,3 +473,7 @@ crate::codec::pinned::pinned!(log_snapshot_head: SnapshotHead);
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+#[cfg(feature = "cloud")]
+mod released;

@@ -138,7 +138,9 @@ def ask_everything(case: Recording, node: int = 0, revisions: bool = True) -> No
             # Today's rules call these values of a unique index equal. The documents stay, and the index reports them.
             is_reported = case.program == releases.program(releases.FIRST) and it["name"].endswith(EQUAL_TODAY)
             states = [{"Failed": {}} if is_reported else index["state"] for index in it["indexes"]]
-            indexes = [{"spec": index["spec"], "state": state} for index, state in zip(it["indexes"], states)]
+            indexes = [
+                {"spec": index["spec"], "state": state} for index, state in zip(it["indexes"], states, strict=True)
+            ]
             return {"name": it["name"], "documents": it["documents"], "options": it["options"], "indexes": indexes}
 
         return {"status": 200, "body": {"collections": [*map(collection, answer["body"]["collections"])]}}

@@ -175,7 +175,8 @@ class Api:
                 for it in members
                 if "assoc_type" in it["inner"]
             ]
-            yield f"{path}: impl{generics} {self.path(block['trait'])} for {self.any(block['for'])}{joined(types, ' ({})')}"
+            head = f"impl{generics} {self.path(block['trait'])} for {self.any(block['for'])}"
+            yield f"{path}: {head}{joined(types, ' ({})')}"
 
 
 def api(tree: Path) -> set[str]:

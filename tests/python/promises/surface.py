@@ -19,7 +19,7 @@ from cloud import PEOPLE, SECRET, Addresses, own_host
 from programs import TOKEN, Folder, exchange, picture, request, until
 
 ADVICE = "Scripts of users depend on these names. Keep the old name beside the new one, for example as a visible alias."
-# `--json` is added to each command.
+# `--json` is added to each command. In the forms of PICTURES, @ stands for a picture and # for a person.
 DOCS = """create c; index c n --fields n; add c {"_id":"a","n":1} {"_id":"b"} --key 0123456789abcdef0123456789abcdef;
     outcome 0123456789abcdef0123456789abcdef; get c a; find c; count c; distinct c n; group c --by n; explain c {"n":1};
     patch c a {"m":1}; find-and-update c {} {"m":2}; list; status; members; backup c.backup; find-and-delete c {"n":1};
@@ -27,15 +27,16 @@ DOCS = """create c; index c n --fields n; add c {"_id":"a","n":1} {"_id":"b"} --
 RING = """push cover.png; list; stat cover.png; explain cover.png; pull cover.png --output pulled.png; status; topology;
     scrub; heal; rm cover.png; undo cover.png"""
 PEER = """alpha publish cover.png; beta list; beta request cover.png; alpha inbox; alpha grant cover.png beta --views 2;
-    beta view cover.png --out seen.png; alpha change cover.png beta --views 3; alpha list; alpha people; alpha code beta;
-    alpha status; alpha invite; alpha add-device; alpha page"""
+    beta view cover.png --out seen.png; alpha change cover.png beta --views 3; alpha list; alpha people;
+    alpha code beta; alpha status; alpha invite; alpha add-device; alpha page"""
 OTHERS = """stego capacity cover.png; stego embed cover.png --text hi --out hidden.png; stego extract hidden.png;
     stego report hidden.png; keygen --secret other.secret; mesh --nodes 2 --for 1s --rate 5 --dir run --trace run.trace;
     verdict run; check run.trace"""
 PAGES = "GET /; GET /cluster.json; GET /history.json; GET /copies.json; GET /copies; GET /metrics; POST /login"
 PICTURES = """GET /; GET /pictures.json; POST /pictures/ask picture=@&views=1; POST /pictures/take-back picture=@;
-    POST /pictures/grant picture=@&person=#&views=1&version=0; POST /pictures/change picture=@&person=#&views=1&version=1;
-    POST /pictures/deny picture=@&person=#; POST /pictures/revoke picture=@&person=#; POST /pictures/withdraw picture=@"""
+    POST /pictures/grant picture=@&person=#&views=1&version=0; POST /pictures/deny picture=@&person=#;
+    POST /pictures/change picture=@&person=#&views=1&version=1; POST /pictures/revoke picture=@&person=#;
+    POST /pictures/withdraw picture=@"""
 GATEWAY = """PUT /files/a; POST /files/a; GET /files/a; HEAD /files/a; GET /file/pull/a; GET /files; GET /netmap;
     GET /health; GET /api/nodes; GET /netmap/get; GET /api/files; GET /file/list; POST /api/upload; POST /file/push;
     POST /network/heal; DELETE /files/a"""
