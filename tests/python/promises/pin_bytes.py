@@ -13,6 +13,8 @@ from pathlib import Path
 import releases
 from releases import GOLDEN, ROOT
 
+TESTS = ["test", "--lib", "--features=lab", "--", "--nocapture", "the_bytes_are_pinned"]
+
 
 def release_with_pins(commit: str) -> Path:
     """Unpacks a release, and replaces its unit tests with today's `pinned!` lines."""
@@ -32,7 +34,7 @@ def release_with_pins(commit: str) -> Path:
 
 def main(commit: str | None = None) -> None:
     tree = release_with_pins(commit) if commit else ROOT
-    output = releases.cargo(tree, "test", "--lib", "--", "--nocapture", "the_bytes_are_pinned", PRINT_PINNED="1")
+    output = releases.cargo(tree, *TESTS, PRINT_PINNED="1")
     folder = GOLDEN / "bytes"
     folder.mkdir(exist_ok=True)
     stored = {line.rsplit(" ", 1)[0] for file in folder.iterdir() for line in file.read_text().splitlines()}

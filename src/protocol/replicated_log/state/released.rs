@@ -58,7 +58,7 @@ fn entries_of_level_1_have_the_bytes_of_the_release() {
 #[test]
 fn level_2_keeps_its_entries_its_snapshot_and_its_hash() {
     let (mut state, ..) = released();
-    let rules = Rules { level: 2, limits: [("documents.bytes_max".into(), 1 << 30)].into(), ..state.rules().clone() };
+    let rules = Rules::new(2, [("documents.bytes_max".into(), 1 << 30)].into());
     let raise = RuleChange::RaiseLevel { rules, confirmed: state.members.keys().copied().collect() }.encode();
     let put = postcard::to_stdvec(&Transaction::default().put("k", "v")).unwrap();
     let mut entry = Bytes::new();
