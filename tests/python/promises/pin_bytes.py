@@ -13,14 +13,14 @@ from pathlib import Path
 import releases
 from releases import GOLDEN, ROOT
 
-TESTS = ["test", "--lib", "--features=lab", "--", "--nocapture", "the_bytes_are_pinned"]
+TESTS = ["test", "--lib", "--", "--nocapture", "the_bytes_are_pinned"]
 
 
 def release_with_pins(commit: str) -> Path:
     """Unpacks a release, and replaces its unit tests with today's `pinned!` lines."""
     tree = releases.sources(commit)
     for file in tree.glob("src/**/*.rs"):
-        text = file.read_text().replace("#[cfg(test)]", "#[cfg(any())]")
+        text = re.sub(r"(#\[cfg\(.*)\btest\b", r"\1any()", file.read_text())
         if (today := ROOT / file.relative_to(tree)).exists():
             text += "".join(re.findall(r"^crate::codec::pinned::pinned!.*\n", today.read_text(), re.MULTILINE))
         file.write_text(text + "pub(crate) mod pinned;\n" * (file == tree / "src/codec.rs"))

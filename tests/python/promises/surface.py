@@ -41,6 +41,10 @@ GATEWAY = """PUT /files/a; POST /files/a; GET /files/a; HEAD /files/a; GET /file
     GET /health; GET /api/nodes; GET /netmap/get; GET /api/files; GET /file/list; POST /api/upload; POST /file/push;
     POST /network/heal; DELETE /files/a"""
 PEER_SETTINGS = "profile name invitation folder copy http listen advertise servers prefetch timeout"
+# The help does not show these flags.
+HIDDEN = """health --within; ring list --within; docs list --within; docs find --demand-index; docs find --examined-max;
+    node --supervised; peer --supervised; docs serve --supervised; ring serve --supervised; ring serve --may-join;
+    ring gateway --supervised; stego serve --supervised; cloud serve --supervised"""
 VERBS = {
     "NODE": "PING STATUS HEAL REBUILD NEXT DRAIN FORGET WHATIF REBALANCE",
     "NETMAP": "GET GET-ALL DISCOVER",
@@ -84,6 +88,12 @@ def commands(folder: Folder, *words: str) -> Iterator[str]:
             yield from (f"flag {name} {head[2]} takes {it}" for it in values.split(", "))
     for command in re.findall(r"^  ([a-z][\w-]*)", sections.get("Commands", ""), re.MULTILINE):
         yield from commands(folder, *words, command) if command != "help" else ()
+
+
+def hidden_flags(folder: Folder) -> Iterator[str]:
+    for command in split(HIDDEN):
+        if f"unexpected argument '{command[-1]}'" not in folder.run(*command, "--help")["errors"]:
+            yield f"flag nodewright {' '.join(command)} is accepted"
 
 
 def settings(folder: Folder) -> Iterator[str]:
@@ -162,7 +172,7 @@ def answers(folder: Folder) -> Iterator[str]:
 
 def surface(program: Path) -> set[str]:
     with tempfile.TemporaryDirectory() as path, Folder(Path(path), program) as folder:
-        return {*commands(folder), *settings(folder), *answers(folder)}
+        return {*commands(folder), *hidden_flags(folder), *settings(folder), *answers(folder)}
 
 
 if __name__ == "__main__":
