@@ -10,7 +10,8 @@ use crate::service::sharing::directory::{self, DirectoryState};
 
 const ARCHIVE: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/folders/c7e58cf-cloud-3-killed-snapshot.tar.xz");
-const ADVICE: &str = "the bytes of a level never change: change the program back, and use a new level for the new bytes";
+const ADVICE: &str =
+    "the bytes of a level never change: change the program back, and use a new level for the new bytes";
 
 /// Returns the number and the content of the newest file whose path in the log begins with `prefix`.
 fn newest(prefix: &str) -> (u64, Bytes) {
@@ -69,5 +70,7 @@ fn level_2_keeps_its_entries_its_snapshot_and_its_hash() {
     }
     let (entry, snapshot) = (entry.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), state.snapshot().0());
     let today = format!("entry {entry}, snapshot {:08x}, hash {:016x}", crc32c::crc32c(&snapshot), state.hash());
-    assert_eq!(today, "PIN", "{ADVICE}");
+    let pinned = "entry 80000209010202028f85bcf5add2e6f2d601dbe29d830400000100016b0176, snapshot cf7a5b98, \
+        hash 4e78808e6b5ea605";
+    assert_eq!(today, pinned, "{ADVICE}");
 }
