@@ -59,6 +59,9 @@ impl RebalanceStatus {
 }
 
 #[cfg(test)]
+crate::codec::pinned::pinned!(ring_rebalance: RebalanceStatus);
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
