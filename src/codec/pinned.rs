@@ -34,7 +34,7 @@ fn stored() -> Vec<String> {
     texts.flat_map(|text| text.lines().map(String::from).collect::<Vec<_>>()).collect()
 }
 
-#[expect(clippy::print_stdout, reason = "`tests/python/promises/pin_bytes.py` stores these lines")]
+/// With the variable `PRINT_PINNED`, only prints the examples, for `tests/python/promises/pin_bytes.py`.
 pub(crate) fn check(name: &str, types: &[BTreeMap<String, String>]) {
     let mut today = BTreeMap::new();
     for (number, examples) in types.iter().enumerate() {
