@@ -5,6 +5,7 @@
 //! | see nodes crash and recover | [demo] |
 //! | write a program with nodes | [library] |
 //! | choose a delivery guarantee | [guarantees] |
+//! | agree on one order, or on keys and values | [replicated_log] |
 //! | store documents | [documents], [from_mongodb] |
 //! | store files | [ring] |
 //! | hide data in images | [steganography] |
@@ -13,6 +14,7 @@
 //! | test under thousands of random faults | [simulator] |
 //! | configure a node, or find a command | [configuration] |
 //! | run a cluster, or solve a problem | [operation] |
+//! | move to a new version | [upgrading] |
 //! | know how a cluster is, and which node may stop | [overview] |
 //! | see a cluster in a browser, or collect metrics | [pages] |
 //! | protect a cluster | [security] |
@@ -40,5 +42,5 @@ macro_rules! guide_pages {
 guide_pages! {
     demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
     overview pages limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
-    from_mongodb
+    from_mongodb replicated_log upgrading
 }

@@ -22,6 +22,7 @@ from shrink import shrink
 
 GUIDE = Path(__file__).resolve().parents[3] / "src/guide/from_mongodb.md"
 SECTION = "## Differences that the comparison finds"
+MISTAKES = Path(__file__).resolve().with_name("README.md")
 EQUAL = "equal"
 UNEXPLAINED = "UNEXPLAINED"
 
@@ -151,9 +152,11 @@ def weak_coverage(counts):
 
 def errors_in_guide():
     section = GUIDE.read_text(encoding="utf-8").partition(SECTION)[2].partition("\n## ")[0]
-    listed = set(re.findall(r"^\| `([a-z-]+)` \| .+ \| .+ \|$", section, re.MULTILINE))
-    for name in sorted(listed ^ {*corrections.NAMES, *quirks.NAMES}):
-        yield f"{GUIDE.name} {'lists the unknown' if name in listed else 'lacks the'} difference `{name}`"
+    pages = [(GUIDE, section, quirks.NAMES), (MISTAKES, MISTAKES.read_text(encoding="utf-8"), corrections.NAMES)]
+    for page, text_of_page, names in pages:
+        listed = set(re.findall(r"^\| `([a-z-]+)` \| .+ \| .+ \|$", text_of_page, re.MULTILINE))
+        for name in sorted(listed ^ set(names)):
+            yield f"{page.name} {'lists the unknown' if name in listed else 'lacks the'} difference `{name}`"
 
 
 def main():
