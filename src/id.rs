@@ -4,6 +4,8 @@
 //! Windows, acknowledgements, votes and duplicate filters are keyed by incarnation, because a restarted node that
 //! has lost its state cannot keep its earlier promises.
 
+pub use crate::deprecated::id::*;
+
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

@@ -29,7 +29,7 @@
 //! | send a message to one node, or ask a question | [`Running::send`], [`Running::request`] | [guide::library] |
 //! | know who is online | [`Online`] | [guide::library] |
 //! | have a leader | [`Node::has_election`] | [guide::library] |
-//! | have the same order of commands on all nodes | [`Node::has_replicated_log`] | [guide::guarantees] |
+//! | have the same order of commands on all nodes | [`Node::has_replicated_log`] | [guide::replicated_log] |
 //! | store documents | [`Node::has_documents`] | [guide::documents] |
 //! | store files | [`Node::has_ring`] | [guide::ring] |
 //! | hide data in images | [`stego::embed`] | [guide::steganography] |
@@ -49,25 +49,27 @@
 // A build with fewer features leaves shared helpers unused.
 #![cfg_attr(not(feature = "default"), allow(dead_code, unnameable_types))]
 
+use deprecated::inside;
+
 pub use error::CallError;
 #[cfg(feature = "cloud")]
-pub use node::Cloud;
+pub use inside::node::Cloud;
 #[cfg(feature = "pages")]
-pub use node::Pages;
-pub use node::{
+pub use inside::node::Pages;
+pub use inside::node::{
     AsyncEvents, Body, BoundNode, Config, ConfigError, DeliveryStage, EventStream, Join, LeaderElection,
     MESSAGE_BYTES_MAX, Message, MessageBody, MessageType, Node, NodeClient, NodeError, NodeRef, NodeSender, Online,
     Peer, Publisher, Receipt, ReceiptFuture, Running, Security, SendError, SlowCallback, StartError, TypedMessage,
     TypedRequest, config_example, start_together,
 };
-pub use protocol::clock::{Lamport, VectorClock};
-pub use protocol::delivery::{Delivery, Gap, GapReason, Guarantee, Order};
-pub use protocol::election::{Epoch, Fence, LeaderElected, LeaderLost, RankBy, StaleEpoch};
-pub use protocol::failure_detector::Suspicion;
-pub use protocol::membership::{Member, View};
-pub use runtime::{DeadLetter, ExitReason, NodeCounters, NodeRestarted, Pending};
-pub use transport::Credentials;
-pub use transport::keys::{ClusterSecret, KeyError, KeyPair, PublicKey};
+pub use inside::protocol::clock::{Lamport, VectorClock};
+pub use inside::protocol::delivery::{Delivery, Gap, GapReason, Guarantee, Order};
+pub use inside::protocol::election::{Epoch, Fence, LeaderElected, LeaderLost, RankBy, StaleEpoch};
+pub use inside::protocol::failure_detector::Suspicion;
+pub use inside::protocol::membership::{Member, View};
+pub use inside::runtime::{DeadLetter, ExitReason, NodeCounters, NodeRestarted, Pending};
+pub use inside::transport::Credentials;
+pub use inside::transport::keys::{ClusterSecret, KeyError, KeyPair, PublicKey};
 
 /// The names that most programs need: `use nodewright::prelude::*;`.
 pub mod prelude {
@@ -80,7 +82,7 @@ pub mod prelude {
 /// [`Running::overview`] returns the [`Overview`](overview::Overview) of a node with [`Node::has_overview`].
 /// [The guide](guide::overview) explains the values.
 pub mod overview {
-    pub use crate::service::overview::{
+    pub use crate::inside::service::overview::{
         ClusterHistory, ClusterVerdict, CollectionOverview, ComponentOverview, CopiesPage, DocumentsOverview,
         FileCopies, FileCounts, FilesOverview, Health, Hearing, HistoryPoint, HistorySpan, MachineUsage, MayStop,
         NodeOverview, Overview, PartCopy, RepairProgress, Situation, StopAdvice, TaskCounts, TasksOverview,
@@ -94,11 +96,11 @@ pub mod overview {
 /// `replicated_log`.
 #[cfg(feature = "replicated_log")]
 pub mod map {
-    pub use crate::node::MapHandle;
-    pub use crate::protocol::replicated_log::{
+    pub use crate::inside::node::MapHandle;
+    pub use crate::inside::protocol::replicated_log::{
         Consistency, GroupMember, IdempotencyKey, LEVEL_MAX, LevelStatus, LogLeader, NodeVersion, ReplicaStatus,
     };
-    pub use crate::protocol::replicated_map::{
+    pub use crate::inside::protocol::replicated_map::{
         Condition, KeyChange, KeyPage, KeyValue, MapChanges, Operation, ReadResult, Transaction, TxnError, TxnOutcome,
     };
 }
@@ -118,16 +120,16 @@ pub mod documents {
     #[cfg(feature = "http")]
     pub use crate::http::{BearerToken, Problem, TokenError};
     #[cfg(feature = "http")]
-    pub use crate::node::Http;
-    pub use crate::node::{
+    pub use crate::inside::node::Http;
+    pub use crate::inside::node::{
         AsyncChanges, Changes, CollectionEvent, CollectionStream, DocumentIter, Documents, DocumentsHandle, WriteBatch,
         WriteProgress,
     };
-    pub use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
-    pub use crate::service::documents::query::{
+    pub use crate::inside::protocol::replicated_log::{Consistency, IdempotencyKey};
+    pub use crate::inside::service::documents::query::{
         Direction, Filter, Grouping, Patch, PatchError, Path, Projection, QueryError, Sort,
     };
-    pub use crate::service::documents::{
+    pub use crate::inside::service::documents::{
         Access, ChangeKind, CollectionOptions, CollectionStats, CommandResult, Document, DocumentChange,
         DocumentChanges, DocumentError, DocumentPage, Find, FindAndUpdate, FoundDocument, IndexSpec, IndexState,
         IndexStats, QueryPlan, Returned, StoreError, StoreReadResult, StoreStats, Write, WriteMany, WriteReceipt,
@@ -141,11 +143,11 @@ pub mod documents {
 /// files in a running node. Other programs use the text protocol on the node's port. Needs the feature `ring`.
 #[cfg(feature = "ring")]
 pub mod ring {
-    pub use crate::node::{Durability, Ring, RingError, RingHandle};
-    pub use crate::service::ring::member::ConnectionReset;
-    pub use crate::service::ring::name::{FileName, NameError};
-    pub use crate::service::ring::text::client_replies::{FileRow, FileStat, PushReceipt};
-    pub use crate::service::ring::text::reply::{ErrorCode, RequestError};
+    pub use crate::inside::node::{Durability, Ring, RingError, RingHandle};
+    pub use crate::inside::service::ring::member::ConnectionReset;
+    pub use crate::inside::service::ring::name::{FileName, NameError};
+    pub use crate::inside::service::ring::text::client_replies::{FileRow, FileStat, PushReceipt};
+    pub use crate::inside::service::ring::text::reply::{ErrorCode, RequestError};
 }
 
 /// Steganography: hides texts and files in images, in this process or by a service of several nodes.
@@ -157,10 +159,10 @@ pub mod ring {
 #[cfg(feature = "stego")]
 pub mod stego {
     #[cfg(feature = "stego_service")]
-    pub use crate::node::{Steganography, StegoClient, TaskError, TaskImage, verify_payload};
+    pub use crate::inside::node::{Steganography, StegoClient, TaskError, TaskImage, verify_payload};
     #[cfg(feature = "stego_service")]
-    pub use crate::service::stego::service::{OwnerKey, StegoStats, TaskDone, TaskId, TaskInput};
-    pub use crate::service::stego::{
+    pub use crate::inside::service::stego::service::{OwnerKey, StegoStats, TaskDone, TaskId, TaskInput};
+    pub use crate::inside::service::stego::{
         ColourChunks, Cost, Cover, Detection, EmbedOptions, Error, ErrorKind, ExtractOptions, Extracted, Format,
         ImageLimits, ImageReport, Output, PasswordSession, Payload, ProbeResult, StegoImage, capacity, changed_bits,
         embed, embed_over, extract, extract_over, probe, report,
@@ -173,17 +175,20 @@ pub mod stego {
 /// [`Peer`](sharing::Peer). [The guide](guide::sharing) states the guarantees. Needs the feature `sharing`.
 #[cfg(feature = "sharing")]
 pub mod sharing {
-    pub use crate::node::sharing::{Peer, PeerOptions, PublishOptions, Sharing};
-    pub use crate::service::sharing::error::{Refusal, SharingError};
-    pub use crate::service::sharing::identity::{PersonId, PictureId};
-    pub use crate::service::sharing::invitation::Invitation;
-    pub use crate::service::sharing::peer::{
+    pub use crate::inside::node::sharing::{Peer, PeerOptions, PublishOptions, Sharing};
+    pub use crate::inside::service::sharing::error::{Refusal, SharingError};
+    pub use crate::inside::service::sharing::identity::{PersonId, PictureId};
+    pub use crate::inside::service::sharing::invitation::Invitation;
+    pub use crate::inside::service::sharing::peer::{
         Catalog, GrantInfo, GrantOptions, OpenPicture, PeerStatus, PersonInfo, PictureInfo, RequestInfo, Transfer,
         TransferRoute,
     };
-    pub use crate::service::sharing::records::{CopyState, GrantStatus, PICTURE_BYTES_MAX, RequestStatus};
+    pub use crate::inside::service::sharing::records::{CopyState, GrantStatus, PICTURE_BYTES_MAX, RequestStatus};
 }
 
+// The names of the first release. The module is in layer 6, but its macros must stand before the modules that they declare.
+#[macro_use]
+mod deprecated;
 // L0: plain values and pure functions
 #[macro_use]
 mod lab;
@@ -217,12 +222,12 @@ mod words;
 pub mod component;
 // L2: protocols
 #[cfg(not(feature = "lab"))]
-mod protocol;
+with_old_paths!(protocol);
 #[cfg(feature = "lab")]
 pub mod protocol;
 // L3: services
 #[cfg(not(feature = "lab"))]
-mod service;
+with_old_paths!(service);
 #[cfg(feature = "lab")]
 pub mod service;
 // L4: the two drivers, the front of the document store, the gateway of the ring
@@ -239,17 +244,17 @@ mod ring_gateway;
 #[cfg(feature = "lab")]
 pub mod ring_gateway;
 #[cfg(not(feature = "lab"))]
-mod runtime;
+with_old_paths!(runtime);
 #[cfg(feature = "lab")]
 pub mod runtime;
 pub mod sim;
 #[cfg(not(feature = "lab"))]
-mod transport;
+with_old_paths!(transport);
 #[cfg(feature = "lab")]
 pub mod transport;
 // L5: the node
 #[cfg(not(feature = "lab"))]
-mod node;
+with_old_paths!(node);
 #[cfg(feature = "lab")]
 pub mod node;
 // L6: the command

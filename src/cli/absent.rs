@@ -1,7 +1,4 @@
-//! Commands that are missing from this build: they need another Cargo feature or are in `nodewright-lab`.
-
-/// Commands of the package `nodewright-lab`.
-const LABORATORY: [&str; 3] = ["bench", "sim", "soak"];
+//! Commands that are missing from this build, because they need another Cargo feature.
 
 /// Optional commands: the name, whether this build contains the command, and its feature.
 const OPTIONAL: [(&str, bool, &str); 8] = [
@@ -15,14 +12,8 @@ const OPTIONAL: [(&str, bool, &str); 8] = [
     ("stego", cfg!(feature = "stego"), "stego"),
 ];
 
-/// Returns how to get the command `name`, if another build or package contains the command.
+/// Returns how to get the command `name`, if another build contains the command.
 pub(super) fn explain(name: &str) -> Option<String> {
-    if LABORATORY.contains(&name) {
-        return Some(format!(
-            "`{name}` is a command of the laboratory: in the source folder, run cargo run --release -p nodewright-lab -- \
-             {name}"
-        ));
-    }
     let (_, _, feature) = OPTIONAL.iter().find(|(command, contained, _)| *command == name && !contained)?;
     Some(format!(
         "this small build has no command '{name}'. Run ./Build.sh for documents, ring and pictures, then \

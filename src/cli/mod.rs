@@ -33,6 +33,7 @@ mod demo;
 pub mod docs;
 mod health;
 mod keygen;
+mod laboratory;
 #[cfg(feature = "replicated_log")]
 mod levels;
 #[cfg(feature = "pages")]
@@ -123,7 +124,11 @@ enum CliCommand {
 /// Runs the command with the arguments of the process.
 pub fn main() -> ExitCode {
     run(|terminal| {
-        if let Some(answer) = std::env::args().nth(1).and_then(|name| absent::explain(&name)) {
+        let name = std::env::args_os().nth(1).and_then(|name| name.into_string().ok()).unwrap_or_default();
+        if laboratory::COMMANDS.contains(&name.as_str()) {
+            return Err(laboratory::start(&name));
+        }
+        if let Some(answer) = absent::explain(&name) {
             return Err(CliError::usage(answer));
         }
         match Cli::parse().command {

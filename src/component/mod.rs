@@ -36,6 +36,7 @@ mod timers;
 mod wiring;
 
 pub use crate::codec::Batch;
+pub use crate::deprecated::component::*;
 pub use crate::time::Time;
 pub use adapter::Inspection;
 pub use call::{Answers, Call, Reply, SLACK};

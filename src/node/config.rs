@@ -41,6 +41,9 @@ const ALIASES: [(&str, &str, &str); 10] = [
     ("log_leader_by_load", "", "balance_log_leader"),
 ];
 
+/// Keys that the first release accepted without their part. They get a warning instead of an error.
+const ACCEPTED_ALONE: [&str; 3] = ["http_token_file", "election_timeout", "election_pre_emption"];
+
 /// Variables of `nodewright peer`. They are often set in a shell that also starts nodes.
 const PEER_VARIABLES: [&str; 2] = ["PROFILE", "INVITATION"];
 
@@ -129,6 +132,8 @@ pub struct Config {
     values: BTreeMap<(&'static str, &'static str), (Value, String)>,
     /// Tables that a file contains.
     tables: BTreeSet<&'static str>,
+    /// Keys that were spelt as in [`ACCEPTED_ALONE`].
+    accepted_alone: BTreeSet<(&'static str, &'static str)>,
     problems: Vec<String>,
 }
 
@@ -200,6 +205,9 @@ impl Config {
         match known.iter().find(|key| key.is(name)) {
             Some(key) => {
                 self.values.insert((key.table, key.name), (value(key), place.to_string()));
+                if ACCEPTED_ALONE.contains(&name) {
+                    self.accepted_alone.insert((key.table, key.name));
+                }
             }
             None => {
                 let near = known.iter().map(|key| (distance(name, &key.path()), key.path())).min();
@@ -282,7 +290,12 @@ impl Config {
         // Files that were made from an earlier example contain defaults of parts that the node does not have.
         for key in S::KEYS.iter().filter(|key| (key.write)(&section) != (key.write)(&default)) {
             if let Some((_, place)) = self.values.get(&(S::NAME, key.name)) {
-                problems.push(format!("{place}: {0}.{1} has no effect without {0}.{first}", S::NAME, key.name));
+                let problem = format!("{place}: {0}.{1} has no effect without {0}.{first}", S::NAME, key.name);
+                if self.accepted_alone.contains(&(S::NAME, key.name)) {
+                    log::warn!(target: "nodewright::config", "{problem}");
+                } else {
+                    problems.push(problem);
+                }
             }
         }
         None

@@ -147,6 +147,7 @@ mod trace;
 mod transcript;
 mod world;
 
+pub use crate::deprecated::sim::*;
 pub use batch::{ParallelRun, SeedSummary};
 pub use disk::{DiskFault, DiskFaults, SurvivingDisk};
 pub use faults::{FaultPlan, RecurringFault};

@@ -29,6 +29,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("ring_gateway", 4),
     ("node", 5),
     ("cli", 6),
+    ("deprecated", 6),
     ("guide", 6),
     ("main", 6),
 ];
@@ -232,6 +233,8 @@ fn faults(module: &[&str], source: &str) -> Vec<String> {
         if let Some(target) = from_root(module, &path).filter(|target| !target.is_empty()) {
             let (to, below) = (target[0].as_str(), target.get(1).map(String::as_str));
             match layer(to) {
+                // A public module re-exports its old names. No code can use them without a warning.
+                _ if to == "deprecated" && target.len() == 2 && below == module.last().copied() => {}
                 Some(other) if other > own => {
                     fault(format!("imports point down: {} is in layer {own}, {to} in layer {other}", module[0]));
                 }
@@ -334,6 +337,7 @@ fn planted_imports_are_caught() {
     check(&["runtime"], "use crate::sim::World;", &["siblings"]);
     check(&["runtime"], "use crate::protocol::delivery::Delivery;", &["no protocol but"]);
     check(&["service", "stego"], "use crate::service::ring::Ring;", &["never import each other"]);
+    check(&["id"], "pub use crate::deprecated::id::*; use crate::deprecated::sim::*;", &["deprecated::sim"]);
     check(&["stranger"], "", &["which layer is `stranger`?"]);
 }
 

@@ -69,6 +69,8 @@ mod node_replies;
 mod node_ring;
 #[cfg(feature = "replicated_log")]
 mod node_voters;
+#[cfg(all(feature = "cli", feature = "cloud"))]
+mod old_names;
 mod pinning;
 mod private_files;
 #[cfg(feature = "cli")]

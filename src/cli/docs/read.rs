@@ -241,6 +241,9 @@ pub(super) struct CountArgs {
     collection: String,
     #[command(flatten)]
     query: QueryArgs,
+    /// Accepted for scripts of the first release; an order does not change a count
+    #[arg(long = "sort", value_name = "PATHS", allow_hyphen_values = true, hide = true)]
+    _sort: Option<String>,
     #[command(flatten)]
     at: StoreArgs,
 }

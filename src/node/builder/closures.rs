@@ -1,10 +1,10 @@
 //! Builder methods that add the user's components, callbacks and request handlers.
 
+use super::super::message::{Message, MessageBody, MessageType, TypedMessage};
+use super::super::sender::NodeSender;
 use super::Node;
 use crate::component::{Factory, NetComponent, RequestedComponent};
 use crate::event::Event;
-use crate::node::message::{Message, MessageBody, MessageType, TypedMessage};
-use crate::node::sender::NodeSender;
 use crate::node::services::TypedRequest;
 use crate::protocol::delivery::Delivery;
 use crate::protocol::request::Params;

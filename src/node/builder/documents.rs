@@ -64,6 +64,6 @@ impl Node {
         let call = format!(".has_documents({:?})", documents.dir);
         self.log_at(documents.dir.clone(), call.clone());
         self.documents = Some((documents, call));
-        self
+        self.apply_changes()
     }
 }

@@ -86,6 +86,6 @@ impl Node {
             self.bad(&call, "this program was built without measuring load", "build it with the feature `load`");
         }
         self.election = Some((election, call));
-        self
+        self.apply_changes()
     }
 }

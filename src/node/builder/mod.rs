@@ -1,5 +1,6 @@
 //! The builder: calls on `&mut Node`, checked as a whole when the node is planned or started.
 
+mod changes;
 mod closures;
 mod documents;
 mod election;
@@ -117,6 +118,8 @@ pub struct Node {
     /// Number of nodes in `start_together`. The plan is made before their addresses are known.
     pub(in crate::node) started_together: usize,
     pub(in crate::node) faults: Vec<WiringFault>,
+    /// Single settings of parts, which may be given before their part.
+    changes: Vec<changes::Change>,
 }
 
 /// Where the cluster secret comes from.
@@ -187,6 +190,7 @@ impl Node {
             reached_at: Arc::default(),
             started_together: 0,
             faults: Vec::new(),
+            changes: Vec::new(),
             name,
         };
         if let Some(problem) = name_fault(&node.name) {

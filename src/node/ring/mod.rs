@@ -89,7 +89,7 @@ impl Node {
         let call = format!(".has_ring({:?})", ring.dir);
         self.log_at(ring.dir.clone(), call.clone());
         self.ring = Some((ring, call));
-        self
+        self.apply_changes()
     }
 
     /// The same as [`Node::has_ring`].

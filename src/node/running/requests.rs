@@ -1,13 +1,13 @@
 //! Calls to local components, and requests to the handlers and services of other nodes.
 
+use super::super::error::SendError;
+use super::super::message::MessageBody;
+use super::super::services::request_name;
 use super::Running;
+use super::sending::encode;
 use crate::component::{Call, NetComponent};
 use crate::error::CallError;
 use crate::id::{Incarnation, NodeId};
-use crate::node::error::SendError;
-use crate::node::message::MessageBody;
-use crate::node::running::sending::encode;
-use crate::node::services::request_name;
 use crate::protocol::request::{OutgoingRequest, Params, RequestTarget, service_name};
 use crate::runtime::Pending;
 use bytes::Bytes;

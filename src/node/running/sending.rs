@@ -1,17 +1,17 @@
 //! Broadcasting and sending: passes batches through the send window and returns receipts.
 
+use super::super::error::SendError;
+use super::super::message::{Body, MessageBody};
+use super::super::publisher::Publisher;
+use super::super::receipt::Receipt;
+use super::super::send_window::{WaitPolicy, WindowTicket};
+use super::super::sender::Recipient;
 use super::{NodeRef, Running, StartedNode};
 use crate::codec::{Batch, BatchBuilder};
 use crate::component::{Peer, PeerRole, Target};
 use crate::envelope::{Content, Envelope, PRIVATE_MESSAGES};
 use crate::id::Kind;
 use crate::node::callback_host;
-use crate::node::error::SendError;
-use crate::node::message::{Body, MessageBody};
-use crate::node::publisher::Publisher;
-use crate::node::receipt::Receipt;
-use crate::node::send_window::{WaitPolicy, WindowTicket};
-use crate::node::sender::Recipient;
 use crate::protocol::delivery::Delivery;
 use crate::protocol::link::BLOCK_BYTES_MAX;
 

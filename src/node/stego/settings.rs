@@ -1,6 +1,6 @@
 //! Settings of the steganography service.
 
-use crate::node::token_file::client_access;
+use super::super::token_file::client_access;
 use crate::service::stego::MemoryBudget;
 use crate::service::stego::service::{Config, frame::LIMIT_BYTES_MAX};
 use crate::settings::{Wrong, settings};

@@ -8,10 +8,10 @@
 //!   released    on all voters   passed on       guarantee met     a prefix
 //! ```
 
+use super::super::chunked_queue::ChunkedQueue;
 use super::message::StoredRange;
 use super::stored_batch::StoredBatch;
 use crate::id::Incarnation;
-use crate::protocol::chunked_queue::ChunkedQueue;
 use crate::protocol::ordering::fifo::{Fifo, FifoOutcome};
 
 /// Maximum number of early batches per origin. Batches further ahead are requested again later.

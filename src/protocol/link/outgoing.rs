@@ -1,7 +1,7 @@
 //! The sending half of one lane. Keeps unacknowledged blocks and resends them in order (go-back-N).
 
+use super::super::chunked_queue::ChunkedQueue;
 use crate::id::Kind;
-use crate::protocol::chunked_queue::ChunkedQueue;
 use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;

@@ -6,12 +6,12 @@
 //! `SO_LINGER` with a time of 0 makes the system send it. So a client never mistakes
 //! a partial file for a complete one.
 
+use super::super::active_incarnation::ActiveIncarnation;
+use super::super::counters::count;
 use super::{StreamEnd, StreamKey, StreamMap};
 use crate::component::{StreamInput, StreamOp};
 use crate::connection_limit::ConnectionId;
 use crate::id::Kind;
-use crate::runtime::active_incarnation::ActiveIncarnation;
-use crate::runtime::counters::count;
 use bytes::{Bytes, BytesMut};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};

@@ -1,10 +1,10 @@
 //! Streams of files: read in blocks on a thread of their own, so that no sync
 //! waits for a long read.
 
+use super::super::active_incarnation::ActiveIncarnation;
+use super::super::disk;
 use super::{CHUNK_BYTES, StreamEnd, StreamKey, StreamMap};
 use crate::component::{StreamInput, StreamOp};
-use crate::runtime::active_incarnation::ActiveIncarnation;
-use crate::runtime::disk;
 use bytes::Bytes;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};

@@ -10,12 +10,12 @@
 //!     Reset(why) <---------------->  at any time
 //! ```
 
+use super::super::active_incarnation::ActiveIncarnation;
+use super::super::counters::count;
 use super::{CHUNK_BYTES, StreamEnd, StreamKey, StreamMap};
 use crate::codec::{self, Items};
 use crate::component::{Lane, StreamInput, StreamOp, To};
 use crate::id::{Incarnation, Kind};
-use crate::runtime::active_incarnation::ActiveIncarnation;
-use crate::runtime::counters::count;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
