@@ -53,4 +53,4 @@ pub(super) struct ClaimReport {
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(membership: MembershipMessage);
+crate::codec::pinned::pinned!(membership: MembershipMessage, ClaimReport);

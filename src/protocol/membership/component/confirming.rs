@@ -1,12 +1,12 @@
 //! Turns a majority of votes into a claim, and a confirmed claim into an exclusion: see [`crate::protocol::membership`].
 
+use super::super::claims::Electorate;
+use super::super::message::{ClaimReport, MembershipMessage};
 use super::Membership;
 use crate::codec::{put_head, take_head};
 use crate::component::{Context, Lane, To};
 use crate::error::Fault;
 use crate::id::Incarnation;
-use crate::protocol::membership::claims::Electorate;
-use crate::protocol::membership::message::{ClaimReport, MembershipMessage};
 
 impl Membership {
     /// Returns the incarnations whose exclusion is confirmed now. `outvoted` have a majority of votes against them.
