@@ -150,13 +150,15 @@ impl StoreUsers {
             let tag = format!("t{}", n % 3);
             steps.push(step("docs", Write::Upsert(text(&json!({"_id": format!("e{n}"), "tag": tag})))));
         }
-        self.create_index(world, "people", IndexSpec::over(["mail"]).unique());
-        for _ in 0..40 {
-            let upsert = RunCommand { command: StoreCommand::Write(steps.clone()), key: Some(1) };
-            if world.call(NodeIndex(0), upsert, TIMEOUT).is_ok() {
-                break;
+        // The judge relies on the index. So it must be acknowledged before a crash can lose the request.
+        let index = StoreCommand::CreateIndex("people".into(), IndexSpec::over(["mail"]).unique());
+        for (command, key) in [(index, None), (StoreCommand::Write(steps), Some(1))] {
+            for _ in 0..40 {
+                if world.call(NodeIndex(0), RunCommand { command: command.clone(), key }, TIMEOUT).is_ok() {
+                    break;
+                }
+                world.run_for(millis(100)); // the collections are still being created
             }
-            world.run_for(millis(100)); // the collections are still being created
         }
     }
 
