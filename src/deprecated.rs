@@ -96,6 +96,7 @@ macro_rules! private_but {
         #[allow(missing_docs)]
         pub mod $name {
             #[warn(missing_docs)]
+            #[allow(private_interfaces, reason = "`pub(super)` ends one module below `pub(in crate::node)` here")]
             #[path = "mod.rs"]
             pub(crate) mod inside;
             pub(crate) use self::inside::*;

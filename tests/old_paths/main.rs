@@ -8,7 +8,7 @@ use nodewright::*;
 /// Asserts that both sides are the same type.
 macro_rules! same {
     ($($old:ty = $new:ty;)+) => {
-        $(const _: fn(&$old) -> &$new = |value| value;)+
+        $(const _: fn(&'static $old) -> &'static $new = |value| value;)+
     };
 }
 
