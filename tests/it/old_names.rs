@@ -106,7 +106,7 @@ fn a_setting_without_its_part_is_a_mistake_where_it_was_one() {
     for line in ["http_token_file = \"t\"", "election_timeout = \"3s\"", "election_pre_emption = true"] {
         assert!(accepted(line), "{line}");
     }
-    assert!(!accepted("ring_copies = 3") && !accepted("http.allow_origins = [\"*\"]"));
+    assert!(!accepted("ring_copies = 3") && !accepted("http_allow_origins = [\"*\"]"));
 }
 
 #[test]

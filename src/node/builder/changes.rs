@@ -2,16 +2,8 @@
 //!
 //! Only the deprecated calls of the first release work this way, such as `ring_copies`.
 
-use super::{Documents, LeaderElection, Node};
+use super::{Change, Documents, LeaderElection, Node};
 use crate::component::WiringFault;
-
-/// A change of the settings of a part.
-pub(super) struct Change {
-    /// Makes the change, if the node has the part. Returns whether the node has it.
-    apply: Box<dyn Fn(&mut Node) -> bool + Send + Sync>,
-    /// The mistake to report while the part is missing.
-    fault: Option<WiringFault>,
-}
 
 impl Node {
     /// Changes the settings of the document store. Without a store, `call` is a mistake.

@@ -119,7 +119,15 @@ pub struct Node {
     pub(in crate::node) started_together: usize,
     pub(in crate::node) faults: Vec<WiringFault>,
     /// Single settings of parts, which may be given before their part.
-    changes: Vec<changes::Change>,
+    changes: Vec<Change>,
+}
+
+/// A change of the settings of a part.
+struct Change {
+    /// Makes the change, if the node has the part. Returns whether the node has it.
+    apply: Box<dyn Fn(&mut Node) -> bool + Send + Sync>,
+    /// The mistake to report while the part is missing.
+    fault: Option<WiringFault>,
 }
 
 /// Where the cluster secret comes from.
