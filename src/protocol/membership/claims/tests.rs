@@ -8,12 +8,15 @@ fn voter(at: usize) -> Incarnation {
     Incarnation::new(NodeId(at as u64), 1)
 }
 
+/// The ended set of a sender, with its report.
+type Sent = (Vec<Incarnation>, ClaimReport);
+
 /// Voters without detector, clock or restarts. An excluded voter goes on, as if it never heard of its end.
 struct Mesh {
     claims: Vec<Claims>,
     ended: Vec<ExcludedSet>,
     wanted: Vec<Vec<Incarnation>>,
-    links: BTreeMap<(usize, usize), VecDeque<(Vec<Incarnation>, ClaimReport)>>,
+    links: BTreeMap<(usize, usize), VecDeque<Sent>>,
     excluded: BTreeSet<Incarnation>,
 }
 

@@ -82,6 +82,6 @@ impl Membership {
     }
 
     fn skips_claims(&self) -> bool {
-        planted!(self.mutant, OneOpinionEnds) || planted!(self.mutant, VotesEndAtOnce)
+        planted!(matches!(self.mutant, Some(super::Mutant::OneOpinionEnds | super::Mutant::VotesEndAtOnce)))
     }
 }

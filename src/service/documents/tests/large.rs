@@ -67,5 +67,6 @@ fn fields_are_replaced_in_the_text_whatever_their_names_are() {
     let text = value.to_string();
     let patched = patch(json!({"\"": 1, "b": 2, "#": 3})).apply_to_text(Default::default(), text.as_bytes());
     (value["\""], value["b"], value["#"]) = (json!(1), json!(2), json!(3));
+    value.sort_all_objects();
     assert_eq!(patched, Ok(value.to_string().into_bytes()));
 }
