@@ -6,7 +6,7 @@ use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
 use crate::http::{BearerToken, HttpClient, Problem, client};
 use crate::node::{Http, Node, Running};
-use crate::protocol::replicated_log::LogLeader;
+use crate::protocol::replicated_log::{Consistency, LogLeader};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -157,12 +157,26 @@ impl StoreArgs {
         };
         let target = self.target(HttpClient::new([address.to_string()]).token(token), Some(running), terminal);
         target.led(self.timeout)?;
+        if !only_reads && target.embedded.as_ref().is_some_and(|node| serves_others_only(node, self.timeout)) {
+            return Err(CliError::failed(format!(
+                "{} belongs to another service, such as a ring, which would not start with documents in its log \
+                 (nothing was done): choose another directory",
+                dir.display()
+            )));
+        }
         Ok(target)
     }
 
     fn target<'t>(&self, client: HttpClient, embedded: Option<Running>, terminal: &'t Terminal) -> StoreTarget<'t> {
         StoreTarget { client: client.timeout(self.timeout), embedded, json: self.json, terminal }
     }
+}
+
+/// Returns whether the node's log has no collection, but keys in the map.
+fn serves_others_only(node: &Running, timeout: Duration) -> bool {
+    let keys = node.map().list("", None, 1, Consistency::Linearizable, timeout);
+    keys.is_ok_and(|page| !page.value.entries.is_empty())
+        && node.documents().timeout(timeout).collections().is_ok_and(|stats| stats.value.collections.is_empty())
 }
 
 impl StoreTarget<'_> {
