@@ -28,7 +28,7 @@ Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done
 pub(crate) struct UpgradeArgs {
     #[command(flatten)]
     target: Target,
-    /// Go on although a node warns that it has refused old writes for lack of room; they stay refused for good
+    /// Go on although the memory budget is in doubt; old writes that it has refused stay refused for good
     #[arg(long)]
     accept_limits: bool,
 }
@@ -96,7 +96,7 @@ pub(super) fn describe(status: &LevelStatus) -> String {
     if level < LEVEL_MAX && status.nodes.iter().all(|node| node.level_max >= Some(LEVEL_MAX)) {
         text += &format!(" All nodes know level {LEVEL_MAX}: `nodewright upgrade` raises it.");
     }
-    text.extend(status.warnings.iter().map(|warning| format!("\nWarning: {warning}.")));
+    text.extend(status.doubt.iter().chain(&status.warnings).map(|warning| format!("\nWarning: {warning}.")));
     text
 }
 
@@ -144,6 +144,16 @@ impl Target {
         let status = node.call(LevelRequest::ReadLatest, self.timeout);
         node.stop();
         let status = status.map_err(|why| use_at(format!("{} cannot be opened alone: {why}", dir.display())))?;
+        // The default budget would decide the old entries for good, and its results may be new ones.
+        let is_recorded = status.level > Some(1) || dir.join(log::NAME).join(log::LIMITS).exists();
+        if !is_recorded && !matches!(request, LevelRequest::Raise { accept_limits: true }) {
+            return Err(CliError::failed(format!(
+                "version 0.1.0 has not recorded the memory budget of {} (nothing was done): first start the node once \
+                 with this version and its usual options. If you never set a budget, run `nodewright upgrade \
+                 --accept-limits` instead",
+                dir.display()
+            )));
+        }
         if let LevelRequest::ReadLatest = request {
             return Ok(status);
         }

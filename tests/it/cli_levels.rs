@@ -78,6 +78,7 @@ fn the_directory_of_a_single_node_opens_with_any_services_and_gains_none() {
     let node = start();
     node.map().commit(Transaction::default().put("key", "value"), DEADLINE).expect("done");
     node.stop();
+    refused(&["add", "c", "{}", "--create", "--dir", &path], 1, "belongs to another service");
     assert_eq!(levels(&["upgrade", "--dir", &path])["level"], 2);
     assert_eq!(levels(&["limits", "--set", "map.bytes_max=1MiB", "--dir", &path])["limits"]["map.bytes_max"], 1 << 20);
     let node = start();
@@ -111,4 +112,34 @@ fn nodes_that_began_alone_refuse_to_serve_together_and_keep_their_data() {
     for (node, dir) in dirs.iter().enumerate() {
         assert_eq!(json(&["get", "c", "same", "--dir", dir])[0]["document"]["by"], node);
     }
+}
+
+#[test]
+fn a_budget_that_the_release_did_not_record_is_not_guessed_and_can_be_corrected() {
+    let dir = Directory::new();
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/folders/c7e58cf-docs-1-killed.tar.xz");
+    assert!(Command::new("tar").args(["-xJf", archive, "-C", &dir.path("")]).status().expect("tar").success());
+    let (path, limits) = (dir.path("n1"), dir.path("n1/replicated_log/LIMITS"));
+    let documents = |place: &str, at: &str| -> u64 {
+        let listed = json(&["list", "--timeout", "90s", place, at]).remove(0);
+        listed["collections"].as_array().expect("a list").iter().filter_map(|it| it["documents"].as_u64()).sum()
+    };
+    let all = documents("--dir", &path);
+    let (status, text) = run(&["upgrade", "--dir", &path]);
+    assert!(status == Some(1) && text.contains("has not recorded the memory budget"), "{text}");
+
+    // What a first start with a tiny budget records.
+    std::fs::write(&limits, "documents.bytes_max = 500\nreplay_from = 1\n").expect("written");
+    let node = Member::serve(&["--dir", &path, "--listen", "127.0.0.1:0"]);
+    assert!(documents("--at", &node.http) < all);
+    let (status, text) = run(&["status", "--at", &node.listen]);
+    assert!(status == Some(1) && text.contains("may lack old writes"), "{text}");
+    let (status, text) = run(&["upgrade", "--at", &node.listen]);
+    assert!(status == Some(1) && text.contains("--accept-limits"), "{text}");
+    drop(node);
+
+    let recorded = std::fs::read_to_string(&limits).expect("read");
+    std::fs::write(&limits, recorded.replace("= 500\n", "= 1073741824\n")).expect("written");
+    assert_eq!(levels(&["upgrade", "--dir", &path])["level"], 2);
+    assert_eq!(documents("--dir", &path), all);
 }

@@ -12,7 +12,7 @@ pub fn of(has: &Composition) -> Sources {
         #[cfg(feature = "replicated_log")]
         (has.log, write_times),
         #[cfg(feature = "replicated_log")]
-        (has.log, conflicts),
+        (has.log, rules),
         #[cfg(feature = "documents")]
         (has.documents, collections),
         #[cfg(feature = "ring")]
@@ -48,8 +48,10 @@ fn replica(deadline: Time, cx: Cx<'_, '_>) {
 }
 
 #[cfg(feature = "replicated_log")]
-fn conflicts(deadline: Time, cx: Cx<'_, '_>) {
-    probe(crate::protocol::replicated_log::LevelRequest::Read, deadline, cx, |it| Some(Fact::Conflicts(it.conflicts)));
+fn rules(deadline: Time, cx: Cx<'_, '_>) {
+    probe(crate::protocol::replicated_log::LevelRequest::Read, deadline, cx, |it| {
+        Some(Fact::Rules { conflicts: it.conflicts, doubt: it.doubt })
+    });
 }
 
 #[cfg(feature = "replicated_log")]

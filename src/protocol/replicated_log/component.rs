@@ -163,8 +163,7 @@ impl ReplicatedLog {
     /// Logs each conflict and each warning once.
     fn log_news(&mut self, cx: Cx<'_, '_>) {
         let now = self.level_status(cx);
-        let is_new = |text: &&String| !self.logged.conflicts.contains(text) && !self.logged.warnings.contains(text);
-        for text in now.conflicts.iter().chain(&now.warnings).filter(is_new) {
+        for text in now.texts().filter(|text| self.logged.texts().all(|logged| logged != *text)) {
             log::warn!(target: "nodewright::replicated_log", "{text}");
         }
         self.logged = now;

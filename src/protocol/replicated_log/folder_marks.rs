@@ -19,7 +19,8 @@ use crate::component::{Context, DiskDone, DiskOp, Token};
 use std::io;
 
 pub(super) const FORMAT: &str = "FORMAT";
-pub(super) const LIMITS: &str = "LIMITS";
+/// The file in the log's directory that records the limits of level 1.
+pub const LIMITS: &str = "LIMITS";
 const REPLAY_FROM: &str = "replay_from";
 
 /// See the module.
@@ -121,8 +122,9 @@ impl FolderMarks {
             let doubt = format!(
                 "replaying the log refused {} for lack of room, and the version that wrote the log did not record its \
                  limits. If they were higher, data is missing now, but not lost: stop all nodes, write the earlier \
-                 value into replicated_log/{LIMITS} of each, and start them. If that file is right, run `nodewright \
-                 upgrade --accept-limits`. Until then, the whole log is kept",
+                 value into replicated_log/{LIMITS} of each, and start them. Do that before you write again, \
+                 because later writes are then decided anew. If that file is right, run `nodewright upgrade \
+                 --accept-limits`. Until then, the whole log is kept",
                 crate::words::counted(state.refused_for_room(), "write")
             );
             self.doubt = Some(doubt);

@@ -15,8 +15,17 @@ pub struct LevelStatus {
     pub nodes: Vec<NodeVersion>,
     /// Why this node does not work with some of its peers. Each text names the peer and the remedy.
     pub conflicts: Vec<String>,
+    /// Set while the recorded limits may be lower than those of the version that wrote the log. Data may then be
+    /// missing. The text names the remedy.
+    pub doubt: Option<String>,
     /// Other things that an operator should read.
     pub warnings: Vec<String>,
+}
+
+impl LevelStatus {
+    pub(super) fn texts(&self) -> impl Iterator<Item = &String> {
+        self.conflicts.iter().chain(&self.doubt).chain(&self.warnings)
+    }
 }
 
 /// The program that a member runs.

@@ -116,6 +116,7 @@ pub use entry::{IdempotencyKey, RequestKey};
 pub use event::{
     EntriesSkipped, LogApplied, LogLeader, LogVote, ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
 };
+pub use folder_marks::LIMITS;
 pub use level::LEVEL_MAX;
 pub use level_status::{LevelStatus, NodeVersion};
 pub use load_directory::{IDENTITY, SNAPSHOTS, read_identity};

@@ -650,9 +650,10 @@ impl Replica {
             ))
         }));
         let Rules { level, limits, .. } = state.rules().clone();
-        let mut warnings = Vec::from_iter(self.marks.doubt().cloned());
+        let (doubt, mut warnings) = (self.marks.doubt().cloned(), Vec::new());
         // A replica that catches up may lack the newest limits. Common settings are about to take effect.
-        if engine.term_at(state.applied) == Some(engine.term())
+        if engine.leader() != 0
+            && engine.term_at(state.applied) == Some(engine.term())
             && (level == 1 || peers.common_changes(state, cx.me().node).is_empty())
             && let Some((limit, value, configured)) = difference(&limits, state.changed_settings())
         {
@@ -664,7 +665,7 @@ impl Replica {
         }
         let mut nodes: Vec<_> = state.members.values().map(|node| peers.version_of(*node, cx)).collect();
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
-        LevelStatus { level: Some(level), limits, nodes, conflicts, warnings }
+        LevelStatus { level: Some(level), limits, nodes, conflicts, doubt, warnings }
     }
 
     pub(super) fn inspect(&self, reads: &Reads, into: &mut Inspection) {

@@ -150,9 +150,10 @@ impl Upgrade {
         }
         match (missing, self.mark()) {
             (Some(_), _) if cx.now() < self.until => Ok(None),
-            (Some(node), None) => {
-                Err(format!("{} does not answer: start or remove that node, and repeat the request", name(node, cx)))
-            }
+            (Some(node), None) => Err(format!(
+                "{} does not answer, or is disabled: start, repair or remove that node, and repeat the request",
+                name(node, cx)
+            )),
             (Some(node), Some(_)) => Err(format!(
                 "{} has not marked its directory: check the node and its disk, and repeat the request. Older programs \
                  may already refuse the other directories",

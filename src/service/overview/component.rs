@@ -180,7 +180,7 @@ impl ClusterMonitor {
         facts.missing -= usize::from(fact.is_some());
         match fact {
             Some(Fact::Log(log)) => facts.log = Some(log),
-            Some(Fact::Conflicts(conflicts)) => facts.conflicts = conflicts,
+            Some(Fact::Rules { conflicts, doubt }) => (facts.conflicts, facts.doubt) = (conflicts, doubt),
             Some(Fact::Ring(ring)) => facts.ring = Some(ring),
             Some(Fact::Tasks(tasks)) => facts.tasks = Some(tasks),
             Some(Fact::Collections(collections)) => facts.collections = Some(collections),

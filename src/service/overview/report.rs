@@ -54,6 +54,9 @@ values! {
         /// Why the replica does not work with some peers. Not sent, because older versions decode this struct.
         #[serde(skip)]
         pub conflicts: Vec<String>,
+        /// Why the replica may lack old writes. Not sent either.
+        #[serde(skip)]
+        pub doubt: Option<String>,
     }
 
     /// The state of a replica.
@@ -79,7 +82,10 @@ pub enum Fact {
     Log(LogFacts),
     /// Numbers of writes since the last answer, by their duration in microseconds.
     WriteTimes(BTreeMap<u64, u64>),
-    Conflicts(Vec<String>),
+    Rules {
+        conflicts: Vec<String>,
+        doubt: Option<String>,
+    },
     Ring(RingFacts),
     Tasks(TaskCounts),
     Collections(Vec<(CollectionOverview, u64)>),

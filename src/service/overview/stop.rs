@@ -28,6 +28,10 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
         let note = format!("{} {} not answered.", list(&unknown, "and"), form(unknown.len(), "has", "have"));
         return StopAdvice { note, ..StopAdvice::default() };
     }
+    // A node with another version or log answers like any other, but acknowledges no write.
+    if survey.all().filter_map(|other| other.report()).any(|report| !report.services.conflicts.is_empty()) {
+        return StopAdvice { note: "Some nodes cannot work together.".into(), ..StopAdvice::default() };
+    }
     let stays = |other: &&SurveyedNode<'_>| other.id != node.id || planted!(survey.has.mutant, OwnVoteCounts);
     let needed = survey.needed_voters() + usize::from(planted!(survey.has.mutant, SpareVoterNeeded));
     let writes_stop = survey.all().filter(stays).filter(|other| can_acknowledge(other)).count() < needed;

@@ -19,6 +19,7 @@ pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[No
         Evidence::one_way,
         Evidence::nodes_down,
         Evidence::log_disabled,
+        Evidence::limits_in_doubt,
         Evidence::nobody_leads,
         Evidence::nearly_full,
         Evidence::catching_up,
@@ -179,6 +180,13 @@ impl Evidence<'_> {
         let (headline, reason) = (format!("{name} no longer takes part in writes."), format!("It reports: {why}."));
         let texts: [&str; 4] = [&headline, &reason, &self.writes_now(), &self.and_keep_running("Repair or stop it.")];
         Some(stated(Situation::LogDisabled, std::slice::from_ref(name), texts))
+    }
+
+    fn limits_in_doubt(&self) -> Option<ClusterVerdict> {
+        let (name, why) =
+            self.survey.all().find_map(|node| Some((&node.name, node.report()?.services.doubt.as_ref()?)))?;
+        let (headline, reason) = (format!("{name} may lack old writes."), format!("It reports: {why}."));
+        Some(stated(Situation::NearlyFull, std::slice::from_ref(name), [&headline, &reason, "", ""]))
     }
 
     fn nobody_leads(&self) -> Option<ClusterVerdict> {
