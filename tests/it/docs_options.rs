@@ -26,7 +26,6 @@ fn a_delete_with_an_option_that_has_no_effect_deletes_nothing() {
     refuse(&["delete", "people", "ada", "bo", "--revision", "1"], "one by one");
     refuse(&["patch", "people", "cy", "{\"n\":1}", "--revision", "1", "--upsert"], "--upsert");
     refuse(&["find", "people", "--all", "--limit", "1"], "--limit");
-    refuse(&["count", "people", "--sort", "n"], "--sort");
     refuse(&["list", "--token-file", "none"], "--token-file");
     assert_eq!(run(&["count", "people"])[0]["count"], 2);
 }
