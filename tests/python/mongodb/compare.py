@@ -152,11 +152,11 @@ def weak_coverage(counts):
 
 def errors_in_guide():
     section = GUIDE.read_text(encoding="utf-8").partition(SECTION)[2].partition("\n## ")[0]
-    pages = [(GUIDE, section, quirks.NAMES), (MISTAKES, MISTAKES.read_text(encoding="utf-8"), corrections.NAMES)]
-    for page, text_of_page, names in pages:
-        listed = set(re.findall(r"^\| `([a-z-]+)` \| .+ \| .+ \|$", text_of_page, re.MULTILINE))
-        for name in sorted(listed ^ set(names)):
-            yield f"{page.name} {'lists the unknown' if name in listed else 'lacks the'} difference `{name}`"
+    tables = section + "\n" + MISTAKES.read_text(encoding="utf-8")
+    listed = set(re.findall(r"^\| `([a-z-]+)` \| .+ \| .+ \|$", tables, re.MULTILINE))
+    for name in sorted(listed ^ {*corrections.NAMES, *quirks.NAMES}):
+        fault = "list the unknown" if name in listed else "lack the"
+        yield f"{GUIDE.name} and {MISTAKES.name} {fault} difference `{name}`"
 
 
 def main():
