@@ -111,7 +111,7 @@ const MUTANTS: [(PlantedBug, Mutant); 8] = [
         Mutant::SnapshotUnsynced,
     ),
     (
-        PlantedBug { name: "term-forgotten", property: "terms only rise", about: "a new life forgets term and vote" },
+        PlantedBug { name: "term-forgotten", property: "votes are kept", about: "a new life forgets term and vote" },
         Mutant::TermForgotten,
     ),
     (
