@@ -50,6 +50,16 @@ impl World {
         self.nodes.get(node.0).is_some_and(|node| node.storage.has_unsynced_writes())
     }
 
+    /// Crashes the node in its next write to a file of `directory`, at the latest after `limit`. The file keeps its
+    /// name and a prefix of that write. Returns whether there was such a write.
+    #[cfg(feature = "lab")]
+    pub fn crash_in_write(&mut self, node: NodeIndex, directory: &str, limit: Duration) -> bool {
+        let writes = self.run_until(|world| world.nodes[node.0].storage.writes_in(directory), limit);
+        self.nodes[node.0].storage.tear_write(directory, &mut self.disk_rng);
+        self.crash(node);
+        writes
+    }
+
     /// Flips a bit in the durable content of a component's file; bit 0 is the lowest bit of the first byte.
     /// Running components see the change at once. Returns false if the durable content has no such bit.
     pub fn flip_bit(&mut self, node: NodeIndex, component: Kind, file: &str, bit: u64) -> bool {

@@ -129,6 +129,21 @@ impl SimFile {
         !self.unsynced.is_empty()
     }
 
+    /// Returns whether the last unsynced change writes data.
+    #[cfg(feature = "lab")]
+    pub(super) fn is_being_written(&self) -> bool {
+        matches!(self.unsynced.last(), Some(UnsyncedWrite::Data { .. }))
+    }
+
+    /// Makes the unsynced changes durable, but only a prefix of the last write.
+    #[cfg(feature = "lab")]
+    pub(super) fn tear_last_write(&mut self, rng: &mut Rng) {
+        if let Some(UnsyncedWrite::Data { bytes, .. }) = self.unsynced.last_mut() {
+            bytes.truncate(rng.usize(..bytes.len()));
+        }
+        self.sync();
+    }
+
     pub(super) fn durable_len(&self) -> u64 {
         self.durable.len()
     }

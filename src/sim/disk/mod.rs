@@ -184,6 +184,21 @@ impl SimDisk {
         self.files.values().any(SimFile::has_unsynced_writes)
     }
 
+    /// Returns a file of `directory` with an unsynced write.
+    #[cfg(feature = "lab")]
+    fn written_file(&self, directory: &str) -> Option<Inode> {
+        let files = self.names.list(directory).unwrap_or_default();
+        files.into_iter().map(|(_, inode)| inode).find(|inode| self.files[inode].is_being_written())
+    }
+
+    /// Makes the names in `directory` durable, and a part of the write that is under way there.
+    #[cfg(feature = "lab")]
+    fn tear_write(&mut self, directory: &str, rng: &mut Rng) {
+        if let Some(inode) = self.written_file(directory).filter(|_| self.names.sync(directory).is_ok()) {
+            self.file(inode).tear_last_write(rng);
+        }
+    }
+
     /// Returns the total length of all named files in bytes, including holes.
     pub(super) fn used(&self) -> u64 {
         self.names.seen().map(|inode| self.files[&inode].len()).sum()

@@ -61,6 +61,16 @@ impl Storage {
         self.disks.values().any(SimDisk::has_unsynced_writes)
     }
 
+    #[cfg(feature = "lab")]
+    pub(super) fn writes_in(&self, directory: &str) -> bool {
+        self.disks.values().any(|disk| disk.written_file(directory).is_some())
+    }
+
+    #[cfg(feature = "lab")]
+    pub(super) fn tear_write(&mut self, directory: &str, rng: &mut Rng) {
+        self.disks.values_mut().for_each(|disk| disk.tear_write(directory, rng));
+    }
+
     pub(super) fn arm(&mut self, component: Kind, fault: DiskFault) {
         self.disks.entry(component).or_default().arm(fault);
     }

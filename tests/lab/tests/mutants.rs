@@ -125,6 +125,7 @@ const SIMULATED: &[(&str, &str, &str)] = &[
     ("log: durability", "log", "ack-before-majority"),
     ("log: no duplication", "log", "applied-twice"),
     ("log: linearizability", "log", "lease-read"),
+    ("log: votes are kept", "log", "segment-torn"),
     ("log: votes are kept", "log", "vote-not-persisted"),
     ("log: votes are kept", "log", "term-forgotten"),
     ("log: honest disks serve", "log", "snapshot-unsynced"),

@@ -39,7 +39,7 @@ struct LogScenario;
 
 const CRASHING: &[FaultClass] = &[FaultClass::Crash];
 
-const GOALS: [Goal; 19] = [
+const GOALS: [Goal; 20] = [
     Goal { what: "levels raised", by: CRASHING },
     Goal { what: "levels mixed", by: &[] },
     Goal { what: "disks older", by: CRASHING },
@@ -50,6 +50,7 @@ const GOALS: [Goal; 19] = [
     Goal { what: "log_snapshot_installed", by: CRASHING },
     Goal { what: "log_torn_tail", by: CRASHING },
     Goal { what: "writes torn", by: CRASHING },
+    Goal { what: "first writes of a new log torn", by: CRASHING },
     Goal { what: "writes lost", by: CRASHING },
     Goal { what: "disk errors", by: CRASHING },
     Goal { what: "disks wiped", by: CRASHING },
@@ -301,7 +302,11 @@ impl<'a> LogRun<'a> {
                 |it| matches!(&it.what, SimTraceEvent::Published(event) if event.get::<SnapshotInstalled>().is_some()),
             )
         };
-        self.world.run_until(installs, millis(1000));
+        let is_replaced = self.world.run_until(installs, millis(1000));
+        if is_replaced && self.world.rng().bool() && self.world.crash_in_write(node, "log", millis(100)) {
+            *self.counts.entry("first writes of a new log torn").or_insert(0) += 1;
+        }
+        self.world.restart(node, true);
         for _ in 0..2 {
             let moment = millis(8).mul_f64(self.world.rng().f64());
             self.world.run_for(moment);
