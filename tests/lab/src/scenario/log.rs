@@ -134,6 +134,9 @@ const JOINERS: [&str; 2] = ["zeta", "eta"];
 /// How long users wait for an answer.
 const TIMEOUT: Duration = millis(3000);
 
+/// The longest wait of a link before it sends lost frames again.
+const LINK_SILENCE_MAX: Duration = millis(32_000);
+
 /// The channel of the register.
 const CHANNEL: Kind = Kind::of("register");
 
@@ -427,13 +430,28 @@ impl<'a> LogRun<'a> {
             let why = format!("after all faults stopped, the group is not whole: {told:#?}");
             return Err(Violation::new("termination", why));
         }
-        for node in &nodes {
+        if self.serves(&nodes).is_err() {
+            // A lane that lost frames before the faults ended stays silent until its next retransmission.
+            self.world.run_for(LINK_SILENCE_MAX);
+            self.serves(&nodes)?;
+        }
+        let count = |wanted: fn(&UserCall) -> bool| self.operations.iter().filter(|it| wanted(&it.what)).count() as u64;
+        self.counts.insert("acknowledged", count(|it| matches!(it, UserCall::Append(_, Some(Ok(_))))));
+        self.counts.insert("reads", count(|it| matches!(it, UserCall::Read(Some(_)))));
+        let unknown = |it: &UserCall| matches!(it, UserCall::Append(_, None | Some(Err(_))));
+        self.counts.insert("unknown outcomes", count(unknown));
+        Ok(())
+    }
+
+    /// Checks that a write and two reads succeed on each node.
+    fn serves(&mut self, nodes: &[NodeIndex]) -> Result<(), Violation> {
+        for node in nodes {
             self.append(*node);
             self.read(*node);
         }
         self.world.run_for(millis(3000));
         self.collect();
-        for node in &nodes {
+        for node in nodes {
             self.read(*node);
         }
         self.world.run_for(millis(3000));
@@ -450,11 +468,6 @@ impl<'a> LogRun<'a> {
                 }
             }
         }
-        let count = |wanted: fn(&UserCall) -> bool| self.operations.iter().filter(|it| wanted(&it.what)).count() as u64;
-        self.counts.insert("acknowledged", count(|it| matches!(it, UserCall::Append(_, Some(Ok(_))))));
-        self.counts.insert("reads", count(|it| matches!(it, UserCall::Read(Some(_)))));
-        let unknown = |it: &UserCall| matches!(it, UserCall::Append(_, None | Some(Err(_))));
-        self.counts.insert("unknown outcomes", count(unknown));
         Ok(())
     }
 
