@@ -106,6 +106,4 @@ pub enum Mutant {
     LamportForVectors,
     /// An observer takes a sync source's end of an origin for its own, although it has received more.
     TrustFeedEnd,
-    /// A state that arrived before its voter set counts as complete after the switch.
-    TrustPartialState,
 }

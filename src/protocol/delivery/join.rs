@@ -111,10 +111,9 @@ impl Broadcast {
             }
         }
         let holdings = if self.joining.joined && !ahead { Vec::new() } else { holdings };
-        let partial = ahead && !planted!(self.mutant, TrustPartialState);
         let voter = &mut self.voters.slots[slot];
         let round = voter.report.as_ref().map_or(0, |report| report.round).max(round);
-        voter.report = Some(VoterReport { list, joined, round, holdings, partial });
+        voter.report = Some(VoterReport { list, joined, round, holdings });
         self.mark_changed(from);
     }
 

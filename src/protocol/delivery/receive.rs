@@ -57,9 +57,8 @@ impl Broadcast {
         match (slot, message) {
             (Some(_), Message::Moved(_)) => {}
             (Some(slot), Message::State(DeliveryState { under, joined, round, .. })) => {
-                let partial = under.list > self.voters.version;
                 self.voters.slots[slot].report =
-                    Some(VoterReport { list: under.list, joined, round, holdings: Vec::new(), partial });
+                    Some(VoterReport { list: under.list, joined, round, holdings: Vec::new() });
             }
             _ => self.dropped.unknown += 1,
         }

@@ -12,6 +12,7 @@ use super::origin_log::BatchPull;
 use super::{Gap, GapReason, Guarantee};
 use crate::component::{Lane, To};
 use crate::id::Incarnation;
+use crate::protocol::ordering::causal::Causal;
 
 /// Number of repair rounds to wait before batches that no peer has reported become a gap.
 const LOOKS_BEFORE_GAP: u32 = 2;
@@ -48,9 +49,22 @@ impl Broadcast {
                 self.pull(incarnation, cx);
             }
         }
+        self.ask_for_unreported_causes(cx);
         lacking |= self.give_up_on_closed(cx);
         if lacking {
             self.watch_repair(cx);
+        }
+    }
+
+    /// Handles batches that depend on an ended origin that no peer has mentioned. A peer may learn of a retired origin
+    /// after it has sent its state, and does not pass that on. Ending the origin here sends a report, which each voter
+    /// answers with the batches that it stores, or with the origin's end.
+    fn ask_for_unreported_causes(&mut self, cx: Cx<'_, '_>) {
+        for cause in self.causal.as_ref().map(Causal::unknown_causes).unwrap_or_default() {
+            let was_me = cause.node == self.me.node && cause < self.me;
+            if was_me || self.voters.over(cause) || self.voters.is_removed(cause) {
+                self.record(cause, cx);
+            }
         }
     }
 
@@ -59,12 +73,7 @@ impl Broadcast {
     /// they become a gap. Returns whether any batch still waits.
     fn give_up_on_closed(&mut self, cx: Cx<'_, '_>) -> bool {
         let Some(causal) = &mut self.causal else { return false };
-        // An unknown origin may have been removed with its node. A voter that uses another
-        // voter set may still report batches of that origin, so wait until all use this set.
-        let voters = &self.voters;
-        let all_here = voters.list.is_some() && voters.are_all_here();
-        let gone = |incarnation: Incarnation| all_here && (voters.over(incarnation) || voters.is_removed(incarnation));
-        let missing = causal.waits_for_closed(gone);
+        let missing = causal.waits_for_closed();
         self.hopeless.retain(|incarnation, _| missing.iter().any(|(missing, _)| missing == incarnation));
         let told = self.voters.linked().all(|(slot, _)| self.voters.slots[slot].report.is_some());
         let mut ready = Vec::new();

@@ -60,9 +60,6 @@ pub(super) struct VoterReport {
     /// The last cold start round that the sender answered.
     pub(super) round: u32,
     pub(super) holdings: Vec<StoredRange>,
-    /// Whether the state arrived before this node had the sender's voter set, and so lacks the unknown origins.
-    /// The sender repeats its state when this node announces that set.
-    pub(super) partial: bool,
 }
 
 /// The other voters, in the order in which they were first seen. A voter's
@@ -180,13 +177,6 @@ impl VoterTable {
     /// Its acknowledgements then do not count for a majority of the current set.
     pub(super) fn is_ahead(&self, slot: usize) -> bool {
         self.slots[slot].under.list > self.version
-    }
-
-    /// Returns whether all other voters are connected, and have sent their whole state under the current voter set.
-    pub(super) fn are_all_here(&self) -> bool {
-        let whole = |report: &VoterReport| report.list == self.version && !report.partial;
-        let here = |voter: &VoterState| voter.linked && voter.report.as_ref().is_some_and(whole);
-        self.listed().filter(|(_, voter)| here(voter)).count() + 1 >= self.configured
     }
 
     /// Returns whether the voter entry of `incarnation` was removed. A removal is permanent.

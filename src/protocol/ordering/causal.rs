@@ -113,19 +113,25 @@ impl Causal {
         self.missing(origin, *seq, deps)
     }
 
-    /// Returns the missing dependencies on inactive origins that are retired or `gone`. For a retired origin, the
-    /// dependency exceeds its final count. If the origin is not reopened soon, these batches are lost on all nodes.
-    pub fn waits_for_closed(&self, gone: impl Fn(Incarnation) -> bool) -> Vec<(Incarnation, u64)> {
+    /// Returns the missing dependencies on retired origins. They exceed the origin's final count. If the origin is not
+    /// reopened soon, these batches are lost on all nodes.
+    pub fn waits_for_closed(&self) -> Vec<(Incarnation, u64)> {
+        self.inactive_causes().filter(|(incarnation, _)| self.is_closed(*incarnation)).collect()
+    }
+
+    /// Returns the origins that held-back batches wait for, and that are neither active nor retired here.
+    pub fn unknown_causes(&self) -> Vec<Incarnation> {
+        self.inactive_causes().map(|(incarnation, _)| incarnation).filter(|it| !self.is_closed(*it)).collect()
+    }
+
+    fn inactive_causes(&self) -> impl Iterator<Item = (Incarnation, u64)> {
         let heads = self.held.keys().filter_map(|origin| self.missing_dependency(*origin));
-        let closed = |incarnation: &Incarnation| {
-            let last = self.closed.get(&incarnation.node).and_then(VecDeque::back);
-            last.is_some_and(|(closed, _)| *closed >= incarnation.number)
-        };
-        heads
-            .filter(|(incarnation, _)| {
-                !self.delivered.contains_key(incarnation) && (closed(incarnation) || gone(*incarnation))
-            })
-            .collect()
+        heads.filter(|(incarnation, _)| !self.delivered.contains_key(incarnation))
+    }
+
+    fn is_closed(&self, incarnation: Incarnation) -> bool {
+        let last = self.closed.get(&incarnation.node).and_then(VecDeque::back);
+        last.is_some_and(|(closed, _)| *closed >= incarnation.number)
     }
 
     fn missing(&self, origin: Incarnation, seq: u64, deps: &Dependencies) -> Option<(Incarnation, u64)> {
@@ -215,7 +221,7 @@ mod tests {
         assert!(ready.is_empty());
         c.close(incarnation(1), 2, &mut ready);
         assert!(ready.is_empty(), "somebody may hold the third");
-        assert_eq!(c.waits_for_closed(|_| false), vec![(incarnation(1), 3)]);
+        assert_eq!(c.waits_for_closed(), vec![(incarnation(1), 3)]);
         c.close(incarnation(1), 3, &mut ready);
         assert_eq!(ready, vec![(incarnation(2), 1)]);
     }

@@ -179,39 +179,35 @@ fn what_is_for_one_node_does_not_wait_for_a_list() {
     assert_eq!((cluster.of(0).delivered.len(), cluster.of(1).delivered.len()), (1, 2));
 }
 
-/// n3 restarts with a log that lags, so it drops what its peers' states say about the removed n0. After its switch,
-/// n3 took these states as proof that nobody stores the batch of n0. It delivered the answer first, then the question.
+/// n3 restarts with a log that lags, so it drops what its peers' states say about the removed n0. If n3 took these
+/// states as proof that nobody stores the batch of n0, it would deliver the answer first, and then the question.
 #[test]
 fn a_state_from_before_the_switch_does_not_prove_that_a_cause_is_lost() {
     let via = Delivery::ReliableCausal;
-    for (mutant, in_order) in [(None, true), (Some(Mutant::TrustPartialState), false)] {
-        let mut cluster = Cluster::new(via, 4, 7);
-        cluster.mutant = mutant;
-        cluster.config.voters_from_log = true;
-        let four = cluster.list(&[0, 1, 2, 3]);
-        for node in 0..4 {
-            cluster.start(node);
-            cluster.applies(node, &four);
-        }
-        cluster.heal();
-        cluster.crash(3);
-        let [question, answer] = [0, 1].map(|node| {
-            cluster.broadcast(node, 10);
-            cluster.run_for(Duration::from_secs(1));
-            id(via, cluster.incarnation(node), 1)
-        });
-        let three = cluster.list(&[1, 2, 3]);
-        [1, 2].into_iter().for_each(|node| cluster.applies(node, &three));
-        cluster.crash(0);
-        cluster.start(0);
-        cluster.start(3);
-        cluster.applies(3, &four);
-        cluster.run_for(Duration::from_secs(1));
-        cut(&mut cluster, &[(1, 3), (2, 3)]);
-        cluster.applies(3, &three);
-        cluster.run_for(Duration::from_secs(5));
-        cluster.heal();
-        let expected = if in_order { [question, answer] } else { [answer, question] };
-        assert_eq!(cluster.of(3).delivered, expected, "{mutant:?}: {:?}", cluster.of(3).gaps);
+    let mut cluster = Cluster::new(via, 4, 7);
+    cluster.config.voters_from_log = true;
+    let four = cluster.list(&[0, 1, 2, 3]);
+    for node in 0..4 {
+        cluster.start(node);
+        cluster.applies(node, &four);
     }
+    cluster.heal();
+    cluster.crash(3);
+    let [question, answer] = [0, 1].map(|node| {
+        cluster.broadcast(node, 10);
+        cluster.run_for(Duration::from_secs(1));
+        id(via, cluster.incarnation(node), 1)
+    });
+    let three = cluster.list(&[1, 2, 3]);
+    [1, 2].into_iter().for_each(|node| cluster.applies(node, &three));
+    cluster.crash(0);
+    cluster.start(0);
+    cluster.start(3);
+    cluster.applies(3, &four);
+    cluster.run_for(Duration::from_secs(1));
+    cut(&mut cluster, &[(1, 3), (2, 3)]);
+    cluster.applies(3, &three);
+    cluster.run_for(Duration::from_secs(5));
+    cluster.heal();
+    assert_eq!(cluster.of(3).delivered, [question, answer], "{:?}", cluster.of(3).gaps);
 }

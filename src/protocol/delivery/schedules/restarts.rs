@@ -182,3 +182,29 @@ fn what_a_peer_has_closed_and_forgotten_is_not_owed_to_a_new_incarnation() {
         assert_eq!(cluster.of(0).gaps.iter().any(|gap| gap.origin == past(1)), skipped, "{message:?}");
     }
 }
+
+/// n1 has retired the first incarnation of n0. The new n2 learns this from n1, but only after it has sent its state to
+/// the new n0. n1 crashes. So nobody tells n0 of the origin on which the broadcasts of n2 depend, unless n0 asks.
+#[test]
+fn a_cause_that_no_peer_has_mentioned_does_not_hold_back_for_ever() {
+    let delivery = Delivery::ReliableCausal;
+    let mut cluster = Cluster::started(delivery, 3, 1);
+    cluster.broadcast(0, 10);
+    cluster.heal();
+    let first = cluster.crash(0);
+    [1, 2].into_iter().for_each(|node| cluster.end_at(node, first));
+    cluster.heal();
+    cluster.crash(2);
+    cluster.cut.extend([(NodeId(0), NodeId(1)), (NodeId(1), NodeId(2))]);
+    cluster.start(0);
+    cluster.start(2);
+    cluster.run_for(Duration::from_secs(1));
+    cluster.cut.remove(&(NodeId(1), NodeId(2)));
+    cluster.run_for(Duration::from_secs(1));
+    assert!(cluster.core(2).closed.contains_key(&first) && !cluster.core(0).closed.contains_key(&first));
+    cluster.crash(1);
+    cluster.broadcast(2, 10);
+    cluster.heal();
+    assert!(has(cluster.of(0), id(delivery, cluster.incarnation(2), 1)));
+    assert!(cluster.of(0).gaps.iter().any(|gap| gap.origin == first));
+}
