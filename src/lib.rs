@@ -51,6 +51,7 @@
 
 use deprecated::inside;
 
+pub use encoding::Encoding;
 pub use error::CallError;
 #[cfg(feature = "cloud")]
 pub use inside::node::Cloud;
@@ -200,6 +201,7 @@ pub mod codec;
 mod connection_limit;
 #[cfg(feature = "lab")]
 pub mod connection_limit;
+mod encoding;
 #[cfg(not(feature = "lab"))]
 mod envelope;
 #[cfg(feature = "lab")]

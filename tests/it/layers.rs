@@ -10,6 +10,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("id", 0),
     ("time", 0),
     ("codec", 0),
+    ("encoding", 0),
     ("envelope", 0),
     ("event", 0),
     ("error", 0),
