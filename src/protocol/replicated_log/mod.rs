@@ -53,7 +53,7 @@
 //! | `leadership` `leader_clock` `proposal_batcher` | the way of a proposal into the engine |
 //! | `persist_queue` `wal` `record` `recovery` `full_disk` | the log on disk |
 //! | `applier` `queries` `state` `state_machine` `outcomes` | the replicated state |
-//! | `snapshots` `snapshot` `snapshot_transfer` | snapshots: files, format and streams |
+//! | `snapshots` `snapshot` `pieces` `snapshot_transfer` | snapshots: files, format and streams |
 //! | `histories` `state_hashes` | comparison of the replicas |
 //! | `level` `level_status` `upgrade` `folder_marks` `first_release` | versions, the cluster level, and limits |
 //! | `message` `wire` `entry` | wire formats |
@@ -85,6 +85,7 @@ mod message;
 mod mix;
 mod outcomes;
 mod persist_queue;
+mod pieces;
 mod proposal_batcher;
 mod proposals;
 mod queries;
@@ -123,6 +124,7 @@ pub use load_directory::{IDENTITY, SNAPSHOTS, read_identity};
 pub use members::GroupMember;
 pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
 pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX};
+pub use pieces::Pieces;
 pub use signal::Timer;
 pub use state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
 

@@ -171,7 +171,7 @@ impl Replica {
         let (meta, hard) = (founders.meta(), self.log.hard());
         let hard = DurableState { term: hard.term.max(meta.term), commit: meta.index, ..hard };
         let state = ReplicatedState::founded(founders, rules, &self.config);
-        let bytes = snapshot::encode(&meta, &(state.snapshot().0)());
+        let bytes = snapshot::encode(&meta, &(state.snapshot().0)().into_vec());
         self.snapshots.adopt(meta.clone(), bytes, AfterSnapshot::Begin, self.marks.adopt(&state), cx);
         // After a crash, entries without the group's first snapshot would be a corrupt log.
         self.log.hold();

@@ -111,9 +111,9 @@ impl Snapshots {
         let (state, is_long) = state.snapshot();
         if is_long {
             let copy = meta.clone();
-            self.encoding = Some((cx.job(move || snapshot::encode(&copy, &state()), Signal::Done), meta));
+            self.encoding = Some((cx.job(move || snapshot::encode(&copy, &state().into_vec()), Signal::Done), meta));
         } else {
-            let bytes = snapshot::encode(&meta, &state());
+            let bytes = snapshot::encode(&meta, &state().into_vec());
             self.write(meta, bytes, AfterSnapshot::Truncate, cx);
         }
     }

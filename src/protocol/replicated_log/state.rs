@@ -18,6 +18,7 @@ use super::level::{Limits, RULES, RuleChange, Rules, take_mark};
 use super::members::{ConfChange, GroupMember, InitialMembers, VoterEntries};
 use super::mix::mix;
 use super::outcomes::{KeyRefusal, Outcomes};
+use super::pieces::Pieces;
 use super::snapshot::{GroupConfig, SnapshotMeta};
 use super::state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
 use crate::codec::{Batch, Items, put_head, put_item, take_head};
@@ -289,6 +290,11 @@ impl ReplicatedState {
         self.sessions.get(&origin.node).filter(|(it, _)| *it == origin.number).map_or(0, |(_, last)| *last)
     }
 
+    /// Returns a hash of all broadcasts so far; zero before the first.
+    pub(super) fn broadcasts_hash(&self) -> u64 {
+        self.delivered
+    }
+
     /// The outcome of the request with this key, if it is remembered.
     pub(super) fn outcome(&self, key: IdempotencyKey) -> Option<(LogId, Bytes)> {
         self.outcomes.get(key)
@@ -329,7 +335,7 @@ impl ReplicatedState {
 
     /// Captures the current state in a closure that can encode it later.
     /// The flag is true if encoding may take long and should run on the worker pool.
-    pub(super) fn snapshot(&self) -> (impl FnOnce() -> Vec<u8> + Send + use<>, bool) {
+    pub(super) fn snapshot(&self) -> (impl FnOnce() -> Pieces + Send + use<>, bool) {
         let frame = SnapshotHead {
             founders: self.founders.clone(),
             members: self.members.clone(),
@@ -345,7 +351,7 @@ impl ReplicatedState {
             }
             let mut bytes = Vec::new();
             machine.snapshot(&mut bytes);
-            Box::new(move |out| out.extend_from_slice(&bytes))
+            Box::new(move |out| out.push(bytes.into()))
         };
         // A section ties the directory to its service. All versions start a machine without a section empty.
         let machines = self.machines.iter().filter(|(kind, _)| self.used.contains(kind));
@@ -368,13 +374,12 @@ impl ReplicatedState {
                 put_head(out, &OUTCOMES);
                 outcomes.encode(out);
             });
+            let mut out = Pieces::from(Bytes::from(out));
             for (kind, part) in parts {
-                let mut bytes = Vec::new();
-                part(&mut bytes);
-                put_item(&mut out, |out| {
-                    put_head(out, &kind);
-                    out.extend_from_slice(&bytes);
-                });
+                let mut section = Pieces::default();
+                section.put(|out| put_head(out, &kind));
+                part(&mut section);
+                out.push_item(section);
             }
             out
         };

@@ -1,5 +1,6 @@
 //! The interface of a state machine, which applies commands in log order.
 
+use super::pieces::Pieces;
 use bytes::Bytes;
 
 /// The position of a command in the log.
@@ -24,7 +25,7 @@ pub enum QueryOutcome {
 }
 
 /// See [`StateMachine::background_snapshot`].
-pub type SnapshotWork = Box<dyn FnOnce(&mut Vec<u8>) + Send>;
+pub type SnapshotWork = Box<dyn FnOnce(&mut Pieces) + Send>;
 
 /// A deterministic state machine: the same commands in the same order give the
 /// same replies and the same [`StateMachine::hash`] on every replica. It runs inside
@@ -53,6 +54,7 @@ pub trait StateMachine: Send + 'static {
 
     /// Captures the current state in a closure that can encode it later. Implement this for a large state
     /// that is cheap to clone. By default, [`StateMachine::snapshot`] runs instead and blocks the replica.
+    /// Both write the same bytes.
     fn background_snapshot(&self) -> Option<SnapshotWork> {
         None
     }

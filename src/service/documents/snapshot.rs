@@ -8,6 +8,7 @@ use super::document::Document;
 use super::index::{BuildProgress, Index};
 use super::upload::StagedUploads;
 use crate::codec::{Items, put_head, put_item};
+use crate::protocol::replicated_log::Pieces;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -66,7 +67,15 @@ pub(super) struct SnapshotContent {
 impl SnapshotContent {
     /// Appends the state.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        let mut put = |item: &SnapshotItem| put_item(out, |out| put_head(out, item));
+        self.each_item(|item| put_item(out, |out| put_head(out, item)));
+    }
+
+    /// Appends the same bytes as [`Self::write`].
+    pub(super) fn write_pieces(&self, out: &mut Pieces) {
+        self.each_item(|item| out.put(|out| put_item(out, |out| put_head(out, item))));
+    }
+
+    fn each_item(&self, mut put: impl FnMut(&SnapshotItem)) {
         put(&SnapshotItem::Head { format: FORMAT, clock: self.clock, history_from: self.history.from });
         put(&SnapshotItem::Uploads(self.uploads.clone()));
         for collection in self.collections.values() {

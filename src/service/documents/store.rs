@@ -269,7 +269,7 @@ impl StateMachine for DocumentState {
 
     fn background_snapshot(&self) -> Option<SnapshotWork> {
         let image = self.image();
-        Some(Box::new(move |out| image.write(out)))
+        Some(Box::new(move |out| image.write_pieces(out)))
     }
 
     fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {

@@ -35,7 +35,7 @@ fn released() -> (ReplicatedState, SnapshotMeta, Bytes) {
 #[test]
 fn a_snapshot_of_level_1_has_the_bytes_of_the_release() {
     let (state, meta, file) = released();
-    assert!(snapshot::encode(&meta, &state.snapshot().0()) == file, "{ADVICE}");
+    assert!(snapshot::encode(&meta, &state.snapshot().0().into_vec()) == file, "{ADVICE}");
 }
 
 #[test]
@@ -68,7 +68,8 @@ fn level_2_keeps_its_entries_its_snapshot_and_its_hash() {
         entry = EntryHeader { origin, number, key, channel, messages: 0 }.encode(state.rules().level, body).into();
         state.apply(LogId { index: state.applied + 1, term: 9 }, &entry).unwrap();
     }
-    let (entry, snapshot) = (entry.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), state.snapshot().0());
+    let (entry, snapshot) =
+        (entry.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), state.snapshot().0().into_vec());
     let today = format!("entry {entry}, snapshot {:08x}, hash {:016x}", crc32c::crc32c(&snapshot), state.hash());
     let pinned = "entry 80000209010202028f85bcf5add2e6f2d601dbe29d830400000100016b0176, snapshot cf7a5b98, \
         hash 4e78808e6b5ea605";

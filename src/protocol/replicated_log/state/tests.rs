@@ -130,7 +130,7 @@ fn a_snapshot_holds_everything_that_the_hash_says() {
             assert_eq!(state.apply(LogId { index: state.applied + 1, term: 1 }, &period), Ok(ApplyOutcome::Own));
         }
     }
-    let restored = restore(state.applied, state.conf.clone(), &(state.snapshot().0)());
+    let restored = restore(state.applied, state.conf.clone(), &(state.snapshot().0)().into_vec());
     let mut restored = restored.unwrap_or_else(|why| panic!("{why}"));
     assert_eq!(restored.hash(), state.hash());
     assert_eq!(applied(&mut restored, &command(1, 20, Some(3))), Some(9), "keys are part of it");
@@ -144,7 +144,7 @@ fn a_snapshot_tells_since_when_each_votes_and_an_older_one_need_not() {
     let joined = GroupMember { replica: 9, node: NodeId(4) };
     let conf = GroupConfig { voters: vec![5, 9], ..GroupConfig::default() };
     state.change(7, Some(&ConfChange { voters: vec![joined], ..ConfChange::default() }), conf.clone());
-    let bytes = (state.snapshot().0)();
+    let bytes = (state.snapshot().0)().into_vec();
     let restored = |bytes: &[u8]| restore(8, conf.clone(), bytes).map(|state| state.seats);
     assert_eq!(restored(&bytes), Ok(state.seats.clone()));
     assert_eq!(state.seats.list().seat(NodeId(4)).map(|seat| seat.since), Some(7));
@@ -193,7 +193,7 @@ fn only_level_1_skips_what_it_cannot_decode() {
 
 #[test]
 fn a_snapshot_with_an_unknown_section_is_refused() {
-    let mut bytes = (state().snapshot().0)();
+    let mut bytes = (state().snapshot().0)().into_vec();
     put_item(&mut bytes, |out| put_head(out, &Kind(8)));
     assert_eq!(restore(9, state().conf, &bytes).err().as_deref(), Some(LACKS_SERVICE));
 }
@@ -201,7 +201,7 @@ fn a_snapshot_with_an_unknown_section_is_refused() {
 #[test]
 fn the_first_newer_entry_chooses_whether_an_old_key_was_forgotten() {
     for (channel, commands) in [(RULES, 4098), (NO_EFFECT, 4097)] {
-        let bytes = (state().snapshot().0)();
+        let bytes = (state().snapshot().0)().into_vec();
         let (_, head) = take_head::<SnapshotHead>(&bytes).unwrap();
         let mut state = restore(1, state().conf, &bytes[..head]).unwrap();
         (0..=4096).chain([1, 0]).for_each(|key| propose(&mut state, CHANNEL, StoredKey::Key(key), b"x"));

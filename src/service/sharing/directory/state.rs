@@ -212,7 +212,7 @@ impl StateMachine for DirectoryState {
 
     fn background_snapshot(&self) -> Option<SnapshotWork> {
         let state = self.clone();
-        Some(Box::new(move |out| state.snapshot(out)))
+        Some(Box::new(move |out| out.put(|out| state.snapshot(out))))
     }
 
     fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {

@@ -1,0 +1,138 @@
+//! The bytes of a snapshot as a list of pieces. So a large state needs no large allocation, is not moved while it
+//! grows, and can be freed piece by piece.
+
+use crate::codec::put_varint;
+use bytes::{Buf, Bytes};
+use std::collections::VecDeque;
+use std::io;
+
+/// Copied bytes are collected in pieces of about this size.
+const PIECE_BYTES: usize = 1 << 20;
+/// Shorter bytes are copied, because a piece of their own would cost a good part of their size.
+const SHARED_BYTES_MIN: usize = 512;
+
+/// A sequence of bytes that grows at its end. As an [`io::Write`], it never fails.
+#[derive(Clone, Default, Debug)]
+pub struct Pieces {
+    closed: VecDeque<Bytes>,
+    closed_bytes: usize,
+    /// The bytes behind the closed pieces.
+    open: Vec<u8>,
+}
+
+impl Pieces {
+    /// Returns the number of bytes.
+    pub fn len(&self) -> usize {
+        self.closed_bytes + self.open.len()
+    }
+
+    /// Returns whether there are no bytes.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Appends `bytes`. Long bytes are shared, not copied.
+    pub fn push(&mut self, bytes: Bytes) {
+        if bytes.len() < SHARED_BYTES_MIN {
+            return self.put(|out| out.extend_from_slice(&bytes));
+        }
+        self.close();
+        self.closed_bytes += bytes.len();
+        self.closed.push_back(bytes);
+    }
+
+    /// Appends what `write` appends to its argument. Call this for each item of a large state, not once for all.
+    pub fn put(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        write(&mut self.open);
+        if self.open.len() >= PIECE_BYTES {
+            self.close();
+        }
+    }
+
+    /// Appends `item` behind its length, as [`put_item`](crate::codec::put_item) does, without a copy.
+    pub fn push_item(&mut self, item: Pieces) {
+        self.put(|out| put_varint(out, item.len() as u64));
+        self.append(item);
+    }
+
+    /// Appends all bytes of `other` without a copy.
+    pub fn append(&mut self, mut other: Pieces) {
+        self.close();
+        // The appended list is usually the long one, so it stays in place.
+        self.closed.drain(..).rev().for_each(|piece| other.closed.push_front(piece));
+        other.closed_bytes += self.closed_bytes;
+        *self = other;
+    }
+
+    /// Moves the first `length` bytes to the end of `out`, or all bytes if there are fewer.
+    pub(super) fn take(&mut self, mut length: usize, out: &mut Vec<u8>) {
+        self.close();
+        while length > 0
+            && let Some(first) = self.closed.front_mut()
+        {
+            let part = length.min(first.len());
+            out.extend_from_slice(&first[..part]);
+            first.advance(part);
+            (length, self.closed_bytes) = (length - part, self.closed_bytes - part);
+            self.closed.pop_front_if(|first| first.is_empty());
+        }
+    }
+
+    /// Returns all bytes in one allocation.
+    pub fn into_vec(mut self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.len());
+        self.take(usize::MAX, &mut out);
+        out
+    }
+
+    fn close(&mut self) {
+        if !self.open.is_empty() {
+            self.closed_bytes += self.open.len();
+            self.closed.push_back(std::mem::take(&mut self.open).into_boxed_slice().into());
+        }
+    }
+}
+
+impl From<Bytes> for Pieces {
+    fn from(bytes: Bytes) -> Self {
+        let mut pieces = Pieces::default();
+        pieces.push(bytes);
+        pieces
+    }
+}
+
+impl io::Write for Pieces {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        bytes.chunks(PIECE_BYTES).for_each(|part| self.put(|out| out.extend_from_slice(part)));
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+
+    #[test]
+    fn copied_and_shared_bytes_keep_their_order_and_are_freed_when_taken() {
+        let shared = Bytes::from(vec![7; 4000]);
+        let long: Vec<u8> = (0..3 * PIECE_BYTES).map(|n| (n % 251) as u8).collect();
+        let (mut item, mut all, mut expected) = (Pieces::default(), Pieces::from(Bytes::from("a")), b"a".to_vec());
+        item.push("b".into());
+        item.push(shared.clone());
+        item.write_all(&long).unwrap();
+        item.put(|out| out.push(b'c'));
+        all.push_item(item);
+        crate::codec::put_item(&mut expected, |out| out.extend([b"b", &shared[..], &long, b"c"].concat()));
+        assert_eq!(all.len(), expected.len());
+        assert!(!shared.is_unique() && all.closed.iter().all(|piece| piece.len() <= PIECE_BYTES));
+        let mut taken = Vec::new();
+        all.take(5000, &mut taken);
+        assert!(shared.is_unique());
+        assert!(taken == expected[..5000] && all.into_vec() == expected[5000..]);
+    }
+}
