@@ -55,6 +55,7 @@ pub use encoding::Encoding;
 pub use error::CallError;
 #[cfg(feature = "cloud")]
 pub use inside::node::Cloud;
+pub use inside::node::NodeHandle;
 #[cfg(feature = "pages")]
 pub use inside::node::Pages;
 pub use inside::node::{
@@ -104,6 +105,61 @@ pub mod map {
     pub use crate::inside::protocol::replicated_map::{
         Condition, KeyChange, KeyPage, KeyValue, MapChanges, Operation, ReadResult, Transaction, TxnError, TxnOutcome,
     };
+
+    /// The map for your own components, which make these calls with [`Context::call`](crate::component::Context::call).
+    ///
+    /// The node needs [`Node::has_replicated_log`](crate::Node::has_replicated_log). Each call has the guarantees and
+    /// the errors of the function of [`MapHandle`] with the same name.
+    ///
+    /// ```
+    /// use nodewright::component::{Answers, Call, Context, Input, NetComponent, Reply};
+    /// use nodewright::map::{Transaction, TxnOutcome, calls::Commit};
+    /// use nodewright::{CallError, Node, error::Fault, sim::World};
+    /// use std::time::Duration;
+    ///
+    /// #[derive(Default)]
+    /// struct Registrar;
+    ///
+    /// struct Register(String);
+    ///
+    /// impl Call for Register {
+    ///     type To = Registrar;
+    ///     type Reply = TxnOutcome;
+    ///     type Error = CallError;
+    /// }
+    ///
+    /// impl Answers<Register> for Registrar {
+    ///     fn answer(&mut self, Register(name): Register, reply: Reply<Register>, cx: &mut Context<'_, Self>) {
+    ///         let commit = Commit { transaction: Transaction::default().put(name, "registered"), key: None };
+    ///         cx.call(commit, reply.deadline(), move |outcome| (reply, outcome));
+    ///     }
+    /// }
+    ///
+    /// impl NetComponent for Registrar {
+    ///     const NAME: &'static str = "registrar";
+    ///     type Message = ();
+    ///     type Signal = (Reply<Register>, Result<TxnOutcome, CallError>);
+    ///
+    ///     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+    ///         if let Input::Signal((reply, outcome)) = input {
+    ///             reply.clone().send(outcome.clone(), cx);
+    ///         }
+    ///         Ok(())
+    ///     }
+    /// }
+    ///
+    /// let mut node = Node::new("alpha", 0, 1);
+    /// node.has_replicated_log("data").has_component(Registrar::default);
+    /// let mut world = World::new(7);
+    /// let alpha = world.add_node("alpha", node.stack()?);
+    /// world.call(alpha, Register("ada".into()), Duration::from_secs(10))?;
+    /// let map = world.handle(alpha).map();
+    /// assert!(world.block_on(map.get_async("ada", Duration::from_secs(10)))?.is_some());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub mod calls {
+        pub use crate::inside::protocol::replicated_map::{Commit, Get, List, ReplicatedMap, Watch};
+    }
 }
 
 /// The document store: collections of JSON documents on all voters of a replicated log.

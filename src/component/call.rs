@@ -253,6 +253,9 @@ pub fn answer_to<Q: Call>(answer: Result<Q::Reply, Q::Error>) -> Erased {
     Box::new(answer)
 }
 
+/// The type-erased result of a call.
+pub(crate) type CallResult = Result<Erased, CallError>;
+
 /// Returns the typed outcome of a call whose answer has the type `Result<R, E>`.
 pub(crate) fn outcome<R: 'static, E: From<CallError> + 'static>(answer: Result<Erased, CallError>) -> Result<R, E> {
     match answer?.downcast::<Result<R, E>>() {

@@ -30,6 +30,7 @@ mod parked;
 mod plan;
 pub(crate) mod resolve;
 pub(crate) mod stack;
+mod task;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -39,6 +40,7 @@ pub use crate::codec::Batch;
 pub use crate::deprecated::component::*;
 pub use crate::time::Time;
 pub use adapter::Inspection;
+pub(crate) use call::CallResult;
 pub use call::{Answers, Call, Reply, SLACK};
 pub use context::Context;
 pub(crate) use disk_rules::{RESERVED, check_name};
@@ -52,6 +54,7 @@ pub use manifest::{Capability, ComponentConflict, ComponentName, Manifest, Resta
 pub use members::{EndReason, Members, Peer, PeerChange, PeerRole, Suspicion};
 pub use plan::{InclusionReason, Plan, Planned};
 pub use stack::ComponentStack;
+pub(crate) use task::{BoxedTask, TaskLimit};
 pub use wiring::{WiringFault, WiringReport};
 
 #[cfg(feature = "lab")]

@@ -3,6 +3,7 @@
 
 use super::adapter::{Adapter, AnyComponent};
 use super::{Manifest, NetComponent};
+use std::any::Any;
 use std::sync::Arc;
 
 /// Creates a component when the node starts or the component restarts.
@@ -10,13 +11,15 @@ use std::sync::Arc;
 pub struct Factory {
     manifest: Arc<Manifest>,
     make: Arc<dyn Fn(u64) -> Box<dyn AnyComponent> + Send + Sync>,
+    /// See [`ComponentStack::attach`].
+    attachment: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl Factory {
     /// A factory from a closure that makes the component.
     pub fn new<C: NetComponent>(make: impl Fn() -> C + Send + Sync + 'static) -> Self {
         let manifest = Arc::new(make().manifest());
-        Factory { manifest, make: Arc::new(move |seed| Box::new(Adapter::new(make(), seed))) }
+        Factory { manifest, make: Arc::new(move |seed| Box::new(Adapter::new(make(), seed))), attachment: None }
     }
 
     /// Returns the component's manifest.
@@ -40,6 +43,18 @@ impl ComponentStack {
     pub fn with<C: NetComponent>(mut self, make: impl Fn() -> C + Send + Sync + 'static) -> Self {
         self.factories.push(Factory::new(make));
         self
+    }
+
+    /// Lets the stack carry a value from the builder to the driver. The first factory holds the value.
+    pub(crate) fn attach<T: Any + Send + Sync>(&mut self, value: T) {
+        if let Some(first) = self.factories.first_mut() {
+            first.attachment = Some(Arc::new(value));
+        }
+    }
+
+    /// Returns the attached value, if it has the type `T`.
+    pub(crate) fn attachment<T: Any>(&self) -> Option<&T> {
+        self.factories.iter().find_map(|factory| factory.attachment.as_ref()?.downcast_ref())
     }
 }
 

@@ -115,8 +115,22 @@ impl Changes {
         }
     }
 
+    /// Returns the open query or a new one, for a reader that blocks.
     fn question(&mut self) -> Pending<RunQuery> {
-        self.open.take().unwrap_or_else(|| self.documents.watch_later(&self.collection, self.through))
+        self.open.take().unwrap_or_else(|| {
+            let (node, (call, timeout)) =
+                (self.documents.node(), self.documents.watch_call(&self.collection, self.through));
+            node.may_block().map_or_else(Pending::failed, |()| node.call_later(call, timeout))
+        })
+    }
+
+    /// Returns the answer to the open query or to a new one, for a reader that must not block.
+    fn future_answer(&mut self) -> Pin<Box<dyn Future<Output = Answered> + Send>> {
+        if let Some(open) = self.open.take() {
+            return Box::pin(open.answer());
+        }
+        let (call, timeout) = self.documents.watch_call(&self.collection, self.through);
+        Box::pin(self.documents.node().call_async(call, timeout))
     }
 
     /// Handles the answer to a query.
@@ -129,7 +143,7 @@ impl Changes {
                 self.through = through;
                 return;
             }
-            Err(_) if self.documents.node().handle().has_stopped() => {
+            Err(_) if self.documents.node().has_stopped() => {
                 self.has_ended = true;
                 return;
             }
@@ -191,7 +205,7 @@ impl Stream for AsyncChanges {
             if let Poll::Ready(next) = changes.next_received() {
                 return Poll::Ready(next);
             }
-            let answer = ready!(open.get_or_insert_with(|| Box::pin(changes.question().answer())).as_mut().poll(cx));
+            let answer = ready!(open.get_or_insert_with(|| changes.future_answer()).as_mut().poll(cx));
             *open = None;
             changes.answered(answer);
         }

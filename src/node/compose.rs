@@ -70,7 +70,8 @@ impl Node {
     pub fn stack(&mut self) -> Result<ComponentStack, WiringReport> {
         let mut node = self.take();
         let closures = node.take_closures();
-        node.compose(closures, false).map(|composed| composed.stack)
+        let stack = node.compose(closures, false)?.stack;
+        Ok(node.binding.attach_to(stack))
     }
 
     pub(super) fn take_closures(&mut self) -> Closures {

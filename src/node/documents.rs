@@ -1,8 +1,10 @@
 //! The document store, for the user's threads.
 
+mod futures;
+
+use super::handle::NodeHandle;
 use super::running::Running;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
-use crate::runtime::Pending;
 use crate::service::documents::json;
 use crate::service::documents::query::{Filter, Grouping, Patch, Projection};
 use crate::service::documents::{
@@ -19,7 +21,7 @@ const CHANGES_MAX: u32 = 1000;
 /// Default timeout of a call.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The document store of a running node: see [`Running::documents`].
+/// The document store of a node: see [`Running::documents`] and [`NodeHandle::documents`].
 ///
 /// Set the timeout, the read consistency and the idempotency key before a call:
 /// `documents.timeout(time).key(42).insert(..)`.
@@ -55,12 +57,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// # }
 /// ```
 ///
-/// All functions block until the store answers, at most for the time of [`DocumentsHandle::timeout`]. They are refused in
-/// callbacks, which would wait for themselves. Changes come as an iterator or as a stream for asynchronous programs:
-/// [`DocumentsHandle::changes`].
+/// The functions block until the store answers, at most for the time of [`DocumentsHandle::timeout`]. They are refused in
+/// callbacks, which would wait for themselves, and in the simulator. Each function that makes a single call has a twin
+/// `.._async`, which works on any executor, in tasks of the node and in the simulator. Changes come as an iterator or as
+/// a stream for asynchronous programs: [`DocumentsHandle::changes`].
 #[derive(Clone, Debug)]
 pub struct DocumentsHandle {
-    node: Running,
+    node: NodeHandle,
     timeout: Duration,
     level: Consistency,
     key: Option<IdempotencyKey>,
@@ -105,6 +108,16 @@ impl Running {
     ///
     /// [`Node::has_documents`]: super::Node::has_documents
     pub fn documents(&self) -> DocumentsHandle {
+        self.node_handle().documents()
+    }
+}
+
+impl NodeHandle {
+    /// Returns a handle to the document store. If the node has no store ([`Node::has_documents`]), all calls on the
+    /// handle are refused.
+    ///
+    /// [`Node::has_documents`]: super::Node::has_documents
+    pub fn documents(&self) -> DocumentsHandle {
         DocumentsHandle { node: self.clone(), timeout: TIMEOUT, level: Consistency::Linearizable, key: None }
     }
 }
@@ -117,6 +130,82 @@ fn expected<T>(
     let StoreReadResult { applied, level, value } = got;
     let value = pick(value).ok_or_else(|| DocumentError::refused(StoreError::Unreadable))?;
     Ok(StoreReadResult { applied, level, value })
+}
+
+fn changed(receipt: WriteReceipt<CommandResult>) -> WriteReceipt<bool> {
+    receipt.map(|done| done == CommandResult::Changed(true))
+}
+
+fn all_written(receipt: WriteReceipt<CommandResult>) -> WriteReceipt<Vec<Written>> {
+    receipt.map(|done| match done {
+        CommandResult::Written(written) => written,
+        CommandResult::Changed(_) => Vec::new(),
+    })
+}
+
+fn one_written(receipt: WriteReceipt<Vec<Written>>) -> WriteReceipt<Written> {
+    receipt.map(|mut written| written.pop().unwrap_or_default())
+}
+
+fn updated<T: DeserializeOwned>(receipt: WriteReceipt<Written>) -> Result<WriteReceipt<Option<T>>, DocumentError> {
+    let Written { id, document, .. } = &receipt.value;
+    let value = document.as_ref().map(|it| json::read(it.as_bytes())).transpose().map_err(|error| {
+        DocumentError::Done(format!("'{}' does not fit the type: {error}", id.as_deref().unwrap_or_default()))
+    })?;
+    Ok(receipt.map(|_| value))
+}
+
+fn as_collections(got: StoreReadResult<QueryAnswer>) -> Result<StoreReadResult<StoreStats>, DocumentError> {
+    expected(got, |answer| match answer {
+        QueryAnswer::Collections(value) => Some(value),
+        _ => None,
+    })
+}
+
+fn as_documents(
+    got: StoreReadResult<QueryAnswer>,
+) -> Result<StoreReadResult<Vec<Option<FoundDocument>>>, DocumentError> {
+    expected(got, |answer| match answer {
+        QueryAnswer::Documents(value) => Some(value),
+        _ => None,
+    })
+}
+
+fn as_page(got: StoreReadResult<QueryAnswer>) -> Result<StoreReadResult<DocumentPage>, DocumentError> {
+    expected(got, |answer| match answer {
+        QueryAnswer::Page(value) => Some(value),
+        _ => None,
+    })
+}
+
+fn as_count(got: StoreReadResult<QueryAnswer>) -> Result<StoreReadResult<u64>, DocumentError> {
+    expected(got, |answer| match answer {
+        QueryAnswer::Count(value) => Some(value),
+        _ => None,
+    })
+}
+
+fn as_plan(got: StoreReadResult<QueryAnswer>) -> Result<StoreReadResult<QueryPlan>, DocumentError> {
+    expected(got, |answer| match answer {
+        QueryAnswer::Plan(value) => Some(value),
+        _ => None,
+    })
+}
+
+fn as_changes(got: StoreReadResult<QueryAnswer>) -> Result<StoreReadResult<DocumentChanges>, DocumentError> {
+    expected(got, |answer| match answer {
+        QueryAnswer::Watched(value) => Some(value),
+        _ => None,
+    })
+}
+
+fn as_rows<T: DeserializeOwned>(
+    answer: StoreReadResult<QueryAnswer>,
+) -> Result<StoreReadResult<Vec<T>>, DocumentError> {
+    let QueryAnswer::Rows(text) = &answer.value else { return Err(StoreError::Unreadable.into()) };
+    let rows = json::read(text.as_bytes());
+    let rows = rows.map_err(|error| DocumentError::NotDone(format!("a result does not fit the type: {error}")))?;
+    Ok(answer.map(|_| rows))
 }
 
 impl DocumentsHandle {
@@ -146,14 +235,14 @@ impl DocumentsHandle {
         self.key
     }
 
-    pub(super) fn node(&self) -> &Running {
+    pub(super) fn node(&self) -> &NodeHandle {
         &self.node
     }
 
-    /// Starts a query for changes after an index, without blocking.
-    pub(super) fn watch_later(&self, collection: &str, after: u64) -> Pending<RunQuery> {
+    /// Returns the query for changes after an index, and its timeout.
+    pub(super) fn watch_call(&self, collection: &str, after: u64) -> (RunQuery, Duration) {
         let watch = WatchQuery { collection: Some(collection.into()), after, limit: CHANGES_MAX };
-        self.node.call_later(RunQuery { query: StoreQuery::Watch(watch), level: self.level }, self.timeout)
+        (RunQuery { query: StoreQuery::Watch(watch), level: self.level }, self.timeout)
     }
 
     /// Commits a command and returns its result.
@@ -161,7 +250,12 @@ impl DocumentsHandle {
     /// # Errors
     /// [`DocumentError::effect`] returns whether the command took effect.
     pub(crate) fn commit(&self, command: StoreCommand) -> Result<WriteReceipt<CommandResult>, DocumentError> {
-        self.node.call(RunCommand { command, key: self.key }, self.timeout)
+        self.node.call(self.command_call(command), self.timeout)
+    }
+
+    /// Adds the handle's settings to a command.
+    fn command_call(&self, command: StoreCommand) -> RunCommand {
+        RunCommand { command, key: self.key }
     }
 
     /// Runs a query.
@@ -183,8 +277,7 @@ impl DocumentsHandle {
     // --- collections and indexes ---
 
     fn change(&self, command: StoreCommand) -> Result<WriteReceipt<bool>, DocumentError> {
-        let receipt = self.commit(command)?;
-        Ok(receipt.map(|done| done == CommandResult::Changed(true)))
+        self.commit(command).map(changed)
     }
 
     /// Creates a collection, and returns whether it is new.
@@ -220,10 +313,7 @@ impl DocumentsHandle {
     /// # Errors
     /// Nothing was read.
     pub fn collections(&self) -> Result<StoreReadResult<StoreStats>, DocumentError> {
-        expected(self.query(StoreQuery::Collections)?, |answer| match answer {
-            QueryAnswer::Collections(stats) => Some(stats),
-            _ => None,
-        })
+        as_collections(self.query(StoreQuery::Collections)?)
     }
 
     /// Creates an index, and returns whether it is new. Queries use the index once it is built;
@@ -260,11 +350,7 @@ impl DocumentsHandle {
     /// # Errors
     /// [`DocumentError::Refused`] identifies the write that was refused.
     pub fn batch(&self, batch: WriteBatch) -> Result<WriteReceipt<Vec<Written>>, DocumentError> {
-        let receipt = self.commit(StoreCommand::Write(batch.0))?;
-        Ok(receipt.map(|done| match done {
-            CommandResult::Written(written) => written,
-            CommandResult::Changed(_) => Vec::new(),
-        }))
+        self.commit(StoreCommand::Write(batch.0)).map(all_written)
     }
 
     /// Applies one write.
@@ -272,8 +358,7 @@ impl DocumentsHandle {
     /// # Errors
     /// [`DocumentError::effect`] returns whether the write took effect.
     pub fn write(&self, collection: impl Into<String>, write: Write) -> Result<WriteReceipt<Written>, DocumentError> {
-        let receipt = self.batch(WriteBatch::new().with(collection, write))?;
-        Ok(receipt.map(|mut written| written.pop().unwrap_or_default()))
+        self.batch(WriteBatch::new().with(collection, write)).map(one_written)
     }
 
     /// Stores a new document: any value with fields, for example a struct or `json!({..})`. A document without the
@@ -402,12 +487,7 @@ impl DocumentsHandle {
         collection: impl Into<String>,
         update: FindAndUpdate,
     ) -> Result<WriteReceipt<Option<T>>, DocumentError> {
-        let receipt = self.write(collection, Write::First(Box::new(update)))?;
-        let Written { id, document, .. } = &receipt.value;
-        let value = document.as_ref().map(|it| json::read(it.as_bytes())).transpose().map_err(|error| {
-            DocumentError::Done(format!("'{}' does not fit the type: {error}", id.as_deref().unwrap_or_default()))
-        })?;
-        Ok(receipt.map(|_| value))
+        updated(self.write(collection, Write::First(Box::new(update)))?)
     }
 
     // --- reads ---
@@ -448,10 +528,7 @@ impl DocumentsHandle {
         ids: Vec<String>,
     ) -> Result<StoreReadResult<Vec<Option<FoundDocument>>>, DocumentError> {
         let question = StoreQuery::Get { collection: collection.into(), ids, projection: Projection::default() };
-        expected(self.query(question)?, |answer| match answer {
-            QueryAnswer::Documents(found) => Some(found),
-            _ => None,
-        })
+        as_documents(self.query(question)?)
     }
 
     /// Returns one page of the matching documents. To read the next page, pass this page's cursor to
@@ -465,10 +542,7 @@ impl DocumentsHandle {
         collection: impl Into<String>,
         find: Find,
     ) -> Result<StoreReadResult<DocumentPage>, DocumentError> {
-        expected(self.query(StoreQuery::Find(collection.into(), find))?, |answer| match answer {
-            QueryAnswer::Page(page) => Some(page),
-            _ => None,
-        })
+        as_page(self.query(StoreQuery::Find(collection.into(), find))?)
     }
 
     /// Returns the number of documents that match the filter.
@@ -476,10 +550,7 @@ impl DocumentsHandle {
     /// # Errors
     /// Nothing was read: too many documents would be examined.
     pub fn count(&self, collection: impl Into<String>, filter: Filter) -> Result<StoreReadResult<u64>, DocumentError> {
-        expected(self.query(StoreQuery::Count(collection.into(), Find::matching(filter)))?, |answer| match answer {
-            QueryAnswer::Count(count) => Some(count),
-            _ => None,
-        })
+        as_count(self.query(StoreQuery::Count(collection.into(), Find::matching(filter)))?)
     }
 
     /// Returns the different values at `path` in the matching documents, in ascending order. An array gives its elements.
@@ -494,7 +565,7 @@ impl DocumentsHandle {
         path: impl Into<String>,
         matching: impl Into<Find>,
     ) -> Result<StoreReadResult<Vec<T>>, DocumentError> {
-        self.rows(StoreQuery::Distinct(collection.into(), matching.into(), path.into()))
+        as_rows(self.query(StoreQuery::Distinct(collection.into(), matching.into(), path.into()))?)
     }
 
     /// Groups the matching documents, and returns one value for each group. See [`Grouping`].
@@ -507,15 +578,7 @@ impl DocumentsHandle {
         matching: impl Into<Find>,
         grouping: Grouping,
     ) -> Result<StoreReadResult<Vec<T>>, DocumentError> {
-        self.rows(StoreQuery::Group(collection.into(), matching.into(), grouping))
-    }
-
-    fn rows<T: DeserializeOwned>(&self, query: StoreQuery) -> Result<StoreReadResult<Vec<T>>, DocumentError> {
-        let answer = self.query(query)?;
-        let QueryAnswer::Rows(text) = &answer.value else { return Err(StoreError::Unreadable.into()) };
-        let rows = json::read(text.as_bytes());
-        let rows = rows.map_err(|error| DocumentError::NotDone(format!("a result does not fit the type: {error}")))?;
-        Ok(answer.map(|_| rows))
+        as_rows(self.query(StoreQuery::Group(collection.into(), matching.into(), grouping))?)
     }
 
     /// Returns the query plan: the access path, and how many documents the query examines.
@@ -527,10 +590,7 @@ impl DocumentsHandle {
         collection: impl Into<String>,
         find: Find,
     ) -> Result<StoreReadResult<QueryPlan>, DocumentError> {
-        expected(self.query(StoreQuery::Explain(collection.into(), find))?, |answer| match answer {
-            QueryAnswer::Plan(plan) => Some(plan),
-            _ => None,
-        })
+        as_plan(self.query(StoreQuery::Explain(collection.into(), find))?)
     }
 
     /// Waits for changes after the index `after`, in one collection or, with `None`, in all collections. The answer
@@ -544,9 +604,6 @@ impl DocumentsHandle {
         after: u64,
     ) -> Result<StoreReadResult<DocumentChanges>, DocumentError> {
         let watch = WatchQuery { collection: collection.map(str::to_string), after, limit: CHANGES_MAX };
-        expected(self.query(StoreQuery::Watch(watch))?, |answer| match answer {
-            QueryAnswer::Watched(watched) => Some(watched),
-            _ => None,
-        })
+        as_changes(self.query(StoreQuery::Watch(watch))?)
     }
 }

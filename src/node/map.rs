@@ -1,5 +1,6 @@
 //! The replicated map and its log, for the user's threads.
 
+use super::handle::NodeHandle;
 use super::running::Running;
 use crate::error::CallError;
 use crate::id::NodeId;
@@ -12,8 +13,13 @@ use std::time::Duration;
 
 /// How long a caller waits for the status of the log. The replica reads it from memory.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of changes in one answer.
+const CHANGES_MAX: u32 = 1000;
 
-/// The replicated map of a running node: see [`Running::map`].
+/// The replicated map of a node: see [`Running::map`] and [`NodeHandle::map`].
+///
+/// Each blocking function has a twin `.._async`, whose future works on any executor, in tasks of the node and in the
+/// simulator. The futures own their arguments, and do nothing until they are polled.
 ///
 /// ```no_run
 /// use nodewright::Node;
@@ -32,13 +38,20 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// ```
 #[derive(Clone, Debug)]
 pub struct MapHandle {
-    node: Running,
+    pub(super) node: NodeHandle,
+}
+
+impl NodeHandle {
+    /// Returns a handle to the replicated map. If the node has no replicated log, all calls on the handle are refused.
+    pub fn map(&self) -> MapHandle {
+        MapHandle { node: self.clone() }
+    }
 }
 
 impl Running {
     /// Returns a handle to the replicated map. If the node has no replicated log, all calls on the handle are refused.
     pub fn map(&self) -> MapHandle {
-        MapHandle { node: self.clone() }
+        self.node_handle().map()
     }
 
     /// Returns this node's view of the replicated log: the leader, the applied index and the members.
@@ -136,7 +149,90 @@ impl MapHandle {
     /// # Errors
     /// `TimedOut`: no change arrived before the timeout.
     pub fn watch(&self, prefix: impl Into<Bytes>, after: u64, timeout: Duration) -> Result<MapChanges, CallError> {
-        let watch = Watch { prefix: prefix.into(), after, limit: 1000 };
+        let watch = Watch { prefix: prefix.into(), after, limit: CHANGES_MAX };
         self.node.call(watch, timeout).map(|got| got.value)
+    }
+}
+
+/// The asynchronous twins.
+impl MapHandle {
+    /// As [`MapHandle::commit`], without blocking.
+    ///
+    /// # Errors
+    /// As [`MapHandle::commit`].
+    pub fn commit_async(
+        &self,
+        transaction: Transaction,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<TxnOutcome, CallError>> + Send + use<> {
+        self.node.call_async(Commit { transaction, key: None }, timeout)
+    }
+
+    /// As [`MapHandle::commit_with_key`], without blocking.
+    ///
+    /// # Errors
+    /// As [`MapHandle::commit_with_key`].
+    pub fn commit_with_key_async(
+        &self,
+        key: IdempotencyKey,
+        transaction: Transaction,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<TxnOutcome, CallError>> + Send + use<> {
+        self.node.call_async(Commit { transaction, key: Some(key) }, timeout)
+    }
+
+    /// As [`MapHandle::get`], without blocking.
+    ///
+    /// # Errors
+    /// As [`MapHandle::get`].
+    pub fn get_async<K: Into<Bytes>>(
+        &self,
+        key: K,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Option<KeyValue>, CallError>> + Send + use<K> {
+        let got = self.get_all_async(vec![key.into()], Consistency::Linearizable, timeout);
+        async move { Ok(got.await?.value.pop().flatten()) }
+    }
+
+    /// As [`MapHandle::get_all`], without blocking.
+    ///
+    /// # Errors
+    /// As [`MapHandle::get_all`].
+    pub fn get_all_async(
+        &self,
+        keys: Vec<Bytes>,
+        level: Consistency,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<ReadResult<Vec<Option<KeyValue>>>, CallError>> + Send + use<> {
+        self.node.call_async(Get { keys, level }, timeout)
+    }
+
+    /// As [`MapHandle::list`], without blocking.
+    ///
+    /// # Errors
+    /// As [`MapHandle::list`].
+    pub fn list_async<K: Into<Bytes>>(
+        &self,
+        prefix: K,
+        after: Option<Bytes>,
+        limit: u32,
+        level: Consistency,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<ReadResult<KeyPage>, CallError>> + Send + use<K> {
+        self.node.call_async(List { prefix: prefix.into(), after, limit, level }, timeout)
+    }
+
+    /// As [`MapHandle::watch`], without blocking.
+    ///
+    /// # Errors
+    /// As [`MapHandle::watch`].
+    pub fn watch_async<K: Into<Bytes>>(
+        &self,
+        prefix: K,
+        after: u64,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<MapChanges, CallError>> + Send + use<K> {
+        let got = self.node.call_async(Watch { prefix: prefix.into(), after, limit: CHANGES_MAX }, timeout);
+        async move { Ok(got.await?.value) }
     }
 }

@@ -47,6 +47,7 @@ mod document_iter;
 #[cfg(feature = "documents")]
 mod documents;
 mod error;
+mod handle;
 #[cfg(feature = "http")]
 mod http;
 #[cfg(feature = "replicated_log")]
@@ -102,6 +103,7 @@ pub use document_iter::{DocumentIter, WriteProgress};
 #[cfg(feature = "documents")]
 pub use documents::{DocumentsHandle, WriteBatch};
 pub use error::{SendError, StartError};
+pub use handle::NodeHandle;
 pub use join::{Join, NodeError};
 #[cfg(feature = "replicated_log")]
 pub use map::MapHandle;

@@ -23,6 +23,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub struct BoundNode {
     prepared: runtime::BoundRuntime,
     composed: ComposedNode,
+    binding: super::handle::HandleBinding,
     name: String,
     /// Where clients reach the node's services, to be filled in.
     reached_at: std::sync::Arc<std::sync::OnceLock<String>>,
@@ -85,6 +86,7 @@ impl Node {
         Ok(BoundNode {
             prepared,
             composed,
+            binding: self.binding,
             name: self.name,
             reached_at,
             #[cfg(feature = "pages")]
@@ -130,11 +132,13 @@ impl BoundNode {
     pub fn start(self) -> Result<Running, StartError> {
         let _ = self.reached_at.set(self.local_addr().to_string()); // unless it was advertised
         let ComposedNode { plan, shared, stats, clocks, .. } = self.composed;
-        let handle = self.prepared.start().map_err(|why| refused(&self.name, why))?;
+        let handle = self.prepared.start_with(|caller| self.binding.to_threads(caller));
+        let handle = handle.map_err(|why| refused(&self.name, why))?;
         stats.started(handle.clone());
         shared.windows.open_first(handle.incarnation());
         let node = Arc::new(StartedNode {
             handle,
+            node_handle: self.binding.handle(),
             shared,
             plan,
             stats,

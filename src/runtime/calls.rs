@@ -17,8 +17,15 @@ pub struct Pending<Q> {
 }
 
 impl<Q: Call> Pending<Q> {
-    pub(super) fn new(answered: flume::Receiver<CallResult>) -> Self {
+    pub(crate) fn new(answered: flume::Receiver<CallResult>) -> Self {
         Pending { answered, call: PhantomData }
+    }
+
+    /// A call that has failed before it was sent.
+    pub(crate) fn failed(why: CallError) -> Self {
+        let (answer, answered) = flume::bounded(1);
+        let _ = answer.try_send(Err(why));
+        Pending::new(answered)
     }
 
     /// Blocks the thread until the answer arrives: at the latest

@@ -2,15 +2,16 @@
 
 use super::active_incarnation::ActiveIncarnation;
 use super::calls::{CallResult, Pending};
+use super::clock::NodeClock;
 use super::counters::NodeCounters;
 use super::dead_letters::DeadLetter;
 use super::mailbox::ComponentGuard;
-use super::node::{ExitReason, NodeShared, SupervisorEvent};
+use super::node::{ExitReason, NodePhase, NodeShared, SupervisorEvent};
 use super::pool::on_worker;
 use crate::codec::Batch;
 use crate::component::{
-    AnyCall, Call, ComponentName, Erased, ErasedInput, Inspection, ReplyTo, RequestNumber, RequestState, SLACK, Target,
-    description,
+    AnyCall, BoxedTask, Call, ComponentName, Erased, ErasedInput, Inspection, ReplyTo, RequestNumber, RequestState,
+    SLACK, Target, TaskLimit, description,
 };
 use crate::error::CallError;
 use crate::event::{AnyEvent, EventType};
@@ -19,7 +20,7 @@ use crate::time::Time;
 use crate::transport::Links;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,12 @@ pub struct Stopped;
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same timeout on a thread that runs a component. That component cannot answer while its thread waits.
 const DESCRIBE_HERE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The first and the longest pause of a future that waits for room in a mailbox, or for the end of a restart.
+const RETRY_MIN: Duration = Duration::from_millis(1);
+const RETRY_MAX: Duration = Duration::from_millis(50);
+/// Longer sleeps mean "for ever", and would overflow the platform's clock.
+const SLEEP_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// A handle to a running node, for the user's threads. Clones refer to the same node. The node keeps running
 /// when all handles are dropped; use [`Handle::stop`] to stop it.
@@ -70,6 +77,7 @@ impl Handle {
     ///
     /// # Errors
     /// [`Stopped`].
+    #[cfg(any(test, feature = "lab"))]
     pub fn send_input(&self, to: Kind, item: ErasedInput) -> Result<(), Stopped> {
         let live = self.node().current()?;
         match live.index(to) {
@@ -154,25 +162,7 @@ impl Handle {
         (timeout, slack): (Duration, Duration),
         item: impl FnOnce(ReplyTo) -> ErasedInput,
     ) -> flume::Receiver<CallResult> {
-        let node = self.node();
-        let (token, answered, sooner) = node.calls.open(node.clock.now(), timeout, slack);
-        if sooner {
-            node.notify(SupervisorEvent::Deadline);
-        }
-        let refusal = match node.current() {
-            Err(Stopped) => Some(CallError::Stopping),
-            Ok(live) if live.index(to).is_none() => {
-                Some(CallError::Refused("this node has no such component".to_owned()))
-            }
-            Ok(_) => self
-                .send_input(to, item(ReplyTo { component: ReplyTo::USER, token }))
-                .err()
-                .map(|_| CallError::Stopping),
-        };
-        if let Some(refusal) = refusal {
-            node.calls.answer(token, Err(refusal));
-        }
-        answered
+        place(self.node(), to, (timeout, slack), item)
     }
 
     /// Subscribes to an event type. Retained events arrive first. Up to 1,024 events are queued; then the oldest
@@ -309,10 +299,144 @@ impl Handle {
     }
 }
 
+/// Opens a call and sends it. Blocks like [`Handle::send_input`].
+fn place(
+    node: &NodeShared,
+    to: Kind,
+    (timeout, slack): (Duration, Duration),
+    item: impl FnOnce(ReplyTo) -> ErasedInput,
+) -> flume::Receiver<CallResult> {
+    let (reply_to, answered) = open(node, timeout, slack);
+    let sent = node.current().map_err(|Stopped| CallError::Stopping).and_then(|live| {
+        let to = live.index(to).ok_or_else(no_such_component)?;
+        live.mailboxes[to].room();
+        live.hand(to, item(reply_to));
+        Ok(())
+    });
+    if let Err(refusal) = sent {
+        node.calls.answer(reply_to.token, Err(refusal));
+    }
+    answered
+}
+
+fn open(node: &NodeShared, timeout: Duration, slack: Duration) -> (ReplyTo, flume::Receiver<CallResult>) {
+    let (token, answered, sooner) = node.calls.open(node.clock.now(), timeout, slack);
+    if sooner {
+        node.notify(SupervisorEvent::Deadline);
+    }
+    (ReplyTo { component: ReplyTo::USER, token }, answered)
+}
+
+fn no_such_component() -> CallError {
+    CallError::Refused("this node has no such component".to_owned())
+}
+
+/// Calls a node without keeping it alive, so that the node's own callbacks and tasks can hold it.
+pub(crate) struct Caller {
+    node: Weak<NodeShared>,
+    name: Arc<str>,
+    components: Vec<Kind>,
+    clock: NodeClock,
+    tasks: TaskLimit,
+}
+
+impl Caller {
+    pub(super) fn new(node: &Arc<NodeShared>) -> Self {
+        Caller {
+            node: Arc::downgrade(node),
+            name: node.options.name.clone(),
+            components: node.stack.factories.iter().map(|factory| factory.manifest().kind()).collect(),
+            clock: node.clock,
+            tasks: TaskLimit::default(),
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) fn has(&self, component: Kind) -> bool {
+        self.components.contains(&component)
+    }
+
+    /// Whether the node has stopped for good.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.node.upgrade().is_none_or(|node| matches!(node.now(), NodePhase::Stopped))
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        self.clock.now()
+    }
+
+    pub(crate) fn spawn(&self, task: BoxedTask) -> Result<(), CallError> {
+        self.node.upgrade().ok_or(CallError::Stopping)?.tasks.spawn(&self.name, self.tasks.admit(task)?)
+    }
+
+    pub(crate) async fn sleep(time: Duration) {
+        futures_timer::Delay::new(time.min(SLEEP_MAX)).await;
+    }
+
+    /// As [`Handle::call`].
+    pub(crate) fn call<Q: Call>(&self, call: Q, timeout: Duration) -> Result<Q::Reply, Q::Error> {
+        may_wait()?;
+        self.call_later(call, timeout).wait()
+    }
+
+    /// As [`Handle::call_later`].
+    pub(crate) fn call_later<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
+        let Some(node) = self.node.upgrade() else { return Pending::failed(CallError::Stopping) };
+        let (call, deadline) = (AnyCall::new(call), self.now() + timeout);
+        let to = call.to();
+        Pending::new(place(&node, to, (timeout, SLACK), |reply_to| ErasedInput::Call { call, reply_to, deadline }))
+    }
+
+    /// Sends a call as soon as the node runs and the mailbox has room. Never blocks the thread.
+    pub(crate) async fn call_when_free<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
+        let (mut call, deadline) = (AnyCall::new(call), self.now() + timeout);
+        let (mut left, mut pause) = (timeout, RETRY_MIN);
+        loop {
+            call = match self.try_send(call, left, deadline) {
+                Ok(pending) => return pending,
+                Err(call) => call,
+            };
+            Caller::sleep(pause.min(left)).await;
+            (left, pause) = (deadline.since(self.now()), (2 * pause).min(RETRY_MAX));
+            if left.is_zero() {
+                return Pending::failed(CallError::NotReady);
+            }
+        }
+    }
+
+    /// Returns the call if sending it would block.
+    fn try_send<Q: Call>(&self, call: AnyCall, timeout: Duration, deadline: Time) -> Result<Pending<Q>, AnyCall> {
+        let Some(node) = self.node.upgrade() else { return Ok(Pending::failed(CallError::Stopping)) };
+        // Opened before the phase is read: a node that stops later then finds the call, and ends it.
+        let (reply_to, answered) = open(&node, timeout, SLACK);
+        let refuse = |why| node.calls.answer(reply_to.token, Err(why));
+        match node.now() {
+            NodePhase::Running(live) => match live.index(call.to()) {
+                Some(to) if live.mailboxes[to].is_full() => {
+                    refuse(CallError::NotReady);
+                    return Err(call);
+                }
+                Some(to) => live.hand(to, ErasedInput::Call { call, reply_to, deadline }),
+                None => _ = refuse(no_such_component()),
+            },
+            NodePhase::Between => {
+                refuse(CallError::NotReady);
+                return Err(call);
+            }
+            NodePhase::Stopped => _ = refuse(CallError::Stopping),
+        }
+        Ok(Pending::new(answered))
+    }
+}
+
 /// Refuses to wait on a thread that runs a component.
 fn may_wait() -> Result<(), CallError> {
     if ComponentGuard::here() {
-        let why = "a component or callback cannot wait for an answer: take it later, or on another thread";
+        let why = "a component, callback or task cannot wait for an answer: take it later, or on another thread, \
+                   or await the function's `_async` twin in `NodeHandle::spawn`";
         return Err(CallError::Refused(why.to_owned()));
     }
     Ok(())

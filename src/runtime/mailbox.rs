@@ -84,9 +84,9 @@ impl ComponentGuard {
         ComponentGuard
     }
 
-    /// Whether the current thread is running a component.
+    /// Whether the current thread is running a component, or the user's tasks. Such a thread must not wait.
     pub(super) fn here() -> bool {
-        DEPTH.get() > 0
+        DEPTH.get() > 0 || super::tasks::on_task_thread()
     }
 }
 
@@ -195,7 +195,7 @@ impl Mailbox {
         }
     }
 
-    fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.pending() >= EDGE_ITEMS_MAX || self.bytes.load(Ordering::SeqCst) >= EDGE_BYTES_MAX
     }
 

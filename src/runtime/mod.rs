@@ -41,6 +41,7 @@ mod recorder;
 mod request_totals;
 mod streams;
 mod supervisor;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -60,6 +61,7 @@ use crate::id::{Incarnation, Kind, NodeId};
 use crate::time::Time;
 use crate::transport::{self, Links, PeerAddr};
 use clock::NodeClock;
+pub(crate) use handle::Caller;
 use incarnation_number::IncarnationCounter;
 use node::NodeShared;
 use recorder::TraceRecorder;
@@ -226,7 +228,13 @@ impl BoundRuntime {
     ///
     /// # Errors
     /// See [`RuntimeStartError`].
+    #[cfg(any(test, feature = "lab"))]
     pub fn start(self) -> Result<Handle, RuntimeStartError> {
+        self.start_with(drop)
+    }
+
+    /// Starts the node. `announce` gets the way to call the node before any component runs.
+    pub(crate) fn start_with(self, announce: impl FnOnce(Caller)) -> Result<Handle, RuntimeStartError> {
         if cfg!(panic = "abort") {
             log::warn!(
                 target: "nodewright::runtime",
@@ -237,6 +245,7 @@ impl BoundRuntime {
         let name = options.name.clone();
         let (node, notices) = NodeShared::new(stack, options, &first).map_err(RuntimeStartError::Thread)?;
         let node = Arc::new(node);
+        announce(Caller::new(&node));
         let supervisor = Supervisor::new(node.clone(), notices, incarnation_counter);
         let (started, outcome) = flume::bounded(1);
         let (end, ended) = flume::bounded(0);
@@ -245,7 +254,7 @@ impl BoundRuntime {
             drop(end);
             result
         });
-        let thread = thread.map_err(RuntimeStartError::Thread)?;
+        let thread = thread.inspect_err(|_| node.tasks.stop()).map_err(RuntimeStartError::Thread)?;
         let handle = Handle::new(node, ended, thread);
         match outcome.recv() {
             Ok(Ok(())) => Ok(handle),

@@ -10,6 +10,7 @@ use super::event_bus::EventBus;
 use super::mailbox::ComponentGuard;
 use super::pool::Pool;
 use super::recorder::TraceRecorder;
+use super::tasks::Tasks;
 use super::{FirstStart, RuntimeOptions, Stopped};
 use crate::component::{ComponentName, ComponentStack, DiskDone, DiskOp, Manifest, Token};
 use crate::error::Fault;
@@ -67,6 +68,7 @@ pub(super) struct NodeShared {
     pub(super) event_bus: EventBus,
     pub(super) recorder: Option<Arc<TraceRecorder>>,
     pub(super) calls: Calls,
+    pub(super) tasks: Tasks,
     /// For jobs of components without threads of their own.
     pool: Pool,
     /// For jobs of components with threads of their own, by index in the stack.
@@ -123,6 +125,7 @@ impl NodeShared {
             event_bus: EventBus::default(),
             recorder: first.recorder.clone(),
             calls: Calls::default(),
+            tasks: Tasks::default(),
             pool,
             own_pools,
             disk,
@@ -136,7 +139,7 @@ impl NodeShared {
         Ok((node, notices))
     }
 
-    fn now(&self) -> NodePhase {
+    pub(super) fn now(&self) -> NodePhase {
         self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

@@ -115,6 +115,7 @@ impl Supervisor {
         self.node.calls.end(&CallError::PeerGone("the node stopped".into()));
         self.node.event_bus.close();
         self.node.watchers.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.node.tasks.stop();
         self.node.stop_pools();
         if let Some(recorder) = &self.node.recorder {
             recorder.end();

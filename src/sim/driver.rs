@@ -33,7 +33,7 @@ impl World {
     /// Handles the next event.
     pub(super) fn step(&mut self) {
         let Some((at, number, event)) = self.queue.pop() else { return };
-        self.now = self.now.max(at);
+        self.set_time(self.now.max(at));
         self.trace.mix(at.0 ^ number);
         let target = match &event {
             SimEvent::Run { node, run, .. }
@@ -58,6 +58,7 @@ impl World {
             }
         }
         self.happen(event);
+        self.take_orders();
     }
 
     fn happen(&mut self, event: SimEvent) {
@@ -102,6 +103,7 @@ impl World {
             SimEvent::DiskRoom { node, full } => self.disk_has_room(node as usize, full),
             SimEvent::Unpartition { partition } => self.unpartition(partition),
             SimEvent::Chaos { class, phase } => self.strike(class, phase),
+            SimEvent::Task(event) => self.task_event(event),
             SimEvent::Doom { node, .. } => {
                 if self.nodes[node as usize].doom.is_some() {
                     self.crash(super::NodeIndex(node as usize));
@@ -117,6 +119,7 @@ impl World {
         let node = &mut self.nodes[at];
         node.incarnation_number = at_least.max(node.incarnation_number + 1);
         node.up = true;
+        node.dead = false;
         node.started_at = self.now;
         node.storage.snapshot();
         node.sides = sides;
@@ -254,6 +257,8 @@ impl World {
                 self.end_memory(at);
                 if let Fault::Broken(_) = fault {
                     self.restart_after_failure(at);
+                } else {
+                    self.end_process(at);
                 }
             }
         }
@@ -269,6 +274,8 @@ impl World {
             let (rest, run) = (REST * (1 << node.fallen.len()), node.run);
             let start = SimEvent::Start { node: at as u16, run, at_least: 0, kept: SurvivingDisk::All };
             self.queue.plan(self.now + rest, start);
+        } else {
+            self.end_process(at);
         }
     }
 

@@ -29,6 +29,7 @@ impl World {
             self.trace.push(self.now, incarnation, SimTraceEvent::Crashed);
             self.count("crashes");
             self.end_memory(node.0);
+            self.end_process(node.0);
             self.crash_disk(node.0);
             if let Some(restart) = planned {
                 self.plan_restart(node, restart);
@@ -75,6 +76,7 @@ impl World {
         let incarnation = self.nodes[node.0].incarnation();
         self.trace.push(self.now, incarnation, SimTraceEvent::Stopped);
         self.end_memory(node.0);
+        self.end_process(node.0);
         for peer in 0..self.nodes.len() {
             if self.nodes[peer].up
                 && self.nodes[peer].sides[node.0].as_ref().is_some_and(|s| s.link.peer() == Some(incarnation))
@@ -138,6 +140,7 @@ impl World {
             self.queue.plan(self.now, event);
         }
         self.trace.push(self.now, incarnation, SimTraceEvent::Resumed);
+        self.tasks.resume(node.0);
         self.connect_all(node.0);
     }
 
@@ -203,6 +206,7 @@ impl World {
             }
         }
         self.trace.push(self.now, incarnation, SimTraceEvent::Jumped(nanos));
+        self.clock_jumped(node.0);
         self.count("clock jumps");
         for peer in 0..self.nodes.len() {
             if self.nodes[node.0].up {
@@ -268,6 +272,7 @@ impl World {
 
     pub(super) fn end_memory(&mut self, at: usize) {
         let id = self.nodes[at].id;
+        self.end_calls_of_handles(at);
         self.nodes[at].lose_memory();
         for peer in 0..self.nodes.len() {
             self.network.forget_connecting(at, peer);

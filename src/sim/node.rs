@@ -80,6 +80,8 @@ pub(super) struct SimNode {
     /// Incremented whenever an incarnation ends, to invalidate its scheduled events.
     pub(super) run: u32,
     pub(super) up: bool,
+    /// Whether the process has ended, and not only an incarnation that the supervisor replaces.
+    pub(super) dead: bool,
     pub(super) started_at: Time,
     pub(super) paused: bool,
     pub(super) pauses: u32,
@@ -123,6 +125,7 @@ impl SimNode {
             incarnation_number: 0,
             run: 0,
             up: false,
+            dead: false,
             started_at: Time::ZERO,
             paused: false,
             pauses: 0,

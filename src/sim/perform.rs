@@ -201,7 +201,11 @@ impl World {
     pub(super) fn answered(&mut self, node: usize, reply_to: ReplyTo, value: Result<Erased, CallError>) {
         if reply_to.component == ReplyTo::USER {
             self.trace.note_answer(self.now, self.nodes[node].incarnation(), value.as_ref().err());
-            self.nodes[node].answers.insert(reply_to.token.0, value);
+            if self.tasks.is_open(reply_to.token.0) {
+                self.tasks.answer(reply_to.token.0, value);
+            } else {
+                self.nodes[node].answers.insert(reply_to.token.0, value);
+            }
         } else {
             self.hand_to(node, reply_to.component, ErasedInput::Reply { token: reply_to.token, value });
         }

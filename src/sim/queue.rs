@@ -45,6 +45,20 @@ pub(super) enum SimEvent {
     Chaos { class: u8, phase: u32 },
     /// Crashes a node that should crash between two effects but has produced none.
     Doom { node: u16, run: u32 },
+    /// Something happens to a future.
+    Task(TaskEvent),
+}
+
+/// An event for a future. It belongs to no incarnation.
+pub(super) enum TaskEvent {
+    /// The task with this number is polled.
+    Poll(u64),
+    /// The sleep with this number ends.
+    SleepEnds(u64),
+    /// The call with this token is refused, because its node was down.
+    Refusal(u64),
+    /// The call with this token has had no answer within its timeout.
+    Timeout(u64, std::time::Duration),
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

@@ -6,6 +6,7 @@ use super::node::{CellBody, SimNode};
 use super::queue::EventQueue;
 use super::recorder::EffectRecorder;
 use super::simulated_user::APP;
+use super::tasks::Tasks;
 use super::trace::{SimTrace, SimTraceEvent};
 use crate::codec::BatchBuilder;
 use crate::component::call::outcome;
@@ -77,6 +78,7 @@ pub struct World {
     pub(super) counts: EventCounts,
     pub(super) started: bool,
     pub(super) ready_when: Option<ReadyCheck>,
+    pub(super) tasks: Tasks,
     next_token: u64,
 }
 
@@ -98,6 +100,7 @@ impl World {
             counts: EventCounts::new(),
             started: false,
             ready_when: None,
+            tasks: Tasks::default(),
             next_token: 0,
         };
         if SHOWS_MESSAGES.get() {
@@ -337,7 +340,7 @@ impl World {
         while self.queue.next_at().is_some_and(|at| at <= end) {
             self.step();
         }
-        self.now = end;
+        self.set_time(end);
     }
 
     /// Runs the world until `done` returns true, for at most `limit`. Returns the last result of `done`.
@@ -349,7 +352,7 @@ impl World {
                 return true;
             }
             if self.queue.next_at().is_none_or(|at| at > end) {
-                self.now = end;
+                self.set_time(end);
                 return done(self);
             }
             self.step();
@@ -497,6 +500,7 @@ impl World {
         for factory in &node.stack.factories {
             self.trace.name_kind(factory.manifest().name);
         }
+        self.tasks.add_node(name, &node.stack);
         self.nodes.push(node);
         self.network.grow(self.nodes.len());
         for node in &mut self.nodes {
@@ -505,14 +509,15 @@ impl World {
         NodeIndex(self.nodes.len() - 1)
     }
 
+    /// Starts the nodes once. Then takes the orders of handles, so that they precede the test's next action.
     pub(super) fn ensure_started(&mut self) {
-        if self.started {
-            return;
+        if !self.started {
+            self.started = true;
+            for node in 0..self.nodes.len() {
+                self.start_incarnation(node, 0);
+            }
         }
-        self.started = true;
-        for node in 0..self.nodes.len() {
-            self.start_incarnation(node, 0);
-        }
+        self.take_orders();
     }
 
     pub(super) fn app(&mut self, node: NodeIndex) -> Option<&mut super::simulated_user::SimulatedUser> {

@@ -23,6 +23,7 @@ pub use pages::Pages;
 use limits::Limits;
 
 use super::callbacks::Callbacks;
+use super::handle::{HandleBinding, NodeHandle};
 use super::sender::NodeSender;
 use super::services::Handlers;
 use crate::component::{Manifest, RequestedComponent, WiringFault};
@@ -111,6 +112,7 @@ pub struct Node {
     pub(in crate::node) own: Vec<RequestedComponent>,
     pub(in crate::node) callbacks: Callbacks,
     pub(in crate::node) sender: NodeSender,
+    pub(in crate::node) binding: HandleBinding,
     pub(in crate::node) handlers: Handlers,
     pub(in crate::node) limits: Limits,
     /// Where clients reach the node's services, as soon as its port is known.
@@ -193,6 +195,7 @@ impl Node {
             own: Vec::new(),
             callbacks: Callbacks::default(),
             sender: NodeSender::default(),
+            binding: HandleBinding::default(),
             handlers: Handlers::default(),
             limits: Limits::default(),
             reached_at: Arc::default(),
@@ -226,6 +229,11 @@ impl Node {
     /// Returns the node's name.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Returns a handle for the node's callbacks. It works from the node's start on, on threads and in the simulator.
+    pub fn handle(&self) -> NodeHandle {
+        self.binding.handle()
     }
 
     /// Sets the node's id. By default, the id is derived from the name. Ids are totally ordered, and two nodes with

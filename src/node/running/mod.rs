@@ -11,6 +11,7 @@ pub use sending::MESSAGE_BYTES_MAX;
 pub(super) use sending::{SendRoute, append, encode};
 
 use super::callback_host::NodeState;
+use super::handle::{NodeHandle, missing};
 use super::stats::StatsCollector;
 use crate::component::{ComponentName, Inspection, Peer, Plan, Target};
 use crate::error::CallError;
@@ -46,6 +47,7 @@ pub struct Running {
 /// State shared by all clones of a [`Running`].
 pub(super) struct StartedNode {
     pub(in crate::node) handle: Handle,
+    pub(in crate::node) node_handle: NodeHandle,
     pub(in crate::node) shared: Arc<NodeState>,
     pub(in crate::node) plan: Plan,
     pub(in crate::node) stats: StatsCollector,
@@ -58,19 +60,12 @@ pub(super) struct StartedNode {
 impl Running {
     /// Refuses a call to a component that the node does not have, and names the builder call that adds it.
     pub(in crate::node) fn requires(&self, component: &str) -> Result<(), CallError> {
-        if self.plan().component(component).is_some() {
-            return Ok(());
-        }
-        let builder_call = match component {
-            "replicated_log" | "replicated_map" => ".has_replicated_log(\"data\")",
-            "documents" => ".has_documents(\"data\")",
-            "ring" => ".has_ring(\"data\")",
-            "steganography" => ".has_steganography(..)",
-            "overview" => ".has_overview()",
-            "election" => ".has_election(RankBy::Id)",
-            _ => ".has_component(..)",
-        };
-        Err(CallError::Refused(format!("this node has no {component}: add it with {builder_call}")))
+        self.plan().component(component).map(|_| ()).ok_or_else(|| missing(component))
+    }
+
+    /// Returns the handle with which the same code runs on this node and on a simulated one.
+    pub fn node_handle(&self) -> NodeHandle {
+        self.node.node_handle.clone()
     }
 
     /// Returns the node's components and the reason why each is included.

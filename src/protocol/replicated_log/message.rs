@@ -90,6 +90,7 @@ impl LogMessage {
 
 /// A command that is done: durable on a majority, applied here.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(unnameable_types, reason = "users reach it only through the signal of the map's component")]
 pub struct ProposalReply {
     /// Term of the leader that appended the command.
     pub term: u64,
@@ -103,6 +104,7 @@ pub struct ProposalReply {
 
 /// A query's answer.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[allow(unnameable_types, reason = "users reach it only through the signal of the map's component")]
 pub struct QueryReply {
     /// The index of the state that answered.
     pub applied: u64,

@@ -94,6 +94,7 @@ pub struct ReadResult<T> {
 }
 
 /// Answers of the log, with the caller that waits for each of them.
+#[allow(unnameable_types, reason = "users call the component, but never see its signals")]
 pub enum Signal {
     /// A proposal is done or failed.
     Committed(Reply<Commit>, Result<ProposalReply, CallError>),

@@ -1,0 +1,256 @@
+//! One handle for calls, time and tasks, which works on threads and in the simulator.
+
+use crate::component::{AnyCall, BoxedTask, Call, ComponentStack, NetComponent, TaskLimit};
+use crate::error::CallError;
+use crate::id::Kind;
+use crate::runtime::{Caller, Pending};
+use crate::sim::{NodeIndex, Port, PortWanted, World};
+use crate::time::Time;
+use std::fmt;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+/// Calls the components of one node, tells its time and runs tasks on it. Code that uses only this handle runs
+/// unchanged on threads and in the [simulator](crate::sim).
+///
+/// | from | for |
+/// |---|---|
+/// | [`Running::node_handle`](crate::Running::node_handle) | a running node |
+/// | [`Node::handle`](crate::Node::handle) | callbacks, which are written before the node starts |
+/// | [`World::handle`] | a simulated node |
+///
+/// The futures work on any executor. They never block its thread, and do nothing until they are polled. If you drop a
+/// future after its first poll, its call may still take effect. In the simulator, they progress while the world runs:
+/// see [`World::block_on`].
+///
+/// Clones refer to the same node. A handle does not keep its node alive.
+#[derive(Clone)]
+pub struct NodeHandle {
+    slot: Arc<Slot>,
+}
+
+#[derive(Default)]
+struct Slot {
+    driver: OnceLock<Driver>,
+    /// Tasks that were spawned before the start. `None` if no start can follow.
+    early: Mutex<Option<(TaskLimit, Vec<BoxedTask>)>>,
+}
+
+enum Driver {
+    Threads(Caller),
+    Simulated(Arc<Port>),
+}
+
+impl Driver {
+    fn spawn(&self, task: BoxedTask) -> Result<(), CallError> {
+        match self {
+            Driver::Threads(caller) => caller.spawn(task),
+            Driver::Simulated(port) => port.spawn(task),
+        }
+    }
+}
+
+impl NodeHandle {
+    /// Calls a component and blocks until it answers: at most for `timeout` and [`SLACK`](crate::component::SLACK).
+    ///
+    /// # Errors
+    /// The component's error, or any [`CallError`]. Callbacks, tasks and the simulator cannot block, and get
+    /// [`CallError::Refused`]: use [`NodeHandle::call_async`] there.
+    pub fn call<Q: Call>(&self, call: Q, timeout: Duration) -> Result<Q::Reply, Q::Error> {
+        match self.driver_of::<Q>()? {
+            Driver::Threads(caller) => caller.call(call, timeout),
+            Driver::Simulated(_) => Err(cannot_block().into()),
+        }
+    }
+
+    /// Sends a call at once, and returns its future answer. The call goes on if you drop the result.
+    ///
+    /// Outside of callbacks and tasks, this blocks while the component has 1,024 unhandled inputs or the node restarts.
+    /// In the simulator, use [`Pending::answer`] or [`Pending::try_take`]: a blocked thread cannot run the world.
+    pub fn call_later<Q: Call>(&self, call: Q, timeout: Duration) -> Pending<Q> {
+        match self.driver_of::<Q>() {
+            Ok(Driver::Threads(caller)) => caller.call_later(call, timeout),
+            Ok(Driver::Simulated(port)) => Pending::new(port.call(AnyCall::new(call), timeout)),
+            Err(why) => Pending::failed(why),
+        }
+    }
+
+    /// Calls a component without blocking the thread. `timeout` counts from the first poll.
+    ///
+    /// # Errors
+    /// The component's error, or any [`CallError`]. [`CallError::NotReady`] if the component was overloaded or the
+    /// node was restarting for the whole `timeout`, or if the node has not started yet.
+    pub fn call_async<Q: Call>(
+        &self,
+        call: Q,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Q::Reply, Q::Error>> + Send + use<Q> {
+        let this = self.clone();
+        async move {
+            let pending = match this.driver_of::<Q>() {
+                Ok(Driver::Threads(caller)) => caller.call_when_free(call, timeout).await,
+                _ => this.call_later(call, timeout),
+            };
+            pending.answer().await
+        }
+    }
+
+    /// Returns the time of the node's monotonic clock, which its components see too. Zero before the start.
+    pub fn now(&self) -> Time {
+        match self.slot.driver.get() {
+            Some(Driver::Threads(caller)) => caller.now(),
+            Some(Driver::Simulated(port)) => port.now(),
+            None => Time::ZERO,
+        }
+    }
+
+    /// Waits for `time` on the node's clock, counted from the first poll. Needs no asynchronous runtime.
+    pub fn sleep(&self, time: Duration) -> impl Future<Output = ()> + Send + use<> {
+        let this = self.clone();
+        async move {
+            match this.slot.driver.get() {
+                Some(Driver::Simulated(port)) => port.sleep(time).await,
+                Some(Driver::Threads(_)) | None => Caller::sleep(time).await,
+            }
+        }
+    }
+
+    /// Runs a future on the node, until it ends or the node stops. A task that is spawned before the start begins
+    /// with the start. Callbacks use tasks to wait for answers.
+    ///
+    /// All tasks of a node share one thread, so they must not block; the node's blocking functions are refused there.
+    /// That thread belongs to no runtime, so futures that need the sockets or timers of Tokio do not work on it. A task
+    /// that panics is logged and dropped.
+    ///
+    /// In the simulator, a task halts while its node is paused and is dropped when its node crashes. Its panic fails
+    /// the run.
+    ///
+    /// # Errors
+    /// The node has stopped, or has 65,536 tasks. The future is dropped.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> Result<(), CallError> {
+        let task: BoxedTask = Box::pin(task);
+        // The lock orders this task with the start, which takes the early tasks.
+        let mut early = self.slot.early.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((limit, tasks)) = early.as_mut().filter(|(limit, _)| limit.has_room()) {
+            tasks.push(limit.admit(task)?);
+            return Ok(());
+        }
+        let full = early.is_some();
+        drop(early);
+        match self.slot.driver.get() {
+            Some(driver) => driver.spawn(task),
+            None if full => Err(TaskLimit::refusal()),
+            None => Err(CallError::Stopping),
+        }
+    }
+
+    /// Refuses to block where no answer could arrive meanwhile.
+    pub(super) fn may_block(&self) -> Result<(), CallError> {
+        match self.slot.driver.get() {
+            Some(Driver::Simulated(_)) => Err(cannot_block()),
+            Some(Driver::Threads(_)) | None => Ok(()),
+        }
+    }
+
+    /// Whether the node has stopped for good. A simulated node can always restart.
+    pub(super) fn has_stopped(&self) -> bool {
+        matches!(self.slot.driver.get(), Some(Driver::Threads(caller)) if caller.has_stopped())
+    }
+
+    /// Returns the driver, if the node has the component that answers `Q`.
+    fn driver_of<Q: Call>(&self) -> Result<&Driver, CallError> {
+        let driver = self.slot.driver.get().ok_or(CallError::NotReady)?;
+        let name = <Q::To as NetComponent>::NAME;
+        let has = match driver {
+            Driver::Threads(caller) => caller.has(const { Kind::of(<Q::To as NetComponent>::NAME) }),
+            Driver::Simulated(port) => port.has(const { Kind::of(<Q::To as NetComponent>::NAME) }),
+        };
+        if has { Ok(driver) } else { Err(missing(name)) }
+    }
+}
+
+fn cannot_block() -> CallError {
+    CallError::Refused(
+        "a simulated node cannot block: give the `_async` twin or the stream to `World::block_on`".into(),
+    )
+}
+
+/// The refusal of a call to a component that the node does not have. Names the builder call that adds it.
+pub(super) fn missing(component: &str) -> CallError {
+    let builder_call = match component {
+        "replicated_log" | "replicated_map" => ".has_replicated_log(\"data\")",
+        "documents" => ".has_documents(\"data\")",
+        "ring" => ".has_ring(\"data\")",
+        "steganography" => ".has_steganography(..)",
+        "overview" => ".has_overview()",
+        "election" => ".has_election(RankBy::Id)",
+        _ => ".has_component(..)",
+    };
+    CallError::Refused(format!("this node has no {component}: add it with {builder_call}"))
+}
+
+impl fmt::Debug for NodeHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.slot.driver.get() {
+            Some(Driver::Threads(caller)) => write!(f, "NodeHandle({})", caller.name()),
+            Some(Driver::Simulated(port)) => write!(f, "NodeHandle({}, simulated)", port.name()),
+            None => f.write_str("NodeHandle(not started)"),
+        }
+    }
+}
+
+impl World {
+    /// Returns a handle to a node, for all its incarnations. While the node is down, calls fail with
+    /// [`CallError::Stopping`]. Calls that are open at a crash fail with [`CallError::PeerGone`].
+    pub fn handle(&self, node: NodeIndex) -> NodeHandle {
+        let driver = OnceLock::from(Driver::Simulated(self.port(node)));
+        NodeHandle { slot: Arc::new(Slot { driver, early: Mutex::new(None) }) }
+    }
+}
+
+/// Connects the handles that a builder gives out with the driver that later runs the node.
+pub(super) struct HandleBinding(NodeHandle);
+
+impl Default for HandleBinding {
+    fn default() -> Self {
+        let slot = Slot { driver: OnceLock::new(), early: Mutex::new(Some(Default::default())) };
+        HandleBinding(NodeHandle { slot: Arc::new(slot) })
+    }
+}
+
+impl HandleBinding {
+    pub(super) fn handle(&self) -> NodeHandle {
+        self.0.clone()
+    }
+
+    pub(super) fn to_threads(&self, caller: Caller) {
+        self.bind(Driver::Threads(caller));
+    }
+
+    /// Lets the first world that gets `stack` bind the handles.
+    pub(super) fn attach_to(self, mut stack: ComponentStack) -> ComponentStack {
+        stack.attach(PortWanted(Box::new(move |port| self.bind(Driver::Simulated(port)))));
+        stack
+    }
+
+    fn bind(&self, driver: Driver) {
+        let driver = self.0.slot.driver.get_or_init(|| driver);
+        for task in self.take_early() {
+            if let Err(why) = driver.spawn(task) {
+                log::error!(target: "nodewright::node", "a task that was spawned before the start is dropped: {why}");
+            }
+        }
+    }
+
+    fn take_early(&self) -> Vec<BoxedTask> {
+        let early = self.0.slot.early.lock().unwrap_or_else(PoisonError::into_inner).take();
+        early.map(|(_, tasks)| tasks).unwrap_or_default()
+    }
+}
+
+impl Drop for HandleBinding {
+    /// The tasks of a node that never started may hold its handle, and so keep themselves alive.
+    fn drop(&mut self) {
+        drop(self.take_early());
+    }
+}

@@ -1,0 +1,139 @@
+//! The way from handles and wakers into a world. They leave orders, which the world takes after each event.
+//!
+//! **Bound.** The queue holds what one event, or the test between two runs, has ordered.
+
+use crate::component::{AnyCall, BoxedTask, CallResult, ComponentStack, TaskLimit};
+use crate::error::CallError;
+use crate::id::Kind;
+use crate::time::Time;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::Wake;
+use std::time::Duration;
+
+/// What a handle or a waker asks of the world.
+pub(super) enum Order {
+    Call { node: usize, call: AnyCall, timeout: Duration, answer: flume::Sender<CallResult> },
+    Sleep { node: usize, until: Time, ended: flume::Sender<()> },
+    Spawn { node: Option<usize>, task: BoxedTask },
+    Wake { task: u64 },
+}
+
+/// The orders for one world, and its time.
+#[derive(Default)]
+pub(super) struct Orders {
+    queue: Mutex<Vec<Order>>,
+    /// Spares the world the lock while there are no orders.
+    waiting: AtomicBool,
+    closed: AtomicBool,
+    now: AtomicU64,
+}
+
+impl Orders {
+    fn queue(&self) -> MutexGuard<'_, Vec<Order>> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Leaves an order. Returns false if the world no longer exists.
+    pub(super) fn push(&self, order: Order) -> bool {
+        let mut queue = self.queue();
+        let open = !self.closed.load(Ordering::Relaxed);
+        if open {
+            queue.push(order);
+            self.waiting.store(true, Ordering::Relaxed);
+        }
+        open
+    }
+
+    pub(super) fn any(&self) -> bool {
+        self.waiting.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn take(&self) -> Vec<Order> {
+        let mut queue = self.queue();
+        self.waiting.store(false, Ordering::Relaxed);
+        std::mem::take(&mut queue)
+    }
+
+    /// Drops the waiting orders and all later ones. A waiting task may hold a handle, and so keep itself alive.
+    pub(super) fn close(&self) {
+        self.closed.store(true, Ordering::Relaxed);
+        drop(self.take());
+    }
+
+    pub(super) fn set_time(&self, now: Time) {
+        self.now.store(now.0, Ordering::Relaxed);
+    }
+}
+
+/// Wakes a task of a world.
+pub(super) struct TaskWaker {
+    pub(super) task: u64,
+    pub(super) orders: Arc<Orders>,
+}
+
+impl Wake for TaskWaker {
+    fn wake(self: Arc<Self>) {
+        self.orders.push(Order::Wake { task: self.task });
+    }
+}
+
+/// One simulated node, as its handles see it.
+pub(crate) struct Port {
+    node: usize,
+    name: Arc<str>,
+    components: Vec<Kind>,
+    /// How far the node's clock has jumped, in nanoseconds.
+    skew: AtomicU64,
+    tasks: TaskLimit,
+    orders: Arc<Orders>,
+}
+
+/// Attached to a stack whose callbacks hold a handle. The world calls it when it gets the stack.
+pub(crate) struct PortWanted(pub(crate) Box<dyn Fn(Arc<Port>) + Send + Sync>);
+
+impl Port {
+    pub(super) fn new(node: usize, name: &str, stack: &ComponentStack, orders: Arc<Orders>) -> Arc<Self> {
+        let components = stack.factories.iter().map(|factory| factory.manifest().kind()).collect();
+        let (skew, tasks) = (AtomicU64::new(0), TaskLimit::default());
+        let port = Arc::new(Port { node, name: name.into(), components, skew, tasks, orders });
+        if let Some(PortWanted(bind)) = stack.attachment() {
+            bind(port.clone());
+        }
+        port
+    }
+
+    pub(super) fn set_skew(&self, skew: u64) {
+        self.skew.store(skew, Ordering::Relaxed);
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) fn has(&self, component: Kind) -> bool {
+        self.components.contains(&component)
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        Time(self.orders.now.load(Ordering::Relaxed) + self.skew.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn call(&self, call: AnyCall, timeout: Duration) -> flume::Receiver<CallResult> {
+        let (answer, answered) = flume::bounded(1);
+        self.orders.push(Order::Call { node: self.node, call, timeout, answer });
+        answered
+    }
+
+    pub(crate) async fn sleep(&self, time: Duration) {
+        let (ended, end) = flume::bounded(1);
+        self.orders.push(Order::Sleep { node: self.node, until: self.now() + time, ended });
+        // Fails when the world is dropped, whose time then stands still.
+        let _ = end.into_recv_async().await;
+    }
+
+    pub(crate) fn spawn(&self, task: BoxedTask) -> Result<(), CallError> {
+        let task = self.tasks.admit(task)?;
+        self.orders.push(Order::Spawn { node: Some(self.node), task }).then_some(()).ok_or(CallError::Stopping)
+    }
+}
