@@ -9,6 +9,7 @@ use super::calls::{
 };
 use super::config::Config;
 use super::event::ReplicaDisabled;
+use super::fence;
 use super::group::Group;
 use super::level::RULES;
 use super::level_status::LevelStatus;
@@ -21,6 +22,7 @@ use super::replica::{Replica, TICKS_PER_ROUND};
 use super::signal::{Halt, Host, Signal, Timer};
 use super::state_machine::StateMachine;
 use super::upgrade::Upgrade;
+use super::visit::Visit;
 use super::{DISABLED, NAME, NO_MACHINE};
 use crate::component::{
     Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, PeerChange, Reply, RequestNumber,
@@ -123,6 +125,10 @@ impl ReplicatedLog {
                 if let Some(upgrade) = &mut self.upgrade {
                     upgrade.step_done(outcome, cx.now());
                 }
+            }
+            (Input::Signal(Signal::CaughtUp(propose, reply, true)), _) => self.propose(propose, true, reply, cx),
+            (Input::Signal(Signal::CaughtUp(_, reply, false)), _) => {
+                reply.send(Err(CallError::Refused("no leader in time: is a majority of the voters up?".into())), cx);
             }
             (Input::Signal(Signal::ForClient(reply, outcome)), _) => reply.send(Ok(for_client(outcome)), cx),
             _ => {}
@@ -271,6 +277,52 @@ impl ReplicatedLog {
         }
     }
 
+    /// Queues a proposal. `has_caught_up` tells whether the level is known to be the newest.
+    fn propose(&mut self, propose: Propose, has_caught_up: bool, reply: Reply<Propose>, cx: Cx<'_, '_>) {
+        let level = match &self.phase {
+            Phase::Disabled(why) => return reply.send(Err(disabled(why)), cx),
+            Phase::Running(replica) => replica.state().map_or(1, |state| state.rules().level),
+            _ => 1,
+        };
+        let refused = match self.check(&propose) {
+            Err(why) => why,
+            Ok(needed) if needed <= level => {
+                let Propose { channel, command, key } = propose;
+                let asker = Proposer::Call(reply.clone(), reply.deadline().since(cx.now()));
+                let proposal = Proposal { asker, key, channel, messages: 0, body: command };
+                if self.callers.proposals.add(proposal, self.config.proposed_bytes_max).is_ok() {
+                    return;
+                }
+                format!("busy: {} proposals wait", self.callers.proposals.len())
+            }
+            Ok(needed) if has_caught_up => format!("this needs cluster level {needed}: run `nodewright upgrade` first"),
+            // Any linearizable read brings the level up to date.
+            Ok(_) => {
+                let deadline = reply.deadline();
+                return cx
+                    .call(ReadOutcome { key: 0 }, deadline, |read| Signal::CaughtUp(propose, reply, read.is_ok()));
+            }
+        };
+        reply.send(Err(CallError::Refused(refused)), cx);
+    }
+
+    /// Returns the level that a proposal needs, or why no level accepts it.
+    fn check(&self, Propose { channel, command, .. }: &Propose) -> Result<u8, String> {
+        // Once it is committed, such a command would stop every replica.
+        const UNDECODABLE: &str = "the state machine cannot decode the command";
+        let (token, channel, body) = fence::unwrap(*channel, command).ok_or(UNDECODABLE)?;
+        let level = match self.checkers.get(&channel) {
+            None if channel == RULES => 1,
+            None => return Err(NO_MACHINE.into()),
+            Some(machine) if machine.can_decode(body) => machine.level_of(body),
+            Some(_) => return Err(UNDECODABLE.into()),
+        };
+        if command.len() > COMMAND_BYTES_MAX {
+            return Err(format!("the command has {} bytes, the limit is {COMMAND_BYTES_MAX}", command.len()));
+        }
+        Ok(if token.is_some() { level.max(2) } else { level })
+    }
+
     /// Answers when the replica has applied the entries that `level` asks for.
     fn read(&mut self, what: ReadRequest, level: Consistency, reply: Reply<Query>, cx: Cx<'_, '_>) {
         if let Phase::Disabled(why) = &self.phase {
@@ -415,27 +467,20 @@ impl Call for TakeWriteTimes {
 }
 
 impl Answers<Propose> for ReplicatedLog {
-    fn answer(&mut self, Propose { channel, command, key }: Propose, reply: Reply<Propose>, cx: Cx<'_, '_>) {
-        if let Phase::Disabled(why) = &self.phase {
-            return reply.send(Err(disabled(why)), cx);
-        }
-        let checker = self.checkers.get(&channel);
-        let refused = if checker.is_none() && channel != RULES {
-            NO_MACHINE.to_string()
-        } else if checker.is_some_and(|machine| !machine.can_decode(&command)) {
-            // Once it is committed, such a command would stop every replica.
-            "the state machine cannot decode the command".to_string()
-        } else if command.len() > COMMAND_BYTES_MAX {
-            format!("the command has {} bytes, the limit is {COMMAND_BYTES_MAX}", command.len())
-        } else {
-            let asker = Proposer::Call(reply.clone(), reply.deadline().since(cx.now()));
-            let proposal = Proposal { asker, key, channel, messages: 0, body: command };
-            if self.callers.proposals.add(proposal, self.config.proposed_bytes_max).is_ok() {
-                return;
-            }
-            format!("busy: {} proposals wait", self.callers.proposals.len())
-        };
-        reply.send(Err(CallError::Refused(refused)), cx);
+    fn answer(&mut self, propose: Propose, reply: Reply<Propose>, cx: Cx<'_, '_>) {
+        self.propose(propose, false, reply, cx);
+    }
+}
+
+impl Call for Visit {
+    type To = ReplicatedLog;
+    type Reply = QueryReply;
+    type Error = CallError;
+}
+
+impl Answers<Visit> for ReplicatedLog {
+    fn answer(&mut self, Visit { channel, level, visitor }: Visit, reply: Reply<Visit>, cx: Cx<'_, '_>) {
+        self.read(ReadRequest::Visit(channel, visitor), level, reply.cast(), cx);
     }
 }
 

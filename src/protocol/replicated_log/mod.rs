@@ -52,8 +52,8 @@
 //! | `engine` `entry_cache` | wrapper of the consensus engine |
 //! | `leadership` `leader_clock` `proposal_batcher` | the way of a proposal into the engine |
 //! | `persist_queue` `wal` `record` `recovery` `full_disk` | the log on disk |
-//! | `applier` `queries` `state` `state_machine` `outcomes` | the replicated state |
 //! | `snapshots` `snapshot` `pieces` `snapshot_transfer` | snapshots: files, format and streams |
+//! | `applier` `queries` `state` `state_machine` `outcomes` `fence` `visit` | the replicated state |
 //! | `histories` `state_hashes` | comparison of the replicas |
 //! | `level` `level_status` `upgrade` `folder_marks` `first_release` | versions, the cluster level, and limits |
 //! | `message` `wire` `entry` | wire formats |
@@ -70,6 +70,7 @@ mod engine;
 mod entry;
 mod entry_cache;
 mod event;
+mod fence;
 mod first_release;
 mod folder_marks;
 mod full_disk;
@@ -102,6 +103,7 @@ mod state;
 mod state_hashes;
 mod state_machine;
 mod upgrade;
+mod visit;
 mod wal;
 mod wire;
 
@@ -117,6 +119,7 @@ pub use entry::{IdempotencyKey, RequestKey};
 pub use event::{
     EntriesSkipped, LogApplied, LogLeader, LogVote, ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
 };
+pub use fence::FencingToken;
 pub use folder_marks::LIMITS;
 pub use level::LEVEL_MAX;
 pub use level_status::{LevelStatus, NodeVersion};
@@ -127,6 +130,7 @@ pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX};
 pub use pieces::Pieces;
 pub use signal::Timer;
 pub use state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
+pub use visit::Visit;
 
 /// The component's name.
 pub const NAME: &str = "replicated_log";
@@ -145,6 +149,8 @@ pub const REPLY_LOST: &str = "it was done, and its reply is not here: ask by its
 /// key was used for another request.
 pub const KEY_REUSED: &str = "the idempotency key was used for another request in the last minutes (nothing was \
                               changed): use a new random key for each new request";
+/// The text of [`CallError::Refused`](crate::error::CallError) for a command whose [`FencingToken`] is outdated.
+pub const LOCK_LOST: &str = "the lock of this fencing token has ended (nothing was changed): take the lock again";
 /// Maximum number of replicas in a group.
 const MEMBERS_MAX: usize = 64;
 /// Maximum number of voters in a group. Further replicas are learners.

@@ -35,19 +35,22 @@ const PERIOD: Duration = Duration::from_secs(30);
 /// of its period, so 20 whole periods must follow.
 const PERIODS: usize = 21;
 
-/// Why a request with a key was refused. Nothing was changed.
+/// Why a request with a key or a fencing token was refused. Nothing was changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum KeyRefusal {
     /// The key was used for another request.
     OtherRequest,
     /// There is no room for one more key.
     Full,
+    /// The lock of the request's token has ended.
+    Fenced,
 }
 
 impl KeyRefusal {
     pub(super) fn text(self) -> &'static str {
         match self {
             KeyRefusal::OtherRequest => super::KEY_REUSED,
+            KeyRefusal::Fenced => super::LOCK_LOST,
             KeyRefusal::Full => {
                 "too many idempotency keys were used in the last 10 minutes, and none may be forgotten yet (nothing was \
                  changed): repeat the request later, or send it without a key"

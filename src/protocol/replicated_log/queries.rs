@@ -80,6 +80,10 @@ impl Queries {
 fn query(state: &ReplicatedState, what: &ReadRequest) -> Option<QueryOutcome> {
     match what {
         ReadRequest::Query(channel, query) => state.query(*channel, query),
+        ReadRequest::Visit(channel, visitor) => {
+            visitor(state.machine(*channel)?);
+            Some(QueryOutcome::Now(Bytes::new()))
+        }
         ReadRequest::Outcome(key) => {
             Some(QueryOutcome::Now(state.outcome(*key).map_or(Bytes::new(), |(at, reply)| {
                 [&at.term.to_le_bytes(), &at.index.to_le_bytes(), &reply[..]].concat().into()

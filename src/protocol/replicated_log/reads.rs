@@ -6,6 +6,7 @@
 
 use super::calls::{Consistency, Query};
 use super::entry::IdempotencyKey;
+use super::visit::Visitor;
 use crate::component::Reply;
 use crate::id::Kind;
 use crate::time::Time;
@@ -21,6 +22,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(400);
 #[derive(Clone)]
 pub(super) enum ReadRequest {
     Query(Kind, Bytes),
+    Visit(Kind, Visitor),
     Outcome(IdempotencyKey),
 }
 

@@ -1,6 +1,6 @@
 //! The component's own inputs, and the ways in which a replica ends.
 
-use super::calls::ClientRequest;
+use super::calls::{ClientRequest, Propose};
 use super::level_status::LevelStatus;
 use super::message::Message;
 use crate::component::{NetComponent, Reply, Token};
@@ -27,6 +27,8 @@ pub enum Signal {
     Done(Token, Option<Bytes>),
     /// A call that an upgrade has made is answered.
     UpgradeStep(Result<(), CallError>),
+    /// A proposal has waited for the newest level; false if the replica could not catch up in time.
+    CaughtUp(Propose, Reply<Propose>, bool),
     /// The answer for a client.
     ForClient(Reply<ClientRequest>, Result<LevelStatus, CallError>),
 }

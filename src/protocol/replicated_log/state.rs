@@ -13,6 +13,7 @@
 use super::MEMBERS_MAX;
 use super::config::Config;
 use super::entry::{EntryHeader, IdempotencyKey, NO_EFFECT, RequestKey, StoredKey};
+use super::fence;
 use super::first_release::FirstRelease;
 use super::level::{Limits, RULES, RuleChange, Rules, take_mark};
 use super::members::{ConfChange, GroupMember, InitialMembers, VoterEntries};
@@ -219,17 +220,22 @@ impl ReplicatedState {
         key: Option<RequestKey>,
         body: &[u8],
     ) -> Result<ApplyOutcome, String> {
+        let Some((token, channel, body)) = fence::unwrap(channel, body) else { return self.undecodable() };
+        // The key comes first: a repeated request gets its outcome, even if the lock has ended since.
         match key.as_ref().map_or(Ok(None), |key| self.outcomes.repeated(key)) {
             Ok(None) => {}
             Ok(Some((at, reply))) => return Ok(ApplyOutcome::Replied(at, reply)),
             Err(why) => return Ok(ApplyOutcome::Refused(why)),
+        }
+        if token.is_some_and(|token| !self.machines.values().any(|machine| machine.holds(&token))) {
+            return Ok(ApplyOutcome::Refused(KeyRefusal::Fenced));
         }
         let is_decided = !self.is_undecided();
         let machine = self.machines.get_mut(&channel).ok_or(LACKS_SERVICE)?;
         self.used.insert(channel);
         let undecodable = machine.undecodable();
         let reply = machine.apply(at, body);
-        if let Some(key) = &key {
+        if let Some(key) = key.as_ref().filter(|_| machine.keeps_key(&reply)) {
             let kept = if self.outcomes.has_spare_room(&reply) { reply.clone() } else { machine.short_reply(&reply) };
             self.outcomes.insert(key, at, kept);
         }
@@ -320,6 +326,10 @@ impl ReplicatedState {
         self.conf.voters.iter().filter_map(|replica| self.members.get(replica)).copied().collect()
     }
 
+    pub(super) fn machine(&self, channel: Kind) -> Option<&dyn StateMachine> {
+        self.machines.get(&channel).map(Box::as_ref)
+    }
+
     pub(super) fn query(&self, channel: Kind, query: &[u8]) -> Option<QueryOutcome> {
         self.machines.get(&channel).map(|machine| machine.query(self.applied, query))
     }
@@ -329,7 +339,8 @@ impl ReplicatedState {
         let sessions = self.sessions.iter().fold(self.applied, |hash, (node, (incarnation_number, last))| {
             mix(hash ^ mix(node.0 ^ mix(incarnation_number.0)) ^ last)
         });
-        let machines = self.machines.values().fold(self.delivered, |hash, machine| mix(hash ^ machine.hash()));
+        let present = self.machines.values().filter(|machine| !machine.is_absent());
+        let machines = present.fold(self.delivered, |hash, machine| mix(hash ^ machine.hash()));
         mix(sessions ^ self.outcomes.hash().rotate_left(20)) ^ machines ^ self.rules.hash()
     }
 

@@ -1,7 +1,9 @@
 //! The interface of a state machine, which applies commands in log order.
 
+use super::fence::FencingToken;
 use super::pieces::Pieces;
 use bytes::Bytes;
+use std::any::Any;
 
 /// The position of a command in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,7 +33,7 @@ pub type SnapshotWork = Box<dyn FnOnce(&mut Pieces) + Send>;
 /// same replies and the same [`StateMachine::hash`] on every replica. It runs inside
 /// the log's component, one per channel, and is rebuilt from the newest snapshot
 /// and the log at every start.
-pub trait StateMachine: Send + 'static {
+pub trait StateMachine: Any + Send {
     /// Applies a command and returns the reply for the proposer. Errors are reported in the reply.
     /// This method must not panic on any input.
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes;
@@ -39,6 +41,27 @@ pub trait StateMachine: Send + 'static {
     /// Returns a reply without its bulky parts. When memory is short, the log remembers this form for repeated requests.
     fn short_reply(&self, reply: &Bytes) -> Bytes {
         reply.clone()
+    }
+
+    /// Returns whether the command of this reply uses up its idempotency key. All replicas must decide alike.
+    fn keeps_key(&self, _reply: &Bytes) -> bool {
+        true
+    }
+
+    /// Returns whether this machine has the lock of `token`, still with that holder.
+    fn holds(&self, _token: &FencingToken) -> bool {
+        false
+    }
+
+    /// Returns the cluster level that `command` needs. Below that level, the log refuses to propose it.
+    fn level_of(&self, _command: &[u8]) -> u8 {
+        1
+    }
+
+    /// Returns whether the hash of the log leaves this machine out. A machine that the releases lack does so until its
+    /// first command.
+    fn is_absent(&self) -> bool {
+        false
     }
 
     /// Returns why the state can no longer be trusted. The log checks this after each entry, and disables the replica.
