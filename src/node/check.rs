@@ -5,8 +5,8 @@
 
 use super::builder::{Node, Secret};
 use super::compose::ComposedNode;
-use super::error::StartError;
-use super::start::refused;
+use super::error::{StartError, refused};
+use super::part::Driver;
 use crate::component::{Plan, WiringFault, WiringReport};
 use crate::transport::keys::{ClusterSecret, KeyPair};
 use crate::transport::{self, Credentials, Security, private};
@@ -61,29 +61,25 @@ impl Node {
             DirectoryAccess::ReadOnly => self.no_closures(),
             DirectoryAccess::Write => self.take_closures(),
         };
-        let composed = self.compose(closures, true);
+        let composed = self.compose(closures, Driver::Threads);
         let machine = self.machine(access);
-        match (composed, machine, self.check_web_servers()) {
-            (Ok(composed), Ok((listen, advertise, security)), Ok(())) => {
+        let of_parts: WiringFaults = self.parts.iter().flat_map(|part| part.check_host(self)).collect();
+        match (composed, machine) {
+            (Ok(composed), Ok((listen, advertise, security))) if of_parts.is_empty() => {
                 Ok(CheckedSettings { composed, listen, advertise, security })
             }
-            (composed, machine, http) => {
+            (composed, machine) => {
                 let composed = composed.err().map(|report| report.faults);
-                let faults = [composed, machine.err(), http.err()].into_iter().flatten().flatten().collect();
+                let faults = [composed, machine.err(), Some(of_parts)].into_iter().flatten().flatten().collect();
                 Err(WiringReport { node: self.name.clone(), faults }.into())
             }
         }
     }
 
-    #[cfg(not(feature = "pages"))]
-    fn check_web_servers(&self) -> Result<(), WiringFaults> {
-        Ok(())
-    }
-
     /// Adds the members that the directory of a joining node remembers: after the first start it needs no seed node.
-    /// Refuses a directory whose documents belong to another group, because a replica never changes its group.
+    /// At the first join, a part may refuse the data in the directory.
     fn joined_before(&mut self) -> Result<(), StartError> {
-        let Some(dir) = self.dir.as_ref().filter(|_| self.log.is_some() && self.peers.is_empty()) else {
+        let Some(dir) = self.dir.as_ref().filter(|_| self.has_log() && self.peers.is_empty()) else {
             return Ok(());
         };
         let file = dir.join(MEMBERS);
@@ -91,11 +87,11 @@ impl Node {
             let fix = "name a member with .join([..]) and remove the file";
             refused(&self.name, format!("{}: {why}: {fix}", file.display()))
         })?;
-        #[cfg(feature = "documents")]
-        if self.documents.is_some() && !self.joins.is_empty() && kept.is_empty() && super::identity::has_group(dir) {
-            let why = "has a store of its own and cannot join another one: name an empty directory to join, or leave \
-                       out the members to join to continue this store (nothing was changed)";
-            return Err(refused(&self.name, format!("{} {why}", dir.display())));
+        if !self.joins.is_empty()
+            && kept.is_empty()
+            && let Some(why) = self.parts.iter().find_map(|part| part.objection_to_joining(dir))
+        {
+            return Err(refused(&self.name, why));
         }
         for member in kept {
             if !self.joins.contains(&member) {

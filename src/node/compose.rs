@@ -1,11 +1,11 @@
-//! Builds the component stack from the builder calls. Only this module knows all components.
+//! Builds the component stack from the builder calls. The services add their components as [parts](super::part).
 
 use super::builder::{Node, Secret};
 use super::callback_host::{CallbackHost, CallbackHostFactory, NodeState};
 use super::callback_watchdog::CallbackTimer;
 use super::callbacks::Callbacks;
 use super::closure_slot::ClosureSlot;
-use super::overview::host::ThisMachine;
+use super::part::{Assembly, Driver};
 use super::peer_directory::PeerDirectory;
 use super::send_window::SendWindows;
 use super::services::{Handlers, Services};
@@ -16,12 +16,11 @@ use crate::component::{
 };
 use crate::protocol::clock::{Clocks, LamportClock, VectorTime};
 use crate::protocol::delivery::{self, Broadcast, Delivery, Guarantee};
-use crate::protocol::election::{self, Election, ElectionMode, LeaderView};
+use crate::protocol::election::LeaderView;
 use crate::protocol::failure_detector::{self, Detector};
 use crate::protocol::link;
 use crate::protocol::membership::{self, Membership};
 use crate::protocol::request::{self, Requests};
-use crate::service::overview::{self, ClusterMonitor};
 use crate::settings::Wrong;
 use std::sync::Arc;
 
@@ -48,7 +47,7 @@ impl Node {
     /// # Errors
     /// Reports all problems, each with the line of code that fixes it.
     pub fn plan(&self) -> Result<Plan, WiringReport> {
-        self.compose(self.no_closures(), false).map(|composed| composed.plan)
+        self.compose(self.no_closures(), Driver::Threads).map(|composed| composed.plan)
     }
 
     /// The description of the closures without the closures, to check a node that does not run yet.
@@ -63,14 +62,14 @@ impl Node {
 
     /// Moves the components into a stack for [`sim::World`](crate::sim::World), which runs the same
     /// composition in virtual time. There, callbacks run inline, and the node's addresses, secret
-    /// and directory have no meaning.
+    /// and directory have no meaning. Services take the date from the virtual time, which begins in 1970.
     ///
     /// # Errors
     /// Reports all problems, like [`Node::plan`].
     pub fn stack(&mut self) -> Result<ComponentStack, WiringReport> {
         let mut node = self.take();
         let closures = node.take_closures();
-        let stack = node.compose(closures, false)?.stack;
+        let stack = node.compose(closures, Driver::Simulator)?.stack;
         Ok(node.binding.attach_to(stack))
     }
 
@@ -83,9 +82,10 @@ impl Node {
         }
     }
 
-    /// Resolves the composition. `timed` enables the timing of callbacks, which needs a real clock.
-    pub(super) fn compose(&self, closures: Closures, timed: bool) -> Result<ComposedNode, WiringReport> {
-        let Closures { manifest, mut routes, callbacks, handlers } = closures;
+    /// Resolves the composition.
+    pub(super) fn compose(&self, closures: Closures, driver: Driver) -> Result<ComposedNode, WiringReport> {
+        let Closures { manifest, routes, callbacks, handlers } = closures;
+        let timed = driver == Driver::Threads; // timing the callbacks needs a real clock
         let shared = Arc::new(NodeState {
             windows: SendWindows::new(self.limits.window_bytes),
             peer_directory: PeerDirectory::default(),
@@ -117,22 +117,14 @@ impl Node {
         ];
         parts.extend(self.detectors.iter().map(|(config, call)| self.detector_part(*config, call)));
         parts.extend(self.deliveries.iter().map(|(delivery, call)| self.delivery_part(*delivery, call, &clocks)));
-        parts.extend(self.log_parts());
-        parts.extend(self.election_part(&shared.leader));
-        parts.extend(self.lamport_clock.then(|| lamport_part(&clocks)));
-        parts.extend(self.vector_clock.then(|| vector_part(&clocks)));
-        parts.extend(self.own.iter().cloned());
-        #[cfg(feature = "replicated_log")]
-        if self.log.is_some() {
-            use crate::protocol::replicated_log::{REQUEST, route};
-            routes = routes.handle_by_component(REQUEST, route());
-        }
-        if self.overview {
-            let host =
-                ThisMachine { dir: self.dir.clone(), delivered: shared.delivered.clone(), runtime: stats.runtime() };
-            parts.push(self.overview_part(&parts, timed.then_some(host)));
-            routes = routes.handle_by_component(overview::REQUEST, overview::route());
-        }
+        let mut assembly = Assembly::new(driver, &shared, &stats);
+        self.parts.iter().for_each(|part| part.add_components(self, &mut assembly));
+        let mut between = Vec::from_iter(self.election_part(&shared.leader));
+        between.extend(self.lamport_clock.then(|| lamport_part(&clocks)));
+        between.extend(self.vector_clock.then(|| vector_part(&clocks)));
+        between.extend(self.own.iter().cloned());
+        parts.extend(assembly.around(between));
+        let routes = self.parts.iter().fold(routes, |routes, part| part.add_routes(routes));
         let others = self.peers.len().max(self.started_together).min(self.most_peers).max(1);
         let resolved = resolve(&self.name, parts, &self.catalogue(routes, &clocks), others);
         let faults = self.value_faults();
@@ -166,89 +158,6 @@ impl Node {
         RequestedComponent::new(Factory::new(move || Broadcast::new(config.clone())), call)
     }
 
-    /// Returns the replicated log and the components built on it. Every log has the replicated map.
-    #[cfg(feature = "replicated_log")]
-    fn log_parts(&self) -> Vec<RequestedComponent> {
-        use crate::protocol::replicated_log::{Config, ReplicatedLog};
-        use crate::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
-        let Some(call) = &self.log else { return Vec::new() };
-        let config = Config { keeps_limits: self.keeps_limits, ..Config::default() };
-        let config = config.machine(CHANNEL, || Box::new(MapState::default()));
-        let unconfigured = self.has_every_machine.then(super::Documents::default);
-        let config = documents_machine(self.documents.as_ref().map(|it| &it.0).or(unconfigured.as_ref()), config);
-        #[cfg(feature = "sharing")]
-        let config = if self.sharing.is_some() || self.has_every_machine {
-            super::sharing::DirectoryPart::add_machine(config)
-        } else {
-            config
-        };
-        let log = Factory::new(move || ReplicatedLog::new(config.clone()));
-        let mut parts = vec![
-            RequestedComponent::new(log, call),
-            RequestedComponent::new(Factory::new(ReplicatedMap::default), call),
-        ];
-        parts.extend(self.steered.as_ref().map(|call| {
-            use crate::protocol::leader_balancer::{Config, LeaderBalancer};
-            RequestedComponent::new(Factory::new(|| LeaderBalancer::new(Config::default())), call)
-        }));
-        parts.extend(self.documents_part());
-        #[cfg(feature = "ring")]
-        if let Some((ring, call)) = &self.ring {
-            parts.extend(ring.parts(call, &self.reached_at, self.ring_may_join, self.shares_log_with_ring()));
-        }
-        #[cfg(feature = "sharing")]
-        parts.extend(self.sharing.as_ref().map(|sharing| sharing.component(self.ring.is_some())));
-        parts
-    }
-
-    #[cfg(feature = "documents")]
-    fn documents_part(&self) -> Option<RequestedComponent> {
-        use crate::service::documents::DocumentStore;
-        let (documents, call) = self.documents.as_ref()?;
-        let collections = documents.collections.clone();
-        let clock = |_| std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-        let store = move || DocumentStore::new(collections.clone()).with_clock(clock);
-        Some(RequestedComponent::new(Factory::new(store), call))
-    }
-
-    #[cfg(not(feature = "documents"))]
-    #[cfg(feature = "replicated_log")]
-    fn documents_part(&self) -> Option<RequestedComponent> {
-        None
-    }
-
-    #[cfg(not(feature = "replicated_log"))]
-    fn log_parts(&self) -> Vec<RequestedComponent> {
-        Vec::new()
-    }
-
-    fn overview_part(&self, others: &[RequestedComponent], host: Option<ThisMachine>) -> RequestedComponent {
-        let names: Vec<_> = others.iter().map(|part| part.factory.manifest().name).collect();
-        let config = overview::Config { host: host.map(|host| Arc::new(host) as _), ..self.overview_config(&names) };
-        RequestedComponent::new(Factory::new(move || ClusterMonitor::new(config.clone())), ".has_overview()")
-    }
-
-    fn election_part(&self, leader: &LeaderView) -> Option<RequestedComponent> {
-        let (_, call) = self.election.as_ref()?;
-        let (config, leader) = (self.election_config(), leader.clone());
-        Some(RequestedComponent::new(Factory::new(move || Election::new(config).shown_in(leader.clone())), call))
-    }
-
-    /// Safe mode if there is a log, unless a minority may elect a leader.
-    fn election_config(&self) -> election::Config {
-        let settings = self.election.as_ref().map(|(settings, _)| settings.clone()).unwrap_or_default();
-        let safe = self.log.is_some() && !settings.elect_in_minority;
-        election::Config {
-            by: settings.by,
-            mode: if safe { ElectionMode::Safe } else { ElectionMode::Textbook },
-            timeout: settings.timeout,
-            start_delay: settings.timeout / 8,
-            lease: settings.timeout * 3 / 4,
-            pre_emption: settings.pre_emption,
-            ..election::Config::default()
-        }
-    }
-
     /// Corrects the memory limits in the plan: manifests assume the default window, but this node's may differ.
     fn state_memory(&self, plan: &mut Plan, clocks: &Clocks) {
         let peers = plan.peers;
@@ -264,15 +173,14 @@ impl Node {
         config.window_bytes = self.limits.window_bytes;
         config.origin_bytes_max = config.origin_bytes_max.max(4 * self.limits.window_bytes);
         config.unstable_bytes_max = self.limits.unstable_bytes_max;
-        config.voters_from_log = self.log.is_some();
+        config.voters_from_log = self.has_log();
         config
     }
 
     /// Returns the catalogue, which defines how each missing capability is handled.
     fn catalogue(&self, routes: request::Config, clocks: &Clocks) -> Catalogue {
         let exclude_after = self.limits.exclude_after;
-        let members =
-            membership::Config { voters_from_log: self.log.is_some(), ..membership::Config::new(exclude_after) };
+        let members = membership::Config { voters_from_log: self.has_log(), ..membership::Config::new(exclude_after) };
         let membership = Factory::new(move || Membership::new(members));
         let requests = Factory::new(move || Requests::new(routes.clone()));
         let phi = failure_detector::Config::default();
@@ -316,20 +224,9 @@ impl Node {
         let mut bad = |call: String, problem: String, fix: &str| {
             faults.push(WiringFault::BadValue { call, problem, fix: fix.into() });
         };
-        let wrong = self.limits.check().into_iter();
-        let wrong = wrong.chain(self.documents.iter().flat_map(|(documents, _)| documents.check()));
-        #[cfg(feature = "ring")]
-        let wrong = wrong.chain(self.ring.iter().flat_map(|(ring, _)| ring.check()));
+        let wrong = self.limits.check().into_iter().chain(self.parts.iter().flat_map(|part| part.check(self)));
         for Wrong { call, problem, fix } in wrong {
             bad(call, problem, &fix);
-        }
-        if let Some(problem) = self.election_config().fault() {
-            let timeout = self.election_config().timeout;
-            bad(format!("LeaderElection::timeout({timeout:?})"), problem, "timeout(Duration::from_secs(2))");
-        }
-        if let (Some(call), None) = (&self.steered, &self.log) {
-            let problem = "there is no replicated log whose leader could move".to_string();
-            bad(call.clone(), problem, ".has_replicated_log(\"data\")");
         }
         let listed = self.peers.len();
         if listed > self.most_peers + 1 {
@@ -338,33 +235,6 @@ impl Node {
                 format!("has_peers names {listed} addresses, but the limit is {} peers", self.most_peers),
                 "raise the third value of Node::new, in a configuration file most_peers",
             );
-        }
-        if let (Some(call), None) = (&self.total, &self.log) {
-            bad(
-                call.clone(),
-                "total order needs a replicated log, and this node has none".into(),
-                ".has_replicated_log(\"data\")",
-            );
-        }
-        if let (Some((_, call)), true) = (&self.election, self.is_joiner()) {
-            bad(
-                call.clone(),
-                "this node joins a replicated log, but only configured voters take part in an election".into(),
-                "remove the election from a node that uses .join([..])",
-            );
-        }
-        if let (Some(call), false) = (&self.log, cfg!(feature = "replicated_log")) {
-            let problem = "this program was built without the replicated log".into();
-            bad(call.clone(), problem, "build it with the feature `replicated_log`");
-        }
-        if let (Some((_, call)), false) = (&self.documents, cfg!(feature = "documents")) {
-            let problem = "this program was built without the document store".into();
-            bad(call.clone(), problem, "build it with the feature `documents`");
-        }
-        #[cfg(feature = "http")]
-        if let (Some(http), None) = (&self.http, &self.documents) {
-            let problem = "the HTTP server is for the document store, and this node has none".into();
-            bad(format!(".has_http({:?})", http.listen), problem, ".has_documents(\"data\")");
         }
         if self.secret.is_some() && self.insecure {
             bad(
@@ -441,27 +311,6 @@ impl Node {
             Some(address) => address.clone(),
         }
     }
-}
-
-/// Adds the state machine of the document store to the log's configuration, if the node has a store.
-#[cfg(feature = "documents")]
-fn documents_machine(
-    documents: Option<&super::Documents>,
-    config: crate::protocol::replicated_log::Config,
-) -> crate::protocol::replicated_log::Config {
-    use crate::service::documents::{CHANNEL, DocumentState, StoreLimits};
-    let Some(documents) = documents else { return config };
-    let limits = StoreLimits { bytes_max: documents.bytes_max, ..StoreLimits::default() };
-    config.machine(CHANNEL, move || Box::new(DocumentState::new(limits)))
-}
-
-#[cfg(not(feature = "documents"))]
-#[cfg(feature = "replicated_log")]
-fn documents_machine(
-    _: Option<&super::Documents>,
-    config: crate::protocol::replicated_log::Config,
-) -> crate::protocol::replicated_log::Config {
-    config
 }
 
 fn lamport_part(clocks: &Clocks) -> RequestedComponent {

@@ -5,18 +5,9 @@
 //! `NODEWRIGHT_HAS_PEERS` and `NODEWRIGHT_RING_COPIES`, and take precedence over the file. All mistakes are reported
 //! together. [`config_example`] prints every key.
 
-#[cfg(feature = "http")]
-use super::Http;
-#[cfg(feature = "pages")]
-use super::Pages;
-#[cfg(feature = "ring")]
-use super::Ring;
-#[cfg(feature = "stego_service")]
-use super::Steganography;
 use super::builder::keys;
-#[cfg(feature = "sharing")]
-use super::sharing::Sharing;
-use super::{Documents, LeaderElection, Node};
+use super::part::Tables;
+use super::{Node, Parts};
 use crate::error::Effect;
 use crate::settings::{Key, Section};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,8 +38,8 @@ const ACCEPTED_ALONE: [&str; 3] = ["http_token_file", "election_timeout", "elect
 /// Variables of `nodewright peer`. They are often set in a shell that also starts nodes.
 const PEER_VARIABLES: [&str; 2] = ["PROFILE", "INVITATION"];
 
-/// All tables. A build without the feature of the same name may lack one.
-const TABLES: [&str; 7] = ["documents", "http", "pages", "ring", "election", "stego_service", "sharing"];
+/// Tables that exist only with the feature of the same name.
+const FEATURE_TABLES: [&str; 5] = ["http", "pages", "ring", "stego_service", "sharing"];
 
 /// A configuration that cannot be read: file or variable, key, and what is accepted, line by line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,31 +89,31 @@ impl KnownKey {
     }
 }
 
-/// Calls `$each` for the type of each table.
-macro_rules! for_each_table {
-    ($each:ident($($argument:expr),*)) => {
-        $each::<Documents>($($argument),*);
-        #[cfg(feature = "http")]
-        $each::<Http>($($argument),*);
-        #[cfg(feature = "pages")]
-        $each::<Pages>($($argument),*);
-        #[cfg(feature = "ring")]
-        $each::<Ring>($($argument),*);
-        $each::<LeaderElection>($($argument),*);
-        #[cfg(feature = "stego_service")]
-        $each::<Steganography>($($argument),*);
-        #[cfg(feature = "sharing")]
-        $each::<Sharing>($($argument),*);
-    };
+fn known() -> Vec<KnownKey> {
+    struct Known(Vec<KnownKey>);
+    impl Tables for Known {
+        fn table<S: Section + Default>(&mut self, _: fn(&mut Node, S) -> &mut Node) {
+            self.0.extend(S::KEYS.iter().map(|key| KnownKey::of(S::NAME, key)));
+        }
+    }
+    let mut known = Known(keys::keys().map(|key| KnownKey::of("", key)).collect());
+    Parts::tables(&mut known);
+    known.0
 }
 
-fn known() -> Vec<KnownKey> {
-    fn add<S: Section>(known: &mut Vec<KnownKey>) {
-        known.extend(S::KEYS.iter().map(|key| KnownKey::of(S::NAME, key)));
+/// Adds the parts that a configuration asks for to a node.
+struct AddParts<'a> {
+    config: &'a Config,
+    node: &'a mut Node,
+    problems: &'a mut Vec<String>,
+}
+
+impl Tables for AddParts<'_> {
+    fn table<S: Section + Default>(&mut self, add: fn(&mut Node, S) -> &mut Node) {
+        if let Some(settings) = self.config.section(self.problems) {
+            add(self.node, settings);
+        }
     }
-    let mut known: Vec<_> = keys::keys().map(|key| KnownKey::of("", key)).collect();
-    for_each_table!(add(&mut known));
-    known
 }
 
 /// Configuration values by key, each with the file or environment variable that set it.
@@ -158,7 +149,8 @@ impl Config {
             Ok(table) => {
                 let known = known();
                 for (name, value) in table {
-                    match (TABLES.into_iter().find(|table| *table == name), value) {
+                    let tables = known.iter().map(|key| key.table).filter(|table| !table.is_empty());
+                    match (tables.chain(FEATURE_TABLES).find(|table| *table == name), value) {
                         (Some(table), Value::Table(_)) if !known.iter().any(|key| key.table == table) => {
                             let problem = format!("{place}: [{table}] needs a program with the feature `{table}`");
                             config.problems.push(problem);
@@ -230,32 +222,7 @@ impl Config {
         let listed = value("has_peers").and_then(Value::as_array).map_or(0, Vec::len);
         let mut node = Node::new(name, 0, listed.max(MOST_PEERS));
         self.apply("", keys::keys(), &mut node, &mut problems);
-        if let Some(documents) = self.section::<Documents>(&mut problems) {
-            node.has_documents(documents);
-        }
-        #[cfg(feature = "http")]
-        if let Some(http) = self.section::<Http>(&mut problems) {
-            node.has_http(http);
-        }
-        #[cfg(feature = "pages")]
-        if let Some(pages) = self.section::<Pages>(&mut problems) {
-            node.has_pages(pages);
-        }
-        #[cfg(feature = "ring")]
-        if let Some(ring) = self.section::<Ring>(&mut problems) {
-            node.has_ring(ring);
-        }
-        if let Some(election) = self.section::<LeaderElection>(&mut problems) {
-            node.has_election(election);
-        }
-        #[cfg(feature = "stego_service")]
-        if let Some(service) = self.section::<Steganography>(&mut problems) {
-            node.has_steganography(service);
-        }
-        #[cfg(feature = "sharing")]
-        if let Some(sharing) = self.section::<Sharing>(&mut problems) {
-            node.has_sharing_directory(sharing);
-        }
+        Parts::tables(&mut AddParts { config: &self, node: &mut node, problems: &mut problems });
         if !self.values.contains_key(&("", "name")) {
             problems.push(format!("the key 'name' is missing: write name = \"alpha\", or set {PREFIX}NAME"));
         }
@@ -329,12 +296,15 @@ pub fn config_example() -> String {
         let comment = if (key.write)(&node).is_some() { "" } else { "#" };
         describe(&mut text, key, &node, comment);
     }
-    fn table<S: Section + Default>(text: &mut String) {
-        let about: String = S::ABOUT.iter().map(|line| format!("#{line}\n")).collect();
-        text.push_str(&format!("\n{about}#[{}]\n", S::NAME));
-        S::KEYS.iter().for_each(|key| describe(text, key, &S::default(), "#"));
+    struct Example<'a>(&'a mut String);
+    impl Tables for Example<'_> {
+        fn table<S: Section + Default>(&mut self, _: fn(&mut Node, S) -> &mut Node) {
+            let about: String = S::ABOUT.iter().map(|line| format!("#{line}\n")).collect();
+            self.0.push_str(&format!("\n{about}#[{}]\n", S::NAME));
+            S::KEYS.iter().for_each(|key| describe(self.0, key, &S::default(), "#"));
+        }
     }
-    for_each_table!(table(&mut text));
+    Parts::tables(&mut Example(&mut text));
     text
 }
 
@@ -410,7 +380,7 @@ mod tests {
     #[cfg(feature = "ring")]
     #[test]
     fn a_setting_has_the_same_meaning_in_a_table_in_old_keys_and_in_the_environment() {
-        let wanted = Ring::from("data/alpha").copies(3).undo(std::time::Duration::from_secs(60));
+        let wanted = crate::node::Ring::from("data/alpha").copies(3).undo(std::time::Duration::from_secs(60));
         let variables = [("RING_DIR", "data/alpha"), ("RING_COPIES", "3"), ("RING_UNDO", "1m")];
         let variables = variables.map(|(name, value)| (format!("{PREFIX}{name}"), value.to_string()));
         for config in [
@@ -418,8 +388,8 @@ mod tests {
             Config::parse("name = \"a\"\nhas_ring_store = \"data/alpha\"\nring_copies = 3\nring_undo = \"1m\"", "old"),
             Config::parse("name = \"a\"", "environment").with_variables(variables, &[]),
         ] {
-            let node = config.node().expect("can be read");
-            assert_eq!(node.ring.as_ref().map(|(ring, _)| ring), Some(&wanted));
+            let mut node = config.node().expect("can be read");
+            assert_eq!(node.parts.ring.settings_mut().as_deref(), Some(&wanted));
         }
         assert_eq!(
             problems("name = \"a\"\nring_copies = 3"),

@@ -91,3 +91,7 @@ impl StartError {
         Effect::NotDone
     }
 }
+
+pub(super) fn refused(node: &str, why: impl ToString) -> StartError {
+    StartError::Refused { node: node.into(), why: why.to_string() }
+}

@@ -42,7 +42,7 @@ impl Node {
     }
 
     fn http_options(&self) -> Result<Option<(SocketAddr, HttpOptions)>, Vec<WiringFault>> {
-        let Some(http) = &self.http else { return Ok(None) };
+        let Some(http) = &self.parts.web.http else { return Ok(None) };
         let call = &format!(".has_http({:?})", http.listen);
         let bad = |call: &str, problem: String, fix: &str| {
             vec![WiringFault::BadValue { call: call.into(), problem, fix: fix.into() }]

@@ -1,7 +1,5 @@
 //! The cluster level and the limits, for the user's threads and for clients.
 
-#[cfg(feature = "cli")]
-use super::builder::Node;
 use super::client::NodeClient;
 use super::running::Running;
 use crate::error::CallError;
@@ -10,22 +8,6 @@ use std::time::Duration;
 
 /// How long a caller waits for the level. The replica reads it from memory.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-
-impl Node {
-    /// For commands without options for the limits: the defaults must not replace the limits of an existing cluster.
-    #[cfg(feature = "cli")]
-    pub(crate) fn keeps_limits(&mut self) -> &mut Self {
-        self.keeps_limits = true;
-        self
-    }
-
-    /// Runs the log in `dir` with the state machines of all services, but without the services.
-    #[cfg(feature = "cli")]
-    pub(crate) fn opens_any_log(&mut self, dir: &std::path::Path) -> &mut Self {
-        self.has_every_machine = true;
-        self.id_from(dir).keeps_limits().has_replicated_log(dir)
-    }
-}
 
 impl Running {
     /// Returns the cluster level, the limits in force, and the versions of the members, as this node knows them.

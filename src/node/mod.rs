@@ -55,6 +55,7 @@ mod identity;
 mod join;
 #[cfg(feature = "replicated_log")]
 mod levels;
+mod log_part;
 #[cfg(feature = "replicated_log")]
 mod map;
 mod message;
@@ -62,6 +63,7 @@ mod online;
 pub mod overview;
 #[cfg(feature = "pages")]
 mod pages;
+mod part;
 mod peer_directory;
 mod publisher;
 mod receipt;
@@ -119,3 +121,19 @@ pub use services::TypedRequest;
 pub use start::{BoundNode, start_together};
 #[cfg(feature = "stego_service")]
 pub use stego::{Steganography, StegoClient, TaskError, TaskImage, verify_payload};
+
+// The order decides the order of components, of reported mistakes, and of the tables in a configuration file.
+part::parts! {
+    log: log_part::LogPart,
+    documents: builder::DocumentsPart,
+    #[cfg(feature = "pages")]
+    web: pages::WebPart,
+    #[cfg(feature = "ring")]
+    ring: ring::RingPart,
+    election: builder::ElectionPart,
+    #[cfg(feature = "stego_service")]
+    stego: stego::StegoPart,
+    #[cfg(feature = "sharing")]
+    sharing: sharing::DirectoryPart,
+    overview: overview::OverviewPart,
+}

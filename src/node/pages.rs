@@ -1,6 +1,9 @@
 //! Starts and stops the node's web servers: the page, and the REST API that may share the page's port.
 
-use super::builder::Node;
+#[cfg(feature = "http")]
+use super::builder::Http;
+use super::builder::{Node, Pages};
+use super::part::{Part, Serve, Tables};
 use super::running::Running;
 use super::web_servers::WebServers;
 use crate::component::WiringFault;
@@ -8,13 +11,55 @@ use crate::error::CallError;
 use crate::http::BearerToken;
 use crate::http::pages::{ClusterPage, ClusterSource, PageServer, Site, TOKEN_FILE, page_token};
 use crate::service::overview::{ClusterHistory, CopiesPage, HistorySpan, Overview};
+#[cfg(feature = "http")]
+use crate::settings::Wrong;
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::{Arc, MutexGuard, PoisonError};
 
+/// The web servers in a node under construction. They are one part because they may share a port.
+#[derive(Default)]
+pub(super) struct WebPart {
+    #[cfg(feature = "http")]
+    pub(super) http: Option<Http>,
+    pub(super) pages: Option<Pages>,
+}
+
+impl Part for WebPart {
+    fn tables(tables: &mut impl Tables) {
+        #[cfg(feature = "http")]
+        tables.table::<Http>(Node::has_http);
+        tables.table::<Pages>(Node::has_pages);
+    }
+
+    #[cfg(feature = "http")]
+    fn check(&self, node: &Node) -> Vec<Wrong> {
+        let Some(http) = self.http.as_ref().filter(|_| !node.parts.documents.is_added()) else { return Vec::new() };
+        let problem = "the HTTP server is for the document store, and this node has none";
+        vec![Wrong::new(format!(".has_http({:?})", http.listen), problem, ".has_documents(\"data\")")]
+    }
+
+    fn check_host(&self, node: &Node) -> Vec<WiringFault> {
+        let mut faults = Vec::new();
+        if let Some(address) = node.own_page_address()
+            && let Err(error) = address.to_socket_addrs()
+        {
+            faults = bad_address(address, &error);
+        }
+        #[cfg(feature = "http")]
+        faults.extend(node.check_http().err().unwrap_or_default());
+        faults
+    }
+
+    fn bind(&self, node: &Node) -> Result<Option<Serve>, Vec<WiringFault>> {
+        let servers = node.bind_web_servers()?;
+        Ok(Some(Box::new(|running| servers.serve(running))))
+    }
+}
+
 /// Web servers that have bound their ports but do not serve yet.
-pub(super) struct BoundWebServers {
+struct BoundWebServers {
     page: Option<BoundPage>,
     #[cfg(feature = "http")]
     rest: Option<super::http::BoundHttpServer>,
@@ -36,30 +81,18 @@ fn bad_address(address: &str, error: &io::Error) -> Vec<WiringFault> {
 impl Node {
     /// Returns the address of the page, if the page needs a port of its own.
     fn own_page_address(&self) -> Option<&str> {
-        let address = &self.pages.as_ref()?.listen;
+        let address = &self.parts.web.pages.as_ref()?.listen;
         #[cfg(feature = "http")]
-        if self.http.as_ref().is_some_and(|http| http.listen == *address) {
+        if self.parts.web.http.as_ref().is_some_and(|http| http.listen == *address) {
             return None;
         }
         Some(address)
     }
 
-    pub(super) fn check_web_servers(&self) -> Result<(), Vec<WiringFault>> {
-        let mut faults = Vec::new();
-        if let Some(address) = self.own_page_address()
-            && let Err(error) = address.to_socket_addrs()
-        {
-            faults = bad_address(address, &error);
-        }
-        #[cfg(feature = "http")]
-        faults.extend(self.check_http().err().unwrap_or_default());
-        if faults.is_empty() { Ok(()) } else { Err(faults) }
-    }
-
-    pub(super) fn bind_web_servers(&self) -> Result<BoundWebServers, Vec<WiringFault>> {
+    fn bind_web_servers(&self) -> Result<BoundWebServers, Vec<WiringFault>> {
         let bind = |address| TcpListener::bind(address).map_err(|error| bad_address(address, &error));
         let listener = self.own_page_address().map(bind).transpose()?;
-        let page = self.pages.clone().map(|mut pages| {
+        let page = self.parts.web.pages.clone().map(|mut pages| {
             pages.hosts.extend(pages.listen.rsplit_once(':').map(|(host, _)| host.to_owned()));
             BoundPage { listener, token_file: pages.token_file, dir: self.dir.clone(), hosts: pages.hosts }
         });
@@ -83,7 +116,7 @@ impl BoundPage {
 
 impl BoundWebServers {
     /// Starts serving. The node runs already, so its directory exists for the token file.
-    pub(super) fn serve(mut self, node: &Running) -> io::Result<()> {
+    fn serve(mut self, node: &Running) -> io::Result<()> {
         let mut servers = WebServers::default();
         if let Some(listener) = self.page.as_mut().and_then(|page| page.listener.take())
             && let Some(page) = self.page.take()

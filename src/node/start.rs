@@ -3,10 +3,10 @@
 use super::builder::Node;
 use super::check::{CheckedSettings, DirectoryAccess, MEMBERS};
 use super::compose::ComposedNode;
-use super::error::StartError;
+use super::error::{StartError, refused};
+use super::part::Serve;
 use super::running::{Running, StartedNode};
 use super::{callback_host, callback_watchdog};
-#[cfg(feature = "pages")]
 use crate::component::WiringReport;
 use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol;
@@ -27,8 +27,8 @@ pub struct BoundNode {
     name: String,
     /// Where clients reach the node's services, to be filled in.
     reached_at: std::sync::Arc<std::sync::OnceLock<String>>,
-    #[cfg(feature = "pages")]
-    front: super::pages::BoundWebServers,
+    /// The servers of the parts, with their own ports.
+    servers: Vec<Serve>,
 }
 
 impl Node {
@@ -52,8 +52,8 @@ impl Node {
 
     fn bound(mut self) -> Result<BoundNode, StartError> {
         let CheckedSettings { composed, listen, advertise, security } = self.checked(DirectoryAccess::Write)?;
-        #[cfg(feature = "pages")]
-        let front = self.bind_web_servers().map_err(|faults| WiringReport { node: self.name.clone(), faults })?;
+        let servers = self.parts.iter().filter_map(|part| part.bind(&self).transpose()).collect::<Result<_, _>>();
+        let servers = servers.map_err(|faults| WiringReport { node: self.name.clone(), faults })?;
         let reached_at = self.reached_at.clone();
         if let Some(advertised) = &self.advertise {
             // Without an advertised address, `start` sets the listening address once the port is known.
@@ -83,15 +83,7 @@ impl Node {
         });
         let prepared = runtime::BoundRuntime::new(composed.stack.clone(), options);
         let prepared = prepared.map_err(|why| refused(&self.name, why))?;
-        Ok(BoundNode {
-            prepared,
-            composed,
-            binding: self.binding,
-            name: self.name,
-            reached_at,
-            #[cfg(feature = "pages")]
-            front,
-        })
+        Ok(BoundNode { prepared, composed, binding: self.binding, name: self.name, reached_at, servers })
     }
 }
 
@@ -102,10 +94,6 @@ fn trace_file(path: PathBuf, name: &str) -> PathBuf {
     }
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     path.join(format!("{name}.{}.trace", since.as_millis()))
-}
-
-pub(super) fn refused(node: &str, why: impl ToString) -> StartError {
-    StartError::Refused { node: node.into(), why: why.to_string() }
 }
 
 impl BoundNode {
@@ -149,8 +137,7 @@ impl BoundNode {
         });
         node.shared.sender.started(Running { node: node.clone() });
         callback_watchdog::over(&node).map_err(|why| refused(&node.name, why))?;
-        #[cfg(feature = "pages")]
-        if let Err(why) = self.front.serve(&Running { node: node.clone() }) {
+        if let Err(why) = self.servers.into_iter().try_for_each(|serve| serve(&Running { node: node.clone() })) {
             node.handle.stop();
             return Err(refused(&node.name, why));
         }

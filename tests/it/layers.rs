@@ -440,7 +440,6 @@ const CIRCLES: &[(&str, &[&str])] = &[
             "stats",
         ],
     ),
-    ("node", &["check", "start"]),
     (
         "protocol::delivery",
         &["broadcast", "ended_origins", "flow_control", "join", "observers", "requests", "voter_changes", "voters"],

@@ -13,7 +13,7 @@ impl Node {
         change: impl Fn(&mut Documents) + Send + Sync + 'static,
     ) -> &mut Self {
         let fault = missing(call, "document store", ".has_documents(\"data\")");
-        self.change(Some(fault), move |node| node.documents.as_mut().map(|(settings, _)| change(settings)).is_some())
+        self.change(Some(fault), move |node| node.parts.documents.settings_mut().map(&change).is_some())
     }
 
     /// Changes the settings of the ring. Without a ring, `call` is a mistake.
@@ -24,7 +24,7 @@ impl Node {
         change: impl Fn(&mut crate::node::Ring) + Send + Sync + 'static,
     ) -> &mut Self {
         let fault = missing(call, "ring", ".has_ring(\"data\")");
-        self.change(Some(fault), move |node| node.ring.as_mut().map(|(settings, _)| change(settings)).is_some())
+        self.change(Some(fault), move |node| node.parts.ring.settings_mut().map(&change).is_some())
     }
 
     /// Changes the settings of the election. Without an election, `call` is a mistake if it is given.
@@ -40,7 +40,7 @@ impl Node {
     /// Changes the settings of the HTTP server, if the node gets one.
     #[cfg(feature = "http")]
     pub(crate) fn change_http(&mut self, change: impl Fn(&mut super::Http) + Send + Sync + 'static) -> &mut Self {
-        self.change(None, move |node| node.http.as_mut().map(&change).is_some())
+        self.change(None, move |node| node.parts.web.http.as_mut().map(&change).is_some())
     }
 
     fn change(
@@ -88,7 +88,7 @@ mod tests {
         node.ring_min_part(7).election_pre_emption().has_ring("d").ring_exact_split().ring_undo(Duration::ZERO);
         node.has_ring("d").has_election(RankBy::Id);
         let ring = Ring::from("d").min_part(7).exact_split(true).undo(Duration::ZERO);
-        assert_eq!(node.ring.map(|(settings, _)| settings), Some(ring));
+        assert_eq!(node.parts.ring.settings_mut().cloned(), Some(ring));
         assert_eq!(node.election.map(|(settings, _)| settings.pre_emption), Some(true));
     }
 }

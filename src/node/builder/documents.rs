@@ -1,7 +1,17 @@
 //! The document store: its settings, and the calls that add it to a node.
 
+#[cfg(feature = "documents")]
+use super::super::part::{Assembly, Driver};
+use super::super::part::{Part, Tables};
 use super::Node;
+use crate::service::overview::Composition;
 use crate::settings::{Wrong, settings};
+#[cfg(feature = "documents")]
+use crate::{
+    component::Factory,
+    protocol::replicated_log,
+    service::documents::{CHANNEL, DocumentState, DocumentStore, StoreLimits},
+};
 use std::path::PathBuf;
 
 settings! {
@@ -27,7 +37,7 @@ impl<P: Into<PathBuf>> From<P> for Documents {
 
 impl Documents {
     /// Returns all values that cannot be used.
-    pub(in crate::node) fn check(&self) -> Vec<Wrong> {
+    fn check(&self) -> Vec<Wrong> {
         let mut wrong = Vec::new();
         if self.bytes_max < 1 << 20 {
             let problem = "the store needs at least 1 MiB";
@@ -63,7 +73,70 @@ impl Node {
         let documents = documents.into();
         let call = format!(".has_documents({:?})", documents.dir);
         self.log_at(documents.dir.clone(), call.clone());
-        self.documents = Some((documents, call));
+        self.parts.documents.added = Some((documents, call));
         self.apply_changes()
+    }
+}
+
+/// The document store in a node under construction.
+#[derive(Default)]
+pub(in crate::node) struct DocumentsPart {
+    /// The settings, with the call that added the store.
+    added: Option<(Documents, String)>,
+}
+
+impl DocumentsPart {
+    pub(in crate::node) fn is_added(&self) -> bool {
+        self.added.is_some()
+    }
+
+    pub(super) fn settings_mut(&mut self) -> Option<&mut Documents> {
+        self.added.as_mut().map(|(settings, _)| settings)
+    }
+}
+
+impl Part for DocumentsPart {
+    fn tables(tables: &mut impl Tables) {
+        tables.table::<Documents>(Node::has_documents);
+    }
+
+    fn check(&self, _: &Node) -> Vec<Wrong> {
+        let Some((settings, call)) = &self.added else { return Vec::new() };
+        let mut wrong = settings.check();
+        if cfg!(not(feature = "documents")) {
+            let problem = "this program was built without the document store";
+            wrong.push(Wrong::new(call, problem, "build it with the feature `documents`"));
+        }
+        wrong
+    }
+
+    /// A replica never changes its group.
+    #[cfg(feature = "documents")]
+    fn objection_to_joining(&self, dir: &std::path::Path) -> Option<String> {
+        let why = "has a store of its own and cannot join another one: name an empty directory to join, or leave \
+                   out the members to join to continue this store (nothing was changed)";
+        (self.is_added() && super::super::identity::has_group(dir)).then(|| format!("{} {why}", dir.display()))
+    }
+
+    #[cfg(feature = "documents")]
+    fn add_machines(&self, node: &Node, _: Driver, log: replicated_log::Config) -> replicated_log::Config {
+        let bytes_max = match &self.added {
+            Some((settings, _)) => settings.bytes_max,
+            None if node.parts.log.has_every_machine() => Documents::default().bytes_max,
+            None => return log,
+        };
+        let limits = StoreLimits { bytes_max, ..StoreLimits::default() };
+        log.machine(CHANNEL, move || Box::new(DocumentState::new(limits)))
+    }
+
+    #[cfg(feature = "documents")]
+    fn add_components(&self, _: &Node, assembly: &mut Assembly<'_>) {
+        let Some((settings, call)) = &self.added else { return };
+        let (collections, clock) = (settings.collections.clone(), assembly.driver().wall_ms());
+        assembly.add(Factory::new(move || DocumentStore::new(collections.clone()).with_clock(clock)), call);
+    }
+
+    fn add_sources(&self, overview: &mut Composition) {
+        overview.documents = self.is_added();
     }
 }

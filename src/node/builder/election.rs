@@ -1,8 +1,10 @@
 //! The election of a leader: its settings, and the call that adds it to a node.
 
+use super::super::part::{Part, Tables};
 use super::Node;
-use crate::protocol::election::RankBy;
-use crate::settings::{Setting, settings};
+use crate::component::{Factory, RequestedComponent};
+use crate::protocol::election::{self, Election, ElectionMode, LeaderView, RankBy};
+use crate::settings::{Setting, Wrong, settings};
 use std::time::Duration;
 use toml::Value;
 
@@ -87,5 +89,49 @@ impl Node {
         }
         self.election = Some((election, call));
         self.apply_changes()
+    }
+
+    pub(in crate::node) fn election_part(&self, leader: &LeaderView) -> Option<RequestedComponent> {
+        let (_, call) = self.election.as_ref()?;
+        let (config, leader) = (self.election_config(), leader.clone());
+        Some(RequestedComponent::new(Factory::new(move || Election::new(config).shown_in(leader.clone())), call))
+    }
+
+    /// Safe mode if there is a log, unless a minority may elect a leader.
+    fn election_config(&self) -> election::Config {
+        let settings = self.election.as_ref().map(|(settings, _)| settings.clone()).unwrap_or_default();
+        let safe = self.has_log() && !settings.elect_in_minority;
+        election::Config {
+            by: settings.by,
+            mode: if safe { ElectionMode::Safe } else { ElectionMode::Textbook },
+            timeout: settings.timeout,
+            start_delay: settings.timeout / 8,
+            lease: settings.timeout * 3 / 4,
+            pre_emption: settings.pre_emption,
+            ..election::Config::default()
+        }
+    }
+}
+
+/// The table and the checks of the election. The settings are in the node, because services read them.
+#[derive(Default)]
+pub(in crate::node) struct ElectionPart;
+
+impl Part for ElectionPart {
+    fn tables(tables: &mut impl Tables) {
+        tables.table::<LeaderElection>(Node::has_election);
+    }
+
+    fn check(&self, node: &Node) -> Vec<Wrong> {
+        let (mut wrong, config) = (Vec::new(), node.election_config());
+        if let Some(problem) = config.fault() {
+            let call = format!("LeaderElection::timeout({:?})", config.timeout);
+            wrong.push(Wrong::new(call, problem, "timeout(Duration::from_secs(2))"));
+        }
+        if let (Some((_, call)), true) = (&node.election, node.is_joiner()) {
+            let problem = "this node joins a replicated log, but only configured voters take part in an election";
+            wrong.push(Wrong::new(call, problem, "remove the election from a node that uses .join([..])"));
+        }
+        wrong
     }
 }

@@ -58,7 +58,7 @@ impl Node {
     /// assert!(plan.is_ok());
     /// ```
     pub fn has_http(&mut self, http: impl Into<Http>) -> &mut Self {
-        self.http = Some(http.into());
+        self.parts.web.http = Some(http.into());
         self.apply_changes()
     }
 }

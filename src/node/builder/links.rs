@@ -131,7 +131,7 @@ impl Node {
 
     /// Returns whether the node joins a replicated log.
     pub(in crate::node) fn is_joiner(&self) -> bool {
-        !self.joins.is_empty() && self.log.is_some()
+        !self.joins.is_empty() && self.has_log()
     }
 
     /// Parses one value of a list. An invalid value is recorded as a fault.

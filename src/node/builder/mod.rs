@@ -14,6 +14,8 @@ mod pages;
 mod parts;
 
 pub use documents::Documents;
+pub(super) use documents::DocumentsPart;
+pub(super) use election::ElectionPart;
 pub use election::LeaderElection;
 #[cfg(feature = "http")]
 pub use http::Http;
@@ -22,6 +24,7 @@ pub use pages::Pages;
 
 use limits::Limits;
 
+use super::Parts;
 use super::callbacks::Callbacks;
 use super::handle::{HandleBinding, NodeHandle};
 use super::sender::NodeSender;
@@ -78,37 +81,17 @@ pub struct Node {
     pub(in crate::node) joins: Vec<PeerAddr>,
     pub(in crate::node) dir: Option<PathBuf>,
     pub(in crate::node) dir_unchanged: bool,
-    #[cfg(feature = "replicated_log")]
-    pub(in crate::node) keeps_limits: bool,
-    #[cfg(feature = "replicated_log")]
-    pub(in crate::node) has_every_machine: bool,
     pub(in crate::node) trace: Option<PathBuf>,
     pub(in crate::node) detectors: Vec<(failure_detector::Config, String)>,
     pub(in crate::node) assume_synchrony: bool,
     pub(in crate::node) deliveries: Vec<(Delivery, String)>,
-    /// The builder calls that requested total order, and that added the replicated log.
+    /// The builder call that requested total order.
     pub(in crate::node) total: Option<String>,
-    pub(in crate::node) log: Option<String>,
-    /// Settings of the parts, each with the call that added the part.
-    pub(in crate::node) documents: Option<(Documents, String)>,
-    #[cfg(feature = "ring")]
-    pub(in crate::node) ring: Option<(super::ring::Ring, String)>,
-    #[cfg(feature = "ring")]
-    pub(in crate::node) ring_may_join: bool,
-    /// The user has asked for the log itself, and not only for a service that needs it.
-    #[cfg(feature = "ring")]
-    pub(in crate::node) log_asked: bool,
-    #[cfg(feature = "sharing")]
-    pub(in crate::node) sharing: Option<super::sharing::DirectoryPart>,
-    #[cfg(feature = "http")]
-    pub(in crate::node) http: Option<Http>,
-    #[cfg(feature = "pages")]
-    pub(in crate::node) pages: Option<Pages>,
+    /// The services, each with its settings.
+    pub(in crate::node) parts: Parts,
     pub(in crate::node) election: Option<(LeaderElection, String)>,
-    pub(in crate::node) steered: Option<String>,
     pub(in crate::node) lamport_clock: bool,
     pub(in crate::node) vector_clock: bool,
-    pub(in crate::node) overview: bool,
     pub(in crate::node) own: Vec<RequestedComponent>,
     pub(in crate::node) callbacks: Callbacks,
     pub(in crate::node) sender: NodeSender,
@@ -164,34 +147,15 @@ impl Node {
             joins: Vec::new(),
             dir: None,
             dir_unchanged: false,
-            #[cfg(feature = "replicated_log")]
-            keeps_limits: false,
-            #[cfg(feature = "replicated_log")]
-            has_every_machine: false,
             trace: None,
             detectors: Vec::new(),
             assume_synchrony: false,
             deliveries: Vec::new(),
             total: None,
-            log: None,
-            documents: None,
-            #[cfg(feature = "ring")]
-            ring: None,
-            #[cfg(feature = "ring")]
-            ring_may_join: false,
-            #[cfg(feature = "ring")]
-            log_asked: false,
-            #[cfg(feature = "sharing")]
-            sharing: None,
-            #[cfg(feature = "http")]
-            http: None,
-            #[cfg(feature = "pages")]
-            pages: None,
+            parts: Parts::default(),
             election: None,
-            steered: None,
             lamport_clock: false,
             vector_clock: false,
-            overview: false,
             own: Vec::new(),
             callbacks: Callbacks::default(),
             sender: NodeSender::default(),

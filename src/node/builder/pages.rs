@@ -36,12 +36,12 @@ impl Node {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn has_pages(&mut self, pages: impl Into<Pages>) -> &mut Self {
-        self.pages = Some(pages.into());
+        self.parts.web.pages = Some(pages.into());
         self.has_overview()
     }
 
     /// Returns the settings of the page, so that options of a command can change them.
     pub(crate) fn page_settings(&self) -> Option<Pages> {
-        self.pages.clone()
+        self.parts.web.pages.clone()
     }
 }

@@ -157,64 +157,6 @@ impl Node {
         self.delivery(delivery, format!(".has_delivery(Delivery::{delivery:?})"))
     }
 
-    // The replicated log
-
-    /// Adds a replicated log, which all voters store on disk. The log provides [`Delivery::Total`] (uniform
-    /// total-order broadcast) and the replicated map. Needs the feature `replicated_log`, which is on by default.
-    ///
-    /// `dir` is the node's directory (see [`Node::dir`]); the log is stored inside it. Add the log on all voters.
-    /// Messages are delivered only while a majority of the voters runs, so a cluster of two voters needs both.
-    ///
-    /// The log also determines the voter set of the node's other deliveries, which wait until that set is known.
-    /// At the first start, they wait until all configured voters have connected.
-    ///
-    /// ```
-    /// use nodewright::Node;
-    ///
-    /// # #[cfg(feature = "replicated_log")]
-    /// assert!(Node::new("alpha", 0, 5).has_replicated_log("data/alpha").plan().is_ok());
-    /// ```
-    pub fn has_replicated_log(&mut self, dir: impl Into<std::path::PathBuf>) -> &mut Self {
-        let dir = dir.into();
-        let call = format!(".has_replicated_log({dir:?})");
-        #[cfg(feature = "ring")]
-        {
-            self.log_asked = true;
-        }
-        self.log_at(dir, call)
-    }
-
-    pub(in crate::node) fn log_at(&mut self, dir: std::path::PathBuf, call: String) -> &mut Self {
-        if let Some(other) = self.dir.as_ref().filter(|other| **other != dir) {
-            let problem = format!("a node has one directory, and this one has {} already", other.display());
-            self.bad(&call, problem, "give both calls the same directory");
-        }
-        self.dir = Some(dir);
-        self.log = Some(call);
-        self
-    }
-
-    /// Moves the leadership of the replicated log to a voter with much less load.
-    ///
-    /// The voter's load must be lower by 15 points and by 30 % for 30 s. A leader stays for at least 15 minutes, so
-    /// leadership moves at most four times an hour. A wrong load score can increase latency, but never loses data.
-    ///
-    /// Use the same setting on all nodes. Needs a replicated log and the feature `load`, which is on by default.
-    ///
-    /// ```
-    /// use nodewright::Node;
-    ///
-    /// assert!(Node::new("alpha", 0, 5).has_documents("data/alpha").balance_log_leader().plan().is_ok());
-    /// ```
-    pub fn balance_log_leader(&mut self) -> &mut Self {
-        let call = ".balance_log_leader()";
-        if cfg!(not(feature = "load")) {
-            self.bad(call, "this program was built without measuring load", "build it with the feature `load`");
-        }
-        self.steered = Some(call.into());
-        self
-    }
-
     // Clocks
 
     /// Adds a Lamport clock, which timestamps delivered messages. Read the clock with

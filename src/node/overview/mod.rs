@@ -3,13 +3,18 @@
 pub(super) mod host;
 pub mod sources;
 
+use super::part::{Assembly, Driver, Part};
 use super::{Node, NodeClient, Running};
+use crate::component::{Factory, RequestedComponent};
 use crate::error::CallError;
 use crate::protocol::delivery::Guarantee;
+use crate::protocol::request;
 use crate::service::overview::{
-    ClusterHistory, Composition, Config, CopiesPage, HistorySpan, Overview, REQUEST, ReadCopies, ReadHistory,
-    ReadOverview,
+    ClusterHistory, ClusterMonitor, Composition, Config, CopiesPage, HistorySpan, Overview, REQUEST, ReadCopies,
+    ReadHistory, ReadOverview, route,
 };
+use host::ThisMachine;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The component answers within 500 ms. The remaining time is for overloaded machines.
@@ -25,24 +30,40 @@ impl Node {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn has_overview(&mut self) -> &mut Self {
-        self.overview = true;
+        self.parts.overview.is_added = true;
         self
     }
+}
 
-    /// Returns the configuration for a node with the named components.
-    pub(super) fn overview_config(&self, components: &[&str]) -> Config {
-        let has = Composition {
-            log: components.contains(&"replicated_log"),
-            uniform_broadcast: self.asked_deliveries().iter().any(|it| it.guarantee() == Guarantee::Uniform),
-            documents: components.contains(&"documents"),
-            files: components.contains(&"ring"),
-            tasks: components.contains(&"steganography"),
-            shares: components.contains(&"sharing_directory"),
-            voter_names: self.peers.iter().filter_map(|peer| peer.name.as_deref().map(String::from)).collect(),
-            #[cfg(feature = "lab")]
-            mutant: None,
+/// The overview in a node under construction.
+#[derive(Default)]
+pub(super) struct OverviewPart {
+    is_added: bool,
+}
+
+impl Part for OverviewPart {
+    fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
+        if !self.is_added {
+            return;
+        }
+        let mut has = Composition {
+            uniform_broadcast: node.asked_deliveries().iter().any(|it| it.guarantee() == Guarantee::Uniform),
+            voter_names: node.peers.iter().filter_map(|peer| peer.name.as_deref().map(String::from)).collect(),
+            ..Composition::default()
         };
-        Config { sources: sources::of(&has), has, host: None, disk_warning_bytes: self.limits.disk_warning_bytes }
+        node.parts.iter().for_each(|part| part.add_sources(&mut has));
+        let host = (assembly.driver() == Driver::Threads).then(|| {
+            let (delivered, runtime) = (assembly.shared().delivered.clone(), assembly.stats().runtime());
+            Arc::new(ThisMachine { dir: node.dir.clone(), delivered, runtime }) as _
+        });
+        let config =
+            Config { sources: sources::of(&has), has, host, disk_warning_bytes: node.limits.disk_warning_bytes };
+        let monitor = Factory::new(move || ClusterMonitor::new(config.clone()));
+        assembly.add_last(RequestedComponent::new(monitor, ".has_overview()"));
+    }
+
+    fn add_routes(&self, routes: request::Config) -> request::Config {
+        if self.is_added { routes.handle_by_component(REQUEST, route()) } else { routes }
     }
 }
 

@@ -6,13 +6,15 @@ pub use crate::service::ring::durability::Durability;
 pub use handle::{RingError, RingHandle};
 
 use super::builder::Node;
-use crate::component::{Factory, RequestedComponent};
+use super::part::{Assembly, Part, Tables};
+use crate::component::Factory;
 use crate::protocol::client_access::ClientAccess;
+use crate::service::overview::Composition;
 use crate::service::ring::member;
 use crate::service::ring::part_store::PartStore;
 use crate::settings::{Setting, Wrong, settings};
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use toml::Value;
 
@@ -87,8 +89,8 @@ impl Node {
     pub fn has_ring(&mut self, ring: impl Into<Ring>) -> &mut Self {
         let ring = ring.into();
         let call = format!(".has_ring({:?})", ring.dir);
-        self.log_at(ring.dir.clone(), call.clone());
-        self.ring = Some((ring, call));
+        self.exchangeable_log_at(ring.dir.clone(), call.clone());
+        self.parts.ring.added = Some((ring, call));
         self.apply_changes()
     }
 
@@ -99,14 +101,9 @@ impl Node {
     }
 
     /// Returns whether anything besides the ring depends on this node's replica of the log.
-    pub(in crate::node) fn shares_log_with_ring(&self) -> bool {
-        #[cfg(feature = "sharing")]
-        if self.sharing.is_some() {
-            return true;
-        }
+    fn shares_log_with_ring(&self) -> bool {
         let is_of_log = |need: &&str| ["replicated_log", "replicated_map", "delivery.total"].contains(need);
-        self.log_asked
-            || self.documents.is_some()
+        self.parts.log.is_shared()
             || self.total.is_some()
             || self.election.is_some()
             || self.own.iter().any(|part| part.factory.manifest().requires.iter().any(is_of_log))
@@ -116,13 +113,13 @@ impl Node {
     /// the events [`Meeting`](member::Meeting), as `nodewright run` does.
     #[cfg(feature = "cli")]
     pub(crate) fn ring_may_join(&mut self) {
-        self.ring_may_join = true;
+        self.parts.ring.may_join = true;
     }
 }
 
 impl Ring {
     /// Returns all values that cannot be used.
-    pub(in crate::node) fn check(&self) -> Vec<Wrong> {
+    fn check(&self) -> Vec<Wrong> {
         let copies = (!(1..=8).contains(&self.copies))
             .then(|| Wrong::new(format!("Ring::copies({})", self.copies), "a part has 1 to 8 copies", "copies(2)"));
         copies.into_iter().chain(self.access().err()).collect()
@@ -133,38 +130,58 @@ impl Ring {
         let access = super::token_file::client_access("Ring", self.token_file.as_deref())?;
         Ok(access.token_on_loopback(self.token_on_loopback))
     }
+}
 
-    /// The components. `address` is where clients reach this node, as soon as its port is known.
-    pub(in crate::node) fn parts(
-        &self,
-        call: &str,
-        address: &Arc<OnceLock<String>>,
-        may_join: bool,
-        shares_log: bool,
-    ) -> Vec<RequestedComponent> {
+/// The ring in a node under construction.
+#[derive(Default)]
+pub(super) struct RingPart {
+    /// The settings, with the call that added the ring.
+    added: Option<(Ring, String)>,
+    may_join: bool,
+}
+
+impl RingPart {
+    pub(super) fn is_added(&self) -> bool {
+        self.added.is_some()
+    }
+
+    pub(super) fn settings_mut(&mut self) -> Option<&mut Ring> {
+        self.added.as_mut().map(|(settings, _)| settings)
+    }
+}
+
+impl Part for RingPart {
+    fn tables(tables: &mut impl Tables) {
+        tables.table::<Ring>(Node::has_ring);
+    }
+
+    fn check(&self, _: &Node) -> Vec<Wrong> {
+        self.added.iter().flat_map(|(ring, _)| ring.check()).collect()
+    }
+
+    fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
+        let Some((ring, call)) = &self.added else { return };
         let usual = member::Config::default();
         let config = member::Config {
-            address: address.clone(),
-            wall_ms: Arc::new(|_| {
-                let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-                u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-            }),
-            copies: self.copies,
-            min_part: self.min_part,
-            exact: self.exact_split,
-            durability: self.durability,
-            undo: self.undo,
-            size_max: self.max_file_size.map_or(usual.size_max, |bytes| bytes.min(usual.size_max)),
-            access: self.access().unwrap_or_default(), // a node with a wrong token file does not start
-            may_join,
-            shares_log,
+            address: node.reached_at.clone(),
+            wall_ms: Arc::new(assembly.driver().wall_ms()),
+            copies: ring.copies,
+            min_part: ring.min_part,
+            exact: ring.exact_split,
+            durability: ring.durability,
+            undo: ring.undo,
+            size_max: ring.max_file_size.map_or(usual.size_max, |bytes| bytes.min(usual.size_max)),
+            access: ring.access().unwrap_or_default(), // a node with a wrong token file does not start
+            may_join: self.may_join,
+            shares_log: node.shares_log_with_ring(),
             #[cfg(feature = "lab")]
             mutant: None,
         };
-        let ring = Factory::new(move || member::RingMember::new(config.clone()));
-        vec![
-            RequestedComponent::new(Factory::new(|| PartStore::with_ballast(BALLAST_BYTES)), call),
-            RequestedComponent::new(ring, call),
-        ]
+        assembly.add(Factory::new(|| PartStore::with_ballast(BALLAST_BYTES)), call);
+        assembly.add(Factory::new(move || member::RingMember::new(config.clone())), call);
+    }
+
+    fn add_sources(&self, overview: &mut Composition) {
+        overview.files = self.is_added();
     }
 }

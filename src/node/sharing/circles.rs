@@ -34,7 +34,7 @@ impl Node {
         }
         self.log_at(settings.dir.clone(), call.clone());
         match system_entropy() {
-            Ok(entropy) => self.sharing = Some(DirectoryPart { settings, entropy, call }),
+            Ok(entropy) => self.parts.sharing = DirectoryPart::new(settings, entropy, call),
             Err(error) => self.bad(call, error, "allow this process to call getrandom"),
         }
         let sender = self.sender();

@@ -1,7 +1,10 @@
 //! The directory's settings, and its connection to the log and to the file ring.
 
-use crate::component::{Context, Factory, RequestedComponent, Time};
+use super::super::builder::Node;
+use super::super::part::{Assembly, Driver, Part, Tables};
+use crate::component::{Context, Factory, Time};
 use crate::protocol::replicated_log;
+use crate::service::overview::Composition;
 use crate::service::ring::member::Execute;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::RingRequest;
@@ -12,7 +15,6 @@ use crate::service::sharing::secret::Entropy;
 use crate::settings::settings;
 use bytes::Bytes;
 use std::path::PathBuf;
-use std::time::UNIX_EPOCH;
 
 settings! {
     /// Directory for picture sharing: counts the views of pictures that it cannot read. Peers use the node's port.
@@ -34,26 +36,44 @@ impl<P: Into<PathBuf>> From<P> for Sharing {
 }
 
 /// The directory in a node under construction.
+#[derive(Default)]
 pub(in crate::node) struct DirectoryPart {
-    pub(super) settings: Sharing,
-    pub(super) entropy: Entropy,
-    pub(super) call: String,
+    /// The settings, the source of keys, and the call that added the directory.
+    added: Option<(Sharing, Entropy, String)>,
 }
 
 impl DirectoryPart {
-    pub(in crate::node) fn add_machine(log: replicated_log::Config) -> replicated_log::Config {
+    pub(super) fn new(settings: Sharing, entropy: Entropy, call: String) -> Self {
+        DirectoryPart { added: Some((settings, entropy, call)) }
+    }
+}
+
+impl Part for DirectoryPart {
+    fn tables(tables: &mut impl Tables) {
+        tables.table::<Sharing>(Node::has_sharing_directory);
+    }
+
+    fn add_machines(&self, node: &Node, _: Driver, log: replicated_log::Config) -> replicated_log::Config {
+        if self.added.is_none() && !node.parts.log.has_every_machine() {
+            return log;
+        }
         log.machine(CHANNEL, || Box::new(DirectoryState::default()))
     }
 
-    pub(in crate::node) fn component(&self, has_ring: bool) -> RequestedComponent {
+    fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
+        let Some((settings, entropy, call)) = &self.added else { return };
         let config = Config {
-            entropy: self.entropy.clone(),
-            clock: |_| UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
-            copies: has_ring.then_some(copies_in_ring),
-            copy_bytes_per_person: self.settings.space_per_person,
-            channels_max: self.settings.max_connections,
+            entropy: entropy.clone(),
+            clock: assembly.driver().wall_seconds(),
+            copies: node.parts.ring.is_added().then_some(copies_in_ring),
+            copy_bytes_per_person: settings.space_per_person,
+            channels_max: settings.max_connections,
         };
-        RequestedComponent::new(Factory::new(move || Directory::new(config.clone())), &self.call)
+        assembly.add(Factory::new(move || Directory::new(config.clone())), call);
+    }
+
+    fn add_sources(&self, overview: &mut Composition) {
+        overview.shares = self.added.is_some();
     }
 }
 

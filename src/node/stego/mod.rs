@@ -8,8 +8,10 @@ pub use client::{StegoClient, TaskError, TaskImage, verify_payload};
 pub use settings::Steganography;
 
 use super::Node;
+use super::part::{Part, Tables};
 use crate::component::{Factory, RequestedComponent};
 use crate::protocol::election::RankBy;
+use crate::service::overview::Composition;
 use crate::service::stego::service::{Config, StegoService};
 
 impl Node {
@@ -42,7 +44,24 @@ impl Node {
                 self.own.push(RequestedComponent::new(service, &call));
             }
         }
+        self.parts.stego.is_added = true;
         self.log_at(settings.dir, call);
         if self.election.is_none() { self.has_election(RankBy::Load) } else { self }
+    }
+}
+
+/// The service in a node under construction. Its component stands among the user's, after the election that it needs.
+#[derive(Default)]
+pub(super) struct StegoPart {
+    is_added: bool,
+}
+
+impl Part for StegoPart {
+    fn tables(tables: &mut impl Tables) {
+        tables.table::<Steganography>(Node::has_steganography);
+    }
+
+    fn add_sources(&self, overview: &mut Composition) {
+        overview.tasks = self.is_added;
     }
 }

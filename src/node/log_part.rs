@@ -1,0 +1,175 @@
+//! The replicated log as a part of a node, with the map and the balancer of its leader.
+
+use super::builder::Node;
+use super::part::Part;
+#[cfg(feature = "replicated_log")]
+use super::part::{Assembly, Driver};
+use crate::service::overview::Composition;
+use crate::settings::Wrong;
+#[cfg(feature = "replicated_log")]
+use crate::{
+    component::Factory,
+    protocol::leader_balancer::{self, LeaderBalancer},
+    protocol::replicated_log::{self, ReplicatedLog},
+    protocol::replicated_map::{self, MapState, ReplicatedMap},
+    protocol::request,
+};
+use std::path::PathBuf;
+
+/// The log in a node under construction.
+#[derive(Default)]
+pub(super) struct LogPart {
+    /// The last builder call that added the log.
+    call: Option<String>,
+    /// The user or a service has asked for the log, so nobody may exchange the replica for one of another group.
+    is_shared: bool,
+    /// The call that added the balancer.
+    balancer: Option<String>,
+    #[cfg(feature = "replicated_log")]
+    keeps_limits: bool,
+    #[cfg(any(feature = "documents", feature = "sharing"))]
+    has_every_machine: bool,
+}
+
+impl LogPart {
+    /// Whether a call of [`Node::log_at`] depends on this replica.
+    #[cfg(feature = "ring")]
+    pub(super) fn is_shared(&self) -> bool {
+        self.is_shared
+    }
+
+    /// Whether the log needs the state machines of services that the node does not run.
+    #[cfg(any(feature = "documents", feature = "sharing"))]
+    pub(super) fn has_every_machine(&self) -> bool {
+        self.has_every_machine
+    }
+}
+
+impl Node {
+    /// Adds a replicated log, which all voters store on disk. The log provides [`Delivery::Total`](crate::Delivery::Total)
+    /// (uniform total-order broadcast) and the replicated map. Needs the feature `replicated_log`, which is on by default.
+    ///
+    /// `dir` is the node's directory (see [`Node::dir`]); the log is stored inside it. Add the log on all voters.
+    /// Messages are delivered only while a majority of the voters runs, so a cluster of two voters needs both.
+    ///
+    /// The log also determines the voter set of the node's other deliveries, which wait until that set is known.
+    /// At the first start, they wait until all configured voters have connected.
+    ///
+    /// ```
+    /// use nodewright::Node;
+    ///
+    /// # #[cfg(feature = "replicated_log")]
+    /// assert!(Node::new("alpha", 0, 5).has_replicated_log("data/alpha").plan().is_ok());
+    /// ```
+    pub fn has_replicated_log(&mut self, dir: impl Into<PathBuf>) -> &mut Self {
+        let dir = dir.into();
+        let call = format!(".has_replicated_log({dir:?})");
+        self.log_at(dir, call)
+    }
+
+    /// Adds the log for the builder call `call`.
+    pub(super) fn log_at(&mut self, dir: PathBuf, call: String) -> &mut Self {
+        self.parts.log.is_shared = true;
+        self.exchangeable_log_at(dir, call)
+    }
+
+    /// Adds the log for a service that can move to the log of another group.
+    pub(super) fn exchangeable_log_at(&mut self, dir: PathBuf, call: String) -> &mut Self {
+        if let Some(other) = self.dir.as_ref().filter(|other| **other != dir) {
+            let problem = format!("a node has one directory, and this one has {} already", other.display());
+            self.bad(&call, problem, "give both calls the same directory");
+        }
+        self.dir = Some(dir);
+        self.parts.log.call = Some(call);
+        self
+    }
+
+    pub(super) fn has_log(&self) -> bool {
+        self.parts.log.call.is_some()
+    }
+
+    /// Moves the leadership of the replicated log to a voter with much less load.
+    ///
+    /// The voter's load must be lower by 15 points and by 30 % for 30 s. A leader stays for at least 15 minutes, so
+    /// leadership moves at most four times an hour. A wrong load score can increase latency, but never loses data.
+    ///
+    /// Use the same setting on all nodes. Needs a replicated log and the feature `load`, which is on by default.
+    ///
+    /// ```
+    /// use nodewright::Node;
+    ///
+    /// assert!(Node::new("alpha", 0, 5).has_documents("data/alpha").balance_log_leader().plan().is_ok());
+    /// ```
+    pub fn balance_log_leader(&mut self) -> &mut Self {
+        let call = ".balance_log_leader()";
+        if cfg!(not(feature = "load")) {
+            self.bad(call, "this program was built without measuring load", "build it with the feature `load`");
+        }
+        self.parts.log.balancer = Some(call.into());
+        self
+    }
+
+    /// For commands without options for the limits: the defaults must not replace the limits of an existing cluster.
+    #[cfg(all(feature = "cli", feature = "replicated_log"))]
+    pub(crate) fn keeps_limits(&mut self) -> &mut Self {
+        self.parts.log.keeps_limits = true;
+        self
+    }
+
+    /// Runs the log in `dir` with the state machines of all services, but without the services.
+    #[cfg(all(feature = "cli", feature = "replicated_log"))]
+    pub(crate) fn opens_any_log(&mut self, dir: &std::path::Path) -> &mut Self {
+        #[cfg(any(feature = "documents", feature = "sharing"))]
+        {
+            self.parts.log.has_every_machine = true;
+        }
+        self.id_from(dir).keeps_limits().has_replicated_log(dir)
+    }
+}
+
+impl Part for LogPart {
+    fn check(&self, node: &Node) -> Vec<Wrong> {
+        let (mut wrong, add_log) = (Vec::new(), ".has_replicated_log(\"data\")");
+        if let (Some(call), None) = (&self.balancer, &self.call) {
+            wrong.push(Wrong::new(call, "there is no replicated log whose leader could move", add_log));
+        }
+        if let (Some(call), None) = (&node.total, &self.call) {
+            wrong.push(Wrong::new(call, "total order needs a replicated log, and this node has none", add_log));
+        }
+        if let (Some(call), false) = (&self.call, cfg!(feature = "replicated_log")) {
+            let problem = "this program was built without the replicated log";
+            wrong.push(Wrong::new(call, problem, "build it with the feature `replicated_log`"));
+        }
+        wrong
+    }
+
+    /// Every log has the replicated map.
+    #[cfg(feature = "replicated_log")]
+    fn add_machines(&self, _: &Node, _: Driver, log: replicated_log::Config) -> replicated_log::Config {
+        log.machine(replicated_map::CHANNEL, || Box::new(MapState::default()))
+    }
+
+    #[cfg(feature = "replicated_log")]
+    fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
+        let Some(call) = &self.call else { return };
+        let config = replicated_log::Config { keeps_limits: self.keeps_limits, ..replicated_log::Config::default() };
+        let config = node.parts.iter().fold(config, |log, part| part.add_machines(node, assembly.driver(), log));
+        assembly.add(Factory::new(move || ReplicatedLog::new(config.clone())), call);
+        assembly.add(Factory::new(ReplicatedMap::default), call);
+        if let Some(call) = &self.balancer {
+            assembly.add(Factory::new(|| LeaderBalancer::new(leader_balancer::Config::default())), call);
+        }
+    }
+
+    #[cfg(feature = "replicated_log")]
+    fn add_routes(&self, routes: request::Config) -> request::Config {
+        match self.call {
+            Some(_) => routes.handle_by_component(replicated_log::REQUEST, replicated_log::route()),
+            None => routes,
+        }
+    }
+
+    fn add_sources(&self, overview: &mut Composition) {
+        overview.log = self.call.is_some();
+    }
+}
