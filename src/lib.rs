@@ -325,7 +325,12 @@ pub mod guide;
 #[doc(hidden)]
 pub use cli::main as command;
 
-/// The programs in the project's README compile.
-#[cfg(doctest)]
+/// The programs in the project's README compile. The package lacks that file, and its tests lack the feature `lab`.
+#[cfg(all(doctest, feature = "lab"))]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+/// The program in the package's README compiles.
+#[cfg(doctest)]
+#[doc = include_str!("package.md")]
+struct PackageReadme;
