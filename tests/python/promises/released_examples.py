@@ -2,7 +2,7 @@
 
 Usage: released_examples.py
 
-The step `examples` of CI runs each example that is still the same, so this script takes only the others.
+CI runs each example that is still the same, so this script takes only the others.
 """
 
 import json
