@@ -76,7 +76,8 @@ pub enum Target {
 /// Logical timestamps of a delivered batch, if the node has clocks.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Hash)]
 pub struct Timestamps {
-    /// Lamport time of the batch's first message; message i has this plus i.
+    /// Lamport time of the batch's first message; message i has this plus i. In total order, this is the log index
+    /// of the whole batch instead: see [`Delivered::log_index`].
     pub lamport: Option<u64>,
     /// Vector time of the batch's last message.
     pub vector: Option<Arc<[(Incarnation, u64)]>>,
@@ -109,6 +110,26 @@ pub struct Delivered<'a> {
     /// The batch that contains the message. Use it to keep the bytes without copying.
     pub batch: &'a Batch,
 }
+
+impl Delivered<'_> {
+    /// Returns the index of the message's entry in the replicated log, or `None` unless it was broadcast in total order.
+    ///
+    /// The index is equal on all nodes and after a restart. The messages of one batch share an entry, so the pair of
+    /// this index and `id.index` rises with each message. Other entries of the log lie between the indexes.
+    pub fn log_index(&self) -> Option<u64> {
+        self.stamp.lamport.filter(|_| self.via == LOG)
+    }
+}
+
+impl DeliveredBatch {
+    /// Returns the Lamport time of the first message. A batch in total order has a log index instead.
+    pub(crate) fn lamport(&self) -> Option<u64> {
+        self.stamp.lamport.filter(|_| self.via != LOG)
+    }
+}
+
+/// The component that delivers in total order.
+const LOG: Kind = Kind::of("replicated_log");
 
 /// Progress of a component's requests to one delivery and target. All counts are cumulative within an incarnation,
 /// so reports can safely be lost or merged.

@@ -19,7 +19,10 @@ pub fn record(event: &AnyEvent) -> TraceEvent {
     if let Some(AckStalled { incarnation, holding }) = event.get() {
         return TraceEvent::HoldingBack { peer: *incarnation, holding: *holding };
     }
-    if let Some(Gap { delivery, origin, from, to, .. }) = event.get() {
+    // A gap of the total order counts log entries, not the batches of one origin.
+    if let Some(Gap { delivery, origin, from, to, .. }) =
+        event.get::<Gap>().filter(|gap| gap.delivery != Delivery::Total)
+    {
         return TraceEvent::Missing { via: delivery.name().into(), origin: *origin, first: *from, last: *to };
     }
     let text = format!("{event:?}").chars().take(TEXT_CHARS_MAX).collect();

@@ -292,7 +292,7 @@ impl TraceOutput {
                 for (index, message) in delivered.batch.iter().enumerate() {
                     let index = index as u32;
                     let id = MessageId { index: delivered.id.index + index, ..delivered.id };
-                    let lamport = delivered.stamp.lamport.map(|first| first + u64::from(index));
+                    let lamport = delivered.lamport().map(|first| first + u64::from(index));
                     let stamp = TraceTimestamps { lamport, vector: vector.clone() };
                     if !self.push(TraceEvent::Delivered { id, body: body(message), stamp })? {
                         return Ok(false);

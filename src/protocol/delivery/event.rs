@@ -6,6 +6,10 @@ use crate::event::Event;
 use crate::id::Incarnation;
 
 /// A range of batches that this incarnation will never deliver. The event is not retained.
+///
+/// For [`Delivery::Total`], `from` and `to` are indexes of the replicated log, as in
+/// [`Delivered::log_index`](crate::component::Delivered::log_index). At least one entry in this range is a broadcast.
+/// Its sender is unknown, so `origin` is the incarnation that misses the entries.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub struct Gap {
     /// The delivery component.
@@ -31,6 +35,9 @@ pub enum GapReason {
     NobodyHolds,
     /// An observer did not keep up with its sync source.
     TooSlow,
+    /// A snapshot of the replicated log has replaced these entries. The node has started from its own snapshot, or
+    /// was so far behind that it has received the leader's snapshot. An earlier incarnation may have delivered them.
+    ReplacedBySnapshot,
 }
 
 impl Event for Gap {

@@ -1,9 +1,11 @@
 //! Applies committed entries to the replicated state, delivers broadcasts, and answers proposers.
 
+use super::back_pressure::{OVERHEAD_BYTES, Unhandled};
 use super::callers::Callers;
 use super::config::Config;
 use super::engine::Engine;
 use super::entry::EntryHeader;
+use super::event::EntriesSkipped;
 use super::level::take_mark;
 use super::members::ConfChange;
 use super::message::ProposalReply;
@@ -14,6 +16,7 @@ use super::wire::{EntryKind, WireEntry};
 use crate::component::{Context, DeliveredBatch, Timestamps};
 use crate::error::{CallError, Fault};
 use crate::id::{Kind, MessageId};
+use crate::protocol::delivery::{Delivery, Gap, GapReason};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
@@ -23,38 +26,67 @@ pub(super) struct Applier {
     /// `None` until the replica is a member of a group.
     state: Option<ReplicatedState>,
     committed: VecDeque<WireEntry>,
-    /// Bytes of delivered broadcasts that their components have not handled yet.
-    unhandled_bytes: u64,
+    committed_bytes: u64,
+    unhandled: Unhandled,
     /// Version of the last published voter set.
     published_voters: u64,
 }
 
 impl Applier {
     pub(super) fn new(config: Config) -> Self {
-        Applier { config, state: None, committed: VecDeque::new(), unhandled_bytes: 0, published_voters: 0 }
+        let (committed, unhandled) = (VecDeque::new(), Unhandled::default());
+        Applier { config, state: None, committed, committed_bytes: 0, unhandled, published_voters: 0 }
     }
 
     pub(super) fn state(&self) -> Option<&ReplicatedState> {
         self.state.as_ref()
     }
 
-    /// Continues from the state of a snapshot, which includes all waiting entries.
-    pub(super) fn replace(&mut self, state: ReplicatedState) {
+    /// Continues from the state of a snapshot, which includes all waiting entries. Reports what is skipped.
+    pub(super) fn replace(&mut self, state: ReplicatedState, cx: &mut Context<'_, impl Host>) {
+        let (applied, broadcasts) = self.state.as_ref().map_or((0, 0), |old| (old.applied, old.broadcasts_hash()));
+        if state.applied > 1 {
+            cx.publish(EntriesSkipped { through: state.applied });
+        }
+        if state.broadcasts_hash() != broadcasts {
+            let (delivery, origin, why) = (Delivery::Total, cx.me(), GapReason::ReplacedBySnapshot);
+            cx.publish(Gap { delivery, origin, from: applied + 1, to: state.applied, why });
+        }
         self.committed.clear();
+        self.committed_bytes = 0;
         self.state = Some(state);
     }
 
     pub(super) fn commit(&mut self, entries: Vec<WireEntry>) {
+        self.committed_bytes += entries.iter().map(memory).sum::<u64>();
         self.committed.extend(entries);
     }
 
     pub(super) fn consumed(&mut self, bytes: u64) {
-        self.unhandled_bytes = self.unhandled_bytes.saturating_sub(bytes);
+        self.unhandled.remove(bytes);
+    }
+
+    /// Returns the memory of the delivered broadcasts that their components have not handled yet.
+    pub(super) fn unhandled_bytes(&self) -> u64 {
+        self.unhandled.memory()
+    }
+
+    /// Returns whether applying waits for the consumers of broadcasts. See [`super::back_pressure`].
+    fn waits(&self) -> bool {
+        self.unhandled.memory() / 4 >= self.config.unhandled_bytes_max
+    }
+
+    /// Returns whether so many entries wait for these consumers that the replica must take no more.
+    pub(super) fn is_full(&self) -> bool {
+        self.waits() && self.committed_bytes / 2 >= self.config.unhandled_bytes_max
     }
 
     /// Removes the next committed entry, as long as the consumers of broadcasts keep up.
     pub(super) fn next_entry(&mut self) -> Option<WireEntry> {
-        self.committed.pop_front_if(|_| self.unhandled_bytes < self.config.unhandled_bytes_max)
+        if self.waits() {
+            return None;
+        }
+        self.committed.pop_front().inspect(|entry| self.committed_bytes -= memory(entry))
     }
 
     /// Applies an entry. Returns its outcome for [`Self::hand_over`], and the new state.
@@ -102,10 +134,11 @@ impl Applier {
                 Some(Ok(ProposalReply { term, index, synced, reply }))
             }
             ApplyOutcome::Deliver(head, batch) => {
-                self.unhandled_bytes += batch.run().len() as u64;
+                self.unhandled.add(batch.run().len() as u64);
                 let via = Kind::of(super::NAME);
                 let id = MessageId { origin: head.origin, delivery: via, batch: head.number, index: 0 };
-                cx.deliver(head.channel, DeliveredBatch { id, via, stamp: Timestamps::default(), batch });
+                let stamp = Timestamps { lamport: Some(entry.index), vector: None };
+                cx.deliver(head.channel, DeliveredBatch { id, via, stamp, batch });
                 Some(Ok(ProposalReply { term: entry.term, index: entry.index, synced, reply: Bytes::new() }))
             }
             ApplyOutcome::Refused(why) => Some(Err(CallError::Refused(why.text().into()))),
@@ -129,6 +162,10 @@ impl Applier {
             publish_voters(state, &mut self.published_voters, cx);
         }
     }
+}
+
+fn memory(entry: &WireEntry) -> u64 {
+    entry.payload.len() as u64 + OVERHEAD_BYTES
 }
 
 fn publish_voters(state: &ReplicatedState, published: &mut u64, cx: &mut Context<'_, impl Host>) {

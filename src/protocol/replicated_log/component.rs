@@ -118,7 +118,8 @@ impl ReplicatedLog {
             // A short command may end before the next round.
             (Input::Stop, _) => self.log_news(cx),
             (Input::Peer(change), _) => self.peer_changed(change, cx),
-            (Input::Signal(Signal::Done(job, result)), Phase::Running(replica)) => replica.job_done(job, result, cx)?,
+            (Input::Signal(Signal::Done(job, result)), Phase::Running(replica)) => replica.query_done(job, result, cx),
+            (Input::Signal(Signal::Encoded(job, state)), Phase::Running(replica)) => replica.encoded(job, state, cx)?,
             (Input::Signal(Signal::Timer(Timer::Gather)), Phase::Running(replica)) => replica.gathered(),
             (Input::Signal(Signal::Timer(Timer::Tick)), _) => self.tick(cx),
             (Input::Signal(Signal::UpgradeStep(outcome)), _) => {
@@ -404,6 +405,9 @@ impl NetComponent for ReplicatedLog {
         into.row("committed, applied", format!("{}, {}", status.commit, status.applied));
         into.row("voters, learners", format!("{}, {}", status.voters.len(), status.learners.len()));
         into.row("proposals open", self.callers.proposals.len());
+        if self.callers.proposals.held() > 0 {
+            into.row("batches that wait for a slow consumer", self.callers.proposals.held());
+        }
         if self.junk > 0 {
             into.row("messages dropped as junk", self.junk);
         }
@@ -418,6 +422,9 @@ impl NetComponent for ReplicatedLog {
         let waits_for = match (status.unusable, status.leader) {
             (Some(why), _) => format!("{DISABLED}: {why}"),
             (None, None) => "the replicated log has no leader: a majority of its voters must be connected".into(),
+            (None, Some(_)) if self.callers.proposals.held() > 0 => {
+                "a node is slow to handle the messages in total order: new messages wait until it has caught up".into()
+            }
             (None, Some(_)) => "a majority of the replicated log's voters has not stored it yet".into(),
         };
         Some(RequestState { id: None, waits_for })

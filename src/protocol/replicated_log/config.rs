@@ -25,7 +25,7 @@ pub struct Config {
     pub tick: Duration,
     /// Bytes of proposals that wait here before more are refused: 16 MiB.
     pub proposed_bytes_max: u64,
-    /// Bytes delivered and not yet handled, at which applying waits: 8 MiB.
+    /// Bytes delivered and not yet handled, above which all nodes hold their broadcasts: 8 MiB.
     pub unhandled_bytes_max: u64,
     /// Whether nobody has chosen the limits of the machines, so that they never replace the limits of an existing group.
     pub keeps_limits: bool,

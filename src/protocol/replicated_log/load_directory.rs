@@ -10,7 +10,7 @@
 
 use super::folder_marks::{FORMAT, FolderMarks, LIMITS, write_format};
 use super::recovery::{RecoveredLog, recover};
-use super::snapshot::{SnapshotMeta, decode, is_newer};
+use super::snapshot::{Decoder, SnapshotMeta, is_newer};
 use super::{MOVE_ASIDE, wal};
 use crate::component::{DiskDone, DiskOp};
 use crate::id::NodeId;
@@ -38,9 +38,16 @@ pub(super) struct DirectoryLoader {
     marks: FolderMarks,
     replica: Option<u64>,
     segments: BTreeMap<u64, wal::SegmentBytes>,
-    snapshots: BTreeMap<u64, Bytes>,
+    /// The indexes of all snapshot files, the oldest first.
+    snapshots: Vec<u64>,
+    /// The intact snapshots that recovery may choose, the newest first.
+    whole: Vec<(SnapshotMeta, Bytes)>,
+    /// The files that have yet to be read, from the end.
     files: Vec<LogFile>,
-    read: BytesMut,
+    /// The position in the present file, and its content so far.
+    offset: u64,
+    segment: BytesMut,
+    snapshot: Decoder,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -77,8 +84,6 @@ pub(super) struct LoadedDirectory {
     pub(super) recovered: Option<RecoveredLog>,
     /// The indexes of the snapshot files.
     pub(super) snapshots: Vec<u64>,
-    /// The bytes of the newest intact snapshot.
-    pub(super) newest: Bytes,
     pub(super) marks: FolderMarks,
 }
 
@@ -92,9 +97,12 @@ impl DirectoryLoader {
             marks: FolderMarks::default(),
             replica: None,
             segments: BTreeMap::new(),
-            snapshots: BTreeMap::new(),
+            snapshots: Vec::new(),
+            whole: Vec::new(),
             files: Vec::new(),
-            read: BytesMut::new(),
+            offset: 0,
+            segment: BytesMut::new(),
+            snapshot: Decoder::default(),
         };
         (loader, read(FORMAT.into(), 0))
     }
@@ -141,7 +149,7 @@ impl DirectoryLoader {
                 self.asked = LoadStep::File;
                 self.next()
             }
-            LoadStep::File => self.file(bytes.unwrap_or_default()),
+            LoadStep::File => self.file(&bytes.unwrap_or_default()),
         })
     }
 
@@ -153,27 +161,50 @@ impl DirectoryLoader {
 
     fn next(&mut self) -> LoadAction {
         match self.files.last() {
-            Some(LogFile::Segment(number)) => LoadAction::Ask(read(wal::name(*number), self.read.len() as u64)),
-            Some(LogFile::Snapshot(index)) => LoadAction::Ask(read(snapshot_name(*index), self.read.len() as u64)),
+            Some(LogFile::Segment(number)) => LoadAction::Ask(read(wal::name(*number), self.offset)),
+            Some(LogFile::Snapshot(index)) => LoadAction::Ask(read(snapshot_name(*index), self.offset)),
             None => self.loaded(),
         }
     }
 
-    fn file(&mut self, bytes: Bytes) -> LoadAction {
-        self.read.extend_from_slice(&bytes);
-        if (bytes.len() as u64) < DiskOp::READ_BYTES_MAX {
-            let whole = std::mem::take(&mut self.read).freeze();
-            match self.files.pop() {
-                Some(LogFile::Segment(number)) => drop(self.segments.insert(number, whole)),
-                Some(LogFile::Snapshot(index)) => drop(self.snapshots.insert(index, whole)),
-                None => {}
+    fn file(&mut self, bytes: &[u8]) -> LoadAction {
+        let mut is_done = (bytes.len() as u64) < DiskOp::READ_BYTES_MAX;
+        match self.files.last() {
+            Some(&LogFile::Segment(number)) => {
+                self.segment.extend_from_slice(bytes);
+                if is_done {
+                    self.segments.insert(number, std::mem::take(&mut self.segment).freeze());
+                }
             }
+            Some(LogFile::Snapshot(_)) if self.offset == 0 && is_newer(bytes) => {
+                let why = "a snapshot was written by a newer version (nothing was changed): use a newer program";
+                return LoadAction::Refused(why.into());
+            }
+            Some(&LogFile::Snapshot(index)) => {
+                // If the log does not connect with a snapshot, it connects with no older one either.
+                let has_newer = self.whole.iter().any(|(meta, _)| meta.index > index);
+                if has_newer && self.marks.replay_from() != Some(index) {
+                    is_done = true;
+                } else {
+                    self.snapshot.push(bytes);
+                }
+                if is_done {
+                    self.snapshots.insert(0, index);
+                    self.whole.extend(std::mem::take(&mut self.snapshot).finish());
+                }
+            }
+            None => {}
+        }
+        self.offset += bytes.len() as u64;
+        if is_done {
+            self.files.pop();
+            self.offset = 0;
         }
         self.next()
     }
 
     fn loaded(&mut self) -> LoadAction {
-        let snapshots: Vec<u64> = self.snapshots.keys().copied().collect();
+        let snapshots = std::mem::take(&mut self.snapshots);
         let Some(replica) = self.replica else {
             return if self.segments.is_empty() && snapshots.is_empty() {
                 LoadAction::Loaded(Box::default())
@@ -183,28 +214,14 @@ impl DirectoryLoader {
                 ))
             };
         };
-        if self.snapshots.values().any(|bytes| is_newer(bytes)) {
-            let why = "a snapshot was written by a newer version (nothing was changed): use a newer program";
-            return LoadAction::Refused(why.into());
-        }
-        let marks = std::mem::take(&mut self.marks);
-        let mut whole: Vec<(SnapshotMeta, Vec<u8>)> =
-            self.snapshots.values().rev().filter_map(|bytes| decode(bytes)).collect();
+        let (marks, mut whole) = (std::mem::take(&mut self.marks), std::mem::take(&mut self.whole));
         whole.sort_by_key(|(meta, _)| Some(meta.index) != marks.replay_from());
         match recover(replica, &self.segments, whole) {
             Err(why) => LoadAction::Refused(format!(
                 "the log is corrupt ({why}). {MOVE_ASIDE}. Otherwise restore a backup elsewhere"
             )),
             Ok(recovered) => {
-                let newest = recovered.as_ref().and_then(|it| it.snapshot.as_ref()).map(|(meta, _)| meta.index);
-                let newest = newest.and_then(|index| self.snapshots.get(&index)).cloned().unwrap_or_default();
-                LoadAction::Loaded(Box::new(LoadedDirectory {
-                    replica: Some(replica),
-                    recovered,
-                    snapshots,
-                    newest,
-                    marks,
-                }))
+                LoadAction::Loaded(Box::new(LoadedDirectory { replica: Some(replica), recovered, snapshots, marks }))
             }
         }
     }

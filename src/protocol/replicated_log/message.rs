@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 ///   Hash(index, hash)      -><-               a replica with a different hash is disabled
 ///   Position(..)           ->  <-  Differs    at the first contact, and after changes
 ///   Prepare(level)         ->  <-  Prepared   before the level rises
+///   Behind(yes or no)      ->                 while a consumer of broadcasts is slow
 /// ```
 #[derive(Serialize, Deserialize)]
 pub struct Message(pub(super) LogMessage);
@@ -49,6 +50,8 @@ pub(super) enum LogMessage {
     /// Asks for the [`Readiness`]. With a level, the receiver also marks its directory.
     Prepare(u64, Option<u8>),
     Prepared(u64, Readiness),
+    /// Whether the receiver must hold its new broadcasts: see [`super::back_pressure`].
+    Behind(u64, bool),
 }
 
 /// The end of a replica's history. See [`super::histories`].
@@ -83,6 +86,7 @@ impl LogMessage {
             | LogMessage::Position(group, _)
             | LogMessage::Differs(group, _)
             | LogMessage::Prepare(group, _)
+            | LogMessage::Behind(group, _)
             | LogMessage::Prepared(group, _) => Some(*group),
         }
     }

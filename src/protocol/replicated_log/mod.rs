@@ -27,8 +27,8 @@
 //! *Broadcast.* An entry for a channel without a state machine is a broadcast
 //! ([`Delivery::Total`](crate::protocol::delivery::Delivery)). Each replica delivers it to the component of that
 //! channel. An incarnation delivers each entry once, in log order. After a restart, delivery begins after the
-//! newest snapshot, so some entries are delivered again. [`EntriesSkipped`] reports entries that a snapshot
-//! has replaced.
+//! newest snapshot, so some entries are delivered again. A [`Gap`](crate::protocol::delivery::Gap) reports
+//! broadcasts that a snapshot has replaced. A slow consumer slows down the broadcasts of all nodes.
 //!
 //! *Members.* A group starts with all configured voters. To join at run time, a node connects to all members
 //! ([`PeerRole::Joiner`](crate::component::PeerRole)) and repeatedly sends its replica id. The leader adds the
@@ -52,6 +52,7 @@
 //! | `engine` `entry_cache` | wrapper of the consensus engine |
 //! | `leadership` `leader_clock` `proposal_batcher` | the way of a proposal into the engine |
 //! | `persist_queue` `wal` `record` `recovery` `full_disk` | the log on disk |
+//! | `back_pressure` | slow consumers of broadcasts |
 //! | `snapshots` `snapshot` `pieces` `snapshot_transfer` | snapshots: files, format and streams |
 //! | `applier` `queries` `state` `state_machine` `outcomes` `fence` `visit` | the replicated state |
 //! | `histories` `state_hashes` | comparison of the replicas |
@@ -61,6 +62,7 @@
 //! Tests named `trap_N` cover known pitfalls of the consensus engine.
 
 mod applier;
+mod back_pressure;
 mod broadcasts;
 mod callers;
 mod calls;

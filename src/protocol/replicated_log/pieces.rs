@@ -8,8 +8,6 @@ use std::io;
 
 /// Copied bytes are collected in pieces of about this size.
 const PIECE_BYTES: usize = 1 << 20;
-/// Shorter bytes are copied, because a piece of their own would cost a good part of their size.
-const SHARED_BYTES_MIN: usize = 512;
 
 /// A sequence of bytes that grows at its end. As an [`io::Write`], it never fails.
 #[derive(Clone, Default, Debug)]
@@ -21,6 +19,9 @@ pub struct Pieces {
 }
 
 impl Pieces {
+    /// Shorter bytes are copied, because a piece of their own would cost a good part of their size.
+    pub const SHARED_BYTES_MIN: usize = 512;
+
     /// Returns the number of bytes.
     pub fn len(&self) -> usize {
         self.closed_bytes + self.open.len()
@@ -33,7 +34,7 @@ impl Pieces {
 
     /// Appends `bytes`. Long bytes are shared, not copied.
     pub fn push(&mut self, bytes: Bytes) {
-        if bytes.len() < SHARED_BYTES_MIN {
+        if bytes.len() < Self::SHARED_BYTES_MIN {
             return self.put(|out| out.extend_from_slice(&bytes));
         }
         self.close();
@@ -79,6 +80,7 @@ impl Pieces {
     }
 
     /// Returns all bytes in one allocation.
+    #[cfg(test)]
     pub fn into_vec(mut self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.len());
         self.take(usize::MAX, &mut out);

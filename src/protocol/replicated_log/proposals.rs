@@ -56,9 +56,12 @@ impl Proposal {
 #[derive(Default)]
 pub(super) struct Proposals {
     waiting: VecDeque<Proposal>,
+    /// Broadcasts that wait for a slow consumer, while there is one. Commands overtake them.
+    held: Option<VecDeque<Proposal>>,
     /// The first has the number `first`.
     open: VecDeque<Proposal>,
     first: u64,
+    /// Bytes of all commands. Broadcasts take none of their room: the requester's own window bounds them.
     bytes: u64,
     open_bytes: u64,
     /// How many of the open ones were sent to this leader in this term.
@@ -72,12 +75,31 @@ pub(super) struct Proposals {
 impl Proposals {
     /// Queues a proposal. Returns the proposal as an error if the queue is full.
     pub(super) fn add(&mut self, proposal: Proposal, bytes_max: u64) -> Result<(), Proposal> {
+        if matches!(proposal.asker, Proposer::Broadcast) {
+            self.held.as_mut().unwrap_or(&mut self.waiting).push_back(proposal);
+            return Ok(());
+        }
         if self.bytes + proposal.body.len() as u64 > bytes_max && self.bytes > 0 {
             return Err(proposal);
         }
         self.bytes += proposal.body.len() as u64;
         self.waiting.push_back(proposal);
         Ok(())
+    }
+
+    /// Holds all broadcasts that have no number yet, or lets them go on.
+    pub(super) fn hold_broadcasts(&mut self, holds: bool) {
+        if let Some(mut held) = self.held.take_if(|_| !holds) {
+            self.waiting.append(&mut held);
+        } else if holds && self.held.is_none() {
+            let (held, commands) = self.waiting.drain(..).partition(|it| matches!(it.asker, Proposer::Broadcast));
+            (self.held, self.waiting) = (Some(held), commands);
+        }
+    }
+
+    /// Returns the number of held broadcasts.
+    pub(super) fn held(&self) -> usize {
+        self.held.as_ref().map_or(0, VecDeque::len)
     }
 
     /// Queues a command of the log itself, before all proposals that have no number yet.
@@ -92,11 +114,11 @@ impl Proposals {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.open.is_empty()
+        self.len() == 0
     }
 
     pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.open.len()
+        self.waiting.len() + self.held() + self.open.len()
     }
 
     /// Sends the open proposals to the leader of this term. `send` gets an entry and its
@@ -170,7 +192,9 @@ impl Proposals {
         self.sent = self.sent.saturating_sub(1);
         self.moved_at = now;
         self.open_bytes -= done.body.len() as u64;
-        self.bytes -= done.body.len() as u64;
+        if !matches!(done.asker, Proposer::Broadcast) {
+            self.bytes -= done.body.len() as u64;
+        }
         Some(done)
     }
 

@@ -10,6 +10,7 @@ use super::record::{SegmentHeader, WalPosition, WalRecord, farthest_mark, take};
 use super::snapshot::SnapshotMeta;
 use super::wal::{SegmentBytes, Start};
 use super::wire::WireEntry;
+use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// A replica's state as recovered from disk.
@@ -17,7 +18,7 @@ use std::collections::BTreeMap;
 pub(super) struct RecoveredLog {
     pub(super) hard: DurableState,
     /// The newest whole snapshot that the log connects with.
-    pub(super) snapshot: Option<(SnapshotMeta, Vec<u8>)>,
+    pub(super) snapshot: Option<(SnapshotMeta, Bytes)>,
     /// The entries after the snapshot.
     pub(super) entries: Vec<WireEntry>,
     /// Where the log continues.
@@ -90,7 +91,7 @@ impl SegmentReader<'_> {
 pub(super) fn recover(
     replica: u64,
     segments: &BTreeMap<u64, SegmentBytes>,
-    snapshots: Vec<(SnapshotMeta, Vec<u8>)>,
+    snapshots: Vec<(SnapshotMeta, Bytes)>,
 ) -> Result<Option<RecoveredLog>, String> {
     let reader = SegmentReader { replica, segments };
     let Some(tail) = segments.keys().rev().copied().find(|segment| reader.header(*segment).is_some()) else {
@@ -170,10 +171,7 @@ fn chain(reader: &SegmentReader<'_>, tail: u64) -> Vec<(u64, SegmentHeader)> {
 }
 
 /// Returns the newest snapshot after which the log continues without a gap.
-fn connect(
-    snapshots: Vec<(SnapshotMeta, Vec<u8>)>,
-    log: &ReplayedLog,
-) -> Result<Option<(SnapshotMeta, Vec<u8>)>, String> {
+fn connect(snapshots: Vec<(SnapshotMeta, Bytes)>, log: &ReplayedLog) -> Result<Option<(SnapshotMeta, Bytes)>, String> {
     if snapshots.is_empty() && log.entries.is_empty() && log.base.unwrap_or(0) == 0 {
         return Ok(None);
     }

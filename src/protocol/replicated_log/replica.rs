@@ -2,11 +2,12 @@
 
 use super::MOVE_ASIDE;
 use super::applier::Applier;
+use super::back_pressure::BackPressure;
 use super::callers::Callers;
 use super::config::Config;
 use super::engine::{DurableState, Engine, EngineReady};
 use super::entry::EntryHeader;
-use super::event::{EntriesSkipped, LogApplied, SnapshotInstalled, StateDiverged, TornTail};
+use super::event::{LogApplied, SnapshotInstalled, StateDiverged, TornTail};
 use super::folder_marks::FolderMarks;
 use super::group::{Entrance, Group, name};
 use super::histories::Histories;
@@ -18,13 +19,14 @@ use super::load_directory::{LoadedDirectory, SNAPSHOTS, snapshot_name};
 use super::members::{GroupMember, InitialMembers};
 use super::message::{LogMessage, Message, ProposalReply, Readiness, ReplicaStatus};
 use super::persist_queue::{PersistQueue, Round};
+use super::pieces::Pieces;
 use super::queries::Queries;
 use super::reads::Reads;
 use super::reconfiguration::{self, ReconfigRequest, Reconfigurations};
 use super::recovery::RecoveredLog;
 use super::signal::{Halt, Host};
 use super::snapshot::{self, SnapshotMeta};
-use super::snapshot_transfer::{ReceivedSnapshot, SnapshotTransfers, TransferEnd};
+use super::snapshot_transfer::{ReceivedSnapshot, SnapshotTransfers, TransferEnd, Unreadable};
 use super::snapshots::{AfterSnapshot, DurableSnapshot, Snapshots};
 use super::state::ReplicatedState;
 use super::state_hashes::StateHashes;
@@ -53,6 +55,7 @@ pub(super) struct Replica {
     engine: Option<Engine>,
     log: PersistQueue,
     applier: Applier,
+    pressure: BackPressure,
     snapshots: Snapshots,
     transfers: SnapshotTransfers,
     marks: FolderMarks,
@@ -104,19 +107,18 @@ impl Replica {
                 first.push(DiskOp::SyncDir { name: SNAPSHOTS.into() });
             }
             first.extend(marks.start(&state, newest + entries.len() as u64));
+            // No other snapshot connects with the log. An earlier sync of this one's name may have failed.
+            if files.len() == 1 || matches!(&start, Start::Begin { header, .. } if header.after.is_none()) {
+                first.push(DiskOp::Replace {
+                    name: snapshot_name(newest),
+                    bytes: snapshot::encode(&meta, bytes.into()),
+                });
+            }
             engine = Some(Engine::new(id, seed, hard, meta, &entries)?);
-            applier.replace(state);
-        }
-        // No other snapshot connects with the log. An earlier sync of this one's name may have failed.
-        let replaces_log = matches!(&start, Start::Begin { header, .. } if header.after.is_none());
-        if !loaded.newest.is_empty() && (files.len() == 1 || replaces_log) {
-            first.push(DiskOp::Replace { name: snapshot_name(newest), bytes: loaded.newest.clone() });
+            applier.replace(state, cx);
         }
         let mut log = PersistQueue::new(id, config.clone(), live, hard);
         log.start(first, start, dead, cx);
-        if newest > 1 {
-            cx.publish(EntriesSkipped { through: newest });
-        }
         *reads = std::mem::take(reads).of(id, seed);
         Ok(Replica {
             id,
@@ -125,7 +127,8 @@ impl Replica {
             engine,
             log,
             applier,
-            snapshots: Snapshots::new(config.clone(), newest, loaded.newest, files),
+            pressure: BackPressure::default(),
+            snapshots: Snapshots::new(config.clone(), newest, files),
             marks,
             histories: Histories::default(),
             transfers: SnapshotTransfers::default(),
@@ -171,12 +174,12 @@ impl Replica {
         let (meta, hard) = (founders.meta(), self.log.hard());
         let hard = DurableState { term: hard.term.max(meta.term), commit: meta.index, ..hard };
         let state = ReplicatedState::founded(founders, rules, &self.config);
-        let bytes = snapshot::encode(&meta, &(state.snapshot().0)().into_vec());
+        let bytes = (state.snapshot().0)();
         self.snapshots.adopt(meta.clone(), bytes, AfterSnapshot::Begin, self.marks.adopt(&state), cx);
         // After a crash, entries without the group's first snapshot would be a corrupt log.
         self.log.hold();
         self.engine = Some(Engine::new(self.id, self.seed, hard, meta, &[])?);
-        self.applier.replace(state);
+        self.applier.replace(state, cx);
         Ok(())
     }
 
@@ -212,7 +215,9 @@ impl Replica {
             }
             LogMessage::Engine(_, message) => {
                 let is_expired = message.answers_read().is_some_and(|context| !reads.expects(context));
-                return message.from == sender.replica && (is_expired || self.step(&message));
+                // The leader notices the missing entries at a later heartbeat, and sends them again.
+                let must_wait = message.carries_entries() && self.applier.is_full();
+                return message.from == sender.replica && (is_expired || must_wait || self.step(&message));
             }
             LogMessage::Propose(_, deadline) => {
                 if !EntryHeader::decode(body).is_some_and(|(head, _)| head.origin == from && head.number > 0) {
@@ -229,6 +234,7 @@ impl Replica {
             LogMessage::Clock(_, sent) => {
                 self.leadership.set_clock(LeaderClock { leader: from, sent, received: cx.now() });
             }
+            LogMessage::Behind(_, is_behind) => self.pressure.record(sender.replica, is_behind),
             LogMessage::Hello(_) | LogMessage::HelloRequest | LogMessage::Prepared(..) => {}
         }
         true
@@ -269,7 +275,7 @@ impl Replica {
 
     /// Offers a leader's snapshot to the engine. Returns false if the snapshot is invalid.
     fn offer(&mut self, snapshot: ReceivedSnapshot, peers: &Group) -> Result<bool, Halt> {
-        let ReceivedSnapshot { from, group, message, meta, state, bytes } = snapshot;
+        let ReceivedSnapshot { from, group, message, meta, state: bytes } = snapshot;
         let is_ours = self.group().is_none_or(|own| own == group) && !self.histories.differs(message.from);
         if peers.incarnation(message.from) != Some(from) || !is_ours {
             return Ok(false);
@@ -277,7 +283,7 @@ impl Replica {
         // A new member of level 1 takes the limits of its group, not those of its configuration.
         let rules = self.state().map(ReplicatedState::first_rules).or(peers.first_rules(group));
         let limits = rules.map_or(self.marks.limits(), |rules| &rules.limits);
-        let state = ReplicatedState::restored(&meta, &state, limits, &self.config).map_err(Halt::Disabled)?;
+        let state = ReplicatedState::restored(&meta, &bytes, limits, &self.config).map_err(Halt::Disabled)?;
         if state.founders.group() != group {
             return Ok(false);
         }
@@ -300,6 +306,7 @@ impl Replica {
     /// Forgets what this replica knew about the directory of a peer that has ended.
     pub(super) fn forget(&mut self, replica: u64) {
         self.histories.forget(replica);
+        self.pressure.record(replica, false);
         if let Some(engine) = &mut self.engine {
             engine.forget_progress(replica);
         }
@@ -311,6 +318,10 @@ impl Replica {
         result: io::Result<DiskDone>,
         cx: &mut Context<'_, impl Host>,
     ) -> io::Result<()> {
+        if self.transfers.is_reading(token) {
+            self.snapshot_read(token, result, cx);
+            return Ok(());
+        }
         let kept = self.marks.replay_from();
         if !self.marks.finished(token, &result)
             && !self.snapshots.was_refused(token, &result, cx)
@@ -330,15 +341,35 @@ impl Replica {
         Ok(())
     }
 
-    /// Handles a finished job. `result` is `None` if the job panicked.
-    pub(super) fn job_done(
+    fn snapshot_read(&mut self, token: Token, result: io::Result<DiskDone>, cx: &mut Context<'_, impl Host>) {
+        match self.transfers.read_done(token, result, cx) {
+            Ok(Some(to)) => self.report_snapshot(to, true),
+            Ok(None) => {}
+            Err(Unreadable { to, index, why }) => {
+                // An older snapshot may have been removed during its transfer.
+                if index == self.snapshots.newest() {
+                    let name = snapshot_name(index);
+                    log::warn!(target: "nodewright::replicated_log", "cannot send {name} ({why}): writing a new snapshot");
+                    self.snapshots.request();
+                }
+                self.report_snapshot(to, false);
+            }
+        }
+    }
+
+    /// Handles a query that has ended on the worker pool. `result` is `None` if the query panicked.
+    pub(super) fn query_done(&mut self, token: Token, result: Option<Bytes>, cx: &mut Context<'_, impl Host>) {
+        self.queries.finished(token, result, cx);
+    }
+
+    /// Handles the encoded state from the worker pool. `state` is `None` if the encoding panicked.
+    pub(super) fn encoded(
         &mut self,
         token: Token,
-        result: Option<Bytes>,
+        state: Option<Pieces>,
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(), Fault> {
-        self.queries.finished(token, result.clone(), cx);
-        self.snapshots.encoded(token, result, cx)
+        self.snapshots.encoded(token, state, cx)
     }
 
     pub(super) fn consumed(&mut self, bytes: u64) {
@@ -364,6 +395,7 @@ impl Replica {
                 self.histories.report(false, engine, state, peers, cx);
                 self.histories.compare(engine, state, peers, cx);
                 self.histories.count_round(engine);
+                self.pressure.count_round(state.founders.group(), peers, cx);
             }
         }
         if ticks.is_multiple_of(SNAPSHOT_AGAIN_TICKS) {
@@ -433,6 +465,8 @@ impl Replica {
             moved |= self.engine.as_mut().is_some_and(|engine| self.log.release(engine, &mut self.outgoing, cx));
             moved |= self.apply(peers, callers, cx)?;
         }
+        // The engine has ignored a snapshot that is still here.
+        self.arrived = None;
         // Both come before the messages and answers, so that nothing leaves that rests on another history.
         self.publish_leader(peers, cx);
         self.check_peers(peers, cx)?;
@@ -450,6 +484,9 @@ impl Replica {
 
     fn ask_leader(&mut self, peers: &Group, callers: &mut Callers, cx: &mut Context<'_, impl Host>) {
         let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) else { return };
+        let (unhandled, max) = (self.applier.unhandled_bytes(), self.config.unhandled_bytes_max);
+        self.pressure.update(unhandled, max, state.founders.group(), peers, cx);
+        callers.proposals.hold_broadcasts(self.pressure.holds());
         if engine.leader() == 0 {
             return;
         }
@@ -458,7 +495,9 @@ impl Replica {
             let done = ProposalReply { term: engine.term(), index: engine.last(), synced: 1, reply: Bytes::new() };
             callers.proposals.believe().into_iter().for_each(|reply| reply.send(Ok(done.clone()), cx));
         }
-        self.leadership.propose(engine, cx);
+        if !self.applier.is_full() {
+            self.leadership.propose(engine, cx);
+        }
         if planted!(self.config.mutant, LeaseRead) && engine.leads() {
             callers.reads.believe(state.applied);
         }
@@ -500,11 +539,10 @@ impl Replica {
         let Some((meta, bytes, state)) = self.arrived.take().filter(|(arrived, ..)| arrived == meta) else {
             return Err(Fault::Broken(format!("the engine took a snapshot at {index} that did not arrive")));
         };
-        self.snapshots.adopt(meta, bytes, AfterSnapshot::Restart, self.marks.adopt(&state), cx);
+        self.snapshots.adopt(meta, bytes.into(), AfterSnapshot::Restart, self.marks.adopt(&state), cx);
         let (done, is_news) = (state.done(cx.me()), self.state().is_none_or(|own| own.rules() != state.rules()));
-        self.applier.replace(state);
         cx.publish(SnapshotInstalled { index });
-        cx.publish(EntriesSkipped { through: index });
+        self.applier.replace(state, cx);
         callers.settle_unseen(done, cx);
         if is_news {
             // Other joining replicas accept messages only from known members of the group.
@@ -571,10 +609,10 @@ impl Replica {
             }
             let peer = peers.incarnation(message.to).filter(|_| !self.histories.differs(message.to));
             let group = own.or_else(|| peers.hello(peer?.node)?.group()).unwrap_or(0);
-            if let Some(meta) = message.snapshot() {
+            if let Some(index) = message.snapshot().map(|meta| meta.index) {
                 self.transfers.cancel(message.to, cx);
-                match peer.zip(self.snapshots.bytes_at(meta.index)) {
-                    Some((peer, bytes)) => self.transfers.begin(peer, group, message, bytes, cx),
+                match peer.filter(|_| index == self.snapshots.newest()) {
+                    Some(peer) => self.transfers.begin(peer, group, message, index, cx),
                     None => self.report_snapshot(message.to, false),
                 }
             } else if let Some(peer) = peer {
@@ -678,6 +716,7 @@ impl Replica {
         into.row("role", role);
         into.row("log segments", self.log.segments());
         into.row("entries in memory", self.engine.as_ref().map_or(0, |engine| engine.store().bytes()));
+        into.row("bytes delivered and not handled", self.applier.unhandled_bytes());
         into.row("newest snapshot", self.snapshots.newest());
         into.row("reads waiting, on the pool", format!("{}, {}", reads.len(), self.queries.len()));
     }

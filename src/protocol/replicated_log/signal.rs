@@ -3,6 +3,7 @@
 use super::calls::{ClientRequest, Propose};
 use super::level_status::LevelStatus;
 use super::message::Message;
+use super::pieces::Pieces;
 use crate::component::{NetComponent, Reply, Token};
 use crate::error::{CallError, Fault};
 use bytes::Bytes;
@@ -23,8 +24,10 @@ pub enum Timer {
 pub enum Signal {
     /// A timer has fired.
     Timer(Timer),
-    /// A background job is done.
+    /// A query on the worker pool is done.
     Done(Token, Option<Bytes>),
+    /// The worker pool has encoded the state for a snapshot.
+    Encoded(Token, Option<Pieces>),
     /// A call that an upgrade has made is answered.
     UpgradeStep(Result<(), CallError>),
     /// A proposal has waited for the newest level; false if the replica could not catch up in time.

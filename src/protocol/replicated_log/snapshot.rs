@@ -8,7 +8,8 @@
 //! A file is written under a temporary name, synced and renamed; then its directory is synced.
 //! The previous snapshot is kept until the next snapshot is written.
 
-use crate::codec::{put_item, take_varint};
+use super::pieces::Pieces;
+use crate::codec::{put_head, put_item, take_varint};
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Snapshot};
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,8 @@ use std::collections::BTreeSet;
 
 const MAGIC: &[u8; 8] = b"NWSNAP1\n";
 const BLOCK_BYTES: usize = 64 << 10;
+/// The length and the checksum before a block.
+const HEAD_BYTES: usize = 8;
 
 /// The voters and learners of a group, by replica id.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
@@ -100,20 +103,55 @@ impl SnapshotMeta {
     }
 }
 
-/// The bytes of a snapshot, checksummed.
-pub(super) fn encode(meta: &SnapshotMeta, state: &[u8]) -> Bytes {
-    let mut content = Vec::with_capacity(state.len() + 256);
-    put_item(&mut content, |out| crate::codec::put_head(out, meta));
-    content.extend_from_slice(state);
-    let mut bytes = MAGIC.to_vec();
-    for block in content.chunks(BLOCK_BYTES) {
-        bytes.extend_from_slice(&(block.len() as u32).to_le_bytes());
-        bytes.extend_from_slice(&crc32c::crc32c(block).to_le_bytes());
-        bytes.extend_from_slice(block);
+/// Produces the bytes of a snapshot part by part, and frees the state's pieces on the way.
+#[derive(Clone)]
+pub(super) struct Encoder {
+    content: Pieces,
+    /// The checksum of the content so far; `None` before the first part.
+    sum: Option<u32>,
+}
+
+impl Encoder {
+    pub(super) fn new(meta: &SnapshotMeta, state: Pieces) -> Self {
+        let mut content = Pieces::default();
+        content.put(|out| put_item(out, |out| put_head(out, meta)));
+        content.append(state);
+        Encoder { content, sum: None }
     }
-    bytes.extend_from_slice(&0u32.to_le_bytes());
-    bytes.extend_from_slice(&crc32c::crc32c(&content).to_le_bytes());
-    bytes.into()
+
+    /// Returns the next part, with about `bytes` bytes. Returns `None` behind the last part.
+    pub(super) fn next_part(&mut self, bytes: usize) -> Option<Bytes> {
+        if self.content.is_empty() {
+            return None;
+        }
+        let blocks = bytes.min(self.content.len()).div_ceil(BLOCK_BYTES);
+        let mut out = Vec::with_capacity(self.content.len().min(blocks * BLOCK_BYTES) + (blocks + 2) * HEAD_BYTES);
+        if self.sum.is_none() {
+            out.extend_from_slice(MAGIC);
+        }
+        let sum = self.sum.get_or_insert(0);
+        for _ in 0..blocks {
+            let at = out.len();
+            out.extend_from_slice(&[0; HEAD_BYTES]);
+            self.content.take(BLOCK_BYTES, &mut out);
+            let (head, block) = out[at..].split_at_mut(HEAD_BYTES);
+            head.copy_from_slice(&block_head(block.len(), crc32c::crc32c(block)));
+            *sum = crc32c::crc32c_append(*sum, block);
+        }
+        if self.content.is_empty() {
+            out.extend_from_slice(&block_head(0, *sum));
+        }
+        Some(out.into())
+    }
+}
+
+fn block_head(length: usize, sum: u32) -> [u8; HEAD_BYTES] {
+    (length as u64 | u64::from(sum) << 32).to_le_bytes()
+}
+
+/// Returns all bytes of a snapshot in one part.
+pub(super) fn encode(meta: &SnapshotMeta, state: Pieces) -> Bytes {
+    Encoder::new(meta, state).next_part(usize::MAX).unwrap_or_default()
 }
 
 /// Returns whether the bytes begin with the mark of a later format.
@@ -121,31 +159,102 @@ pub(super) fn is_newer(bytes: &[u8]) -> bool {
     matches!(bytes.strip_prefix(b"NWSNAP"), Some([b'2'..=b'9', ..]))
 }
 
-/// Decodes a snapshot. Returns `None` if the bytes are incomplete or damaged.
-pub(super) fn decode(bytes: &[u8]) -> Option<(SnapshotMeta, Vec<u8>)> {
-    let mut rest = bytes.strip_prefix(MAGIC)?;
-    let mut content = Vec::new();
-    loop {
-        let (length, after) = rest.split_first_chunk()?;
-        let (sum, after) = after.split_first_chunk()?;
-        let (length, sum) = (u32::from_le_bytes(*length) as usize, u32::from_le_bytes(*sum));
-        if length == 0 {
-            if sum != crc32c::crc32c(&content) || !after.is_empty() {
-                return None;
-            }
-            break;
-        }
-        let (block, after) = after.split_at_checked(length).filter(|_| length <= BLOCK_BYTES)?;
-        if crc32c::crc32c(block) != sum {
-            return None;
-        }
-        content.extend_from_slice(block);
-        rest = after;
+/// Reads the bytes of a snapshot in parts of any size, and keeps only the content.
+#[derive(Default)]
+pub(super) struct Decoder {
+    expected: Expected,
+    /// The beginning of what is expected.
+    partial: Vec<u8>,
+    content: Vec<u8>,
+    only_checks: bool,
+    sum: u32,
+}
+
+#[derive(Default, Clone, Copy, PartialEq)]
+enum Expected {
+    #[default]
+    Magic,
+    Head,
+    Block {
+        length: usize,
+        sum: u32,
+    },
+    End,
+    /// The bytes are damaged.
+    Nothing,
+}
+
+impl Decoder {
+    /// Returns a decoder that checks the bytes, and keeps no content.
+    pub(super) fn checker() -> Self {
+        Decoder { only_checks: true, ..Decoder::default() }
     }
-    let (length, prefix) = take_varint(&content)?;
-    let end = prefix.checked_add(usize::try_from(length).ok()?)?;
-    let meta: SnapshotMeta = postcard::from_bytes(content.get(prefix..end)?).ok()?;
-    Some((meta, content.split_off(end))).filter(|(meta, _)| meta.is_sound())
+
+    /// Reads the next bytes.
+    pub(super) fn push(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let length = match self.expected {
+                Expected::Magic => MAGIC.len(),
+                Expected::Head => HEAD_BYTES,
+                Expected::Block { length, .. } => length,
+                Expected::End | Expected::Nothing => {
+                    *self = Decoder { expected: Expected::Nothing, ..Decoder::default() };
+                    return;
+                }
+            };
+            let (part, rest) = bytes.split_at(bytes.len().min(length - self.partial.len()));
+            self.partial.extend_from_slice(part);
+            bytes = rest;
+            if self.partial.len() == length {
+                self.expected = self.accept().unwrap_or(Expected::Nothing);
+                self.partial.clear();
+            }
+        }
+    }
+
+    /// Checks the expected bytes, which are complete. Returns what must follow them.
+    fn accept(&mut self) -> Option<Expected> {
+        match self.expected {
+            Expected::Magic => (self.partial == MAGIC).then_some(Expected::Head),
+            Expected::Head => {
+                let head = u64::from_le_bytes(*self.partial.first_chunk()?);
+                match (head as u32 as usize, (head >> 32) as u32) {
+                    (0, sum) => (sum == self.sum).then_some(Expected::End),
+                    (length, sum) => (length <= BLOCK_BYTES).then_some(Expected::Block { length, sum }),
+                }
+            }
+            Expected::Block { sum, .. } if sum == crc32c::crc32c(&self.partial) => {
+                self.sum = crc32c::crc32c_append(self.sum, &self.partial);
+                if !self.only_checks {
+                    self.content.extend_from_slice(&self.partial);
+                }
+                Some(Expected::Head)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns whether the bytes so far are a complete snapshot without damage.
+    pub(super) fn is_whole(&self) -> bool {
+        self.expected == Expected::End
+    }
+
+    /// Returns the metadata and the state, or `None` if the bytes are incomplete or damaged.
+    pub(super) fn finish(self) -> Option<(SnapshotMeta, Bytes)> {
+        let content = self.is_whole().then(|| Bytes::from(self.content))?;
+        let (length, prefix) = take_varint(&content)?;
+        let end = prefix.checked_add(usize::try_from(length).ok()?)?;
+        let meta: SnapshotMeta = postcard::from_bytes(content.get(prefix..end)?).ok()?;
+        meta.is_sound().then(|| (meta, content.slice(end..)))
+    }
+}
+
+/// Decodes all bytes of a snapshot.
+#[cfg(test)]
+pub(super) fn decode(bytes: &[u8]) -> Option<(SnapshotMeta, Bytes)> {
+    let mut decoder = Decoder::default();
+    decoder.push(bytes);
+    decoder.finish()
 }
 
 #[cfg(test)]
@@ -165,14 +274,34 @@ mod tests {
 
     #[test]
     fn a_snapshot_reads_as_it_was_written_and_any_damage_is_found() {
-        let state: Vec<u8> = (0..200_000u32).map(|n| (n % 251) as u8).collect();
-        let bytes = encode(&meta(), &state);
+        let state: Bytes = (0..200_000u32).map(|n| (n % 251) as u8).collect();
+        let bytes = encode(&meta(), state.clone().into());
         assert_eq!(decode(&bytes), Some((meta(), state)));
         for at in (0..bytes.len()).step_by(997).chain([0, 8, bytes.len() - 1]) {
             let mut damaged = bytes.to_vec();
             damaged[at] ^= 4;
             assert_eq!(decode(&damaged), None, "byte {at}");
             assert_eq!(decode(&bytes[..at]), None, "cut at {at}");
+        }
+    }
+
+    #[test]
+    fn the_size_of_the_parts_changes_no_byte() {
+        let meta_bytes = encode(&meta(), Pieces::default()).len() - 3 * HEAD_BYTES;
+        for length in [0, 2 * BLOCK_BYTES - meta_bytes, 5 * BLOCK_BYTES] {
+            let state: Bytes = (0..length).map(|n| (n % 251) as u8).collect();
+            let mut encoder = Encoder::new(&meta(), state.clone().into());
+            let parts: Vec<Bytes> = std::iter::from_fn(|| encoder.next_part(BLOCK_BYTES)).collect();
+            assert_eq!(parts.len(), (length + meta_bytes).div_ceil(BLOCK_BYTES));
+            let bytes = parts.concat();
+            assert!(bytes == encode(&meta(), state.clone().into()));
+            let (mut decoder, mut checker) = (Decoder::default(), Decoder::checker());
+            bytes.chunks(5).for_each(|part| decoder.push(part));
+            assert!(decoder.finish() == Some((meta(), state)));
+            checker.push(&bytes);
+            assert!(checker.is_whole() && checker.content.is_empty());
+            checker.push(&[0]);
+            assert!(!checker.is_whole(), "a byte behind the end");
         }
     }
 

@@ -7,21 +7,30 @@
 //!
 //! The outcome of every transfer is reported to the engine. Until then, the engine pauses replication
 //! to that replica.
+//!
+//! The sender reads the snapshot's file piece by piece. The receiver keeps one copy of the state in memory, because
+//! state machines restore from a slice.
 
+use super::load_directory::snapshot_name;
 use super::message::LogMessage;
 use super::signal::Host;
-use super::snapshot::{SnapshotMeta, decode};
+use super::snapshot::{Decoder, SnapshotMeta};
 use super::wire::WireMessage;
-use crate::component::{Context, DiskOp, StreamId, StreamInput, StreamOp};
+use crate::component::{Context, DiskDone, DiskOp, StreamId, StreamInput, StreamOp, Token};
 use crate::id::Incarnation;
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::io;
 
 /// The name of these streams.
 const NAME: &str = "snapshot";
 /// Bytes granted ahead.
 const WINDOW: u64 = 1 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
+/// Bytes of one read from a snapshot's file.
+const READ_BYTES: u64 = 2 << 20;
+/// Maximum size of the engine's message with its length. Its member lists need less than 3 KiB.
+const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum size of a received snapshot, which must fit into one file.
 const SNAPSHOT_BYTES_MAX: u64 = DiskOp::FILE_BYTES_MAX;
@@ -29,16 +38,44 @@ const SNAPSHOT_BYTES_MAX: u64 = DiskOp::FILE_BYTES_MAX;
 /// A snapshot that arrives.
 struct Receiving {
     from: Incarnation,
-    chunks: Vec<Bytes>,
+    /// The engine's message, behind its length.
+    head: Vec<u8>,
+    snapshot: Decoder,
     length: u64,
+}
+
+impl Receiving {
+    fn push(&mut self, mut bytes: &[u8]) {
+        loop {
+            let length = self.head.first_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize);
+            let missing = length.saturating_add(4).min(HEAD_BYTES_MAX) - self.head.len();
+            let (part, rest) = bytes.split_at(missing.min(bytes.len()));
+            if part.is_empty() {
+                return self.snapshot.push(rest);
+            }
+            self.head.extend_from_slice(part);
+            bytes = rest;
+        }
+    }
 }
 
 struct OutgoingSnapshot {
     to: u64,
     incarnation: Incarnation,
+    index: u64,
+    /// Bytes that wait for credit.
     left: Bytes,
-    snapshot: Bytes,
+    file: FilePosition,
+    /// The receiver would drop a damaged file without a word, and get it again and again.
+    checker: Decoder,
     writable: u64,
+}
+
+enum FilePosition {
+    At(u64),
+    /// A read at this offset is under way.
+    Reading(u64),
+    End,
 }
 
 /// A completely received snapshot.
@@ -47,8 +84,7 @@ pub(super) struct ReceivedSnapshot {
     pub(super) group: u64,
     pub(super) message: WireMessage,
     pub(super) meta: SnapshotMeta,
-    pub(super) state: Vec<u8>,
-    pub(super) bytes: Bytes,
+    pub(super) state: Bytes,
 }
 
 /// The result of a transfer.
@@ -58,21 +94,30 @@ pub(super) enum TransferEnd {
     Invalid,
 }
 
+/// A transfer that has failed, because its file is missing or damaged.
+pub(super) struct Unreadable {
+    pub(super) to: u64,
+    pub(super) index: u64,
+    pub(super) why: String,
+}
+
 /// All transfers under way.
 #[derive(Default)]
 pub(super) struct SnapshotTransfers {
     sending: BTreeMap<StreamId, OutgoingSnapshot>,
     receiving: BTreeMap<StreamId, Receiving>,
+    /// The reads under way, also those of transfers that have ended.
+    reads: BTreeMap<Token, StreamId>,
 }
 
 impl SnapshotTransfers {
-    /// Begins to send `snapshot` with the engine's `message`.
+    /// Begins to send the snapshot at `index` with the engine's `message`.
     pub(super) fn begin(
         &mut self,
         incarnation: Incarnation,
         group: u64,
         message: WireMessage,
-        snapshot: Bytes,
+        index: u64,
         cx: &mut Context<'_, impl Host>,
     ) {
         let (id, to) = (cx.open_stream(StreamOp::OpenPeer { incarnation, name: NAME.into() }), message.to);
@@ -80,7 +125,8 @@ impl SnapshotTransfers {
         crate::codec::put_head(&mut head, &LogMessage::Engine(group, message));
         let length = (head.len() - 4) as u32;
         head[..4].copy_from_slice(&length.to_le_bytes());
-        self.sending.insert(id, OutgoingSnapshot { to, incarnation, left: head.into(), snapshot, writable: 0 });
+        let (left, file, checker) = (head.into(), FilePosition::At(0), Decoder::checker());
+        self.sending.insert(id, OutgoingSnapshot { to, incarnation, index, left, file, checker, writable: 0 });
     }
 
     /// Stops sending to the replica `to`, because a newer snapshot follows.
@@ -106,16 +152,15 @@ impl SnapshotTransfers {
             StreamInput::Opened { .. } => None,
             StreamInput::Chunk(bytes) => {
                 let length = bytes.len() as u64;
-                match self.chunk(id, bytes) {
+                match self.chunk(id, &bytes) {
                     true => cx.stream(id, StreamOp::Grant(length)),
                     false => cx.stream(id, StreamOp::Reset("too long for a snapshot".into())),
                 }
                 None
             }
             StreamInput::Writable(bytes) => {
-                let (ops, sent) = self.writable(id, bytes);
-                ops.into_iter().for_each(|op| cx.stream(id, op));
-                sent.map(|to| TransferEnd::Sent { to, arrived: true })
+                self.sending.get_mut(&id)?.writable += bytes;
+                self.advance(id, cx).map(|to| TransferEnd::Sent { to, arrived: true })
             }
             StreamInput::Finished => {
                 Some(self.finished(id).map(Box::new).map_or(TransferEnd::Invalid, TransferEnd::Received))
@@ -124,28 +169,63 @@ impl SnapshotTransfers {
         }
     }
 
-    /// Handles new credit for a stream. Returns the stream operations, and the receiving replica
-    /// if the snapshot is now completely sent.
-    fn writable(&mut self, id: StreamId, bytes: u64) -> (Vec<StreamOp>, Option<u64>) {
-        let Some(sending) = self.sending.get_mut(&id) else { return (Vec::new(), None) };
-        sending.writable += bytes;
-        let mut ops = Vec::new();
-        loop {
-            if sending.left.is_empty() {
-                sending.left = std::mem::take(&mut sending.snapshot);
+    /// Returns whether the disk operation is a read of a transfer.
+    pub(super) fn is_reading(&self, token: Token) -> bool {
+        self.reads.contains_key(&token)
+    }
+
+    /// Handles a finished read. Returns the receiving replica if the snapshot is now completely sent.
+    pub(super) fn read_done(
+        &mut self,
+        token: Token,
+        result: io::Result<DiskDone>,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<Option<u64>, Unreadable> {
+        let Some(id) = self.reads.remove(&token) else { return Ok(None) };
+        let Some(sending) = self.sending.get_mut(&id) else { return Ok(None) };
+        let why = match (result, &sending.file) {
+            (Ok(DiskDone::Read(bytes)), &FilePosition::Reading(offset)) => {
+                let is_last = (bytes.len() as u64) < READ_BYTES;
+                sending.checker.push(&bytes);
+                sending.file = if is_last { FilePosition::End } else { FilePosition::At(offset + READ_BYTES) };
+                sending.left = bytes;
+                if !is_last || sending.checker.is_whole() {
+                    return Ok(self.advance(id, cx));
+                }
+                "it is damaged".to_string()
             }
-            if sending.left.is_empty() {
-                ops.push(StreamOp::Finish);
-                let to = sending.to;
-                self.sending.remove(&id);
-                return (ops, Some(to));
-            }
+            (result, _) => result.err().map(|error| error.to_string()).unwrap_or_default(),
+        };
+        let unreadable = Unreadable { to: sending.to, index: sending.index, why };
+        self.sending.remove(&id);
+        cx.stream(id, StreamOp::Reset("the snapshot cannot be read".into()));
+        Err(unreadable)
+    }
+
+    /// Writes as far as the credit allows, and reads on. Returns the receiving replica if the snapshot is now
+    /// completely sent.
+    fn advance(&mut self, id: StreamId, cx: &mut Context<'_, impl Host>) -> Option<u64> {
+        let sending = self.sending.get_mut(&id)?;
+        while !sending.left.is_empty() {
             let length = sending.left.len().min(CHUNK_BYTES).min(sending.writable.try_into().unwrap_or(usize::MAX));
             if length == 0 {
-                return (ops, None);
+                return None;
             }
             sending.writable -= length as u64;
-            ops.push(StreamOp::Write(sending.left.split_to(length)));
+            cx.stream(id, StreamOp::Write(sending.left.split_to(length)));
+        }
+        match sending.file {
+            FilePosition::At(offset) => {
+                sending.file = FilePosition::Reading(offset);
+                let read = DiskOp::Read { name: snapshot_name(sending.index), offset, bytes: READ_BYTES };
+                self.reads.insert(cx.disk(read), id);
+                None
+            }
+            FilePosition::Reading(_) => None,
+            FilePosition::End => {
+                cx.stream(id, StreamOp::Finish);
+                self.sending.remove(&id).map(|sending| sending.to)
+            }
         }
     }
 
@@ -167,16 +247,16 @@ impl SnapshotTransfers {
     /// Starts receiving a snapshot, and discards any earlier transfer from the same peer.
     fn opened(&mut self, id: StreamId, from: Incarnation) {
         self.receiving.retain(|_, receiving| receiving.from != from);
-        self.receiving.insert(id, Receiving { from, chunks: Vec::new(), length: 0 });
+        self.receiving.insert(id, Receiving { from, head: Vec::new(), snapshot: Decoder::default(), length: 0 });
     }
 
     /// Stores the next bytes of a snapshot; returns false if the snapshot is too long.
-    fn chunk(&mut self, id: StreamId, bytes: Bytes) -> bool {
+    fn chunk(&mut self, id: StreamId, bytes: &[u8]) -> bool {
         let Some(receiving) = self.receiving.get_mut(&id) else { return true };
         receiving.length += bytes.len() as u64;
         let room = receiving.length <= SNAPSHOT_BYTES_MAX;
         if room {
-            receiving.chunks.push(bytes);
+            receiving.push(bytes);
         } else {
             self.receiving.remove(&id);
         }
@@ -185,14 +265,10 @@ impl SnapshotTransfers {
 
     /// Handles the end of a stream. Returns the snapshot if it is complete and valid.
     fn finished(&mut self, id: StreamId) -> Option<ReceivedSnapshot> {
-        let Receiving { from, chunks, .. } = self.receiving.remove(&id)?;
-        let bytes = Bytes::from(chunks.concat::<u8>());
-        let length = u32::from_le_bytes(*bytes.first_chunk()?) as usize;
-        let end = length.checked_add(4).filter(|end| *end <= bytes.len())?;
-        let Ok(LogMessage::Engine(group, message)) = postcard::from_bytes(&bytes[4..end]) else { return None };
-        let bytes = bytes.slice(end..);
-        let (meta, state) = decode(&bytes)?;
-        (message.snapshot() == Some(&meta)).then_some(ReceivedSnapshot { from, group, message, meta, state, bytes })
+        let Receiving { from, head, snapshot, .. } = self.receiving.remove(&id)?;
+        let Ok(LogMessage::Engine(group, message)) = postcard::from_bytes(head.get(4..)?) else { return None };
+        let (meta, state) = snapshot.finish()?;
+        (message.snapshot() == Some(&meta)).then_some(ReceivedSnapshot { from, group, message, meta, state })
     }
 }
 
@@ -205,10 +281,10 @@ mod tests {
     fn a_snapshot_larger_than_1_gib_is_received() {
         let (id, mut transfers) = (StreamId(2), SnapshotTransfers::default());
         transfers.opened(id, Incarnation::new(NodeId(1), 1));
-        // all chunks share their memory
-        let chunk = Bytes::from(vec![7; 16 << 20]);
+        // Invalid bytes are counted, and not kept.
+        let chunk = vec![7; 16 << 20];
         for _ in 0..3 * 64 {
-            assert!(transfers.chunk(id, chunk.clone()));
+            assert!(transfers.chunk(id, &chunk));
         }
         assert_eq!(transfers.receiving[&id].length, 3 << 30);
     }

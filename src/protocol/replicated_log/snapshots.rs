@@ -1,16 +1,18 @@
 //! The snapshot files of a replica: when a snapshot is due, how it is written, and which files stay.
+//!
+//! No snapshot stays in memory. The encoded state is freed while it is written, and peers get the file.
 
 use super::config::Config;
 use super::engine::Engine;
 use super::folder_marks::FolderMarks;
 use super::load_directory::{SNAPSHOTS, UNFINISHED, snapshot_name};
+use super::pieces::Pieces;
 use super::signal::{Host, Signal};
-use super::snapshot::{self, SnapshotMeta};
+use super::snapshot::{Encoder, SnapshotMeta};
 use super::state::ReplicatedState;
 use super::wire::WireEntry;
 use crate::component::{Context, DiskDone, DiskOp, Token};
 use crate::error::Fault;
-use bytes::Bytes;
 use std::collections::VecDeque;
 use std::io;
 
@@ -22,8 +24,6 @@ pub(super) struct Snapshots {
     config: Config,
     /// The index of the newest durable snapshot.
     newest: u64,
-    /// That snapshot, as it is sent.
-    bytes: Bytes,
     /// Snapshots on the disk, the oldest first.
     files: Vec<u64>,
     /// The job that encodes a snapshot on the worker pool.
@@ -37,10 +37,13 @@ pub(super) struct Snapshots {
 
 struct PendingSnapshot {
     token: Token,
-    /// The remaining disk operations, in order.
+    /// The next disk operations, in order.
     steps: VecDeque<DiskOp>,
+    /// The bytes behind these operations; `None` once the operations end with the rename.
+    rest: Option<Encoder>,
+    /// All bytes of an adopted snapshot, in case the disk has no room. An own snapshot is taken anew instead.
+    again: Option<Encoder>,
     meta: SnapshotMeta,
-    bytes: Bytes,
     then: AfterSnapshot,
     /// The disk had no room for it.
     refused: bool,
@@ -66,17 +69,12 @@ pub(super) struct DurableSnapshot {
 }
 
 impl Snapshots {
-    pub(super) fn new(config: Config, newest: u64, bytes: Bytes, files: Vec<u64>) -> Self {
-        Snapshots { config, newest, bytes, files, encoding: None, writing: None, applied_bytes: 0, guards: Vec::new() }
+    pub(super) fn new(config: Config, newest: u64, files: Vec<u64>) -> Self {
+        Snapshots { config, newest, files, encoding: None, writing: None, applied_bytes: 0, guards: Vec::new() }
     }
 
     pub(super) fn newest(&self) -> u64 {
         self.newest
-    }
-
-    /// Returns the bytes of the snapshot at `index`, if it is the newest durable snapshot.
-    pub(super) fn bytes_at(&self, index: u64) -> Option<Bytes> {
-        (index == self.newest).then(|| self.bytes.clone())
     }
 
     /// Counts an applied entry.
@@ -84,7 +82,7 @@ impl Snapshots {
         self.applied_bytes += entry.payload.len() as u64 + 64;
     }
 
-    /// Makes a snapshot due, because the rules have changed.
+    /// Makes a snapshot due, for example because the rules have changed.
     pub(super) fn request(&mut self) {
         self.applied_bytes = self.config.snapshot_bytes;
     }
@@ -107,28 +105,27 @@ impl Snapshots {
         let Some(term) = engine.term_at(state.applied) else { return };
         let meta = SnapshotMeta { index: state.applied, term, conf: state.conf.clone() };
         self.applied_bytes = 0;
-        self.guards.extend(marks.guard(state));
+        self.guards = marks.guard(state).into_iter().collect();
         let (state, is_long) = state.snapshot();
         if is_long {
-            let copy = meta.clone();
-            self.encoding = Some((cx.job(move || snapshot::encode(&copy, &state().into_vec()), Signal::Done), meta));
+            self.encoding = Some((cx.job(state, Signal::Encoded), meta));
         } else {
-            let bytes = snapshot::encode(&meta, &state().into_vec());
-            self.write(meta, bytes, AfterSnapshot::Truncate, cx);
+            self.write(Encoder::new(&meta, state()), meta, AfterSnapshot::Truncate, cx);
         }
     }
 
-    /// Writes a snapshot from the worker pool, unless a leader's snapshot has arrived meanwhile. Ignores other jobs.
+    /// Writes a snapshot from the worker pool, unless a leader's snapshot has arrived meanwhile.
     pub(super) fn encoded(
         &mut self,
         token: Token,
-        bytes: Option<Bytes>,
+        state: Option<Pieces>,
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(), Fault> {
         let Some((_, meta)) = self.encoding.take_if(|(job, _)| *job == token) else { return Ok(()) };
-        let bytes = bytes.ok_or_else(|| Fault::Broken("a snapshot of the state panicked".into()))?;
-        if self.writing.is_none() && meta.index > self.newest {
-            self.write(meta, bytes, AfterSnapshot::Truncate, cx);
+        let state = state.ok_or_else(|| Fault::Broken("a snapshot of the state panicked".into()))?;
+        // At an equal index, this snapshot replaces a damaged file.
+        if self.writing.is_none() && meta.index >= self.newest {
+            self.write(Encoder::new(&meta, state), meta, AfterSnapshot::Truncate, cx);
         }
         Ok(())
     }
@@ -137,35 +134,22 @@ impl Snapshots {
     pub(super) fn adopt(
         &mut self,
         meta: SnapshotMeta,
-        bytes: Bytes,
+        state: Pieces,
         then: AfterSnapshot,
         guards: Vec<DiskOp>,
         cx: &mut Context<'_, impl Host>,
     ) {
         self.applied_bytes = 0;
         self.guards = guards;
-        self.write(meta, bytes, then, cx);
+        self.write(Encoder::new(&meta, state), meta, then, cx);
     }
 
     /// Creates a file, syncs it, renames it, and syncs the directory. Each step waits for the previous step.
     /// So only a synced file gets a snapshot's name, and recovery can rely on that name.
-    fn write(&mut self, meta: SnapshotMeta, bytes: Bytes, then: AfterSnapshot, cx: &mut Context<'_, impl Host>) {
-        let name = || UNFINISHED.to_string();
-        // Disk operations keep their order. New entries are synced between the pieces, not after the whole snapshot.
-        let mut steps = VecDeque::from(self.guards.clone());
-        for piece in bytes.chunks(PIECE_BYTES) {
-            steps.push_back(DiskOp::Append { name: name(), bytes: bytes.slice_ref(piece) });
-            steps.push_back(DiskOp::Sync { name: name() });
-        }
-        steps.push_back(DiskOp::Rename { from: name(), to: snapshot_name(meta.index) });
-        steps.push_back(DiskOp::SyncDir { name: SNAPSHOTS.into() });
-        if planted!(self.config.mutant, SnapshotUnsynced) && then == AfterSnapshot::Truncate {
-            steps.retain(|step| !matches!(step, DiskOp::Sync { .. } | DiskOp::SyncDir { .. }));
-        }
-        let token = cx.disk(DiskOp::Remove { name: name() });
-        self.files.retain(|index| *index != meta.index);
-        self.files.push(meta.index);
-        self.writing = Some(PendingSnapshot { token, steps, meta, bytes, then, refused: false });
+    fn write(&mut self, bytes: Encoder, meta: SnapshotMeta, then: AfterSnapshot, cx: &mut Context<'_, impl Host>) {
+        let token = cx.disk(DiskOp::Remove { name: UNFINISHED.into() });
+        let (steps, again) = (self.guards.clone().into(), (then != AfterSnapshot::Truncate).then(|| bytes.clone()));
+        self.writing = Some(PendingSnapshot { token, steps, rest: Some(bytes), again, meta, then, refused: false });
     }
 
     /// Returns whether the disk had no room for the snapshot that is being written. The part that
@@ -179,15 +163,18 @@ impl Snapshots {
         let is_full = result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull);
         let Some(writing) = self.writing.as_mut().filter(|it| is_full && it.token == token) else { return false };
         // What a failed sync leaves behind is unknown. The file is removed, so nothing depends on it.
-        writing.refused = true;
+        (writing.refused, writing.rest) = (true, None);
+        writing.steps.clear();
         cx.disk(DiskOp::Remove { name: UNFINISHED.into() });
         true
     }
 
     /// Writes the snapshot again for which the disk had no room.
     pub(super) fn write_again(&mut self, cx: &mut Context<'_, impl Host>) {
-        if let Some(PendingSnapshot { meta, bytes, then, .. }) = self.writing.take_if(|it| it.refused) {
-            self.write(meta, bytes, then, cx);
+        match self.writing.take_if(|it| it.refused) {
+            Some(PendingSnapshot { again: Some(bytes), meta, then, .. }) => self.write(bytes, meta, then, cx),
+            Some(_) => self.request(),
+            None => {}
         }
     }
 
@@ -200,15 +187,36 @@ impl Snapshots {
         cx: &mut Context<'_, impl Host>,
     ) -> Option<DurableSnapshot> {
         let writing = self.writing.as_mut().filter(|it| it.token == token)?;
+        if writing.steps.is_empty()
+            && let Some(rest) = &mut writing.rest
+        {
+            let (name, index) = (|| UNFINISHED.to_string(), writing.meta.index);
+            // Disk operations keep their order. New entries are synced between the pieces, not after the whole snapshot.
+            writing.steps.extend(match rest.next_part(PIECE_BYTES) {
+                Some(bytes) => [DiskOp::Append { name: name(), bytes }, DiskOp::Sync { name: name() }],
+                None => {
+                    writing.rest = None;
+                    self.files.retain(|other| *other != index);
+                    self.files.push(index);
+                    [
+                        DiskOp::Rename { from: name(), to: snapshot_name(index) },
+                        DiskOp::SyncDir { name: SNAPSHOTS.into() },
+                    ]
+                }
+            });
+            if planted!(self.config.mutant, SnapshotUnsynced) && writing.then == AfterSnapshot::Truncate {
+                writing.steps.pop_back();
+            }
+        }
         if let Some(step) = writing.steps.pop_front() {
             writing.token = cx.disk(step);
             return None;
         }
-        let PendingSnapshot { meta, bytes, then, .. } = self.writing.take()?;
+        let PendingSnapshot { meta, then, .. } = self.writing.take()?;
         self.guards.clear();
         // Keep the previous snapshot and the log after it, in case the new snapshot gets damaged.
         let obsolete = if planted!(self.config.mutant, SnapshotUnsynced) { meta.index } else { self.newest };
-        (self.newest, self.bytes) = (meta.index, bytes);
+        self.newest = meta.index;
         for index in self.files.extract_if(.., |index| *index < obsolete && Some(*index) != kept) {
             cx.disk(DiskOp::Remove { name: snapshot_name(index) });
         }

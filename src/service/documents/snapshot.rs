@@ -9,6 +9,7 @@ use super::index::{BuildProgress, Index};
 use super::upload::StagedUploads;
 use crate::codec::{Items, put_head, put_item};
 use crate::protocol::replicated_log::Pieces;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -55,6 +56,14 @@ enum SnapshotChange {
     Dropped,
 }
 
+struct DocumentText(Document);
+
+impl AsRef<[u8]> for DocumentText {
+    fn as_ref(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+}
+
 /// The content of a snapshot. Shares its memory with the store's state.
 #[derive(Default)]
 pub(super) struct SnapshotContent {
@@ -70,9 +79,24 @@ impl SnapshotContent {
         self.each_item(|item| put_item(out, |out| put_head(out, item)));
     }
 
-    /// Appends the same bytes as [`Self::write`].
+    /// Appends the same bytes as [`Self::write`], but shares the text of long documents with the state.
     pub(super) fn write_pieces(&self, out: &mut Pieces) {
-        self.each_item(|item| out.put(|out| put_item(out, |out| put_head(out, item))));
+        let mut bytes = Vec::new();
+        self.each_item(|item| {
+            bytes.clear();
+            put_item(&mut bytes, |out| put_head(out, item));
+            match item {
+                // The text is the end of these items.
+                SnapshotItem::Document { document, .. }
+                | SnapshotItem::Change { what: SnapshotChange::Put(_, document), .. }
+                    if document.len() >= Pieces::SHARED_BYTES_MIN =>
+                {
+                    out.put(|out| out.extend_from_slice(&bytes[..bytes.len() - document.len()]));
+                    out.push(Bytes::from_owner(DocumentText(document.clone())));
+                }
+                _ => out.put(|out| out.extend_from_slice(&bytes)),
+            }
+        });
     }
 
     fn each_item(&self, mut put: impl FnMut(&SnapshotItem)) {
@@ -174,3 +198,25 @@ fn told(store: &SnapshotContent, index: u64, collection: String, what: SnapshotC
 
 #[cfg(test)]
 crate::codec::pinned::pinned!(documents_snapshot: SnapshotItem);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_that_share_long_documents_have_the_same_bytes() {
+        let (mut content, mut collection) =
+            (SnapshotContent::default(), Collection::new("c".into(), CollectionOptions::default(), 1));
+        for length in [0, 600, 70_000] {
+            let document = Document::new(&serde_json::json!({"text": "x".repeat(length)})).unwrap();
+            let what = LoggedChangeKind::Put("a".into(), document.clone());
+            content.history.append(LoggedChange { index: 2 + length as u64, collection: "c".into(), what });
+            collection.restore(length.to_string().into(), StoredDocument { revision: 2, written: 3, document });
+        }
+        keep(&mut content, Some(collection));
+        let (mut bytes, mut pieces) = (Vec::new(), Pieces::default());
+        content.write(&mut bytes);
+        content.write_pieces(&mut pieces);
+        assert!(bytes.len() > 140_000 && pieces.into_vec() == bytes);
+    }
+}

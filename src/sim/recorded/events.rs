@@ -2,7 +2,7 @@
 
 use crate::event::{AnyEvent, Event};
 use crate::id::Incarnation;
-use crate::protocol::delivery::Gap;
+use crate::protocol::delivery::{Delivery, Gap};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::AckStalled;
 use crate::sim::check::Passed;
@@ -23,7 +23,8 @@ pub fn passed(event: &AnyEvent) -> Option<Passed> {
 
 /// Returns the batches that a delivery reports as missing, and the incarnation that broadcast them.
 pub fn missing(event: &AnyEvent) -> Option<(Incarnation, RangeInclusive<u64>)> {
-    event.get::<Gap>().map(|gap| (gap.origin, gap.from..=gap.to))
+    // A gap of the total order counts log entries, not the batches of one origin.
+    event.get::<Gap>().filter(|gap| gap.delivery != Delivery::Total).map(|gap| (gap.origin, gap.from..=gap.to))
 }
 
 /// Returns the incarnation that the event reports as suspected or stalled (`true`), or as recovered (`false`).

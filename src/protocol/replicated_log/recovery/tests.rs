@@ -55,7 +55,7 @@ impl Files {
         let conf = GroupConfig { voters: vec![REPLICA], ..GroupConfig::default() };
         let segments =
             self.segments.iter().map(|(number, bytes)| (*number, SegmentBytes::from(bytes.clone()))).collect();
-        recover(REPLICA, &segments, vec![(SnapshotMeta { index: 1, term: 1, conf }, vec![])])
+        recover(REPLICA, &segments, vec![(SnapshotMeta { index: 1, term: 1, conf }, bytes::Bytes::new())])
     }
 }
 

@@ -35,7 +35,7 @@ fn released() -> (ReplicatedState, SnapshotMeta, Bytes) {
 #[test]
 fn a_snapshot_of_level_1_has_the_bytes_of_the_release() {
     let (state, meta, file) = released();
-    assert!(snapshot::encode(&meta, &state.snapshot().0().into_vec()) == file, "{ADVICE}");
+    assert!(snapshot::encode(&meta, state.snapshot().0()) == file, "{ADVICE}");
 }
 
 #[test]
