@@ -30,6 +30,7 @@
 //! | know who is online | [`Online`] | [guide::library] |
 //! | have a leader | [`Node::has_election`] | [guide::library] |
 //! | have the same order of commands on all nodes | [`Node::has_replicated_log`] | [guide::replicated_log] |
+//! | replicate my own state | [`machine::StateMachine`] | [guide::state_machines] |
 //! | store documents | [`Node::has_documents`] | [guide::documents] |
 //! | store files | [`Node::has_ring`] | [guide::ring] |
 //! | hide data in images | [`stego::embed`] | [guide::steganography] |
@@ -90,6 +91,19 @@ pub mod overview {
         NodeOverview, Overview, PartCopy, RepairProgress, Situation, StopAdvice, TaskCounts, TasksOverview,
         TimelineEvent,
     };
+}
+
+/// Your own replicated state machines.
+///
+/// Implement [`StateMachine`](machine::StateMachine), add it with [`Node::has_state_machine`], and use it through
+/// [`Running::machine`]. [The guide](guide::state_machines) has a complete program. Needs the feature `replicated_log`.
+#[cfg(feature = "replicated_log")]
+pub mod machine {
+    pub use crate::inside::node::MachineHandle;
+    pub use crate::inside::protocol::own_machines::{
+        Applied, Committed, MachineStopped, OwnMachines, Propose, Read, StateMachine,
+    };
+    pub use crate::inside::protocol::replicated_log::{Consistency, IdempotencyKey};
 }
 
 /// The replicated map: keys and values on all voters, with transactions and watches.

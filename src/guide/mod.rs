@@ -6,6 +6,7 @@
 //! | write a program with nodes | [library] |
 //! | choose a delivery guarantee | [guarantees] |
 //! | agree on one order, or on keys and values | [replicated_log] |
+//! | replicate my own state | [state_machines] |
 //! | store documents | [documents], [from_mongodb] |
 //! | store files | [ring] |
 //! | hide data in images | [steganography] |
@@ -43,4 +44,5 @@ guide_pages! {
     demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
     overview pages limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
     from_mongodb replicated_log upgrading
+    state_machines
 }

@@ -180,6 +180,7 @@ pub(super) fn missing(component: &str) -> CallError {
     let builder_call = match component {
         "replicated_log" | "replicated_map" => ".has_replicated_log(\"data\")",
         "documents" => ".has_documents(\"data\")",
+        "state_machines" => ".has_state_machine(..)",
         "ring" => ".has_ring(\"data\")",
         "steganography" => ".has_steganography(..)",
         "overview" => ".has_overview()",

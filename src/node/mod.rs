@@ -57,6 +57,8 @@ mod join;
 mod levels;
 mod log_part;
 #[cfg(feature = "replicated_log")]
+mod machines;
+#[cfg(feature = "replicated_log")]
 mod map;
 mod message;
 mod online;
@@ -108,6 +110,8 @@ pub use error::{SendError, StartError};
 pub use handle::NodeHandle;
 pub use join::{Join, NodeError};
 #[cfg(feature = "replicated_log")]
+pub use machines::MachineHandle;
+#[cfg(feature = "replicated_log")]
 pub use map::MapHandle;
 pub use message::{Body, Message, MessageBody, MessageType, TypedMessage};
 pub use online::Online;
@@ -125,6 +129,8 @@ pub use stego::{Steganography, StegoClient, TaskError, TaskImage, verify_payload
 // The order decides the order of components, of reported mistakes, and of the tables in a configuration file.
 part::parts! {
     log: log_part::LogPart,
+    #[cfg(feature = "replicated_log")]
+    machines: machines::MachinesPart,
     documents: builder::DocumentsPart,
     #[cfg(feature = "pages")]
     web: pages::WebPart,

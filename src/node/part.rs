@@ -89,7 +89,6 @@ pub(super) enum Driver {
 #[cfg(feature = "replicated_log")]
 impl Driver {
     /// Returns the wall clock, in milliseconds since 1970. In the simulator, virtual time begins in 1970.
-    #[cfg_attr(not(all(feature = "documents", feature = "ring")), allow(dead_code, reason = "for optional services"))]
     pub(super) fn wall_ms(self) -> fn(Time) -> u64 {
         match self {
             Driver::Threads => |_| std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,

@@ -12,6 +12,8 @@ pub mod link;
 pub mod membership;
 pub mod ordering;
 #[cfg(feature = "replicated_log")]
+pub mod own_machines;
+#[cfg(feature = "replicated_log")]
 pub mod replicated_log;
 #[cfg(feature = "replicated_log")]
 pub mod replicated_map;

@@ -49,6 +49,13 @@ fn documents() {
     check("documents", "changed: Put(\"ada\", {\"_id\":\"ada\",\"born\":1815,\"known_for\":[\"notes\"]");
 }
 
+#[cfg(feature = "replicated_log")]
+#[test]
+fn bank() {
+    check("bank", "without the key: Err(\"savings has too little\")\nafter the restart, savings has 30");
+    assert!(include_str!("../../examples/bank.rs").lines().count() <= 80, "a durable service takes at most 80 lines");
+}
+
 #[test]
 fn election() {
     check("election", "continues the job");

@@ -1,0 +1,313 @@
+//! The component: passes this node's proposals and reads to the log, and keeps the checks of its machines going.
+
+use super::calls::{Committed, Propose, Read};
+use super::digest::Digest;
+use super::entry::{Action, Entry, Outcome, encoded};
+use super::host::MachineHost;
+use super::instance::MachineTypes;
+use super::machine::StateMachine;
+use super::slot::{Slot, Stop, applied};
+use super::{CHANNEL, NAME};
+use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, RunMode};
+use crate::encoding::from_described;
+use crate::error::{CallError, Fault};
+use crate::event::{Event, EventType};
+use crate::id::{Kind, NodeId};
+use crate::protocol::membership::VoterSet;
+use crate::protocol::replicated_log::{self as log, Consistency, ProposalReply, RequestKey, Visit};
+use crate::time::Time;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Time between two looks at the machines.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+const CALL_TIME: Duration = Duration::from_secs(5);
+/// A check blocks the log while it encodes the state. So checks are a second apart, plus a second for so many bytes.
+const BYTES_PER_SECOND: u64 = 256 << 10;
+/// A check comes earlier after so many bytes of commands, or the size of the state if that is more.
+const UNCHECKED_BYTES: u64 = 8 << 20;
+
+/// A state machine refuses proposals and reads on this node. The event is retained, and logged as an error.
+///
+/// No command is lost: a corrected program continues where the machine has stopped. The log and its other services
+/// go on.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct MachineStopped {
+    /// The machine's [`NAME`](StateMachine::NAME).
+    pub name: &'static str,
+    /// The log index of the command that failed, or at which the replicas were found to differ.
+    pub index: u64,
+    /// The cause.
+    pub why: String,
+}
+
+impl Event for MachineStopped {
+    const NAME: &'static str = "machine_stopped";
+    const RETAINED: bool = true;
+
+    fn retained_key(&self) -> u64 {
+        Kind::of(self.name).0.into()
+    }
+}
+
+/// The component that answers [`Propose`] and [`Read`].
+#[non_exhaustive]
+pub struct OwnMachines {
+    types: MachineTypes,
+    /// Returns milliseconds since 1970.
+    clock: fn(Time) -> u64,
+    majority: u32,
+    /// Whether this incarnation has seen all that was committed before its start.
+    has_caught_up: bool,
+    watched: BTreeMap<&'static str, Watched>,
+}
+
+/// What this incarnation knows about a machine.
+#[derive(Default)]
+struct Watched {
+    stop: Option<Stop>,
+    /// The index of the last check, and when it was first seen.
+    check: (u64, Time),
+    /// A check that had found a difference before this incarnation began. This program may be the corrected one.
+    to_repeat: Option<u64>,
+    is_proposing: bool,
+}
+
+/// A look at one machine.
+struct Look {
+    name: &'static str,
+    stop: Option<Stop>,
+    check: u64,
+    has_diverged: bool,
+    is_confirmed: bool,
+    unchecked_bytes: u64,
+    state_bytes: u64,
+    unreported: Option<(Digest, u64)>,
+}
+
+impl Look {
+    fn at(name: &'static str, slot: &Slot, me: NodeId) -> Self {
+        let checks = slot.checks();
+        Look {
+            name,
+            stop: slot.state().err(),
+            check: checks.last(),
+            has_diverged: checks.diverged().is_some(),
+            is_confirmed: checks.is_confirmed(),
+            unchecked_bytes: checks.unchecked_bytes(),
+            state_bytes: checks.state_bytes(),
+            unreported: slot.unreported(me),
+        }
+    }
+
+    fn is_check_due(&self, since: Duration) -> bool {
+        let is_long = self.is_confirmed && self.unchecked_bytes >= UNCHECKED_BYTES.max(self.state_bytes);
+        let is_old = since.as_secs() > self.state_bytes / BYTES_PER_SECOND;
+        self.stop.is_none() && self.unchecked_bytes > 0 && (is_long || is_old)
+    }
+}
+
+/// The component's own inputs.
+#[allow(unnameable_types, reason = "only the component itself makes and reads its signals")]
+pub struct Signal(Step);
+
+type Cx<'a, 'b> = &'a mut Context<'b, OwnMachines>;
+type Continuation = Box<dyn FnOnce(&mut OwnMachines, Cx<'_, '_>) + Send>;
+
+enum Step {
+    Timer,
+    Run(Continuation),
+}
+
+#[derive(Clone, PartialEq)]
+struct LookTimer;
+
+impl From<LookTimer> for Signal {
+    fn from(_: LookTimer) -> Self {
+        Signal(Step::Timer)
+    }
+}
+
+/// The calls are generic, so their outcomes come back as closures.
+fn then(run: impl FnOnce(&mut OwnMachines, Cx<'_, '_>) + Send + 'static) -> Signal {
+    Signal(Step::Run(Box::new(run)))
+}
+
+impl OwnMachines {
+    /// Creates the component. `clock` returns milliseconds since 1970.
+    pub(crate) fn new(types: MachineTypes, clock: fn(Time) -> u64) -> Self {
+        OwnMachines { types, clock, majority: 0, has_caught_up: false, watched: BTreeMap::new() }
+    }
+
+    fn look(&self, cx: Cx<'_, '_>) {
+        let (me, level) =
+            (cx.me().node, if self.has_caught_up { Consistency::Stale } else { Consistency::Linearizable });
+        let (visit, result) = Visit::new(CHANNEL, level, move |host: &MachineHost| {
+            host.slots().map(|(name, slot)| Look::at(name, slot, me)).collect::<Vec<_>>()
+        });
+        cx.call(visit, cx.now() + CALL_TIME, move |answer| {
+            then(move |this, cx| {
+                if let Ok(looks) = result.take(answer) {
+                    looks.into_iter().for_each(|look| this.looked(look, cx));
+                    this.has_caught_up = true;
+                }
+                cx.set_timer(LookTimer, LOOK_EVERY);
+            })
+        });
+    }
+
+    fn looked(&mut self, look: Look, cx: Cx<'_, '_>) {
+        let (name, check) = (look.name, look.check);
+        let watched = self.watched.entry(name).or_default();
+        if watched.check.0 != check {
+            watched.check = (check, cx.now());
+        }
+        if !self.has_caught_up && look.has_diverged {
+            watched.to_repeat = Some(check);
+        }
+        match (&look.stop, &watched.stop) {
+            (Some(stop), before) if Some(stop) != before.as_ref() => {
+                ::log::error!(target: "nodewright::machine", "{}", stopped(name, stop));
+                cx.publish(MachineStopped { name, index: stop.index, why: stop.why.clone() });
+            }
+            (None, Some(_)) => ::log::info!(target: "nodewright::machine", "the state machine '{name}' runs again"),
+            _ => {}
+        }
+        watched.stop.clone_from(&look.stop);
+        let action = match look.unreported {
+            _ if watched.is_proposing || self.majority == 0 => return,
+            Some((digest, bytes)) => Action::Report { check, node: cx.me().node, digest, bytes },
+            None if watched.to_repeat == Some(check) || look.is_check_due(cx.now().since(watched.check.1)) => {
+                Action::Check { after: check, majority: self.majority }
+            }
+            None => return,
+        };
+        watched.is_proposing = true;
+        let propose = log::Propose { channel: CHANNEL, command: encoded(&Entry { name, action }), key: None };
+        // The next look shows whether the entry has arrived.
+        cx.call(propose, cx.now() + CALL_TIME, move |_| {
+            then(move |this, _| this.watched.entry(name).or_default().is_proposing = false)
+        });
+    }
+
+    fn requires<M: StateMachine>(&self) -> Result<(), CallError> {
+        let why = match self.types.get(M::NAME) {
+            Some(kind) if kind.is::<M>() => return Ok(()),
+            Some(_) => "runs another type under the name",
+            None => "has no state machine",
+        };
+        Err(CallError::Refused(format!("this node {why} '{}': add it with .has_state_machine(..)", M::NAME)))
+    }
+
+    fn proposal<M: StateMachine>(&self, call: Propose<M>, now: Time) -> Result<log::Propose, CallError> {
+        self.requires::<M>()?;
+        if let Some(stop) = self.watched.get(M::NAME).and_then(|watched| watched.stop.as_ref()) {
+            return Err(CallError::Refused(stopped(M::NAME, stop)));
+        }
+        let (body, content) = call.command.map_err(|why| {
+            CallError::Refused(format!("a command of '{}' cannot be stored ({why}): correct its type", M::NAME))
+        })?;
+        // A repeated call has another time, and its hash maps have another order.
+        let key = call.key.map(|key| RequestKey::new(key, &encoded(&(M::NAME, content))));
+        let action = Action::Command { time_ms: (self.clock)(now), body: &body };
+        let command = encoded(&Entry { name: M::NAME, action });
+        Ok(log::Propose { channel: CHANNEL, command, key }.fenced(call.fence.as_ref()))
+    }
+}
+
+fn stopped(name: &str, stop: &Stop) -> String {
+    format!("the state machine '{name}' {stop}. Its commands are kept: restart the node with a corrected program")
+}
+
+fn committed<M: StateMachine>(done: ProposalReply) -> Result<Committed<M::Output>, CallError> {
+    let (name, index) = (M::NAME, done.index);
+    match postcard::from_bytes(&done.reply) {
+        Ok(Outcome::Done { time_ms, output }) => match output.and_then(|bytes| from_described(&bytes)) {
+            Ok(output) => Ok(Committed { at: applied(index, time_ms), output }),
+            Err(why) => {
+                Err(CallError::Failed(format!("'{name}' has applied the command, but its output is lost: {why}")))
+            }
+        },
+        Ok(Outcome::Kept(why)) => Err(CallError::Failed(format!(
+            "the state machine '{name}' {why}. The command is kept at index {index}, and a corrected program applies it"
+        ))),
+        Ok(Outcome::Refused(why)) => Err(CallError::Refused(format!("the state machine '{name}': {why}"))),
+        Err(_) => Err(CallError::Failed(format!("the reply of '{name}' cannot be decoded"))),
+    }
+}
+
+impl<M: StateMachine> Call for Propose<M> {
+    type To = OwnMachines;
+    type Reply = Committed<M::Output>;
+    type Error = CallError;
+}
+
+impl<M: StateMachine> Answers<Propose<M>> for OwnMachines {
+    fn answer(&mut self, call: Propose<M>, reply: Reply<Propose<M>>, cx: Cx<'_, '_>) {
+        match self.proposal(call, cx.now()) {
+            Ok(propose) => cx.call(propose, reply.deadline(), move |done| {
+                then(move |_, cx| reply.send(done.and_then(committed::<M>), cx))
+            }),
+            Err(error) => reply.send(Err(error), cx),
+        }
+    }
+}
+
+impl<M: StateMachine, R: Send + 'static> Call for Read<M, R> {
+    type To = OwnMachines;
+    type Reply = R;
+    type Error = CallError;
+}
+
+impl<M: StateMachine, R: Send + 'static> Answers<Read<M, R>> for OwnMachines {
+    fn answer(&mut self, Read { consistency, read }: Read<M, R>, reply: Reply<Read<M, R>>, cx: Cx<'_, '_>) {
+        if let Err(error) = self.requires::<M>() {
+            return reply.send(Err(error), cx);
+        }
+        let (visit, result) = Visit::new(CHANNEL, consistency, move |host: &MachineHost| host.read(read));
+        cx.call(visit, reply.deadline(), move |answer| {
+            let refused = |why| CallError::Refused(format!("the state machine '{}': {why}", M::NAME));
+            then(move |_, cx| reply.send(result.take(answer).and_then(|read| read.map_err(refused)), cx))
+        });
+    }
+}
+
+impl NetComponent for OwnMachines {
+    const NAME: &'static str = NAME;
+    type Message = ();
+    type Signal = Signal;
+
+    fn manifest(&self) -> Manifest {
+        Manifest {
+            provides: vec![NAME],
+            requires: vec!["replicated_log"],
+            subscribes: vec![EventType::of::<VoterSet>()],
+            run_mode: RunMode::Inline,
+            guarantee: "all replicas apply the same commands in the same order; as durable as the log; a machine that \
+                        panics or differs stops alone, and loses no command",
+            ..Manifest::new(NAME)
+        }
+    }
+
+    fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        match input {
+            Input::Started(_) | Input::Signal(Signal(Step::Timer)) => self.look(cx),
+            Input::Signal(Signal(Step::Run(run))) => run(self, cx),
+            Input::Event(event) => {
+                if let Some(voters) = event.get::<VoterSet>() {
+                    self.majority = voters.seats.len() as u32 / 2 + 1;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn inspect(&self, into: &mut Inspection) {
+        for name in self.types.keys() {
+            let stop = self.watched.get(name).and_then(|watched| watched.stop.as_ref());
+            into.row(*name, stop.map_or("runs".to_string(), Stop::to_string));
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The log's state machine that holds all users' machines.
+
+use super::digest::join;
+use super::entry::{Action, Entry, Outcome, encoded};
+use super::instance::{Encoded, MachineTypes, guarded};
+use super::machine::StateMachine;
+use super::slot::{Slot, Stored};
+use crate::codec::{put_head, take_head};
+use crate::protocol::replicated_log::{self as log, LogId, QueryOutcome, SnapshotWork};
+use bytes::Bytes;
+use std::any::Any;
+use std::collections::BTreeMap;
+
+/// Maximum number of machines in a log.
+const MACHINES_MAX: usize = 256;
+/// A longer output is not remembered with its key while memory for such outputs is short.
+const SHORT_REPLY_BYTES: usize = 32;
+
+/// See [the module](super). Every log has it, so a node keeps the commands of machines that its program lacks.
+#[derive(Default)]
+pub struct MachineHost {
+    types: MachineTypes,
+    /// The machines that have had a command.
+    slots: BTreeMap<String, Slot>,
+    undecodable: u64,
+}
+
+impl MachineHost {
+    /// Creates a host that runs these machines.
+    pub fn new(types: MachineTypes) -> Self {
+        MachineHost { types, ..MachineHost::default() }
+    }
+
+    /// Lists the machines that have had a command, and that this node runs.
+    pub(super) fn slots(&self) -> impl Iterator<Item = (&'static str, &Slot)> {
+        self.types.keys().filter_map(|name| Some((*name, self.slots.get(*name)?)))
+    }
+
+    /// Passes the state of `M` to a user's closure.
+    pub(super) fn read<M: StateMachine, R>(&self, read: impl FnOnce(&M) -> R) -> Result<R, String> {
+        let unused;
+        let slot = match self.slots.get(M::NAME) {
+            Some(slot) => slot,
+            None => {
+                unused = self.slot(M::NAME, Stored::default(), Encoded::default());
+                &unused
+            }
+        };
+        let state: &dyn Any = slot.state().map_err(|stop| stop.to_string())?;
+        let state = state.downcast_ref().ok_or("another type has this name")?;
+        guarded("the closure of a read", || Ok(read(state)))
+    }
+
+    fn slot(&self, name: &str, stored: Stored, base: Encoded) -> Slot {
+        Slot::new(self.types.get(name).cloned(), stored, base)
+    }
+}
+
+impl log::StateMachine for MachineHost {
+    fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
+        let Ok(Entry { name, action }) = postcard::from_bytes(command) else {
+            self.undecodable += 1;
+            return Bytes::new();
+        };
+        if !self.slots.contains_key(name) && self.slots.len() < MACHINES_MAX {
+            self.slots.insert(name.into(), self.slot(name, Stored::default(), Encoded::default()));
+        }
+        let Some(slot) = self.slots.get_mut(name) else {
+            return encoded(&Outcome::Refused(format!("the log has {MACHINES_MAX} state machines already")));
+        };
+        match action {
+            Action::Command { time_ms, body } => return encoded(&slot.command(at.index, time_ms, body)),
+            Action::Check { after, majority } => slot.check(at.index, after, majority),
+            Action::Report { check, node, digest, bytes } => slot.report(check, node, digest, bytes),
+        }
+        Bytes::new()
+    }
+
+    fn short_reply(&self, reply: &Bytes) -> Bytes {
+        match postcard::from_bytes(reply) {
+            Ok(Outcome::Done { time_ms, .. }) if reply.len() > SHORT_REPLY_BYTES => {
+                encoded(&Outcome::Done { time_ms, output: Err("too large to remember".into()) })
+            }
+            Ok(Outcome::Kept(_)) => encoded(&Outcome::Kept("had stopped".into())),
+            _ => reply.clone(),
+        }
+    }
+
+    fn keeps_key(&self, reply: &Bytes) -> bool {
+        !matches!(postcard::from_bytes(reply), Ok(Outcome::Refused(_)))
+    }
+
+    fn failure(&self) -> Option<&'static str> {
+        self.slots.values().any(Slot::overflows).then_some(
+            "the other nodes run a state machine that this program lacks or cannot run, and no more of its commands \
+             fit into memory (nothing is lost): start the node with the program of the other nodes",
+        )
+    }
+
+    /// Reads need the types, so they come as [`log::Visit`].
+    fn query(&self, _: u64, _: &[u8]) -> QueryOutcome {
+        QueryOutcome::Now(Bytes::new())
+    }
+
+    fn snapshot(&self, out: &mut Vec<u8>) {
+        for (name, slot) in &self.slots {
+            let (stored, base) = slot.stored();
+            put_head(out, &(name, stored, base.len()));
+            base.0.iter().for_each(|piece| out.extend_from_slice(piece));
+        }
+    }
+
+    fn background_snapshot(&self) -> Option<SnapshotWork> {
+        let slots: Vec<_> = self.slots.iter().map(|(name, slot)| (name.clone(), slot.stored())).collect();
+        Some(Box::new(move |out| {
+            for (name, (stored, base)) in slots {
+                out.push(encoded(&(name, stored, base.len())));
+                base.0.into_iter().for_each(|piece| out.push(piece));
+            }
+        }))
+    }
+
+    fn restore(&mut self, _: u64, mut snapshot: &[u8]) -> Result<(), String> {
+        const DAMAGED: &str = "the section of the users' state machines";
+        self.slots.clear();
+        while !snapshot.is_empty() {
+            let ((name, stored, length), at) = take_head::<(String, Stored, usize)>(snapshot).ok_or(DAMAGED)?;
+            let (base, rest) = snapshot[at..].split_at_checked(length).ok_or(DAMAGED)?;
+            let slot = self.slot(&name, stored, Encoded(vec![Bytes::copy_from_slice(base)]));
+            self.slots.insert(name, slot);
+            snapshot = rest;
+        }
+        Ok(())
+    }
+
+    fn hash(&self) -> u64 {
+        self.slots.values().fold(0, |hash, slot| join(hash, slot.checks().hash()))
+    }
+
+    fn is_absent(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    fn level_of(&self, _: &[u8]) -> u8 {
+        2
+    }
+
+    fn can_decode(&self, command: &[u8]) -> bool {
+        postcard::from_bytes::<Entry<'_>>(command).is_ok()
+    }
+
+    fn undecodable(&self) -> u64 {
+        self.undecodable
+    }
+}

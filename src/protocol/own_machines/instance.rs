@@ -1,0 +1,146 @@
+//! Runs a user's code, with its types erased and its panics caught.
+
+use super::digest::Digest;
+use super::fields::decode_whole;
+use super::machine::{Applied, StateMachine};
+use crate::encoding::to_described;
+use bytes::{Buf, Bytes};
+use std::any::{Any, TypeId};
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+/// A larger snapshot is not read back as a test, because that needs the memory of a second state.
+const TRIAL_BYTES_MAX: u64 = 64 << 20;
+const PIECE_BYTES: usize = 1 << 20;
+
+/// The machines of a node, by name.
+pub type MachineTypes = BTreeMap<&'static str, MachineType>;
+
+/// Creates the states of one user's machine.
+#[derive(Clone)]
+pub struct MachineType {
+    id: TypeId,
+    initial: Arc<dyn Fn() -> Box<dyn Instance> + Send + Sync>,
+    restore: fn(&mut dyn Read) -> io::Result<Box<dyn Instance>>,
+}
+
+impl MachineType {
+    /// Describes the machine whose first state `initial` returns.
+    pub fn new<M: StateMachine>(initial: impl Fn() -> M + Send + Sync + 'static) -> Self {
+        MachineType {
+            id: TypeId::of::<M>(),
+            initial: Arc::new(move || Box::new(initial())),
+            restore: |snapshot| Ok(Box::new(M::restore(snapshot)?)),
+        }
+    }
+
+    pub(super) fn is<M: StateMachine>(&self) -> bool {
+        self.id == TypeId::of::<M>()
+    }
+
+    /// Returns the state of `snapshot`, or the first state.
+    pub(super) fn state(&self, snapshot: Option<&Encoded>) -> Result<Box<dyn Instance>, String> {
+        let Some(snapshot) = snapshot else { return guarded("its first state", || Ok((self.initial)())) };
+        let mut reader = PieceReader(snapshot.0.iter().cloned().collect());
+        guarded("restore", || (self.restore)(&mut reader).map_err(|why| format!("cannot read its snapshot: {why}")))
+    }
+
+    /// Encodes a state. The commands are dropped later in favour of this snapshot, so it must give the same state.
+    pub(super) fn encode(&self, state: &dyn Instance) -> Result<(Encoded, Digest), String> {
+        let mut writer = PieceWriter::default();
+        let digest = guarded("snapshot", || {
+            state.write(&mut writer).map_err(|why| format!("cannot write its snapshot: {why}"))?;
+            state.digest()
+        })?;
+        writer.cut();
+        if writer.done.len() <= TRIAL_BYTES_MAX {
+            let copy = self.state(Some(&writer.done))?;
+            if guarded("snapshot", || copy.digest())?.content != digest.content {
+                return Err("its snapshot gives another state when it is read back".into());
+            }
+        }
+        Ok((writer.done, digest))
+    }
+}
+
+/// The live state of a user's machine.
+pub(super) trait Instance: Any + Send {
+    /// Applies a command. The inner error means that the command is done, but its output cannot be encoded.
+    fn run(&mut self, at: Applied, command: &[u8]) -> Result<Result<Vec<u8>, String>, String>;
+    fn write(&self, out: &mut dyn io::Write) -> io::Result<()>;
+    fn digest(&self) -> Result<Digest, String>;
+}
+
+impl<M: StateMachine> Instance for M {
+    fn run(&mut self, at: Applied, command: &[u8]) -> Result<Result<Vec<u8>, String>, String> {
+        guarded("apply", || {
+            let command = decode_whole(command).map_err(|why| format!("cannot decode the command: {why}"))?;
+            Ok(to_described(&self.apply(at, command)))
+        })
+    }
+
+    fn write(&self, out: &mut dyn io::Write) -> io::Result<()> {
+        self.snapshot(out)
+    }
+
+    fn digest(&self) -> Result<Digest, String> {
+        Digest::of(self)
+    }
+}
+
+/// Runs a user's code. A panic becomes an error that names `what`.
+pub(super) fn guarded<T>(what: &str, run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        Err(format!("{what} panicked: {}", text.unwrap_or("no message")))
+    })
+}
+
+/// A snapshot in pieces, which the snapshots of the log share.
+#[derive(Clone, Default)]
+pub(super) struct Encoded(pub(super) Vec<Bytes>);
+
+impl Encoded {
+    pub(super) fn len(&self) -> u64 {
+        self.0.iter().map(|piece| piece.len() as u64).sum()
+    }
+}
+
+#[derive(Default)]
+struct PieceWriter {
+    done: Encoded,
+    open: Vec<u8>,
+}
+
+impl PieceWriter {
+    fn cut(&mut self) {
+        self.done.0.push(Bytes::copy_from_slice(&self.open));
+        self.open.clear();
+    }
+}
+
+impl io::Write for PieceWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.open.len() == PIECE_BYTES {
+            self.cut();
+        }
+        let taken = bytes.len().min(PIECE_BYTES - self.open.len());
+        self.open.extend_from_slice(&bytes[..taken]);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct PieceReader(std::collections::VecDeque<Bytes>);
+
+impl Read for PieceReader {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        while self.0.pop_front_if(|piece| piece.is_empty()).is_some() {}
+        self.0.front_mut().map_or(Ok(0), |piece| piece.reader().read(into))
+    }
+}

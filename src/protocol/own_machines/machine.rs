@@ -1,0 +1,63 @@
+//! The trait that users implement.
+
+use super::fields;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::io;
+use std::time::SystemTime;
+
+/// A state that all voters keep equal, by applying the same commands in the same order.
+///
+/// Add it with [`Node::has_state_machine`](crate::Node::has_state_machine). [The guide](crate::guide::state_machines)
+/// has a complete program, and the rules for changing a machine.
+///
+/// All methods run on the thread of the log, so they must be short and must not wait.
+pub trait StateMachine: Serialize + DeserializeOwned + Send + 'static {
+    /// Names the machine in the log: 1 to 64 bytes. It must never change.
+    const NAME: &'static str;
+    /// A request to change the state; at most 1 MiB when encoded.
+    type Command: Serialize + DeserializeOwned + Send + 'static;
+    /// The answer to a command. Use a `Result` for commands that the machine rejects.
+    type Output: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Applies a command. It runs on each replica, and may run again after a restart.
+    ///
+    /// The result must depend only on `self`, `at` and `command`: use no clock, no random numbers and no order of a
+    /// `HashMap`. After a panic, or if replicas differ, the machine [stops](super::MachineStopped) and loses nothing.
+    fn apply(&mut self, at: Applied, command: Self::Command) -> Self::Output;
+
+    /// Writes the state. The default uses serde. Replace it together with [`StateMachine::restore`].
+    ///
+    /// # Errors
+    /// An error stops the machine on this node.
+    fn snapshot(&self, out: &mut dyn io::Write) -> io::Result<()> {
+        ciborium::into_writer(self, out).map_err(io::Error::other)
+    }
+
+    /// Reads a state that [`StateMachine::snapshot`] of this or an earlier program has written.
+    ///
+    /// # Errors
+    /// An error stops the machine on this node. The default also fails for a field that this program would drop.
+    fn restore(snapshot: &mut dyn io::Read) -> io::Result<Self> {
+        let mut bytes = Vec::new();
+        snapshot.read_to_end(&mut bytes)?;
+        fields::decode_whole(&bytes).map_err(io::Error::other)
+    }
+}
+
+/// The place of a command in the log. It is equal on all replicas.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Applied {
+    /// The log index. It rises with each command, but has gaps.
+    pub index: u64,
+    /// The proposer's wall clock in whole milliseconds, or the time of the machine's previous command if that is later.
+    pub time: SystemTime,
+}
+
+impl Applied {
+    /// Creates a value for tests that call [`StateMachine::apply`] directly.
+    pub fn new(index: u64, time: SystemTime) -> Self {
+        Applied { index, time }
+    }
+}

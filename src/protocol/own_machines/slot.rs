@@ -1,0 +1,174 @@
+//! One user's machine on this replica: its base, its journal, and the live state that both give.
+
+use super::checks::{COMMAND_BYTES, Checks, DIFFERENT};
+use super::digest::Digest;
+use super::entry::Outcome;
+use super::instance::{Encoded, Instance, MachineType};
+use super::machine::Applied;
+use crate::id::NodeId;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::time::{Duration, UNIX_EPOCH};
+
+/// Why a replica has no live state.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Stop {
+    pub(super) index: u64,
+    pub(super) why: String,
+}
+
+/// A command after the base.
+#[derive(Serialize, Deserialize, Clone)]
+struct Kept {
+    index: u64,
+    time_ms: u64,
+    body: Bytes,
+}
+
+/// What a snapshot of the log holds of a machine, besides the bytes of the base.
+#[derive(Serialize, Deserialize, Clone, Default)]
+pub(super) struct Stored {
+    checks: Checks,
+    /// The index of the base; 0 for the machine's first state.
+    base_index: u64,
+    journal: Vec<Kept>,
+}
+
+/// See the module.
+pub(super) struct Slot {
+    /// `None` if this node's program lacks the machine.
+    kind: Option<MachineType>,
+    stored: Stored,
+    base: Encoded,
+    journal_bytes: u64,
+    live: Result<Box<dyn Instance>, Stop>,
+    /// This replica's state at the last check. The bytes move into the base once the check is confirmed.
+    candidate: Option<(Encoded, Digest)>,
+}
+
+impl Slot {
+    pub(super) fn new(kind: Option<MachineType>, stored: Stored, base: Encoded) -> Self {
+        let journal_bytes = size(&stored.journal);
+        let live = Err(Stop { index: stored.base_index, why: "this node's program lacks the machine".into() });
+        let mut slot = Slot { kind, stored, base, journal_bytes, live, candidate: None };
+        slot.rebuild();
+        slot
+    }
+
+    /// Builds the live state from the base and the journal.
+    fn rebuild(&mut self) {
+        let Some(kind) = &self.kind else { return };
+        let (index, check) = (self.stored.base_index, self.stored.checks.last());
+        self.live = kind.state((index > 0).then_some(&self.base)).map_err(|why| Stop { index, why });
+        let journal = std::mem::take(&mut self.stored.journal);
+        let (before, after) = journal.split_at(journal.partition_point(|kept| kept.index < check));
+        before.iter().for_each(|kept| _ = self.run(kept));
+        if check > index {
+            self.capture();
+        }
+        after.iter().for_each(|kept| _ = self.run(kept));
+        self.stored.journal = journal;
+    }
+
+    fn run(&mut self, kept: &Kept) -> Outcome {
+        let state = match &mut self.live {
+            Ok(state) => state,
+            Err(stop) => return Outcome::Kept(stop.to_string()),
+        };
+        match state.run(applied(kept.index, kept.time_ms), &kept.body) {
+            Ok(output) => Outcome::Done { time_ms: kept.time_ms, output: output.map(Bytes::from) },
+            Err(why) => {
+                let stop = Stop { index: kept.index, why };
+                let outcome = Outcome::Kept(stop.to_string());
+                self.live = Err(stop);
+                outcome
+            }
+        }
+    }
+
+    pub(super) fn command(&mut self, index: u64, time_ms: u64, body: &[u8]) -> Outcome {
+        let time_ms = match self.stored.checks.admit(time_ms, body.len()) {
+            Ok(time_ms) => time_ms,
+            Err(why) => return Outcome::Refused(why),
+        };
+        let kept = Kept { index, time_ms, body: Bytes::copy_from_slice(body) };
+        let outcome = self.run(&kept);
+        self.journal_bytes += size(std::slice::from_ref(&kept));
+        self.stored.journal.push(kept);
+        outcome
+    }
+
+    pub(super) fn check(&mut self, index: u64, after: u64, majority: u32) {
+        if !self.stored.checks.begin(index, after, majority) {
+            return;
+        }
+        self.candidate = None;
+        // After a difference, the live state may be the wrong one.
+        if self.stored.checks.diverged().is_some() { self.rebuild() } else { self.capture() }
+    }
+
+    fn capture(&mut self) {
+        if let (Some(kind), Ok(state)) = (&self.kind, &self.live) {
+            match kind.encode(state.as_ref()) {
+                Ok(candidate) => self.candidate = Some(candidate),
+                Err(why) => self.live = Err(Stop { index: self.stored.checks.last(), why }),
+            }
+        }
+    }
+
+    pub(super) fn report(&mut self, check: u64, node: NodeId, digest: Digest, bytes: u64) {
+        let Stored { checks, base_index, journal } = &mut self.stored;
+        checks.report(check, node, digest, bytes);
+        // A replica that disagrees with the majority keeps its older base, from which a corrected program continues.
+        if let Some((encoded, own)) = &self.candidate
+            && *base_index < checks.last()
+            && checks.is_confirmed()
+            && !checks.contradicts(own)
+        {
+            (self.base, *base_index) = (encoded.clone(), checks.last());
+            journal.retain(|kept| kept.index > *base_index);
+            self.journal_bytes = size(journal);
+        }
+    }
+
+    /// Returns the live state, or why it must not be used.
+    pub(super) fn state(&self) -> Result<&dyn Instance, Stop> {
+        match self.stored.checks.diverged() {
+            Some(index) if self.live.is_ok() => Err(Stop { index, why: DIFFERENT.into() }),
+            _ => self.live.as_deref().map_err(Stop::clone),
+        }
+    }
+
+    /// Returns the digest and the size that `node` has yet to report for the last check.
+    pub(super) fn unreported(&self, node: NodeId) -> Option<(Digest, u64)> {
+        let (encoded, digest) = self.candidate.as_ref().filter(|_| !self.stored.checks.has_reported(node))?;
+        Some((*digest, encoded.len()))
+    }
+
+    pub(super) fn checks(&self) -> &Checks {
+        &self.stored.checks
+    }
+
+    /// Returns whether this replica has stopped, and cannot keep more of the commands that the others apply.
+    pub(super) fn overflows(&self) -> bool {
+        self.live.is_err() && self.journal_bytes / 2 > self.stored.checks.journal_bytes_max()
+    }
+
+    pub(super) fn stored(&self) -> (Stored, Encoded) {
+        (self.stored.clone(), self.base.clone())
+    }
+}
+
+impl std::fmt::Display for Stop {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "stopped at index {}: {}", self.index, self.why)
+    }
+}
+
+pub(super) fn applied(index: u64, time_ms: u64) -> Applied {
+    Applied::new(index, UNIX_EPOCH + Duration::from_millis(time_ms))
+}
+
+fn size(journal: &[Kept]) -> u64 {
+    journal.iter().map(|kept| kept.body.len() as u64 + COMMAND_BYTES).sum()
+}
