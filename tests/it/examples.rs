@@ -84,6 +84,15 @@ fn async_program() {
     check("async_program", "on all nodes: Stable");
 }
 
+#[cfg(feature = "http")]
+#[test]
+fn axum_service() {
+    let out = run("axum_service", &[]);
+    for shows in ["at alpha: 201 Created", "at beta: 409 Conflict", "the owner: 200 OK ada"] {
+        assert!(out.contains(shows), "'{shows}' is missing in\n{out}");
+    }
+}
+
 #[test]
 fn uniform_broadcast() {
     check("uniform_broadcast", "held by everyone: Stable");

@@ -61,6 +61,8 @@ mod node_async;
 mod node_bad_input;
 #[cfg(feature = "documents")]
 mod node_documents;
+#[cfg(feature = "http")]
+mod node_handles;
 mod node_leader;
 #[cfg(feature = "replicated_log")]
 mod node_log;

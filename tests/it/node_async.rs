@@ -21,7 +21,7 @@ impl Wake for Unpark {
 }
 
 /// Runs a future on the current thread. A future that is never woken fails the test.
-fn block_on<T>(task: impl Future<Output = T>) -> T {
+pub(crate) fn block_on<T>(task: impl Future<Output = T>) -> T {
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
     let (mut task, end) = (pin!(task), Instant::now() + DEADLINE);
     loop {
