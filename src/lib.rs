@@ -96,10 +96,11 @@ pub mod overview {
 /// Your own replicated state machines.
 ///
 /// Implement [`StateMachine`](machine::StateMachine), add it with [`Node::has_state_machine`], and use it through
-/// [`Running::machine`]. [The guide](guide::state_machines) has a complete program. Needs the feature `replicated_log`.
+/// [`Running::machine`]. [The guide](guide::state_machines) has a complete program, and
+/// [`check`](machine::check) tests a machine under all faults. Needs the feature `replicated_log`.
 #[cfg(feature = "replicated_log")]
 pub mod machine {
-    pub use crate::inside::node::MachineHandle;
+    pub use crate::inside::node::{MachineCheck, MachineHandle, check_machine as check};
     pub use crate::inside::protocol::own_machines::{
         Applied, Committed, MachineStopped, OwnMachines, Propose, Read, StateMachine,
     };

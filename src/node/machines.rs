@@ -22,6 +22,8 @@ const NAME_BYTES_MAX: usize = 64;
 pub(super) struct MachinesPart {
     types: MachineTypes,
     snapshot_bytes: Option<u64>,
+    #[cfg(feature = "lab")]
+    log_mutant: Option<replicated_log::Mutant>,
 }
 
 impl Node {
@@ -45,6 +47,12 @@ impl Node {
         self.parts.machines.snapshot_bytes = Some(bytes);
         self
     }
+
+    /// Plants a bug into the log.
+    #[cfg(feature = "lab")]
+    pub(crate) fn log_mutant(&mut self, mutant: Option<replicated_log::Mutant>) {
+        self.parts.machines.log_mutant = mutant;
+    }
 }
 
 impl Part for MachinesPart {
@@ -59,6 +67,8 @@ impl Part for MachinesPart {
         if let Some(bytes) = self.snapshot_bytes {
             (log.snapshot_bytes, log.segment_bytes) = (bytes, bytes.max(4 << 10));
         }
+        #[cfg(feature = "lab")]
+        let log = replicated_log::Config { mutant: self.log_mutant, ..log };
         let types = self.types.clone();
         log.machine(CHANNEL, move || Box::new(MachineHost::new(types.clone())))
     }

@@ -57,6 +57,8 @@ mod join;
 mod levels;
 mod log_part;
 #[cfg(feature = "replicated_log")]
+mod machine_check;
+#[cfg(feature = "replicated_log")]
 mod machines;
 #[cfg(feature = "replicated_log")]
 mod map;
@@ -109,6 +111,8 @@ pub use documents::{DocumentsHandle, WriteBatch};
 pub use error::{SendError, StartError};
 pub use handle::NodeHandle;
 pub use join::{Join, NodeError};
+#[cfg(feature = "replicated_log")]
+pub use machine_check::{MachineCheck, check as check_machine};
 #[cfg(feature = "replicated_log")]
 pub use machines::MachineHandle;
 #[cfg(feature = "replicated_log")]

@@ -114,6 +114,8 @@
 //! trace records deliveries. [`check`] checks properties on the trace. [`ParallelRun`] runs many worlds in parallel,
 //! [`shrink()`] makes a failing run smaller, and [`transcript()`] compares a run with a text file.
 //!
+//! [`World::handle`] returns the handle with which programs use a node, and [`World::block_on`] runs their futures.
+//!
 //! Nodes communicate through the real link protocol.
 //!
 //! After Will Wilson, *Testing Distributed Systems w/ Deterministic Simulation*

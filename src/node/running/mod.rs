@@ -34,11 +34,14 @@ use std::sync::Arc;
 /// | [`broadcast`](Running::broadcast), [`send`](Running::send) and their typed forms | while the window is full, or the node restarts |
 /// | [`request`](Running::request), [`call_service`](Running::call_service), and the functions of [`documents`](Running::documents), [`map`](Running::map) and [`ring`](Running::ring) | until the answer arrives, at most for their timeout |
 /// | [`inspect`](Running::inspect), [`stats`](Running::stats), [`explain`](Running::explain) | until all components have answered, at most 5 s |
+/// | [`node_handle`](Running::node_handle), and all functions whose name ends in `_async` | never |
 /// | [`stop`](Running::stop), [`join`](Running::join) | until the node has ended |
 ///
-/// In a callback, functions that would have to wait return an error instead. In asynchronous programs, wait for
-/// [receipts](crate::node::Receipt), [events](EventStream::into_stream) and changes of documents with `.await`.
-/// Call the other functions on a thread that may block, for example with `tokio::task::spawn_blocking`.
+/// In a callback or a [task](NodeHandle::spawn), functions that would have to wait return an error instead.
+///
+/// Asynchronous programs use the twins `.._async`, and wait for [receipts](crate::node::Receipt),
+/// [events](EventStream::into_stream) and changes of documents with `.await`. A blocking function without a twin, such
+/// as those of the ring, needs a thread that may block: for example `tokio::task::spawn_blocking`.
 #[derive(Clone)]
 pub struct Running {
     pub(in crate::node) node: Arc<StartedNode>,

@@ -29,6 +29,11 @@ impl Digest {
     }
 }
 
+/// Returns the hash of a value's content.
+pub(crate) fn content_hash(value: &impl Serialize) -> Result<u64, String> {
+    Ok(Digest::of(value)?.content)
+}
+
 /// Mixes a word into a hash, with the finaliser of SplitMix64.
 pub(super) fn join(hash: u64, word: u64) -> u64 {
     let mixed = (hash.rotate_left(23) ^ word).wrapping_add(0x9e37_79b9_7f4a_7c15);

@@ -91,7 +91,7 @@ impl<M: StateMachine> Instance for M {
 }
 
 /// Runs a user's code. A panic becomes an error that names `what`.
-pub(super) fn guarded<T>(what: &str, run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+pub(crate) fn guarded<T>(what: &str, run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
         Err(format!("{what} panicked: {}", text.unwrap_or("no message")))

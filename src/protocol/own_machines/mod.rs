@@ -35,7 +35,9 @@ mod slot;
 
 pub use calls::{Committed, Propose, Read};
 pub use component::{MachineStopped, OwnMachines};
+pub(crate) use digest::content_hash;
 pub use host::MachineHost;
+pub(crate) use instance::guarded;
 pub use instance::{MachineType, MachineTypes};
 pub use machine::{Applied, StateMachine};
 

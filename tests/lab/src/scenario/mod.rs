@@ -14,6 +14,7 @@
 //! | `log` | the replicated log on faulty disks |
 //! | `documents` | the document store on it: users, sessions, watches, pages |
 //! | `ring` | the ring's file store: pushes, reads, repair |
+//! | `bank` | a user's state machine, by `machine::check` |
 //! | `map` | compare-and-set, reads and lists of the replicated map |
 //! | `leader_balancer` | the log's leader by load |
 //! | `stego` | the steganography service: tasks, leaders, crashed servers |
@@ -27,6 +28,7 @@
 //! The planted bugs ([`PlantedBug`]) are for a person who wants to see a failure
 //! and for the tests that must catch them.
 
+mod bank;
 mod block_sender;
 pub mod changes;
 mod chaos;
@@ -115,6 +117,7 @@ pub fn scenarios() -> Vec<Box<dyn Scenario>> {
     all.extend(election::scenarios());
     all.extend(log::scenarios());
     all.extend(documents::scenarios());
+    all.extend(bank::scenarios());
     all.extend(map::scenarios());
     all.extend(leader_balancer::scenarios());
     all.extend(voters::scenarios());
