@@ -37,3 +37,34 @@ pub(super) fn encoded(value: &impl Serialize) -> Bytes {
     // Encoding plain values into memory cannot fail.
     postcard::to_stdvec(value).unwrap_or_default().into()
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(machine_outcome: Outcome);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[derive(Serialize)]
+    struct Account {
+        owner: &'static str,
+        limit: Option<i32>,
+        tags: BTreeSet<u8>,
+        history: Vec<(u64, f64)>,
+    }
+
+    #[test]
+    fn entries_and_digests_keep_their_bytes() {
+        let account = Account { owner: "a", limit: Some(-1), tags: [1, 2].into(), history: vec![(3, 0.5)] };
+        let digest = Digest::of(&account).unwrap();
+        let actions = [
+            Action::Command { time_ms: 300, body: b"x" },
+            Action::Check { after: 5, majority: 2 },
+            Action::Report { check: 6, node: NodeId(7), digest, bytes: 8 },
+        ];
+        let hex = |action| encoded(&Entry { name: "m", action }).iter().map(|byte| format!("{byte:02x}")).collect();
+        let today: [String; 3] = actions.map(hex);
+        assert_eq!(today, ["016d00ac020178", "016d010502", "016d02060791eee2d8c295b0dd1adfc9a28ea3d1e480ad0108"]);
+    }
+}

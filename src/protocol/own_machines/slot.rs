@@ -172,3 +172,6 @@ pub(super) fn applied(index: u64, time_ms: u64) -> Applied {
 fn size(journal: &[Kept]) -> u64 {
     journal.iter().map(|kept| kept.body.len() as u64 + COMMAND_BYTES).sum()
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(machine_snapshot: Stored);

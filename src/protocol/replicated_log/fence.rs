@@ -53,3 +53,6 @@ pub(super) fn unwrap(channel: Kind, body: &[u8]) -> Option<(Option<FencingToken>
     let ((token, channel), at) = take_head(body)?;
     Some((Some(token), channel, &body[at..]))
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(log_fence: FencingToken);

@@ -55,6 +55,11 @@ fn round_trips_stand_beside_ping_pongs() {
 }
 
 #[test]
+fn a_state_machine_stands_beside_the_log() {
+    check(&bench(&["machine"])[2], "machine 256 B, 64 clients", "1/s");
+}
+
+#[test]
 fn the_log_stands_beside_bare_group_commit() {
     let log = bench(&["log"]);
     let names: Vec<_> = log.iter().map(|figure| figure["figure"].as_str().expect("a name")).collect();

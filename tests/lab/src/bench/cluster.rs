@@ -22,6 +22,8 @@ pub(super) struct ClusterOptions {
     pub(super) size: usize,
     /// Send messages to the first node only.
     pub(super) to_first: bool,
+    /// Run a state machine for the clients.
+    pub(super) machine: bool,
     /// Pin all nodes to the same core.
     pub(super) pinned: bool,
     /// Record a trace on every node.
@@ -33,7 +35,16 @@ pub(super) struct ClusterOptions {
 impl ClusterOptions {
     /// Returns options for broadcasts with `delivery`, without pinning or tracing.
     pub(super) fn new(nodes: usize, delivery: Delivery, size: usize) -> Self {
-        ClusterOptions { nodes, delivery, size, to_first: false, pinned: false, traced: false, pages: false }
+        ClusterOptions {
+            nodes,
+            delivery,
+            size,
+            to_first: false,
+            machine: false,
+            pinned: false,
+            traced: false,
+            pages: false,
+        }
     }
 }
 
@@ -54,6 +65,7 @@ impl MeshCluster {
             arguments.extend(numbers.into_iter().flat_map(|(name, value)| [name.into(), value.into()]));
             arguments.extend(["--delivery".into(), plan.delivery.name().into()]);
             arguments.extend(plan.to_first.then(|| "--to-first".into()));
+            arguments.extend(plan.machine.then(|| "--machine".into()));
             arguments.extend(plan.pinned.then(|| "--pinned".into()));
             arguments.extend(plan.pages.then(|| "--pages".into()));
             if plan.traced {

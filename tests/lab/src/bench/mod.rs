@@ -18,6 +18,7 @@
 //! | `stego 800x600 jpeg` and others | cover in, 100 kB embedded, PNG out; time of one core | the same with nothing embedded |
 //! | `stego service` | images of 800x600 through one server, assigned, done and acknowledged; per second of the server's cores | the library alone, per second of its core |
 //! | `stego service 2 workers` | the same with two workers, in wall-clock time | twice the rate of one worker |
+//! | `machine` | the same for commands of a user's state machine | `log`, in turn |
 //! | `stego assignments` | tasks assigned by the leader of three and acknowledged, two entries of the log each | bare group commit, two of three synced |
 //! | `docs write` `docs read` `docs batch` | clients on the leader of three nodes | bare group commit, same sizes |
 //! | `docs claim` | workers take the first job of one queue | inserts by as many clients |
@@ -42,6 +43,7 @@ mod docs;
 mod docs_index;
 mod docs_node;
 pub mod figure;
+mod machine;
 mod node;
 mod pages;
 mod plain_log;
@@ -89,6 +91,8 @@ enum BenchCommand {
     Trace,
     /// Total-order broadcasts per second from 1, 16 and 64 clients of one node, synced on two of three disks.
     Log,
+    /// Commands of a user's state machine per second from 1, 16 and 64 clients, compared with `log`.
+    Machine,
     /// Steganography: embedding and extraction compared with a memory copy, and processing of whole images.
     Stego,
     /// Document writes, reads, batches and claims on three processes; sorts, large documents and array indexes.
@@ -123,7 +127,7 @@ Examples:
 pub struct Args {
     /// The benchmark to run
     what: BenchCommand,
-    /// Message size in bytes; default: 64, for `link` also 1 KiB, for `log`, `docs` and `docs-find` 256
+    /// Message size in bytes; default: 64, for `link` also 1 KiB, for `log`, `machine`, `docs` and `docs-find` 256
     #[arg(long, value_parser = clap::value_parser!(u32).range(16..=60_000))]
     size: Option<u32>,
     /// Number of nodes in broadcast benchmarks
@@ -246,6 +250,12 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
                 let size = args.size.unwrap_or(256) as usize;
                 for clients in [1, 16, 64] {
                     show(bench.log(size, clients)?);
+                }
+            }
+            BenchCommand::Machine => {
+                let size = args.size.unwrap_or(256) as usize;
+                for clients in [1, 16, 64] {
+                    show(bench.machine(size, clients)?);
                 }
             }
             BenchCommand::Stego => {
@@ -391,6 +401,24 @@ impl Bench<'_> {
         let rss_bytes_max = Some(cluster.resident_bytes_max()?);
         let figure = self.figure(figure, "1/s", 3, &paired);
         Ok(Measurement { rss_bytes_max, p50_us: None, clients: Some(clients), ..figure })
+    }
+
+    /// Compares the commands of a user's state machine with total-order broadcasts of the same size.
+    fn machine(&self, size: usize, clients: usize) -> io::Result<Measurement> {
+        let plan = ClusterOptions::new(3, Delivery::Total, size);
+        let (mut hosts, mut logs) =
+            (MeshCluster::start(&ClusterOptions { machine: true, ..plan })?, MeshCluster::start(&plan)?);
+        let figure = format!("machine {}, {clients} client{}", bytes(size), if clients == 1 { "" } else { "s" });
+        let mut ours = clients::ClientLoad { child: &mut hosts.nodes[0], clients };
+        let mut plain = clients::ClientLoad { child: &mut logs.nodes[0], clients };
+        let paired = self.pair(&figure, &mut ours, &mut plain)?;
+        let rss_bytes_max = Some(hosts.resident_bytes_max()?);
+        Ok(Measurement {
+            rss_bytes_max,
+            p50_us: None,
+            clients: Some(clients),
+            ..self.figure(figure, "1/s", 3, &paired)
+        })
     }
 
     /// Simulates worlds sequentially, each with five nodes and twenty broadcasts.

@@ -40,6 +40,9 @@ pub(super) struct Args {
     /// Send to the first node only, instead of broadcasting
     #[arg(long)]
     to_first: bool,
+    /// Let the clients propose to a state machine, instead of broadcasting
+    #[arg(long)]
+    machine: bool,
     /// Pin the process to one core
     #[arg(long)]
     pinned: bool,
@@ -74,6 +77,9 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
         Delivery::Total => node.has_replicated_log(args.secret.with_file_name(name(args.index))),
         delivery => node.has_delivery(delivery),
     };
+    if args.machine {
+        node.has_state_machine(super::machine::Tally::default);
+    }
     let received = if args.to_first { MessageType::PrivateMessage } else { message_type(args.delivery) };
     node.secret_file(&args.secret)
         .has_peers(args.ports.iter().map(|port| format!("127.0.0.1:{port}")))
@@ -102,6 +108,9 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
     serve(&greeting.unwrap_or_default(), |question| match question {
         "detector" => Ok(detector_changed.load(Ordering::Relaxed).to_string()),
         "mark" => Ok(tally.mark()),
+        clients if args.machine && clients.starts_with("clients ") => {
+            super::machine::measure(clients, &running, args.size)
+        }
         go if go.starts_with("go ") => measure(go, || {
             let receipt = running.broadcast(args.delivery, &payload).map_err(io::Error::other)?;
             receipt.wait(PATIENCE).map(|_| ()).map_err(io::Error::other)
