@@ -34,6 +34,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod typed;
 mod wiring;
 
 pub use crate::codec::Batch;
@@ -55,6 +56,7 @@ pub use members::{EndReason, Members, Peer, PeerChange, PeerRole, Suspicion};
 pub use plan::{InclusionReason, Plan, Planned};
 pub use stack::ComponentStack;
 pub(crate) use task::{BoxedTask, TaskLimit};
+pub(crate) use typed::{Typed, with_type};
 pub use wiring::{WiringFault, WiringReport};
 
 #[cfg(feature = "lab")]

@@ -6,9 +6,9 @@ use super::instance::{Encoded, MachineTypes, guarded};
 use super::machine::StateMachine;
 use super::slot::{Slot, Stored};
 use crate::codec::{put_head, take_head};
+use crate::component::with_type;
 use crate::protocol::replicated_log::{self as log, LogId, QueryOutcome, SnapshotWork};
 use bytes::Bytes;
-use std::any::Any;
 use std::collections::BTreeMap;
 
 /// Maximum number of machines in a log.
@@ -46,8 +46,8 @@ impl MachineHost {
                 &unused
             }
         };
-        let state: &dyn Any = slot.state().map_err(|stop| stop.to_string())?;
-        let state = state.downcast_ref().ok_or("another type has this name")?;
+        let state = slot.state().map_err(|stop| stop.to_string())?;
+        let state = with_type(state).ok_or("another type has this name")?;
         guarded("the closure of a read", || Ok(read(state)))
     }
 

@@ -3,9 +3,10 @@
 use super::digest::Digest;
 use super::fields::decode_whole;
 use super::machine::{Applied, StateMachine};
+use crate::component::Typed;
 use crate::encoding::to_described;
 use bytes::{Buf, Bytes};
-use std::any::{Any, TypeId};
+use std::any::TypeId;
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -66,7 +67,7 @@ impl MachineType {
 }
 
 /// The live state of a user's machine.
-pub(super) trait Instance: Any + Send {
+pub(super) trait Instance: Typed + Send {
     /// Applies a command. The inner error means that the command is done, but its output cannot be encoded.
     fn run(&mut self, at: Applied, command: &[u8]) -> Result<Result<Vec<u8>, String>, String>;
     fn write(&self, out: &mut dyn io::Write) -> io::Result<()>;

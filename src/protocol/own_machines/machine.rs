@@ -4,7 +4,7 @@ use super::fields;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
-use std::time::SystemTime;
+use std::time::Duration;
 
 /// A state that all voters keep equal, by applying the same commands in the same order.
 ///
@@ -51,13 +51,14 @@ pub trait StateMachine: Serialize + DeserializeOwned + Send + 'static {
 pub struct Applied {
     /// The log index. It rises with each command, but has gaps.
     pub index: u64,
-    /// The proposer's wall clock in whole milliseconds, or the time of the machine's previous command if that is later.
-    pub time: SystemTime,
+    /// The time since 1970 on the proposer's wall clock, in whole milliseconds. If the machine's previous command has a
+    /// later time, it is that time.
+    pub time: Duration,
 }
 
 impl Applied {
     /// Creates a value for tests that call [`StateMachine::apply`] directly.
-    pub fn new(index: u64, time: SystemTime) -> Self {
+    pub fn new(index: u64, time: Duration) -> Self {
         Applied { index, time }
     }
 }

@@ -8,7 +8,7 @@ use super::machine::Applied;
 use crate::id::NodeId;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Why a replica has no live state.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -166,7 +166,7 @@ impl std::fmt::Display for Stop {
 }
 
 pub(super) fn applied(index: u64, time_ms: u64) -> Applied {
-    Applied::new(index, UNIX_EPOCH + Duration::from_millis(time_ms))
+    Applied::new(index, Duration::from_millis(time_ms))
 }
 
 fn size(journal: &[Kept]) -> u64 {

@@ -2,8 +2,8 @@
 
 use super::fence::FencingToken;
 use super::pieces::Pieces;
+use crate::component::Typed;
 use bytes::Bytes;
-use std::any::Any;
 
 /// The position of a command in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,7 +33,7 @@ pub type SnapshotWork = Box<dyn FnOnce(&mut Pieces) + Send>;
 /// same replies and the same [`StateMachine::hash`] on every replica. It runs inside
 /// the log's component, one per channel, and is rebuilt from the newest snapshot
 /// and the log at every start.
-pub trait StateMachine: Any + Send {
+pub trait StateMachine: Typed + Send {
     /// Applies a command and returns the reply for the proposer. Errors are reported in the reply.
     /// This method must not panic on any input.
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes;

@@ -3,9 +3,9 @@
 use super::calls::Consistency;
 use super::message::QueryReply;
 use super::state_machine::StateMachine;
+use crate::component::with_type;
 use crate::error::CallError;
 use crate::id::Kind;
-use std::any::Any;
 use std::sync::{Arc, Mutex, PoisonError};
 
 pub(super) type Visitor = Arc<dyn Fn(&dyn StateMachine) + Send + Sync>;
@@ -31,7 +31,7 @@ impl Visit {
         let place = result.0.clone();
         let visitor = Arc::new(move |machine: &dyn StateMachine| {
             let read = read.lock().unwrap_or_else(PoisonError::into_inner).take();
-            let value = read.zip((machine as &dyn Any).downcast_ref()).map(|(read, machine)| read(machine));
+            let value = read.zip(with_type(machine)).map(|(read, machine)| read(machine));
             *place.lock().unwrap_or_else(PoisonError::into_inner) = value;
         });
         (Visit { channel, level, visitor }, result)

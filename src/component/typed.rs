@@ -1,0 +1,14 @@
+//! Gives the value behind a trait object its type back, for the one caller that knows the type.
+
+use std::any::Any;
+
+/// A supertrait for traits whose objects [`with_type`] can open.
+#[allow(unnameable_types, reason = "every type has it, so nobody needs to name it")]
+pub trait Typed: Any {}
+
+impl<T: Any> Typed for T {}
+
+/// Returns the value, if it is a `T`.
+pub(crate) fn with_type<T: 'static>(value: &dyn Typed) -> Option<&T> {
+    (value as &dyn Any).downcast_ref()
+}
