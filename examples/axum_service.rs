@@ -73,8 +73,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let served = tokio::runtime::Builder::new_current_thread().enable_io().build()?.block_on(async {
         let (alpha, beta) = (serve(nodes[0].map()).await?, serve(nodes[1].map()).await?);
-        println!("ada claims the name at alpha: {}", request(alpha, "PUT", "ada").await?);
-        println!("bob claims the name at beta: {}", request(beta, "PUT", "bob").await?);
+        println!("client 1 claims the name at alpha: {}", request(alpha, "PUT", "client 1").await?);
+        println!("client 2 claims the name at beta: {}", request(beta, "PUT", "client 2").await?);
         println!("beta names the owner: {}", request(beta, "GET", "").await?);
         Ok(())
     });

@@ -61,3 +61,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     nodes.iter().for_each(Running::stop);
     Ok(std::fs::remove_dir_all(dir)?)
 }
+
+#[test]
+fn the_bank_survives_all_faults() {
+    let check = nodewright::machine::check(Bank::default, |rng| {
+        let (from, to, amount) = (rng.char('a'..='c').to_string(), rng.char('a'..='c').to_string(), rng.u64(1..100));
+        if rng.bool() { Order::Deposit { to, amount } } else { Order::Transfer { from, to, amount } }
+    });
+    check.run(0..10);
+}

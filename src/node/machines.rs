@@ -48,6 +48,12 @@ impl Node {
         self
     }
 
+    /// Takes a snapshot of the log after each 16 KiB, for tests.
+    #[cfg(feature = "lab")]
+    pub fn small_snapshots(&mut self) -> &mut Self {
+        self.snapshot_bytes(16 << 10)
+    }
+
     /// Plants a bug into the log.
     #[cfg(feature = "lab")]
     pub(crate) fn log_mutant(&mut self, mutant: Option<replicated_log::Mutant>) {

@@ -88,7 +88,7 @@ fn async_program() {
 #[test]
 fn axum_service() {
     let out = run("axum_service", &[]);
-    for shows in ["at alpha: 201 Created", "at beta: 409 Conflict", "the owner: 200 OK ada"] {
+    for shows in ["at alpha: 201 Created", "at beta: 409 Conflict", "the owner: 200 OK client 1"] {
         assert!(out.contains(shows), "'{shows}' is missing in\n{out}");
     }
 }

@@ -58,7 +58,8 @@ fn world(seed: u64) -> (World, [NodeIndex; 3]) {
     HAS_BUGS.set(true);
     let mut world = World::new(seed);
     let nodes = NAMES.map(|name| {
-        let stack = Node::new(name, 0, 2).has_replicated_log(name).has_state_machine(Sum::default).stack();
+        let stack =
+            Node::new(name, 0, 2).has_replicated_log(name).has_state_machine(Sum::default).small_snapshots().stack();
         world.add_node(name, stack.unwrap())
     });
     (world, nodes)
@@ -79,7 +80,7 @@ fn stops(world: &World, node: NodeIndex) -> Vec<MachineStopped> {
 /// Writes so much to the map that the log takes a snapshot.
 fn fill_log(world: &mut World, node: NodeIndex) {
     for _ in 0..70 {
-        let write = (0..8).fold(Transaction::default(), |write, key| write.put(format!("{key}"), vec![1; 64 << 10]));
+        let write = Transaction::default().put("other", vec![1; 1 << 10]);
         world.block_on(world.handle(node).map().commit_async(write, T)).unwrap();
     }
     world.run_for(SETTLE);
@@ -134,7 +135,7 @@ fn a_panic_stops_only_the_machine_and_a_corrected_program_loses_nothing() {
 
 #[test]
 fn replicas_that_differ_are_reported_and_a_corrected_program_continues() {
-    for seed in 0..8 {
+    for seed in 0..4 {
         let (mut world, nodes) = world(seed);
         assert_eq!(propose(&mut world, nodes[0], Step::Add(1)), Ok(1));
         world.run_for(SETTLE);

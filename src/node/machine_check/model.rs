@@ -7,7 +7,7 @@ use crate::sim::check::Violation;
 use bytes::Bytes;
 use serde::Serialize;
 use std::fmt;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 /// A report shows so many characters of a value.
 const SHOWN_CHARS_MAX: usize = 300;
@@ -111,7 +111,7 @@ impl<'a, M: StateMachine> Model<'a, M> {
     }
 
     fn drawn_order(&self) -> Vec<Step> {
-        let at = |number: u64| Applied::new(number + 1, UNIX_EPOCH + Duration::from_millis(100 * number));
+        let at = |number: u64| Applied::new(number + 1, Duration::from_millis(100 * number));
         (0..self.commands.len() as u32).map(|number| Step::new(number, at(number.into()))).collect()
     }
 

@@ -7,7 +7,7 @@ use crate::encoding::{from_described, to_described};
 use crate::protocol::own_machines::{Applied, StateMachine};
 use serde::{Deserialize, Serialize};
 use std::io;
-use std::time::SystemTime;
+use std::time::Duration;
 
 /// One application of a command.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,7 +15,7 @@ pub(super) struct Step {
     /// The number of the command.
     pub(super) command: u32,
     index: u64,
-    time: SystemTime,
+    time: Duration,
 }
 
 impl Step {

@@ -8,7 +8,7 @@ use nodewright::sim::{FaultClass, RunResult, Setup};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
-use std::time::SystemTime;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// The one scenario.
 pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
@@ -71,7 +71,7 @@ struct Bank {
     transfers: u64,
     #[serde(skip)]
     transfers_in_memory: u64,
-    changed_at: Option<SystemTime>,
+    changed_at: Option<Duration>,
     bug: Option<BankBug>,
 }
 
@@ -109,7 +109,8 @@ impl StateMachine for Bank {
         self.balances.insert(from, left?);
         let before = if self.bug == Some(BankBug::SelfTransfer) { before } else { self.balances[&to] };
         self.balances.insert(to, before + amount);
-        self.changed_at = Some(if self.bug == Some(BankBug::Clock) { SystemTime::now() } else { at.time });
+        self.changed_at =
+            Some(if self.bug == Some(BankBug::Clock) { UNIX_EPOCH.elapsed().unwrap_or_default() } else { at.time });
         self.transfers += 1;
         self.transfers_in_memory += 1;
         let number = if self.bug == Some(BankBug::SkippedField) { self.transfers_in_memory } else { self.transfers };
