@@ -3,7 +3,7 @@
 //! `cargo run --example typed_messages`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::{Delivery, MessageBody, Node, NodeClient, Security, start_together};
+use nodewright::{Delivery, Encoding, MessageBody, Node, NodeClient, Security, start_together};
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::sync::mpsc::channel;
@@ -17,12 +17,14 @@ struct Chat {
 }
 impl MessageBody for Chat {
     const KIND: &'static str = "chat";
+    const ENCODING: Encoding = Encoding::SelfDescribing; // so the type can gain fields
 }
 
 #[derive(Serialize, Deserialize)]
 struct Square(i64);
 impl MessageBody for Square {
     const KIND: &'static str = "square";
+    const ENCODING: Encoding = Encoding::SelfDescribing;
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -44,7 +46,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     mesh[0].broadcast_typed(Delivery::Uniform.causal(), &Chat { line: "typed, and causes first".into() })?;
     told.recv_timeout(TIMEOUT)?;
-    told.recv_timeout(TIMEOUT)?; // both nodes have delivered, so they are connected
+    told.recv_timeout(TIMEOUT)?;
     let Square(answer) = mesh[0].request("beta", &Square(12), TIMEOUT)?;
     let refusal = mesh[0].request::<_, Square>("beta", &Square(i64::MAX), TIMEOUT).err().ok_or("not refused")?;
     println!("12 squared is {answer}; {refusal}");

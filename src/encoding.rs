@@ -1,5 +1,10 @@
 //! The encodings of users' values.
 
+mod shape;
+mod trial;
+
+pub(crate) use trial::{check_arrival, check_skipped_fields};
+
 use serde::{Serialize, de::DeserializeOwned};
 
 /// How a value becomes bytes: see [`MessageBody::ENCODING`](crate::MessageBody::ENCODING).
@@ -16,6 +21,37 @@ pub enum Encoding {
     /// A receiver ignores fields that it does not know, and fills in missing fields that have `#[serde(default)]`.
     /// So a type can gain fields while old and new programs run together.
     SelfDescribing,
+}
+
+impl Encoding {
+    #[inline]
+    pub(crate) fn encode<T: Serialize>(self, value: &T) -> Result<Vec<u8>, String> {
+        match self {
+            Encoding::Compact => postcard::to_stdvec(value).map_err(|error| error.to_string()),
+            Encoding::SelfDescribing => to_described(value),
+        }
+    }
+
+    /// A compact value may be followed by more bytes: they are the fields that a newer sender has appended.
+    #[inline]
+    pub(crate) fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, String> {
+        match self {
+            Encoding::Compact => postcard::from_bytes(bytes).map_err(|error| compact_error(&error)),
+            Encoding::SelfDescribing => from_described(bytes),
+        }
+    }
+}
+
+/// Describes why bytes of [`Encoding::Compact`] cannot be decoded.
+fn compact_error(error: &postcard::Error) -> String {
+    match error {
+        postcard::Error::WontImplement => {
+            "the compact encoding cannot carry `serde_json::Value`, or enums with `tag` or `untagged`".into()
+        }
+        postcard::Error::DeserializeUnexpectedEnd => "the bytes end before the last field".into(),
+        postcard::Error::SerdeDeCustom => "the type's `Deserialize` rejects the value".into(),
+        other => format!("the bytes do not match the fields ({other})"),
+    }
 }
 
 /// Longest text or byte string that a type can borrow while it is decoded. Owned strings have no limit.

@@ -52,6 +52,8 @@
 
 use deprecated::inside;
 
+pub use bytes::Bytes;
+pub use component::{Undecodable, Unsent};
 pub use encoding::Encoding;
 pub use error::CallError;
 #[cfg(feature = "cloud")]
@@ -59,6 +61,7 @@ pub use inside::node::Cloud;
 pub use inside::node::NodeHandle;
 #[cfg(feature = "pages")]
 pub use inside::node::Pages;
+pub use inside::node::{Ask, RequestFuture, Responder};
 pub use inside::node::{
     AsyncEvents, Body, BoundNode, Config, ConfigError, DeliveryStage, EventStream, Join, LeaderElection,
     MESSAGE_BYTES_MAX, Message, MessageBody, MessageType, Node, NodeClient, NodeError, NodeRef, NodeSender, Online,
@@ -70,7 +73,8 @@ pub use inside::protocol::delivery::{Delivery, Gap, GapReason, Guarantee, Order}
 pub use inside::protocol::election::{Epoch, Fence, LeaderElected, LeaderLost, RankBy, StaleEpoch};
 pub use inside::protocol::failure_detector::Suspicion;
 pub use inside::protocol::membership::{Member, View};
-pub use inside::runtime::{DeadLetter, ExitReason, NodeCounters, NodeRestarted, Pending};
+pub use inside::protocol::request::Params;
+pub use inside::runtime::{ComponentRestarted, DeadLetter, ExitReason, NodeCounters, NodeRestarted, Pending};
 pub use inside::transport::Credentials;
 pub use inside::transport::keys::{ClusterSecret, KeyError, KeyPair, PublicKey};
 
@@ -115,7 +119,8 @@ pub mod machine {
 pub mod map {
     pub use crate::inside::node::MapHandle;
     pub use crate::inside::protocol::replicated_log::{
-        Consistency, GroupMember, IdempotencyKey, LEVEL_MAX, LevelStatus, LogLeader, NodeVersion, ReplicaStatus,
+        Consistency, GroupMember, IdempotencyKey, LEVEL_MAX, LevelStatus, LogLeader, NodeVersion, ReplicaDisabled,
+        ReplicaStatus,
     };
     pub use crate::inside::protocol::replicated_map::{
         Condition, KeyChange, KeyPage, KeyValue, MapChanges, Operation, ReadResult, Transaction, TxnError, TxnOutcome,

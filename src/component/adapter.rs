@@ -5,11 +5,13 @@ use super::context::{Context, ContextState, shown};
 use super::effect::Outbox;
 use super::input::{Delivered, Input, StartInfo};
 use super::item::ErasedInput;
+use super::lost::Undecodable;
 use super::members::{Members, Suspicion};
 use super::parked::{self, ParkedCalls};
 use super::timers::NamedTimers;
 use super::{Manifest, NetComponent};
 use crate::codec::{Items, take_head};
+use crate::encoding::Encoding;
 use crate::error::{CallError, Fault};
 use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::time::Time;
@@ -88,6 +90,7 @@ impl<C: NetComponent> Adapter<C> {
                 requested: BTreeMap::new(),
                 waiting: OpenCalls::default(),
                 rng: fastrand::Rng::with_seed(seed),
+                scratch: Vec::new(),
             },
             members: Members::default(),
             me: Incarnation::new(NodeId(0), 0),
@@ -134,9 +137,9 @@ impl<C: NetComponent> Adapter<C> {
         now: Time,
         out: &mut dyn Outbox,
     ) -> Result<(), Fault> {
-        let mut malformed = 0;
+        let (name, mut malformed) = (self.manifest.name, 0);
         let result = self.split(now, out, |component, cx, handled| {
-            let mut items = Items::new(&block);
+            let (mut items, mut first_malformed) = (Items::new(&block), None);
             for (at, item) in items.by_ref() {
                 match take_head::<C::Message>(item) {
                     Some((head, body)) => {
@@ -144,11 +147,20 @@ impl<C: NetComponent> Adapter<C> {
                         cx.out.show_received(from, &|| shown(&head));
                         component.handle(Input::Message { from, head, body }, cx)?;
                     }
-                    None => malformed += 1,
+                    None => {
+                        malformed += 1;
+                        first_malformed.get_or_insert(item);
+                    }
                 }
                 *handled += 1;
             }
             malformed += u64::from(items.malformed());
+            if malformed > 0 {
+                let why = first_malformed.and_then(|item| Encoding::Compact.decode::<C::Message>(item).err());
+                let why = why.unwrap_or_else(|| "the block ends inside a message".into());
+                let kind = std::any::type_name::<C::Message>();
+                cx.publish(Undecodable { component: name, origin: from, kind, version: None, count: malformed, why });
+            }
             Ok(())
         });
         self.malformed += malformed;

@@ -4,9 +4,12 @@ use super::NetComponent;
 use super::call::{AnyCall, Call, Expects, OpenCalls};
 use super::effect::{DiskOp, Outbox, StreamId, StreamOp, Token};
 use super::input::{DeliveredBatch, Lane, Progress, Target, To};
+use super::lost::Unsent;
 use super::members::{Members, Peer};
 use super::timers::NamedTimers;
 use crate::codec;
+use crate::encoding::check_skipped_fields;
+use crate::envelope::Envelope;
 use crate::error::CallError;
 use crate::event::{AnyEvent, Event};
 use crate::id::{Incarnation, Kind};
@@ -17,6 +20,14 @@ use std::time::Duration;
 
 /// Characters of a message that a transcript shows.
 const SHOWN_MAX: usize = 160;
+
+/// Maximum size of a sent message with its length prefix: the largest block of a link. Outboxes discard larger ones.
+pub(crate) const SENT_BYTES_MAX: u64 = 16 << 20;
+/// Maximum size of a requested message: the user's largest message with its envelope. The rest of a block is for
+/// the delivery's header, and for earlier messages of the batch.
+const REQUESTED_BYTES_MAX: u64 = SENT_BYTES_MAX - (64 << 10) + 1 + Envelope::BYTES as u64;
+/// Capacity that the buffer for requests keeps between two requests.
+const SCRATCH_BYTES_MAX: usize = 64 << 10;
 
 /// Formats a message as JSON for transcripts. Returns `None` for empty messages such as heartbeats.
 pub(super) fn shown<T: Serialize>(message: &T) -> Option<String> {
@@ -42,6 +53,8 @@ pub(super) struct ContextState<C: NetComponent> {
     /// The peer whose end is the current input.
     pub(super) ended: Option<Peer>,
     pub(super) rng: fastrand::Rng,
+    /// Holds a request until its size is known. Empty between two requests.
+    pub(super) scratch: Vec<u8>,
 }
 
 /// Effects, time and randomness for one run of inputs.
@@ -84,18 +97,31 @@ impl<'a, C: NetComponent> Context<'a, C> {
 
     /// Sends a message to the same component on other nodes. Returns the size in bytes that
     /// [`super::Input::Credit`] counts for each receiver.
+    ///
+    /// `head` has the [compact encoding](crate::Encoding::Compact). A receiver that cannot decode it publishes
+    /// [`Undecodable`](super::Undecodable). A message is not sent if it exceeds 16 MiB, or if `skip_serializing_if`
+    /// leaves out a field: the result is 0, and this node publishes [`Unsent`].
+    #[inline]
     pub fn send(&mut self, to: To, lane: Lane, head: &C::Message) -> u64 {
-        self.out.show_sent(&|| shown(head));
-        self.out.send(to, lane, &mut |out| codec::put_head(out, head))
+        self.send_with(to, lane, head, &[])
     }
 
-    /// Sends a message with a body.
+    /// Sends a message with a body, as [`Context::send`].
     pub fn send_with(&mut self, to: To, lane: Lane, head: &C::Message, body: &[u8]) -> u64 {
+        if let Err(why) = check_skipped_fields(head) {
+            self.publish(Unsent { component: C::NAME, why: format!("{why}; remove `skip_serializing_if`") });
+            return 0;
+        }
         self.out.show_sent(&|| shown(head));
-        self.out.send(to, lane, &mut |out| {
+        let bytes = self.out.send(to, lane, &mut |out| {
             codec::put_head(out, head);
             out.extend_from_slice(body);
-        })
+        });
+        if bytes > SENT_BYTES_MAX {
+            self.publish(Unsent::too_large(C::NAME, bytes, SENT_BYTES_MAX));
+            return 0;
+        }
+        bytes
     }
 
     /// Delivers a batch to the component `channel`.
@@ -106,13 +132,21 @@ impl<'a, C: NetComponent> Context<'a, C> {
     /// Asks the delivery component `via` to carry a message. Returns the
     /// request's number for that delivery and target, counted from 1:
     /// [`super::Input::Progress`] counts in the same way.
+    ///
+    /// If the node lacks the delivery, or the message exceeds [`MESSAGE_BYTES_MAX`](crate::MESSAGE_BYTES_MAX), nothing
+    /// is sent and this node publishes [`Unsent`]. No progress is reported: a message that is too large gets the number
+    /// `u64::MAX`, and later messages are numbered without it.
     pub fn request(&mut self, via: Kind, target: Target, write: impl FnOnce(&mut Vec<u8>)) -> u64 {
-        let mut write = Some(write);
-        self.out.request(via, target, &mut |out| {
-            if let Some(write) = write.take() {
-                write(out);
-            }
-        });
+        let mut message = std::mem::take(&mut self.state.scratch);
+        write(&mut message);
+        if message.len() as u64 > REQUESTED_BYTES_MAX {
+            self.publish(Unsent::too_large(C::NAME, message.len() as u64, REQUESTED_BYTES_MAX));
+            return u64::MAX;
+        }
+        self.out.request(via, target, &mut |out| out.extend_from_slice(&message));
+        message.clear();
+        message.shrink_to(SCRATCH_BYTES_MAX);
+        self.state.scratch = message;
         let number = self.state.requested.entry((via, target)).or_insert(0);
         *number += 1;
         *number

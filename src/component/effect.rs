@@ -177,7 +177,8 @@ pub enum StreamOp {
 pub trait Outbox {
     /// Sends a message to the same component on other nodes. `write` encodes the message directly into the lane's
     /// block, once for all receivers.
-    /// Never blocks. Returns the bytes counted by [`super::Input::Credit`].
+    /// Never blocks. Returns the bytes counted by [`super::Input::Credit`]. Discards the message if they exceed
+    /// the largest block of a link.
     fn send(&mut self, to: To, lane: Lane, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64;
     /// Delivers a batch to the component with kind `channel`.
     fn deliver(&mut self, channel: Kind, batch: DeliveredBatch);

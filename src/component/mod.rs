@@ -23,6 +23,7 @@ mod disk_rules;
 pub(crate) mod effect;
 pub(crate) mod input;
 mod item;
+mod lost;
 pub(crate) mod manifest;
 mod members;
 mod modelled;
@@ -44,6 +45,7 @@ pub use adapter::Inspection;
 pub(crate) use call::CallResult;
 pub use call::{Answers, Call, Reply, SLACK};
 pub use context::Context;
+pub(crate) use context::SENT_BYTES_MAX;
 pub(crate) use disk_rules::{RESERVED, check_name};
 pub use effect::{DiskOp, StreamId, StreamOp, Token};
 pub use input::{
@@ -51,6 +53,7 @@ pub use input::{
     RequestState, StartInfo, StreamInput, Target, Timestamps, To,
 };
 pub(crate) use item::description;
+pub use lost::{Undecodable, Unsent};
 pub use manifest::{Capability, ComponentConflict, ComponentName, Manifest, RestartPolicy, RunMode};
 pub use members::{EndReason, Members, Peer, PeerChange, PeerRole, Suspicion};
 pub use plan::{InclusionReason, Plan, Planned};

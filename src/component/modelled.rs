@@ -107,6 +107,7 @@ impl<C: NetComponent> Clone for ContextState<C> {
             requested: self.requested.clone(),
             waiting: self.waiting.clone(),
             rng: self.rng.clone(),
+            scratch: Vec::new(),
         }
     }
 }

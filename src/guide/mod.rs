@@ -4,6 +4,7 @@
 //! |---|---|
 //! | see nodes crash and recover | [demo] |
 //! | write a program with nodes | [library] |
+//! | send my own types, ask other nodes, change a type | [messages] |
 //! | choose a delivery guarantee | [guarantees] |
 //! | agree on one order, or on keys and values | [replicated_log] |
 //! | replicate my own state | [state_machines] |
@@ -43,6 +44,6 @@ macro_rules! guide_pages {
 guide_pages! {
     demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
     overview pages limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
-    from_mongodb replicated_log upgrading
+    messages from_mongodb replicated_log upgrading
     state_machines
 }

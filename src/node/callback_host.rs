@@ -1,19 +1,21 @@
 //! The component `app`: hosts the user's callbacks.
 //!
 //! `app` is an ordinary component. Callbacks run on its thread (inline in the simulator), in order per origin and
-//! channel. A panic in a callback is caught and counted. A slow callback delays other callbacks, and slows down
-//! senders through flow control. Heartbeats are not delayed.
+//! channel. A panic in a callback is caught and counted; in the simulator it ends the run. A slow callback delays
+//! other callbacks, and slows down senders through flow control. Heartbeats are not delayed.
 
 use super::callback_watchdog::CallbackTimer;
 use super::callbacks::{CallbackOutcome, Callbacks};
 use super::closure_slot::{BorrowedClosures, ClosureSlot};
 use super::message::{MessageBatch, MessageType};
+use super::message_body::BodyType;
 use super::online::Online;
 use super::peer_directory::PeerDirectory;
 use super::send_window::{SendWindows, as_callback};
 use super::sender::{NodeSender, Outgoing, Recipient};
 use crate::component::{
-    Context, Delivered, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, StartInfo, Target, Timestamps,
+    Context, Delivered, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, StartInfo, Target,
+    Timestamps, Undecodable,
 };
 use crate::envelope::Content;
 use crate::error::Fault;
@@ -24,7 +26,7 @@ use crate::protocol::election::LeaderView;
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::Member;
 use bytes::Bytes;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -58,6 +60,9 @@ pub(super) struct NodeState {
     pub(super) sender: NodeSender,
     /// See [`Node::slow_callback_after`](super::Node::slow_callback_after).
     pub(super) slow_after: Duration,
+    /// Drops the user's callbacks and handlers. They often hold a handle of their own node, so waiting for the last
+    /// handle would keep them for ever.
+    pub(super) drop_closures: Box<dyn Fn() + Send + Sync>,
 }
 
 /// The data from which the component is created for each incarnation.
@@ -85,6 +90,8 @@ pub(super) struct CallbackHost {
     peers_changed: bool,
     /// The last published list.
     online: Online,
+    /// The events for the next flush: at most one for each message of this run of inputs.
+    undecodable: Vec<Undecodable>,
 }
 
 /// Data shared by all messages of a batch.
@@ -110,6 +117,8 @@ struct CallbackCounts {
 struct BorrowedCallbacks {
     callbacks: BorrowedClosures<Callbacks>,
     panicked: u64,
+    /// A failed assertion in a simulated callback must fail the test.
+    simulated: bool,
 }
 
 impl BorrowedCallbacks {
@@ -117,11 +126,15 @@ impl BorrowedCallbacks {
     fn call<R>(&mut self, what: &str, run: impl FnOnce(&mut Callbacks) -> R) -> Option<R> {
         let callbacks = self.callbacks.get();
         let result = as_callback(|| catch_unwind(AssertUnwindSafe(|| run(callbacks))));
-        if result.is_err() {
-            self.panicked += 1;
-            log::error!(target: "nodewright::app", "a callback panicked on {what} ({} so far)", self.panicked);
+        match result {
+            Ok(result) => Some(result),
+            Err(panic) if self.simulated => resume_unwind(panic),
+            Err(_) => {
+                self.panicked += 1;
+                log::error!(target: "nodewright::app", "a callback panicked on {what} ({} so far)", self.panicked);
+                None
+            }
         }
-        result.ok()
     }
 }
 
@@ -130,7 +143,8 @@ impl CallbackHost {
         let me = Incarnation::new(NodeId(0), 0);
         let id = MessageId { origin: me, delivery: Kind(0), batch: 0, index: 0 };
         let batch = BatchInfo { id, delivery: None, origin_name: "".into(), messages: None };
-        let hosted = BorrowedCallbacks { callbacks: BorrowedClosures::of(&recipe.shelf), panicked: 0 };
+        let hosted =
+            BorrowedCallbacks { callbacks: BorrowedClosures::of(&recipe.shelf), panicked: 0, simulated: !recipe.timed };
         CallbackHost {
             recipe,
             hosted,
@@ -140,6 +154,7 @@ impl CallbackHost {
             began: None,
             peers_changed: false,
             online: Online::default(),
+            undecodable: Vec::new(),
         }
     }
 
@@ -202,8 +217,27 @@ impl CallbackHost {
         };
         match heard {
             Some(CallbackOutcome::Unknown) => self.counted.unknown += 1,
-            Some(CallbackOutcome::Undecodable) => self.counted.undecodable += 1,
+            Some(CallbackOutcome::OtherVersion(sent)) => {
+                self.counted.unknown += 1;
+                self.dropped(sent, || format!("this node has no callback for {}; add one with .on(..)", sent.label()));
+            }
+            Some(CallbackOutcome::Undecodable(sent, why)) => {
+                self.counted.undecodable += 1;
+                self.dropped(sent, || format!("{why}; the sender's type differs, so give it another VERSION"));
+            }
             Some(CallbackOutcome::Called) | None => {}
+        }
+    }
+
+    /// Notes a message of the current batch that no callback can read.
+    #[cold]
+    fn dropped(&mut self, sent: BodyType, why: impl FnOnce() -> String) {
+        let (origin, kind, version) = (self.batch.id.origin, sent.kind, Some(sent.version));
+        // Looking at a few events only keeps the cost linear, whatever a peer sends.
+        let mut recent = self.undecodable.iter_mut().rev().take(8);
+        match recent.find(|it| (it.origin, it.kind, it.version) == (origin, kind, version)) {
+            Some(event) => event.count += 1,
+            None => self.undecodable.push(Undecodable { component: NAME, origin, kind, version, count: 1, why: why() }),
         }
     }
 
@@ -341,6 +375,7 @@ impl NetComponent for CallbackHost {
         self.batch.messages = None;
         self.recipe.shared.delivered.store(self.counted.delivered, Ordering::Relaxed);
         self.hosted.callbacks.give_back();
+        self.undecodable.drain(..).for_each(|event| cx.publish(event));
         if !self.recipe.timed {
             self.send_waiting(cx);
         }

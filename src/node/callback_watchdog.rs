@@ -41,7 +41,7 @@ impl CallbackTimer {
 }
 
 /// Starts the watchdog thread. When the node stops, the thread wakes all callers that wait for a receipt or for
-/// space in a send window.
+/// space in a send window, and drops the user's closures.
 pub(super) fn over(node: &Arc<StartedNode>) -> Result<(), String> {
     let (incarnations, shared, name) = (node.handle.incarnations(), node.shared.clone(), node.name.clone());
     let watching = move || {
@@ -52,6 +52,7 @@ pub(super) fn over(node: &Arc<StartedNode>) -> Result<(), String> {
         shared.windows.end();
         shared.leader.show(None, None);
         shared.sender.stopped();
+        (shared.drop_closures)();
     };
     let sender = node.shared.sender.clone();
     let spawned = std::thread::Builder::new().name(format!("nw-{}-watch", node.name)).spawn(watching);

@@ -1,38 +1,39 @@
 //! The user's callbacks. They survive restarts of the node: the `app` component of each incarnation borrows them.
 
 use super::callback_host;
-use super::message::{Message, MessageBatch, MessageBody, MessageType, TypedMessage};
+use super::message::{Message, MessageBatch, MessageType, TypedMessage};
+use super::message_body::{BodyType, MessageBody};
 use super::online::Online;
 use crate::component::{Manifest, RestartPolicy, RunMode};
 use crate::envelope::Envelope;
 use crate::event::{AnyEvent, Event, EventType};
-use crate::id::Kind;
 use crate::protocol::delivery::Delivery;
 use crate::protocol::failure_detector::Suspicion;
 use std::sync::Arc;
 
 type OnMessage = Box<dyn FnMut(Message) + Send>;
-/// Returns whether the body decoded.
-type OnTyped = Box<dyn FnMut(Message) -> bool + Send>;
+/// Fails if the body cannot be decoded.
+type OnTyped = Box<dyn FnMut(Message) -> Result<(), String> + Send>;
 type OnEvent = Box<dyn FnMut(&AnyEvent) + Send>;
 
 /// All callbacks of a node, grouped by kind, in the order of registration.
 #[derive(Default)]
 pub(super) struct Callbacks {
     messages: Vec<(MessageType, OnMessage)>,
-    typed: Vec<(Delivery, Envelope, OnTyped)>,
+    typed: Vec<(Delivery, Envelope, BodyType, OnTyped)>,
     events: Vec<(EventType, OnEvent)>,
 }
 
 /// The result of passing a typed message to the callbacks.
-#[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum CallbackOutcome {
     /// Its callbacks ran.
     Called,
-    /// No callback is registered for this kind and version.
+    /// No callback is registered for this kind.
     Unknown,
-    /// The body cannot be decoded as the callback's type.
-    Undecodable,
+    /// The callbacks for this kind take other versions or encodings than the message's.
+    OtherVersion(BodyType),
+    /// The body cannot be decoded as a callback's type, for the given reason.
+    Undecodable(BodyType, String),
 }
 
 impl Callbacks {
@@ -45,15 +46,13 @@ impl Callbacks {
         delivery: Delivery,
         mut call: impl FnMut(TypedMessage<T>) + Send + 'static,
     ) {
-        let envelope = Envelope { kind: Kind::of(T::KIND), version: T::VERSION };
-        let decode_and_call = move |message: Message| match postcard::from_bytes::<T>(message.body()) {
-            Ok(value) => {
-                call(TypedMessage { value, message });
-                true
-            }
-            Err(_) => false,
+        let decode_and_call = move |message: Message| {
+            let value = T::ENCODING.decode::<T>(message.body())?;
+            call(TypedMessage { value, message });
+            Ok(())
         };
-        self.typed.push((delivery, envelope, Box::new(decode_and_call)));
+        let body_type = BodyType::of::<T>();
+        self.typed.push((delivery, body_type.envelope(), body_type, Box::new(decode_and_call)));
     }
 
     pub(super) fn on_event<E: Event>(&mut self, mut call: impl FnMut(&E) + Send + 'static) {
@@ -112,14 +111,20 @@ impl Callbacks {
         envelope: Envelope,
         body: &[u8],
     ) -> CallbackOutcome {
-        let mut heard = CallbackOutcome::Unknown;
-        for (delivery, known, call) in &mut self.typed {
+        let mut heard = None;
+        for (delivery, known, body_type, call) in &mut self.typed {
             if batch.delivery == Some(*delivery) && *known == envelope {
-                let decoded = call(Message::of_batch(batch, index, body));
-                heard = if decoded { CallbackOutcome::Called } else { CallbackOutcome::Undecodable };
+                match call(Message::of_batch(batch, index, body)) {
+                    Ok(()) => heard = heard.or(Some(CallbackOutcome::Called)),
+                    Err(why) => heard = Some(CallbackOutcome::Undecodable(*body_type, why)),
+                }
             }
         }
-        heard
+        heard.unwrap_or_else(|| {
+            let mut of_delivery = self.typed.iter().filter(|(delivery, ..)| batch.delivery == Some(*delivery));
+            let sibling = of_delivery.find_map(|(_, _, body_type, _)| body_type.sibling(envelope));
+            sibling.map_or(CallbackOutcome::Unknown, CallbackOutcome::OtherVersion)
+        })
     }
 
     pub(super) fn event(&mut self, event: &AnyEvent) {

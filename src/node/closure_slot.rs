@@ -31,6 +31,16 @@ impl<T> ClosureSlot<T> {
     }
 }
 
+impl<T: Default> ClosureSlot<T> {
+    /// Drops the closures, and all that they have captured. Blocks while an incarnation uses them.
+    pub(super) fn clear(&self) {
+        let mut borrowed = BorrowedClosures::of(self);
+        let closures = std::mem::take(borrowed.get());
+        drop(borrowed); // before the user's destructors run
+        drop(closures);
+    }
+}
+
 /// One incarnation's access to the slot. Returns the closures to the slot when dropped.
 pub(super) struct BorrowedClosures<T> {
     shelf: ClosureSlot<T>,

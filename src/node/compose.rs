@@ -86,6 +86,8 @@ impl Node {
     pub(super) fn compose(&self, closures: Closures, driver: Driver) -> Result<ComposedNode, WiringReport> {
         let Closures { manifest, routes, callbacks, handlers } = closures;
         let timed = driver == Driver::Threads; // timing the callbacks needs a real clock
+        let shelf = ClosureSlot::new(callbacks);
+        let closures = (shelf.clone(), handlers.clone());
         let shared = Arc::new(NodeState {
             windows: SendWindows::new(self.limits.window_bytes),
             peer_directory: PeerDirectory::default(),
@@ -94,20 +96,18 @@ impl Node {
             leader: LeaderView::default(),
             sender: self.sender.clone(),
             slow_after: self.limits.slow_callback_after,
+            drop_closures: Box::new(move || {
+                closures.0.clear();
+                closures.1.clear();
+            }),
         });
         shared.peer_directory.expect(self.peers.iter().filter_map(|peer| peer.name.as_deref()));
         let stats = StatsCollector::new(&self.name, shared.clone());
         let clocks = self.clocks();
         let asked = self.asked_deliveries().into_iter();
         let private = asked.filter(|it| it.guarantee() == Guarantee::BestEffort).max().unwrap_or(Delivery::BestEffort);
-        let recipe = CallbackHostFactory {
-            manifest,
-            shelf: ClosureSlot::new(callbacks),
-            shared: shared.clone(),
-            timed,
-            private,
-        };
-        let (handlers, threads, for_services) = (Arc::new(handlers), self.limits.service_threads, stats.clone());
+        let recipe = CallbackHostFactory { manifest, shelf, shared: shared.clone(), timed, private };
+        let (threads, for_services) = (self.limits.service_threads, stats.clone());
         let mut parts = vec![
             RequestedComponent::new(Factory::new(move || CallbackHost::new(recipe.clone())), "Node::new(..)"),
             RequestedComponent::new(

@@ -1,9 +1,13 @@
 //! Errors of starting a node and of sending a message.
 
 use crate::component::WiringReport;
+use crate::encoding::Encoding;
 use crate::error::Effect;
 use crate::protocol::delivery::Delivery;
 use thiserror::Error;
+
+const SELECT_SELF_DESCRIBING: &str =
+    "add `const ENCODING: Encoding = Encoding::SelfDescribing;` to its `impl MessageBody`, on all nodes";
 
 /// The reason why a message was not sent. Nobody receives the message.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -40,8 +44,25 @@ pub enum SendError {
         most: usize,
     },
     /// A value of this type could not be encoded.
-    #[error("not sent: a value of type {0} cannot be encoded")]
+    #[error("not sent: a value of type {0} cannot be encoded; for `#[serde(flatten)]`, {SELECT_SELF_DESCRIBING}")]
     Unencodable(&'static str),
+    /// The receiver would get another value, or none, because the encoding cannot carry this value.
+    #[error(
+        "not sent: this value of type {type_name} would not arrive as it is: {why}; {}",
+        match .encoding {
+            Encoding::Compact => SELECT_SELF_DESCRIBING,
+            Encoding::SelfDescribing => "change that part of the type",
+        }
+    )]
+    #[non_exhaustive]
+    WouldNotArrive {
+        /// The Rust type of the value.
+        type_name: &'static str,
+        /// The type's encoding.
+        encoding: Encoding,
+        /// What the encoding cannot carry.
+        why: String,
+    },
     /// No node of this name is known. Contains the name, and a list of the known names.
     #[error("not sent: no node named '{0}' has connected; known nodes: {1}")]
     UnknownNode(String, String),

@@ -1,12 +1,12 @@
 //! Messages that callbacks receive, and bodies to send.
 
 use super::error::SendError;
+use super::message_body::MessageBody;
 use super::sender::NodeSender;
 use crate::component::Timestamps;
 use crate::id::{Incarnation, MessageId};
 use crate::protocol::delivery::{Delivery, Guarantee};
 use bytes::Bytes;
-use serde::{Serialize, de::DeserializeOwned};
 use std::borrow::Cow;
 use std::fmt;
 use std::ops::{Deref, Range};
@@ -190,9 +190,23 @@ impl Message {
         std::str::from_utf8(self.body()).ok().filter(|text| !text.chars().any(|c| c.is_control() && !c.is_whitespace()))
     }
 
-    /// The Lamport time at which the message was broadcast, if the node has that clock.
+    /// The Lamport time at which the message was broadcast, if the node has that clock. `None` in total order.
     pub fn lamport(&self) -> Option<u64> {
-        self.batch.stamp.lamport.map(|first| first + u64::from(self.index))
+        self.batch.stamp.lamport.filter(|_| !self.is_from_log()).map(|first| first + u64::from(self.index))
+    }
+
+    /// The index of the log entry that carried a message of [`Delivery::Total`]; `None` for other messages.
+    ///
+    /// The index is equal on all nodes, also when a restarted node receives the message again. The messages of one
+    /// batch share an entry, and differ in the `index` of their [`id`](Message::id). Other services use entries
+    /// too, so the indexes have holes.
+    pub fn log_index(&self) -> Option<u64> {
+        self.batch.stamp.lamport.filter(|_| self.is_from_log())
+    }
+
+    /// The log puts its index where other deliveries put the Lamport time.
+    fn is_from_log(&self) -> bool {
+        self.batch.delivery == Some(Delivery::Total)
     }
 
     /// The vector time at which the message's batch was broadcast, if the node has that clock.
@@ -221,28 +235,6 @@ impl fmt::Debug for Message {
         let origin = self.origin();
         write!(f, "Message({:?} of {origin}, {} bytes)", self.message_type(), self.body.len())
     }
-}
-
-/// A type whose values can be sent. It has a stable name and a version on the wire, and is
-/// encoded in postcard.
-///
-/// ```
-/// use nodewright::MessageBody;
-/// use serde::{Deserialize, Serialize};
-///
-/// #[derive(Serialize, Deserialize)]
-/// struct Chat { line: String }
-///
-/// impl MessageBody for Chat {
-///     const KIND: &'static str = "chat";
-/// }
-/// ```
-pub trait MessageBody: Serialize + DeserializeOwned {
-    /// Stable name, unique among the types of a cluster.
-    const KIND: &'static str;
-    /// Raise the version when the encoding changes. A message of another version is counted and
-    /// dropped.
-    const VERSION: u16 = 1;
 }
 
 /// A typed message as its callback receives it. Dereferences to the value.

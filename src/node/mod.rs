@@ -27,6 +27,7 @@
 //! components with their own threads. A send window per delivery limits the bytes in flight. A [`Receipt`] reports
 //! the progress of a sent message.
 
+mod ask;
 mod builder;
 pub mod callback_host;
 mod callback_watchdog;
@@ -63,7 +64,9 @@ mod machines;
 #[cfg(feature = "replicated_log")]
 mod map;
 mod message;
+mod message_body;
 mod online;
+mod outgoing_request;
 pub mod overview;
 #[cfg(feature = "pages")]
 mod pages;
@@ -90,6 +93,7 @@ mod web_servers;
 
 pub use crate::component::Peer;
 pub use crate::transport::Security;
+pub use ask::Ask;
 #[cfg(feature = "http")]
 pub use builder::Http;
 #[cfg(feature = "pages")]
@@ -117,15 +121,17 @@ pub use machine_check::{MachineCheck, check as check_machine};
 pub use machines::MachineHandle;
 #[cfg(feature = "replicated_log")]
 pub use map::MapHandle;
-pub use message::{Body, Message, MessageBody, MessageType, TypedMessage};
+pub use message::{Body, Message, MessageType, TypedMessage};
+pub use message_body::MessageBody;
 pub use online::Online;
+pub use outgoing_request::{NodeRef, RequestFuture};
 pub use publisher::Publisher;
 pub use receipt::{DeliveryStage, Receipt, ReceiptFuture};
 #[cfg(feature = "ring")]
 pub use ring::{Durability, Ring, RingError, RingHandle};
-pub use running::{AsyncEvents, EventStream, MESSAGE_BYTES_MAX, NodeRef, Running};
+pub use running::{AsyncEvents, EventStream, MESSAGE_BYTES_MAX, Running};
 pub use sender::NodeSender;
-pub use services::TypedRequest;
+pub use services::{Responder, TypedRequest};
 pub use start::{BoundNode, start_together};
 #[cfg(feature = "stego_service")]
 pub use stego::{Steganography, StegoClient, TaskError, TaskImage, verify_payload};

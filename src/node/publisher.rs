@@ -1,9 +1,10 @@
 //! Fast sending from one thread: messages are batched before any shared state is accessed.
 
 use super::error::SendError;
-use super::message::{Body, MessageBody};
+use super::message::Body;
+use super::message_body::{MessageBody, encode};
 use super::receipt::Receipt;
-use super::running::{SendRoute, StartedNode, append, encode};
+use super::running::{SendRoute, StartedNode, append};
 use super::send_window::WaitPolicy;
 use crate::codec::BatchBuilder;
 use crate::envelope::Content;

@@ -9,8 +9,10 @@
 //! ```
 
 use super::error::SendError;
-use super::message::{Body, MessageBody};
-use super::running::{MESSAGE_BYTES_MAX, NodeRef, Running, encode};
+use super::message::Body;
+use super::message_body::{MessageBody, encode};
+use super::outgoing_request::NodeRef;
+use super::running::{MESSAGE_BYTES_MAX, Running};
 use crate::envelope::Content;
 use crate::id::NodeId;
 use crate::protocol::delivery::Delivery;

@@ -7,23 +7,33 @@
 //! ```
 //!
 //! Requests from one caller to one service run in arrival order. Other requests run concurrently, up to the number
-//! of threads. Statistics use separate threads, so a slow handler never delays them.
+//! of threads. A concurrent handler has threads of its own, and a deferred handler needs none: it starts on this
+//! component's thread, and its answer comes back as a call. Statistics use separate threads, so a slow handler never
+//! delays them.
 
+mod handlers;
 mod queue;
+mod responder;
 
-use super::message::MessageBody;
+pub use handlers::TypedRequest;
+pub(super) use handlers::{Handlers, Schedule};
+pub use responder::Responder;
+
+use super::handle::NodeHandle;
+use super::send_window::as_callback;
 use super::stats::StatsCollector;
 use crate::component::{
     self, Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, RestartPolicy, RunMode, Token,
 };
-use crate::error::{CallError, Effect, Fault};
-use crate::id::{Incarnation, Kind};
-use crate::protocol::request::{self, ComponentRoute, HandlerReply, InlineHandler, Params, Request, service_name};
-use bytes::Bytes;
-use queue::{Pair, Queue};
+use crate::error::{CallError, Fault};
+use crate::id::Kind;
+use crate::protocol::request::{self, ComponentRoute, HandlerReply, Request};
+use handlers::Handler;
+use queue::{Place, Queue};
+use responder::Respond;
 use std::collections::BTreeMap;
-use std::ops::Deref;
-use std::sync::Arc;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The component's name.
@@ -33,145 +43,55 @@ pub const NAME: &str = "services";
 /// reachable nodes.
 pub const STATS: &str = "nodewright.stats";
 
-/// A typed request as its handler gets it; dereferences to the value.
-#[derive(Debug)]
-pub struct TypedRequest<T> {
-    /// The decoded request.
-    pub value: T,
-    /// The incarnation that sent the request: a member, a client, or this node.
-    pub from: Incarnation,
-    /// The caller's timeout, counted from when the request was sent.
-    pub timeout: Duration,
-}
-
-impl<T> Deref for TypedRequest<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.value
-    }
-}
-
-/// The handlers by the hash of their request's name.
-#[derive(Default)]
-pub(super) struct Handlers {
-    /// Handlers that run on the pool.
-    by_kind: BTreeMap<Kind, (Arc<str>, InlineHandler)>,
-    /// Short handlers, which the component `request` runs inline.
-    short: BTreeMap<Arc<str>, InlineHandler>,
-}
-
-/// The request name of typed requests of kind `kind`.
-pub(super) fn request_name(kind: &str) -> Arc<str> {
-    format!("request:{kind}").into()
-}
-
-/// Decodes a typed request, or returns the reply that refuses it.
-fn asked<Q: MessageBody>(request: &Request) -> Result<TypedRequest<Q>, HandlerReply> {
-    if request.version != Q::VERSION {
-        return Err(HandlerReply::Refused(format!("only version {} of '{}' is supported", Q::VERSION, Q::KIND)));
-    }
-    match postcard::from_bytes::<Q>(&request.body) {
-        Ok(value) => Ok(TypedRequest { value, from: request.from, timeout: request.timeout }),
-        Err(_) => Err(HandlerReply::Refused(format!("the body is not a valid '{}'", Q::KIND))),
-    }
-}
-
-fn done<R: MessageBody>(reply: Result<R, String>) -> HandlerReply {
-    match reply.map(|reply| postcard::to_stdvec(&reply)) {
-        Ok(Ok(bytes)) => HandlerReply::Done(bytes.into()),
-        Ok(Err(error)) => HandlerReply::Failed(format!("its answer of kind '{}' cannot be encoded: {error}", R::KIND)),
-        Err(why) => HandlerReply::Refused(why),
-    }
-}
-
-/// Decodes typed requests for `handle` and encodes its answers.
-fn typed<Q: MessageBody, R: MessageBody>(
-    handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
-) -> InlineHandler {
-    Arc::new(move |request| match asked(request) {
-        Ok(asked) => done(handle(asked)),
-        Err(refusal) => refusal,
-    })
-}
+/// Highest limit of a concurrent or deferred handler: as many requests as one peer may have open.
+pub(super) const CONCURRENCY_MAX: usize = 1024;
 
 impl Handlers {
-    /// Returns the name if it has a handler already.
-    pub(super) fn on_request<Q: MessageBody, R: MessageBody>(
-        &mut self,
-        handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
-    ) -> Result<(), Arc<str>> {
-        self.add(request_name(Q::KIND), typed(handle))
-    }
-
-    pub(super) fn on_short_request<Q: MessageBody, R: MessageBody>(
-        &mut self,
-        handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
-    ) -> Result<(), Arc<str>> {
-        let name = request_name(Q::KIND);
-        self.free(&name)?;
-        self.short.insert(name, typed(handle));
-        Ok(())
-    }
-
-    pub(super) fn on_service(
-        &mut self,
-        name: &str,
-        handle: impl Fn(&Params, &[u8]) -> Result<Vec<u8>, String> + Send + Sync + 'static,
-    ) -> Result<(), Arc<str>> {
-        self.on_built_in_service(name, move |request| {
-            handle(&request.params, &request.body).map_err(|why| (Effect::NotDone, why))
-        })
-    }
-
-    /// Adds a named service whose errors state their effect.
-    pub(super) fn on_built_in_service(
-        &mut self,
-        name: &str,
-        handle: impl Fn(&Request) -> Result<Vec<u8>, (Effect, String)> + Send + Sync + 'static,
-    ) -> Result<(), Arc<str>> {
-        let on_bytes = move |request: &Request| match handle(request) {
-            Ok(bytes) => HandlerReply::Done(Bytes::from(bytes)),
-            Err((Effect::NotDone, why)) => HandlerReply::Refused(why),
-            Err((_, why)) => HandlerReply::Failed(why),
-        };
-        self.add(service_name(name).into(), Arc::new(on_bytes))
-    }
-
-    fn free(&self, name: &Arc<str>) -> Result<(), Arc<str>> {
-        let taken = self.by_kind.contains_key(&Kind::of(name)) || self.short.contains_key(name);
-        if taken { Err(name.clone()) } else { Ok(()) }
-    }
-
-    fn add(&mut self, name: Arc<str>, handler: InlineHandler) -> Result<(), Arc<str>> {
-        self.free(&name)?;
-        self.by_kind.insert(Kind::of(&name), (name, handler));
-        Ok(())
-    }
-
     /// The configuration of the component `request`, which sends requests with these names to this component.
     pub(super) fn routes(&self) -> request::Config {
         let route = ComponentRoute { component: Kind::of(NAME), wrap: |request| AnyCall::new(Serve(request)) };
-        let names = self.by_kind.values().map(|(name, _)| name.as_ref()).chain([STATS]);
-        let config = names.fold(request::Config::default(), |config, name| config.handle_by_component(name, route));
-        self.short.iter().fold(config, |config, (name, respond)| {
-            let respond = respond.clone();
-            config.handle_inline(name, move |request| respond(request))
-        })
+        self.routes_along(route).handle_by_component(STATS, route)
+    }
+}
+
+/// Numbers the deferred requests. A responder can outlive the component, so the component cannot count itself.
+static TICKETS: AtomicU64 = AtomicU64::new(0);
+
+/// The component's own inputs.
+#[cfg_attr(not(feature = "lab"), expect(unnameable_types, reason = "only the target of `Ask` shows it"))]
+pub struct ServicesSignal(Signal);
+
+type Continuation = Box<dyn FnOnce(&mut Context<'_, Services>) + Send>;
+
+enum Signal {
+    /// A job has ended; `None` if it panicked.
+    Ended(Token, Option<HandlerReply>),
+    Then(Continuation),
+}
+
+impl ServicesSignal {
+    /// A signal that runs `then` in the component.
+    pub(super) fn then(then: impl FnOnce(&mut Context<'_, Services>) + Send + 'static) -> Self {
+        ServicesSignal(Signal::Then(Box::new(then)))
+    }
+
+    fn ended(token: Token, reply: Option<HandlerReply>) -> Self {
+        ServicesSignal(Signal::Ended(token, reply))
     }
 }
 
 /// A job that has not ended.
 enum RunningHandler {
-    Handler(Pair, ServiceCaller),
+    Handler(Place, ServiceCaller),
     /// The statistics of all nodes if true, else of this one.
     Statistics(bool),
 }
 
 /// The component that runs request handlers and collects statistics.
-pub(super) struct Services {
-    handlers: Arc<Handlers>,
-    /// Maximum number of handlers that run at the same time.
+#[cfg_attr(not(feature = "lab"), expect(unnameable_types, reason = "only the target of `Ask` shows it"))]
+pub struct Services {
+    handlers: Handlers,
+    /// Maximum number of ordered handlers that run at the same time.
     threads: usize,
     queue: Queue,
     stats: StatsCollector,
@@ -179,6 +99,8 @@ pub(super) struct Services {
     /// wait for the same statistics get the result of one job.
     collecting: BTreeMap<bool, Vec<ServiceCaller>>,
     running: BTreeMap<Token, RunningHandler>,
+    /// Requests whose responders have not answered, by ticket.
+    deferred: BTreeMap<u64, (Place, ServiceCaller)>,
     handled: u64,
     panicked: u64,
 }
@@ -188,8 +110,8 @@ pub(super) struct Services {
 const STATISTICS_THREADS: usize = 2;
 
 impl Services {
-    /// Runs at most `threads` of the handlers at once.
-    pub(super) fn new(handlers: Arc<Handlers>, threads: usize, stats: StatsCollector) -> Self {
+    /// Runs at most `threads` of the ordered handlers at once.
+    pub(super) fn new(handlers: Handlers, threads: usize, stats: StatsCollector) -> Self {
         Services {
             handlers,
             threads,
@@ -197,6 +119,7 @@ impl Services {
             stats,
             collecting: BTreeMap::new(),
             running: BTreeMap::new(),
+            deferred: BTreeMap::new(),
             handled: 0,
             panicked: 0,
         }
@@ -207,7 +130,7 @@ impl Services {
         callers.push(caller);
         if callers.len() == 1 {
             let stats = self.stats.clone().of_all(of_all);
-            let token = cx.job(move || stats.collect(), |token, reply| (token, reply));
+            let token = cx.job(move || stats.collect(), ServicesSignal::ended);
             self.running.insert(token, RunningHandler::Statistics(of_all));
         }
     }
@@ -215,25 +138,37 @@ impl Services {
     /// Starts the handlers of all requests that may run now.
     fn start_handlers(&mut self, cx: &mut Context<'_, Self>) {
         while let Some(next) = self.queue.next(cx.now()) {
-            let pair = next.pair();
-            let Some((_, handler)) = self.handlers.by_kind.get(&pair.service) else {
-                self.queue.ended(pair);
-                next.caller.send(Ok(HandlerReply::Refused("there is no such handler".into())), cx);
-                continue;
-            };
+            let (place, request, caller) = (next.place, next.request, next.caller);
+            match self.handlers.find(&request) {
+                Ok(Handler::Returning(_, handle)) => {
+                    let token = cx.job(move || handle(&request), ServicesSignal::ended);
+                    self.running.insert(token, RunningHandler::Handler(place, caller));
+                }
+                Ok(Handler::Deferred { node, start, .. }) => {
+                    let ticket = TICKETS.fetch_add(1, Ordering::Relaxed);
+                    self.deferred.insert(ticket, (place, caller));
+                    let start = AssertUnwindSafe(|| start(&request, respond_to(ticket, node)));
+                    if as_callback(|| catch_unwind(start)).is_err() {
+                        // The responder answers when it is dropped, and the handler may have passed it on.
+                        self.handler_panicked(place.service());
+                    }
+                }
+                Err(refusal) => {
+                    self.queue.ended(place);
+                    caller.send(Ok(refusal), cx);
+                    continue;
+                }
+            }
             self.handled += 1;
-            let handler = handler.clone();
-            let token = cx.job(move || handler(&next.request), |token, reply| (token, reply));
-            self.running.insert(token, RunningHandler::Handler(pair, next.caller));
         }
     }
 
     /// Sends the result of a job to its callers. `None` means that the job panicked.
     fn ended(&mut self, token: Token, reply: Option<HandlerReply>, cx: &mut Context<'_, Self>) {
         match self.running.remove(&token) {
-            Some(RunningHandler::Handler(pair, caller)) => {
-                self.queue.ended(pair);
-                let reply = reply.unwrap_or_else(|| self.handler_panicked(pair.service));
+            Some(RunningHandler::Handler(place, caller)) => {
+                self.queue.ended(place);
+                let reply = reply.unwrap_or_else(|| self.handler_panicked(place.service()));
                 caller.send(Ok(reply), cx);
                 self.start_handlers(cx);
             }
@@ -249,7 +184,7 @@ impl Services {
 
     fn handler_panicked(&mut self, service: Kind) -> HandlerReply {
         self.panicked += 1;
-        let name = self.handlers.by_kind.get(&service).map_or("", |(name, _)| name);
+        let name = self.handlers.name(service);
         log::error!(target: "nodewright::services", "the handler of {name} panicked ({} so far)", self.panicked);
         HandlerReply::Failed("the handler panicked".into())
     }
@@ -272,23 +207,63 @@ impl Answers<Serve> for Services {
         if request.kind == Kind::of(STATS) {
             return self.collect(request.param("all").is_some(), caller, cx);
         }
-        self.queue.push(request, caller, cx.now());
+        match self.handlers.find(&request) {
+            Ok(handler) => self.queue.push(request, handler.limit(), caller, cx.now()),
+            Err(refusal) => caller.send(Ok(refusal), cx),
+        }
         self.start_handlers(cx);
     }
+}
+
+/// A responder's answer.
+#[derive(Clone)]
+struct Deferred {
+    ticket: u64,
+    reply: HandlerReply,
+}
+
+impl Call for Deferred {
+    type To = Services;
+    type Reply = ();
+    type Error = CallError;
+}
+
+impl Answers<Deferred> for Services {
+    fn answer(&mut self, deferred: Deferred, responder: component::Reply<Deferred>, cx: &mut Context<'_, Self>) {
+        if let Some((place, caller)) = self.deferred.remove(&deferred.ticket) {
+            self.queue.ended(place);
+            caller.send(Ok(deferred.reply), cx);
+            self.start_handlers(cx);
+        }
+        responder.send(Ok(()), cx);
+    }
+}
+
+/// Returns the function that brings the answer for `ticket` to the component.
+fn respond_to(ticket: u64, node: NodeHandle) -> Respond {
+    /// Nobody waits for the call, and the component handles it even if it is late.
+    const TIMEOUT: Duration = Duration::from_secs(60);
+    Box::new(move |reply| {
+        let deferred = Deferred { ticket, reply };
+        // A request can arrive just before the start has reached the handle. Tasks wait for that moment.
+        if node.call_later(deferred.clone(), TIMEOUT).try_take() == Some(Err(CallError::NotReady)) {
+            let call = node.call_async(deferred, TIMEOUT);
+            let _ = node.spawn(async { drop(call.await) }); // fails only if the node has stopped
+        }
+    })
 }
 
 impl NetComponent for Services {
     const NAME: &'static str = NAME;
     type Message = ();
-    type Signal = (Token, Option<HandlerReply>);
+    type Signal = ServicesSignal;
 
     fn manifest(&self) -> Manifest {
-        let for_handlers = if self.handlers.by_kind.is_empty() { 0 } else { self.threads };
         Manifest {
             requires: vec!["request"],
             run_mode: RunMode::Thread,
             restart_policy: RestartPolicy::RestartComponent,
-            job_threads: for_handlers + STATISTICS_THREADS,
+            job_threads: self.handlers.threads(self.threads) + STATISTICS_THREADS,
             guarantee: "a handler runs at most once for a request, and one caller's requests to a service run in \
                         order; a handler that panics fails that request and no other",
             ..Manifest::new(NAME)
@@ -296,8 +271,10 @@ impl NetComponent for Services {
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        if let Input::Signal((token, done)) = input {
-            self.ended(token, done, cx);
+        match input {
+            Input::Signal(ServicesSignal(Signal::Ended(token, reply))) => self.ended(token, reply, cx),
+            Input::Signal(ServicesSignal(Signal::Then(then))) => then(cx),
+            _ => {}
         }
         Ok(())
     }

@@ -144,6 +144,9 @@ impl ActiveIncarnation {
     }
 
     pub(super) fn publish(&self, event: AnyEvent) {
+        if self.node.letters.add_lost(&self.node.options.name, &event, || self.now()) {
+            count(&self.counts().dead_letters);
+        }
         if let Some(recorder) = &self.node.recorder {
             recorder.published(self.now(), self.me, &event);
         }

@@ -13,8 +13,8 @@ use super::request_totals::RequestTotals;
 use super::timers::{Deadline, Timers};
 use crate::codec::{BatchBuilder, put_item};
 use crate::component::{
-    AnyCall, DeliveredBatch, DiskOp, Erased, ErasedInput, Lane, Outbox, Progress, ReplyTo, SLACK, StreamId, StreamOp,
-    Target, TimerId, To, Token, effect::ErasedJob,
+    AnyCall, DeliveredBatch, DiskOp, Erased, ErasedInput, Lane, Outbox, Progress, ReplyTo, SENT_BYTES_MAX, SLACK,
+    StreamId, StreamOp, Target, TimerId, To, Token, Unsent, effect::ErasedJob,
 };
 use crate::error::CallError;
 use crate::event::AnyEvent;
@@ -66,8 +66,6 @@ pub(super) struct OutboxState {
     /// Length of the complete messages in the open block. Further bytes belong to a message whose encoding panicked.
     whole: usize,
     addressed: Option<(To, Lane)>,
-    /// Whether a request is being encoded.
-    encoding: bool,
     batch: BatchBuilder,
     requested: Option<(Kind, usize, Target)>,
     counted: RequestTotals,
@@ -86,7 +84,6 @@ impl OutboxState {
             block: Vec::new(),
             whole: 0,
             addressed: None,
-            encoding: false,
             batch: BatchBuilder::default(),
             requested: None,
             counted: RequestTotals::default(),
@@ -99,9 +96,6 @@ impl OutboxState {
         self.timers = Timers::default();
         self.calls.clear();
         self.block.truncate(self.whole);
-        if std::mem::take(&mut self.encoding) {
-            self.batch = BatchBuilder::default(); // Its last message is incomplete.
-        }
         self.seal_batch();
         self.counted.reset_after_failure();
     }
@@ -143,6 +137,16 @@ impl OutboxState {
             Bytes::from(std::mem::replace(&mut self.block, Vec::with_capacity(capacity)))
         };
         self.deferred.push_back(PendingEffect::Block { to, lane, block });
+    }
+
+    /// The message from `start` on makes the open block too large for a link. Moves the message into a block of its
+    /// own, or discards it if no block can hold it.
+    #[cold]
+    fn overflow(&mut self, start: usize, addressed: (To, Lane)) {
+        let message = self.block.split_off(start);
+        self.seal_block();
+        self.addressed = Some(addressed);
+        self.block = if message.len() as u64 <= SENT_BYTES_MAX { message } else { Vec::new() };
     }
 
     fn seal_batch(&mut self) {
@@ -242,7 +246,10 @@ impl Outbox for ComponentOutbox<'_> {
         let before = self.state.block.len();
         put_item(&mut self.state.block, write);
         let after = self.state.block.len();
-        self.state.whole = after;
+        if after as u64 > SENT_BYTES_MAX {
+            self.state.overflow(before, (to, lane));
+        }
+        self.state.whole = self.state.block.len();
         if after >= SEAL_BYTES {
             self.state.perform(self.live);
         }
@@ -262,14 +269,15 @@ impl Outbox for ComponentOutbox<'_> {
     }
 
     fn request(&mut self, via: Kind, target: Target, write: &mut dyn FnMut(&mut Vec<u8>)) {
-        let Some(to) = self.live.index(via) else { return self.live.unaddressed(via) };
+        let Some(to) = self.live.index(via) else {
+            self.live.unaddressed(via);
+            return self.publish(AnyEvent::new(Unsent::no_delivery(self.live.manifest(self.state.me).name)));
+        };
         if self.state.requested != Some((via, to, target)) {
             self.state.seal_batch();
             self.state.requested = Some((via, to, target));
         }
-        self.state.encoding = true;
         self.state.batch.push(write);
-        self.state.encoding = false;
         if self.state.batch.bytes() >= SEAL_BYTES {
             self.state.seal_batch();
         }

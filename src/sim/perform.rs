@@ -1,12 +1,17 @@
 //! Performs the effects of one step in order. The node may crash after any effect.
 
 use super::queue::SimEvent;
-use super::recorder::{EffectRecorder, RecordedEffect};
+use super::recorder::{EffectRecorder, RecordedEffect, item_bytes};
+use super::simulated_user::APP;
 use super::trace::SimTraceEvent;
 use super::world::World;
 use crate::codec::{BatchBuilder, put_item};
-use crate::component::{AnyCall, EndReason, Erased, ErasedInput, Lane, ReplyTo, SLACK, Target, To};
+use crate::component::{
+    AnyCall, EndReason, Erased, ErasedInput, Lane, ReplyTo, SENT_BYTES_MAX, SLACK, Target, To, Unsent,
+};
+use crate::envelope::Content;
 use crate::error::CallError;
+use crate::event::AnyEvent;
 use crate::id::Kind;
 use crate::time::Time;
 use bytes::Bytes;
@@ -14,6 +19,9 @@ use std::time::Duration;
 
 /// A block is sent when it reaches about this length, in bytes.
 const BLOCK_BYTES: usize = 64 << 10;
+
+/// Requests are joined up to this length, in bytes, so that their batch fits into a block.
+const BATCH_BYTES_MAX: usize = SENT_BYTES_MAX as usize / 2;
 
 /// Collects messages into blocks, with one open block per lane.
 #[derive(Default)]
@@ -43,11 +51,17 @@ impl World {
             }
             match act {
                 RecordedEffect::Send { to, lane, message, shown } => {
+                    let bytes = item_bytes(message.len());
+                    if bytes > SENT_BYTES_MAX {
+                        continue;
+                    }
+                    let is_full =
+                        |block: &[u8]| block.len() > BLOCK_BYTES || block.len() as u64 + bytes > SENT_BYTES_MAX;
                     if let Some(text) = shown {
                         self.trace.note_sent(self.now, self.nodes[node].incarnation(), kind, to, &text);
                     }
                     let open = &mut blocks.open[lane as usize];
-                    if open.as_ref().is_some_and(|(whom, block)| *whom != to || block.len() > BLOCK_BYTES)
+                    if open.as_ref().is_some_and(|(whom, block)| *whom != to || is_full(block))
                         && let Some((whom, block)) = open.take()
                     {
                         self.push_block(node, kind, whom, lane, block);
@@ -56,7 +70,10 @@ impl World {
                     put_item(block, |out| out.extend_from_slice(recorder.message(&message)));
                 }
                 RecordedEffect::Request { via, target, message } => {
-                    if request.as_ref().is_some_and(|(to, whom, _)| (*to, *whom) != (via, target)) {
+                    let ends_batch = |(to, whom, batch): &(Kind, Target, BatchBuilder)| {
+                        (*to, *whom) != (via, target) || batch.bytes() + message.len() > BATCH_BYTES_MAX
+                    };
+                    if request.as_ref().is_some_and(ends_batch) {
                         self.hand_request(node, kind, request.take());
                     }
                     let (_, _, batch) = request.get_or_insert_with(|| (via, target, BatchBuilder::default()));
@@ -145,11 +162,23 @@ impl World {
     }
 
     fn hand_request(&mut self, node: usize, from: Kind, request: Option<(Kind, Target, BatchBuilder)>) {
-        if let Some((via, target, mut batch)) = request
-            && let Some(batch) = batch.take()
-        {
-            self.hand_to(node, via, ErasedInput::Request { from, target, batch });
+        let Some((via, target, mut batch)) = request else { return };
+        let Some(batch) = batch.take() else { return };
+        let it = &self.nodes[node];
+        if it.cell(via).is_none() {
+            let mut manifests = it.stack.factories.iter().map(|factory| factory.manifest());
+            let name = manifests.find(|manifest| manifest.kind() == from).map_or(APP, |manifest| manifest.name);
+            self.publish(node, AnyEvent::new(Unsent::no_delivery(name)));
+        } else if from == Kind::of(APP) {
+            // The checks must know what callbacks send, as they know what the test sends.
+            for message in batch.iter() {
+                let (Content::Bytes(body) | Content::Typed(_, body)) =
+                    Content::take(message).unwrap_or(Content::Bytes(message));
+                let body = Bytes::copy_from_slice(body);
+                self.trace.push(self.now, it.incarnation(), SimTraceEvent::Broadcast { via, target, body });
+            }
         }
+        self.hand_to(node, via, ErasedInput::Request { from, target, batch });
     }
 
     fn push_block(&mut self, node: usize, component: Kind, to: To, lane: Lane, block: Vec<u8>) {
@@ -211,7 +240,7 @@ impl World {
         }
     }
 
-    fn publish(&mut self, node: usize, event: crate::event::AnyEvent) {
+    fn publish(&mut self, node: usize, event: AnyEvent) {
         let it = &mut self.nodes[node];
         let incarnation = it.incarnation();
         if let Some(key) = event.retained() {

@@ -231,6 +231,8 @@ impl TransportState {
         let side = if by_us { "refused" } else { "is refused by" };
         let level = match refusal {
             HandshakeError::OtherDial | HandshakeError::Myself | HandshakeError::Stopping => log::Level::Debug,
+            // A node that leaves may dial once more. A true exclusion is logged when the node restarts.
+            HandshakeError::Ended { .. } => log::Level::Debug,
             _ if !count.is_power_of_two() => log::Level::Debug, // strangers must not flood the log
             HandshakeError::NameClash { .. } => log::Level::Error,
             _ => log::Level::Warn,

@@ -67,8 +67,10 @@ mod node_leader;
 #[cfg(feature = "replicated_log")]
 mod node_log;
 mod node_log_disk;
+mod node_messages;
 mod node_receipts;
 mod node_replies;
+mod node_requests;
 #[cfg(feature = "ring")]
 mod node_ring;
 #[cfg(feature = "replicated_log")]

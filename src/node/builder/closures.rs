@@ -1,11 +1,12 @@
 //! Builder methods that add the user's components, callbacks and request handlers.
 
-use super::super::message::{Message, MessageBody, MessageType, TypedMessage};
+use super::super::message::{Message, MessageType, TypedMessage};
+use super::super::message_body::MessageBody;
 use super::super::sender::NodeSender;
+use super::super::services::{CONCURRENCY_MAX, Responder, Schedule, TypedRequest};
 use super::Node;
 use crate::component::{Factory, NetComponent, RequestedComponent};
 use crate::event::Event;
-use crate::node::services::TypedRequest;
 use crate::protocol::delivery::Delivery;
 use crate::protocol::request::Params;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ impl Node {
     /// nodes. If the node has no delivery with that guarantee, the unordered delivery is added.
     ///
     /// Callbacks run one at a time on a thread of their own. A slow callback delays the other
-    /// callbacks ([`Node::slow_callback_after`]).
+    /// callbacks ([`Node::slow_callback_after`]). A panic is logged and the node runs on; in the simulator it
+    /// fails the run. Callbacks and handlers are dropped when the node has stopped.
     ///
     /// ```
     /// use nodewright::{MessageType, Node};
@@ -49,6 +51,9 @@ impl Node {
 
     /// Calls `call` with every message of type `T` that `delivery` delivers. The delivery is
     /// added if the node does not have it.
+    ///
+    /// Each [version](MessageBody::VERSION) of a kind can have its own callbacks. A message of this kind that no
+    /// callback can read is reported as [`Undecodable`](crate::Undecodable).
     pub fn on<T: MessageBody + 'static>(
         &mut self,
         delivery: Delivery,
@@ -78,12 +83,76 @@ impl Node {
     /// to one handler run in order. Requests of different callers run at the same time, so a
     /// handler keeps its state in an atomic or behind a lock. A handler that is slow delays
     /// its own callers only. A handler may wait: for a receipt, or for another node's answer.
+    ///
+    /// A caller is a whole node, with all its threads. If their order does not matter, use
+    /// [`Node::on_concurrent_request`]. Each [version](MessageBody::VERSION) of a kind can have its own handler.
     pub fn on_request<Q: MessageBody + 'static, R: MessageBody + 'static>(
         &mut self,
         handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
     ) -> &mut Self {
-        let added = self.handlers.on_request(handle);
+        let added = self.handlers.on_request(Schedule::Ordered, handle);
         self.one_handler(added, "on_request")
+    }
+
+    /// Answers requests of type `Q` as [`Node::on_request`] does, but up to `limit` at once and in any order, also
+    /// those of one caller. Further requests wait for their turn until their deadline.
+    ///
+    /// The node starts `limit` threads for this handler, so it may block without delaying other handlers. `limit` is
+    /// 1 to 1,024.
+    pub fn on_concurrent_request<Q: MessageBody + 'static, R: MessageBody + 'static>(
+        &mut self,
+        limit: usize,
+        handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
+    ) -> &mut Self {
+        let limit = self.checked_concurrency(limit, "on_concurrent_request");
+        let added = self.handlers.on_request(Schedule::Concurrent(limit), handle);
+        self.one_handler(added, "on_concurrent_request")
+    }
+
+    /// Gives each request of type `Q` to `handle`, with a [`Responder`] that answers later, from any thread or task.
+    ///
+    /// At most `limit` (1 to 1,024) requests are without an answer. Further requests wait for their turn until their
+    /// deadline. `handle` starts the requests one at a time and must not block, because all handlers that are not
+    /// [short](Node::on_short_request) wait for it.
+    ///
+    /// ```
+    /// # use nodewright::{Encoding, MessageBody, Node, Responder, TypedRequest};
+    /// # use std::time::Duration;
+    /// # #[derive(serde::Serialize, serde::Deserialize)]
+    /// # struct Nap(u64);
+    /// # impl MessageBody for Nap {
+    /// #     const KIND: &'static str = "nap";
+    /// #     const ENCODING: Encoding = Encoding::SelfDescribing;
+    /// # }
+    /// let mut node = Node::new("alpha", 0, 5);
+    /// let handle = node.handle();
+    /// node.on_deferred_request(256, move |nap: TypedRequest<Nap>, responder: Responder<Nap>| {
+    ///     let slept = handle.sleep(Duration::from_millis(nap.0));
+    ///     // Or `tokio::runtime::Handle::spawn`. If the task is dropped, the request fails.
+    ///     let _ = handle.spawn(async move {
+    ///         slept.await;
+    ///         responder.send(Ok(nap.value));
+    ///     });
+    /// });
+    /// ```
+    pub fn on_deferred_request<Q: MessageBody + 'static, R: MessageBody + 'static>(
+        &mut self,
+        limit: usize,
+        handle: impl Fn(TypedRequest<Q>, Responder<R>) + Send + Sync + 'static,
+    ) -> &mut Self {
+        let (limit, node) = (self.checked_concurrency(limit, "on_deferred_request"), self.handle());
+        let added = self.handlers.on_deferred_request(limit, node, handle);
+        self.one_handler(added, "on_deferred_request")
+    }
+
+    /// Notes a fault if `limit` is out of range. Returns a limit with which the other checks can go on.
+    fn checked_concurrency(&mut self, limit: usize, call: &str) -> usize {
+        let allowed = limit.clamp(1, CONCURRENCY_MAX);
+        if allowed != limit {
+            let problem = format!("the limit must be 1 to {CONCURRENCY_MAX}");
+            self.bad(format!(".{call}({limit}, ..)"), problem, format!(".{call}({allowed}, ..)"));
+        }
+        allowed
     }
 
     /// Answers requests of type `Q` on the thread that receives them, which saves a thread switch (about 20 us).
@@ -92,7 +161,7 @@ impl Node {
         &mut self,
         handle: impl Fn(TypedRequest<Q>) -> Result<R, String> + Send + Sync + 'static,
     ) -> &mut Self {
-        let added = self.handlers.on_short_request(handle);
+        let added = self.handlers.on_request(Schedule::Short, handle);
         self.one_handler(added, "on_short_request")
     }
 

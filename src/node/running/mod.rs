@@ -6,9 +6,8 @@ mod requests;
 mod sending;
 
 pub use events::{AsyncEvents, EventStream};
-pub use requests::NodeRef;
 pub use sending::MESSAGE_BYTES_MAX;
-pub(super) use sending::{SendRoute, append, encode};
+pub(super) use sending::{SendRoute, append};
 
 use super::callback_host::NodeState;
 use super::handle::{NodeHandle, missing};
@@ -141,7 +140,8 @@ impl Running {
         self.node.handle.counters()
     }
 
-    /// Returns the most recent inputs on which a component failed twice.
+    /// Returns the last 64 dead letters: inputs on which a component failed twice, and messages that were
+    /// [`Undecodable`](crate::Undecodable) or [`Unsent`](crate::Unsent).
     pub fn dead_letters(&self) -> Vec<DeadLetter> {
         self.node.handle.dead_letters()
     }

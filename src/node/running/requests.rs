@@ -1,45 +1,16 @@
 //! Calls to local components, and requests to the handlers and services of other nodes.
 
 use super::super::error::SendError;
-use super::super::message::MessageBody;
-use super::super::services::request_name;
+use super::super::message_body::MessageBody;
+use super::super::outgoing_request::{NodeRef, RequestFuture, typed_answer, typed_request};
 use super::Running;
-use super::sending::encode;
 use crate::component::{Call, NetComponent};
 use crate::error::CallError;
-use crate::id::{Incarnation, NodeId};
-use crate::protocol::request::{OutgoingRequest, Params, RequestTarget, service_name};
+use crate::id::NodeId;
+use crate::protocol::request::{Params, PatientRequest, service_name};
 use crate::runtime::Pending;
 use bytes::Bytes;
-use std::sync::Arc;
 use std::time::Duration;
-
-/// Identifies a node. A name, an id or an incarnation converts into this type.
-#[derive(Copy, Clone, Debug)]
-pub enum NodeRef<'a> {
-    /// The node with this name. The name is known only after the node has connected.
-    Name(&'a str),
-    /// The node with this id.
-    Id(NodeId),
-}
-
-impl<'a> From<&'a str> for NodeRef<'a> {
-    fn from(name: &'a str) -> Self {
-        NodeRef::Name(name)
-    }
-}
-
-impl From<NodeId> for NodeRef<'_> {
-    fn from(id: NodeId) -> Self {
-        NodeRef::Id(id)
-    }
-}
-
-impl From<Incarnation> for NodeRef<'_> {
-    fn from(incarnation: Incarnation) -> Self {
-        NodeRef::Id(incarnation.node)
-    }
-}
 
 impl Running {
     /// Calls a component of this node and blocks until it answers, for at most `timeout` plus
@@ -59,19 +30,32 @@ impl Running {
 
     /// Sends a typed request to a node and blocks until the answer arrives or `deadline` has elapsed.
     ///
+    /// If the node has never connected, the request waits for it as long as a configured voter is missing. A request
+    /// to a node that has ended is refused at once.
+    ///
     /// # Errors
-    /// [`CallError::effect`] returns whether the request had no effect or its outcome is unknown.
+    /// [`CallError::effect`] returns whether the request had no effect or its outcome is unknown. A handler whose answer
+    /// has another kind, version or encoding than `R` refuses the request.
     pub fn request<'w, Q: MessageBody, R: MessageBody>(
         &self,
         to: impl Into<NodeRef<'w>>,
         request: &Q,
         deadline: Duration,
     ) -> Result<R, CallError> {
-        let refused = |error: SendError| CallError::Refused(error.to_string());
-        let (_, body) = encode(request).map_err(refused)?;
-        let name = request_name(Q::KIND);
-        let bytes = self.ask(to.into(), name, Q::VERSION, Params::new(), body.into(), deadline)?;
-        postcard::from_bytes(&bytes).map_err(|_| CallError::Failed(format!("done, but cannot decode '{}'", R::KIND)))
+        typed_answer(self.call(typed_request::<Q, R>(to.into(), request)?, deadline))
+    }
+
+    /// Sends a typed request without blocking the thread: see [`NodeHandle::request_async`](crate::NodeHandle::request_async).
+    ///
+    /// # Errors
+    /// As [`Running::request`].
+    pub fn request_async<'w, Q: MessageBody, R: MessageBody>(
+        &self,
+        to: impl Into<NodeRef<'w>>,
+        request: &Q,
+        timeout: Duration,
+    ) -> RequestFuture<R> {
+        self.node_handle().request_async(to, request, timeout)
     }
 
     /// Calls a named service of a node.
@@ -86,21 +70,8 @@ impl Running {
         data: &[u8],
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
-        let name = service_name(service).into();
-        self.ask(to.into(), name, 1, params, Bytes::copy_from_slice(data), deadline)
-    }
-
-    fn ask(
-        &self,
-        to: NodeRef<'_>,
-        name: Arc<str>,
-        version: u16,
-        params: Params,
-        body: Bytes,
-        timeout: Duration,
-    ) -> Result<Bytes, CallError> {
-        let to = self.whom(to).map_err(|error| CallError::Refused(error.to_string()))?;
-        self.call(OutgoingRequest { to: RequestTarget::Node(to), name, version, params, body }, timeout)
+        let (to, name) = (to.into().into(), service_name(service).into());
+        self.call(PatientRequest { to, name, version: 1, params, body: Bytes::copy_from_slice(data) }, deadline)
     }
 
     pub(super) fn whom(&self, whom: NodeRef<'_>) -> Result<NodeId, SendError> {

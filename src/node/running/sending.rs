@@ -1,15 +1,17 @@
 //! Broadcasting and sending: passes batches through the send window and returns receipts.
 
 use super::super::error::SendError;
-use super::super::message::{Body, MessageBody};
+use super::super::message::Body;
+use super::super::message_body::{MessageBody, encode};
+use super::super::outgoing_request::NodeRef;
 use super::super::publisher::Publisher;
 use super::super::receipt::Receipt;
 use super::super::send_window::{WaitPolicy, WindowTicket};
 use super::super::sender::Recipient;
-use super::{NodeRef, Running, StartedNode};
+use super::{Running, StartedNode};
 use crate::codec::{Batch, BatchBuilder};
-use crate::component::{Peer, PeerRole, Target};
-use crate::envelope::{Content, Envelope, PRIVATE_MESSAGES};
+use crate::component::{Peer, PeerRole, SENT_BYTES_MAX, Target};
+use crate::envelope::{Content, PRIVATE_MESSAGES};
 use crate::id::Kind;
 use crate::node::callback_host;
 use crate::protocol::delivery::Delivery;
@@ -17,6 +19,9 @@ use crate::protocol::link::BLOCK_BYTES_MAX;
 
 /// Maximum size of a message in bytes: the size of a link's largest block, minus space for headers.
 pub const MESSAGE_BYTES_MAX: usize = BLOCK_BYTES_MAX - (64 << 10);
+
+// Components are in a lower layer than links, so they have their own copy of the limit.
+const _: () = assert!(SENT_BYTES_MAX == BLOCK_BYTES_MAX as u64);
 
 /// The delivery and the target of a message.
 #[derive(Copy, Clone, Debug)]
@@ -57,12 +62,6 @@ pub(in crate::node) fn append(
         true => builder.push_exact(content.encoded_len(), |out| content.put_private(out)),
     }
     Ok(())
-}
-
-/// The envelope and the encoded value.
-pub(in crate::node) fn encode<T: MessageBody>(value: &T) -> Result<(Envelope, Vec<u8>), SendError> {
-    let body = postcard::to_stdvec(value).map_err(|_| SendError::Unencodable(std::any::type_name::<T>()))?;
-    Ok((Envelope { kind: Kind::of(T::KIND), version: T::VERSION }, body))
 }
 
 impl StartedNode {

@@ -4,27 +4,39 @@ use super::ServiceCaller;
 use crate::id::{Incarnation, Kind};
 use crate::protocol::request::Request;
 use crate::time::Time;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A pair of caller and service. Requests of the same pair run in order.
+/// What a running request occupies.
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Pair {
-    caller: Incarnation,
-    pub(super) service: Kind,
+pub(super) enum Place {
+    /// One of the shared threads, and the turn of this caller at this service.
+    Ordered { caller: Incarnation, service: Kind },
+    /// A part of one handler's own limit.
+    Limited { service: Kind, version: u16 },
 }
 
-/// A request that waits for a thread.
+impl Place {
+    pub(super) fn service(self) -> Kind {
+        let (Place::Ordered { service, .. } | Place::Limited { service, .. }) = self;
+        service
+    }
+}
+
+/// A request that waits for its place.
 pub(super) struct QueuedRequest {
+    pub(super) place: Place,
     pub(super) request: Request,
     pub(super) caller: ServiceCaller,
     /// The caller gives up at this time.
     deadline: Time,
 }
 
-impl QueuedRequest {
-    pub(super) fn pair(&self) -> Pair {
-        Pair { caller: self.request.from, service: self.request.kind }
-    }
+/// The requests of a handler that has a limit of its own.
+#[derive(Default)]
+struct Limited {
+    limit: usize,
+    running: usize,
+    waiting: VecDeque<QueuedRequest>,
 }
 
 /// Requests in the order of their arrival.
@@ -33,44 +45,62 @@ impl QueuedRequest {
 /// ([`Config::serving_max`](crate::protocol::request::Config::serving_max)).
 pub(super) struct Queue {
     threads: usize,
-    running: BTreeSet<Pair>,
+    running: BTreeSet<Place>,
     waiting: VecDeque<QueuedRequest>,
+    limited: BTreeMap<Place, Limited>,
 }
 
 impl Queue {
-    /// A queue for this number of threads.
+    /// A queue whose ordered requests share this number of threads.
     pub(super) fn new(threads: usize) -> Self {
-        Queue { threads, running: BTreeSet::new(), waiting: VecDeque::new() }
+        Queue { threads, running: BTreeSet::new(), waiting: VecDeque::new(), limited: BTreeMap::new() }
     }
 
-    pub(super) fn push(&mut self, request: Request, caller: ServiceCaller, now: Time) {
-        self.waiting.retain(|waiting| waiting.deadline > now);
+    /// Adds a request. `limit` is its handler's own limit; without one, the request is ordered.
+    pub(super) fn push(&mut self, request: Request, limit: Option<usize>, caller: ServiceCaller, now: Time) {
+        let (place, waiting) = match limit {
+            None => (Place::Ordered { caller: request.from, service: request.kind }, &mut self.waiting),
+            Some(limit) => {
+                let place = Place::Limited { service: request.kind, version: request.version };
+                (place, &mut self.limited.entry(place).or_insert(Limited { limit, ..Limited::default() }).waiting)
+            }
+        };
+        waiting.retain(|waiting| waiting.deadline > now);
         let deadline = now + request.timeout;
-        self.waiting.push_back(QueuedRequest { request, caller, deadline });
+        waiting.push_back(QueuedRequest { place, request, caller, deadline });
     }
 
-    /// Takes the first request that may run now. The request's pair counts as running until [`Queue::ended`].
+    /// Takes a request that may run now. It keeps its place until [`Queue::ended`].
     pub(super) fn next(&mut self, now: Time) -> Option<QueuedRequest> {
+        for handler in self.limited.values_mut().filter(|handler| handler.running < handler.limit) {
+            if let Some(next) = std::iter::from_fn(|| handler.waiting.pop_front()).find(|next| next.deadline > now) {
+                handler.running += 1;
+                return Some(next);
+            }
+        }
         if self.running.len() >= self.threads {
             return None;
         }
         self.waiting.retain(|waiting| waiting.deadline > now);
-        let at = self.waiting.iter().position(|waiting| !self.running.contains(&waiting.pair()))?;
+        let at = self.waiting.iter().position(|waiting| !self.running.contains(&waiting.place))?;
         let next = self.waiting.remove(at)?;
-        self.running.insert(next.pair());
+        self.running.insert(next.place);
         Some(next)
     }
 
-    pub(super) fn ended(&mut self, pair: Pair) {
-        self.running.remove(&pair);
+    pub(super) fn ended(&mut self, place: Place) {
+        match self.limited.get_mut(&place) {
+            Some(handler) => handler.running -= 1,
+            None => _ = self.running.remove(&place),
+        }
     }
 
     pub(super) fn running(&self) -> usize {
-        self.running.len()
+        self.running.len() + self.limited.values().map(|handler| handler.running).sum::<usize>()
     }
 
     pub(super) fn waiting(&self) -> usize {
-        self.waiting.len()
+        self.waiting.len() + self.limited.values().map(|handler| handler.waiting.len()).sum::<usize>()
     }
 }
 
@@ -88,15 +118,12 @@ mod tests {
         let (from, kind) = (Incarnation::new(NodeId(caller), 1), Kind::of(service));
         let request = Request { from, kind, version: 1, params: Vec::new(), body: Bytes::new(), timeout: SECOND };
         let caller = Reply::new(ReplyTo { component: ReplyTo::USER, token: Token(number) }, now + SECOND);
-        queue.push(request, caller, now);
+        queue.push(request, (service == "limited").then_some(2), caller, now);
     }
 
     /// The numbers of all requests that may run now.
-    fn started(queue: &mut Queue, now: Time) -> Vec<(u64, Pair)> {
-        std::iter::from_fn(|| queue.next(now))
-            .map(|next| (next.pair(), next.caller.number()))
-            .map(|(pair, number)| (number, pair))
-            .collect()
+    fn started(queue: &mut Queue, now: Time) -> Vec<(u64, Place)> {
+        std::iter::from_fn(|| queue.next(now)).map(|next| (next.caller.number(), next.place)).collect()
     }
 
     #[test]
@@ -113,6 +140,20 @@ mod tests {
         assert_eq!(started(&mut queue, now)[0].0, 4);
         queue.ended(first[0].1);
         assert_eq!(started(&mut queue, now)[0].0, 1, "after the same caller's first request");
+    }
+
+    #[test]
+    fn a_handler_with_a_limit_neither_takes_nor_waits_for_the_shared_threads() {
+        let (mut queue, now) = (Queue::new(1), Time::ZERO);
+        for (number, service) in ["limited", "limited", "limited", "ordered"].into_iter().enumerate() {
+            push(&mut queue, 1, service, number as u64, now);
+        }
+        push(&mut queue, 1, "limited", 4, now + SECOND / 2);
+        let first = started(&mut queue, now + SECOND / 2);
+        assert_eq!(first.iter().map(|(number, _)| *number).collect::<Vec<_>>(), [0, 1, 3]);
+        queue.ended(first[0].1);
+        assert_eq!(started(&mut queue, now + SECOND)[0].0, 4, "the caller of 2 has given up");
+        assert_eq!((queue.running(), queue.waiting()), (3, 0));
     }
 
     #[test]

@@ -2,8 +2,12 @@
 
 mod serving;
 
+use super::awaited::{AwaitedPeers, Whereabouts};
 use super::pending::{PendingRequest, PendingRequests};
-use super::{Config, Message, OutgoingRequest, Register, ReplyStatus, Request, RequestTarget, lane_for};
+use super::{
+    Addressee, Config, Message, OutgoingRequest, PatientRequest, Register, ReplyStatus, Request, RequestTarget,
+    lane_for,
+};
 use crate::component::{
     Answers, Context, Input, Inspection, Manifest, Members, NetComponent, PeerChange, PeerRole, Reply, RestartPolicy,
     RunMode, To,
@@ -25,6 +29,7 @@ pub struct Requests {
     config: Config,
     usage: BTreeMap<Incarnation, PeerUsage>,
     asked: PendingRequests,
+    awaited: AwaitedPeers,
     /// Number of requests that local components are handling.
     serving: usize,
     armed: Option<Time>,
@@ -58,6 +63,7 @@ impl Requests {
             config,
             usage: BTreeMap::new(),
             asked: PendingRequests::default(),
+            awaited: AwaitedPeers::default(),
             serving: 0,
             armed: None,
             counts: RequestCounts::default(),
@@ -83,9 +89,7 @@ impl Requests {
         let deadline = reply.deadline();
         let timeout = deadline.since(cx.now());
         let id = self.asked.add(PendingRequest { to: incarnation, name, reply, timeout });
-        if self.armed.is_none_or(|armed| deadline < armed) {
-            self.arm(cx);
-        }
+        self.wake_by(deadline, cx);
         if incarnation == cx.me() {
             self.serve(id, Request { from: incarnation, kind, version, params, body, timeout }, cx);
             return;
@@ -96,6 +100,41 @@ impl Requests {
         if let Some(linked) = self.linked(incarnation) {
             linked.asked += 1;
             linked.unacknowledged += bytes;
+        }
+    }
+
+    /// Sends the request if its receiver is known, and keeps it if the receiver may still connect.
+    fn ask_patiently(&mut self, ask: PatientRequest, reply: Reply<PatientRequest>, cx: &mut Context<'_, Self>) {
+        let why = match self.awaited.find(&ask.to, cx.members()) {
+            Whereabouts::At(node) => {
+                let PatientRequest { name, version, params, body, .. } = ask;
+                let ask = OutgoingRequest { to: RequestTarget::Node(node), name, version, params, body };
+                return self.ask(ask, reply.cast(), cx);
+            }
+            Whereabouts::Awaited if reply.deadline() > cx.now() => {
+                let Config { asked_per_peer_max, unacknowledged_bytes_max, .. } = self.config;
+                if self.awaited.len() < asked_per_peer_max && self.awaited.bytes() < unacknowledged_bytes_max {
+                    self.wake_by(reply.deadline(), cx);
+                    return self.awaited.add((ask, reply));
+                }
+                format!("busy: {} requests wait for nodes that have not connected", self.awaited.len())
+            }
+            Whereabouts::Awaited | Whereabouts::Unknown => match ask.to {
+                Addressee::Id(node) => format!("{node} is not connected to this node"),
+                Addressee::Name(name) => {
+                    let known: Vec<&str> = cx.members().iter().map(|peer| &*peer.name).collect();
+                    format!("not sent: no node named '{name}' has connected; known nodes: {}", known.join(", "))
+                }
+            },
+        };
+        self.counts.refused += 1;
+        reply.send(Err(CallError::Refused(why)), cx);
+    }
+
+    /// Decides again about the requests that wait for a connection. They keep their order.
+    fn ask_awaited(&mut self, cx: &mut Context<'_, Self>) {
+        for (ask, reply) in self.awaited.take_all() {
+            self.ask_patiently(ask, reply, cx);
         }
     }
 
@@ -159,9 +198,10 @@ impl Requests {
         pending.reply.send(answer, cx);
     }
 
-    fn arm(&mut self, cx: &mut Context<'_, Self>) {
-        self.armed = self.asked.next_deadline();
-        if let Some(deadline) = self.armed {
+    /// Makes the timer fire at `deadline` at the latest.
+    fn wake_by(&mut self, deadline: Time, cx: &mut Context<'_, Self>) {
+        if self.armed.is_none_or(|armed| deadline < armed) {
+            self.armed = Some(deadline);
             cx.set_timer(DeadlineTimer, deadline.since(cx.now()));
         }
     }
@@ -174,7 +214,10 @@ impl Requests {
             }
             pending.reply.send(Err(CallError::TimedOut(pending.timeout)), cx);
         }
-        self.arm(cx);
+        if let Some(deadline) = self.asked.next_deadline() {
+            self.wake_by(deadline, cx);
+        }
+        self.ask_awaited(cx);
     }
 
     fn message(&mut self, from: Incarnation, head: Message, body: Bytes, cx: &mut Context<'_, Self>) {
@@ -208,6 +251,12 @@ impl Requests {
 impl Answers<OutgoingRequest> for Requests {
     fn answer(&mut self, ask: OutgoingRequest, reply: Reply<OutgoingRequest>, cx: &mut Context<'_, Self>) {
         self.ask(ask, reply, cx);
+    }
+}
+
+impl Answers<PatientRequest> for Requests {
+    fn answer(&mut self, ask: PatientRequest, reply: Reply<PatientRequest>, cx: &mut Context<'_, Self>) {
+        self.ask_patiently(ask, reply, cx);
     }
 }
 
@@ -273,8 +322,11 @@ impl NetComponent for Requests {
                     linked.unacknowledged = linked.unacknowledged.saturating_sub(bytes);
                 }
             }
-            Input::Peer(PeerChange::Known { incarnation, .. }) => {
-                _ = self.usage.insert(*incarnation, PeerUsage::default())
+            Input::Started(start) => self.awaited.started(start),
+            Input::Peer(PeerChange::Known { incarnation, name, role, .. }) => {
+                self.usage.insert(*incarnation, PeerUsage::default());
+                self.awaited.meet(incarnation.node, name, *role);
+                self.ask_awaited(cx);
             }
             Input::Peer(PeerChange::Ended { incarnation, .. }) => self.ended(*incarnation, cx),
             _ => {}
@@ -286,9 +338,12 @@ impl NetComponent for Requests {
         let RequestCounts { asked, answered, timed_out, late, served, refused, dropped, panicked } = self.counts;
         into.row("asked", format!("{asked}, answered {answered}, timed out {timed_out}, waiting {}", self.asked.len()));
         into.row("served", format!("{served}, refused {refused}, under way {}", self.serving));
-        for (what, count) in
-            [("late answers dropped", late), ("requests dropped", dropped), ("handlers panicked", panicked)]
-        {
+        for (what, count) in [
+            ("waiting for a node to connect", self.awaited.len() as u64),
+            ("late answers dropped", late),
+            ("requests dropped", dropped),
+            ("handlers panicked", panicked),
+        ] {
             if count > 0 {
                 into.row(what, count);
             }

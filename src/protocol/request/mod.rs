@@ -15,6 +15,7 @@
 //! semantics: Birrell and Nelson, *Implementing Remote Procedure Calls*, TOCS
 //! 2(1), 1984, without its retries.
 
+mod awaited;
 mod component;
 mod config;
 mod message;
@@ -88,6 +89,39 @@ pub struct OutgoingRequest {
 }
 
 impl Call for OutgoingRequest {
+    type To = Requests;
+    type Reply = Bytes;
+    type Error = CallError;
+}
+
+/// A node as the user names it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Addressee {
+    /// The node with this name.
+    Name(Arc<str>),
+    /// The node with this id.
+    Id(NodeId),
+}
+
+/// A request that waits for a receiver that has never connected, as long as a configured voter is missing.
+///
+/// Peers can be configured by address only, so any missing voter may turn out to be the receiver. A request to a
+/// node that was connected and has ended is refused at once.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PatientRequest {
+    /// The receiver of the request.
+    pub to: Addressee,
+    /// The request's stable name. Only its hash is sent.
+    pub name: Arc<str>,
+    /// Version of the body's encoding.
+    pub version: u16,
+    /// Named parameters sent with the body.
+    pub params: Params,
+    /// The body.
+    pub body: Bytes,
+}
+
+impl Call for PatientRequest {
     type To = Requests;
     type Reply = Bytes;
     type Error = CallError;

@@ -52,6 +52,8 @@ fn round_trips_stand_beside_ping_pongs() {
     check(&request[0], "request 64 B free", "us");
     check(&request[1], "request 64 B pinned", "us");
     assert_eq!(request[1]["clients"], 1);
+    check(&request[2], "request 64 B 64 at once", "1/s");
+    check(&request[5], "request 64 B self-describing", "1/s");
 }
 
 #[test]

@@ -51,6 +51,7 @@ mod plain_ping;
 mod plain_ring;
 mod plain_ring_entry;
 mod plain_stream;
+mod requests;
 mod ring;
 mod ring_client;
 mod ring_cluster;
@@ -85,7 +86,7 @@ enum BenchCommand {
     Reliable,
     /// Uniform broadcasts per second with all nodes sending, and the latency of a single broadcast.
     Uniform,
-    /// Round-trip time of a request.
+    /// Round-trip time of a request; the gain of concurrent requests; the cost of the self-describing encoding.
     Request,
     /// Overhead of recording a trace.
     Trace,
@@ -241,6 +242,9 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             BenchCommand::Request => {
                 show(bench.request(size, false)?);
                 show(bench.request(size, true)?);
+                for comparison in requests::COMPARISONS {
+                    show(bench.request_rates(size, comparison)?);
+                }
             }
             BenchCommand::Trace => {
                 show(bench.traced(args.nodes.into(), size)?);
@@ -387,6 +391,17 @@ impl Bench<'_> {
         let paired = self.pair(&figure, &mut ours, &mut ping)?;
         let rss_bytes_max = Some(cluster.resident_bytes_max()?);
         Ok(Measurement { rss_bytes_max, clients: Some(1), ..self.figure(figure, "us", 2, &paired) })
+    }
+
+    /// Compares the rates of two kinds of requests. One thread of one node sends them all.
+    fn request_rates(&self, size: usize, comparison: requests::Comparison) -> io::Result<Measurement> {
+        let plan = ClusterOptions { to_first: true, ..ClusterOptions::new(2, Delivery::BestEffort, size) };
+        let (mut first, mut second) = (MeshCluster::start(&plan)?, MeshCluster::start(&plan)?);
+        let figure = format!("request {} {}", bytes(size), comparison.name);
+        let mut ours = requests::RequestRate { caller: &mut first.nodes[1], load: comparison.ours };
+        let mut baseline = requests::RequestRate { caller: &mut second.nodes[1], load: comparison.baseline };
+        let paired = self.pair(&figure, &mut ours, &mut baseline)?;
+        Ok(Measurement { clients: Some(comparison.ours.at_once), ..self.figure(figure, "1/s", 2, &paired) })
     }
 
     /// Measures total-order broadcasts on three nodes. The clients run on the leader and wait for each receipt.

@@ -90,6 +90,9 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
             let _ = joined.send(());
         })
         .on_short_request(|ask: nodewright::node::TypedRequest<BenchRequest>| Ok(BenchRequest(ask.value.0)));
+    if args.to_first {
+        super::requests::add_handlers(&mut node);
+    }
     if let Some(dir) = &args.trace {
         node.trace(dir).trace_bytes_max(TRACE_BYTES_MAX);
     }
@@ -122,6 +125,9 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
             payload = answer.0;
             Ok(())
         }),
+        requests if requests.starts_with("requests ") => {
+            super::requests::measure(requests, &running, NodeId::from_name(&name(0)), args.size)
+        }
         clients if clients.starts_with("clients ") => super::clients::measure(clients, |_| {
             let (running, payload) = (running.clone(), vec![0x5a; args.size]);
             move || {

@@ -1,0 +1,105 @@
+//! Types whose values can be sent, and their form on the wire.
+
+use super::error::SendError;
+use crate::encoding::{Encoding, check_arrival};
+use crate::envelope::Envelope;
+use crate::id::Kind;
+use serde::{Serialize, de::DeserializeOwned};
+use std::any::type_name;
+use std::fmt::Write;
+
+/// A type whose values can be sent. It has a stable name, a version and an encoding on the wire.
+///
+/// ```
+/// use nodewright::{Encoding, MessageBody};
+/// use serde::{Deserialize, Serialize};
+///
+/// #[derive(Serialize, Deserialize)]
+/// struct Chat { line: String }
+///
+/// impl MessageBody for Chat {
+///     const KIND: &'static str = "chat";
+///     const ENCODING: Encoding = Encoding::SelfDescribing;
+/// }
+/// ```
+///
+/// The sender refuses a value that its encoding cannot carry: [`SendError::WouldNotArrive`].
+/// [The guide](crate::guide::messages) explains how a type can change in a running cluster.
+pub trait MessageBody: Serialize + DeserializeOwned {
+    /// Stable name, unique among the types of a cluster.
+    const KIND: &'static str;
+    /// Raise the version when old receivers can no longer read the type. A node can have callbacks and handlers
+    /// for several versions. It reports a message of any other version as [`Undecodable`](crate::Undecodable).
+    const VERSION: u16 = 1;
+    /// How values become bytes. Choose [`Encoding::SelfDescribing`] unless you need the last bit of speed.
+    /// Another encoding counts as another version.
+    const ENCODING: Encoding = Encoding::Compact;
+}
+
+/// The kind, version and encoding of a [`MessageBody`]. Sender and receiver must agree on all three.
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub(super) struct BodyType {
+    pub(super) kind: &'static str,
+    pub(super) version: u16,
+    pub(super) encoding: Encoding,
+}
+
+/// Marks the kinds of self-describing messages, so that no receiver, however old, reads them as compact ones.
+const SELF_DESCRIBING: u32 = Kind::of("self-describing").0;
+
+impl BodyType {
+    pub(super) const fn of<T: MessageBody>() -> Self {
+        BodyType { kind: T::KIND, version: T::VERSION, encoding: T::ENCODING }
+    }
+
+    pub(super) const fn envelope(self) -> Envelope {
+        let mark = match self.encoding {
+            Encoding::Compact => 0,
+            Encoding::SelfDescribing => SELF_DESCRIBING,
+        };
+        Envelope { kind: Kind(Kind::of(self.kind).0 ^ mark), version: self.version }
+    }
+
+    /// Returns the type that `envelope` names, if it has the same kind as this type.
+    pub(super) fn sibling(self, envelope: Envelope) -> Option<BodyType> {
+        let types = [Encoding::Compact, Encoding::SelfDescribing].map(|encoding| BodyType {
+            version: envelope.version,
+            encoding,
+            ..self
+        });
+        types.into_iter().find(|sibling| sibling.envelope() == envelope)
+    }
+
+    /// The name of requests of this type. The version travels beside the name.
+    pub(super) fn request_name(self) -> String {
+        match self.encoding {
+            Encoding::Compact => ["request:", self.kind].concat(),
+            Encoding::SelfDescribing => ["self-describing request:", self.kind].concat(),
+        }
+    }
+
+    /// Names this type for people. Callers name the answer that they expect with this text, so it must stay as it is.
+    pub(super) fn label(self) -> String {
+        let encoding = match self.encoding {
+            Encoding::Compact => "compact",
+            Encoding::SelfDescribing => "self-describing",
+        };
+        let mut label = String::with_capacity(self.kind.len() + 36);
+        let _ = write!(label, "'{}' version {} ({encoding})", self.kind, self.version); // a string takes any text
+        label
+    }
+}
+
+/// The parameter in which a caller names the type of the answer. Nodes of the first release ignore it.
+pub(super) const EXPECTED_ANSWER: &str = "answer";
+
+/// Returns the envelope and the encoded value.
+pub(super) fn encode<T: MessageBody>(value: &T) -> Result<(Envelope, Vec<u8>), SendError> {
+    let body = T::ENCODING.encode(value).map_err(|_| SendError::Unencodable(type_name::<T>()))?;
+    check_arrival(T::ENCODING, value, &body).map_err(|why| SendError::WouldNotArrive {
+        type_name: type_name::<T>(),
+        encoding: T::ENCODING,
+        why,
+    })?;
+    Ok((const { BodyType::of::<T>().envelope() }, body))
+}
