@@ -4,7 +4,8 @@
 //! channel. A panic in a callback is caught and counted; in the simulator it ends the run. A slow callback delays
 //! other callbacks, and slows down senders through flow control. Heartbeats are not delayed.
 
-use super::callback_watchdog::CallbackTimer;
+use super::callback_timer::CallbackTimer;
+pub use super::callbacks::NAME;
 use super::callbacks::{CallbackOutcome, Callbacks};
 use super::closure_slot::{BorrowedClosures, ClosureSlot};
 use super::message::{MessageBatch, MessageType};
@@ -30,9 +31,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-
-/// The component's name.
-pub const NAME: &str = "app";
 
 /// The callbacks of one batch or event took longer than
 /// [`Node::slow_callback_after`](super::Node::slow_callback_after).

@@ -1,6 +1,5 @@
 //! The user's callbacks. They survive restarts of the node: the `app` component of each incarnation borrows them.
 
-use super::callback_host;
 use super::message::{Message, MessageBatch, MessageType, TypedMessage};
 use super::message_body::{BodyType, MessageBody};
 use super::online::Online;
@@ -10,6 +9,9 @@ use crate::event::{AnyEvent, Event, EventType};
 use crate::protocol::delivery::Delivery;
 use crate::protocol::failure_detector::Suspicion;
 use std::sync::Arc;
+
+/// The name of the component that runs the callbacks.
+pub const NAME: &str = "app";
 
 type OnMessage = Box<dyn FnMut(Message) + Send>;
 /// Fails if the body cannot be decoded.
@@ -92,7 +94,7 @@ impl Callbacks {
             run_mode: RunMode::Thread,
             restart_policy: RestartPolicy::RestartComponent,
             guarantee: "callbacks run one at a time, in order per origin and channel; a panic in one is caught and counted",
-            ..Manifest::new(callback_host::NAME)
+            ..Manifest::new(NAME)
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::builder::{Node, Secret};
 use super::callback_host::{CallbackHost, CallbackHostFactory, NodeState};
-use super::callback_watchdog::CallbackTimer;
+use super::callback_timer::CallbackTimer;
 use super::callbacks::Callbacks;
 use super::closure_slot::ClosureSlot;
 use super::part::{Assembly, Driver};

@@ -30,6 +30,7 @@
 mod ask;
 mod builder;
 pub mod callback_host;
+mod callback_timer;
 mod callback_watchdog;
 mod callbacks;
 #[cfg(feature = "documents")]
@@ -77,6 +78,7 @@ mod receipt;
 #[cfg(feature = "ring")]
 mod ring;
 mod running;
+mod send_route;
 mod send_window;
 mod sender;
 pub mod services;
@@ -126,10 +128,12 @@ pub use message_body::MessageBody;
 pub use online::Online;
 pub use outgoing_request::{NodeRef, RequestFuture};
 pub use publisher::Publisher;
-pub use receipt::{DeliveryStage, Receipt, ReceiptFuture};
+pub use receipt::{Receipt, ReceiptFuture};
 #[cfg(feature = "ring")]
 pub use ring::{Durability, Ring, RingError, RingHandle};
-pub use running::{AsyncEvents, EventStream, MESSAGE_BYTES_MAX, Running};
+pub use running::{AsyncEvents, EventStream, Running};
+pub use send_route::MESSAGE_BYTES_MAX;
+pub use send_window::DeliveryStage;
 pub use sender::NodeSender;
 pub use services::{Responder, TypedRequest};
 pub use start::{BoundNode, start_together};

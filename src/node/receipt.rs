@@ -2,7 +2,7 @@
 
 use super::callback_host;
 use super::running::StartedNode;
-use super::send_window::WindowTicket;
+use super::send_window::{DeliveryStage, WindowTicket};
 use crate::component::{RequestNumber, RequestState};
 use crate::error::CallError;
 use crate::id::{Kind, MessageId};
@@ -13,15 +13,6 @@ use std::time::Duration;
 
 /// Timeout for the delivery component to explain a delayed broadcast.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// The progress of a message, as its receipt reports it.
-#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum DeliveryStage {
-    /// The delivery's guarantee is met for the message.
-    Delivered,
-    /// All live nodes have the message.
-    Stable,
-}
 
 /// A handle to a sent message. Reports when the message is delivered, and when it is stable.
 ///

@@ -8,7 +8,6 @@
 //! pending receipts report an unknown outcome. The next incarnation starts with empty windows.
 
 use super::error::SendError;
-use super::receipt::DeliveryStage;
 use crate::codec::Batch;
 use crate::component::{FailedRange, FailureReason, Progress, Target};
 use crate::error::CallError;
@@ -19,6 +18,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
+
+/// The progress of a message, as its receipt reports it.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum DeliveryStage {
+    /// The delivery's guarantee is met for the message.
+    Delivered,
+    /// All live nodes have the message.
+    Stable,
+}
 
 /// How long a send may wait for room.
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]

@@ -21,6 +21,7 @@ pub use responder::Responder;
 
 use super::handle::NodeHandle;
 use super::send_window::as_callback;
+pub use super::stats::STATS;
 use super::stats::StatsCollector;
 use crate::component::{
     self, Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, RestartPolicy, RunMode, Token,
@@ -38,10 +39,6 @@ use std::time::Duration;
 
 /// The component's name.
 pub const NAME: &str = "services";
-
-/// Name of the built-in request for a node's statistics in JSON. With the parameter `all`, the answer includes all
-/// reachable nodes.
-pub const STATS: &str = "nodewright.stats";
 
 /// Highest limit of a concurrent or deferred handler: as many requests as one peer may have open.
 pub(super) const CONCURRENCY_MAX: usize = 1024;

@@ -2,7 +2,6 @@
 //! [`NodeClient::collect_stats`](super::NodeClient::collect_stats).
 
 use super::callback_host::NodeState;
-use super::services::STATS;
 use crate::component::PeerRole;
 use crate::protocol::request::{HandlerReply, OutgoingRequest, RequestTarget};
 use crate::runtime::{Handle, Pending};
@@ -10,6 +9,10 @@ use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+/// Name of the built-in request for a node's statistics in JSON. With the parameter `all`, the answer includes all
+/// reachable nodes.
+pub const STATS: &str = "nodewright.stats";
 
 /// Timeout for another node's statistics.
 const PEER_TIMEOUT: Duration = Duration::from_secs(6);

@@ -420,26 +420,8 @@ const CIRCLES: &[(&str, &[&str])] = &[
             "watch",
         ],
     ),
-    (
-        "node",
-        &[
-            "builder",
-            "callback_host",
-            "callback_watchdog",
-            "callbacks",
-            "message",
-            "publisher",
-            "receipt",
-            "ring",
-            "running",
-            "running::requests",
-            "running::sending",
-            "send_window",
-            "sender",
-            "services",
-            "stats",
-        ],
-    ),
+    // A message replies through its running node, and that node holds the state of the callbacks.
+    ("node", &["callback_host", "callbacks", "message", "running", "sender", "stats"]),
     (
         "protocol::delivery",
         &["broadcast", "ended_origins", "flow_control", "join", "observers", "requests", "voter_changes", "voters"],

@@ -6,8 +6,6 @@ mod requests;
 mod sending;
 
 pub use events::{AsyncEvents, EventStream};
-pub use sending::MESSAGE_BYTES_MAX;
-pub(super) use sending::{SendRoute, append};
 
 use super::callback_host::NodeState;
 use super::handle::{NodeHandle, missing};
