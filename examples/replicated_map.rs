@@ -1,45 +1,41 @@
-//! A cluster-wide lock, built with conditional writes to the replicated map.
+//! The replicated map: a conditional write, a lock with a fencing token, and a key that ends with its lease.
 //!
 //! `cargo run --example replicated_map`
 #![expect(clippy::print_stdout, reason = "an example shows its point")]
 
-use nodewright::map::{Condition, Transaction, TxnOutcome};
+use nodewright::map::{Condition, Transaction};
 use nodewright::{Node, start_together};
 use std::error::Error;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// A lock ends this long after its holder has died.
+const TTL: Duration = Duration::from_secs(20);
 
 fn main() -> Result<(), Box<dyn Error>> {
     let dir = std::env::temp_dir().join(format!("nodewright-map-{}", std::process::id()));
     let nodes = ["alpha", "beta", "gamma"].map(|name| Node::new(name, 0, 2).has_replicated_log(dir.join(name)).take());
     let nodes = start_together(nodes)?;
+    let (alpha, beta) = (nodes[0].map(), nodes[1].map());
 
-    // All nodes want the lock at the same time. One of them gets it.
-    let wanted: Vec<_> = nodes
-        .iter()
-        .map(|node| {
-            let take =
-                Transaction::default().when(Condition::Absent("lock".into())).put("lock", node.name().to_string());
-            let node = node.clone();
-            std::thread::spawn(move || (node.name().to_string(), node.map().commit(take, TIMEOUT)))
-        })
-        .collect();
-    for thread in wanted {
-        let (name, outcome) = thread.join().map_err(|_| "a thread panicked")?;
-        match outcome? {
-            TxnOutcome::Done { version } => println!("{name} has the lock, since entry {version} of the log"),
-            _ => println!("{name} has to wait"),
-        }
-    }
+    // Only the first of two conditional writes is done.
+    let create = |colour| Transaction::default().when(Condition::Absent("colour".into())).put("colour", colour);
+    println!("alpha: {:?}", alpha.commit(create("green"), TIMEOUT)?);
+    println!("beta: {:?}", beta.commit(create("red"), TIMEOUT)?);
 
-    let holder = nodes[2].map().get("lock", TIMEOUT)?.ok_or("somebody has the lock")?;
-    println!("gamma reads that {} has the lock", String::from_utf8_lossy(&holder.value));
-    let release = Transaction::default().when(Condition::Version("lock".into(), holder.version)).delete("lock");
-    let released = matches!(nodes[0].map().commit(release, TIMEOUT)?, TxnOutcome::Done { .. });
-    println!("released: {released}");
+    let lock = alpha.lock("report", TTL, TIMEOUT)?;
+    lock.commit(Transaction::default().put("report/author", "alpha"), TIMEOUT)?;
+    println!("alpha has the lock, so beta gets {:?}", beta.try_lock("report", TTL, TIMEOUT)?);
+    let fenced = alpha.fenced(&lock.token());
+    fenced.commit(Transaction::default().put("report/text", "all is well"), TIMEOUT)?;
+
+    // The token and the leased key end with the lock.
+    lock.release(TIMEOUT)?;
+    let late = fenced.commit(Transaction::default().put("report/text", "too late"), TIMEOUT);
+    println!("a late write: {}", late.err().ok_or("the late write was done")?);
+    println!("the author: {:?}", beta.get("report/author", TIMEOUT)?);
+    println!("released: {}", beta.try_lock("report", TTL, TIMEOUT)?.is_some());
 
     nodes.iter().for_each(|node| node.stop());
-    std::fs::remove_dir_all(dir)?;
-    if released { Ok(()) } else { Err("the lock had another version".into()) }
+    Ok(std::fs::remove_dir_all(dir)?)
 }

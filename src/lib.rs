@@ -117,10 +117,10 @@ pub mod machine {
 /// `replicated_log`.
 #[cfg(feature = "replicated_log")]
 pub mod map {
-    pub use crate::inside::node::MapHandle;
+    pub use crate::inside::node::{Lease, MapHandle};
     pub use crate::inside::protocol::replicated_log::{
-        Consistency, GroupMember, IdempotencyKey, LEVEL_MAX, LevelStatus, LogLeader, NodeVersion, ReplicaDisabled,
-        ReplicaStatus,
+        Consistency, FencingToken, GroupMember, IdempotencyKey, LEVEL_MAX, LevelStatus, LogLeader, NodeVersion,
+        ReplicaDisabled, ReplicaStatus,
     };
     pub use crate::inside::protocol::replicated_map::{
         Condition, KeyChange, KeyPage, KeyValue, MapChanges, Operation, ReadResult, Transaction, TxnError, TxnOutcome,
@@ -178,7 +178,10 @@ pub mod map {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub mod calls {
-        pub use crate::inside::protocol::replicated_map::{Commit, Get, List, ReplicatedMap, Watch};
+        pub use crate::inside::protocol::replicated_map::{
+            AcquireLease, AwaitLeaseEnd, Commit, CommitFenced, CommitLeased, Get, HeldLease, List, ReleaseLease,
+            ReplicatedMap, Watch,
+        };
     }
 }
 

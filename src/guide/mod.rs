@@ -8,6 +8,7 @@
 //! | choose a delivery guarantee | [guarantees] |
 //! | agree on one order, or on keys and values | [replicated_log] |
 //! | replicate my own state | [state_machines] |
+//! | use locks and leases, or run a job on one node | [map] |
 //! | store documents | [documents], [from_mongodb] |
 //! | store files | [ring] |
 //! | hide data in images | [steganography] |
@@ -42,7 +43,7 @@ macro_rules! guide_pages {
 }
 
 guide_pages! {
-    demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
+    map demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
     overview pages limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
     messages from_mongodb replicated_log upgrading
     state_machines

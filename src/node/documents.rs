@@ -4,7 +4,7 @@ mod futures;
 
 use super::handle::NodeHandle;
 use super::running::Running;
-use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
+use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey};
 use crate::service::documents::json;
 use crate::service::documents::query::{Filter, Grouping, Patch, Projection};
 use crate::service::documents::{
@@ -67,6 +67,7 @@ pub struct DocumentsHandle {
     timeout: Duration,
     level: Consistency,
     key: Option<IdempotencyKey>,
+    fence: Option<FencingToken>,
 }
 
 /// Writes that are applied atomically, as one log entry.
@@ -118,7 +119,13 @@ impl NodeHandle {
     ///
     /// [`Node::has_documents`]: super::Node::has_documents
     pub fn documents(&self) -> DocumentsHandle {
-        DocumentsHandle { node: self.clone(), timeout: TIMEOUT, level: Consistency::Linearizable, key: None }
+        DocumentsHandle {
+            node: self.clone(),
+            timeout: TIMEOUT,
+            level: Consistency::Linearizable,
+            key: None,
+            fence: None,
+        }
     }
 }
 
@@ -231,6 +238,13 @@ impl DocumentsHandle {
         DocumentsHandle { key: Some(key), ..self.clone() }
     }
 
+    /// Returns a handle whose writes are done only while the [lease](crate::map::Lease) of `token` exists. Afterwards
+    /// they fail with [`DocumentError::NotDone`]. Reads do not depend on the token.
+    #[must_use]
+    pub fn fenced(&self, token: &FencingToken) -> Self {
+        DocumentsHandle { fence: Some(token.clone()), ..self.clone() }
+    }
+
     pub(super) fn idempotency_key(&self) -> Option<IdempotencyKey> {
         self.key
     }
@@ -255,7 +269,7 @@ impl DocumentsHandle {
 
     /// Adds the handle's settings to a command.
     fn command_call(&self, command: StoreCommand) -> RunCommand {
-        RunCommand { command, key: self.key }
+        RunCommand { command, key: self.key, fence: self.fence.clone() }
     }
 
     /// Runs a query.

@@ -101,7 +101,7 @@ impl StoreBackend for Running {
         key: Option<IdempotencyKey>,
         timeout: Duration,
     ) -> StoreFuture<WriteReceipt<CommandResult>> {
-        self.later(RunCommand { command, key }, timeout)
+        self.later(RunCommand { command, key, fence: None }, timeout)
     }
 
     fn ask(

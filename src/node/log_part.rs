@@ -155,7 +155,7 @@ impl Part for LogPart {
         let config = replicated_log::Config { keeps_limits: self.keeps_limits, ..replicated_log::Config::default() };
         let config = node.parts.iter().fold(config, |log, part| part.add_machines(node, assembly.driver(), log));
         assembly.add(Factory::new(move || ReplicatedLog::new(config.clone())), call);
-        assembly.add(Factory::new(ReplicatedMap::default), call);
+        assembly.add(Factory::new(ReplicatedMap::following_leases), call);
         if let Some(call) = &self.balancer {
             assembly.add(Factory::new(|| LeaderBalancer::new(leader_balancer::Config::default())), call);
         }

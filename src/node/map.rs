@@ -4,9 +4,9 @@ use super::handle::NodeHandle;
 use super::running::Running;
 use crate::error::CallError;
 use crate::id::NodeId;
-use crate::protocol::replicated_log::{self as log, Consistency, IdempotencyKey, ReplicaStatus};
+use crate::protocol::replicated_log::{self as log, Consistency, FencingToken, IdempotencyKey, ReplicaStatus};
 use crate::protocol::replicated_map::{
-    Commit, Get, KeyPage, KeyValue, List, MapChanges, ReadResult, Transaction, TxnOutcome, Watch,
+    Commit, CommitFenced, Get, KeyPage, KeyValue, List, MapChanges, ReadResult, Transaction, TxnOutcome, Watch,
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -39,12 +39,13 @@ const CHANGES_MAX: u32 = 1000;
 #[derive(Clone, Debug)]
 pub struct MapHandle {
     pub(super) node: NodeHandle,
+    fence: Option<FencingToken>,
 }
 
 impl NodeHandle {
     /// Returns a handle to the replicated map. If the node has no replicated log, all calls on the handle are refused.
     pub fn map(&self) -> MapHandle {
-        MapHandle { node: self.clone() }
+        MapHandle { node: self.clone(), fence: None }
     }
 }
 
@@ -81,13 +82,24 @@ impl Running {
 }
 
 impl MapHandle {
+    /// Returns a handle whose transactions are done only while the lease of `token` exists. Afterwards they fail with
+    /// [`CallError::Refused`] and change nothing. Reads, leases and locks do not depend on the token.
+    #[must_use]
+    pub fn fenced(&self, token: &FencingToken) -> Self {
+        MapHandle { node: self.node.clone(), fence: Some(token.clone()) }
+    }
+
+    fn commit_call(&self, transaction: Transaction, key: Option<IdempotencyKey>) -> CommitFenced {
+        Commit { transaction, key }.fenced_if(self.fence.clone())
+    }
+
     /// Commits a transaction. The outcome shows whether the transaction was applied, or why it was rejected.
     ///
     /// # Errors
     /// `Refused`: the transaction had no effect. After any other error, the outcome is unknown. Use
     /// [`MapHandle::commit_with_key`] to make retries safe.
     pub fn commit(&self, transaction: Transaction, timeout: Duration) -> Result<TxnOutcome, CallError> {
-        self.node.call(Commit { transaction, key: None }, timeout)
+        self.node.call(self.commit_call(transaction, None), timeout)
     }
 
     /// Commits a transaction once, even if the call is repeated with the same key, on any
@@ -102,7 +114,7 @@ impl MapHandle {
         transaction: Transaction,
         timeout: Duration,
     ) -> Result<TxnOutcome, CallError> {
-        self.node.call(Commit { transaction, key: Some(key) }, timeout)
+        self.node.call(self.commit_call(transaction, Some(key)), timeout)
     }
 
     /// Returns the value of a key. The read is linearizable: it sees every write acknowledged before the call.
@@ -165,7 +177,7 @@ impl MapHandle {
         transaction: Transaction,
         timeout: Duration,
     ) -> impl Future<Output = Result<TxnOutcome, CallError>> + Send + use<> {
-        self.node.call_async(Commit { transaction, key: None }, timeout)
+        self.node.call_async(self.commit_call(transaction, None), timeout)
     }
 
     /// As [`MapHandle::commit_with_key`], without blocking.
@@ -178,7 +190,7 @@ impl MapHandle {
         transaction: Transaction,
         timeout: Duration,
     ) -> impl Future<Output = Result<TxnOutcome, CallError>> + Send + use<> {
-        self.node.call_async(Commit { transaction, key: Some(key) }, timeout)
+        self.node.call_async(self.commit_call(transaction, Some(key)), timeout)
     }
 
     /// As [`MapHandle::get`], without blocking.

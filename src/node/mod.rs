@@ -56,6 +56,8 @@ mod http;
 mod identity;
 mod join;
 #[cfg(feature = "replicated_log")]
+mod leases;
+#[cfg(feature = "replicated_log")]
 mod levels;
 mod log_part;
 #[cfg(feature = "replicated_log")]
@@ -117,6 +119,8 @@ pub use documents::{DocumentsHandle, WriteBatch};
 pub use error::{SendError, StartError};
 pub use handle::NodeHandle;
 pub use join::{Join, NodeError};
+#[cfg(feature = "replicated_log")]
+pub use leases::Lease;
 #[cfg(feature = "replicated_log")]
 pub use machine_check::{MachineCheck, check as check_machine};
 #[cfg(feature = "replicated_log")]

@@ -1,27 +1,33 @@
-//! The one place of a running node that reads the monotonic clock.
+//! The clock of a running node.
 
 use crate::time::Time;
+use crate::transport::TransportClock;
 use std::time::{Duration, Instant};
 
-/// Measures [`Time`] from the start of the driver. Keeps running across incarnations.
+/// Measures [`Time`] from the start of the driver. Keeps running across incarnations and, on Linux, during a suspend.
 #[derive(Copy, Clone, Debug)]
-pub(super) struct NodeClock {
-    origin: Instant,
-}
+pub(super) struct NodeClock(TransportClock);
 
 impl NodeClock {
     pub(super) fn start() -> Self {
-        NodeClock { origin: Instant::now() }
+        NodeClock(TransportClock::start())
     }
 
     pub(super) fn now(&self) -> Time {
-        Time(u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        self.0.now()
     }
 
-    /// Converts `time` to an instant. Very distant times mean "never" and are limited to a century, which every
-    /// platform's clock can represent.
+    /// Returns the same clock for the connections. Failure detectors compare their times with the node's time.
+    pub(super) fn for_links(&self) -> TransportClock {
+        self.0
+    }
+
+    /// Returns the instant at which a wait for `time` ends. Each suspend shifts instants against the node's time, so
+    /// the conversion starts from the present. Very distant times mean "never" and are limited to a century, which
+    /// every platform's clock can represent.
     pub(super) fn instant(&self, time: Time) -> Instant {
         const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
-        self.origin + Duration::from_nanos(time.0).min(CENTURY)
+        let left = time.since(self.now());
+        Instant::now() + left.min(CENTURY)
     }
 }

@@ -58,7 +58,6 @@ pub use recorder::Recording;
 use crate::component::{ComponentName, ComponentStack};
 use crate::envelope::PRIVATE_MESSAGES;
 use crate::id::{Incarnation, Kind, NodeId};
-use crate::time::Time;
 use crate::transport::{self, Links, PeerAddr};
 use clock::NodeClock;
 pub(crate) use handle::Caller;
@@ -176,7 +175,7 @@ impl BoundRuntime {
         let clock = NodeClock::start();
         if let Some(links) = &mut options.links {
             links.name = options.name.clone();
-            links.origin = clock.instant(Time::ZERO);
+            links.clock = clock.for_links();
             links.provides = kinds.iter().map(|(kind, name)| (*kind, (*name).to_owned())).collect();
             links.provides.push((streams::STREAM, "stream".to_owned()));
             links.provides.push((Kind::of(PRIVATE_MESSAGES), PRIVATE_MESSAGES.to_owned()));

@@ -6,10 +6,11 @@
 //! handshakes of nodes, also if those are far away.
 
 use super::admission::ConnectionOrigin;
+use super::clock::TransportClock;
 use super::dial::{configure, configure_link};
 use super::handshake::{self, HandshakeFailure, MAGIC};
 use super::hello::HandshakeHello;
-use super::peer::{TransportClock, lock};
+use super::peer::lock;
 use super::planted::Mutant;
 use super::state::TransportState;
 use crate::connection_limit::{ConnectionId, ConnectionLimit};
@@ -172,7 +173,7 @@ impl HalfOpen {
     fn new(connections_max: usize) -> Self {
         HalfOpen {
             limit: Mutex::new(ConnectionLimit::new(connections_max, STALLED_AFTER)),
-            clock: TransportClock(Instant::now()),
+            clock: TransportClock::start(),
         }
     }
 

@@ -4,10 +4,11 @@
 //! to the slot until this node restarts. Observers, joining nodes and clients have no slot. An incarnation that
 //! has ended or was superseded is never admitted again.
 
+use super::clock::TransportClock;
 use super::config::{Config, FrameObserver, PeerAddr, Security, TransportLimits};
 use super::hello::{HandshakeError, HandshakeHello, HelloRole, MemberAddress, NAME_BYTES_MAX, PROVIDES_MAX};
 use super::keys::PublicKey;
-use super::peer::{PeerIdentity, PeerLink, TransportClock};
+use super::peer::{PeerIdentity, PeerLink};
 use crate::component::PeerRole;
 use crate::id::{Incarnation, IncarnationNumber, NodeId};
 use crate::time::Time;

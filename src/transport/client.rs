@@ -3,11 +3,11 @@
 //! A client uses a new random incarnation for each connection. The handshake, records and frames are the same as
 //! between members. Components receive a client's blocks like those of any other peer.
 
+use super::clock::TransportClock;
 use super::config::{Credentials, LinkStartError, Security};
 use super::handshake::{self, HandshakeFailure};
 use super::hello::{HandshakeHello, HelloRole};
 use super::keys::{self, KeyPair};
-use super::peer::TransportClock;
 use super::reader::{FrameParser, RecordBuffer};
 use super::record_cipher::RecordCipher;
 use crate::component::Lane;
@@ -129,7 +129,7 @@ impl ClientLink {
             }
             Ok(hello)
         })?;
-        let clock = TransportClock(Instant::now());
+        let clock = TransportClock::start();
         let hello = agreed.judged;
         let mut link = Link::new(link::Config::default());
         link.session(clock.now(), hello.incarnation, EPOCH);

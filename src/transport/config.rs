@@ -1,6 +1,7 @@
 //! Configuration of a node's links.
 
 use super::HandshakeError;
+use super::clock::TransportClock;
 use super::keys::{ClusterSecret, KeyPair, PublicKey};
 use super::planted::{Mutant, PlantedMutant};
 use crate::id::{Incarnation, Kind, NodeId};
@@ -12,7 +13,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use thiserror::Error;
 
 /// Configuration of the links.
@@ -46,8 +47,8 @@ pub struct Config {
     pub dialects: Vec<(&'static [u8], Kind)>,
     /// Settings of the perfect links.
     pub link: link::Config,
-    /// The zero of [`crate::time::Time`].
-    pub origin: Instant,
+    /// The node's clock.
+    pub clock: TransportClock,
     /// Optional callback for sent and received frames.
     pub watch: Option<FrameObserver>,
     #[cfg(test)]
@@ -105,7 +106,7 @@ impl Config {
             provides: Vec::new(),
             dialects: Vec::new(),
             link: link::Config::default(),
-            origin: Instant::now(),
+            clock: TransportClock::start(),
             watch: None,
             #[cfg(test)]
             planted: PlantedMutant::default(),

@@ -4,7 +4,7 @@ use super::admission::PeerRegistry;
 use super::bound::{BoundLinks, hello};
 use super::config::{LinkStartError, PeerAddr};
 use super::member_addresses::{self, MemberAddresses};
-use super::peer::{PeerLink, TransportClock, lock};
+use super::peer::{PeerLink, lock};
 use super::state::{EndNotice, HandshakeCounts, TransportState};
 use super::thread_group::ThreadGroup;
 use super::{LinkEvents, accept, dial};
@@ -102,7 +102,7 @@ impl Links {
         }
         let planted = config.planted();
         let mine = hello(&config, local, voters)?;
-        let registry = PeerRegistry::new(&config, mine.clone(), TransportClock(config.origin));
+        let registry = PeerRegistry::new(&config, mine.clone(), config.clock);
         let (end_notifier, ends) = flume::unbounded::<EndNotice>(); // one entry for each incarnation that ends
         let shared = Arc::new(TransportState {
             sink,

@@ -17,6 +17,7 @@ mod accept;
 mod admission;
 mod bound;
 pub mod client;
+mod clock;
 mod config;
 mod counters;
 mod dial;
@@ -38,6 +39,7 @@ mod wire;
 mod writer;
 
 pub use bound::BoundLinks;
+pub use clock::TransportClock;
 pub use config::{
     Config, Credentials, FrameDirection, FrameObserver, LinkStartError, PeerAddr, PeerAddrError, Security,
     TransportLimits,

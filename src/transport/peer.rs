@@ -8,6 +8,7 @@
 //!    so the lock is held briefly. A channel would add the thread switch that the writer bypass avoids.
 
 use super::ReceivedBlock;
+use super::clock::TransportClock;
 use super::config::{FrameDirection, FrameObserver};
 use super::record_cipher::RecordCipher;
 use super::writer::{BYPASS_BYTES, SendState};
@@ -19,21 +20,10 @@ use bytes::Bytes;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 /// Locks a mutex and ignores poisoning: the protected data is plain and stays usable after a panic.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Reads the time as components see it.
-#[derive(Copy, Clone, Debug)]
-pub(super) struct TransportClock(pub(super) Instant);
-
-impl TransportClock {
-    pub(super) fn now(self) -> Time {
-        Time::ZERO + self.0.elapsed()
-    }
 }
 
 /// A peer's identity, as authenticated in the handshake.

@@ -73,6 +73,12 @@ fn replicated_map() {
     check("replicated_map", "released: true");
 }
 
+#[cfg(feature = "replicated_log")]
+#[test]
+fn job_queue() {
+    check("job_queue", "9 jobs are done");
+}
+
 #[cfg(feature = "stego_service")]
 #[test]
 fn steganography() {

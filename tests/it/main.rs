@@ -50,6 +50,8 @@ mod http_retries;
 #[cfg(feature = "http")]
 mod http_schemas;
 mod layers;
+#[cfg(feature = "documents")]
+mod leases;
 #[cfg(feature = "replicated_log")]
 mod machines;
 mod member_table;

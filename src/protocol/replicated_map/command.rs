@@ -103,7 +103,7 @@ pub enum TxnError {
     Value,
     /// More than 128 conditions or operations.
     TooMany,
-    /// The map would exceed its memory limit: delete some keys.
+    /// The map would exceed its memory limit, or 65,536 keys with a lease: delete some keys.
     Full,
     /// The command cannot be decoded; another program has written it.
     Unreadable,
@@ -170,6 +170,11 @@ pub enum MapQuery {
         after: u64,
         /// Approximate maximum number of changes. The changes of one transaction always stay together.
         limit: u32,
+    },
+    /// Waits for a change of the leases, and reads them all.
+    Leases {
+        /// The hash of the list that the caller has.
+        known: u64,
     },
 }
 

@@ -1,21 +1,26 @@
 //! The component: turns typed calls into proposals and queries for the log, and the log's
-//! bytes into answers.
+//! bytes into answers. Runs the machines that keep and expire leases.
 
 use super::command::{KeyPage, KeyValue, MapChanges, MapQuery, Transaction, TxnOutcome};
+use super::lease_calls::{AcquireLease, AwaitLeaseEnd, CommitLeased, HeldLease, ReleaseLease};
+use super::lease_command::{LeaseCommand, LeaseList};
+use super::lease_expiry::LeaseExpiry;
+use super::lease_keeper::LeaseKeeper;
+use super::lease_signal::{Host, LeaseSignal, proposal};
+use super::{CHANNEL, NAME};
 use crate::component::{
-    Answers, Call, Context, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
+    Answers, Call, Context, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, Reply, RestartPolicy,
+    RunMode,
 };
 use crate::error::{CallError, Fault};
-use crate::id::Kind;
-use crate::protocol::replicated_log::{self as log, Consistency, ProposalReply, QueryReply};
+use crate::protocol::replicated_log::{self as log, Consistency, FencingToken, ProposalReply, QueryReply};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use std::time::Duration;
 
-/// The component's name.
-pub const NAME: &str = "replicated_map";
-/// The channel of its commands in the log.
-pub const CHANNEL: Kind = Kind::of(NAME);
+/// How often leases are checked while any exist. It also limits the rate of renewals and of lists.
+const LEASE_TICK: Duration = Duration::from_millis(50);
 
 /// Applies a transaction atomically.
 #[derive(Clone, Debug)]
@@ -25,6 +30,24 @@ pub struct Commit {
     /// Idempotency key. Repeating the same transaction with the same key does it once. The key
     /// is valid for at least 10 minutes.
     pub key: Option<log::IdempotencyKey>,
+}
+
+impl Commit {
+    /// Makes the transaction depend on `token`.
+    pub fn fenced(self, token: &FencingToken) -> CommitFenced {
+        self.fenced_if(Some(token.clone()))
+    }
+
+    pub(crate) fn fenced_if(self, token: Option<FencingToken>) -> CommitFenced {
+        CommitFenced { commit: self, token }
+    }
+}
+
+/// A [`Commit`] that is refused unless the lease of its token exists at the index of the transaction.
+#[derive(Clone, Debug)]
+pub struct CommitFenced {
+    commit: Commit,
+    token: Option<FencingToken>,
 }
 
 /// Reads the entries of several keys at one index.
@@ -66,6 +89,36 @@ impl Call for Commit {
     type Error = CallError;
 }
 
+impl Call for CommitFenced {
+    type To = ReplicatedMap;
+    type Reply = TxnOutcome;
+    type Error = CallError;
+}
+
+impl Call for CommitLeased {
+    type To = ReplicatedMap;
+    type Reply = TxnOutcome;
+    type Error = CallError;
+}
+
+impl Call for AcquireLease {
+    type To = ReplicatedMap;
+    type Reply = Option<HeldLease>;
+    type Error = CallError;
+}
+
+impl Call for ReleaseLease {
+    type To = ReplicatedMap;
+    type Reply = ();
+    type Error = CallError;
+}
+
+impl Call for AwaitLeaseEnd {
+    type To = ReplicatedMap;
+    type Reply = bool;
+    type Error = CallError;
+}
+
 impl Call for Get {
     type To = ReplicatedMap;
     type Reply = ReadResult<Vec<Option<KeyValue>>>;
@@ -93,11 +146,31 @@ pub struct ReadResult<T> {
     pub value: T,
 }
 
-/// Answers of the log, with the caller that waits for each of them.
+/// The component's own inputs.
 #[allow(unnameable_types, reason = "users call the component, but never see its signals")]
-pub enum Signal {
+pub struct Signal(OwnInput);
+
+enum OwnInput {
+    Answer(LogAnswer),
+    Lease(LeaseSignal),
+}
+
+/// The timer that runs while leases exist.
+#[derive(Clone, PartialEq)]
+struct LeaseTimer;
+
+impl From<LeaseTimer> for Signal {
+    fn from(LeaseTimer: LeaseTimer) -> Self {
+        Signal(OwnInput::Lease(LeaseSignal::Tick))
+    }
+}
+
+/// Answers of the log, with the caller that waits for each of them.
+enum LogAnswer {
     /// A proposal is done or failed.
     Committed(Reply<Commit>, Result<ProposalReply, CallError>),
+    /// Answer to [`CommitLeased`].
+    Leased(Reply<CommitLeased>, Result<ProposalReply, CallError>),
     /// Answer to [`Get`].
     Got(Reply<Get>, Result<QueryReply, CallError>),
     /// Answer to [`List`].
@@ -106,28 +179,102 @@ pub enum Signal {
     Watched(Reply<Watch>, Result<QueryReply, CallError>),
 }
 
-/// See [the module](super).
+/// The component that answers the calls of the map. The default follows leases from its own first lease on.
 #[derive(Default)]
 pub struct ReplicatedMap {
     asked: u64,
     waiting: u64,
+    follows_leases: bool,
+    keeper: LeaseKeeper,
+    expiry: LeaseExpiry,
 }
 
 type Cx<'a, 'b> = &'a mut Context<'b, ReplicatedMap>;
 
 impl ReplicatedMap {
+    /// Returns a map that follows leases from its start. A lease expires only if a running node follows leases.
+    pub(crate) fn following_leases() -> Self {
+        ReplicatedMap { follows_leases: true, ..Self::default() }
+    }
+
+    /// Follows leases from its start, with a bug for the tests to catch.
+    #[cfg(feature = "lab")]
+    pub fn planted(mutant: Option<super::Mutant>) -> Self {
+        let mut map = Self::following_leases();
+        map.keeper.plant(mutant);
+        map
+    }
+
+    fn commit(&mut self, commit: Commit, fence: Option<&FencingToken>, reply: Reply<Commit>, cx: Cx<'_, '_>) {
+        let Commit { transaction, key } = commit;
+        if let Some(refusal) = transaction.refusal() {
+            return reply.send(Ok(TxnOutcome::Refused(refusal)), cx);
+        }
+        self.count();
+        let command = encoded(&transaction);
+        let key = key.map(|key| log::RequestKey::new(key, &command));
+        let propose = log::Propose { channel: CHANNEL, command, key }.fenced(fence);
+        cx.call(propose, reply.deadline(), |done| Signal(OwnInput::Answer(LogAnswer::Committed(reply, done))));
+    }
+
+    fn log_answered(&mut self, answer: LogAnswer, cx: Cx<'_, '_>) {
+        self.waiting -= 1;
+        match answer {
+            LogAnswer::Committed(reply, done) => reply.send(done.and_then(|done| decoded(&done.reply)), cx),
+            LogAnswer::Leased(reply, done) => {
+                let ended = || CallError::Refused("the lease has ended: take a new lease".into());
+                reply.send(done.and_then(|done| decoded::<Option<TxnOutcome>>(&done.reply)?.ok_or_else(ended)), cx);
+            }
+            LogAnswer::Got(reply, answer) => reply.send(got(answer), cx),
+            LogAnswer::Listed(reply, answer) => reply.send(got(answer), cx),
+            LogAnswer::Watched(reply, answer) => reply.send(got(answer), cx),
+        }
+    }
+
+    fn lease_signal(&mut self, signal: LeaseSignal, cx: Cx<'_, '_>) {
+        let is_tick = matches!(signal, LeaseSignal::Tick);
+        match signal {
+            LeaseSignal::Tick => {
+                self.keeper.tick(cx);
+                self.expiry.tick(cx);
+            }
+            LeaseSignal::Granted(claim, proposed, outcome) => self.keeper.granted(claim, proposed, outcome, cx),
+            LeaseSignal::Renewed(proposed, outcome) => self.keeper.renewed(proposed, outcome, cx),
+            LeaseSignal::Released(reply, outcome) => reply.send(outcome.map(drop), cx),
+            LeaseSignal::Expired(leases, outcome) => self.expiry.expired(&leases, outcome.is_ok()),
+            LeaseSignal::Listed(answer) => {
+                let list = got::<LeaseList>(answer).ok();
+                self.expiry.observe(list.as_ref().map(|list| &list.value), cx.now());
+                // After an error, only the next tick asks again.
+                let Some(list) = list else { return self.schedule_tick(cx) };
+                self.keeper.observe(&list.value, list.applied, cx);
+            }
+        }
+        // A waiter gets its lock without the delay of a tick.
+        if is_tick || self.keeper.has_queued() {
+            self.expiry.look(cx);
+        }
+        self.schedule_tick(cx);
+    }
+
+    fn schedule_tick(&self, cx: Cx<'_, '_>) {
+        if (self.keeper.len() > 0 || !self.expiry.is_idle()) && !cx.has_timer(&LeaseTimer) {
+            cx.set_timer(LeaseTimer, LEASE_TICK);
+        }
+    }
+
     /// Sends a query to the log, which answers before the deadline of `reply`.
     fn query<Q: Call>(
         &mut self,
         query: &MapQuery,
         level: Consistency,
         reply: Reply<Q>,
-        signal: fn(Reply<Q>, Result<QueryReply, CallError>) -> Signal,
+        signal: fn(Reply<Q>, Result<QueryReply, CallError>) -> LogAnswer,
         cx: Cx<'_, '_>,
     ) {
         self.count();
         let query = log::Query { channel: CHANNEL, query: encoded(query), level };
-        cx.call(query, reply.deadline(), move |answer| signal(reply, answer));
+        cx.call(query, reply.deadline(), move |answer| Signal(OwnInput::Answer(signal(reply, answer))));
     }
 
     fn count(&mut self) {
@@ -136,35 +283,81 @@ impl ReplicatedMap {
     }
 }
 
+impl Host for ReplicatedMap {
+    fn signal(signal: LeaseSignal) -> Signal {
+        Signal(OwnInput::Lease(signal))
+    }
+}
+
 impl Answers<Commit> for ReplicatedMap {
-    fn answer(&mut self, Commit { transaction, key }: Commit, reply: Reply<Commit>, cx: Cx<'_, '_>) {
+    fn answer(&mut self, commit: Commit, reply: Reply<Commit>, cx: Cx<'_, '_>) {
+        self.commit(commit, None, reply, cx);
+    }
+}
+
+impl Answers<CommitFenced> for ReplicatedMap {
+    fn answer(&mut self, CommitFenced { commit, token }: CommitFenced, reply: Reply<CommitFenced>, cx: Cx<'_, '_>) {
+        self.commit(commit, token.as_ref(), reply.cast(), cx);
+    }
+}
+
+impl Answers<CommitLeased> for ReplicatedMap {
+    fn answer(
+        &mut self,
+        CommitLeased { lease, transaction }: CommitLeased,
+        reply: Reply<CommitLeased>,
+        cx: Cx<'_, '_>,
+    ) {
         if let Some(refusal) = transaction.refusal() {
             return reply.send(Ok(TxnOutcome::Refused(refusal)), cx);
         }
         self.count();
-        let command = encoded(&transaction);
-        let key = key.map(|key| log::RequestKey::new(key, &command));
-        let propose = log::Propose { channel: CHANNEL, command, key };
-        cx.call(propose, reply.deadline(), |done| Signal::Committed(reply, done));
+        let propose = proposal(&LeaseCommand::Commit(lease, transaction));
+        cx.call(propose, reply.deadline(), |done| Signal(OwnInput::Answer(LogAnswer::Leased(reply, done))));
+    }
+}
+
+impl Answers<AcquireLease> for ReplicatedMap {
+    fn answer(&mut self, call: AcquireLease, reply: Reply<AcquireLease>, cx: Cx<'_, '_>) {
+        self.keeper.acquire(call, reply, cx);
+        self.schedule_tick(cx);
+    }
+}
+
+impl Answers<ReleaseLease> for ReplicatedMap {
+    fn answer(&mut self, ReleaseLease(lease): ReleaseLease, reply: Reply<ReleaseLease>, cx: Cx<'_, '_>) {
+        self.keeper.release(&lease, reply, cx);
+    }
+}
+
+impl Answers<AwaitLeaseEnd> for ReplicatedMap {
+    fn answer(&mut self, AwaitLeaseEnd(lease): AwaitLeaseEnd, reply: Reply<AwaitLeaseEnd>, cx: Cx<'_, '_>) {
+        self.keeper.watch(&lease, reply, cx);
     }
 }
 
 impl Answers<Get> for ReplicatedMap {
     fn answer(&mut self, Get { keys, level }: Get, reply: Reply<Get>, cx: Cx<'_, '_>) {
-        self.query(&MapQuery::Get(keys), level, reply, Signal::Got, cx);
+        self.query(&MapQuery::Get(keys), level, reply, LogAnswer::Got, cx);
     }
 }
 
 impl Answers<List> for ReplicatedMap {
     fn answer(&mut self, List { prefix, after, limit, level }: List, reply: Reply<List>, cx: Cx<'_, '_>) {
-        self.query(&MapQuery::List { prefix, after, limit }, level, reply, Signal::Listed, cx);
+        self.query(&MapQuery::List { prefix, after, limit }, level, reply, LogAnswer::Listed, cx);
     }
 }
 
 impl Answers<Watch> for ReplicatedMap {
     fn answer(&mut self, Watch { prefix, after, limit }: Watch, reply: Reply<Watch>, cx: Cx<'_, '_>) {
         // All replicas report the same changes, so a majority is not needed.
-        self.query(&MapQuery::Watch { prefix, after, limit }, Consistency::AtLeast(after), reply, Signal::Watched, cx);
+        self.query(
+            &MapQuery::Watch { prefix, after, limit },
+            Consistency::AtLeast(after),
+            reply,
+            LogAnswer::Watched,
+            cx,
+        );
     }
 }
 
@@ -202,18 +395,25 @@ impl NetComponent for ReplicatedMap {
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
-        let Input::Signal(signal) = input else { return Ok(()) };
-        self.waiting -= 1;
-        match signal {
-            Signal::Committed(reply, done) => reply.send(done.and_then(|done| decoded(&done.reply)), cx),
-            Signal::Got(reply, answer) => reply.send(got(answer), cx),
-            Signal::Listed(reply, answer) => reply.send(got(answer), cx),
-            Signal::Watched(reply, answer) => reply.send(got(answer), cx),
+        match input {
+            Input::Signal(Signal(OwnInput::Answer(answer))) => self.log_answered(answer, cx),
+            Input::Signal(Signal(OwnInput::Lease(signal))) => self.lease_signal(signal, cx),
+            Input::Started(_) if self.follows_leases => self.expiry.look(cx),
+            Input::Peer(PeerChange::Ended { incarnation, why: EndReason::Left })
+                if cx.ended_peer().is_some_and(|peer| peer.role.may_vote()) =>
+            {
+                self.expiry.peer_stopped(*incarnation);
+            }
+            Input::Stop => self.keeper.stop(cx),
+            _ => {}
         }
         Ok(())
     }
 
     fn inspect(&self, into: &mut Inspection) {
         into.row("asked", format!("{}, waiting {}", self.asked, self.waiting));
+        if self.expiry.len() + self.keeper.len() > 0 {
+            into.row("leases, of this node", format!("{}, {}", self.expiry.len(), self.keeper.len()));
+        }
     }
 }

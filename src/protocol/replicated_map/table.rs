@@ -1,9 +1,11 @@
-//! The map's state machine: an ordered table, its latest changes, and a hash of all entries.
+//! The map's state machine: an ordered table, its latest changes, its leases, and a hash of all entries.
 
 use super::command::{
     Condition, KeyChange, KeyPage, KeyValue, MapChanges, MapQuery, Operation, Transaction, TxnError, TxnOutcome,
 };
-use crate::protocol::replicated_log::{LogId, QueryOutcome, StateMachine};
+use super::lease_command::{LEASE_LEVEL, LeaseCommand};
+use super::lease_table::LeaseTable;
+use crate::protocol::replicated_log::{FencingToken, LogId, QueryOutcome, StateMachine};
 use bytes::Bytes;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
@@ -42,6 +44,9 @@ pub struct MapState {
     undecodable: u64,
     /// See [`StateMachine::refused_for_room`]. Not part of the replicated state.
     refused_for_room: u64,
+    leases: LeaseTable,
+    #[cfg(feature = "lab")]
+    mutant: Option<super::Mutant>,
 }
 
 impl Default for MapState {
@@ -63,19 +68,57 @@ impl MapState {
             told_from: 0,
             undecodable: 0,
             refused_for_room: 0,
+            leases: LeaseTable::default(),
+            #[cfg(feature = "lab")]
+            mutant: None,
         }
     }
 
-    fn commit(&mut self, index: u64, command: &[u8]) -> TxnOutcome {
-        let Ok(transaction) = postcard::from_bytes::<Transaction>(command) else {
-            self.undecodable += 1;
-            return TxnOutcome::Refused(TxnError::Unreadable);
-        };
+    /// With a bug, for the tests to catch.
+    #[cfg(feature = "lab")]
+    pub fn planted(self, mutant: Option<super::Mutant>) -> Self {
+        MapState { mutant, ..self }
+    }
+
+    fn apply_lease(&mut self, index: u64, command: LeaseCommand) -> Bytes {
+        match command {
+            LeaseCommand::Grant { holder, ttl_ms, lock, waits } => {
+                let id = if planted!(self.mutant, TokensFall) { u64::MAX - index } else { index };
+                return encoded(&self.leases.grant(id, holder, ttl_ms, lock, waits));
+            }
+            LeaseCommand::Renew(mut ids) => {
+                ids.retain(|id| self.leases.renew(*id, index));
+                return encoded(&ids);
+            }
+            LeaseCommand::Commit(id, transaction) => {
+                return encoded(&self.leases.renewed(id).map(|_| self.commit(index, transaction, Some(id))));
+            }
+            LeaseCommand::Release(id) => self.end_lease(id, index),
+            LeaseCommand::Expire(leases) => {
+                for (id, renewed) in leases {
+                    let is_due = self.leases.renewed(id) == Some(renewed) || planted!(self.mutant, RenewalUnchecked);
+                    if is_due && !planted!(self.mutant, NeverExpires) {
+                        self.end_lease(id, index);
+                    }
+                }
+            }
+        }
+        Bytes::new()
+    }
+
+    fn end_lease(&mut self, id: u64, index: u64) {
+        for key in self.leases.end(id) {
+            self.put(key, None, index);
+        }
+    }
+
+    /// Applies a transaction. The keys that it puts belong to `lease` from now on, or to no lease.
+    fn commit(&mut self, index: u64, transaction: Transaction, lease: Option<u64>) -> TxnOutcome {
         if let Some(refusal) = transaction.refusal() {
             return TxnOutcome::Refused(refusal);
         }
         for (condition, wanted) in transaction.conditions.iter().enumerate() {
-            if let Err(found) = self.holds(wanted) {
+            if let Err(found) = self.check(wanted) {
                 return TxnOutcome::Failed { at: index, condition, found };
             }
         }
@@ -90,17 +133,26 @@ impl MapState {
             self.refused_for_room += 1;
             return TxnOutcome::Refused(TxnError::Full);
         }
+        let written = transaction.operations.iter().filter_map(|operation| match operation {
+            Operation::Put(key, _) => Some(key),
+            Operation::Delete(_) => None,
+        });
+        if lease.is_some() && !self.leases.has_room_for(written) {
+            return TxnOutcome::Refused(TxnError::Full);
+        }
         for operation in transaction.operations {
-            match operation {
-                Operation::Put(key, value) => self.put(key, Some(StoredValue { value, version: index }), index),
-                Operation::Delete(key) => self.put(key, None, index),
-            }
+            let (key, held) = match operation {
+                Operation::Put(key, value) => (key, Some(StoredValue { value, version: index })),
+                Operation::Delete(key) => (key, None),
+            };
+            self.leases.set_owner(&key, lease.filter(|_| held.is_some()));
+            self.put(key, held, index);
         }
         TxnOutcome::Done { version: index }
     }
 
     /// Checks a condition. The error contains the conflicting entry, if any.
-    fn holds(&self, condition: &Condition) -> Result<(), Option<KeyValue>> {
+    fn check(&self, condition: &Condition) -> Result<(), Option<KeyValue>> {
         let (found, holds) = match condition {
             Condition::Absent(key) => (self.get(key), !self.entries.contains_key(key)),
             Condition::Version(key, version) => {
@@ -228,7 +280,14 @@ fn encoded<T: Serialize>(value: &T) -> Bytes {
 
 impl StateMachine for MapState {
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
-        encoded(&self.commit(at.index, command))
+        if let Some(command) = LeaseCommand::decode(command) {
+            return self.apply_lease(at.index, command);
+        }
+        let Ok(transaction) = postcard::from_bytes::<Transaction>(command) else {
+            self.undecodable += 1;
+            return encoded(&TxnOutcome::Refused(TxnError::Unreadable));
+        };
+        encoded(&self.commit(at.index, transaction, None))
     }
 
     fn query(&self, applied: u64, query: &[u8]) -> QueryOutcome {
@@ -244,6 +303,10 @@ impl StateMachine for MapState {
                 Some(watched) => QueryOutcome::Now(encoded(&watched)),
                 None => QueryOutcome::NotYet,
             },
+            Ok(MapQuery::Leases { known }) => match self.leases.list_if_changed(known) {
+                Some(list) => QueryOutcome::Now(encoded(&list)),
+                None => QueryOutcome::NotYet,
+            },
             Err(_) => QueryOutcome::Now(Bytes::new()),
         }
     }
@@ -252,15 +315,27 @@ impl StateMachine for MapState {
         for (key, held) in &self.entries {
             crate::codec::put_item(out, |out| crate::codec::put_head(out, &(key, &held.value, held.version)));
         }
+        // No entry has the empty key, so it can carry the leases. A map without leases keeps the bytes of level 1.
+        if let Some(leases) = self.leases.encode() {
+            let item = (Bytes::new(), Bytes::from(leases), 0_u64);
+            crate::codec::put_item(out, |out| crate::codec::put_head(out, &item));
+        }
     }
 
     fn restore(&mut self, index: u64, snapshot: &[u8]) -> Result<(), String> {
         let MapState { undecodable, refused_for_room, .. } = *self;
-        *self = MapState { told_from: index, undecodable, refused_for_room, ..MapState::with_budget(self.bytes_max) };
+        let empty = MapState::with_budget(self.bytes_max);
+        #[cfg(feature = "lab")]
+        let empty = empty.planted(self.mutant);
+        *self = MapState { told_from: index, undecodable, refused_for_room, ..empty };
         let mut items = crate::codec::Items::new(snapshot);
         for (_, item) in items.by_ref() {
             let (key, value, version) =
                 postcard::from_bytes::<(Bytes, Bytes, u64)>(item).map_err(|_| "an entry of the map does not decode")?;
+            if key.is_empty() {
+                self.leases = LeaseTable::decode(&value).ok_or("the leases of the map do not decode")?;
+                continue;
+            }
             let held = StoredValue { value, version };
             self.bytes += size(&key, &held.value);
             self.hash = self.hash.wrapping_add(hash(&key, &held));
@@ -270,11 +345,19 @@ impl StateMachine for MapState {
     }
 
     fn hash(&self) -> u64 {
-        self.hash
+        self.hash.wrapping_add(self.leases.hash())
+    }
+
+    fn holds(&self, token: &FencingToken) -> bool {
+        self.leases.holds(token.key(), token.number()) || planted!(self.mutant, FenceIgnored)
+    }
+
+    fn level_of(&self, command: &[u8]) -> u8 {
+        if LeaseCommand::is_marked(command) { LEASE_LEVEL } else { 1 }
     }
 
     fn can_decode(&self, command: &[u8]) -> bool {
-        postcard::from_bytes::<Transaction>(command).is_ok()
+        LeaseCommand::decode(command).is_some() || postcard::from_bytes::<Transaction>(command).is_ok()
     }
 
     fn undecodable(&self) -> u64 {

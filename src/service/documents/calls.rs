@@ -2,7 +2,7 @@
 
 use super::command::StoreCommand;
 use super::store_query::StoreQuery;
-use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
+use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey};
 
 /// Runs a command atomically, at one log index.
 #[derive(Clone, Debug)]
@@ -12,6 +12,8 @@ pub struct RunCommand {
     /// Idempotency key. A command that is repeated with the same key, through any node, takes effect only
     /// once. The key is valid for at least 10 minutes.
     pub key: Option<IdempotencyKey>,
+    /// The command is refused if the lease of this token has ended.
+    pub fence: Option<FencingToken>,
 }
 
 /// Reads the outcome of the command with an idempotency key. The reply is `None` if no outcome

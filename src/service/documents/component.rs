@@ -21,7 +21,7 @@ use crate::component::{
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
 use crate::id::{Incarnation, Kind};
-use crate::protocol::replicated_log::{self as log, Consistency, LogLeader, RequestKey};
+use crate::protocol::replicated_log::{self as log, Consistency, FencingToken, LogLeader, RequestKey};
 use crate::time::Time;
 use bytes::Bytes;
 use std::time::Duration;
@@ -55,12 +55,19 @@ impl Call for RunQuery {
     type Error = DocumentError;
 }
 
+/// What the log checks before it applies a command.
+#[derive(Clone, Default)]
+pub struct EntryChecks {
+    key: Option<RequestKey>,
+    fence: Option<FencingToken>,
+}
+
 /// Answers of the replicated log, with the callers that wait for them.
 pub enum LogAnswer {
     /// A command is done or failed.
     Done(Reply<RunCommand>, Result<log::ProposalReply, CallError>),
     /// The documents for the filters of a command, which is then proposed.
-    Matched { prepared: Box<PreparedCommand>, key: Option<RequestKey>, reply: Reply<RunCommand>, found: StoreRead },
+    Matched { prepared: Box<PreparedCommand>, checks: EntryChecks, reply: Reply<RunCommand>, found: StoreRead },
     /// The outcome of a part of the oldest upload, and when the part was proposed.
     Part(Time, Result<log::ProposalReply, CallError>),
     /// The outcome of the oldest upload's write.
@@ -100,7 +107,7 @@ pub struct DocumentStore {
     leads: bool,
     busy: bool,
     stopwatch: Stopwatch,
-    uploads: UploadQueue<(Option<RequestKey>, Reply<RunCommand>)>,
+    uploads: UploadQueue<(EntryChecks, Reply<RunCommand>)>,
     unix_ms: fn(Time) -> u64,
     #[cfg(feature = "lab")]
     mutant: Option<super::Mutant>,
@@ -139,42 +146,47 @@ impl DocumentStore {
     }
 
     /// Proposes a command, after its filters were evaluated.
-    fn commit(&mut self, prepared: PreparedCommand, key: Option<RequestKey>, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
+    fn commit(&mut self, prepared: PreparedCommand, checks: EntryChecks, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
         let unique_index = match &prepared.command {
             StoreCommand::CreateIndex(collection, spec) if spec.unique => Some((collection.clone(), spec.name.clone())),
             _ => None,
         };
         let deadline = reply.deadline();
+        let token_bytes = checks.fence.as_ref().map_or(0, |token| token.key().len());
         match (prepared.into_entry(), unique_index) {
             (Err(why), _) => reply.send(Err(why.into()), cx),
-            (Ok(entry), _) if entry.len() > ENTRY_BYTES_MAX => self.upload(entry, key, reply, cx),
+            (Ok(entry), _) if entry.len() + token_bytes > ENTRY_BYTES_MAX => self.upload(entry, checks, reply, cx),
             (Ok(entry), Some((collection, name))) => {
                 let created = |done| LogAnswer::IndexCreated { collection, name, reply, done };
-                self.propose(entry, key, deadline, created, cx);
+                self.propose(entry, checks, deadline, created, cx);
             }
-            (Ok(entry), None) => self.propose(entry, key, deadline, |done| LogAnswer::Done(reply, done), cx),
+            (Ok(entry), None) => self.propose(entry, checks, deadline, |done| LogAnswer::Done(reply, done), cx),
         }
     }
 
-    fn upload(&mut self, entry: Bytes, key: Option<RequestKey>, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
+    fn upload(&mut self, entry: Bytes, checks: EntryChecks, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
         if !self.uploads.has_room(&entry) {
             return reply.send(Err(DocumentError::NotDone("too many large writes wait on this node".into())), cx);
         }
         let was_idle = self.uploads.is_empty();
-        self.uploads.push(UploadId { node: cx.me().node, random: cx.rng().u64(..) }, entry, (key, reply));
+        self.uploads.push(UploadId { node: cx.me().node, random: cx.rng().u64(..) }, entry, (checks, reply));
         if was_idle {
             self.continue_upload(cx);
         }
     }
 
     fn continue_upload(&mut self, cx: Cx<'_, '_>) {
-        let Some((entry, (key, reply))) = self.uploads.next_entry() else { return };
-        let (key, deadline, now) = (*key, reply.deadline(), cx.now());
+        let Some((entry, (checks, reply))) = self.uploads.next_entry() else { return };
+        let (checks, deadline, now) = (checks.clone(), reply.deadline(), cx.now());
         match entry {
-            StoreEntry::Part { .. } => {
-                self.propose(entry.encode(), None, deadline, move |done| LogAnswer::Part(now, done), cx)
-            }
-            _ => self.propose(entry.encode(), key, deadline, LogAnswer::Assembled, cx),
+            StoreEntry::Part { .. } => self.propose(
+                entry.encode(),
+                EntryChecks::default(),
+                deadline,
+                move |done| LogAnswer::Part(now, done),
+                cx,
+            ),
+            _ => self.propose(entry.encode(), checks, deadline, LogAnswer::Assembled, cx),
         }
     }
 
@@ -190,15 +202,14 @@ impl DocumentStore {
     fn propose(
         &mut self,
         command: Bytes,
-        key: Option<RequestKey>,
+        checks: EntryChecks,
         deadline: Time,
         signal: impl FnOnce(Result<log::ProposalReply, CallError>) -> LogAnswer + Clone + Send + 'static,
         cx: Cx<'_, '_>,
     ) {
         self.waiting += 1;
-        cx.call(log::Propose { channel: CHANNEL, command, key }, deadline, move |answer| {
-            Signal::Answer(signal(answer))
-        });
+        let propose = log::Propose { channel: CHANNEL, command, key: checks.key }.fenced(checks.fence.as_ref());
+        cx.call(propose, deadline, move |answer| Signal::Answer(signal(answer)));
     }
 
     fn query(
@@ -233,9 +244,9 @@ impl DocumentStore {
             LogAnswer::IndexBuilt { name, receipt, reply, state } => {
                 reply.send(built(name, receipt, answer(state)), cx)
             }
-            LogAnswer::Matched { prepared, key, reply, found } => match answer(found) {
+            LogAnswer::Matched { prepared, checks, reply, found } => match answer(found) {
                 Ok(QueryAnswer::Matched(matched)) => {
-                    self.commit(PreparedCommand { matched, ..*prepared }, key, reply, cx)
+                    self.commit(PreparedCommand { matched, ..*prepared }, checks, reply, cx)
                 }
                 Ok(_) => reply.send(Err(StoreError::Unreadable.into()), cx),
                 Err(error) => reply.send(Err(not_proposed("the filter was not evaluated", error)), cx),
@@ -292,7 +303,9 @@ impl DocumentStore {
             NextStep::ReadCollections => {
                 self.query(&StoreQuery::Collections, Consistency::Stale, deadline, LogAnswer::Existing, cx);
             }
-            NextStep::Create(command) => self.propose(command.into_entry(), None, deadline, LogAnswer::Named, cx),
+            NextStep::Create(command) => {
+                self.propose(command.into_entry(), EntryChecks::default(), deadline, LogAnswer::Named, cx)
+            }
             NextStep::Answer(calls) => {
                 for call in calls {
                     match call {
@@ -339,7 +352,7 @@ impl DocumentStore {
         }
         let command = StoreCommand::Pass { clock: measured.clock, passed: measured.passed };
         let passed = move |done| LogAnswer::Passed(measured, chores.building, done);
-        self.propose(command.into_entry(), None, cx.now() + CHORES_TIMEOUT, passed, cx);
+        self.propose(command.into_entry(), EntryChecks::default(), cx.now() + CHORES_TIMEOUT, passed, cx);
     }
 }
 
@@ -347,17 +360,19 @@ impl Answers<RunCommand> for DocumentStore {
     fn answer(&mut self, call: RunCommand, reply: Reply<RunCommand>, cx: Cx<'_, '_>) {
         let Some((call, reply)) = self.named.hold_command(call, reply) else { return };
         self.asked += 1;
-        let RunCommand { command, key } = call;
+        let RunCommand { command, key, fence } = call;
         // The key belongs to the command as the user sent it: each attempt gives new ids.
-        let key = key.map(|key| RequestKey::new(key, &encoded(&command)));
+        let checks = EntryChecks { key: key.map(|key| RequestKey::new(key, &encoded(&command))), fence };
         let prepared =
             match PreparedCommand::new(command, (self.unix_ms)(cx.now()), || next_id(cx.me(), &mut self.given)) {
                 Ok(prepared) => prepared,
                 Err((step, why)) => return reply.send(Err(DocumentError::Refused { at: 0, step, why }), cx),
             };
-        let Some(query) = by_filter::question(&prepared.command) else { return self.commit(prepared, key, reply, cx) };
+        let Some(query) = by_filter::question(&prepared.command) else {
+            return self.commit(prepared, checks, reply, cx);
+        };
         let deadline = reply.deadline();
-        let matched = move |found| LogAnswer::Matched { prepared: Box::new(prepared), key, reply, found };
+        let matched = move |found| LogAnswer::Matched { prepared: Box::new(prepared), checks, reply, found };
         self.query(&query, Consistency::Linearizable, deadline, matched, cx);
     }
 }

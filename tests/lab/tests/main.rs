@@ -19,6 +19,7 @@ mod sim_documents;
 mod sim_election;
 mod sim_exclusions;
 mod sim_levels;
+mod sim_locks;
 mod sim_log;
 mod sim_map;
 mod sim_overview;

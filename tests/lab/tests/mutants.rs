@@ -89,6 +89,10 @@ const PROPERTIES: &[&str] = &[
     "overview: the number of lost files is right",
     "overview: a no has a cause",
     "map: linearizability",
+    "locks: mutual exclusion",
+    "locks: tokens rise",
+    "locks: no lease ends early",
+    "locks: leases of the dead end",
     "voters: uniform agreement",
     "steering: moves are a tenure apart",
     "steering: an advantage lasts before a move",
@@ -180,6 +184,11 @@ const SIMULATED: &[(&str, &str, &str)] = &[
     ("overview: a no has a cause", "overview", "spare-voter-needed"),
     ("map: linearizability", "map", "conditions-ignored"),
     ("map: linearizability", "map", "list-from-one"),
+    ("locks: mutual exclusion", "locks", "fence-ignored"),
+    ("locks: tokens rise", "locks", "tokens-fall"),
+    ("locks: no lease ends early", "locks", "renewal-unchecked"),
+    ("locks: no lease ends early", "locks", "valid-from-reply"),
+    ("locks: leases of the dead end", "locks", "never-expires"),
 ];
 
 /// Most seeds that a bug may take.

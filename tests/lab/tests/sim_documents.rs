@@ -46,7 +46,7 @@ fn group(seed: u64, limits: StoreLimits) -> World {
 }
 
 fn commit(world: &mut World, command: StoreCommand) -> Result<(), DocumentError> {
-    world.call(NodeIndex(0), RunCommand { command, key: None }, TIMEOUT).map(|_| ())
+    world.call(NodeIndex(0), RunCommand { command, key: None, fence: None }, TIMEOUT).map(|_| ())
 }
 
 fn insert(world: &mut World, document: Value) {
@@ -149,7 +149,7 @@ fn write_under_crashes(world: &mut World, writes: Vec<Write>) -> (Vec<CommandRes
     let command = |write| StoreCommand::Write(vec![BatchWrite { collection: "jobs".into(), write }]);
     let mut open: Vec<_> = writes
         .into_iter()
-        .map(|write| RunCommand { command: command(write), key: Some(world.rng().u128(..)) })
+        .map(|write| RunCommand { command: command(write), key: Some(world.rng().u128(..)), fence: None })
         .collect();
     let (mut results, mut repeated) = (Vec::new(), 0);
     for round in 0..10 {

@@ -1,3 +1,4 @@
+use super::super::lease_command::GrantOutcome;
 use super::*;
 use proptest::prelude::*;
 
@@ -164,4 +165,64 @@ proptest! {
         let _ = table.query(1, &junk);
         let _ = MapState::default().restore(1, &junk);
     }
+}
+
+fn lease_command<T: serde::de::DeserializeOwned>(table: &mut MapState, index: u64, command: &LeaseCommand) -> T {
+    postcard::from_bytes(&table.apply(LogId { index, term: 1 }, &command.encode())).expect("a reply")
+}
+
+fn grant(table: &mut MapState, index: u64) -> GrantOutcome {
+    let holder = crate::id::Incarnation::new(crate::id::NodeId(1), 1);
+    lease_command(table, index, &LeaseCommand::Grant { holder, ttl_ms: 1000, lock: Some("lock".into()), waits: true })
+}
+
+fn snapshot_of(table: &MapState) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    table.snapshot(&mut bytes);
+    bytes
+}
+
+#[test]
+fn leases_survive_a_snapshot_and_leave_no_trace_in_it() {
+    let mut table = MapState::default();
+    commit(&mut table, 1, put("kept", "1"));
+    let before = (snapshot_of(&table), table.hash());
+    assert_eq!(grant(&mut table, 2), GrantOutcome::Granted { id: 2, is_queued: false });
+    assert_eq!(grant(&mut table, 3), GrantOutcome::Granted { id: 3, is_queued: true });
+    let done: Option<TxnOutcome> = lease_command(&mut table, 4, &LeaseCommand::Commit(2, put("leased", "2")));
+    assert_eq!(done, Some(TxnOutcome::Done { version: 4 }));
+    assert_eq!(lease_command::<Vec<u64>>(&mut table, 5, &LeaseCommand::Renew(vec![2, 9])), [2]);
+
+    let mut copy = MapState::default();
+    copy.restore(5, &snapshot_of(&table)).expect("its own snapshot");
+    assert_eq!((&copy.leases, copy.hash()), (&table.leases, table.hash()));
+    let holders = |table: &MapState| [2, 3].map(|id| table.holds(&FencingToken::new("lock".into(), id)));
+    lease_command::<()>(&mut copy, 6, &LeaseCommand::Expire(vec![(2, 2)]));
+    assert_eq!(holders(&copy), [true, false], "that renewal is outdated");
+    lease_command::<()>(&mut copy, 7, &LeaseCommand::Expire(vec![(2, 5)]));
+    assert_eq!(holders(&copy), [false, true]);
+    assert!(!copy.holds(&FencingToken::new("other".into(), 3)));
+    lease_command::<()>(&mut copy, 8, &LeaseCommand::Release(3));
+    assert_eq!((snapshot_of(&copy), copy.hash()), before);
+}
+
+#[test]
+fn a_lease_command_is_no_transaction_and_needs_level_2() {
+    let (table, command) = (MapState::default(), LeaseCommand::Release(1).encode());
+    assert!(postcard::from_bytes::<Transaction>(&command).is_err());
+    assert!(table.can_decode(&command) && !table.can_decode(&command[..command.len() - 1]));
+    assert_eq!((table.level_of(&command), table.level_of(&encoded(&put("a", "1")))), (2, 1));
+}
+
+#[test]
+fn leases_and_their_keys_are_limited() {
+    let mut table = MapState::default();
+    assert!((1..=4096).all(|index| grant(&mut table, index) != GrantOutcome::Full));
+    assert_eq!(grant(&mut table, 4097), GrantOutcome::Full);
+    let mut write = |batch: u32| {
+        let keys = (0..128).fold(Transaction::default(), |all, key| all.put(format!("{batch}/{key}"), ""));
+        lease_command::<Option<TxnOutcome>>(&mut table, 5000, &LeaseCommand::Commit(1, keys))
+    };
+    assert!((0..512).chain([0]).all(|batch| matches!(write(batch), Some(TxnOutcome::Done { .. }))));
+    assert_eq!(write(512), Some(TxnOutcome::Refused(TxnError::Full)));
 }

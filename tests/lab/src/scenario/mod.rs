@@ -16,6 +16,7 @@
 //! | `ring` | the ring's file store: pushes, reads, repair |
 //! | `bank` | a user's state machine, by `machine::check` |
 //! | `map` | compare-and-set, reads and lists of the replicated map |
+//! | `locks` | leases, locks and fenced writes |
 //! | `leader_balancer` | the log's leader by load |
 //! | `stego` | the steganography service: tasks, leaders, crashed servers |
 //! | `sharing` | counted views on several devices |
@@ -40,6 +41,7 @@ mod election;
 mod exclusions;
 mod leader_balancer;
 mod link;
+mod locks;
 mod log;
 mod map;
 pub mod overview;
@@ -119,6 +121,7 @@ pub fn scenarios() -> Vec<Box<dyn Scenario>> {
     all.extend(documents::scenarios());
     all.extend(bank::scenarios());
     all.extend(map::scenarios());
+    all.extend(locks::scenarios());
     all.extend(leader_balancer::scenarios());
     all.extend(voters::scenarios());
     all.extend(ring::scenarios());

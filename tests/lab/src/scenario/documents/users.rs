@@ -154,7 +154,8 @@ impl StoreUsers {
         let index = StoreCommand::CreateIndex("people".into(), IndexSpec::over(["mail"]).unique());
         for (command, key) in [(index, None), (StoreCommand::Write(steps), Some(1))] {
             for _ in 0..40 {
-                if world.call(NodeIndex(0), RunCommand { command: command.clone(), key }, TIMEOUT).is_ok() {
+                if world.call(NodeIndex(0), RunCommand { command: command.clone(), key, fence: None }, TIMEOUT).is_ok()
+                {
                     break;
                 }
                 world.run_for(millis(100)); // the collections are still being created
@@ -168,7 +169,7 @@ impl StoreUsers {
     }
 
     fn write(&mut self, world: &mut World, at: NodeIndex, command: StoreCommand, key: Option<u128>, about: UserWrite) {
-        let pending = world.call_later(at, RunCommand { command, key }, TIMEOUT);
+        let pending = world.call_later(at, RunCommand { command, key, fence: None }, TIMEOUT);
         self.writes.push(PendingStoreCall { pending, asked: world.now(), known: self.known, about });
     }
 

@@ -78,7 +78,7 @@ pub(super) fn running(world: &World) -> Vec<NodeIndex> {
 pub(super) fn writes_work(world: &mut World, file: usize, attempts: usize) -> bool {
     running(world).into_iter().cycle().take(attempts).any(|node| {
         let command = StoreCommand::CreateCollection("notes".into(), Default::default());
-        let works = world.call(node, RunCommand { command, key: None }, TIMEOUT).is_ok()
+        let works = world.call(node, RunCommand { command, key: None, fence: None }, TIMEOUT).is_ok()
             && create_circle(world, node)
             && push(world, node, file);
         if !works {

@@ -1,0 +1,46 @@
+//! The inputs of the two machines that keep and expire leases, and their way into the log.
+
+use super::CHANNEL;
+use super::lease_calls::ReleaseLease;
+use super::lease_command::LeaseCommand;
+use crate::component::{Context, NetComponent, Reply};
+use crate::error::CallError;
+use crate::protocol::replicated_log::{ProposalReply, Propose, QueryReply};
+use crate::time::Time;
+use std::time::Duration;
+
+/// Timeout of a renewal and of an expiry. They are repeated afterwards.
+pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) type Proposed = Result<ProposalReply, CallError>;
+
+/// A timer or an answer of the log.
+pub(super) enum LeaseSignal {
+    Tick,
+    /// The outcome of the grant for the claim with this number, and when it was proposed.
+    Granted(u64, Time, Proposed),
+    /// The outcome of a renewal, and when it was proposed.
+    Renewed(Time, Proposed),
+    Released(Reply<ReleaseLease>, Proposed),
+    /// The outcome of the expiry of these leases, each with the index of its last renewal.
+    Expired(Vec<(u64, u64)>, Proposed),
+    Listed(Result<QueryReply, CallError>),
+}
+
+/// The component that runs the machines.
+pub(super) trait Host: NetComponent {
+    fn signal(signal: LeaseSignal) -> Self::Signal;
+}
+
+pub(super) fn proposal(command: &LeaseCommand) -> Propose {
+    Propose { channel: CHANNEL, command: command.encode(), key: None }
+}
+
+pub(super) fn propose<C: Host>(
+    command: &LeaseCommand,
+    deadline: Time,
+    signal: impl FnOnce(Proposed) -> LeaseSignal + Clone + Send + 'static,
+    cx: &mut Context<'_, C>,
+) {
+    cx.call(proposal(command), deadline, move |outcome| C::signal(signal(outcome)));
+}

@@ -1,0 +1,172 @@
+//! The replicated part of leases: which exist, which keys they own, and the queue of each lock.
+//!
+//! The table knows no time. Ids are log indexes, and a lock belongs to the lowest id in its queue. So waiters are
+//! served in the order of the log, and each holder has a higher id than all holders before it.
+
+use super::lease_command::{GrantOutcome, LeaseList, ListedLease};
+use crate::id::Incarnation;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of leases in a map, including those that wait for a lock.
+pub(super) const LEASES_MAX: usize = 4096;
+/// Maximum number of keys that belong to leases.
+const LEASED_KEYS_MAX: usize = 65_536;
+
+/// A lease without its keys.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
+struct LeaseRecord {
+    holder: Incarnation,
+    ttl_ms: u64,
+    renewed: u64,
+    lock: Option<Bytes>,
+}
+
+/// The table in a snapshot: each lease with its id and its keys.
+type StoredLeases = Vec<(u64, LeaseRecord, Vec<Bytes>)>;
+
+/// See the module.
+#[derive(Default, PartialEq, Debug)]
+pub(super) struct LeaseTable {
+    leases: BTreeMap<u64, LeaseRecord>,
+    queues: BTreeSet<(Bytes, u64)>,
+    /// The lease of each key that has one. `keys` holds the same pairs, ordered by lease.
+    owners: BTreeMap<Bytes, u64>,
+    keys: BTreeSet<(u64, Bytes)>,
+    /// The sums of the hashes of `leases` and of `keys`. Both are 0 for an empty table.
+    leases_hash: u64,
+    keys_hash: u64,
+}
+
+impl LeaseTable {
+    pub(super) fn grant(
+        &mut self,
+        id: u64,
+        holder: Incarnation,
+        ttl_ms: u64,
+        lock: Option<Bytes>,
+        waits: bool,
+    ) -> GrantOutcome {
+        let is_queued = lock.as_ref().is_some_and(|lock| self.first_of(lock).is_some());
+        if is_queued && !waits {
+            return GrantOutcome::Taken;
+        }
+        if self.leases.len() >= LEASES_MAX {
+            return GrantOutcome::Full;
+        }
+        self.insert(id, LeaseRecord { holder, ttl_ms, renewed: id, lock });
+        GrantOutcome::Granted { id, is_queued }
+    }
+
+    /// Renews a lease at `index`, and returns whether it exists.
+    pub(super) fn renew(&mut self, id: u64, index: u64) -> bool {
+        let Some(lease) = self.leases.get_mut(&id) else { return false };
+        self.leases_hash = self.leases_hash.wrapping_sub(hash(&(id, &*lease)));
+        lease.renewed = index;
+        self.leases_hash = self.leases_hash.wrapping_add(hash(&(id, &*lease)));
+        true
+    }
+
+    /// Returns the index of the last renewal, if the lease exists.
+    pub(super) fn renewed(&self, id: u64) -> Option<u64> {
+        self.leases.get(&id).map(|lease| lease.renewed)
+    }
+
+    /// Removes a lease, and returns the keys that end with it.
+    pub(super) fn end(&mut self, id: u64) -> Vec<Bytes> {
+        let Some(lease) = self.leases.remove(&id) else { return Vec::new() };
+        self.leases_hash = self.leases_hash.wrapping_sub(hash(&(id, &lease)));
+        if let Some(lock) = lease.lock {
+            self.queues.remove(&(lock, id));
+        }
+        let keys = self.keys_of(id);
+        keys.iter().for_each(|key| self.set_owner(key, None));
+        keys
+    }
+
+    /// Returns whether the lease exists, and has the lock `name`. A lease without a lock has the empty name.
+    pub(super) fn holds(&self, name: &[u8], id: u64) -> bool {
+        self.leases.get(&id).is_some_and(|it| it.lock.as_deref().unwrap_or_default() == name && !self.is_queued(id, it))
+    }
+
+    /// Returns whether `keys` can be given to a lease.
+    pub(super) fn has_room_for<'a>(&self, keys: impl Iterator<Item = &'a Bytes>) -> bool {
+        self.owners.len() + keys.filter(|key| !self.owners.contains_key(*key)).count() <= LEASED_KEYS_MAX
+    }
+
+    /// Gives a key to a lease, or makes it independent.
+    pub(super) fn set_owner(&mut self, key: &Bytes, owner: Option<u64>) {
+        if let Some(before) = self.owners.remove(key) {
+            self.keys_hash = self.keys_hash.wrapping_sub(hash(&(before, key)));
+            self.keys.remove(&(before, key.clone()));
+        }
+        if let Some(id) = owner {
+            self.keys_hash = self.keys_hash.wrapping_add(hash(&(id, key)));
+            self.keys.insert((id, key.clone()));
+            self.owners.insert(key.clone(), id);
+        }
+    }
+
+    /// Returns all leases, unless the list still has the hash `known`.
+    pub(super) fn list_if_changed(&self, known: u64) -> Option<LeaseList> {
+        let listed = |(&id, lease): (&u64, &LeaseRecord)| {
+            let LeaseRecord { holder, ttl_ms, renewed, .. } = *lease;
+            ListedLease { id, holder, ttl_ms, renewed, is_queued: self.is_queued(id, lease) }
+        };
+        let hash = self.leases_hash;
+        (hash != known).then(|| LeaseList { hash, leases: self.leases.iter().map(listed).collect() })
+    }
+
+    pub(super) fn hash(&self) -> u64 {
+        self.leases_hash.wrapping_add(self.keys_hash)
+    }
+
+    /// Returns the table for a snapshot, or `None` if it is empty.
+    pub(super) fn encode(&self) -> Option<Vec<u8>> {
+        let stored: StoredLeases = self.leases.iter().map(|(id, it)| (*id, it.clone(), self.keys_of(*id))).collect();
+        // Encoding plain values into memory cannot fail.
+        (!stored.is_empty()).then(|| postcard::to_stdvec(&stored).unwrap_or_default())
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut table = LeaseTable::default();
+        for (id, lease, keys) in postcard::from_bytes::<StoredLeases>(bytes).ok()? {
+            table.insert(id, lease);
+            keys.iter().for_each(|key| table.set_owner(key, Some(id)));
+        }
+        Some(table)
+    }
+
+    fn insert(&mut self, id: u64, lease: LeaseRecord) {
+        self.leases_hash = self.leases_hash.wrapping_add(hash(&(id, &lease)));
+        self.queues.extend(lease.lock.clone().map(|lock| (lock, id)));
+        self.leases.insert(id, lease);
+    }
+
+    fn first_of(&self, lock: &Bytes) -> Option<u64> {
+        self.queues.range((lock.clone(), 0)..).next().filter(|(name, _)| name == lock).map(|(_, id)| *id)
+    }
+
+    fn is_queued(&self, id: u64, lease: &LeaseRecord) -> bool {
+        lease.lock.as_ref().is_some_and(|lock| self.first_of(lock) != Some(id))
+    }
+
+    fn keys_of(&self, id: u64) -> Vec<Bytes> {
+        let from_first = self.keys.range((id, Bytes::new())..);
+        from_first.take_while(|(owner, _)| *owner == id).map(|(_, key)| key.clone()).collect()
+    }
+}
+
+/// Hashes one row. The last steps are those of SplitMix64: without them, changes of two rows could cancel in the sum.
+fn hash(row: &impl Serialize) -> u64 {
+    let bytes = postcard::to_stdvec(row).unwrap_or_default();
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
+    let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325, step);
+    let hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ hash >> 31
+}
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(map_lease_snapshot: StoredLeases);
