@@ -12,3 +12,9 @@ impl<T: Any> Typed for T {}
 pub(crate) fn with_type<T: 'static>(value: &dyn Typed) -> Option<&T> {
     (value as &dyn Any).downcast_ref()
 }
+
+/// Returns the message of a panic.
+pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<&str>().copied().or(panic.downcast_ref::<String>().map(String::as_str));
+    text.unwrap_or("without a message").to_owned()
+}

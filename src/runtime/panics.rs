@@ -2,6 +2,7 @@
 
 use super::active_incarnation::ActiveIncarnation;
 use super::counters::count;
+use crate::component::panic_text;
 use crate::error::Fault;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -12,10 +13,4 @@ pub(super) fn caught(live: &ActiveIncarnation, run: impl FnOnce() -> Result<(), 
         count(&live.counts().panics);
         Err(Fault::Broken(format!("panicked: {}", panic_text(&*panic))))
     })
-}
-
-/// Returns the message of a panic.
-fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().copied().or(panic.downcast_ref::<String>().map(String::as_str));
-    text.unwrap_or("without a message").to_owned()
 }

@@ -377,7 +377,6 @@ const UNTYPED: &[&str] = &[
     "runtime::handle",
     "runtime::active_incarnation",
     "runtime::outbox",
-    "runtime::panics",
     "sim::node",
     "sim::perform",
     "sim::recorder",

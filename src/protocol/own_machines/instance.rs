@@ -3,7 +3,7 @@
 use super::digest::Digest;
 use super::fields::decode_whole;
 use super::machine::{Applied, StateMachine};
-use crate::component::Typed;
+use crate::component::{Typed, panic_text};
 use crate::encoding::to_described;
 use bytes::{Buf, Bytes};
 use std::any::TypeId;
@@ -93,10 +93,7 @@ impl<M: StateMachine> Instance for M {
 
 /// Runs a user's code. A panic becomes an error that names `what`.
 pub(crate) fn guarded<T>(what: &str, run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        Err(format!("{what} panicked: {}", text.unwrap_or("no message")))
-    })
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| Err(format!("{what} panicked: {}", panic_text(&*panic))))
 }
 
 /// A snapshot in pieces, which the snapshots of the log share.
