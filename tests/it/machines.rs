@@ -168,6 +168,19 @@ fn a_node_that_was_down_gets_the_state_from_a_snapshot() {
 }
 
 #[test]
+fn a_former_holder_of_a_lock_changes_nothing_but_learns_its_earlier_outcomes() {
+    let (mut world, nodes) = world(5);
+    let handle = world.handle(nodes[0]);
+    let lock = world.block_on(handle.map().lock_async("sum", SETTLE, T)).unwrap();
+    let sum = handle.machine::<Sum>().fenced(&lock.token());
+    assert_eq!(world.block_on(sum.propose_with_key_async(1, Step::Add(1), T)), Ok(1));
+    world.block_on(lock.release_async(T)).unwrap();
+    assert_eq!(world.block_on(sum.propose_async(Step::Add(10), T)).unwrap_err().effect(), Effect::NotDone);
+    assert_eq!(world.block_on(sum.propose_with_key_async(1, Step::Add(1), T)), Ok(1));
+    assert_eq!(total(&mut world, nodes[1]), Ok(1));
+}
+
+#[test]
 fn mistakes_are_refused_and_change_nothing() {
     let (mut world, nodes) = world(4);
     let large = propose(&mut world, nodes[0], Step::Large("x".repeat(2 << 20))).unwrap_err();
