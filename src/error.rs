@@ -52,7 +52,9 @@ pub enum CallError {
     #[error("not ready (not done): try again later")]
     NotReady,
     /// The deadline passed. The request may have taken effect.
-    #[error("no answer within {0:?} (outcome unknown): retry with the same key, or increase the timeout")]
+    #[error(
+        "no answer within {0:?} (outcome unknown): retry if that does no harm, with the same key if there is one; or increase the timeout"
+    )]
     TimedOut(Duration),
     /// The timeout passed for a known reason. The request may still take effect later.
     #[error("not finished within {after:?} (outcome unknown): {reason}")]

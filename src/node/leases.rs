@@ -287,7 +287,9 @@ impl MapHandle {
 }
 
 fn still_taken(timeout: Duration) -> CallError {
-    CallError::Refused(format!("the lock had another holder for {timeout:?}: wait longer, or try again later"))
+    CallError::Refused(format!(
+        "the lock was held, by this node or another, for {timeout:?}: wait longer, or try again later"
+    ))
 }
 
 /// Keeps only the errors after which a wait for a term is futile. At its deadline, a call is also refused for lack of

@@ -99,7 +99,7 @@ fn waiters_that_give_up_leave_the_queue() {
     let (mut world, maps) = cluster();
     let first = lock(&mut world, &maps[0]);
     assert!(matches!(world.block_on(maps[1].try_lock_async("lock", TTL, DEADLINE)), Ok(None)));
-    assert!(refusal(world.block_on(maps[1].lock_async("lock", TTL, SECOND))).contains("another holder"));
+    assert!(refusal(world.block_on(maps[1].lock_async("lock", TTL, SECOND))).contains("was held"));
     // One future is dropped before its grant is known, and one in the queue.
     for waits in [Duration::ZERO, SECOND] {
         let mut waiting = Box::pin(maps[2].lock_async("lock", TTL, DEADLINE));

@@ -17,6 +17,7 @@ const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
 
 thread_local! {
     static HAS_BUGS: Cell<bool> = const { Cell::new(true) };
+    static FIRST_TOTAL: Cell<u64> = const { Cell::new(0) };
     static OUTSIDE: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -33,6 +34,7 @@ enum Step {
     Panics(u64),
     Differs(u64),
     Large(String),
+    Changes(u64),
 }
 
 impl StateMachine for Sum {
@@ -44,7 +46,8 @@ impl StateMachine for Sum {
         let more = match step {
             Step::Panics(_) if HAS_BUGS.get() => panic!("my bug"),
             Step::Differs(more) if HAS_BUGS.get() => more + OUTSIDE.replace(OUTSIDE.get() + 1),
-            Step::Add(more) | Step::Panics(more) | Step::Differs(more) => more,
+            Step::Changes(more) if !HAS_BUGS.get() => 2 * more,
+            Step::Add(more) | Step::Changes(more) | Step::Panics(more) | Step::Differs(more) => more,
             Step::Large(_) => 0,
         };
         self.total += more;
@@ -56,11 +59,12 @@ impl StateMachine for Sum {
 
 fn world(seed: u64) -> (World, [NodeIndex; 3]) {
     HAS_BUGS.set(true);
+    FIRST_TOTAL.set(0);
     let mut world = World::new(seed);
+    let first = || Sum { total: FIRST_TOTAL.get(), ..Sum::default() };
     let nodes = NAMES.map(|name| {
-        let stack =
-            Node::new(name, 0, 2).has_replicated_log(name).has_state_machine(Sum::default).small_snapshots().stack();
-        world.add_node(name, stack.unwrap())
+        let stack = Node::new(name, 0, 2).has_replicated_log(name).has_state_machine(first).small_snapshots().stack();
+        world.add_node(name, stack.expect("a valid node"))
     });
     (world, nodes)
 }
@@ -81,10 +85,11 @@ fn stops(world: &World, node: NodeIndex) -> Vec<MachineStopped> {
 fn fill_log(world: &mut World, node: NodeIndex) {
     for _ in 0..70 {
         let write = Transaction::default().put("other", vec![1; 1 << 10]);
-        world.block_on(world.handle(node).map().commit_async(write, T)).unwrap();
+        world.block_on(world.handle(node).map().commit_async(write, T)).expect("the map works");
     }
     world.run_for(SETTLE);
-    assert!(world.inspect_row(node, "replicated_log", "newest snapshot").unwrap().parse::<u64>().unwrap() > 50);
+    let newest = world.inspect_row(node, "replicated_log", "newest snapshot").and_then(|it| it.parse::<u64>().ok());
+    assert!(newest > Some(50));
 }
 
 fn restart_one_by_one(world: &mut World) {
@@ -118,7 +123,8 @@ fn a_panic_stops_only_the_machine_and_a_corrected_program_loses_nothing() {
     let (mut world, nodes) = world(2);
     assert_eq!(propose(&mut world, nodes[0], Step::Add(1)), Ok(1));
     world.run_for(SETTLE);
-    let error = propose(&mut world, nodes[1], Step::Panics(10)).unwrap_err();
+    let sums = nodes.map(|node| world.handle(node).machine::<Sum>());
+    let error = world.block_on(sums[1].propose_with_key_async(7, Step::Panics(10), T)).unwrap_err();
     assert!(error.effect() == Effect::Unknown && error.to_string().contains("my bug"), "{error}");
     world.run_for(SETTLE);
     for node in nodes {
@@ -126,6 +132,12 @@ fn a_panic_stops_only_the_machine_and_a_corrected_program_loses_nothing() {
         assert!(stop.name == "sum" && error.to_string().contains(&format!("index {}", stop.index)), "{stop:?}");
         assert_eq!(propose(&mut world, node, Step::Add(1000)).unwrap_err().effect(), Effect::NotDone);
         assert!(total(&mut world, node).is_err(), "the state may be half changed");
+    }
+    for (key, effect) in [(7, Effect::Unknown), (8, Effect::NotDone)] {
+        assert_eq!(
+            world.block_on(sums[2].propose_with_key_async(key, Step::Panics(10), T)).unwrap_err().effect(),
+            effect
+        );
     }
     fill_log(&mut world, nodes[0]);
     HAS_BUGS.set(false);
@@ -152,6 +164,30 @@ fn replicas_that_differ_are_reported_and_a_corrected_program_continues() {
         assert_eq!(propose(&mut world, nodes[1], Step::Add(100)), Ok(111), "seed {seed}");
         assert_eq!(nodes.map(|node| total(&mut world, node)), [Ok(111), Ok(111), Ok(111)], "seed {seed}");
     }
+}
+
+#[test]
+fn a_program_with_another_first_state_changes_no_result() {
+    let (mut world, nodes) = world(6);
+    FIRST_TOTAL.set(100);
+    assert_eq!(propose(&mut world, nodes[0], Step::Add(1)), Ok(101));
+    FIRST_TOTAL.set(0);
+    restart_one_by_one(&mut world);
+    assert_eq!(nodes.map(|node| total(&mut world, node)), [Ok(101), Ok(101), Ok(101)]);
+}
+
+#[test]
+fn a_restarted_replica_with_another_result_serves_no_read_and_is_named() {
+    let (mut world, nodes) = world(7);
+    assert_eq!(propose(&mut world, nodes[0], Step::Changes(1)), Ok(1));
+    world.run_for(SETTLE);
+    HAS_BUGS.set(false);
+    world.crash(nodes[2]);
+    world.restart(nodes[2], true);
+    assert!(total(&mut world, nodes[2]).is_err());
+    world.run_for(SETTLE);
+    let why = stops(&world, nodes[0]).pop().unwrap().why;
+    assert!(why.contains("(gamma against") || why.contains("against gamma;"), "{why}");
 }
 
 #[test]
@@ -254,7 +290,7 @@ fn with_versions(dirs: &Directories, versions: [u8; 3], test: impl FnOnce(&[Runn
             _ => node.has_state_machine(New::default).take(),
         }
     });
-    let nodes = start_together(nodes).unwrap();
+    let nodes = start_together(nodes).expect("valid nodes");
     test(&nodes);
     nodes.iter().for_each(Running::stop);
 }

@@ -78,6 +78,13 @@ impl Checks {
         self.reports.values().any(|other| other.contradicts(digest))
     }
 
+    /// Groups the nodes that have reported by their states.
+    pub(super) fn sides(&self) -> Vec<Vec<NodeId>> {
+        let mut sides = BTreeMap::<u64, Vec<NodeId>>::new();
+        self.reports.iter().for_each(|(node, digest)| sides.entry(digest.content).or_default().push(*node));
+        sides.into_values().collect()
+    }
+
     pub(super) fn has_reported(&self, node: NodeId) -> bool {
         self.reports.contains_key(&node)
     }

@@ -14,7 +14,7 @@ use crate::error::{CallError, Fault};
 use crate::event::{Event, EventType};
 use crate::id::{Kind, NodeId};
 use crate::protocol::membership::VoterSet;
-use crate::protocol::replicated_log::{self as log, Consistency, ProposalReply, RequestKey, Visit};
+use crate::protocol::replicated_log::{self as log, Consistency, QueryReply, RequestKey, Visit};
 use crate::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,6 +26,8 @@ const CALL_TIME: Duration = Duration::from_secs(5);
 const BYTES_PER_SECOND: u64 = 256 << 10;
 /// A check comes earlier after so many bytes of commands, or the size of the state if that is more.
 const UNCHECKED_BYTES: u64 = 8 << 20;
+/// Maximum size of a first state that the log stores.
+const INITIAL_BYTES_MAX: u64 = 64 << 10;
 
 /// A state machine refuses proposals and reads on this node. The event is retained, and logged as an error.
 ///
@@ -72,6 +74,8 @@ struct Watched {
     /// A check that had found a difference before this incarnation began. This program may be the corrected one.
     to_repeat: Option<u64>,
     is_proposing: bool,
+    /// The first state for the next command. Empty once the machine is known to exist.
+    initial: Option<Vec<u8>>,
 }
 
 /// A look at one machine.
@@ -80,6 +84,9 @@ struct Look {
     stop: Option<Stop>,
     check: u64,
     has_diverged: bool,
+    disagrees: bool,
+    /// The nodes with equal states, if the last check has found a difference.
+    sides: Vec<Vec<NodeId>>,
     is_confirmed: bool,
     unchecked_bytes: u64,
     state_bytes: u64,
@@ -94,6 +101,8 @@ impl Look {
             stop: slot.state().err(),
             check: checks.last(),
             has_diverged: checks.diverged().is_some(),
+            disagrees: slot.disagrees(),
+            sides: if checks.diverged() == Some(checks.last()) { checks.sides() } else { Vec::new() },
             is_confirmed: checks.is_confirmed(),
             unchecked_bytes: checks.unchecked_bytes(),
             state_bytes: checks.state_bytes(),
@@ -157,16 +166,26 @@ impl OwnMachines {
         });
     }
 
-    fn looked(&mut self, look: Look, cx: Cx<'_, '_>) {
+    fn looked(&mut self, mut look: Look, cx: Cx<'_, '_>) {
         let (name, check) = (look.name, look.check);
         let watched = self.watched.entry(name).or_default();
         if watched.check.0 != check {
             watched.check = (check, cx.now());
         }
-        if !self.has_caught_up && look.has_diverged {
+        watched.initial = Some(Vec::new());
+        if !self.has_caught_up && (look.has_diverged || look.disagrees) {
             watched.to_repeat = Some(check);
         }
+        if let Some(stop) = look.stop.as_mut().filter(|stop| stop.index == check && !look.sides.is_empty()) {
+            stop.why += &describe(&look.sides, cx);
+        }
         match (&look.stop, &watched.stop) {
+            // The earlier program has differed. Whether this one does too is not known yet.
+            (Some(stop), _) if look.has_diverged && watched.to_repeat >= Some(stop.index) && stop.is_difference() => {
+                if !self.has_caught_up {
+                    ::log::warn!(target: "nodewright::machine", "the state machine '{name}' had stopped: comparing again");
+                }
+            }
             (Some(stop), before) if Some(stop) != before.as_ref() => {
                 ::log::error!(target: "nodewright::machine", "{}", stopped(name, stop));
                 cx.publish(MachineStopped { name, index: stop.index, why: stop.why.clone() });
@@ -200,29 +219,49 @@ impl OwnMachines {
         Err(CallError::Refused(format!("this node {why} '{}': add it with .has_state_machine(..)", M::NAME)))
     }
 
-    fn proposal<M: StateMachine>(&self, call: Propose<M>, now: Time) -> Result<log::Propose, CallError> {
+    fn proposal<M: StateMachine>(&mut self, call: Propose<M>, now: Time) -> Result<log::Propose, CallError> {
         self.requires::<M>()?;
-        if let Some(stop) = self.watched.get(M::NAME).and_then(|watched| watched.stop.as_ref()) {
-            return Err(CallError::Refused(stopped(M::NAME, stop)));
-        }
         let (body, content) = call.command.map_err(|why| {
             CallError::Refused(format!("a command of '{}' cannot be stored ({why}): correct its type", M::NAME))
         })?;
         // A repeated call has another time, and its hash maps have another order.
         let key = call.key.map(|key| RequestKey::new(key, &encoded(&(M::NAME, content))));
-        let action = Action::Command { time_ms: (self.clock)(now), body: &body };
+        let first_state =
+            || self.types.get(M::NAME).map(|kind| kind.initial_bytes(INITIAL_BYTES_MAX)).unwrap_or_default();
+        let initial = self.watched.entry(M::NAME).or_default().initial.get_or_insert_with(first_state);
+        let action = Action::Command { time_ms: (self.clock)(now), body: &body, initial };
         let command = encoded(&Entry { name: M::NAME, action });
         Ok(log::Propose { channel: CHANNEL, command, key }.fenced(call.fence.as_ref()))
     }
+}
+
+/// Names the nodes that agree with each other.
+fn describe(sides: &[Vec<NodeId>], cx: &Context<'_, OwnMachines>) -> String {
+    let name = |node: &NodeId| match cx.members().get(*node) {
+        Some(peer) => peer.name.to_string(),
+        None if *node == cx.me().node => "this node".into(),
+        None => node.to_string(),
+    };
+    let sides: Vec<String> = sides.iter().map(|side| side.iter().map(name).collect::<Vec<_>>().join(" and ")).collect();
+    format!(
+        " ({}; if one program on all nodes does not help, move aside the directories of the minority)",
+        sides.join(" against ")
+    )
+}
+
+/// Answers a repeated proposal with the outcome that the log remembers. A new one gets `refusal`.
+fn remembered<M: StateMachine>(found: QueryReply, refusal: CallError) -> Result<Committed<M::Output>, CallError> {
+    let Some(index) = found.reply.get(8..).and_then(<[u8]>::first_chunk) else { return Err(refusal) };
+    committed::<M>(u64::from_le_bytes(*index), &found.reply[16..])
 }
 
 fn stopped(name: &str, stop: &Stop) -> String {
     format!("the state machine '{name}' {stop}. Its commands are kept: restart the node with a corrected program")
 }
 
-fn committed<M: StateMachine>(done: ProposalReply) -> Result<Committed<M::Output>, CallError> {
-    let (name, index) = (M::NAME, done.index);
-    match postcard::from_bytes(&done.reply) {
+fn committed<M: StateMachine>(index: u64, reply: &[u8]) -> Result<Committed<M::Output>, CallError> {
+    let name = M::NAME;
+    match postcard::from_bytes(reply) {
         Ok(Outcome::Done { time_ms, output }) => match output.and_then(|bytes| from_described(&bytes)) {
             Ok(output) => Ok(Committed { at: applied(index, time_ms), output }),
             Err(why) => {
@@ -245,9 +284,17 @@ impl<M: StateMachine> Call for Propose<M> {
 
 impl<M: StateMachine> Answers<Propose<M>> for OwnMachines {
     fn answer(&mut self, call: Propose<M>, reply: Reply<Propose<M>>, cx: Cx<'_, '_>) {
+        if let Some(stop) = self.watched.get(M::NAME).and_then(|watched| watched.stop.as_ref()) {
+            let refusal = CallError::Refused(stopped(M::NAME, stop));
+            let Some(key) = call.key else { return reply.send(Err(refusal), cx) };
+            // The first attempt may be among the kept commands. "Not done" would be wrong then.
+            return cx.call(log::ReadOutcome { key }, reply.deadline(), move |found| {
+                then(move |_, cx| reply.send(found.and_then(|found| remembered::<M>(found, refusal)), cx))
+            });
+        }
         match self.proposal(call, cx.now()) {
             Ok(propose) => cx.call(propose, reply.deadline(), move |done| {
-                then(move |_, cx| reply.send(done.and_then(committed::<M>), cx))
+                then(move |_, cx| reply.send(done.and_then(|done| committed::<M>(done.index, &done.reply)), cx))
             }),
             Err(error) => reply.send(Err(error), cx),
         }

@@ -14,8 +14,9 @@ pub(super) struct Entry<'a> {
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Action<'a> {
-    /// A user's command, with the proposer's wall clock.
-    Command { time_ms: u64, body: &'a [u8] },
+    /// A user's command, with the proposer's wall clock. If it is the machine's first command, `initial` becomes the
+    /// first state, unless it is empty. So a later program with another first state changes no result.
+    Command { time_ms: u64, body: &'a [u8], initial: &'a [u8] },
     /// Begins a comparison that needs `majority` reports. It has no effect unless the last one began at `after`.
     Check { after: u64, majority: u32 },
     /// The state of a replica at the check with this index, and the size of its snapshot.
@@ -59,12 +60,12 @@ mod tests {
         let account = Account { owner: "a", limit: Some(-1), tags: [1, 2].into(), history: vec![(3, 0.5)] };
         let digest = Digest::of(&account).unwrap();
         let actions = [
-            Action::Command { time_ms: 300, body: b"x" },
+            Action::Command { time_ms: 300, body: b"x", initial: b"y" },
             Action::Check { after: 5, majority: 2 },
             Action::Report { check: 6, node: NodeId(7), digest, bytes: 8 },
         ];
         let hex = |action| encoded(&Entry { name: "m", action }).iter().map(|byte| format!("{byte:02x}")).collect();
         let today: [String; 3] = actions.map(hex);
-        assert_eq!(today, ["016d00ac020178", "016d010502", "016d02060791eee2d8c295b0dd1adfc9a28ea3d1e480ad0108"]);
+        assert_eq!(today, ["016d00ac0201780179", "016d010502", "016d02060791eee2d8c295b0dd1adfc9a28ea3d1e480ad0108"]);
     }
 }

@@ -63,13 +63,15 @@ impl log::StateMachine for MachineHost {
             return Bytes::new();
         };
         if !self.slots.contains_key(name) && self.slots.len() < MACHINES_MAX {
-            self.slots.insert(name.into(), self.slot(name, Stored::default(), Encoded::default()));
+            let initial = if let Action::Command { initial, .. } = action { initial } else { &[] };
+            let base = Encoded(vec![Bytes::copy_from_slice(initial)]);
+            self.slots.insert(name.into(), self.slot(name, Stored::default(), base));
         }
         let Some(slot) = self.slots.get_mut(name) else {
             return encoded(&Outcome::Refused(format!("the log has {MACHINES_MAX} state machines already")));
         };
         match action {
-            Action::Command { time_ms, body } => return encoded(&slot.command(at.index, time_ms, body)),
+            Action::Command { time_ms, body, .. } => return encoded(&slot.command(at.index, time_ms, body)),
             Action::Check { after, majority } => slot.check(at.index, after, majority),
             Action::Report { check, node, digest, bytes } => slot.report(check, node, digest, bytes),
         }

@@ -48,6 +48,12 @@ impl MachineType {
         guarded("restore", || (self.restore)(&mut reader).map_err(|why| format!("cannot read its snapshot: {why}")))
     }
 
+    /// Returns the encoded first state; nothing if that fails, or needs more than `bytes_max`.
+    pub(super) fn initial_bytes(&self, bytes_max: u64) -> Vec<u8> {
+        let encoded = self.state(None).and_then(|state| self.encode(state.as_ref())).ok();
+        encoded.filter(|(bytes, _)| bytes.len() <= bytes_max).map_or_else(Vec::new, |(bytes, _)| bytes.0.concat())
+    }
+
     /// Encodes a state. The commands are dropped later in favour of this snapshot, so it must give the same state.
     pub(super) fn encode(&self, state: &dyn Instance) -> Result<(Encoded, Digest), String> {
         let mut writer = PieceWriter::default();
@@ -59,7 +65,9 @@ impl MachineType {
         if writer.done.len() <= TRIAL_BYTES_MAX {
             let copy = self.state(Some(&writer.done))?;
             if guarded("snapshot", || copy.digest())?.content != digest.content {
-                return Err("its snapshot gives another state when it is read back".into());
+                return Err(
+                    "its snapshot gives another state when it is read back, as `Some(None)` and `Some(())` do".into()
+                );
             }
         }
         Ok((writer.done, digest))

@@ -59,7 +59,8 @@ impl Slot {
     fn rebuild(&mut self) {
         let Some(kind) = &self.kind else { return };
         let (index, check) = (self.stored.base_index, self.stored.checks.last());
-        self.live = kind.state((index > 0).then_some(&self.base)).map_err(|why| Stop { index, why });
+        self.live =
+            kind.state((index > 0 || self.base.len() > 0).then_some(&self.base)).map_err(|why| Stop { index, why });
         let journal = std::mem::take(&mut self.stored.journal);
         let (before, after) = journal.split_at(journal.partition_point(|kept| kept.index < check));
         before.iter().for_each(|kept| _ = self.run(kept));
@@ -135,8 +136,17 @@ impl Slot {
     pub(super) fn state(&self) -> Result<&dyn Instance, Stop> {
         match self.stored.checks.diverged() {
             Some(index) if self.live.is_ok() => Err(Stop { index, why: DIFFERENT.into() }),
+            None if self.live.is_ok() && self.disagrees() => {
+                let why = "the replicas have different states: this program gives earlier commands another result";
+                Err(Stop { index: self.stored.checks.last(), why: why.into() })
+            }
             _ => self.live.as_deref().map_err(Stop::clone),
         }
+    }
+
+    /// Returns whether this replica's state at the last check contradicts a report, perhaps its own earlier one.
+    pub(super) fn disagrees(&self) -> bool {
+        self.candidate.as_ref().is_some_and(|(_, own)| self.stored.checks.contradicts(own))
     }
 
     /// Returns the digest and the size that `node` has yet to report for the last check.
@@ -156,6 +166,12 @@ impl Slot {
 
     pub(super) fn stored(&self) -> (Stored, Encoded) {
         (self.stored.clone(), self.base.clone())
+    }
+}
+
+impl Stop {
+    pub(super) fn is_difference(&self) -> bool {
+        self.why.starts_with(DIFFERENT)
     }
 }
 

@@ -36,7 +36,7 @@ impl StateMachine for Heap {
     }
     fn background_snapshot(&self) -> Option<SnapshotWork> {
         let copies: Vec<Bytes> = self.blocks.iter().map(|block| Bytes::copy_from_slice(block)).collect();
-        self.lent.lock().unwrap().extend(copies.clone());
+        self.lent.lock().expect("the cluster works").extend(copies.clone());
         Some(Box::new(move |out| copies.into_iter().for_each(|block| out.push(block))))
     }
     fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
@@ -67,13 +67,16 @@ impl Cluster {
             world.add_node(name, ComponentStack { factories });
         }
         world.run_for(4 * SECOND);
-        let leader = world.all().find(|node| world.call(*node, ReadStatus, SECOND).unwrap().leads).unwrap();
+        let leader = world
+            .all()
+            .find(|node| world.call(*node, ReadStatus, SECOND).expect("the cluster works").leads)
+            .expect("the cluster works");
         Cluster { world, lent, leader, follower: NodeIndex((leader.0 + 1) % 3) }
     }
 
     fn propose(&mut self, command: Vec<u8>) {
         let propose = Propose { channel: HEAP, command: command.into(), key: None };
-        self.world.call(self.leader, propose, 5 * SECOND).unwrap();
+        self.world.call(self.leader, propose, 5 * SECOND).expect("the cluster works");
     }
 
     fn grow(&mut self, mebibytes: usize) {
@@ -94,11 +97,15 @@ impl Cluster {
     }
 
     fn newest(&mut self, node: NodeIndex) -> u64 {
-        self.world.inspect_row(node, NAME, "newest snapshot").unwrap().parse().unwrap()
+        self.world
+            .inspect_row(node, NAME, "newest snapshot")
+            .expect("the cluster works")
+            .parse()
+            .expect("the cluster works")
     }
 
     fn status(&mut self, node: NodeIndex) -> ReplicaStatus {
-        self.world.call(node, ReadStatus, SECOND).unwrap()
+        self.world.call(node, ReadStatus, SECOND).expect("the cluster works")
     }
 
     #[track_caller]
@@ -110,7 +117,7 @@ impl Cluster {
     }
 
     fn keeps_no_snapshot(&self) -> bool {
-        let lent = self.lent.lock().unwrap();
+        let lent = self.lent.lock().expect("the cluster works");
         !lent.is_empty() && lent.iter().all(Bytes::is_unique)
     }
 }

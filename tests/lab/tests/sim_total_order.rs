@@ -23,18 +23,19 @@ fn cluster(seed: u64, snapshot_bytes: u64, unhandled_bytes_max: u64) -> (World, 
         world.add_node(name, ComponentStack { factories });
     }
     world.run_for(4 * SECOND);
-    let leader = world.all().find(|node| status(&mut world, *node).leads).unwrap();
+    let leader = world.all().find(|node| status(&mut world, *node).leads).expect("the cluster works");
     (world, leader, NodeIndex((leader.0 + 1) % 3))
 }
 
 fn status(world: &mut World, node: NodeIndex) -> ReplicaStatus {
-    world.call(node, ReadStatus, SECOND).unwrap()
+    world.call(node, ReadStatus, SECOND).expect("the cluster works")
 }
 
 /// Writes to the map, and returns the entry's index.
 fn put(world: &mut World, node: NodeIndex, bytes: usize) -> u64 {
-    let command = postcard::to_stdvec(&Transaction::default().put("key", vec![0; bytes])).unwrap().into();
-    world.call(node, Propose { channel: CHANNEL, command, key: None }, SECOND).unwrap().index
+    let command =
+        postcard::to_stdvec(&Transaction::default().put("key", vec![0; bytes])).expect("the cluster works").into();
+    world.call(node, Propose { channel: CHANNEL, command, key: None }, SECOND).expect("the cluster works").index
 }
 
 fn take_snapshots(world: &mut World, leader: NodeIndex) {
@@ -54,7 +55,8 @@ fn send(world: &mut World, node: NodeIndex, numbers: std::ops::Range<u32>) {
 /// Returns the numbers that the node's present incarnation has delivered.
 fn delivered(world: &World, node: NodeIndex) -> Vec<u32> {
     let own = world.delivered(node).filter(|(by, ..)| *by == world.incarnation(node));
-    own.map(|(_, _, body)| str::from_utf8(body).unwrap().parse().unwrap()).collect()
+    own.map(|(_, _, body)| str::from_utf8(body).expect("the cluster works").parse().expect("the cluster works"))
+        .collect()
 }
 
 fn gaps(world: &World, node: NodeIndex) -> Vec<Gap> {
@@ -62,7 +64,7 @@ fn gaps(world: &World, node: NodeIndex) -> Vec<Gap> {
 }
 
 fn row(world: &mut World, node: NodeIndex, name: &str) -> u64 {
-    world.inspect_row(node, NAME, name).unwrap().parse().unwrap()
+    world.inspect_row(node, NAME, name).expect("the cluster works").parse().expect("the cluster works")
 }
 
 fn restart(world: &mut World, node: NodeIndex) {
