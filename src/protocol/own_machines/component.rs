@@ -179,13 +179,13 @@ impl OwnMachines {
         if let Some(stop) = look.stop.as_mut().filter(|stop| stop.index == check && !look.sides.is_empty()) {
             stop.why += &describe(&look.sides, cx);
         }
+        // An earlier program has differed. Whether this one does too is not known yet.
+        let is_inherited = |stop: &Stop| stop.is_difference() && watched.to_repeat >= Some(stop.index);
         match (&look.stop, &watched.stop) {
-            // The earlier program has differed. Whether this one does too is not known yet.
-            (Some(stop), _) if look.has_diverged && watched.to_repeat >= Some(stop.index) && stop.is_difference() => {
-                if !self.has_caught_up {
-                    ::log::warn!(target: "nodewright::machine", "the state machine '{name}' had stopped: comparing again");
-                }
+            (Some(stop), None) if is_inherited(stop) => {
+                ::log::warn!(target: "nodewright::machine", "the state machine '{name}' had stopped: comparing again");
             }
+            (Some(stop), _) if is_inherited(stop) => {}
             (Some(stop), before) if Some(stop) != before.as_ref() => {
                 ::log::error!(target: "nodewright::machine", "{}", stopped(name, stop));
                 cx.publish(MachineStopped { name, index: stop.index, why: stop.why.clone() });

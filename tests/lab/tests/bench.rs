@@ -58,7 +58,9 @@ fn round_trips_stand_beside_ping_pongs() {
 
 #[test]
 fn a_state_machine_stands_beside_the_log() {
-    check(&bench(&["machine"])[2], "machine 256 B, 64 clients", "1/s");
+    let machine = bench(&["machine"]);
+    assert_eq!(machine[2]["figure"], "machine 256 B, 64 clients");
+    assert!(machine.iter().all(|figure| figure["ratio"].as_f64().is_some_and(|ratio| ratio > 0.0)), "{machine:?}");
 }
 
 #[test]

@@ -401,7 +401,12 @@ impl Bench<'_> {
         let mut ours = requests::RequestRate { caller: &mut first.nodes[1], load: comparison.ours };
         let mut baseline = requests::RequestRate { caller: &mut second.nodes[1], load: comparison.baseline };
         let paired = self.pair(&figure, &mut ours, &mut baseline)?;
-        Ok(Measurement { clients: Some(comparison.ours.at_once), ..self.figure(figure, "1/s", 2, &paired) })
+        let rss_bytes_max = Some(first.resident_bytes_max()?);
+        Ok(Measurement {
+            rss_bytes_max,
+            clients: Some(comparison.ours.at_once),
+            ..self.figure(figure, "1/s", 2, &paired)
+        })
     }
 
     /// Measures total-order broadcasts on three nodes. The clients run on the leader and wait for each receipt.
