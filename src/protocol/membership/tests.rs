@@ -352,7 +352,7 @@ fn junk_from_a_voter_changes_nothing() {
         let mut block = vec![junk.len() as u8];
         block.extend_from_slice(junk);
         let did = driven.give(ErasedInput::Messages { from: incarnation(2, 1), block: block.into() });
-        assert!(did.0.is_empty());
+        assert_eq!((did.0.len(), did.events::<crate::component::Undecodable>().len()), (1, 1), "it is only reported");
     }
     let unknown = PeerChange::Ended { incarnation: incarnation(55, 1), why: EndReason::Left };
     assert!(driven.give(ErasedInput::Peer(unknown)).0.is_empty());
