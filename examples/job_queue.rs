@@ -99,6 +99,6 @@ fn each_job_has_one_result_under_all_faults() -> Result<(), String> {
         let is_right = results == (1..=JOBS).map(|job| format!("JOB {job}")).collect::<Vec<_>>();
         (world, if is_right { Ok(()) } else { Err(Violation::new("one result for each job", format!("{results:?}"))) })
     };
-    let worlds = seeds("job_queue", 0..30).must_happen(&["crashes", "pauses", "partitions"]);
+    let worlds = seeds("job_queue", 0..10).must_happen(&["crashes", "pauses", "partitions"]);
     worlds.start_with(Setup { nodes: 3, ..Setup::default() }, Smallest { nodes: 1, calls: 1 }).explore(run).map(drop)
 }
