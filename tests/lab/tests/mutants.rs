@@ -211,7 +211,10 @@ const FROM: &[(&str, &str, u64)] = &[
     ("election.textbook", "epoch-not-persisted", 16),
     ("stego", "no-fence", 55),
     ("stego", "recorded-twice", 1683),
-    ("voters", "first-copy", 102),
+    ("voters", "first-copy", 124),
+    ("bank", "lease-read", 23),
+    ("locks", "valid-from-reply", 41),
+    ("sharing", "grant-resets-count", 12),
 ];
 
 fn simulated() -> Vec<Row> {

@@ -20,7 +20,7 @@ fn acknowledged_files_are_there_and_copies_are_repaired() {
 fn a_read_that_looks_again_reads_as_much_as_was_asked_for() {
     let scenario = find("ring").expect("shipped");
     // Changes of the simulator can move the case. Then `sim --scenario ring --mutant old-length` finds a new seed.
-    const SEED: u64 = 350;
+    const SEED: u64 = 461;
     let mutant = scenario.mutants().iter().find(|mutant| mutant.name == "old-length");
     assert!(scenario.run(&Setup::default().seeded(SEED), mutant).violates("no wrong byte"), "the seed misses the case");
     let batch = seeds("sim_ring::a_read_that_looks_again_reads_as_much_as_was_asked_for", SEED..SEED + 1);
