@@ -8,7 +8,6 @@ use super::Node;
 use crate::component::{Factory, NetComponent, RequestedComponent};
 use crate::event::Event;
 use crate::protocol::delivery::Delivery;
-use crate::protocol::request::Params;
 use std::sync::Arc;
 
 impl Node {
@@ -178,7 +177,7 @@ impl Node {
     pub fn on_service(
         &mut self,
         name: &str,
-        handle: impl Fn(&Params, &[u8]) -> Result<Vec<u8>, String> + Send + Sync + 'static,
+        handle: impl Fn(&Vec<(String, String)>, &[u8]) -> Result<Vec<u8>, String> + Send + Sync + 'static,
     ) -> &mut Self {
         let added = self.handlers.on_service(name, handle);
         self.one_handler(added, "on_service")

@@ -7,7 +7,7 @@ use super::Running;
 use crate::component::{Call, NetComponent};
 use crate::error::CallError;
 use crate::id::NodeId;
-use crate::protocol::request::{Params, PatientRequest, service_name};
+use crate::protocol::request::{PatientRequest, service_name};
 use crate::runtime::Pending;
 use bytes::Bytes;
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl Running {
         &self,
         to: impl Into<NodeRef<'w>>,
         service: &str,
-        params: Params,
+        params: Vec<(String, String)>,
         data: &[u8],
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
