@@ -251,6 +251,7 @@ fn without_row(properties: &[&'static str], rows: &[Row]) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "takes minutes in a debug build: run it with --release -- --ignored mutants"]
 fn every_property_has_a_planted_bug_that_it_catches() {
     let rows: Vec<Row> = PROVIDERS.iter().flat_map(|provider| provider()).collect();
     println!("\n| property | planted bug | caught by | needed |\n|---|---|---|---|");
