@@ -4,7 +4,7 @@ use super::manifest::ComponentName;
 use crate::event::Event;
 use crate::id::Incarnation;
 
-/// This node received messages that it cannot read, and dropped them. Their sender does not learn of this.
+/// This node has dropped unreadable messages. The sender does not learn of this.
 ///
 /// The node also logs a warning and keeps a [dead letter](crate::Running::dead_letters). A typed message of a kind
 /// for which the node has no callback at all is not reported.
@@ -19,7 +19,7 @@ pub struct Undecodable {
     pub kind: &'static str,
     /// The sender's [`VERSION`](crate::MessageBody::VERSION); `None` for a component's message.
     pub version: Option<u16>,
-    /// Number of messages. Such messages that arrive together share one event.
+    /// Number of messages. Unreadable messages of one batch share one event.
     pub count: u64,
     /// Why the first of the messages cannot be read.
     pub why: String,

@@ -78,7 +78,7 @@ impl BodyType {
         }
     }
 
-    /// Names this type for people. Callers name the answer that they expect with this text, so it must stay as it is.
+    /// Names this type for people. Requests carry this text as the expected answer type: never change the text.
     pub(super) fn label(self) -> String {
         let encoding = match self.encoding {
             Encoding::Compact => "compact",

@@ -52,7 +52,7 @@ pub(super) struct Replay {
     pub(super) states: Vec<Value>,
 }
 
-/// The commands of one world, and the machine that says what they must do.
+/// The commands of one world, and a single machine that computes the expected results.
 pub(super) struct Model<'a, M> {
     initial: &'a (dyn Fn() -> M + Send + Sync),
     invariants: &'a [Invariant<M>],

@@ -39,7 +39,7 @@ pub(in crate::node) enum Schedule {
     Short,
     /// On the pool, in order for each caller.
     Ordered,
-    /// On threads of its own, with this many requests at most.
+    /// On separate threads. The number limits the concurrent requests.
     Concurrent(usize),
 }
 

@@ -65,7 +65,7 @@ pub struct OwnMachines {
     watched: BTreeMap<&'static str, Watched>,
 }
 
-/// What this incarnation knows about a machine.
+/// The last observed status of a machine.
 #[derive(Default)]
 struct Watched {
     stop: Option<Stop>,

@@ -1,4 +1,4 @@
-//! One user's machine on this replica: its base, its journal, and the live state that both give.
+//! The local copy of a user's machine: base, journal, and the live state built from both.
 
 use super::checks::{COMMAND_BYTES, Checks, DIFFERENT};
 use super::digest::Digest;

@@ -64,7 +64,7 @@ impl BackPressure {
         self.is_behind || !self.peers.is_empty()
     }
 
-    /// Takes the memory of the unhandled batches and its limit. Tells the peers if they must hold or may go on.
+    /// Takes the memory of the unhandled batches and its limit. Tells the peers to hold or resume broadcasts.
     pub(super) fn update(&mut self, bytes: u64, max: u64, group: u64, peers: &Group, cx: &mut Context<'_, impl Host>) {
         let is_behind = bytes > if self.is_behind { max / 2 } else { max };
         if std::mem::replace(&mut self.is_behind, is_behind) != is_behind {

@@ -27,7 +27,7 @@ const DRIFT_PART: u32 = 100;
 /// Timeout of a release for which nobody waits.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A lease that this node holds or has asked for.
+/// A held or requested lease of this node.
 struct Claim {
     lease: HeldLease,
     waits: bool,
@@ -202,7 +202,7 @@ impl LeaseKeeper {
     }
 }
 
-/// Peers end the leases of an incarnation that has left. Its holders must have given up before.
+/// Peers end the leases of an incarnation that has left. So the local holders must give up first.
 impl Drop for LeaseKeeper {
     fn drop(&mut self) {
         self.claims.values().for_each(|claim| claim.lease.give_up());

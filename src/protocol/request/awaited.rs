@@ -11,7 +11,7 @@ pub(super) type Waiting = (PatientRequest, Reply<PatientRequest>);
 
 /// Where a request can go now.
 pub(super) enum Whereabouts {
-    /// To this node, which may or may not be connected.
+    /// To the named node, connected or not.
     At(NodeId),
     /// Nowhere yet, but a configured voter has not connected, and may be the receiver.
     Awaited,
