@@ -12,9 +12,8 @@ pub mod payload;
 pub mod process;
 pub mod records;
 mod report;
-#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
 mod serving;
-#[cfg(any(feature = "http", feature = "ring"))]
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
 pub mod supervise;
 pub mod terminal;
 #[cfg(any(feature = "ring", feature = "stego_service"))]

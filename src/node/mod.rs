@@ -111,6 +111,8 @@ pub use client::NodeClient;
 pub use cloud::Cloud;
 #[cfg(feature = "documents")]
 pub use collection_stream::{CollectionEvent, CollectionStream};
+#[cfg(feature = "cli")]
+pub(crate) use config::Wording;
 pub use config::{Config, ConfigError, config_example};
 #[cfg(feature = "documents")]
 pub use document_iter::{DocumentIter, WriteProgress};

@@ -14,6 +14,8 @@ mod cli_mesh;
 mod cli_ring;
 #[cfg(feature = "cli")]
 mod cli_sender;
+#[cfg(all(feature = "cli", feature = "cloud"))]
+mod cli_serving;
 #[cfg(feature = "cli")]
 mod cli_status;
 #[cfg(all(feature = "cli", feature = "stego"))]

@@ -15,7 +15,6 @@ use socket2::Socket;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 const CLOUD_FILE: &str = "cloud.json";
@@ -118,7 +117,7 @@ impl LocalCloud {
             if node.process.is_some() || node.start_at > Instant::now() {
                 continue;
             }
-            let mut command = Command::new(std::env::current_exe().map_err(CliError::failed)?);
+            let mut command = supervise::node_command().map_err(CliError::failed)?;
             command.current_dir(&self.dir).args(["cloud", "serve", "--supervised", "--name", &name, "--dir", &name]);
             command.args(["--listen", &listen.to_string(), "--http", &http.to_string(), "--peers", &peers]);
             command.args(["--secret-file", SECRET_FILE, "--token-file", TOKEN_FILE]);

@@ -13,7 +13,6 @@ use socket2::Socket;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// How long the nodes have to start and agree on a leader.
@@ -110,7 +109,7 @@ impl DocsCluster {
         let peers: Vec<_> = self.members.iter().map(|member| member.node.listen.clone()).collect();
         let member = &mut self.members[number];
         let ClusterNode { name, http, listen } = &member.node;
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = supervise::node_command()?;
         command
             .args(["docs", "serve", "--supervised", "--json", "--name", name, "--listen", listen, "--http", http])
             .args(["--peers", &peers.join(",")])

@@ -27,7 +27,6 @@ use socket2::Socket;
 use std::io::{self, BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// The file with the cluster secret, in the ring's directory.
@@ -255,7 +254,7 @@ impl RingProcesses<'_> {
         let peers: Vec<String> = self.members.iter().map(|member| member.address.to_string()).collect();
         let member = &mut self.members[number];
         let (args, port) = (self.args, member.port().to_string());
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = supervise::node_command()?;
         command
             .args(["ring", "serve", "--supervised", "--json", "--listen", &member.address.to_string()])
             .args(["--peers", &peers.join(","), "--replicas", &args.replicas.to_string()])

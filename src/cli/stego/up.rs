@@ -3,6 +3,7 @@
 use crate::cli::CliError;
 use crate::cli::pages::{self, ChildPage};
 use crate::cli::process::signal;
+use crate::cli::supervise;
 use crate::cli::terminal::Terminal;
 use crate::node::StegoClient;
 use crate::transport::keys::ClusterSecret;
@@ -14,7 +15,7 @@ use std::io::{self, BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
+use std::process::{Child, ChildStdin, Stdio};
 use std::time::{Duration, Instant};
 
 /// How long the servers have to start and elect a leader.
@@ -177,7 +178,7 @@ impl StegoCluster {
         let name = format!("server{}", number + 1);
         let log_file = self.dir.join(format!("{name}.log"));
         let log = OpenOptions::new().create(true).append(true).open(&log_file)?;
-        let mut child = Command::new(std::env::current_exe()?)
+        let mut child = supervise::node_command()?
             .args(["stego", "serve", "--supervised", "--json", "--config"])
             .arg(self.file(number))
             .args(pages::child_arguments(self.members[number].page.1))

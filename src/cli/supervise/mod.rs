@@ -34,6 +34,18 @@ pub fn keep(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     Ok((socket, address))
 }
 
+/// Returns this program as the command for a node of a service. The parent chooses all settings of its nodes, so they
+/// inherit no variable that configures a node, except the limit of the warning about disk space.
+pub fn node_command() -> io::Result<Command> {
+    let mut command = Command::new(std::env::current_exe()?);
+    for (name, _) in std::env::vars_os() {
+        if name.as_encoded_bytes().starts_with(b"NODEWRIGHT_") && name != "NODEWRIGHT_DISK_WARNING_BYTES" {
+            command.env_remove(name);
+        }
+    }
+    Ok(command)
+}
+
 /// A child process that exits with its parent, and is killed on drop.
 pub struct Supervised {
     child: Child,

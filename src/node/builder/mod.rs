@@ -210,6 +210,11 @@ impl Node {
         self
     }
 
+    /// Returns the id with which the node will start.
+    pub(crate) fn own_id(&self) -> NodeId {
+        self.id.unwrap_or_else(|| NodeId::from_name(&self.name))
+    }
+
     /// Returns the deliveries that were requested explicitly.
     pub(in crate::node) fn asked_deliveries(&self) -> Vec<Delivery> {
         self.deliveries.iter().map(|(delivery, _)| *delivery).collect()

@@ -39,9 +39,4 @@ impl Node {
         self.parts.web.pages = Some(pages.into());
         self.has_overview()
     }
-
-    /// Returns the settings of the page, so that options of a command can change them.
-    pub(crate) fn page_settings(&self) -> Option<Pages> {
-        self.parts.web.pages.clone()
-    }
 }
