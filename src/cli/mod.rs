@@ -172,6 +172,7 @@ pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode 
     // All files of all commands hold data or secrets: other users of the machine cannot read them.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("warn")).init();
+    process::raise_file_limit();
     let terminal = Terminal::new();
     match command(&terminal) {
         Ok(()) => ExitCode::SUCCESS,

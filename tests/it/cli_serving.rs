@@ -14,7 +14,7 @@ const COMMANDS: [&str; 6] = ["node", "docs serve", "ring serve", "stego serve", 
 pub struct Site(pub Directory);
 
 /// A server's process; killed when dropped.
-pub struct Server(Child);
+pub struct Server(pub Child);
 
 impl Drop for Server {
     fn drop(&mut self) {

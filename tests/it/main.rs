@@ -7,6 +7,8 @@ mod cli_commands;
 #[cfg(all(feature = "cli", feature = "http"))]
 mod cli_docs;
 #[cfg(all(feature = "cli", feature = "cloud"))]
+mod cli_health;
+#[cfg(all(feature = "cli", feature = "cloud"))]
 mod cli_levels;
 #[cfg(feature = "cli")]
 mod cli_mesh;
