@@ -100,6 +100,8 @@ mod resolver;
 mod ring;
 #[cfg(all(feature = "http", feature = "ring"))]
 mod ring_gateway;
+#[cfg(all(feature = "cli", feature = "cloud"))]
+mod run_script;
 #[cfg(feature = "cli")]
 mod rust_net;
 mod services;
