@@ -13,7 +13,7 @@ pub mod process;
 pub mod records;
 mod report;
 mod serving;
-#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+#[cfg_attr(not(feature = "cloud"), allow(dead_code, unused_imports, reason = "each command needs some of the calls"))]
 pub mod supervise;
 pub mod terminal;
 #[cfg(any(feature = "ring", feature = "stego_service"))]

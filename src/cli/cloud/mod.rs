@@ -180,7 +180,7 @@ fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let report = |event: &serde_json::Value, text: &str| terminal.report(json, event, text);
     let origins = args.origins.checked(true)?;
     let mut cloud = LocalCloud::open(&args.dir, args.nodes, args.base_port)?;
-    cloud.origins = origins;
+    cloud.allow_origins(&origins);
     cloud.start_nodes(&report)?;
     let invitation = cloud.first_circle(args.invitation.people, args.invitation.valid_for)?;
     let advice = match &invitation {

@@ -18,7 +18,5 @@ pub(super) use options::{OTHER_VARIABLES, ServerArgs};
 pub(super) use server::Server;
 #[cfg(all(feature = "http", feature = "ring"))]
 pub(super) use service::at_end_of_input;
-#[cfg(feature = "http")]
-pub(super) use service::stop_requests;
 #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
-pub(super) use service::{ReadyMessage, listens};
+pub(super) use service::{ReadyMessage, listens, stop_requests};

@@ -111,7 +111,6 @@ pub(in crate::cli) fn at_end_of_input(act: impl FnOnce() + Send + 'static) {
 }
 
 /// Returns a channel that receives a value on Ctrl-C or SIGTERM. A `supervised` process also stops with its parent.
-#[cfg(feature = "http")]
 pub(in crate::cli) fn stop_requests(supervised: bool) -> Result<flume::Receiver<()>, CliError> {
     let (request, requests) = flume::bounded(1);
     let stop = move || _ = request.try_send(()); // once is enough
