@@ -96,7 +96,7 @@ struct ServeArgs {
     #[command(flatten)]
     origins: OriginArgs,
     #[command(flatten)]
-    server: ServerArgs,
+    server: Box<ServerArgs>,
 }
 
 /// Call a named service, and write its answer to standard output

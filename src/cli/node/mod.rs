@@ -46,7 +46,7 @@ pub(crate) struct Args {
     #[arg(long, env = "NODEWRIGHT_JSON")]
     json: bool,
     #[command(flatten)]
-    server: ServerArgs,
+    server: Box<ServerArgs>,
 }
 
 /// Options for broadcasting and recording test messages.

@@ -56,7 +56,7 @@ pub(super) struct Args {
     #[arg(long, hide = true)]
     may_join: bool,
     #[command(flatten)]
-    server: ServerArgs,
+    server: Box<ServerArgs>,
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
