@@ -4,7 +4,7 @@
 //! The cookie is signed with the token, and therefore stays valid when the server restarts.
 
 use super::token::random_text;
-use crate::http::auth::{self, BearerToken};
+use crate::http::server::auth::{self, BearerToken};
 use axum::http::{HeaderMap, header};
 use std::collections::VecDeque;
 use std::io;

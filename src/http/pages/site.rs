@@ -5,9 +5,12 @@ use super::frame::{self, Scripts};
 use super::gate::Gate;
 use super::live::Streams;
 use super::page::{FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView};
-use crate::http::auth::{self, BearerToken};
-use crate::http::listener::{self, Client, HttpLimits, RequestHandler};
-use crate::http::server_thread::ServerThread;
+use crate::http::server::auth::{self, BearerToken};
+use crate::http::server::exchange;
+use crate::http::server::limits::HttpLimits;
+use crate::http::server::listener::{self, Client, Front};
+use crate::http::server::socket::Socket;
+use crate::http::server::thread::ServerThread;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -74,7 +77,7 @@ impl Site {
     }
 
     /// Answers one request.
-    pub(crate) async fn answer(self: Arc<Self>, client: Client, request: Request) -> Response {
+    pub(crate) async fn answer(&self, client: &Client, request: Request) -> Response {
         let mut response = match client.connection.request() {
             Ok(in_progress) => self.route(client, request).await.map(|body| Body::new(in_progress.until_sent(body))),
             Err(_) => self.text(503, "Too many requests are being answered. Nothing was done. Try again."),
@@ -85,7 +88,7 @@ impl Site {
         response
     }
 
-    async fn route(&self, client: Client, request: Request) -> Response {
+    async fn route(&self, client: &Client, request: Request) -> Response {
         let (head, body) = request.into_parts();
         let (headers, path, is_post) = (head.headers, head.uri.path(), head.method == Method::POST);
         if let Err(reason) = self.gate.check_source(&headers, is_post) {
@@ -141,8 +144,8 @@ impl Site {
         ([(header::WWW_AUTHENTICATE, "Bearer")], self.response(reply)).into_response()
     }
 
-    fn stream(&self, client: Client) -> Response {
-        let Some(events) = self.streams.open(&self.page, client.stopping) else {
+    fn stream(&self, client: &Client) -> Response {
+        let Some(events) = self.streams.open(&self.page, client.stopping.clone()) else {
             return self.text(503, "Too many tabs watch this page. Close some of them.");
         };
         // Streams have their own limit, so watchers never take the places of other clients.
@@ -191,6 +194,13 @@ impl Site {
     }
 }
 
+impl Front for Site {
+    async fn serve(self: Arc<Self>, socket: Socket, client: Client) -> io::Result<()> {
+        let rules = (&HttpLimits::default()).into();
+        exchange::serve(socket, &client, rules, |request| self.answer(&client, request)).await
+    }
+}
+
 impl std::fmt::Debug for Site {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Site({})", self.page.name())
@@ -225,9 +235,8 @@ impl PageServer {
     /// The thread cannot be started.
     pub fn start(listener: TcpListener, site: Arc<Site>) -> io::Result<Self> {
         let served = site.clone();
-        let handler: RequestHandler = Arc::new(move |client, request| Box::pin(served.clone().answer(client, request)));
         let thread = ServerThread::start("pages", listener, Some(site.gate.token()), |listener, stopping| {
-            listener::serve(listener, stopping, HttpLimits::default(), handler)
+            listener::serve(listener, stopping, HttpLimits::default().connections, served)
         })?;
         Ok(PageServer { site, thread })
     }

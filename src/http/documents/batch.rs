@@ -1,25 +1,16 @@
 //! The route for atomic batches of writes.
 
-use super::documents::{ReceiptBody, answer, receipt_headers};
 use super::problem::Problem;
+use super::replies::{BatchReply, answer, receipt_headers};
 use super::request::HttpRequest;
-use super::server::AppState;
+use super::state::AppState;
 use crate::service::documents::json::Plain;
 use crate::service::documents::query::{Filter, Patch, Sort};
-use crate::service::documents::{
-    BatchWrite, Document, DocumentError, FindAndUpdate, Returned, StoreError, Write, Written,
-};
+use crate::service::documents::{BatchWrite, Document, DocumentError, FindAndUpdate, Returned, StoreError, Write};
 use axum::response::Response;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::Value;
 use std::sync::Arc;
-
-/// The response body for a batch.
-#[derive(Serialize)]
-pub(super) struct BatchReply {
-    pub(super) results: Vec<Written>,
-    pub(super) receipt: ReceiptBody,
-}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]

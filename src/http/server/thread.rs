@@ -5,13 +5,7 @@ use std::future::Future;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::thread::JoinHandle;
-use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
-
-/// How long connections have to end when the thread is stopped.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Handle of a server thread. Dropping the handle stops the thread.
 pub(crate) struct ServerThread {
@@ -66,34 +60,5 @@ impl ServerThread {
 impl Drop for ServerThread {
     fn drop(&mut self) {
         self.stop();
-    }
-}
-
-/// The next connection; `None` once the thread is to stop.
-pub(crate) async fn accept(
-    listener: &tokio::net::TcpListener,
-    stopping: &mut watch::Receiver<bool>,
-) -> Option<(TcpStream, SocketAddr)> {
-    loop {
-        let accepted = tokio::select! {
-            _ = stopping.changed() => return None,
-            accepted = listener.accept() => accepted,
-        };
-        match accepted {
-            Ok(accepted) => return Some(accepted),
-            Err(error) => {
-                // The process may be out of file descriptors. Wait for other connections to close.
-                log::warn!(target: "nodewright::http", "cannot accept a connection: {error}");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
-    }
-}
-
-/// Waits until all connections have ended. Closes the remaining connections after two seconds.
-pub(crate) async fn drain(mut connections: JoinSet<()>) {
-    let ended = async { while connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(STOP_TIMEOUT, ended).await.is_err() {
-        log::debug!(target: "nodewright::http", "connections that did not end in time are cut");
     }
 }

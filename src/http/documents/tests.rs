@@ -5,7 +5,8 @@ mod web_pages;
 
 use super::backend::{StoreBackend, StoreFuture};
 use super::routes::{HttpRoute, NOTHING, ROUTES};
-use super::{BearerToken, HttpLimits, HttpOptions, HttpServer, openapi};
+use super::{HttpOptions, HttpServer, openapi};
+use crate::http::{BearerToken, HttpLimits};
 use crate::id::NodeId;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey, ReplicaStatus};
 use crate::service::documents::{

@@ -1,9 +1,9 @@
 //! Limits the size, the time and the memory of bodies.
 
-use super::budget::{Budget, Reservation, UNCOUNTED_BYTES_MAX, busy};
-use super::listener::HttpLimits;
 use super::problem::Problem;
 use super::worker::INLINE_BYTES_MAX;
+use crate::http::server::budget::{Budget, Reservation};
+use crate::http::server::limits::HttpLimits;
 use crate::service::documents::DocumentError;
 use axum::body::{Body, HttpBody};
 use axum::http::StatusCode;
@@ -17,6 +17,30 @@ use tokio::time::timeout;
 const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 /// Maximum bytes of a body besides whitespace and the content of strings. The largest valid batch has less.
 const STRUCTURE_BYTES_MAX: usize = 20 << 20;
+/// Responses and events up to this size need no reservation. So pages of small documents never wait for large documents.
+pub(super) const UNCOUNTED_BYTES_MAX: usize = 2 << 20;
+
+/// Each purpose has its own budget, so slow readers cannot stop writers.
+pub(super) struct Budgets {
+    pub(super) requests: Budget,
+    /// Counts the JSON text that handlers and filters parse. Parsed values need many times the memory of their text.
+    pub(super) parsed: Budget,
+    pub(super) responses: Budget,
+    pub(super) events: Budget,
+}
+
+impl Budgets {
+    pub(super) fn new(bytes: u32) -> Self {
+        let [requests, parsed, responses, events] = [bytes, bytes / 8, bytes, bytes].map(Budget::new);
+        Budgets { requests, parsed, responses, events }
+    }
+}
+
+/// Returns the error for a request that found no room in a budget.
+pub(super) fn busy() -> Problem {
+    let why = "too many large bodies are in transit: nothing was done";
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "busy", why, "try again, or ask another node")
+}
 
 /// Returns the time that a slow network needs for `bytes`, in whole seconds.
 fn transfer_time(bytes: usize) -> Duration {

@@ -1,137 +1,17 @@
 //! Routes for single documents.
 
 use super::problem::Problem;
-use super::request::{HttpRequest, Precondition};
-use super::routes::json;
-use super::server::AppState;
-use super::{INDEX, RECEIPT, worker};
-use crate::protocol::replicated_log::Consistency;
-use crate::service::documents::query::{ID, Projection};
-use crate::service::documents::{
-    BatchWrite, CommandResult, Document, DocumentError, FoundDocument, QueryAnswer, StoreCommand, StoreError,
-    StoreQuery, StoreReadResult, Write, WriteReceipt, Written,
+use super::replies::{
+    BatchReply, WriteReply, answer, append_found, index_headers, insert, json, receipt_headers, strange,
 };
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use super::request::{HttpRequest, Precondition};
+use super::state::AppState;
+use crate::service::documents::query::{ID, Projection};
+use crate::service::documents::{BatchWrite, Document, DocumentError, QueryAnswer, StoreError, StoreQuery, Write};
+use axum::http::header;
 use axum::response::Response;
-use serde::Serialize;
 use serde_json::Value;
 use std::sync::Arc;
-
-/// A receipt in an answer's body.
-#[derive(Serialize, Clone, Copy)]
-pub(super) struct ReceiptBody {
-    pub(super) term: u64,
-    pub(super) index: u64,
-    pub(super) synced: usize,
-}
-
-impl<T> From<&WriteReceipt<T>> for ReceiptBody {
-    fn from(receipt: &WriteReceipt<T>) -> Self {
-        ReceiptBody { term: receipt.term, index: receipt.index, synced: receipt.synced }
-    }
-}
-
-/// The response body for a single write.
-#[derive(Serialize)]
-struct WriteReply {
-    #[serde(flatten)]
-    written: Written,
-    receipt: ReceiptBody,
-}
-
-/// The headers of an acknowledgement.
-pub(super) fn receipt_headers(receipt: ReceiptBody) -> HeaderMap {
-    let ReceiptBody { term, index, synced } = receipt;
-    let mut headers = index_headers(index);
-    insert(&mut headers, RECEIPT, format!("term={term},index={index},synced={synced}"));
-    headers
-}
-
-/// The header of a read.
-pub(super) fn index_headers(index: u64) -> HeaderMap {
-    let mut headers = HeaderMap::new();
-    insert(&mut headers, INDEX, index.to_string());
-    headers
-}
-
-fn insert(headers: &mut HeaderMap, name: &'static str, value: String) {
-    if let Ok(value) = HeaderValue::from_str(&value) {
-        headers.insert(HeaderName::from_static(name), value);
-    }
-}
-
-/// Builds a JSON response.
-pub(super) fn answer(status: u16, headers: HeaderMap, body: &impl Serialize) -> Result<Response, Problem> {
-    let body = serde_json::to_vec(body).map_err(|error| lost(&error.to_string()))?;
-    Ok(json(status, headers, body))
-}
-
-/// Returns the error for a request that took effect but whose result cannot be returned.
-pub(super) fn lost(why: &str) -> Problem {
-    DocumentError::Done(why.to_string()).into()
-}
-
-impl AppState {
-    /// Commits writes.
-    pub(super) async fn write(
-        &self,
-        steps: Vec<BatchWrite>,
-        asked: &HttpRequest,
-    ) -> Result<(ReceiptBody, Vec<Written>), Problem> {
-        let receipt = self.store.commit(StoreCommand::Write(steps), asked.key()?, asked.timeout()?).await?;
-        worker::move_if_large(worker::result_bytes(&receipt.value)).await;
-        let synced = ReceiptBody::from(&receipt);
-        match receipt.value {
-            CommandResult::Written(written) => Ok((synced, written)),
-            CommandResult::Changed(_) => Err(lost("an answer of another kind")),
-        }
-    }
-
-    /// Commits one write. The answer has this `status`, or 201 if there is a new document.
-    pub(super) async fn write_one(&self, write: Write, asked: &HttpRequest, status: u16) -> Result<Response, Problem> {
-        let step = BatchWrite { collection: asked.param("collection"), write };
-        let (receipt, mut written) = self.write(vec![step], asked).await?;
-        let written = written.pop().unwrap_or_default();
-        let status = if written.inserted > 0 { 201 } else { status };
-        let mut headers = receipt_headers(receipt);
-        if written.revision > 0
-            && let Ok(tag) = HeaderValue::from_str(&format!("\"{}\"", written.revision))
-        {
-            headers.insert(header::ETAG, tag);
-        }
-        answer(status, headers, &WriteReply { written, receipt })
-    }
-
-    /// Runs a query. A missing result is reported as a timeout.
-    pub(super) async fn ask(
-        &self,
-        question: StoreQuery,
-        level: Consistency,
-        asked: &HttpRequest,
-    ) -> Result<StoreReadResult<QueryAnswer>, Problem> {
-        match self.store.ask(question, level, asked.timeout()?).await? {
-            Some(got) => {
-                worker::move_if_large(worker::answer_bytes(&got.value)).await;
-                Ok(got)
-            }
-            None => Err(DocumentError::NotDone("nothing was read in time".into()).into()),
-        }
-    }
-}
-
-/// Returns the error for an answer whose type does not match the query. This indicates a bug.
-pub(super) fn strange() -> Problem {
-    Problem::from(StoreError::Unreadable)
-}
-
-/// Appends a found document as JSON, without parsing its text again.
-pub(super) fn append_found(out: &mut Vec<u8>, found: &FoundDocument) {
-    out.extend_from_slice(b"{\"id\":");
-    out.extend_from_slice(Value::from(found.id.as_str()).to_string().as_bytes());
-    out.extend_from_slice(format!(",\"revision\":{},\"document\":", found.revision).as_bytes());
-    out.extend_from_slice(found.document.as_bytes());
-    out.push(b'}');
-}
 
 pub(super) async fn add(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let collection = asked.param("collection");
@@ -145,7 +25,7 @@ pub(super) async fn add(front: Arc<AppState>, asked: HttpRequest) -> Result<Resp
     };
     let steps = documents.into_iter().enumerate().map(insert).collect::<Result<Vec<_>, _>>()?;
     let (receipt, written) = front.write(steps, &asked).await?;
-    answer(201, receipt_headers(receipt), &super::batch::BatchReply { results: written, receipt })
+    answer(201, receipt_headers(receipt), &BatchReply { results: written, receipt })
 }
 
 pub(super) async fn get(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {

@@ -26,10 +26,11 @@ mod typed;
 pub use events::{ServerEvent, ServerEvents};
 pub use typed::RemoteDocument;
 
-use super::auth::BearerToken;
 use super::problem::Problem;
-use super::{HttpLimits, IDEMPOTENCY_KEY, RECEIPT, body};
+use super::{IDEMPOTENCY_KEY, RECEIPT, body};
 use crate::error::Effect;
+use crate::http::server::auth::BearerToken;
+use crate::http::server::limits::HttpLimits;
 use crate::protocol::replicated_log::IdempotencyKey;
 use crate::service::documents::json;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};

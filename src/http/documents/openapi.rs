@@ -1,20 +1,10 @@
 //! The description of all routes, as OpenAPI 3.1. The schemas of bodies are in `schemas.json`.
 
-use super::problem::Problem;
-use super::request::HttpRequest;
-use super::routes::{HttpRoute, NOTHING, ROUTES, RouteKind, json};
-use super::server::AppState;
+use super::routes::{HttpRoute, NOTHING, ROUTES, RouteKind};
 use super::{IDEMPOTENCY_KEY, INDEX, RECEIPT};
-use axum::http::HeaderMap;
-use axum::response::Response;
 use serde_json::{Map, Value, json as value};
-use std::sync::Arc;
 
 const SCHEMAS: &str = include_str!("schemas.json");
-
-pub(super) async fn describe(front: Arc<AppState>, _: HttpRequest) -> Result<Response, Problem> {
-    Ok(json(200, HeaderMap::new(), description(front.options.token.is_some()).to_string().into_bytes()))
-}
 
 /// Returns the OpenAPI document.
 pub(super) fn description(secured: bool) -> Value {

@@ -4,13 +4,29 @@
 use crate::connection_limit::network;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 /// Maximum number of tracked addresses. At the limit, addresses with full buckets are removed. If that frees no entry,
 /// the new address is refused.
 const ADDRESSES_MAX: usize = 4096;
 
-pub(crate) struct Rates {
+/// The rates of all clients of a server. Only the server thread takes the lock, for one lookup at a time.
+pub(crate) struct RateLimit(Mutex<Rates>);
+
+impl RateLimit {
+    /// Allows each address `per_second` requests per second, with bursts of the same size.
+    pub(crate) fn new(per_second: u32) -> Self {
+        RateLimit(Mutex::new(Rates::new(per_second)))
+    }
+
+    /// Counts a request, and returns whether the limit allows it.
+    pub(crate) fn allows(&self, from: IpAddr) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take(from, Instant::now())
+    }
+}
+
+struct Rates {
     per_second: f64,
     buckets: BTreeMap<IpAddr, Bucket>,
 }
@@ -21,13 +37,12 @@ struct Bucket {
 }
 
 impl Rates {
-    /// Allows each address `per_second` requests per second, with bursts of the same size.
-    pub(crate) fn new(per_second: u32) -> Self {
+    fn new(per_second: u32) -> Self {
         Rates { per_second: f64::from(per_second), buckets: BTreeMap::new() }
     }
 
     /// Whether `from` may send one more request.
-    pub(crate) fn take(&mut self, from: IpAddr, now: Instant) -> bool {
+    fn take(&mut self, from: IpAddr, now: Instant) -> bool {
         let from = network(from);
         let per_second = self.per_second;
         let filled = |bucket: &Bucket| {

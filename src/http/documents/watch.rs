@@ -16,14 +16,15 @@
 //! `/v1/watch?state` reads the collections one after another and reports the earliest index.
 //! The following changes may therefore repeat data that the state of a later collection already contained.
 
-use super::auth::AccessError;
-use super::budget::{Reservation, UNCOUNTED_BYTES_MAX};
-use super::documents::{answer, append_found, index_headers, strange};
+use super::body::UNCOUNTED_BYTES_MAX;
 use super::problem::Problem;
+use super::replies::{answer, append_found, index_headers, strange};
 use super::request::HttpRequest;
-use super::server::AppState;
+use super::state::AppState;
 use super::watch_events::{append_change, append_event, change_events, event};
-use super::{routes, watch_token, worker};
+use super::{replies, watch_token, worker};
+use crate::http::server::auth::AccessError;
+use crate::http::server::budget::Reservation;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::query::Filter;
 use crate::service::documents::{
@@ -77,7 +78,7 @@ pub(super) async fn changes(front: Arc<AppState>, asked: HttpRequest) -> Result<
             }
             body.pop_if(|last| *last == b',');
             body.extend_from_slice(format!("],\"index\":{},\"through\":{through}}}", got.applied).as_bytes());
-            Ok(routes::json(200, index_headers(got.applied), body))
+            Ok(replies::json(200, index_headers(got.applied), body))
         }
         QueryAnswer::Watched(DocumentChanges::Gone { oldest }) => {
             let why = format!("the changes after index {after} are no longer stored");

@@ -1,9 +1,9 @@
 //! Collections and their indexes.
 
-use super::documents::{ReceiptBody, answer, index_headers, lost, receipt_headers, strange};
 use super::problem::Problem;
+use super::replies::{ReceiptBody, answer, index_headers, lost, receipt_headers, strange};
 use super::request::HttpRequest;
-use super::server::AppState;
+use super::state::AppState;
 use crate::service::documents::{
     CollectionOptions, CollectionStats, CommandResult, IndexSpec, QueryAnswer, StoreCommand, StoreError, StoreQuery,
     StoreStats,

@@ -1,9 +1,7 @@
 //! Access control for HTTP requests.
 
-#[cfg(feature = "http")]
-use super::problem::Problem;
 use crate::error::Effect;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, header};
 use snow::params::HashChoice;
 use snow::resolvers::{CryptoResolver, DefaultResolver};
 use std::fmt;
@@ -84,7 +82,7 @@ impl BearerToken {
     }
 
     /// Returns 128 bits of the HMAC of `message` under the token, as hexadecimal digits.
-    pub(super) fn sign(&self, message: &str) -> Option<BearerToken> {
+    pub(crate) fn sign(&self, message: &str) -> Option<BearerToken> {
         let mut hash = DefaultResolver.resolve_hash(&HashChoice::Blake2s)?;
         // A token may be longer than the longest HMAC key.
         let (mut key, mut code) = ([0; 32], [0; 32]);
@@ -96,7 +94,7 @@ impl BearerToken {
 }
 
 /// Reads the clock by which cookies and watch tokens expire.
-pub(super) fn since_1970() -> Duration {
+pub(crate) fn since_1970() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
@@ -149,17 +147,6 @@ impl AccessError {
     }
 }
 
-#[cfg(feature = "http")]
-impl From<AccessError> for Problem {
-    fn from(stranger: AccessError) -> Self {
-        let (status, code) = match stranger.wants_token() {
-            true => (StatusCode::UNAUTHORIZED, "unauthorized"),
-            false => (StatusCode::FORBIDDEN, "foreign"),
-        };
-        Problem::new(status, code, stranger.to_string(), stranger.hint())
-    }
-}
-
 /// Checks whether a request with these headers has access.
 pub(crate) fn admit(token: Option<&BearerToken>, headers: &HeaderMap) -> Result<(), AccessError> {
     let Some(token) = token else { return from_this_machine(headers) };
@@ -184,7 +171,7 @@ fn from_this_machine(headers: &HeaderMap) -> Result<(), AccessError> {
 }
 
 /// Refuses a request for a foreign host name, which DNS rebinding needs.
-pub(super) fn names_this_machine(headers: &HeaderMap) -> Result<(), AccessError> {
+pub(crate) fn names_this_machine(headers: &HeaderMap) -> Result<(), AccessError> {
     let name = host_name(headers);
     match name.parse::<IpAddr>() {
         Ok(address) if address.is_loopback() => Ok(()),
@@ -194,17 +181,17 @@ pub(super) fn names_this_machine(headers: &HeaderMap) -> Result<(), AccessError>
 }
 
 /// Returns whether a browser reports that a page of another origin has caused the request.
-pub(super) fn is_from_other_site(headers: &HeaderMap) -> bool {
+pub(crate) fn is_from_other_site(headers: &HeaderMap) -> bool {
     headers.get(SEC_FETCH_SITE).is_some_and(|site| site != "none" && site != "same-origin")
 }
 
 /// Returns the header `Host`, or an empty text.
-pub(super) fn host(headers: &HeaderMap) -> &str {
+pub(crate) fn host(headers: &HeaderMap) -> &str {
     headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
 }
 
 /// Returns the header `Host` without port and brackets.
-pub(super) fn host_name(headers: &HeaderMap) -> &str {
+pub(crate) fn host_name(headers: &HeaderMap) -> &str {
     let host = host(headers);
     match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
@@ -212,7 +199,6 @@ pub(super) fn host_name(headers: &HeaderMap) -> &str {
     }
 }
 
-#[cfg(feature = "http")]
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,9 +1,9 @@
-//! Routes for the node's status, the group's members and the outcome of a write.
+//! Routes for the API's description, the node's status, the group's members and the outcome of a write.
 
-use super::documents::{ReceiptBody, answer};
 use super::problem::Problem;
+use super::replies::{self, ReceiptBody, answer};
 use super::request::{HttpRequest, read_key};
-use super::server::AppState;
+use super::state::AppState;
 use super::worker;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::{Consistency, GroupMember, ReplicaStatus};
@@ -19,6 +19,10 @@ const GLANCE: Duration = Duration::from_secs(2);
 
 fn name_of(front: &AppState, node: NodeId) -> Value {
     front.store.name_of(node).map_or_else(|| Value::from(node.to_string()), Value::from)
+}
+
+pub(super) async fn describe(front: Arc<AppState>, _: HttpRequest) -> Result<Response, Problem> {
+    Ok(replies::json(200, HeaderMap::new(), front.description.clone().into_bytes()))
 }
 
 pub(super) async fn status(front: Arc<AppState>, _: HttpRequest) -> Result<Response, Problem> {

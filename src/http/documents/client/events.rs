@@ -2,7 +2,7 @@
 
 use super::connection::{ConnectionError, HttpConnection, whole};
 use super::{HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, judged, nobody};
-use crate::http::problem::Problem;
+use crate::http::documents::problem::Problem;
 use crate::service::documents::DOCUMENT_BYTES_MAX;
 use crate::service::documents::json;
 use axum::http::{HeaderMap, HeaderValue, header};

@@ -1,8 +1,8 @@
 //! The memory and the threads of large bodies.
 
 use super::*;
-use crate::http::budget::{Budgets, UNCOUNTED_BYTES_MAX};
-use crate::http::{body, worker};
+use crate::http::documents::body::{Budgets, UNCOUNTED_BYTES_MAX};
+use crate::http::documents::{body, worker};
 use axum::response::Response;
 use http_body_util::BodyExt;
 

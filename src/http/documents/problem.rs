@@ -1,6 +1,7 @@
 //! Error responses, as JSON: `{"code", "message", "state", "hint"}`.
 
 use crate::error::Effect;
+use crate::http::server::auth::AccessError;
 use crate::protocol::replicated_log::DISABLED;
 use crate::service::documents::query::QueryError;
 use crate::service::documents::{DocumentError, StoreError};
@@ -139,6 +140,16 @@ impl From<DocumentError> for Problem {
             DocumentError::NotDone(why) | DocumentError::Done(why) | DocumentError::Unknown(why) => why.clone(),
         };
         Problem { state, write, ..Problem::new(status, code, message, hint) }
+    }
+}
+
+impl From<AccessError> for Problem {
+    fn from(stranger: AccessError) -> Self {
+        let (status, code) = match stranger.wants_token() {
+            true => (StatusCode::UNAUTHORIZED, "unauthorized"),
+            false => (StatusCode::FORBIDDEN, "foreign"),
+        };
+        Problem::new(status, code, stranger.to_string(), stranger.hint())
     }
 }
 

@@ -51,7 +51,7 @@ impl AllowedOrigins {
     }
 
     /// Returns the header `Origin`, if the origin is allowed.
-    pub(super) fn find(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+    pub(crate) fn find(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         self.allowed(headers.get(header::ORIGIN)?.to_str().ok()?)
     }
 

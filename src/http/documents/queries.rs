@@ -1,10 +1,9 @@
 //! Routes that select documents by a filter.
 
-use super::documents::{answer, append_found, index_headers, strange};
 use super::problem::Problem;
+use super::replies::{answer, append_found, index_headers, json, strange};
 use super::request::HttpRequest;
-use super::routes::json;
-use super::server::AppState;
+use super::state::AppState;
 use crate::service::documents::json::{Plain, object};
 use crate::service::documents::query::{Filter, Grouping, Patch, Projection, Sort};
 use crate::service::documents::{Find, FindAndUpdate, QueryAnswer, Returned, StoreError, StoreQuery, Write, WriteMany};

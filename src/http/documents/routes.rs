@@ -2,13 +2,12 @@
 
 use super::problem::Problem;
 use super::request::HttpRequest;
-use super::server::AppState;
-use super::{batch, body, budget, cluster_routes, collections, documents, openapi, queries, watch, worker};
+use super::state::AppState;
+use super::{batch, body, cluster, collections, queries, single, watch, worker};
 use axum::Router;
-use axum::body::Body;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, Request};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodFilter, on};
 use bytes::Bytes;
@@ -86,11 +85,11 @@ macro_rules! routes {
 
 /// All routes of the API.
 pub(super) const ROUTES: &[HttpRoute] = routes! {
-    get "/v1/openapi.json" openapi Other 200 &[], "This description", None => Description, openapi::describe;
-    get "/v1/status" status Other 200 &[], "This node and its view of the group", None => Status, cluster_routes::status;
-    get "/v1/members" members Other 200 &[], "The nodes of the group", None => Members, cluster_routes::members;
-    delete "/v1/members/{node}" remove_member Other 200 &[], "Removes a node from the group", None => Removed, cluster_routes::remove;
-    get "/v1/outcome/{key}" outcome Other 200 &[], "The outcome of the write with this idempotency key", None => Outcome, cluster_routes::outcome;
+    get "/v1/openapi.json" openapi Other 200 &[], "This description", None => Description, cluster::describe;
+    get "/v1/status" status Other 200 &[], "This node and its view of the group", None => Status, cluster::status;
+    get "/v1/members" members Other 200 &[], "The nodes of the group", None => Members, cluster::members;
+    delete "/v1/members/{node}" remove_member Other 200 &[], "Removes a node from the group", None => Removed, cluster::remove;
+    get "/v1/outcome/{key}" outcome Other 200 &[], "The outcome of the write with this idempotency key", None => Outcome, cluster::outcome;
     get "/v1/collections" list_collections Reads 200 &[], "All collections, with counts and indexes", None => Collections, collections::list;
     put "/v1/collections/{collection}" create_collection Writes 200 &[], "Creates a collection; succeeds if it exists with the same options",
         CollectionOptions r#"{"expire_after_ms":60000}"# => Changed, collections::create;
@@ -101,15 +100,15 @@ pub(super) const ROUTES: &[HttpRoute] = routes! {
         IndexOptions r#"{"fields":["city","age"],"unique":false,"sparse":false}"# => Changed, collections::create_index;
     delete "/v1/collections/{collection}/indexes/{index}" drop_index Writes 200 &[], "Drops an index", None => Changed, collections::drop_index;
     post "/v1/collections/{collection}/documents" add_documents Writes 201 &[], "Adds a document, or all of a list in one step; a missing '_id' is generated",
-        NewDocuments r#"{"name":"Ada","age":36}"# => Added, documents::add;
-    get "/v1/collections/{collection}/documents/{id}" get_document Reads 200 &["projection"], "A document", None => Read, documents::get;
+        NewDocuments r#"{"name":"Ada","age":36}"# => Added, single::add;
+    get "/v1/collections/{collection}/documents/{id}" get_document Reads 200 &["projection"], "A document", None => Read, single::get;
     put "/v1/collections/{collection}/documents/{id}" put_document Writes 200 &["revision", "replace"],
         "Replaces a document, or adds it; only replaces with 'replace' or a revision",
-        Document r#"{"name":"Ada","age":37}"# => WriteResult, documents::put;
+        Document r#"{"name":"Ada","age":37}"# => WriteResult, single::put;
     patch "/v1/collections/{collection}/documents/{id}" patch_document Writes 200 &["revision", "upsert"],
         "Changes a document by operators or a merge patch",
-        Patch r#"{"$inc":{"age":1}}"# => WriteResult, documents::patch;
-    delete "/v1/collections/{collection}/documents/{id}" delete_document Writes 200 &["revision"], "Deletes a document", None => WriteResult, documents::delete;
+        Patch r#"{"$inc":{"age":1}}"# => WriteResult, single::patch;
+    delete "/v1/collections/{collection}/documents/{id}" delete_document Writes 200 &["revision"], "Deletes a document", None => WriteResult, single::delete;
     post "/v1/collections/{collection}/find" find Reads 200 &[], "A page of the documents that match a filter; 'cursor' for the next one",
         Query r#"{"filter":{"age":{"$gte":18}},"sort":["-age"],"projection":["name"],"limit":100}"# => Page, queries::find;
     post "/v1/collections/{collection}/count" count Reads 200 &[], "How many documents match",
@@ -203,7 +202,7 @@ async fn handle(front: Arc<AppState>, route: &'static HttpRoute, asked: HttpRequ
     let bytes = asked.body.len();
     let _reservation = if bytes > worker::INLINE_BYTES_MAX {
         let reserved = tokio::time::timeout(asked.timeout()?, front.budgets.parsed.reserve(bytes)).await;
-        Some(reserved.map_err(|_| budget::busy())?)
+        Some(reserved.map_err(|_| body::busy())?)
     } else {
         None
     };
@@ -217,14 +216,4 @@ async fn handle(front: Arc<AppState>, route: &'static HttpRoute, asked: HttpRequ
 
 fn takes(route: &HttpRoute, name: &str) -> bool {
     route.kind.query().contains(&name) || route.query.contains(&name)
-}
-
-/// JSON with a status and headers.
-pub(super) fn json(status: u16, headers: HeaderMap, body: Vec<u8>) -> Response {
-    let mut response = Response::new(Body::from(body));
-    *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::OK);
-    *response.headers_mut() = headers;
-    let json = axum::http::HeaderValue::from_static("application/json");
-    response.headers_mut().insert(axum::http::header::CONTENT_TYPE, json);
-    response
 }

@@ -3,9 +3,9 @@
 //! A watch token is `END.SIGNATURE`. The bearer token signs the end and the path of the watch. Nothing is stored, so
 //! each node with the same bearer token accepts the watch token, also after a restart.
 
-use super::auth::{AccessError, BearerToken, since_1970};
 use super::client::segment;
 use super::problem::Problem;
+use crate::http::server::auth::{AccessError, BearerToken, since_1970};
 use axum::http::Uri;
 use serde::Deserialize;
 use serde_json::{Value, json};
