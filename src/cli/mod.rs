@@ -16,6 +16,8 @@ mod serving;
 #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
 pub mod supervise;
 pub mod terminal;
+#[cfg(any(feature = "pages", feature = "ring"))]
+mod tls;
 #[cfg(any(feature = "ring", feature = "stego_service"))]
 mod token;
 pub mod traces;

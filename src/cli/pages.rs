@@ -37,7 +37,7 @@ impl ChildPage {
 
     #[cfg(feature = "pages")]
     fn login(&self) -> Option<String> {
-        super::login::login_url(&self.address, &self.token_file)
+        super::login::login_url(&crate::tls::Endpoint::new(&self.address, None), &self.token_file)
             .inspect_err(|error| log::warn!("{}", error.message))
             .ok()
     }

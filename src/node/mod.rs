@@ -100,9 +100,9 @@ pub use crate::transport::Security;
 pub use ask::Ask;
 #[cfg(feature = "http")]
 pub use builder::Http;
-#[cfg(feature = "pages")]
-pub use builder::Pages;
 pub use builder::{Documents, LeaderElection, Node};
+#[cfg(feature = "pages")]
+pub use builder::{Pages, Tls};
 pub use callback_host::SlowCallback;
 #[cfg(feature = "documents")]
 pub use changes::{AsyncChanges, Changes};

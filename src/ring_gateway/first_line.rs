@@ -2,6 +2,7 @@
 
 use crate::http::server::socket::Socket;
 use crate::service::ring::text::HEADER_BYTES_MAX;
+use crate::tls;
 use bytes::{Bytes, BytesMut};
 use std::io;
 use tokio::io::AsyncReadExt;
@@ -10,6 +11,10 @@ use tokio::io::AsyncReadExt;
 pub(super) async fn first_line(stream: &mut Socket, said: &mut BytesMut) -> io::Result<()> {
     let mut looked = 0;
     loop {
+        // A handshake has no line break to wait for.
+        if said.first() == Some(&tls::FIRST_BYTE) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "this port has no TLS"));
+        }
         if said[looked..].contains(&b'\n') {
             return Ok(());
         }

@@ -34,6 +34,9 @@
 //! **Limits.** [`GatewayLimits`] limits connections, headers, times and bodies. Buffers have 256 KiB per connection and
 //! direction; nothing is spooled to memory or disk.
 //!
+//! **TLS.** With a [certificate](GatewayOptions::certificate), both protocols run inside TLS. A reset then also lacks
+//! the closing message of TLS. The connections to the nodes stay unencrypted.
+//!
 //! **Access control.** As in the REST API, only programs on this machine are served unless a token is set. With a
 //! token, clients of the text protocol send `AUTH <token>` first, and each HTTP request carries the token. The gateway
 //! sends the same token to the nodes. Web pages are rejected, except from allowed [origins](GatewayOptions::origins).

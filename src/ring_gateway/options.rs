@@ -2,6 +2,7 @@
 
 use crate::http::BearerToken;
 use crate::http::server::origins::WebOrigin;
+use crate::tls::ServerCertificate;
 use std::time::Duration;
 
 /// Limits and timeouts of a gateway.
@@ -13,7 +14,7 @@ pub struct GatewayLimits {
     pub connections: usize,
     /// New connections and HTTP requests per second from one address; also the burst size. Default: 50,000.
     pub requests_per_second: u32,
-    /// Timeout for a client's first line, or for the head of an HTTP request. Default: 30 s.
+    /// Timeout for a TLS handshake, for a client's first line, or for the head of an HTTP request. Default: 30 s.
     pub head_timeout: Duration,
     /// Time after which a client or node is disconnected if a transfer makes no progress. Default: 30 s.
     pub stall_timeout: Duration,
@@ -55,6 +56,8 @@ pub struct GatewayOptions {
     pub token: Option<BearerToken>,
     /// Web pages that may send requests. Default: none.
     pub origins: Vec<WebOrigin>,
+    /// With a certificate, HTTP and the text protocol both need TLS. Default: none.
+    pub certificate: Option<ServerCertificate>,
     /// Limits and timeouts.
     pub limits: GatewayLimits,
 }
@@ -62,6 +65,13 @@ pub struct GatewayOptions {
 impl Default for GatewayOptions {
     fn default() -> Self {
         let (nodes, origins) = (Vec::new(), Vec::new());
-        GatewayOptions { nodes, poll: Duration::from_secs(5), token: None, origins, limits: GatewayLimits::default() }
+        GatewayOptions {
+            nodes,
+            poll: Duration::from_secs(5),
+            token: None,
+            origins,
+            certificate: None,
+            limits: GatewayLimits::default(),
+        }
     }
 }

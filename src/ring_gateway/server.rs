@@ -5,7 +5,8 @@ use super::nodes::Nodes;
 use super::options::GatewayOptions;
 use super::state::GatewayState;
 use super::{proxy, web};
-use crate::http::server::listener::{self, Client, Front};
+use crate::http::server::handshake::http_refusal;
+use crate::http::server::listener::{self, Client, Front, PortRules};
 use crate::http::server::origins::AllowedOrigins;
 use crate::http::server::rate::RateLimit;
 use crate::http::server::socket::{Socket, linger, send};
@@ -29,7 +30,10 @@ impl Gateway {
         if options.nodes.is_empty() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "no node of the ring is named"));
         }
-        let GatewayOptions { nodes, poll, token, origins, limits } = options;
+        let GatewayOptions { nodes, poll, token, origins, certificate, limits } = options;
+        let is_tls = certificate.is_some();
+        let rules =
+            PortRules { connections_max: limits.connections, certificate, handshake_timeout: limits.head_timeout };
         let clients = token.clone();
         let serving = ServerThread::start("ring gateway", listener, clients.as_ref(), move |listener, stopping| {
             let shared = Arc::new(GatewayState {
@@ -38,11 +42,12 @@ impl Gateway {
                 origins: AllowedOrigins::new(origins),
                 rates: RateLimit::new(limits.requests_per_second),
                 limits,
+                is_tls,
             });
             async move {
                 let nodes = shared.nodes.clone();
                 tokio::spawn(async move { nodes.watch().await });
-                listener::serve(listener, stopping, shared.limits.connections, shared).await;
+                listener::serve(listener, stopping, rules, shared).await;
             }
         });
         serving.map(Gateway)
@@ -68,12 +73,21 @@ impl std::fmt::Debug for Gateway {
 impl Front for GatewayState {
     fn admits(&self, from: SocketAddr, stream: &TcpStream) -> bool {
         let is_allowed = self.rates.allows(from.ip());
-        if !is_allowed {
+        // A TLS client would conclude from plain text that this port has no TLS.
+        if !is_allowed && !self.is_tls {
             // A new socket's buffer is empty, so the write is never partial.
             // The client's protocol is not known yet.
             let _ = stream.try_write(b"ERR BUSY too many connections within a second: try again\n");
         }
         is_allowed
+    }
+
+    fn refusal_without_tls(&self, first: &[u8]) -> String {
+        // A request line of HTTP may be too long to be complete here.
+        if web::speaks_http(first) || !first.contains(&b'\n') {
+            return http_refusal();
+        }
+        "ERR this port needs TLS, so nothing was done: write https:// before the address\n".into()
     }
 
     async fn serve(self: Arc<Self>, mut socket: Socket, client: Client) -> io::Result<()> {

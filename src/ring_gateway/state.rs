@@ -12,6 +12,7 @@ pub(super) struct GatewayState {
     pub(super) token: Option<BearerToken>,
     pub(super) origins: AllowedOrigins,
     pub(super) limits: GatewayLimits,
+    pub(super) is_tls: bool,
     /// Counts new connections and HTTP requests.
     pub(super) rates: RateLimit,
 }

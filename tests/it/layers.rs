@@ -28,6 +28,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("sim", 4),
     ("http", 4),
     ("ring_gateway", 4),
+    ("tls", 4),
     ("node", 5),
     ("cli", 6),
     ("deprecated", 6),
@@ -36,7 +37,8 @@ const LAYERS: &[(&str, u8)] = &[
 ];
 
 /// Allowed imports within layer 4. The ring's gateway is a front of the HTTP server.
-const NEIGHBOURS: &[(&str, &str)] = &[("runtime", "transport"), ("ring_gateway", "http")];
+const NEIGHBOURS: &[(&str, &str)] =
+    &[("runtime", "transport"), ("ring_gateway", "http"), ("ring_gateway", "tls"), ("http", "tls")];
 
 /// Modules of layer 4 that may use protocols: they answer for the document store, and judge recorded runs.
 const KNOWS_PROTOCOLS: &[&[&str]] = &[&["http"], &["sim", "recorded"]];

@@ -107,6 +107,8 @@ mod sim_driver;
 mod sim_wal;
 #[cfg(all(feature = "cli", feature = "stego_service"))]
 mod stego_service;
+#[cfg(all(feature = "cli", feature = "cloud", feature = "tls"))]
+mod tls;
 mod transport;
 mod typed_calls;
 #[cfg(feature = "documents")]

@@ -6,7 +6,7 @@ use super::problem::Problem;
 use super::state::{AppState, HttpOptions};
 use super::{openapi, routes, watch_token};
 use crate::http::server::auth::{self, AccessError};
-use crate::http::server::listener::{self, Client, Front};
+use crate::http::server::listener::{self, Client, Front, PortRules};
 use crate::http::server::rate::RateLimit;
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
@@ -38,6 +38,7 @@ impl HttpServer {
         let token = options.token.clone();
         let serving = ServerThread::start("http", listener, token.as_ref(), |listener, stopping| {
             let limits = options.limits.clone();
+            let rules = PortRules::new(&limits, options.certificate.clone());
             let state = Arc::new(AppState {
                 store,
                 description: openapi::description(options.token.is_some()).to_string(),
@@ -47,7 +48,7 @@ impl HttpServer {
                 stopping: stopping.clone(),
             });
             let (router, rates) = (routes::router(&state).with_state(()), RateLimit::new(limits.requests_per_second));
-            listener::serve(listener, stopping, limits.connections, Arc::new(RestFront { state, router, rates }))
+            listener::serve(listener, stopping, rules, Arc::new(RestFront { state, router, rates }))
         });
         serving.map(HttpServer)
     }

@@ -14,6 +14,7 @@ use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::{
     BatchWrite, CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, Write, Written,
 };
+use crate::tls::ServerCertificate;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use std::sync::Arc;
@@ -30,6 +31,8 @@ pub struct HttpOptions {
     pub limits: HttpLimits,
     /// A page that shares the port.
     pub site: Option<Arc<Site>>,
+    /// With a certificate, the port accepts only TLS.
+    pub certificate: Option<ServerCertificate>,
 }
 
 /// State that all route handlers share.

@@ -8,9 +8,10 @@ use super::page::{FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView};
 use crate::http::server::auth::{self, BearerToken};
 use crate::http::server::exchange;
 use crate::http::server::limits::HttpLimits;
-use crate::http::server::listener::{self, Client, Front};
+use crate::http::server::listener::{self, Client, Front, PortRules};
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
+use crate::tls::ServerCertificate;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -60,15 +61,16 @@ impl Site {
     }
 
     /// Returns a new address with a one-time login, for a server that listens on `address`.
-    pub(crate) fn login_url(&self, mut address: SocketAddr) -> io::Result<String> {
+    pub(crate) fn login_url(&self, mut address: SocketAddr, is_tls: bool) -> io::Result<String> {
         if address.ip().is_unspecified() {
             address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
         }
-        self.login_url_at(&address.to_string())
+        self.login_url_at(&address.to_string(), is_tls)
     }
 
-    fn login_url_at(&self, host: &str) -> io::Result<String> {
-        Ok(format!("http://{host}/login?code={}", self.gate.new_code(now())?))
+    fn login_url_at(&self, host: &str, is_https: bool) -> io::Result<String> {
+        let scheme = if is_https { "https" } else { "http" };
+        Ok(format!("{scheme}://{host}/login?code={}", self.gate.new_code(now())?))
     }
 
     /// Returns whether the path belongs to the page, on a port that also has the REST API.
@@ -103,7 +105,7 @@ impl Site {
         let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
         match (is_post, path) {
             (false, "/login") => self.log_in(query.get("code").unwrap_or_default(), &headers),
-            (true, "/login") => self.new_login(&headers),
+            (true, "/login") => self.new_login(&headers, client.is_tls),
             _ if !self.gate.has_token(&headers) && !self.gate.has_cookie(&headers, now()) => self.refuse(&headers),
             (false, "/events") => self.stream(client),
             _ => {
@@ -125,11 +127,11 @@ impl Site {
     }
 
     /// Needs the token itself. Otherwise a stolen cookie could renew itself for ever.
-    fn new_login(&self, headers: &HeaderMap) -> Response {
+    fn new_login(&self, headers: &HeaderMap, is_tls: bool) -> Response {
         if !self.gate.has_token(headers) {
             return self.refuse(headers);
         }
-        match self.login_url_at(auth::host(headers)) {
+        match self.login_url_at(auth::host(headers), is_tls) {
             Ok(url) => self.text(200, &url),
             Err(error) => self.text(500, &error.to_string()),
         }
@@ -220,6 +222,7 @@ fn now() -> u64 {
 pub struct PageServer {
     site: Arc<Site>,
     thread: ServerThread,
+    is_tls: bool,
 }
 
 impl std::fmt::Debug for PageServer {
@@ -229,16 +232,16 @@ impl std::fmt::Debug for PageServer {
 }
 
 impl PageServer {
-    /// Serves on a bound listener, on a thread of its own.
+    /// Serves on a bound listener, on a thread of its own. With a certificate, the port accepts only TLS.
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn start(listener: TcpListener, site: Arc<Site>) -> io::Result<Self> {
-        let served = site.clone();
+    pub fn start(listener: TcpListener, site: Arc<Site>, certificate: Option<ServerCertificate>) -> io::Result<Self> {
+        let (served, is_tls) = (site.clone(), certificate.is_some());
         let thread = ServerThread::start("pages", listener, Some(site.gate.token()), |listener, stopping| {
-            listener::serve(listener, stopping, HttpLimits::default().connections, served)
+            listener::serve(listener, stopping, PortRules::new(&HttpLimits::default(), certificate), served)
         })?;
-        Ok(PageServer { site, thread })
+        Ok(PageServer { site, thread, is_tls })
     }
 
     /// Returns the address on which the server listens.
@@ -251,6 +254,6 @@ impl PageServer {
     /// # Errors
     /// The system gives no random numbers.
     pub fn login_url(&self) -> io::Result<String> {
-        self.site.login_url(self.local_addr())
+        self.site.login_url(self.local_addr(), self.is_tls)
     }
 }

@@ -53,7 +53,7 @@ impl Page for Board {
 fn serve(token: &str) -> (PageServer, Arc<Board>) {
     let board = Arc::new(Board::default());
     let site = Site::new(board.clone(), BearerToken::new(token).unwrap(), vec!["alpha.example".into()]);
-    (PageServer::start(TcpListener::bind("127.0.0.1:0").unwrap(), site).unwrap(), board)
+    (PageServer::start(TcpListener::bind("127.0.0.1:0").unwrap(), site, None).unwrap(), board)
 }
 
 fn send(server: &PageServer, request: &str, headers: &[&str], body: &str) -> BufReader<TcpStream> {

@@ -19,7 +19,7 @@ pub struct HttpLimits {
     pub watches: usize,
     /// Maximum requests per second from one address, and also the burst size. Default: 50,000.
     pub requests_per_second: u32,
-    /// Timeout for the head of a request, and for the idle time between requests. Default: 30 s.
+    /// Timeout for a TLS handshake, for the head of a request, and for the idle time between requests. Default: 30 s.
     pub head_timeout: Duration,
     /// Timeout for a pause in the body of a request. The whole body has one more second for each 128 KiB. Default: 30 s.
     pub body_timeout: Duration,

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `thread` | the thread that runs all connections of one port |
 //! | `listener` | the connection loop, which hands each connection to a [`Front`](listener::Front) |
+//! | `handshake` | TLS on a new connection; the reply to a client without TLS |
 //! | `exchange` | HTTP/1.1 on one connection |
 //! | `socket` `write_timeout` | a client's connection; closes it if the client stops reading |
 //! | `limits` `connections` `rate` `budget` | limits for connections, requests and memory |
@@ -16,6 +17,7 @@ pub(crate) mod auth;
 pub(crate) mod budget;
 pub(crate) mod connections;
 pub(crate) mod exchange;
+pub(crate) mod handshake;
 pub(crate) mod limits;
 pub(crate) mod listener;
 #[cfg(feature = "http")]

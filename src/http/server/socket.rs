@@ -23,6 +23,13 @@ impl ByteStream for TcpStream {
     }
 }
 
+#[cfg(feature = "tls")]
+impl ByteStream for tokio_rustls::server::TlsStream<TcpStream> {
+    fn tcp(&self) -> &TcpStream {
+        self.get_ref().0
+    }
+}
+
 /// Writes all of `bytes`, and flushes them.
 pub(crate) async fn send(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     to.write_all(bytes).await?;

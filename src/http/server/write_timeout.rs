@@ -25,8 +25,15 @@ impl<S> WriteTimeout<S> {
     fn patience<T>(&mut self, written: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.connection.progress();
+        }
+        self.limit_stall(written, cx)
+    }
+
+    /// Fails if the stream has been pending for `write_timeout`.
+    fn limit_stall<T>(&mut self, polled: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if polled.is_ready() {
             self.stalled = None;
-            return written;
+            return polled;
         }
         let timeout = self.write_timeout;
         let stalled = self.stalled.get_or_insert_with(|| Box::pin(sleep(timeout)));
@@ -65,10 +72,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        // TLS buffers the end of a response, so a flush and a shutdown can stall, too.
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        self.limit_stall(flushed, cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        let closed = Pin::new(&mut self.stream).poll_shutdown(cx);
+        self.limit_stall(closed, cx)
     }
 }

@@ -1,6 +1,7 @@
 //! One connection: one request at a time.
 
 use super::HttpResponse;
+use crate::tls::{Endpoint, HandshakeError};
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, Request};
 use bytes::Bytes;
@@ -8,12 +9,16 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use std::io;
 use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for the TLS handshake with one address.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest answer, in bytes. The changes of one write may contain several of the largest documents.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 
@@ -25,15 +30,27 @@ pub(super) struct HttpConnection {
 pub(super) enum ConnectionError {
     NotSent(String),
     Sent(String),
+    /// The handshake failed, so nothing was sent.
+    Tls(HandshakeError),
 }
 
 impl HttpConnection {
-    pub(super) async fn open(address: &str, within: Duration) -> Result<Self, ConnectionError> {
+    pub(super) async fn open(endpoint: &Endpoint, within: Duration) -> Result<Self, ConnectionError> {
         let not_sent = |why: &dyn std::fmt::Display| ConnectionError::NotSent(why.to_string());
-        let stream = timeout(within.min(CONNECT_TIMEOUT), TcpStream::connect(address)).await;
+        let stream = timeout(within.min(CONNECT_TIMEOUT), TcpStream::connect(endpoint.address())).await;
         let stream = stream.map_err(|_| not_sent(&"no answer in time"))?.map_err(|error| not_sent(&error))?;
         stream.set_nodelay(true).map_err(|error| not_sent(&error))?;
-        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| not_sent(&error))?;
+        if !endpoint.is_tls() {
+            return Self::over(stream).await;
+        }
+        let secured = timeout(within.min(HANDSHAKE_TIMEOUT), endpoint.handshake(stream)).await;
+        let secured = secured.unwrap_or_else(|_| Err(HandshakeError::Broken(io::ErrorKind::TimedOut.into())));
+        Self::over(secured.map_err(ConnectionError::Tls)?).await
+    }
+
+    async fn over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<Self, ConnectionError> {
+        let opened = handshake(TokioIo::new(stream)).await;
+        let (sender, connection) = opened.map_err(|error| ConnectionError::NotSent(error.to_string()))?;
         tokio::spawn(async move {
             if let Err(error) = connection.await {
                 log::debug!(target: "nodewright::http", "a connection broke: {error}");

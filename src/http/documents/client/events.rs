@@ -1,7 +1,7 @@
 //! Receives changes as server-sent events, and fails over to another node if necessary.
 
 use super::connection::{ConnectionError, HttpConnection, whole};
-use super::{HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, judged, nobody};
+use super::{HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, TLS, judged, no_handshake, nobody};
 use crate::http::documents::problem::Problem;
 use crate::service::documents::DOCUMENT_BYTES_MAX;
 use crate::service::documents::json;
@@ -79,6 +79,8 @@ impl ServerEvents<'_> {
     /// The watch is refused; or no node answers within the time.
     pub fn next_timeout(&mut self, within: Duration) -> Result<Option<ServerEvent>, Problem> {
         let until = Instant::now() + within;
+        // Attempts in a row that failed at TLS.
+        let mut tls_failures: usize = 0;
         loop {
             while let Some(event) = self.ready.pop_front() {
                 if event.name == "problem" {
@@ -104,13 +106,17 @@ impl ServerEvents<'_> {
             match self.open.take() {
                 None => {
                     if let Err(problem) = self.connect(left)? {
-                        if Instant::now() + PAUSE >= until {
+                        tls_failures = if problem.code == TLS { tls_failures + 1 } else { 0 };
+                        if Instant::now() + PAUSE >= until || tls_failures >= self.client.addresses.len().max(1) {
                             return Err(problem);
                         }
                         std::thread::sleep(PAUSE);
                     }
                 }
-                Some(open) => self.read(open, left),
+                Some(open) => {
+                    tls_failures = 0;
+                    self.read(open, left);
+                }
             }
         }
     }
@@ -148,14 +154,14 @@ impl ServerEvents<'_> {
 
     /// Opens the watch on the current node. The outer error is final. After an inner error, a retry may succeed.
     fn connect(&mut self, left: Duration) -> Result<Result<(), Problem>, Problem> {
-        let address = self.client.address().to_string();
+        let endpoint = self.client.endpoint();
         let mut headers = HeaderMap::new();
         let mut put = |name: header::HeaderName, value: String| {
             if let Ok(value) = HeaderValue::from_str(&value) {
                 headers.insert(name, value);
             }
         };
-        put(header::HOST, address.clone());
+        put(header::HOST, endpoint.address().into());
         if let Some(token) = &self.client.token {
             put(header::AUTHORIZATION, format!("Bearer {}", token.as_str()));
         }
@@ -169,7 +175,7 @@ impl ServerEvents<'_> {
         }
         let target = format!("{}{}", request.path, request.query);
         let begun = self.client.runtime.block_on(async {
-            let mut connection = HttpConnection::open(&address, left).await?;
+            let mut connection = HttpConnection::open(&endpoint, left).await?;
             let response = connection.begin("GET", &target, headers, Bytes::new(), left.min(SILENCE_MAX)).await?;
             if response.status().is_success() {
                 return Ok(Ok((connection, response.into_body())));
@@ -190,8 +196,9 @@ impl ServerEvents<'_> {
                 }
                 HttpAttempt::Answered(_) => nobody("no stream", ""),
             },
+            Err(ConnectionError::Tls(error)) => no_handshake(&endpoint, error),
             Err(ConnectionError::NotSent(why) | ConnectionError::Sent(why)) => {
-                nobody(&format!("{address} cannot be watched: {why}"), "is a node running there?")
+                nobody(&format!("{endpoint} cannot be watched: {why}"), "is a node running there?")
             }
         };
         self.broke();

@@ -33,6 +33,7 @@ use crate::http::server::auth::BearerToken;
 use crate::http::server::limits::HttpLimits;
 use crate::protocol::replicated_log::IdempotencyKey;
 use crate::service::documents::json;
+use crate::tls::{Endpoint, HandshakeError, TrustedRoots};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use bytes::Bytes;
 use connection::{ConnectionError, HttpConnection};
@@ -47,6 +48,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const GRACE: Duration = Duration::from_secs(3);
 /// Pause after each round of attempts on all nodes.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The code of a problem that only a change of certificates or addresses solves.
+const TLS: &str = "tls";
 
 /// A blocking client that makes one call at a time. Create one client per thread.
 pub struct HttpClient {
@@ -54,6 +57,7 @@ pub struct HttpClient {
     /// The address in use, or to be tried next.
     at: usize,
     token: Option<BearerToken>,
+    roots: Option<TrustedRoots>,
     timeout: Duration,
     key: Option<IdempotencyKey>,
     runtime: tokio::runtime::Runtime,
@@ -163,7 +167,11 @@ enum HttpAttempt {
 }
 
 impl HttpClient {
-    /// Creates a client for the nodes with these HTTP addresses (`host:port`). Connects on the first call.
+    /// Creates a client for the nodes with these HTTP addresses. Connects on the first call.
+    ///
+    /// An address is `host:port`, `http://host:port` or `https://host:port`. With `https://`, the client trusts the
+    /// system's certificate authorities, or those of [`HttpClient::trust`]. If no node has an acceptable certificate,
+    /// a call fails at once as *not done*, with the code `tls` and the cause.
     ///
     /// # Panics
     /// If the process has no file descriptors left for a tokio runtime.
@@ -173,6 +181,7 @@ impl HttpClient {
             addresses: addresses.into_iter().map(Into::into).collect(),
             at: 0,
             token: None,
+            roots: None,
             timeout: TIMEOUT,
             key: None,
             runtime: runtime.expect("a process has a few descriptors left"),
@@ -184,6 +193,22 @@ impl HttpClient {
     #[must_use]
     pub fn token(mut self, token: BearerToken) -> Self {
         self.token = Some(token);
+        self
+    }
+
+    /// Trusts only these certificate authorities. Addresses without a scheme then use TLS, too.
+    ///
+    /// ```no_run
+    /// use nodewright::documents::{HttpClient, TrustedRoots};
+    ///
+    /// let client = HttpClient::new(["https://alpha.example:8080"]).trust(TrustedRoots::load("ca.crt")?);
+    /// # Ok::<(), nodewright::documents::TlsError>(())
+    /// ```
+    #[must_use]
+    pub fn trust(mut self, roots: TrustedRoots) -> Self {
+        self.roots = Some(roots);
+        // An open connection was not checked against these authorities.
+        self.connection = None;
         self
     }
 
@@ -204,6 +229,10 @@ impl HttpClient {
         self.addresses.get(self.at).map_or("", String::as_str)
     }
 
+    fn endpoint(&self) -> Endpoint {
+        Endpoint::new(self.address(), self.roots.as_ref())
+    }
+
     /// Sends a request and blocks until the response arrives. Retries until the timeout when that is safe.
     ///
     /// # Errors
@@ -217,6 +246,8 @@ impl HttpClient {
         }
         let until = Instant::now() + self.timeout + connection::extra_time(request.body.len());
         let (mut tried, mut unknown): (usize, Option<Problem>) = (0, None);
+        // Attempts in a row that failed at TLS. One node with a bad certificate must not stop the client.
+        let mut tls_failures: usize = 0;
         loop {
             let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             let problem = match self.attempt(&request, key, left) {
@@ -236,8 +267,9 @@ impl HttpClient {
             self.connection = None;
             self.at = (self.at + 1) % self.addresses.len().max(1);
             tried += 1;
+            tls_failures = if problem.code == TLS { tls_failures + 1 } else { 0 };
             let over = Instant::now() + PAUSE >= until;
-            if over || self.addresses.is_empty() {
+            if over || tls_failures >= self.addresses.len() {
                 return Err(match unknown {
                     Some(unknown) if !request.reads => with_key(unknown, key),
                     _ => problem,
@@ -266,16 +298,17 @@ impl HttpClient {
     }
 
     fn attempt(&mut self, request: &HttpClientRequest, key: IdempotencyKey, left: Duration) -> HttpAttempt {
-        let Some(address) = self.addresses.get(self.at) else {
+        if self.addresses.is_empty() {
             return HttpAttempt::Refused(nobody("no address is known", "name one"));
-        };
+        }
+        let endpoint = self.endpoint();
         let mut headers = HeaderMap::new();
         let mut put = |name: header::HeaderName, value: &str| {
             if let Ok(value) = HeaderValue::from_str(value) {
                 headers.insert(name, value);
             }
         };
-        put(header::HOST, address);
+        put(header::HOST, endpoint.address());
         put(header::CONTENT_TYPE, "application/json");
         if let Some(token) = &self.token {
             put(header::AUTHORIZATION, &format!("Bearer {}", token.as_str()));
@@ -293,7 +326,7 @@ impl HttpClient {
         let asked = self.runtime.block_on(async {
             let mut connection = match kept {
                 Some(connection) => connection,
-                None => HttpConnection::open(address, left).await?,
+                None => HttpConnection::open(&endpoint, left).await?,
             };
             let reply = connection.ask(request.method, &target, headers, request.body.clone(), left + GRACE).await?;
             Ok((connection, reply))
@@ -304,12 +337,13 @@ impl HttpClient {
                 judged(reply)
             }
             Err(ConnectionError::NotSent(why)) => HttpAttempt::Elsewhere(nobody(
-                &format!("{address} cannot be reached: {why}"),
+                &format!("{endpoint} cannot be reached: {why}"),
                 "is a node running there?",
             )),
+            Err(ConnectionError::Tls(error)) => HttpAttempt::Elsewhere(no_handshake(&endpoint, error)),
             Err(ConnectionError::Sent(why)) => HttpAttempt::Unknown(Problem {
                 state: Effect::Unknown,
-                ..nobody(&format!("{address} did not answer: {why}"), "")
+                ..nobody(&format!("{endpoint} did not answer: {why}"), "")
             }),
         }
     }
@@ -325,7 +359,7 @@ fn judged(reply: HttpResponse) -> HttpAttempt {
     };
     match (problem.state, problem.code.as_str()) {
         (Effect::Unknown, _) => HttpAttempt::Unknown(problem),
-        (Effect::NotDone, "unavailable" | "connections" | "watches" | "rate" | "busy") => {
+        (Effect::NotDone, "unavailable" | "connections" | "watches" | "rate" | "busy" | TLS) => {
             HttpAttempt::Elsewhere(problem)
         }
         _ => HttpAttempt::Refused(problem),
@@ -338,6 +372,15 @@ fn with_key(unknown: Problem, key: IdempotencyKey) -> Problem {
 
 fn nobody(message: &str, hint: &str) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unreachable", message, hint)
+}
+
+fn no_handshake(endpoint: &Endpoint, error: HandshakeError) -> Problem {
+    match error {
+        HandshakeError::Refused { cause, remedy } => {
+            Problem::new(StatusCode::BAD_GATEWAY, TLS, format!("{endpoint}: {cause}"), remedy)
+        }
+        broken => nobody(&format!("{endpoint} cannot be reached: {broken}"), "is a node with TLS running there?"),
+    }
 }
 
 fn foreign(why: &str) -> Problem {

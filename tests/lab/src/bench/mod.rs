@@ -217,7 +217,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if !args.json {
         Measurement::heading(terminal);
     }
-    let bench = Bench { rounds: args.rounds.into(), time: args.time / args.rounds.into(), terminal };
+    let bench = Bench { rounds: args.rounds.into(), time: args.time / u32::from(args.rounds), terminal };
     let size = args.size.unwrap_or(64) as usize;
     let show = |figure: Measurement| figure.show(terminal, args.json);
     let measure = || -> io::Result<()> {
