@@ -10,6 +10,7 @@ use crate::component::WiringFault;
 use crate::error::CallError;
 use crate::http::BearerToken;
 use crate::http::pages::{ClusterPage, ClusterSource, PageServer, Site, TOKEN_FILE, page_token};
+use crate::http::server::origins::WebOrigin;
 use crate::service::overview::{ClusterHistory, CopiesPage, HistorySpan, Overview};
 use crate::settings::Wrong;
 use crate::tls::ServerCertificate;
@@ -65,6 +66,12 @@ impl Part for WebPart {
             let problem = "TLS is for the web page and the HTTP server, and this node has neither";
             wrong.push(Wrong::new(format!("Tls::cert({:?})", tls.cert), problem, ".has_pages(\"127.0.0.1:8080\")"));
         }
+        if let Some(url) = self.pages.as_ref().and_then(|pages| pages.public_url.as_ref())
+            && let Err(problem) = WebOrigin::of_public_url(url)
+        {
+            let fix = "Pages::public_url(\"https://alpha.example\")";
+            wrong.push(Wrong::new(format!("Pages::public_url({url:?})"), problem, fix));
+        }
         wrong
     }
 
@@ -101,6 +108,7 @@ struct BoundPage {
     token_file: Option<PathBuf>,
     dir: Option<PathBuf>,
     hosts: Vec<String>,
+    public_url: Option<String>,
 }
 
 fn bad_address(address: &str, error: &io::Error) -> Vec<WiringFault> {
@@ -124,7 +132,13 @@ impl Node {
         let listener = self.own_page_address().map(bind).transpose()?;
         let page = self.parts.web.pages.clone().map(|mut pages| {
             pages.hosts.extend(pages.listen.rsplit_once(':').map(|(host, _)| host.to_owned()));
-            BoundPage { listener, token_file: pages.token_file, dir: self.dir.clone(), hosts: pages.hosts }
+            BoundPage {
+                listener,
+                token_file: pages.token_file,
+                dir: self.dir.clone(),
+                hosts: pages.hosts,
+                public_url: pages.public_url,
+            }
         });
         Ok(BoundWebServers {
             certificate: self.parts.web.certificate()?,
@@ -141,7 +155,9 @@ impl BoundPage {
             (None, Some(token)) => token.clone(),
             (file, _) => page_token(file.or(self.dir.map(|dir| dir.join(TOKEN_FILE))).as_deref())?,
         };
-        Ok(Site::new(Arc::new(ClusterPage(Box::new(node.clone()))), token, self.hosts))
+        let public_url =
+            self.public_url.as_deref().map(WebOrigin::of_public_url).transpose().map_err(io::Error::other)?;
+        Ok(Site::new(Arc::new(ClusterPage(Box::new(node.clone()))), token, self.hosts, public_url))
     }
 }
 

@@ -142,7 +142,10 @@ fn parameter(name: &str) -> (&'static str, Value) {
         "state" => ("First all documents, then the changes after that state", flag),
         "filter" => ("A filter as JSON: other documents that change are reported as 'out'", text),
         "watch_token" => ("A token from /v1/watch_tokens, in place of the header 'Authorization'", text),
-        "if-match" => ("Only at this revision, as the header 'ETag' names it; '*': only if the document exists", tag),
+        "if-match" => (
+            "Only at this revision, as the header 'ETag' names it, or at one of a list; '*': only if the document exists",
+            tag,
+        ),
         "if-none-match" => {
             ("PUT with '*': only if the document does not exist. GET: only if the revision differs", tag)
         }

@@ -15,6 +15,8 @@ use std::time::Duration;
 /// The default timeout of a request; the next constant is the maximum.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+/// Maximum number of revisions in `If-Match`.
+const REVISIONS_MAX: usize = 16;
 
 /// A request to one route.
 pub(super) struct HttpRequest {
@@ -97,20 +99,29 @@ impl HttpRequest {
         }
     }
 
-    /// The idempotency key.
+    /// The idempotency key. The IETF's draft of the header puts the key in quotes.
     pub(super) fn key(&self) -> Result<Option<IdempotencyKey>, Problem> {
-        self.headers.get(IDEMPOTENCY_KEY).map(|value| read_key(value.to_str().unwrap_or_default())).transpose()
+        self.headers
+            .get(IDEMPOTENCY_KEY)
+            .map(|value| read_key(value.to_str().unwrap_or_default().trim_matches('"')))
+            .transpose()
     }
 
-    /// The precondition of a write on one document.
-    pub(super) fn condition(&self) -> Result<Precondition, Problem> {
-        let header = |name| self.headers.get(name).map(|value| value.to_str().unwrap_or_default().trim());
-        match (header(header::IF_MATCH), header(header::IF_NONE_MATCH), self.query.get("revision")) {
-            (None, None, None) => Ok(Precondition::None),
-            (Some("*"), None, None) => Ok(Precondition::Exists),
-            (None, Some("*"), None) => Ok(Precondition::Absent),
-            (Some(text), None, None) => revision(text.trim_matches('"')),
-            (None, None, Some(text)) => revision(text),
+    /// The precondition of a write on one document: at least one, and several for a list in `If-Match`. The write
+    /// takes effect if one of them holds.
+    pub(super) fn conditions(&self) -> Result<Vec<Precondition>, Problem> {
+        // Several lines of a header are one list.
+        let header = |name| {
+            let lines = self.headers.get_all(name).iter().map(|line| line.to_str().unwrap_or_default().trim());
+            lines.map(String::from).reduce(|list, line| format!("{list},{line}"))
+        };
+        let (if_match, if_none_match) = (header(header::IF_MATCH), header(header::IF_NONE_MATCH));
+        match (if_match.as_deref(), if_none_match.as_deref(), self.query.get("revision")) {
+            (None, None, None) => Ok(vec![Precondition::None]),
+            (Some("*"), None, None) => Ok(vec![Precondition::Exists]),
+            (None, Some("*"), None) => Ok(vec![Precondition::Absent]),
+            (Some(list), None, None) => revisions(list),
+            (None, None, Some(text)) => Ok(vec![revision(text)?]),
             (None, Some(_), None) => Err(Problem::bad("revision", "a write takes only '*' in If-None-Match")),
             _ => {
                 Err(Problem::bad("revision", "several preconditions: send one of If-Match, If-None-Match and revision"))
@@ -163,6 +174,16 @@ impl Precondition {
             _ => problem,
         }
     }
+}
+
+/// Reads the tags of `If-Match`. A weak tag counts, too: a proxy that compresses a response weakens its tag, and the
+/// revision still names exactly one version of the document.
+fn revisions(list: &str) -> Result<Vec<Precondition>, Problem> {
+    let tags: Vec<&str> = list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).collect();
+    if !(1..=REVISIONS_MAX).contains(&tags.len()) {
+        return Err(Problem::bad("revision", format!("If-Match takes 1 to {REVISIONS_MAX} revisions, or '*'")));
+    }
+    tags.into_iter().map(|tag| revision(tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"'))).collect()
 }
 
 fn revision(text: &str) -> Result<Precondition, Problem> {

@@ -6,7 +6,8 @@ use super::replies::{
 };
 use super::request::{HttpRequest, Precondition};
 use super::state::AppState;
-use crate::service::documents::query::{ID, Projection};
+use crate::protocol::replicated_log::Consistency;
+use crate::service::documents::query::{ID, Patch, Projection};
 use crate::service::documents::{BatchWrite, Document, DocumentError, QueryAnswer, StoreError, StoreQuery, Write};
 use axum::http::header;
 use axum::response::Response;
@@ -66,7 +67,15 @@ pub(super) async fn put(front: Arc<AppState>, asked: HttpRequest) -> Result<Resp
         }
     }
     let document = Document::new(&value)?;
-    let condition = asked.condition()?;
+    conditionally(&front, &asked, |condition| put_if(&front, &asked, document.clone(), condition)).await
+}
+
+async fn put_if(
+    front: &AppState,
+    asked: &HttpRequest,
+    document: Document,
+    condition: Precondition,
+) -> Result<Response, Problem> {
     let write = match condition {
         Precondition::Absent if asked.flag("replace")? => {
             return Err(Problem::bad(
@@ -79,27 +88,75 @@ pub(super) async fn put(front: Arc<AppState>, asked: HttpRequest) -> Result<Resp
         Precondition::None | Precondition::Exists => Write::Replace(document, None),
         Precondition::Revision(revision) => Write::Replace(document, Some(revision)),
     };
-    front.write_one(write, &asked, 200).await.map_err(|problem| condition.failed(problem))
+    front.write_one(write, asked, 200).await.map_err(|problem| condition.failed(problem))
 }
 
 pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let patch = asked.value()?;
-    let patch = crate::service::documents::query::Patch::parse(&patch).map_err(StoreError::from)?;
-    let (id, condition, upsert) = (asked.param("id"), asked.condition()?, asked.flag("upsert")?);
+    let patch = Patch::parse(&asked.value()?).map_err(StoreError::from)?;
+    conditionally(&front, &asked, |condition| patch_if(&front, &asked, patch.clone(), condition)).await
+}
+
+async fn patch_if(
+    front: &AppState,
+    asked: &HttpRequest,
+    patch: Patch,
+    condition: Precondition,
+) -> Result<Response, Problem> {
+    let (id, upsert) = (asked.param("id"), asked.flag("upsert")?);
     if upsert && condition != Precondition::None {
         return Err(Problem::bad("upsert", "a precondition needs a document, 'upsert' creates one: send one of them"));
     }
     let write = Write::Patch { id, patch, revision: condition.revision()?, upsert };
-    front.write_one(write, &asked, 200).await
+    front.write_one(write, asked, 200).await
 }
 
 pub(super) async fn delete(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let (collection, id, condition) = (asked.param("collection"), asked.param("id"), asked.condition()?);
+    conditionally(&front, &asked, |condition| delete_if(&front, &asked, condition)).await
+}
+
+async fn delete_if(front: &AppState, asked: &HttpRequest, condition: Precondition) -> Result<Response, Problem> {
+    let (collection, id) = (asked.param("collection"), asked.param("id"));
     let step = BatchWrite { collection: collection.clone(), write: Write::Delete(id.clone(), condition.revision()?) };
-    let (receipt, mut written) = front.write(vec![step], &asked).await.map_err(|problem| condition.failed(problem))?;
+    let (receipt, mut written) = front.write(vec![step], asked).await.map_err(|problem| condition.failed(problem))?;
     let written = written.pop().unwrap_or_default();
     if condition == Precondition::Exists && written.deleted == 0 {
         return Err(condition.failed(StoreError::NoDocument { collection, id }.into()));
     }
     answer(200, receipt_headers(receipt), &WriteReply { written, receipt })
+}
+
+/// Calls `write` with the request's precondition. A command has room for one revision, so of a list it gets the
+/// document's present revision. The store checks that revision again, atomically with the write.
+async fn conditionally<F: Future<Output = Result<Response, Problem>>>(
+    front: &AppState,
+    asked: &HttpRequest,
+    write: impl Fn(Precondition) -> F,
+) -> Result<Response, Problem> {
+    let mut conditions = asked.conditions()?;
+    if conditions.len() > 1 {
+        let present = present_revision(front, asked).await?.map(Precondition::Revision);
+        conditions.sort_by_key(|condition| Some(*condition) != present);
+    }
+    let mut result = write(conditions[0]).await;
+    // An earlier attempt with this idempotency key may have chosen another revision. Only the same command gets the
+    // stored outcome.
+    for condition in &conditions[1..] {
+        if !result.as_ref().is_err_and(|problem| problem.code == StoreError::KeyReused.code()) {
+            break;
+        }
+        result = write(*condition).await;
+    }
+    result
+}
+
+async fn present_revision(front: &AppState, asked: &HttpRequest) -> Result<Option<u64>, Problem> {
+    let projection = Projection::parse(&Value::from(ID)).map_err(StoreError::from)?;
+    let question = StoreQuery::Get { collection: asked.param("collection"), ids: vec![asked.param("id")], projection };
+    match front.ask(question, Consistency::Linearizable, asked).await.map(|got| got.value) {
+        Ok(QueryAnswer::Documents(mut found)) => Ok(found.pop().flatten().map(|found| found.revision)),
+        Ok(_) => Err(strange()),
+        // The write reports a missing collection, or repeats its stored outcome.
+        Err(problem) if problem.status == 404 => Ok(None),
+        Err(problem) => Err(problem),
+    }
 }

@@ -268,6 +268,33 @@ fn a_body_has_a_bound_whether_it_is_declared_or_not() {
     assert_eq!(raw(to, &chunks).0, 413);
 }
 
+/// A refusal once closed the connection without saying so if the body came later than the head.
+#[test]
+fn after_a_refusal_the_connection_stays_usable_or_the_response_says_that_it_ends() {
+    let server = serve(HttpOptions::default());
+    let head = |path: &str, more: &str| format!("POST {path} HTTP/1.1\r\nhost: 127.0.0.1\r\n{more}\r\n\r\n");
+    let exchange = |first: &str, second: &str| {
+        let mut stream = TcpStream::connect(server.local_addr()).expect("listens");
+        stream.write_all(first.as_bytes()).expect("is sent");
+        // A whole request on another connection, so that the server has seen the head alone.
+        assert_eq!(ask(server.local_addr(), "GET", "/v1/status", "").0, 200);
+        stream.write_all(second.as_bytes()).expect("is sent");
+        let mut answers = Vec::new();
+        let _ = stream.read_to_end(&mut answers); // or reset
+        String::from_utf8_lossy(&answers).into_owned()
+    };
+    for path in ["/v1/nothing", "/v1/status", "/v1/batch?unknown=1"] {
+        let next = "{}GET /v1/status HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n\r\n";
+        let answers = exchange(&head(path, "content-length: 2"), next);
+        // A very slow machine may miss the time for the body.
+        assert!(answers.contains("HTTP/1.1 200") || answers.contains("connection: close"), "{answers}");
+    }
+    for rest in ["content-length: 1000000", "content-length: 2\r\nexpect: 100-continue", "content-length: 2"] {
+        let answer = exchange(&head("/v1/nothing", rest), "");
+        assert!(answer.starts_with("HTTP/1.1 404") && answer.contains("connection: close"), "{answer}");
+    }
+}
+
 #[test]
 fn who_is_slow_is_closed() {
     let server = limited(|limits| {

@@ -25,6 +25,7 @@ use super::watch_events::{append_change, append_event, change_events, event};
 use super::{replies, watch_token, worker};
 use crate::http::server::auth::AccessError;
 use crate::http::server::budget::Reservation;
+use crate::http::server::exchange::UNBUFFERED;
 use crate::protocol::replicated_log::Consistency;
 use crate::service::documents::query::Filter;
 use crate::service::documents::{
@@ -122,7 +123,7 @@ async fn begin(front: Arc<AppState>, asked: HttpRequest, collection: Option<Stri
         Err(problem) if is_event_source && problem.status == 503 => event("problem", None, &json!(problem)).into(),
         opened => opened?,
     };
-    Ok(([(header::CONTENT_TYPE, EVENT_STREAM), (header::CACHE_CONTROL, "no-store")], body).into_response())
+    Ok(([(header::CONTENT_TYPE, EVENT_STREAM), (header::CACHE_CONTROL, "no-store")], UNBUFFERED, body).into_response())
 }
 
 async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<String>) -> Result<Body, Problem> {

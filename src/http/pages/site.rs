@@ -6,9 +6,10 @@ use super::gate::Gate;
 use super::live::Streams;
 use super::page::{FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView};
 use crate::http::server::auth::{self, BearerToken};
-use crate::http::server::exchange;
+use crate::http::server::exchange::{self, UNBUFFERED};
 use crate::http::server::limits::HttpLimits;
 use crate::http::server::listener::{self, Client, Front, PortRules};
+use crate::http::server::origins::WebOrigin;
 use crate::http::server::socket::Socket;
 use crate::http::server::thread::ServerThread;
 use crate::tls::ServerCertificate;
@@ -50,10 +51,16 @@ pub struct Site {
 
 impl Site {
     /// Protects `page` with `token`. Requests may name an IP address, `localhost`, or one of `hosts`.
-    pub fn new(page: Arc<dyn Page>, token: BearerToken, hosts: Vec<String>) -> Arc<Self> {
+    /// Login addresses begin with `public_url`, if there is one.
+    pub fn new(
+        page: Arc<dyn Page>,
+        token: BearerToken,
+        hosts: Vec<String>,
+        public_url: Option<WebOrigin>,
+    ) -> Arc<Self> {
         Arc::new(Site {
             page,
-            gate: Gate::new(token, hosts),
+            gate: Gate::new(token, hosts, public_url),
             streams: Streams::default(),
             workers: Arc::new(Semaphore::new(WORKERS_MAX)),
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
@@ -70,7 +77,7 @@ impl Site {
 
     fn login_url_at(&self, host: &str, is_https: bool) -> io::Result<String> {
         let scheme = if is_https { "https" } else { "http" };
-        Ok(format!("{scheme}://{host}/login?code={}", self.gate.new_code(now())?))
+        self.gate.new_login(&format!("{scheme}://{host}"), now())
     }
 
     /// Returns whether the path belongs to the page, on a port that also has the REST API.
@@ -93,20 +100,27 @@ impl Site {
     async fn route(&self, client: &Client, request: Request) -> Response {
         let (head, body) = request.into_parts();
         let (headers, path, is_post) = (head.headers, head.uri.path(), head.method == Method::POST);
-        if let Err(reason) = self.gate.check_source(&headers, is_post) {
+        if let Err(reason) = self.gate.check_source(&headers, is_post, client.is_tls) {
             return self.text(403, reason);
         }
-        if !is_post && head.method != Method::GET {
-            return ([(header::ALLOW, "GET, POST")], self.text(405, "Pages take only GET and POST.")).into_response();
+        // The server drops the body of a response to HEAD. A link checker must not use up a login.
+        let is_head = head.method == Method::HEAD && path != "/login";
+        if !is_post && !is_head && head.method != Method::GET {
+            let allowed = if path == "/login" { "GET, POST" } else { "GET, HEAD, POST" };
+            let refusal = self.text(405, &format!("This address takes only {allowed}."));
+            return ([(header::ALLOW, allowed)], refusal).into_response();
         }
         if let Some(asset) = path.strip_prefix("/assets/").and_then(|name| frame::asset(&*self.page, name)) {
             return self.response(asset);
         }
         let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
+        let is_https = client.is_tls || forwarded(&headers, "x-forwarded-proto") == Some("https");
         match (is_post, path) {
-            (false, "/login") => self.log_in(query.get("code").unwrap_or_default(), &headers),
-            (true, "/login") => self.new_login(&headers, client.is_tls),
-            _ if !self.gate.has_token(&headers) && !self.gate.has_cookie(&headers, now()) => self.refuse(&headers),
+            (false, "/login") => self.log_in(query.get("code").unwrap_or_default(), &headers, is_https),
+            (true, "/login") => self.new_login(&headers, is_https),
+            _ if !self.gate.has_token(&headers) && !self.gate.has_cookie(&headers, now()) => {
+                self.refuse(&headers, is_https)
+            }
             (false, "/events") => self.stream(client),
             _ => {
                 let request = PageRequest { is_post, path: path.into(), query, headers, body: Bytes::new() };
@@ -115,32 +129,33 @@ impl Site {
         }
     }
 
-    fn log_in(&self, code: &str, headers: &HeaderMap) -> Response {
+    fn log_in(&self, code: &str, headers: &HeaderMap, is_https: bool) -> Response {
         // The redirect removes the code from the address bar.
         let to_page = self.response(PageReply::SeeOther("/".into()));
-        match self.gate.log_in(code, headers, now()) {
+        match self.gate.log_in(code, headers, is_https, now()) {
             Some(cookie) => ([(header::SET_COOKIE, cookie)], to_page).into_response(),
             // The same browser opens the used address again.
             None if self.gate.has_cookie(headers, now()) => to_page,
-            None => self.refuse(headers),
+            None => self.refuse(headers, is_https),
         }
     }
 
     /// Needs the token itself. Otherwise a stolen cookie could renew itself for ever.
-    fn new_login(&self, headers: &HeaderMap, is_tls: bool) -> Response {
+    fn new_login(&self, headers: &HeaderMap, is_https: bool) -> Response {
         if !self.gate.has_token(headers) {
-            return self.refuse(headers);
+            return self.refuse(headers, is_https);
         }
-        match self.login_url_at(auth::host(headers), is_tls) {
+        match self.login_url_at(public_host(headers), is_https) {
             Ok(url) => self.text(200, &url),
             Err(error) => self.text(500, &error.to_string()),
         }
     }
 
-    fn refuse(&self, headers: &HeaderMap) -> Response {
+    fn refuse(&self, headers: &HeaderMap, is_https: bool) -> Response {
+        let own_address = format!("{}{}", if is_https { "https://" } else { "" }, public_host(headers));
         let is_browser = headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/html"));
         let reply = match is_browser {
-            true => document(&*self.page, 401, &frame::login_needed(auth::host(headers)), Scripts::None),
+            true => document(&*self.page, 401, &frame::login_needed(&own_address), Scripts::None),
             false => PageReply::text(401, "The token is missing or wrong. Nothing was done."),
         };
         ([(header::WWW_AUTHENTICATE, "Bearer")], self.response(reply)).into_response()
@@ -152,7 +167,8 @@ impl Site {
         };
         // Streams have their own limit, so watchers never take the places of other clients.
         client.connection.release_place();
-        ([(header::CONTENT_TYPE, "text/event-stream"), (header::CONNECTION, "close")], events).into_response()
+        ([(header::CONTENT_TYPE, "text/event-stream"), (header::CONNECTION, "close")], UNBUFFERED, events)
+            .into_response()
     }
 
     /// Reads the body, and calls the page on a worker thread.
@@ -212,6 +228,17 @@ impl std::fmt::Debug for Site {
 fn document(page: &dyn Page, status: u16, view: &PageView, scripts: Scripts) -> PageReply {
     let markup = frame::document(page, view, scripts).as_str().to_owned();
     PageReply::Content(status, "text/html; charset=utf-8", markup.into())
+}
+
+/// Returns what the proxy next to the client says about the request. Any client can send these headers, so they must
+/// never grant access.
+fn forwarded<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+    headers.get(name)?.to_str().ok()?.split(',').next().map(str::trim)
+}
+
+/// Returns the host and the port that the client has asked for.
+fn public_host(headers: &HeaderMap) -> &str {
+    forwarded(headers, "x-forwarded-host").unwrap_or(auth::host(headers))
 }
 
 fn now() -> u64 {

@@ -14,6 +14,7 @@ use thiserror::Error;
 /// Shortest token, in bytes.
 const TOKEN_BYTES_MIN: usize = 16;
 const TOKEN_BYTES_MAX: usize = 512;
+const BEARER: &[u8] = b"Bearer ";
 /// The header in which a browser says which site a request comes from.
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
@@ -151,8 +152,10 @@ impl AccessError {
 pub(crate) fn admit(token: Option<&BearerToken>, headers: &HeaderMap) -> Result<(), AccessError> {
     let Some(token) = token else { return from_this_machine(headers) };
     let given = headers.get(header::AUTHORIZATION).map(|value| value.as_bytes());
-    match given.and_then(|value| value.strip_prefix(b"Bearer ").or_else(|| value.strip_prefix(b"bearer "))) {
-        Some(given) if token.is(given) => Ok(()),
+    // The scheme may have any case, and several spaces may follow (RFC 9110, section 11).
+    let parts = given.and_then(|value| value.split_at_checked(BEARER.len()));
+    match parts.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(BEARER)) {
+        Some((_, given)) if token.is(given.trim_ascii_start()) => Ok(()),
         given => Err(if given.is_some() { AccessError::WrongToken } else { AccessError::NoToken }),
     }
 }
@@ -185,6 +188,12 @@ pub(crate) fn is_from_other_site(headers: &HeaderMap) -> bool {
     headers.get(SEC_FETCH_SITE).is_some_and(|site| site != "none" && site != "same-origin")
 }
 
+/// Returns whether a browser reports that a page of the requested origin has caused the request. Pages cannot set the
+/// header. Browsers send it only with TLS and on loopback.
+pub(crate) fn is_from_same_origin(headers: &HeaderMap) -> bool {
+    headers.get(SEC_FETCH_SITE).is_some_and(|site| site == "same-origin")
+}
+
 /// Returns the header `Host`, or an empty text.
 pub(crate) fn host(headers: &HeaderMap) -> &str {
     headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
@@ -192,7 +201,11 @@ pub(crate) fn host(headers: &HeaderMap) -> &str {
 
 /// Returns the header `Host` without port and brackets.
 pub(crate) fn host_name(headers: &HeaderMap) -> &str {
-    let host = host(headers);
+    without_port(host(headers))
+}
+
+/// Returns `host:port` without port and brackets.
+pub(crate) fn without_port(host: &str) -> &str {
     match host.strip_prefix('[') {
         Some(rest) => rest.split(']').next().unwrap_or_default(),
         None => host.rsplit_once(':').map_or(host, |(name, _)| name),
@@ -233,7 +246,7 @@ mod tests {
     fn with_a_token_it_alone_counts() {
         let token = BearerToken::new("0123456789abcdef").expect("one");
         let may = |value| admit(Some(&token), &headers(&[(header::AUTHORIZATION, value)])).is_ok();
-        assert!(may("Bearer 0123456789abcdef"));
+        assert!(may("Bearer 0123456789abcdef") && may("BEARER  0123456789abcdef"));
         for wrong in ["Bearer 0123456789abcdeg", "Bearer 0123456789abcde", "0123456789abcdef", "Basic 0123456789abcdef"]
         {
             assert!(!may(wrong), "{wrong}");

@@ -2,8 +2,8 @@
 
 use super::limits::HttpLimits;
 use super::listener::Client;
+use super::unread::UnreadBody;
 use super::write_timeout::WriteTimeout;
-use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use hyper::body::Incoming;
@@ -15,6 +15,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// Longest head of a request, in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
+/// The header that makes nginx pass each event of a stream on at once. By default, nginx fills a buffer first.
+pub(crate) const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
 
 /// When a connection ends.
 #[derive(Clone, Copy)]
@@ -41,8 +43,13 @@ pub(crate) async fn serve<F: Future<Output = Response> + Send>(
     answer: impl Fn(Request) -> F + Send,
 ) -> io::Result<()> {
     let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-        let response = answer(request.map(Body::new));
-        async move { Ok::<_, Infallible>(response.await) }
+        let (request, unread) = UnreadBody::track(request);
+        let response = answer(request);
+        async move {
+            let mut response = response.await;
+            unread.settle(&mut response).await;
+            Ok::<_, Infallible>(response)
+        }
     });
     let mut http = hyper::server::conn::http1::Builder::new();
     http.timer(TokioTimer::new())

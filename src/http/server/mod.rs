@@ -5,7 +5,7 @@
 //! | `thread` | the thread that runs all connections of one port |
 //! | `listener` | the connection loop, which hands each connection to a [`Front`](listener::Front) |
 //! | `handshake` | TLS on a new connection; the reply to a client without TLS |
-//! | `exchange` | HTTP/1.1 on one connection |
+//! | `exchange` `unread` | HTTP/1.1 on one connection; keeps the connection usable after a refused request |
 //! | `socket` `write_timeout` | a client's connection; closes it if the client stops reading |
 //! | `limits` `connections` `rate` `budget` | limits for connections, requests and memory |
 //! | `auth` `origins` | tokens, and the checks against foreign web pages |
@@ -20,10 +20,10 @@ pub(crate) mod exchange;
 pub(crate) mod handshake;
 pub(crate) mod limits;
 pub(crate) mod listener;
-#[cfg(feature = "http")]
 pub(crate) mod origins;
 #[cfg(feature = "http")]
 pub(crate) mod rate;
 pub(crate) mod socket;
 pub(crate) mod thread;
+mod unread;
 mod write_timeout;

@@ -28,6 +28,22 @@ impl FromStr for WebOrigin {
     }
 }
 
+impl WebOrigin {
+    /// Reads the address under which browsers reach a server, and writes it as browsers write an origin.
+    pub(crate) fn of_public_url(url: &str) -> Result<Self, String> {
+        let origin = url.strip_suffix('/').unwrap_or(url).to_ascii_lowercase();
+        let default_port = if origin.starts_with("https:") { ":443" } else { ":80" };
+        let parsed = origin.strip_suffix(default_port).unwrap_or(&origin).parse();
+        parsed.map_err(|_| {
+            format!("'{url}' is not a public address: write https://HOST or https://HOST:PORT, without a path")
+        })
+    }
+
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
 /// The origins whose pages may use a server. Default: none.
 #[derive(Clone, Debug, Default)]
 pub struct AllowedOrigins {

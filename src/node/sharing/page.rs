@@ -5,6 +5,7 @@ use super::options::PeerOptions;
 use super::peer::Peer;
 use crate::http::pages::pictures::{PeerBackend, PicturesPage};
 use crate::http::pages::{PageServer, Site, TOKEN_FILE, page_token};
+use crate::http::server::origins::WebOrigin;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::peer::{Catalog, OpenPicture, PeerOperation, PeerStatus};
@@ -21,6 +22,8 @@ pub(super) fn serve(peer: &Peer, options: &PeerOptions) -> Result<(), SharingErr
         (None, None) => None,
         _ => return Err(SharingError::Invalid("TLS needs both 'tls_cert' and 'tls_key'".into())),
     };
+    let public_url = options.public_url.as_deref().map(WebOrigin::of_public_url);
+    let public_url = public_url.transpose().map_err(SharingError::Invalid)?;
     let listener = TcpListener::bind(address)
         .map_err(|error| local(format!("cannot serve the page on {address}: {error}; choose another address")))?;
     if certificate.is_none() && !listener.local_addr().map_err(local)?.ip().is_loopback() {
@@ -29,7 +32,7 @@ pub(super) fn serve(peer: &Peer, options: &PeerOptions) -> Result<(), SharingErr
     let token = page_token(Some(&options.profile.join(TOKEN_FILE))).map_err(local)?;
     let folder = options.folder.as_ref().map(|folder| folder.display().to_string());
     let page = PicturesPage::start(Arc::new(peer.clone()), folder).map_err(local)?;
-    let site = Site::new(Arc::new(page), token, Vec::new());
+    let site = Site::new(Arc::new(page), token, Vec::new(), public_url);
     *peer.page() = Some(PageServer::start(listener, site, certificate).map_err(local)?);
     Ok(())
 }

@@ -102,6 +102,7 @@ fn a_browser_logs_in_and_gets_live_changes() {
     tab.call("Security.setIgnoreCertificateErrors", json!({ "ignore": true }));
     tab.goto(&store.page_login().unwrap());
     assert_eq!(tab.eval("location.protocol"), "https:");
+    assert_eq!(tab.call("Network.getCookies", json!({}))["cookies"][0]["secure"], true);
     scene.client(&[https(&store)]).create_collection("harbours").unwrap();
     tab.wait_for_text("main", "harbours");
 }

@@ -3,6 +3,7 @@
 mod certificates;
 mod clients;
 mod connections;
+mod nginx;
 
 use crate::cli_docs::Directory;
 use nodewright::documents::{HttpClient, TrustedRoots};
