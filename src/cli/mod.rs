@@ -87,6 +87,7 @@ Examples:
 Exit status: 0 ok, 1 a verdict failed or a node is unhealthy, 2 wrong usage or configuration";
 
 #[derive(Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one value of this type")]
 enum CliCommand {
     Mesh(mesh::Args),
     Node(node::Args),

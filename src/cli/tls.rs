@@ -2,6 +2,7 @@
 //! refuses them with the reason.
 
 use super::CliError;
+use crate::node::Config;
 use crate::tls::{ServerCertificate, TrustedRoots};
 use std::path::PathBuf;
 
@@ -9,7 +10,7 @@ const IS_ABSENT: bool = cfg!(not(feature = "tls"));
 
 #[derive(clap::Args, Clone, Debug, Default)]
 pub(super) struct ServerTlsArgs {
-    /// PEM file with a certificate chain: HTTP clients and browsers then need TLS. Read again when it changes
+    /// PEM file with a certificate chain: the port for HTTP then accepts only TLS. Read again when it changes
     #[arg(long, value_name = "FILE", requires = "tls_key", hide = IS_ABSENT)]
     pub(super) tls_cert: Option<PathBuf>,
     /// PEM file with the private key of --tls-cert
@@ -18,6 +19,12 @@ pub(super) struct ServerTlsArgs {
 }
 
 impl ServerTlsArgs {
+    /// Sets the keys of the table `[tls]`.
+    pub(super) fn apply(&self, config: &mut Config) {
+        config.flag("--tls-cert", "tls.cert", self.tls_cert.as_ref().map(|path| path.display()));
+        config.flag("--tls-key", "tls.key", self.tls_key.as_ref().map(|path| path.display()));
+    }
+
     /// Reads the files, if the options name them.
     pub(super) fn certificate(&self) -> Result<Option<ServerCertificate>, CliError> {
         let (Some(cert), Some(key)) = (&self.tls_cert, &self.tls_key) else { return Ok(None) };

@@ -39,6 +39,7 @@ pub(super) struct Args {
 }
 
 #[derive(clap::Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one value of this type")]
 enum CloudCommand {
     Up(UpArgs),
     Serve(ServeArgs),

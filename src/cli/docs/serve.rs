@@ -54,7 +54,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     args.server.serve_documents(&mut config);
     Server::of_service(config)?.serve(args.server.supervised, args.json, terminal, |running| {
         let http = running.http_addr().map(|address| address.to_string()).unwrap_or_default();
-        let line = format!("answers at http://{http} and listens for peers at {}", listens(running));
+        let line =
+            format!("answers at {}://{http} and listens for peers at {}", running.web_scheme(), listens(running));
         ReadyMessage { facts: json!({ "http": http }), line }
     })
 }

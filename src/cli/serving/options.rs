@@ -1,6 +1,8 @@
 //! The options that all serving commands share. Each option sets a key of the node's configuration.
 
 use crate::cli::CliError;
+#[cfg(feature = "pages")]
+use crate::cli::tls::ServerTlsArgs;
 use crate::cli::values::duration;
 use crate::node::Config;
 use std::path::PathBuf;
@@ -72,6 +74,13 @@ pub(in crate::cli) struct ServerArgs {
     #[cfg(feature = "pages")]
     #[arg(long, value_name = "FILE")]
     http_token_file: Option<String>,
+    /// Address under which browsers reach the page, such as `https://alpha.example` behind a proxy
+    #[cfg(feature = "pages")]
+    #[arg(long, value_name = "URL")]
+    public_url: Option<String>,
+    #[cfg(feature = "pages")]
+    #[command(flatten)]
+    tls: ServerTlsArgs,
     /// Interval between heartbeats; default: 200ms, in a ring 500ms
     #[arg(long, value_name = "TIME", value_parser = duration)]
     heartbeat: Option<Duration>,
@@ -123,12 +132,16 @@ impl ServerArgs {
             ("--http", "pages.listen", &self.http),
             #[cfg(feature = "pages")]
             ("--http-token-file", "pages.token_file", &self.http_token_file),
+            #[cfg(feature = "pages")]
+            ("--public-url", "pages.public_url", &self.public_url),
             ("--heartbeat", "heartbeat", &time(self.heartbeat)),
             ("--exclude-after", "exclude_after", &time(self.exclude_after)),
             ("--trace", "trace", &self.trace),
         ] {
             config.flag(flag, key, text.as_ref());
         }
+        #[cfg(feature = "pages")]
+        self.tls.apply(&mut config);
         config
     }
 

@@ -2,6 +2,7 @@
 
 mod certificates;
 mod clients;
+mod commands;
 mod connections;
 mod nginx;
 
