@@ -16,6 +16,8 @@ mod serving;
 #[cfg_attr(not(feature = "cloud"), allow(dead_code, unused_imports, reason = "each command needs some of the calls"))]
 pub mod supervise;
 pub mod terminal;
+#[cfg(any(feature = "pages", feature = "ring"))]
+mod tls;
 #[cfg(any(feature = "ring", feature = "stego_service"))]
 mod token;
 pub mod traces;
@@ -85,6 +87,7 @@ Examples:
 Exit status: 0 ok, 1 a verdict failed or a node is unhealthy, 2 wrong usage or configuration";
 
 #[derive(Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one value of this type")]
 enum CliCommand {
     Mesh(mesh::Args),
     Node(node::Args),
