@@ -5,13 +5,13 @@
 //! other callbacks, and slows down senders through flow control. Heartbeats are not delayed.
 
 use super::callback_timer::CallbackTimer;
-pub use super::callbacks::NAME;
 use super::callbacks::{CallbackOutcome, Callbacks};
 use super::closure_slot::{BorrowedClosures, ClosureSlot};
 use super::message::{MessageBatch, MessageType};
 use super::message_body::BodyType;
 use super::online::Online;
 use super::peer_directory::PeerDirectory;
+pub use super::send_path::NAME;
 use super::send_window::{SendWindows, as_callback};
 use super::sender::{NodeSender, Outgoing, Recipient};
 use crate::component::{
@@ -48,8 +48,8 @@ impl Event for SlowCallback {
 
 /// State that the component shares with the node's handle.
 pub(super) struct NodeState {
-    pub(super) windows: SendWindows,
-    pub(super) peer_directory: PeerDirectory,
+    pub(super) windows: Arc<SendWindows>,
+    pub(super) peer_directory: Arc<PeerDirectory>,
     pub(super) busy: CallbackTimer,
     /// Number of messages that this incarnation has delivered. Readers must not wait for a slow callback.
     pub(super) delivered: Arc<AtomicU64>,

@@ -22,11 +22,11 @@ pub(super) fn over(node: &Arc<StartedNode>) -> Result<(), String> {
         shared.sender.stopped();
         (shared.drop_closures)();
     };
-    let sender = node.shared.sender.clone();
     let spawned = std::thread::Builder::new().name(format!("nw-{}-watch", node.name)).spawn(watching);
     spawned.map(drop).map_err(|error| {
         node.handle.stop();
-        sender.stopped();
+        node.shared.sender.stopped();
+        (node.shared.drop_closures)();
         format!("no thread could be started: {error}")
     })
 }

@@ -3,15 +3,13 @@
 use super::message::{Message, MessageBatch, MessageType, TypedMessage};
 use super::message_body::{BodyType, MessageBody};
 use super::online::Online;
+use super::send_path::NAME;
 use crate::component::{Manifest, RestartPolicy, RunMode};
 use crate::envelope::Envelope;
 use crate::event::{AnyEvent, Event, EventType};
 use crate::protocol::delivery::Delivery;
 use crate::protocol::failure_detector::Suspicion;
 use std::sync::Arc;
-
-/// The name of the component that runs the callbacks.
-pub const NAME: &str = "app";
 
 type OnMessage = Box<dyn FnMut(Message) + Send>;
 /// Fails if the body cannot be decoded.

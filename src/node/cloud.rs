@@ -66,8 +66,9 @@ impl Node {
     pub fn has_cloud(&mut self, settings: impl Into<Cloud>) -> &mut Self {
         let Cloud { dir, token_file } = settings.into();
         for (name, serve) in SERVICES {
-            let sender = self.sender();
-            let handler = move |request: &Request| serve(&sender.running().map_err(refused)?, request);
+            let node = self.later.clone();
+            let handler =
+                move |request: &Request| serve(node.get().ok_or_else(|| refused("the node is starting"))?, request);
             if self.handlers.on_built_in_service(name, handler).is_err() {
                 self.bad(".has_cloud(..)", format!("the service '{name}' exists already"), "rename your own service");
             }

@@ -6,7 +6,6 @@ use super::callback_timer::CallbackTimer;
 use super::callbacks::Callbacks;
 use super::closure_slot::ClosureSlot;
 use super::part::{Assembly, Driver};
-use super::peer_directory::PeerDirectory;
 use super::send_window::SendWindows;
 use super::services::{Handlers, Services};
 use super::stats::StatsCollector;
@@ -89,8 +88,8 @@ impl Node {
         let shelf = ClosureSlot::new(callbacks);
         let closures = (shelf.clone(), handlers.clone());
         let shared = Arc::new(NodeState {
-            windows: SendWindows::new(self.limits.window_bytes),
-            peer_directory: PeerDirectory::default(),
+            windows: Arc::new(SendWindows::new(self.limits.window_bytes)),
+            peer_directory: Arc::default(),
             busy: CallbackTimer::default(),
             delivered: Arc::default(),
             leader: LeaderView::default(),

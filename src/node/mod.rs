@@ -28,6 +28,7 @@
 //! the progress of a sent message.
 
 mod ask;
+mod body;
 mod builder;
 pub mod callback_host;
 mod callback_timer;
@@ -80,6 +81,7 @@ mod receipt;
 #[cfg(feature = "ring")]
 mod ring;
 mod running;
+mod send_path;
 mod send_route;
 mod send_window;
 mod sender;
@@ -98,6 +100,7 @@ mod web_servers;
 pub use crate::component::Peer;
 pub use crate::transport::Security;
 pub use ask::Ask;
+pub use body::Body;
 #[cfg(feature = "http")]
 pub use builder::Http;
 #[cfg(feature = "pages")]
@@ -127,7 +130,7 @@ pub use machine_check::{MachineCheck, check as check_machine};
 pub use machines::MachineHandle;
 #[cfg(feature = "replicated_log")]
 pub use map::MapHandle;
-pub use message::{Body, Message, MessageType, TypedMessage};
+pub use message::{Message, MessageType, TypedMessage};
 pub use message_body::MessageBody;
 pub use online::Online;
 pub use outgoing_request::{NodeRef, RequestFuture};

@@ -1,10 +1,10 @@
 //! Fast sending from one thread: messages are batched before any shared state is accessed.
 
+use super::body::Body;
 use super::error::SendError;
-use super::message::Body;
 use super::message_body::{MessageBody, encode};
 use super::receipt::Receipt;
-use super::running::StartedNode;
+use super::send_path::SendPath;
 use super::send_route::{SendRoute, append};
 use super::send_window::WaitPolicy;
 use crate::codec::BatchBuilder;
@@ -19,14 +19,14 @@ const BATCH_BYTES: usize = 64 << 10;
 /// Messages are buffered until they reach 64 KiB, [`Publisher::flush`] is called, or the publisher is dropped.
 /// There is no flush timer. Use one publisher per thread.
 pub struct Publisher {
-    node: Arc<StartedNode>,
+    path: Arc<SendPath>,
     route: SendRoute,
     builder: BatchBuilder,
 }
 
 impl Publisher {
-    pub(super) fn new(node: Arc<StartedNode>, route: SendRoute) -> Self {
-        Publisher { node, route, builder: BatchBuilder::default() }
+    pub(super) fn new(path: Arc<SendPath>, route: SendRoute) -> Self {
+        Publisher { path, route, builder: BatchBuilder::default() }
     }
 
     /// Appends a message. If the batch is then full, sends the batch, and blocks while the send window is full.
@@ -70,8 +70,8 @@ impl Publisher {
     /// The batch was not sent and is discarded.
     pub fn flush(&mut self) -> Result<Option<Receipt>, SendError> {
         let Some(batch) = self.builder.take() else { return Ok(None) };
-        let ticket = self.node.submit(self.route.via, self.route.target, batch, WaitPolicy::Forever)?;
-        Ok(Some(Receipt::new(self.node.clone(), ticket)))
+        let ticket = self.path.submit(self.route, batch, WaitPolicy::Forever)?;
+        Ok(Some(Receipt::new(self.path.clone(), ticket)))
     }
 }
 

@@ -1,11 +1,10 @@
 //! Receipts: the progress of sent messages.
 
-use super::callback_host;
-use super::running::StartedNode;
+use super::send_path::SendPath;
 use super::send_window::{DeliveryStage, WindowTicket};
-use crate::component::{RequestNumber, RequestState};
+use crate::component::RequestState;
 use crate::error::CallError;
-use crate::id::{Kind, MessageId};
+use crate::id::MessageId;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -39,8 +38,8 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    pub(super) fn new(node: Arc<StartedNode>, ticket: WindowTicket) -> Self {
-        Receipt { delivered: ReceiptFuture { node, ticket, wanted: DeliveryStage::Delivered, wait: None } }
+    pub(super) fn new(path: Arc<SendPath>, ticket: WindowTicket) -> Self {
+        Receipt { delivered: ReceiptFuture { path, ticket, wanted: DeliveryStage::Delivered, wait: None } }
     }
 
     /// Blocks until the delivery's guarantee is met, at most for `timeout`. In a callback the call does not block: it
@@ -65,8 +64,8 @@ impl Receipt {
     }
 
     fn wait_for(&self, wanted: DeliveryStage, timeout: Duration) -> Result<DeliveryStage, CallError> {
-        let ReceiptFuture { node, ticket, .. } = &self.delivered;
-        match node.shared.windows.wait(*ticket, wanted, timeout) {
+        let ReceiptFuture { path, ticket, .. } = &self.delivered;
+        match path.windows().wait(*ticket, wanted, timeout) {
             Err(CallError::TimedOut(after)) if !timeout.is_zero() => {
                 Err(CallError::Waiting { after, reason: self.explain() })
             }
@@ -101,10 +100,10 @@ impl Receipt {
     /// # }
     /// ```
     pub fn explain(&self) -> String {
-        let ReceiptFuture { node, ticket, .. } = &self.delivered;
-        let mut reasons = node.lacks_delivery(ticket.via);
+        let ReceiptFuture { path, ticket, .. } = &self.delivered;
+        let mut reasons = path.lacks_delivery(ticket.via);
         reasons.extend(self.state().map(|state| state.waits_for));
-        match node.shared.windows.wait(*ticket, DeliveryStage::Delivered, Duration::ZERO) {
+        match path.windows().wait(*ticket, DeliveryStage::Delivered, Duration::ZERO) {
             Ok(DeliveryStage::Stable) => "all live nodes have the message".into(),
             Err(error) if !matches!(error, CallError::TimedOut(_)) => error.to_string(),
             _ if reasons.is_empty() => "the delivery component does not answer: it is busy".into(),
@@ -113,10 +112,8 @@ impl Receipt {
     }
 
     fn state(&self) -> Option<RequestState> {
-        let ReceiptFuture { node, ticket, .. } = &self.delivered;
-        let request =
-            RequestNumber { channel: Kind::of(callback_host::NAME), target: ticket.target, number: ticket.number };
-        node.handle.explain_request(ticket.via, request, EXPLAIN_TIMEOUT)
+        let ReceiptFuture { path, ticket, .. } = &self.delivered;
+        path.state(*ticket, EXPLAIN_TIMEOUT)
     }
 }
 
@@ -136,7 +133,7 @@ impl std::fmt::Debug for Receipt {
 
 /// Ends when a message is delivered or stable: see [`Receipt`].
 pub struct ReceiptFuture {
-    node: Arc<StartedNode>,
+    path: Arc<SendPath>,
     ticket: WindowTicket,
     wanted: DeliveryStage,
     /// The key of this task among the window's waiters.
@@ -145,14 +142,14 @@ pub struct ReceiptFuture {
 
 impl Clone for ReceiptFuture {
     fn clone(&self) -> Self {
-        ReceiptFuture { node: self.node.clone(), ticket: self.ticket, wanted: self.wanted, wait: None }
+        ReceiptFuture { path: self.path.clone(), ticket: self.ticket, wanted: self.wanted, wait: None }
     }
 }
 
 impl Drop for ReceiptFuture {
     fn drop(&mut self) {
         if let Some(wait) = self.wait {
-            self.node.shared.windows.leave(self.ticket, self.wanted, wait);
+            self.path.windows().leave(self.ticket, self.wanted, wait);
         }
     }
 }
@@ -161,8 +158,8 @@ impl Future for ReceiptFuture {
     type Output = Result<DeliveryStage, CallError>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let ReceiptFuture { node, ticket, wanted, wait } = self.get_mut();
-        node.shared.windows.poll(*ticket, *wanted, cx.waker(), wait)
+        let ReceiptFuture { path, ticket, wanted, wait } = self.get_mut();
+        path.windows().poll(*ticket, *wanted, cx.waker(), wait)
     }
 }
 

@@ -8,12 +8,13 @@
 //! in the simulator  callback -> queue -> the component `app` takes the queue after each step
 //! ```
 
+use super::body::Body;
 use super::error::SendError;
-use super::message::Body;
 use super::message_body::{MessageBody, encode};
 use super::outgoing_request::NodeRef;
-use super::running::Running;
-use super::send_route::MESSAGE_BYTES_MAX;
+use super::send_path::SendPath;
+use super::send_route::{MESSAGE_BYTES_MAX, SendRoute, alone};
+use super::send_window::WaitPolicy;
 use crate::envelope::Content;
 use crate::id::NodeId;
 use crate::protocol::delivery::Delivery;
@@ -56,7 +57,7 @@ pub struct NodeSender {
 enum State {
     /// The node has no handle: it has not started yet, or it is simulated.
     Waiting(Vec<Outgoing>),
-    Started(Running),
+    Started(Arc<SendPath>),
     Stopped,
 }
 
@@ -81,6 +82,18 @@ pub(super) enum Recipient {
     Name(String),
 }
 
+impl Recipient {
+    /// Sends a message for a callback, which has no use for a receipt.
+    fn submit(&self, path: &SendPath, content: Content<'_>) -> Result<(), SendError> {
+        let route = match self {
+            Recipient::All(via) => SendRoute::to_all(*via),
+            Recipient::Id(node) => path.route_to((*node).into())?,
+            Recipient::Name(name) => path.route_to(name.as_str().into())?,
+        };
+        path.submit(route, alone(content, route.private)?, WaitPolicy::Forever).map(drop)
+    }
+}
+
 impl From<NodeRef<'_>> for Recipient {
     fn from(whom: NodeRef<'_>) -> Self {
         match whom {
@@ -91,7 +104,7 @@ impl From<NodeRef<'_>> for Recipient {
 }
 
 impl NodeSender {
-    /// Broadcasts to all members, as [`Running::broadcast`].
+    /// Broadcasts to all members, as [`Running::broadcast`](super::Running::broadcast).
     ///
     /// # Errors
     /// Nothing was sent.
@@ -99,7 +112,7 @@ impl NodeSender {
         self.send_content(Recipient::All(delivery), Content::Bytes(&body.into().0))
     }
 
-    /// Broadcasts a typed message, as [`Running::broadcast_typed`].
+    /// Broadcasts a typed message, as [`Running::broadcast_typed`](super::Running::broadcast_typed).
     ///
     /// # Errors
     /// Nothing was sent.
@@ -108,7 +121,7 @@ impl NodeSender {
         self.send_content(Recipient::All(delivery), Content::Typed(envelope, &body))
     }
 
-    /// Sends a private message to one node, as [`Running::send`].
+    /// Sends a private message to one node, as [`Running::send`](super::Running::send).
     ///
     /// # Errors
     /// Nothing was sent.
@@ -116,22 +129,13 @@ impl NodeSender {
         self.send_content(to.into().into(), Content::Bytes(&body.into().0))
     }
 
-    /// Sends a typed private message to one node, as [`Running::send_typed`].
+    /// Sends a typed private message to one node, as [`Running::send_typed`](super::Running::send_typed).
     ///
     /// # Errors
     /// Nothing was sent.
     pub fn send_typed<'w, T: MessageBody>(&self, to: impl Into<NodeRef<'w>>, value: &T) -> Result<(), SendError> {
         let (envelope, body) = encode(value)?;
         self.send_content(to.into().into(), Content::Typed(envelope, &body))
-    }
-
-    /// Returns the node's handle while the node runs on threads.
-    #[cfg(feature = "sharing")]
-    pub(super) fn running(&self) -> Result<Running, String> {
-        match &*self.state() {
-            State::Started(node) => Ok(node.clone()),
-            _ => Err("the node is starting or stopping".into()),
-        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -143,7 +147,7 @@ impl NodeSender {
         if body.len() > MESSAGE_BYTES_MAX {
             return Err(SendError::TooLarge { bytes: body.len(), most: MESSAGE_BYTES_MAX });
         }
-        let node = match &mut *self.state() {
+        let path = match &mut *self.state() {
             State::Waiting(waiting) if waiting.len() < WAITING_MAX => {
                 let mut message = Vec::new();
                 match to {
@@ -154,10 +158,10 @@ impl NodeSender {
                 return Ok(());
             }
             State::Waiting(_) => return Err(SendError::BetweenIncarnations),
-            State::Started(node) => node.clone(),
+            State::Started(path) => path.clone(),
             State::Stopped => return Err(SendError::Stopping),
         };
-        node.submit_for_callback(&to, content)
+        to.submit(&path, content)
     }
 
     /// Takes the waiting messages, to send them in the simulator.
@@ -168,22 +172,22 @@ impl NodeSender {
         }
     }
 
-    /// Sends the waiting messages through the node's handle, and all later ones.
-    pub(super) fn started(&self, node: Running) {
-        let before = std::mem::replace(&mut *self.state(), State::Started(node.clone()));
+    /// Sends the waiting messages through `path`, and all later ones.
+    pub(super) fn started(&self, path: Arc<SendPath>) {
+        let before = std::mem::replace(&mut *self.state(), State::Started(path.clone()));
         let State::Waiting(waiting) = before else { return };
         for Outgoing { to, message } in waiting {
-            let sent = Content::take(&message).map(|content| node.submit_for_callback(&to, content));
+            let sent = Content::take(&message).map(|content| to.submit(&path, content));
             if let Some(Err(error)) = sent {
                 log::warn!(target: "nodewright::node", "a callback's message to {to:?}: {error}");
             }
         }
     }
 
-    /// Refuses all later messages. Drops the node's handle, which holds this sender, to break the reference cycle.
+    /// Refuses all later messages. Drops the path, whose runtime holds this sender, to break the reference cycle.
     pub(super) fn stopped(&self) {
         let before = std::mem::replace(&mut *self.state(), State::Stopped);
-        drop(before); // after the lock: the handle may be the last one
+        drop(before); // after the lock: the path may be the last one
     }
 }
 

@@ -5,7 +5,8 @@ use super::check::{CheckedSettings, DirectoryAccess, MEMBERS};
 use super::compose::ComposedNode;
 use super::error::{StartError, refused};
 use super::part::Serve;
-use super::running::{Running, StartedNode};
+use super::running::{LaterRunning, Running, StartedNode};
+use super::send_path::SendPath;
 use super::{callback_host, callback_watchdog};
 use crate::component::WiringReport;
 use crate::id::{Incarnation, Kind, NodeId};
@@ -24,6 +25,7 @@ pub struct BoundNode {
     prepared: runtime::BoundRuntime,
     composed: ComposedNode,
     binding: super::handle::HandleBinding,
+    later: LaterRunning,
     name: String,
     /// Where clients reach the node's services, to be filled in.
     reached_at: std::sync::Arc<std::sync::OnceLock<String>>,
@@ -83,7 +85,15 @@ impl Node {
         });
         let prepared = runtime::BoundRuntime::new(composed.stack.clone(), options);
         let prepared = prepared.map_err(|why| refused(&self.name, why))?;
-        Ok(BoundNode { prepared, composed, binding: self.binding, name: self.name, reached_at, servers })
+        Ok(BoundNode {
+            prepared,
+            composed,
+            binding: self.binding,
+            later: self.later,
+            name: self.name,
+            reached_at,
+            servers,
+        })
     }
 }
 
@@ -124,8 +134,11 @@ impl BoundNode {
         let handle = handle.map_err(|why| refused(&self.name, why))?;
         stats.started(handle.clone());
         shared.windows.open_first(handle.incarnation());
+        let (windows, peers) = (shared.windows.clone(), shared.peer_directory.clone());
+        let path = Arc::new(SendPath::new(self.name.clone(), handle.clone(), &plan, windows, peers));
         let node = Arc::new(StartedNode {
             handle,
+            path,
             node_handle: self.binding.handle(),
             shared,
             plan,
@@ -135,7 +148,8 @@ impl BoundNode {
             #[cfg(feature = "pages")]
             serving: std::sync::Mutex::default(),
         });
-        node.shared.sender.started(Running { node: node.clone() });
+        let _ = self.later.set(Running { node: node.clone() }); // only once, because starting consumes the node
+        node.shared.sender.started(node.path.clone());
         callback_watchdog::over(&node).map_err(|why| refused(&node.name, why))?;
         if let Err(why) = self.servers.into_iter().try_for_each(|serve| serve(&Running { node: node.clone() })) {
             node.handle.stop();

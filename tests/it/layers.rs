@@ -419,8 +419,6 @@ const CIRCLES: &[(&str, &[&str])] = &[
             "watch",
         ],
     ),
-    // A message replies through its running node, and that node holds the state of the callbacks.
-    ("node", &["callback_host", "callbacks", "message", "running", "sender", "stats"]),
     (
         "protocol::delivery",
         &["broadcast", "ended_origins", "flow_control", "join", "observers", "requests", "voter_changes", "voters"],

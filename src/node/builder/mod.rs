@@ -27,6 +27,7 @@ use limits::Limits;
 use super::Parts;
 use super::callbacks::Callbacks;
 use super::handle::{HandleBinding, NodeHandle};
+use super::running::LaterRunning;
 use super::sender::NodeSender;
 use super::services::Handlers;
 use crate::component::{Manifest, RequestedComponent, WiringFault};
@@ -95,6 +96,7 @@ pub struct Node {
     pub(in crate::node) own: Vec<RequestedComponent>,
     pub(in crate::node) callbacks: Callbacks,
     pub(in crate::node) sender: NodeSender,
+    pub(in crate::node) later: LaterRunning,
     pub(in crate::node) binding: HandleBinding,
     pub(in crate::node) handlers: Handlers,
     pub(in crate::node) limits: Limits,
@@ -159,6 +161,7 @@ impl Node {
             own: Vec::new(),
             callbacks: Callbacks::default(),
             sender: NodeSender::default(),
+            later: LaterRunning::default(),
             binding: HandleBinding::default(),
             handlers: Handlers::default(),
             limits: Limits::default(),

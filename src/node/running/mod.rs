@@ -9,6 +9,7 @@ pub use events::{AsyncEvents, EventStream};
 
 use super::callback_host::NodeState;
 use super::handle::{NodeHandle, missing};
+use super::send_path::SendPath;
 use super::stats::StatsCollector;
 use crate::component::{ComponentName, Inspection, Peer, Plan, Target};
 use crate::error::CallError;
@@ -18,7 +19,7 @@ use crate::protocol::delivery::Delivery;
 use crate::runtime::{DeadLetter, ExitReason, Handle, NodeCounters};
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A handle to a running node. Clones refer to the same node. Dropping the handles does not stop the node:
 /// call [`Running::stop`].
@@ -49,6 +50,7 @@ pub(super) struct StartedNode {
     pub(in crate::node) handle: Handle,
     pub(in crate::node) node_handle: NodeHandle,
     pub(in crate::node) shared: Arc<NodeState>,
+    pub(in crate::node) path: Arc<SendPath>,
     pub(in crate::node) plan: Plan,
     pub(in crate::node) stats: StatsCollector,
     pub(in crate::node) clocks: Clocks,
@@ -56,6 +58,10 @@ pub(super) struct StartedNode {
     #[cfg(feature = "pages")]
     pub(in crate::node) serving: std::sync::Mutex<super::web_servers::WebServers>,
 }
+
+/// The running node, for built-in handlers that are created before the start. Only handlers keep a clone, and they are
+/// dropped when the node stops. So the node does not keep itself alive.
+pub(super) type LaterRunning = Arc<OnceLock<Running>>;
 
 impl Running {
     /// Refuses a call to a component that the node does not have, and names the builder call that adds it.

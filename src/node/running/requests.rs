@@ -1,12 +1,10 @@
 //! Calls to local components, and requests to the handlers and services of other nodes.
 
-use super::super::error::SendError;
 use super::super::message_body::MessageBody;
 use super::super::outgoing_request::{NodeRef, RequestFuture, typed_answer, typed_request};
 use super::Running;
 use crate::component::{Call, NetComponent};
 use crate::error::CallError;
-use crate::id::NodeId;
 use crate::protocol::request::{PatientRequest, service_name};
 use crate::runtime::Pending;
 use bytes::Bytes;
@@ -72,16 +70,5 @@ impl Running {
     ) -> Result<Bytes, CallError> {
         let (to, name) = (to.into().into(), service_name(service).into());
         self.call(PatientRequest { to, name, version: 1, params, body: Bytes::copy_from_slice(data) }, deadline)
-    }
-
-    pub(super) fn whom(&self, whom: NodeRef<'_>) -> Result<NodeId, SendError> {
-        match whom {
-            NodeRef::Id(id) => Ok(id),
-            NodeRef::Name(name) if name == self.node.name => Ok(self.incarnation().node),
-            NodeRef::Name(name) => self.node.shared.peer_directory.named(name).ok_or_else(|| {
-                let known: Vec<_> = self.peers().iter().map(|peer| peer.name.to_string()).collect();
-                SendError::UnknownNode(name.into(), known.join(", "))
-            }),
-        }
     }
 }

@@ -37,11 +37,11 @@ impl Node {
             Ok(entropy) => self.parts.sharing = DirectoryPart::new(settings, entropy, call),
             Err(error) => self.bad(call, error, "allow this process to call getrandom"),
         }
-        let sender = self.sender();
+        let node = self.later.clone();
         // A second call replaces the settings, and keeps the first handler.
         let _ = self.handlers.on_built_in_service(CREATE_CIRCLE, move |request| {
             let terms = postcard::from_bytes(&request.body).map_err(|error| (Effect::NotDone, error.to_string()))?;
-            let node = sender.running().map_err(|why| (Effect::NotDone, why))?;
+            let node = node.get().ok_or_else(|| (Effect::NotDone, "the node is starting".into()))?;
             let created = node.call(CreateCircle(terms), request.timeout);
             created.map(|created| encode(&created)).map_err(|error| (error.effect(), error.to_string()))
         });
