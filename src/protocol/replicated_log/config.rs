@@ -17,8 +17,8 @@ pub struct Config {
     pub machines: Machines,
     /// Size of a log segment in bytes. Default: 16 MiB. Larger segments are created and deleted less often.
     pub segment_bytes: u64,
-    /// Bytes of applied entries between two snapshots. Default: 32 MiB. Up to twice this amount
-    /// stays in memory for lagging followers. Followers that lag further receive a snapshot.
+    /// Bytes of applied entries between two snapshots, or half the last snapshot if that is more. Default: 32 MiB.
+    /// Up to twice this setting stays in memory for lagging followers. Followers that lag further receive a snapshot.
     pub snapshot_bytes: u64,
     /// Duration of an engine tick. Default: 25 ms. An election starts after 20 to 60 ticks
     /// without a leader. The leader sends a heartbeat every 4 ticks.

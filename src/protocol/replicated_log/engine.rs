@@ -254,6 +254,11 @@ impl Engine {
         self.raw.mut_store().compact(newest, index);
     }
 
+    /// Drops the oldest cached entries up to `applied`, as long as `bytes` stay.
+    pub(super) fn trim(&mut self, bytes: u64, applied: u64) {
+        self.raw.mut_store().trim(bytes, applied);
+    }
+
     /// The term of the entry at this index, if that is still held.
     pub(super) fn term_at(&self, index: u64) -> Option<u64> {
         raft::Storage::term(self.raw.store(), index).ok()

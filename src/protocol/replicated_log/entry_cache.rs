@@ -1,5 +1,6 @@
 //! The engine's storage. All entries are in memory, because the engine reads synchronously and the disk
-//! is asynchronous. Compaction after each snapshot limits the size.
+//! is asynchronous. Compaction after each snapshot limits the size. A large state has rare snapshots, so its cache is
+//! also trimmed between them.
 
 use super::snapshot::SnapshotMeta;
 use raft::eraftpb::{Entry, HardState, Snapshot};
@@ -16,7 +17,7 @@ pub(super) struct EntryCache {
     entries: VecDeque<Entry>,
     bytes: u64,
     newest: SnapshotMeta,
-    /// A replica needs a snapshot that has it among the members.
+    /// A replica needs a snapshot that has it among the members, and that the cached entries continue.
     wanted: Cell<bool>,
 }
 
@@ -57,15 +58,26 @@ impl EntryCache {
 
     /// Makes a durable local snapshot available for sending, and drops the entries up to `index`.
     pub(super) fn compact(&mut self, newest: SnapshotMeta, index: u64) {
-        if let Ok(term) = self.term(index) {
-            while self.base.0 < index {
-                let Some(gone) = self.entries.pop_front() else { break };
-                self.bytes -= size(&gone);
-                self.base.0 += 1;
-            }
-            self.base.1 = term;
+        if self.term(index).is_ok() {
+            while self.base.0 < index && self.drop_first() {}
         }
         self.newest = newest;
+        // If this snapshot does not serve either, the engine asks again.
+        self.wanted.set(false);
+    }
+
+    /// Drops the oldest entries up to `applied`, as long as `bytes` stay.
+    pub(super) fn trim(&mut self, bytes: u64, applied: u64) {
+        while self.base.0 < applied && self.entries.front().is_some_and(|first| self.bytes - size(first) >= bytes) {
+            self.drop_first();
+        }
+    }
+
+    fn drop_first(&mut self) -> bool {
+        let Some(gone) = self.entries.pop_front() else { return false };
+        self.bytes -= size(&gone);
+        self.base = (gone.index, gone.term);
+        true
     }
 
     /// Replaces all entries with a leader's snapshot.
@@ -128,11 +140,11 @@ impl Storage for EntryCache {
 
     /// Returns the metadata of the newest snapshot; its data is sent as a stream. A snapshot at index zero
     /// counts as unavailable, because the engine would panic. So does a snapshot from before the receiver
-    /// became a member, because the receiver would ignore it.
+    /// became a member, because the receiver would ignore it, and a snapshot that the cached entries do not continue.
     fn snapshot(&self, request_index: u64, to: u64) -> Result<Snapshot> {
-        let knows = self.newest.conf.has(to);
-        self.wanted.set(self.wanted.get() || !knows);
-        if self.newest.index == 0 || self.newest.index < request_index || !knows {
+        let serves = self.newest.conf.has(to) && self.newest.index >= self.base.0;
+        self.wanted.set(self.wanted.get() || !serves);
+        if self.newest.index == 0 || self.newest.index < request_index || !serves {
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         Ok(self.newest.to_raft())

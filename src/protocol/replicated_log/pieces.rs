@@ -1,21 +1,51 @@
 //! The bytes of a snapshot as a list of pieces. So a large state needs no large allocation, is not moved while it
-//! grows, and can be freed piece by piece.
+//! grows, and can be freed piece by piece. A piece can also be encoded only when it is taken.
 
 use crate::codec::put_varint;
 use bytes::{Buf, Bytes};
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 
 /// Copied bytes are collected in pieces of about this size.
 const PIECE_BYTES: usize = 1 << 20;
 
 /// A sequence of bytes that grows at its end. As an [`io::Write`], it never fails.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default)]
 pub struct Pieces {
-    closed: VecDeque<Bytes>,
+    closed: VecDeque<Piece>,
     closed_bytes: usize,
     /// The bytes behind the closed pieces.
     open: Vec<u8>,
+}
+
+type Encode = Arc<dyn Fn(&mut Vec<u8>) + Send + Sync>;
+
+#[derive(Clone)]
+enum Piece {
+    Ready(Bytes),
+    Later { length: usize, encode: Encode },
+}
+
+impl Piece {
+    fn into_bytes(self) -> Bytes {
+        match self {
+            Piece::Ready(bytes) => bytes,
+            Piece::Later { length, encode } => {
+                let mut bytes = Vec::with_capacity(length);
+                encode(&mut bytes);
+                // The length of the section is written already. The file would have right checksums, and be unreadable.
+                assert_eq!(bytes.len(), length, "a piece of a snapshot has changed");
+                bytes.into()
+            }
+        }
+    }
+}
+
+impl std::fmt::Debug for Pieces {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Pieces({} bytes)", self.len())
+    }
 }
 
 impl Pieces {
@@ -39,7 +69,18 @@ impl Pieces {
         }
         self.close();
         self.closed_bytes += bytes.len();
-        self.closed.push_back(bytes);
+        self.closed.push_back(Piece::Ready(bytes));
+    }
+
+    /// Appends what `encode` appends to its argument, but does not keep these bytes. `encode` runs now, to count them,
+    /// and again when they are written. It must give the same bytes, and be short: that second run blocks the replica.
+    pub fn put_later(&mut self, encode: impl Fn(&mut Vec<u8>) + Send + Sync + 'static) {
+        self.close();
+        encode(&mut self.open);
+        let length = self.open.len();
+        self.open.clear();
+        self.closed_bytes += length;
+        self.closed.push_back(Piece::Later { length, encode: Arc::new(encode) });
     }
 
     /// Appends what `write` appends to its argument. Call this for each item of a large state, not once for all.
@@ -69,28 +110,36 @@ impl Pieces {
     pub(super) fn take(&mut self, mut length: usize, out: &mut Vec<u8>) {
         self.close();
         while length > 0
-            && let Some(first) = self.closed.front_mut()
+            && let Some(mut first) = self.closed.pop_front().map(Piece::into_bytes)
         {
             let part = length.min(first.len());
             out.extend_from_slice(&first[..part]);
             first.advance(part);
             (length, self.closed_bytes) = (length - part, self.closed_bytes - part);
-            self.closed.pop_front_if(|first| first.is_empty());
+            if !first.is_empty() {
+                self.closed.push_front(Piece::Ready(first));
+            }
         }
+    }
+
+    /// Moves all bytes to the end of `out`.
+    pub fn move_to(mut self, out: &mut Vec<u8>) {
+        out.reserve(self.len());
+        self.take(usize::MAX, out);
     }
 
     /// Returns all bytes in one allocation.
     #[cfg(test)]
-    pub fn into_vec(mut self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.len());
-        self.take(usize::MAX, &mut out);
+    pub fn into_vec(self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.move_to(&mut out);
         out
     }
 
     fn close(&mut self) {
         if !self.open.is_empty() {
             self.closed_bytes += self.open.len();
-            self.closed.push_back(std::mem::take(&mut self.open).into_boxed_slice().into());
+            self.closed.push_back(Piece::Ready(std::mem::take(&mut self.open).into_boxed_slice().into()));
         }
     }
 }
@@ -131,10 +180,26 @@ mod tests {
         all.push_item(item);
         crate::codec::put_item(&mut expected, |out| out.extend([b"b", &shared[..], &long, b"c"].concat()));
         assert_eq!(all.len(), expected.len());
-        assert!(!shared.is_unique() && all.closed.iter().all(|piece| piece.len() <= PIECE_BYTES));
+        assert!(!shared.is_unique() && all.closed.iter().all(|piece| piece.clone().into_bytes().len() <= PIECE_BYTES));
         let mut taken = Vec::new();
         all.take(5000, &mut taken);
         assert!(shared.is_unique());
         assert!(taken == expected[..5000] && all.into_vec() == expected[5000..]);
+    }
+
+    #[test]
+    fn a_later_piece_is_encoded_only_when_its_turn_comes() {
+        let (mut all, state) = (Pieces::default(), Arc::new(*b"0123456789"));
+        all.put(|out| out.push(b'<'));
+        for _ in 0..3 {
+            let state = state.clone();
+            all.put_later(move |out| out.extend_from_slice(&*state));
+        }
+        all.put(|out| out.push(b'>'));
+        assert_eq!(all.len(), 32);
+        let mut taken = Vec::new();
+        all.take(13, &mut taken);
+        assert_eq!((&taken[..], Arc::strong_count(&state)), (&b"<012345678901"[..], 2));
+        assert_eq!(all.into_vec(), b"234567890123456789>");
     }
 }

@@ -92,6 +92,7 @@ impl Replica {
             cx.publish(TornTail);
         }
         let (mut engine, mut applier, mut newest) = (None, Applier::new(config.clone()), 0);
+        let state_bytes = snapshot.as_ref().map_or(0, |(_, bytes)| bytes.len() as u64);
         let (mut marks, mut files, mut first) = (loaded.marks, loaded.snapshots, Vec::new());
         if let Some((meta, bytes)) = snapshot {
             let state = ReplicatedState::restored(&meta, &bytes, marks.limits(), config).map_err(Halt::Disabled)?;
@@ -128,7 +129,7 @@ impl Replica {
             log,
             applier,
             pressure: BackPressure::default(),
-            snapshots: Snapshots::new(config.clone(), newest, files),
+            snapshots: Snapshots::new(config.clone(), newest, state_bytes, files),
             marks,
             histories: Histories::default(),
             transfers: SnapshotTransfers::default(),
@@ -588,6 +589,9 @@ impl Replica {
         if let Some(state) = self.applier.state() {
             if moved {
                 engine.applied(state.applied);
+                if let Some(limit) = self.snapshots.cache_limit() {
+                    engine.trim(limit, state.applied);
+                }
             }
             if before != Some(era(state)) {
                 self.snapshots.request();

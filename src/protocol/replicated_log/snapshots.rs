@@ -1,5 +1,8 @@
 //! The snapshot files of a replica: when a snapshot is due, how it is written, and which files stay.
 //!
+//! A snapshot is due after [`Config::snapshot_bytes`] of entries, or after half the size of the last snapshot if that is
+//! more. So snapshots write at most about twice the bytes of the log, whatever the size of the state.
+//!
 //! No snapshot stays in memory. The encoded state is freed while it is written, and peers get the file.
 
 use super::config::Config;
@@ -31,6 +34,9 @@ pub(super) struct Snapshots {
     writing: Option<PendingSnapshot>,
     /// Bytes of the entries that were applied since the last snapshot.
     applied_bytes: u64,
+    /// The size of the state in the last snapshot.
+    state_bytes: u64,
+    is_requested: bool,
     /// Writes that must be durable before the next snapshot.
     guards: Vec<DiskOp>,
 }
@@ -69,8 +75,30 @@ pub(super) struct DurableSnapshot {
 }
 
 impl Snapshots {
-    pub(super) fn new(config: Config, newest: u64, files: Vec<u64>) -> Self {
-        Snapshots { config, newest, files, encoding: None, writing: None, applied_bytes: 0, guards: Vec::new() }
+    /// `state_bytes` is the size of the state in the snapshot `newest`.
+    pub(super) fn new(config: Config, newest: u64, state_bytes: u64, files: Vec<u64>) -> Self {
+        let (encoding, writing, guards) = (None, None, Vec::new());
+        Snapshots {
+            config,
+            newest,
+            files,
+            encoding,
+            writing,
+            applied_bytes: 0,
+            state_bytes,
+            is_requested: false,
+            guards,
+        }
+    }
+
+    /// Returns the bytes of entries between two snapshots.
+    fn interval(&self) -> u64 {
+        self.config.snapshot_bytes.max(self.state_bytes / 2)
+    }
+
+    /// Returns how many bytes of entries may stay in memory, if snapshots are too rare to enforce that limit.
+    pub(super) fn cache_limit(&self) -> Option<u64> {
+        (self.interval() > self.config.snapshot_bytes).then(|| 2 * self.config.snapshot_bytes)
     }
 
     pub(super) fn newest(&self) -> u64 {
@@ -84,7 +112,7 @@ impl Snapshots {
 
     /// Makes a snapshot due, for example because the rules have changed.
     pub(super) fn request(&mut self) {
-        self.applied_bytes = self.config.snapshot_bytes;
+        self.is_requested = true;
     }
 
     /// Takes a snapshot once enough was applied, or if a new member needs one.
@@ -99,18 +127,18 @@ impl Snapshots {
             return; // includes a leader's snapshot that is being written
         }
         let wanted = engine.store().wants_snapshot() && state.applied > self.newest;
-        if self.applied_bytes < self.config.snapshot_bytes && !wanted {
+        if self.applied_bytes < self.interval() && !wanted && !self.is_requested {
             return;
         }
         let Some(term) = engine.term_at(state.applied) else { return };
         let meta = SnapshotMeta { index: state.applied, term, conf: state.conf.clone() };
-        self.applied_bytes = 0;
+        (self.applied_bytes, self.is_requested) = (0, false);
         self.guards = marks.guard(state).into_iter().collect();
         let (state, is_long) = state.snapshot();
         if is_long {
             self.encoding = Some((cx.job(state, Signal::Encoded), meta));
         } else {
-            self.write(Encoder::new(&meta, state()), meta, AfterSnapshot::Truncate, cx);
+            self.begin(state(), meta, AfterSnapshot::Truncate, cx);
         }
     }
 
@@ -125,7 +153,7 @@ impl Snapshots {
         let state = state.ok_or_else(|| Fault::Broken("a snapshot of the state panicked".into()))?;
         // At an equal index, this snapshot replaces a damaged file.
         if self.writing.is_none() && meta.index >= self.newest {
-            self.write(Encoder::new(&meta, state), meta, AfterSnapshot::Truncate, cx);
+            self.begin(state, meta, AfterSnapshot::Truncate, cx);
         }
         Ok(())
     }
@@ -139,8 +167,13 @@ impl Snapshots {
         guards: Vec<DiskOp>,
         cx: &mut Context<'_, impl Host>,
     ) {
-        self.applied_bytes = 0;
+        (self.applied_bytes, self.is_requested) = (0, false);
         self.guards = guards;
+        self.begin(state, meta, then, cx);
+    }
+
+    fn begin(&mut self, state: Pieces, meta: SnapshotMeta, then: AfterSnapshot, cx: &mut Context<'_, impl Host>) {
+        self.state_bytes = state.len() as u64;
         self.write(Encoder::new(&meta, state), meta, then, cx);
     }
 

@@ -6,15 +6,17 @@ use super::collection::{Collection, Collections, StoredDocument};
 use super::command::{CollectionOptions, IndexSpec};
 use super::document::Document;
 use super::index::{BuildProgress, Index};
+use super::tree::SharedTree;
 use super::upload::StagedUploads;
 use crate::codec::{Items, put_head, put_item};
 use crate::protocol::replicated_log::Pieces;
-use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Version of the snapshot format. Snapshots with a newer version are rejected.
 const FORMAT: u32 = 2;
+/// About so many bytes of documents are encoded at once.
+const RUN_BYTES: usize = 64 << 10;
 
 #[derive(Serialize, Deserialize)]
 enum SnapshotItem {
@@ -56,11 +58,29 @@ enum SnapshotChange {
     Dropped,
 }
 
-struct DocumentText(Document);
+impl SnapshotItem {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_item(out, |out| put_head(out, self));
+    }
+}
 
-impl AsRef<[u8]> for DocumentText {
-    fn as_ref(&self) -> &[u8] {
-        self.0.as_bytes()
+/// Appends the documents in runs. Each run shares the tree, and knows only where it begins.
+fn put_documents(documents: &SharedTree<Arc<str>, StoredDocument>, out: &mut Pieces) {
+    let mut rest = documents.iter();
+    while let Some((first, held)) = rest.next() {
+        let (mut count, mut bytes) = (1, held.document.len());
+        while bytes < RUN_BYTES
+            && let Some((_, held)) = rest.next()
+        {
+            (count, bytes) = (count + 1, bytes + held.document.len());
+        }
+        let (documents, first) = (documents.clone(), first.clone());
+        out.put_later(move |out| {
+            for (id, held) in documents.from(|id| *id < first).take(count) {
+                let StoredDocument { revision, written, document } = held.clone();
+                SnapshotItem::Document { id: id.to_string(), revision, written, document }.put(out);
+            }
+        });
     }
 }
 
@@ -76,54 +96,35 @@ pub(super) struct SnapshotContent {
 impl SnapshotContent {
     /// Appends the state.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
-        self.each_item(|item| put_item(out, |out| put_head(out, item)));
+        let mut pieces = Pieces::default();
+        self.write_pieces(&mut pieces);
+        pieces.move_to(out);
     }
 
-    /// Appends the same bytes as [`Self::write`], but shares the text of long documents with the state.
+    /// Appends the state without a copy of the documents: they are encoded when the snapshot is written.
     pub(super) fn write_pieces(&self, out: &mut Pieces) {
-        let mut bytes = Vec::new();
-        self.each_item(|item| {
-            bytes.clear();
-            put_item(&mut bytes, |out| put_head(out, item));
-            match item {
-                // The text is the end of these items.
-                SnapshotItem::Document { document, .. }
-                | SnapshotItem::Change { what: SnapshotChange::Put(_, document), .. }
-                    if document.len() >= Pieces::SHARED_BYTES_MIN =>
-                {
-                    out.put(|out| out.extend_from_slice(&bytes[..bytes.len() - document.len()]));
-                    out.push(Bytes::from_owner(DocumentText(document.clone())));
-                }
-                _ => out.put(|out| out.extend_from_slice(&bytes)),
-            }
-        });
-    }
-
-    fn each_item(&self, mut put: impl FnMut(&SnapshotItem)) {
-        put(&SnapshotItem::Head { format: FORMAT, clock: self.clock, history_from: self.history.from });
-        put(&SnapshotItem::Uploads(self.uploads.clone()));
+        let put = |out: &mut Pieces, item: SnapshotItem| out.put(|out| item.put(out));
+        put(out, SnapshotItem::Head { format: FORMAT, clock: self.clock, history_from: self.history.from });
+        put(out, SnapshotItem::Uploads(self.uploads.clone()));
         for collection in self.collections.values() {
-            put(&SnapshotItem::Collection {
-                name: collection.name.to_string(),
-                options: collection.options.clone(),
-                created: collection.created,
-                changed: collection.changed,
-            });
-            for (id, held) in collection.documents.iter() {
-                let StoredDocument { revision, written, document } = held.clone();
-                put(&SnapshotItem::Document { id: id.to_string(), revision, written, document });
-            }
+            let (name, options) = (collection.name.to_string(), collection.options.clone());
+            put(
+                out,
+                SnapshotItem::Collection { name, options, created: collection.created, changed: collection.changed },
+            );
+            put_documents(&collection.documents, out);
             for index in &collection.indexes {
-                put(&SnapshotItem::Index { spec: (*index.spec).clone(), progress: index.progress.clone() });
+                put(out, SnapshotItem::Index { spec: (*index.spec).clone(), progress: index.progress.clone() });
             }
         }
         for LoggedChange { index, collection, what } in self.history.iter() {
-            let what = match what {
-                LoggedChangeKind::Put(id, document) => SnapshotChange::Put(id.to_string(), document.clone()),
-                LoggedChangeKind::Deleted(id) => SnapshotChange::Deleted(id.to_string()),
-                LoggedChangeKind::Dropped => SnapshotChange::Dropped,
+            let (what, length) = match what {
+                LoggedChangeKind::Put(id, text) => (SnapshotChange::Put(id.to_string(), text.clone()), text.len()),
+                LoggedChangeKind::Deleted(id) => (SnapshotChange::Deleted(id.to_string()), 0),
+                LoggedChangeKind::Dropped => (SnapshotChange::Dropped, 0),
             };
-            put(&SnapshotItem::Change { index: *index, collection: collection.to_string(), what });
+            let item = SnapshotItem::Change { index: *index, collection: collection.to_string(), what };
+            if length < Pieces::SHARED_BYTES_MIN { put(out, item) } else { out.put_later(move |out| item.put(out)) }
         }
     }
 
@@ -204,19 +205,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_that_share_long_documents_have_the_same_bytes() {
+    fn a_snapshot_holds_each_document_once_and_as_it_was_at_the_beginning() {
+        let stored = |length: usize| {
+            let document = Document::new(&serde_json::json!({"text": "x".repeat(length)})).unwrap();
+            StoredDocument { revision: 2, written: 3, document }
+        };
         let (mut content, mut collection) =
             (SnapshotContent::default(), Collection::new("c".into(), CollectionOptions::default(), 1));
-        for length in [0, 600, 70_000] {
-            let document = Document::new(&serde_json::json!({"text": "x".repeat(length)})).unwrap();
-            let what = LoggedChangeKind::Put("a".into(), document.clone());
+        let lengths: Vec<usize> = (0..900).chain([RUN_BYTES, 3 * RUN_BYTES]).collect();
+        for &length in &lengths {
+            let what = LoggedChangeKind::Put("a".into(), stored(length).document);
             content.history.append(LoggedChange { index: 2 + length as u64, collection: "c".into(), what });
-            collection.restore(length.to_string().into(), StoredDocument { revision: 2, written: 3, document });
+            collection.restore(length.to_string().into(), stored(length));
         }
         keep(&mut content, Some(collection));
-        let (mut bytes, mut pieces) = (Vec::new(), Pieces::default());
-        content.write(&mut bytes);
+        let mut pieces = Pieces::default();
         content.write_pieces(&mut pieces);
-        assert!(bytes.len() > 140_000 && pieces.into_vec() == bytes);
+        let live = Arc::make_mut(content.collections.values_mut().next().unwrap());
+        live.documents.insert("500".into(), stored(1));
+        live.documents.insert("5000".into(), stored(1));
+
+        let bytes = pieces.into_vec();
+        assert_eq!(Items::new(&bytes).count(), 3 + 2 * lengths.len());
+        let read = SnapshotContent::read(&bytes).unwrap();
+        let documents = &read.collections.values().next().unwrap().documents;
+        assert_eq!((documents.len(), read.history.iter().count()), (lengths.len(), lengths.len()));
+        assert!(documents.iter().all(|(id, held)| held.document == stored(id.parse().unwrap()).document));
     }
 }

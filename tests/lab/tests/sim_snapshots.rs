@@ -83,9 +83,18 @@ impl Cluster {
         (0..mebibytes).for_each(|_| self.propose(vec![1]));
     }
 
-    fn take_snapshot(&mut self) {
-        self.propose(vec![0; 20_000]);
+    /// Appends entries that leave the state as it is.
+    fn write(&mut self, mebibytes: usize) {
+        (0..2 * mebibytes).for_each(|_| self.propose(vec![0; 1 << 19]));
         self.world.run_for(SECOND);
+    }
+
+    fn take_snapshot(&mut self) {
+        let before = self.newest(self.leader);
+        while self.newest(self.leader) == before {
+            self.propose(vec![0; 1 << 19]);
+            self.world.run_for(SECOND);
+        }
     }
 
     /// Lets the leader drop the entries that the follower needs.
@@ -158,10 +167,53 @@ fn a_snapshot_without_room_is_freed_and_taken_again() {
     cluster.take_snapshot();
     cluster.assert_caught_up();
     assert_eq!(cluster.newest(cluster.follower), 1);
+    cluster.world.run_for(5 * SECOND); // halfway between two tries
     assert!(cluster.keeps_no_snapshot());
     cluster.world.set_disk_space(cluster.follower, None);
     cluster.assert_caught_up();
     assert!(cluster.newest(cluster.follower) > 9);
+}
+
+#[test]
+fn a_large_state_has_rare_snapshots_and_few_entries_in_memory() {
+    let mut cluster = Cluster::new(5);
+    cluster.grow(8);
+    cluster.take_snapshot();
+    let first = cluster.newest(cluster.leader);
+    cluster.write(3);
+    assert_eq!(cluster.newest(cluster.leader), first);
+    for node in cluster.world.all().collect::<Vec<_>>() {
+        let cached: u64 = cluster.world.inspect_row(node, NAME, "entries in memory").unwrap().parse().unwrap();
+        assert!(cached < 1 << 20, "{cached}");
+    }
+    cluster.write(2);
+    assert!(cluster.newest(cluster.leader) > first);
+
+    // The entries that have left the memory are still on the disk, and the size of the state is known again.
+    let (applied, second) = (cluster.status(cluster.leader).applied, cluster.newest(cluster.follower));
+    cluster.world.crash(cluster.follower);
+    cluster.world.restart(cluster.follower, true);
+    cluster.assert_caught_up();
+    assert!(second < applied);
+    assert_eq!(cluster.newest(cluster.follower), second);
+    assert_eq!(cluster.world.events::<SnapshotInstalled>(cluster.follower).count(), 0);
+}
+
+#[test]
+fn a_follower_behind_the_entries_in_memory_gets_a_new_snapshot() {
+    let mut cluster = Cluster::new(6);
+    cluster.grow(8);
+    cluster.take_snapshot();
+    let first = cluster.newest(cluster.leader);
+    cluster.world.crash(cluster.follower);
+    cluster.write(2);
+    cluster.world.run_for(15 * SECOND);
+    assert_eq!(cluster.newest(cluster.leader), first, "a stopped follower needs none");
+    cluster.world.restart(cluster.follower, true);
+    cluster.assert_caught_up();
+    let installed: Vec<_> = cluster.world.events::<SnapshotInstalled>(cluster.follower).collect();
+    assert_eq!(installed.len(), 1);
+    assert!(cluster.newest(cluster.follower) > first);
 }
 
 #[test]

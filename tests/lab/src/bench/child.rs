@@ -26,9 +26,23 @@ fn say(line: &str) -> io::Result<()> {
 }
 
 /// Returns the peak resident memory of this process, in bytes.
-fn resident_bytes_max() -> io::Result<u64> {
+pub(super) fn resident_bytes_max() -> io::Result<u64> {
+    memory("VmHWM:")
+}
+
+/// Returns the resident memory of this process, in bytes.
+pub(super) fn resident_bytes() -> io::Result<u64> {
+    memory("VmRSS:")
+}
+
+/// Lets [`resident_bytes_max`] begin again at the present memory.
+pub(super) fn reset_peak() -> io::Result<()> {
+    std::fs::write("/proc/self/clear_refs", "5")
+}
+
+fn memory(row: &str) -> io::Result<u64> {
     let status = std::fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(row));
     let kib = line.and_then(|line| line.trim().trim_end_matches("kB").trim().parse::<u64>().ok());
     kib.map(|kib| kib * 1024).ok_or_else(|| io::Error::other("the kernel does not say how much memory is resident"))
 }

@@ -27,11 +27,20 @@ impl Child {
 
     /// Starts a child without waiting until it is ready. Needed for children that wait for each other.
     pub(super) fn spawn<S: Into<OsString>>(arguments: impl IntoIterator<Item = S>) -> io::Result<Child> {
+        Child::spawn_with(arguments, &[])
+    }
+
+    /// As [`Child::spawn`], with more environment variables.
+    pub(super) fn spawn_with<S: Into<OsString>>(
+        arguments: impl IntoIterator<Item = S>,
+        variables: &[(&str, &str)],
+    ) -> io::Result<Child> {
         let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
         let what = arguments.join(" ".as_ref()).to_string_lossy().into_owned();
         let mut process = Command::new(std::env::current_exe()?)
             .arg(SUBCOMMAND)
             .args(&arguments)
+            .envs(variables.iter().copied())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;

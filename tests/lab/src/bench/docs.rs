@@ -29,6 +29,10 @@ struct StoreCluster {
 
 impl StoreCluster {
     fn start(size: usize) -> io::Result<Self> {
+        StoreCluster::start_with(size, &[])
+    }
+
+    fn start_with(size: usize, variables: &[(&str, &str)]) -> io::Result<Self> {
         let listeners = (0..3).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect::<io::Result<Vec<_>>>()?;
         let ports = listeners.iter().map(|it| Ok(it.local_addr()?.port())).collect::<io::Result<Vec<u16>>>()?;
         drop(listeners);
@@ -44,7 +48,7 @@ impl StoreCluster {
             let pairs = [("--index", index.to_string()), ("--ports", ports.clone()), ("--size", size.to_string())];
             arguments.extend(pairs.into_iter().flat_map(|(name, value)| [name.into(), value.into()]));
             arguments.extend(["--dir".into(), cluster.dir.clone().into()]);
-            started.push(Child::spawn(arguments)?);
+            started.push(Child::spawn_with(arguments, variables)?);
         }
         for child in started {
             cluster.nodes.push(child.ready()?);
@@ -144,6 +148,37 @@ impl Bench<'_> {
         self.terminal.progress(&format!("loading {documents} documents"));
         cluster.borrow_mut().nodes[0].ask(&format!("load {documents}"))?;
         compare("docs newest ten", "us", ["newest 1", "reads 1"], Duration::ZERO)
+    }
+
+    /// Measures what snapshots cost the leader of a large store, while one client replaces documents.
+    pub(super) fn snapshot(&self, size: usize, documents: u64, show: &dyn Fn(Measurement)) -> io::Result<()> {
+        const MIB: f64 = (1 << 20) as f64;
+        // Otherwise the allocator keeps the memory of one snapshot for the next, which then seems to need none.
+        let mut cluster = StoreCluster::start_with(size, &[("MALLOC_MMAP_THRESHOLD_", "65536")])?;
+        self.terminal.progress(&format!("loading {documents} documents"));
+        cluster.nodes[0].ask(&format!("load {documents}"))?;
+        cluster.nodes[0].ask("snapshot")?; // each measured round begins right after a snapshot
+        let [each, there] = cluster.nodes[0].numbers("bytes")?;
+        let mut rounds: Vec<[u64; 5]> = Vec::new();
+        for round in 1..=self.rounds {
+            self.terminal.progress(&format!("snapshot {round} of {}", self.rounds));
+            rounds.push(cluster.nodes[0].numbers("snapshot")?);
+        }
+        self.terminal.progress_done();
+        let (state, elections) = ((each * there) as f64 / MIB, rounds.iter().map(|round| round[4]).sum::<u64>());
+        let middle = |at: usize, unit: f64| median(rounds.iter().map(|round| round[at] as f64 / unit).collect());
+        let rss_bytes_max = Some(cluster.resident_bytes_max()?);
+        for (name, unit, value, roofline) in [
+            ("memory", "MiB", middle(0, MIB), state),
+            ("entries between", "MiB", middle(1, MIB), state),
+            ("longest write", "ms", middle(2, 1e6), middle(3, 1e6)),
+            ("elections", "times", elections as f64, rounds.len() as f64),
+        ] {
+            let (figure, ratio, runs) = (format!("snapshot {name}"), value / roofline, rounds.len());
+            let measured = Measurement { figure, value, unit, roofline, ratio, runs, ..Measurement::default() };
+            show(Measurement { rss_bytes_max, nodes: Some(3), ..measured });
+        }
+        Ok(())
     }
 
     /// Measures the latency of an indexed search for one document, and the memory used per document.

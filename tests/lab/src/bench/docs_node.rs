@@ -1,7 +1,8 @@
 //! A child process that runs a node with a document store, and clients on its own threads.
 
-use super::child::serve;
+use super::child::{reset_peak, resident_bytes, resident_bytes_max, serve};
 use super::clients::measure;
+use super::figure::quantile;
 use nodewright::id::NodeId;
 use nodewright::node::{Documents, DocumentsHandle, Node, Running, WriteBatch};
 use nodewright::service::documents::query::{Filter, Patch, Sort};
@@ -63,6 +64,7 @@ fn other(error: impl std::fmt::Display) -> io::Error {
 /// - `newest N MS` reads the newest ten documents.
 /// - `load N` fills the store.
 /// - `finds MS` looks up single documents through an index.
+/// - `snapshot` replaces documents until the next snapshot is durable.
 /// - `bytes` reports the memory used per document.
 pub(super) fn run(args: &Args) -> io::Result<()> {
     let peers = args.ports.iter().map(|port| format!("127.0.0.1:{port}"));
@@ -125,6 +127,7 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
                     if page.value.documents.len() == 1 { Ok(()) } else { Err(io::Error::other("not found once")) }
                 }
             }),
+            ["snapshot"] => until_snapshot(&running, &documents, next.load(Ordering::Relaxed), args.size),
             ["bytes"] => {
                 let stats = documents.collections().map_err(other)?.value;
                 let (bytes, count) = stats
@@ -136,6 +139,33 @@ pub(super) fn run(args: &Args) -> io::Result<()> {
             _ => Err(io::Error::other(format!("'{question}' is no question"))),
         }
     })
+}
+
+/// Replaces documents below `ids` in batches, until a new snapshot is durable. Returns the memory between the lowest
+/// point and the peak, the bytes written, the longest and the median time of a batch, and the number of new terms.
+fn until_snapshot(running: &Running, documents: &DocumentsHandle, ids: u64, size: usize) -> io::Result<String> {
+    const BATCH: u64 = 100;
+    let newest = || {
+        let mut rows = running.inspect().into_iter().flat_map(|(_, inspection)| inspection.rows);
+        rows.find(|(name, _)| name == "newest snapshot").ok_or_else(|| other("the log does not answer"))
+    };
+    let term = || running.log_status().map(|status| status.term).map_err(other);
+    let (before, first_term, mut lowest) = (newest()?, term()?, resident_bytes()?);
+    let (mut nanos, mut at) = (Vec::<u64>::new(), 0);
+    reset_peak()?;
+    while nanos.len() % 16 != 0 || newest()? == before {
+        let mut batch = WriteBatch::new();
+        for id in (at..at + BATCH).map(|id| id % ids) {
+            batch.push(COLLECTION, Write::Upsert(document(id, size).try_into().map_err(other)?));
+        }
+        let begin = Instant::now();
+        documents.batch(batch).map_err(other)?;
+        nanos.push(begin.elapsed().as_nanos() as u64);
+        (at, lowest) = (at + BATCH, lowest.min(resident_bytes()?));
+    }
+    nanos.sort_unstable();
+    let (added, written) = (resident_bytes_max()?.saturating_sub(lowest), at * size as u64);
+    Ok(format!("{added} {written} {} {} {}", quantile(&nanos, 1.0), quantile(&nanos, 0.5), term()? - first_term))
 }
 
 fn claim(documents: &DocumentsHandle, position: u64) -> io::Result<()> {

@@ -25,6 +25,7 @@
 //! | `docs write beside large` | small inserts, while another client writes 16 MiB again and again | the same inserts alone |
 //! | `docs newest ten` | a descending sort by an index, linearizable | one document by its id |
 //! | `docs array index` | time for one entry of an index on arrays of ten | the same for a plain field |
+//! | `snapshot ...` | memory and entries from one snapshot to the next; the longest write; elections | the size of the state; the median write; snapshots |
 //! | `ring ...` | files pushed to and pulled from five processes | bare processes that do the same work: see `ring` |
 //! | `sharing look` | from the call to the decrypted picture | two bare log writes and one decryption |
 //! | `sharing grants` `sharing views` | whole peers, over TCP, on a cloud of three nodes | bare group commit |
@@ -100,6 +101,8 @@ enum BenchCommand {
     Docs,
     /// Latency of an indexed search in a million documents, and memory per document.
     DocsFind,
+    /// Memory, waits and elections that the snapshots of a million documents cause.
+    Snapshot,
     /// Pushes and pulls on a ring of five processes, memory per node, and the time to read a file after a node is
     /// killed.
     Ring,
@@ -128,7 +131,7 @@ Examples:
 pub struct Args {
     /// The benchmark to run
     what: BenchCommand,
-    /// Message size in bytes; default: 64, for `link` also 1 KiB, for `log`, `machine`, `docs` and `docs-find` 256
+    /// Message size in bytes; default: 64, for `link` also 1 KiB, for `log`, `machine`, `docs`, `docs-find` and `snapshot` 256
     #[arg(long, value_parser = clap::value_parser!(u32).range(16..=60_000))]
     size: Option<u32>,
     /// Number of nodes in broadcast benchmarks
@@ -146,7 +149,7 @@ pub struct Args {
     /// Documents per batch for `docs`
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     batch: u16,
-    /// Number of documents for `docs-find`, and for the newest ten in `docs`
+    /// Number of documents for `docs-find` and `snapshot`, and for the newest ten in `docs`
     #[arg(long, default_value_t = 1_000_000)]
     documents: u64,
     /// Number of pictures for `sharing`
@@ -277,6 +280,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             BenchCommand::DocsFind => {
                 bench.docs_find(args.size.unwrap_or(256) as usize, args.documents, terminal, args.json)?;
             }
+            BenchCommand::Snapshot => bench.snapshot(args.size.unwrap_or(256) as usize, args.documents, &show)?,
             BenchCommand::Ring => bench.ring(args.file_mib << 20, args.kills.min(10), args.json, &show)?,
             BenchCommand::Sharing => {
                 bench.sharing(args.clients.last().map_or(64, |count| 2.max(*count)), args.pictures, &show)?
