@@ -279,15 +279,16 @@ impl Group {
     }
 
     /// Lists the voters at level 1 that have recorded other limits, each with a description.
-    fn other_limits(&self, state: &ReplicatedState, cx: &Context<'_, impl Host>) -> Vec<String> {
+    pub(super) fn other_limits(&self, state: &ReplicatedState, cx: &Context<'_, impl Host>) -> Vec<String> {
         let describe = |replica: &u64| {
             let node = self.incarnation(*replica)?.node;
             let rules =
                 self.body(node).filter(|body| body.level == 1 && state.rules().level == 1)?.first_rules.as_ref()?;
             let (limit, ours, theirs) = difference(&state.rules().limits, &rules.limits)?;
             Some(format!(
-                "{limit} is {theirs} on {} and {ours} on {}, so they would accept different writes: stop the node with \
-                 the wrong value, and correct its file replicated_log/LIMITS",
+                "{limit} is {theirs} on {} and {ours} on {}, so they would accept different writes: stop both, and \
+                 write one value into their files replicated_log/LIMITS. If the node with the higher value has taken \
+                 writes, choose that value for all nodes, because the lower one could lose these writes",
                 name(node, cx),
                 self.own_name
             ))

@@ -31,7 +31,7 @@ use super::snapshots::{AfterSnapshot, DurableSnapshot, Snapshots};
 use super::state::ReplicatedState;
 use super::state_hashes::StateHashes;
 use super::wal::Start;
-use super::wire::WireMessage;
+use super::wire::{EntryKind, WireMessage};
 use crate::component::{Context, DiskDone, DiskOp, Inspection, Lane, StreamId, StreamInput, To, Token};
 use crate::error::Fault;
 use crate::id::{Incarnation, NodeId};
@@ -519,8 +519,12 @@ impl Replica {
             self.install(meta, peers, callers, cx)?;
         }
         let installs = ready.install.map(|meta| meta.index);
-        let round = Round { number: ready.number, messages: ready.messages_after_sync, installs, hard: ready.hard };
-        self.log.push(round, ready.entries, ready.must_sync);
+        // The commit index is otherwise written only with later entries. After a restart without it, a new voter would
+        // count as a learner again, and a majority of the voters might be unable to elect a leader.
+        let changes_members = ready.committed.iter().any(|entry| matches!(entry.kind, EntryKind::Change));
+        let hard = ready.hard.or(changes_members.then(|| self.log.hard()));
+        let round = Round { number: ready.number, messages: ready.messages_after_sync, installs, hard };
+        self.log.push(round, ready.entries, ready.must_sync || changes_members);
         self.applier.commit(ready.committed);
         for (context, index) in ready.reads {
             callers.reads.indexed(&context, index);
@@ -652,10 +656,14 @@ impl Replica {
             return Ok(());
         };
         cx.publish(StateDiverged { index });
-        Err(Halt::Disabled(format!(
-            "its state at index {index} differs from the other replicas: older copies of directories were put back, \
-             or the nodes run different services. It may hold writes that the others lack. {MOVE_ASIDE}"
-        )))
+        // Other limits explain the difference, and their remedy keeps this directory.
+        Err(Halt::Disabled(peers.other_limits(state, cx).pop().unwrap_or_else(|| {
+            format!(
+                "its state at index {index} differs from the other replicas: older copies of directories were put \
+                 back, or the nodes run different services or memory budgets. It may hold writes that the others \
+                 lack. {MOVE_ASIDE}"
+            )
+        })))
     }
 
     // --- questions ---

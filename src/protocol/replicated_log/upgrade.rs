@@ -16,6 +16,7 @@ use super::signal::{Host, Signal};
 use super::state::ReplicatedState;
 use crate::component::{Context, Reply};
 use crate::error::CallError;
+use crate::id::NodeId;
 use crate::time::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -126,13 +127,16 @@ impl Upgrade {
         cx: &mut Context<'_, impl Host>,
     ) -> Result<Option<RuleChange>, String> {
         let (level, mut missing) = (self.level, None);
+        let old = |node: &NodeId| {
+            let (version, level_max) = peers.program(*node).filter(|(_, level_max)| *level_max < level)?;
+            Some(format!("{} runs version {version}, which knows only level {level_max}", name(*node, cx)))
+        };
+        let old: Vec<String> = state.members.values().filter_map(old).collect();
+        if !old.is_empty() {
+            let them = if old.len() == 1 { "it" } else { "them" };
+            return Err(format!("{}: restart {them} with the new program", old.join("; ")));
+        }
         for (&replica, &node) in &state.members {
-            if let Some((version, level_max)) = peers.program(node).filter(|(_, level_max)| *level_max < level) {
-                let node = name(node, cx);
-                return Err(format!(
-                    "{node} runs version {version}, which knows only level {level_max}: restart it with the new program"
-                ));
-            }
             match self.answers.get(&replica) {
                 Some(answer) if answer.doubts_limits && !accept_limits => {
                     return Err(format!(

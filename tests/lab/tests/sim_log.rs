@@ -115,6 +115,23 @@ fn a_replica_takes_part_although_its_first_hellos_were_lost() {
 }
 
 #[test]
+fn a_new_voter_still_votes_after_all_nodes_have_restarted_without_a_write() {
+    for absent in [NODES[0], NODES[2]] {
+        let mut world = world(3, Config::default);
+        let new = NODES[1];
+        world.crash(new);
+        world.restart_with(new, SurvivingDisk::Nothing);
+        world.run_for(seconds(10));
+        assert_eq!(status(&mut world, new).voters.len(), 3);
+        NODES.into_iter().for_each(|node| world.crash(node));
+        NODES.into_iter().filter(|node| *node != absent).for_each(|node| world.restart(node, true));
+        world.run_for(seconds(10));
+        let status = status(&mut world, new);
+        assert!(status.leader.is_some() && status.voters.len() == 3, "{status:?}");
+    }
+}
+
+#[test]
 fn trap_4_a_leader_that_is_to_be_removed_hands_over_and_stops() {
     for at in NODES {
         let mut world = world(3 + at.0 as u64, Config::default);
