@@ -76,8 +76,9 @@ impl Node {
     /// Adds only the named services.
     pub(crate) fn has_cloud_services(&mut self) -> &mut Self {
         for (name, serve) in SERVICES {
-            let sender = self.sender();
-            let handler = move |request: &Request| serve(&sender.running().map_err(refused)?, request);
+            let node = self.later.clone();
+            let handler =
+                move |request: &Request| serve(node.get().ok_or_else(|| refused("the node is starting"))?, request);
             if self.handlers.on_built_in_service(name, handler).is_err() {
                 self.bad(".has_cloud(..)", format!("the service '{name}' exists already"), "rename your own service");
             }

@@ -406,8 +406,6 @@ fn values_of_unknown_type_stay_in_component() {
 /// Remove an entry when its cycle is fixed. Do not add entries.
 const CIRCLES: &[(&str, &[&str])] = &[
     ("component", &["call", "context", "effect", "input"]),
-    // A message replies through its running node, and that node holds the state of the callbacks.
-    ("node", &["callback_host", "callbacks", "message", "running", "sender", "stats"]),
     (
         "protocol::delivery",
         &["broadcast", "ended_origins", "flow_control", "join", "observers", "requests", "voter_changes", "voters"],

@@ -31,7 +31,7 @@ use super::snapshots::{AfterSnapshot, DurableSnapshot, Snapshots};
 use super::state::ReplicatedState;
 use super::state_hashes::StateHashes;
 use super::wal::Start;
-use super::wire::WireMessage;
+use super::wire::{EntryKind, WireMessage};
 use crate::component::{Context, DiskDone, DiskOp, Inspection, Lane, StreamId, StreamInput, To, Token};
 use crate::error::Fault;
 use crate::id::{Incarnation, NodeId};
@@ -92,6 +92,7 @@ impl Replica {
             cx.publish(TornTail);
         }
         let (mut engine, mut applier, mut newest) = (None, Applier::new(config.clone()), 0);
+        let state_bytes = snapshot.as_ref().map_or(0, |(_, bytes)| bytes.len() as u64);
         let (mut marks, mut files, mut first) = (loaded.marks, loaded.snapshots, Vec::new());
         if let Some((meta, bytes)) = snapshot {
             let state = ReplicatedState::restored(&meta, &bytes, marks.limits(), config).map_err(Halt::Disabled)?;
@@ -128,7 +129,7 @@ impl Replica {
             log,
             applier,
             pressure: BackPressure::default(),
-            snapshots: Snapshots::new(config.clone(), newest, files),
+            snapshots: Snapshots::new(config.clone(), newest, state_bytes, files),
             marks,
             histories: Histories::default(),
             transfers: SnapshotTransfers::default(),
@@ -518,8 +519,12 @@ impl Replica {
             self.install(meta, peers, callers, cx)?;
         }
         let installs = ready.install.map(|meta| meta.index);
-        let round = Round { number: ready.number, messages: ready.messages_after_sync, installs, hard: ready.hard };
-        self.log.push(round, ready.entries, ready.must_sync);
+        // The commit index is otherwise written only with later entries. After a restart without it, a new voter would
+        // count as a learner again, and a majority of the voters might be unable to elect a leader.
+        let changes_members = ready.committed.iter().any(|entry| matches!(entry.kind, EntryKind::Change));
+        let hard = ready.hard.or(changes_members.then(|| self.log.hard()));
+        let round = Round { number: ready.number, messages: ready.messages_after_sync, installs, hard };
+        self.log.push(round, ready.entries, ready.must_sync || changes_members);
         self.applier.commit(ready.committed);
         for (context, index) in ready.reads {
             callers.reads.indexed(&context, index);
@@ -588,6 +593,9 @@ impl Replica {
         if let Some(state) = self.applier.state() {
             if moved {
                 engine.applied(state.applied);
+                if let Some(limit) = self.snapshots.cache_limit() {
+                    engine.trim(limit, state.applied);
+                }
             }
             if before != Some(era(state)) {
                 self.snapshots.request();
@@ -648,10 +656,14 @@ impl Replica {
             return Ok(());
         };
         cx.publish(StateDiverged { index });
-        Err(Halt::Disabled(format!(
-            "its state at index {index} differs from the other replicas: older copies of directories were put back, \
-             or the nodes run different services. It may hold writes that the others lack. {MOVE_ASIDE}"
-        )))
+        // Other limits explain the difference, and their remedy keeps this directory.
+        Err(Halt::Disabled(peers.other_limits(state, cx).pop().unwrap_or_else(|| {
+            format!(
+                "its state at index {index} differs from the other replicas: older copies of directories were put \
+                 back, or the nodes run different services or memory budgets. It may hold writes that the others \
+                 lack. {MOVE_ASIDE}"
+            )
+        })))
     }
 
     // --- questions ---
