@@ -153,7 +153,7 @@ fn until_snapshot(running: &Running, documents: &DocumentsHandle, ids: u64, size
     let (before, first_term, mut lowest) = (newest()?, term()?, resident_bytes()?);
     let (mut nanos, mut at) = (Vec::<u64>::new(), 0);
     reset_peak()?;
-    while nanos.len() % 16 != 0 || newest()? == before {
+    while !nanos.len().is_multiple_of(16) || newest()? == before {
         let mut batch = WriteBatch::new();
         for id in (at..at + BATCH).map(|id| id % ids) {
             batch.push(COLLECTION, Write::Upsert(document(id, size).try_into().map_err(other)?));
