@@ -136,7 +136,7 @@ fn a_hundred_people_come_and_go_for_a_week() -> Result<(), SharingError> {
         (0..PEOPLE).map(|owner| circle.call(owner, publication("x", true))).collect::<Result<_, _>>()?;
     circle.world.run_for(DAY);
     let (mut asked, mut displayed, end) = (BTreeSet::new(), BTreeMap::new(), circle.world.now() + 7 * DAY);
-    while circle.world.now() < end || displayed.len() <= 10 {
+    while circle.world.now() < end {
         circle.world.crash(circle.people[rng.usize(..PEOPLE)].0);
         let person = rng.usize(..PEOPLE);
         circle.start(person)?;
@@ -176,7 +176,7 @@ fn a_hundred_people_come_and_go_for_a_week() -> Result<(), SharingError> {
         }
     }
     println!("{} requests, {} displays", asked.len(), displayed.values().sum::<u32>());
-    assert!(ends.keys().eq(&asked));
+    assert!(ends.keys().eq(&asked) && displayed.len() > 10);
     assert_eq!(
         BTreeSet::from_iter(ends.values().map(String::as_str)),
         ["Denied", "Expired", "Granted", "TakenBack"].into()

@@ -91,10 +91,12 @@ impl Cluster {
 
     fn take_snapshot(&mut self) {
         let before = self.newest(self.leader);
-        while self.newest(self.leader) == before {
+        let is_taken = (0..40).any(|_| {
             self.propose(vec![0; 1 << 19]);
             self.world.run_for(SECOND);
-        }
+            self.newest(self.leader) != before
+        });
+        assert!(is_taken, "20 MiB of entries have caused no snapshot");
     }
 
     /// Lets the leader drop the entries that the follower needs.
