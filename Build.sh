@@ -27,6 +27,8 @@ case "${1:-}" in
 esac
 
 need_cargo
+# The consensus engine's build stops at a PROTOC of another version, and has a protoc of its own.
+[[ "$("${PROTOC:-false}" --version 2>/dev/null)" == "libprotoc 3."* ]] || unset PROTOC
 target=$(host)
 # Without symbols: users run this binary, and nobody profiles it.
 RUSTFLAGS="${RUSTFLAGS:-} -C target-feature=+crt-static" \

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Shows a mesh of four nodes: in containers if an engine answers, otherwise as
+# Shows a mesh of four nodes: in containers if they can start, otherwise as
 # processes of this machine. Builds the command first if it is missing or
 # outdated. Ends with a verdict that is computed from the nodes' own records.
 set -euo pipefail
@@ -35,15 +35,22 @@ while [ $# -gt 0 ]; do
 done
 [[ "$run_for" =~ ^([0-9]+(\.[0-9]+)?(s|m|h))?$ ]] || die "--for $run_for: write 20s, 5m or 1h" 2
 
-use_small_if_quicker
-if [ -n "$local_only" ] || ! find_engine; then
-    [ -n "$local_only" ] || say "$ENGINE_WHY: the four nodes run as processes of this machine, not in containers"
+# Replaces this script by a mesh of processes. $1 is the reason, unless the user has asked for processes.
+run_processes() {
+    [ -z "$1" ] || say "$1: the four nodes run as processes of this machine, not in containers"
     need_binary
+    unset "${COMPOSE_VARIABLES[@]}" # a node refuses variables that it does not know
     [[ " ${more[*]}" == *" --http"* ]] || more+=(--http 127.0.0.1:0)
     exec "$BINARY" mesh --for "${run_for:-8760h}" "${json[@]}" "${more[@]}"
-fi
+}
 
-need_image
+use_small_if_quicker
+[ -z "$local_only" ] || run_processes ""
+find_engine || run_processes "$ENGINE_WHY"
+if ! need_image; then
+    ! stale "$BINARY" || exit 1 # the compiler has said why
+    run_processes "the image cannot be built (see above)"
+fi
 prepare
 
 # Prints the log lines of a container, also after the container was started again.
@@ -73,6 +80,20 @@ show_page() {
     return 1
 }
 
+# Whether all nodes answer in their containers. Shows the log of a node that does not.
+nodes_answer() {
+    local name
+    for name in nodewright-{alpha,beta,gamma,delta}; do
+        for _ in {1..50}; do
+            ! docker exec "$name" /nodewright health --alive >/dev/null 2>&1 || continue 2
+            [ "$(docker inspect --format '{{.State.Running}}' "$name" 2>/dev/null)" = true ] || break
+            sleep 0.2
+        done
+        docker logs --tail 10 "$name" >&2 || true
+        return 1
+    done
+}
+
 followers=()
 down() {
     trap - EXIT
@@ -83,7 +104,11 @@ down() {
 trap down EXIT
 # Containers of a run that was killed would still have the names.
 compose down --timeout 1 >/dev/null 2>&1 || true
-compose up --detach --no-build >&2
+if ! compose up --detach --no-build >&2 || ! nodes_answer; then
+    down
+    trap - INT TERM
+    run_processes "the containers cannot start (see above)"
+fi
 if [ ${#json[@]} -eq 0 ]; then
     set -m # a process group for each follower: Ctrl-C must not reach them
     for name in alpha beta gamma delta; do

@@ -2,7 +2,7 @@
 # sets the variables. Read by `docker compose` and by `docker-compose` 1.29.
 
 x-environment: &environment
-  NODEWRIGHT_HAS_PEERS: alpha@172.28.0.2:8888,beta@172.28.0.3:8888,gamma@172.28.0.4:8888,delta@172.28.0.5:8888
+  NODEWRIGHT_HAS_PEERS: "alpha@${NODEWRIGHT_NET:?}.2:8888,beta@${NODEWRIGHT_NET:?}.3:8888,gamma@${NODEWRIGHT_NET:?}.4:8888,delta@${NODEWRIGHT_NET:?}.5:8888"
   NODEWRIGHT_SECRET_FILE: /cluster.secret
   NODEWRIGHT_RECORD: /records
   # Broadcasts a second and node. Each received message is printed up to 1.
@@ -19,9 +19,10 @@ x-node: &node
   cap_drop: [ALL]
   # A node that is asked to stop first waits for what is on its way.
   stop_grace_period: 60s
+  # With `z`, SELinux lets the containers use the files.
   volumes:
-    - "${NODEWRIGHT_SECRET:?start this by Run.sh}:/cluster.secret:ro"
-    - "${NODEWRIGHT_RECORDS:?start this by Run.sh}:/records"
+    - "${NODEWRIGHT_SECRET:?start this by Run.sh}:/cluster.secret:ro,z"
+    - "${NODEWRIGHT_RECORDS:?start this by Run.sh}:/records:z"
   healthcheck:
     test: [CMD, /nodewright, health]
     interval: 2s
@@ -36,23 +37,23 @@ services:
     # The page of the cluster. The engine chooses a free port, on the host's loopback address only.
     command: [node, --http, "0.0.0.0:8080", --http-token-file, /records/pages.token]
     ports: ["127.0.0.1::8080"]
-    environment: { <<: *environment, NODEWRIGHT_NAME: alpha, NODEWRIGHT_LISTEN: "172.28.0.2:8888" }
-    networks: { mesh: { ipv4_address: 172.28.0.2 } }
+    environment: { <<: *environment, NODEWRIGHT_NAME: alpha, NODEWRIGHT_LISTEN: "${NODEWRIGHT_NET:?}.2:8888" }
+    networks: { mesh: { ipv4_address: "${NODEWRIGHT_NET:?}.2" } }
   beta:
     <<: *node
     container_name: nodewright-beta
-    environment: { <<: *environment, NODEWRIGHT_NAME: beta, NODEWRIGHT_LISTEN: "172.28.0.3:8888" }
-    networks: { mesh: { ipv4_address: 172.28.0.3 } }
+    environment: { <<: *environment, NODEWRIGHT_NAME: beta, NODEWRIGHT_LISTEN: "${NODEWRIGHT_NET:?}.3:8888" }
+    networks: { mesh: { ipv4_address: "${NODEWRIGHT_NET:?}.3" } }
   gamma:
     <<: *node
     container_name: nodewright-gamma
-    environment: { <<: *environment, NODEWRIGHT_NAME: gamma, NODEWRIGHT_LISTEN: "172.28.0.4:8888" }
-    networks: { mesh: { ipv4_address: 172.28.0.4 } }
+    environment: { <<: *environment, NODEWRIGHT_NAME: gamma, NODEWRIGHT_LISTEN: "${NODEWRIGHT_NET:?}.4:8888" }
+    networks: { mesh: { ipv4_address: "${NODEWRIGHT_NET:?}.4" } }
   delta:
     <<: *node
     container_name: nodewright-delta
-    environment: { <<: *environment, NODEWRIGHT_NAME: delta, NODEWRIGHT_LISTEN: "172.28.0.5:8888" }
-    networks: { mesh: { ipv4_address: 172.28.0.5 } }
+    environment: { <<: *environment, NODEWRIGHT_NAME: delta, NODEWRIGHT_LISTEN: "${NODEWRIGHT_NET:?}.5:8888" }
+    networks: { mesh: { ipv4_address: "${NODEWRIGHT_NET:?}.5" } }
 
 networks:
   mesh:
@@ -60,4 +61,4 @@ networks:
     driver: bridge
     ipam:
       config:
-        - subnet: 172.28.0.0/24
+        - subnet: "${NODEWRIGHT_NET:?}.0/24"

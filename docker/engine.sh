@@ -10,6 +10,8 @@ STAMP=target/image/built
 BUILD=(./Build.sh)
 SECRET=cluster.secret
 RECORDS=target/records
+# The variables that `prepare` sets for the compose files.
+COMPOSE_VARIABLES=(NODEWRIGHT_USER NODEWRIGHT_NET NODEWRIGHT_SECRET NODEWRIGHT_RECORDS NODEWRIGHT_IMAGE)
 
 say() { printf '%s\n' "$*" >&2; }
 die() { say "$1"; exit "${2:-2}"; }
@@ -68,14 +70,33 @@ need_binary() { if stale "$BINARY"; then build; fi; }
 # Builds the image, if it is missing or older than the sources.
 need_image() { if stale "$STAMP" || ! docker image inspect "$IMAGE" >/dev/null 2>&1; then build; fi; }
 
+# Prints the user as whom a container can read this user's files. A rootless engine maps this user to root, and all
+# other ids to strangers.
+container_user() {
+    if grep -Eq '^ *rootless(: true)?$' <<<"$(docker info 2>/dev/null)"; then echo 0:0; else echo "$(id -u):$(id -g)"; fi
+}
+
+# Prints the first three numbers of the mesh's addresses. Docker gives 172.28 to other networks, too.
+mesh_net() {
+    local network
+    for network in $(docker network ls --format '{{.Name}}' 2>/dev/null); do
+        if [ "$network" != nodewright-mesh ] && [[ "$(docker network inspect "$network" 2>/dev/null)" == *'"172.28.'* ]]; then
+            echo 10.228.0
+            return
+        fi
+    done
+    echo 172.28.0
+}
+
 # The secret of this project folder, made once; new empty records.
 prepare() {
     [ -e "$SECRET" ] || "$BINARY" keygen --secret "$SECRET" >&2
     rm -rf "$RECORDS"
     mkdir -p "$RECORDS"
-    NODEWRIGHT_USER="$(id -u):$(id -g)"
+    NODEWRIGHT_USER=$(container_user)
+    NODEWRIGHT_NET=$(mesh_net)
     NODEWRIGHT_SECRET="$PWD/$SECRET"
     NODEWRIGHT_RECORDS="$PWD/$RECORDS"
     NODEWRIGHT_IMAGE=$IMAGE
-    export NODEWRIGHT_USER NODEWRIGHT_SECRET NODEWRIGHT_RECORDS NODEWRIGHT_IMAGE
+    export "${COMPOSE_VARIABLES[@]}"
 }

@@ -55,7 +55,7 @@ before=$(count suspected) restored=$(count restored)
 docker network disconnect nodewright-mesh nodewright-beta
 wait_for "beta, disconnected, is suspected" above suspected "$before"
 wait_for "beta, disconnected, is unhealthy" unhealthy beta
-docker network connect --ip 172.28.0.3 nodewright-mesh nodewright-beta
+docker network connect --ip "$NODEWRIGHT_NET.3" nodewright-mesh nodewright-beta
 wait_for "beta, connected again, is restored" above restored "$restored"
 wait_for "all four containers are healthy again" all_healthy
 

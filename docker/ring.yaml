@@ -18,37 +18,37 @@ services:
     <<: *node
     container_name: nodewright-ring-0
     command: "ring serve --listen 172.29.0.2:7000 --peers 172.29.0.2:7000,172.29.0.3:7001,172.29.0.4:7002,172.29.0.5:7003,172.29.0.6:7004 --secret-file /cluster.secret --token-file /ring.token --dir /data"
-    volumes: ["${NODEWRIGHT_SECRET:?}:/cluster.secret:ro", "${NODEWRIGHT_TOKEN:?}:/ring.token:ro", "${NODEWRIGHT_DATA:?}/0:/data"]
+    volumes: ["${NODEWRIGHT_SECRET:?}:/cluster.secret:ro,z", "${NODEWRIGHT_TOKEN:?}:/ring.token:ro,z", "${NODEWRIGHT_DATA:?}/0:/data:z"]
     networks: { ring: { ipv4_address: 172.29.0.2 } }
   n1:
     <<: *node
     container_name: nodewright-ring-1
     command: "ring serve --listen 172.29.0.3:7001 --peers 172.29.0.2:7000,172.29.0.3:7001,172.29.0.4:7002,172.29.0.5:7003,172.29.0.6:7004 --secret-file /cluster.secret --token-file /ring.token --dir /data"
-    volumes: ["${NODEWRIGHT_SECRET:?}:/cluster.secret:ro", "${NODEWRIGHT_TOKEN:?}:/ring.token:ro", "${NODEWRIGHT_DATA:?}/1:/data"]
+    volumes: ["${NODEWRIGHT_SECRET:?}:/cluster.secret:ro,z", "${NODEWRIGHT_TOKEN:?}:/ring.token:ro,z", "${NODEWRIGHT_DATA:?}/1:/data:z"]
     networks: { ring: { ipv4_address: 172.29.0.3 } }
   n2:
     <<: *node
     container_name: nodewright-ring-2
     command: "ring serve --listen 172.29.0.4:7002 --peers 172.29.0.2:7000,172.29.0.3:7001,172.29.0.4:7002,172.29.0.5:7003,172.29.0.6:7004 --secret-file /cluster.secret --token-file /ring.token --dir /data"
-    volumes: ["${NODEWRIGHT_SECRET:?}:/cluster.secret:ro", "${NODEWRIGHT_TOKEN:?}:/ring.token:ro", "${NODEWRIGHT_DATA:?}/2:/data"]
+    volumes: ["${NODEWRIGHT_SECRET:?}:/cluster.secret:ro,z", "${NODEWRIGHT_TOKEN:?}:/ring.token:ro,z", "${NODEWRIGHT_DATA:?}/2:/data:z"]
     networks: { ring: { ipv4_address: 172.29.0.4 } }
   n3:
     <<: *node
     container_name: nodewright-ring-3
     command: "ring serve --listen 172.29.0.5:7003 --peers 172.29.0.2:7000,172.29.0.3:7001,172.29.0.4:7002,172.29.0.5:7003,172.29.0.6:7004 --secret-file /cluster.secret --token-file /ring.token --dir /data"
-    volumes: ["${NODEWRIGHT_SECRET:?}:/cluster.secret:ro", "${NODEWRIGHT_TOKEN:?}:/ring.token:ro", "${NODEWRIGHT_DATA:?}/3:/data"]
+    volumes: ["${NODEWRIGHT_SECRET:?}:/cluster.secret:ro,z", "${NODEWRIGHT_TOKEN:?}:/ring.token:ro,z", "${NODEWRIGHT_DATA:?}/3:/data:z"]
     networks: { ring: { ipv4_address: 172.29.0.5 } }
   n4:
     <<: *node
     container_name: nodewright-ring-4
     command: "ring serve --listen 172.29.0.6:7004 --peers 172.29.0.2:7000,172.29.0.3:7001,172.29.0.4:7002,172.29.0.5:7003,172.29.0.6:7004 --secret-file /cluster.secret --token-file /ring.token --dir /data"
-    volumes: ["${NODEWRIGHT_SECRET:?}:/cluster.secret:ro", "${NODEWRIGHT_TOKEN:?}:/ring.token:ro", "${NODEWRIGHT_DATA:?}/4:/data"]
+    volumes: ["${NODEWRIGHT_SECRET:?}:/cluster.secret:ro,z", "${NODEWRIGHT_TOKEN:?}:/ring.token:ro,z", "${NODEWRIGHT_DATA:?}/4:/data:z"]
     networks: { ring: { ipv4_address: 172.29.0.6 } }
   gateway:
     <<: *node
     container_name: nodewright-ring-gateway
     command: "ring gateway --listen 172.29.0.10:8000 --nodes 172.29.0.2:7000,172.29.0.3:7001,172.29.0.4:7002,172.29.0.5:7003,172.29.0.6:7004 --token-file /ring.token --poll 1s"
-    volumes: ["${NODEWRIGHT_TOKEN:?}:/ring.token:ro"]
+    volumes: ["${NODEWRIGHT_TOKEN:?}:/ring.token:ro,z"]
     networks: { ring: { ipv4_address: 172.29.0.10 } }
 
 networks:

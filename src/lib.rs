@@ -59,8 +59,6 @@ pub use error::CallError;
 #[cfg(feature = "cloud")]
 pub use inside::node::Cloud;
 pub use inside::node::NodeHandle;
-#[cfg(feature = "pages")]
-pub use inside::node::Pages;
 pub use inside::node::{Ask, RequestFuture, Responder};
 pub use inside::node::{
     AsyncEvents, Body, BoundNode, Config, ConfigError, DeliveryStage, EventStream, Join, LeaderElection,
@@ -68,6 +66,8 @@ pub use inside::node::{
     Peer, Publisher, Receipt, ReceiptFuture, Running, Security, SendError, SlowCallback, StartError, TypedMessage,
     TypedRequest, config_example, start_together,
 };
+#[cfg(feature = "pages")]
+pub use inside::node::{Pages, Tls};
 pub use inside::protocol::clock::{Lamport, VectorClock};
 pub use inside::protocol::delivery::{Delivery, Gap, GapReason, Guarantee, Order};
 pub use inside::protocol::election::{Epoch, Fence, LeaderElected, LeaderLost, RankBy, StaleEpoch};
@@ -215,6 +215,8 @@ pub mod documents {
         IndexStats, QueryPlan, Returned, StoreError, StoreReadResult, StoreStats, Write, WriteMany, WriteReceipt,
         Written,
     };
+    #[cfg(feature = "http")]
+    pub use crate::tls::{TlsError, TrustedRoots};
 }
 
 /// The ring's file store: large files in parts, with copies on several nodes.
@@ -311,7 +313,7 @@ pub mod protocol;
 with_old_paths!(service);
 #[cfg(feature = "lab")]
 pub mod service;
-// L4: the two drivers, the front of the document store, the gateway of the ring
+// L4: the two drivers, the front of the document store, the gateway of the ring, and their TLS
 #[cfg(feature = "pages")]
 #[cfg(not(feature = "lab"))]
 mod http;
@@ -324,6 +326,10 @@ mod ring_gateway;
 #[cfg(all(feature = "http", feature = "ring"))]
 #[cfg(feature = "lab")]
 pub mod ring_gateway;
+#[cfg(not(feature = "lab"))]
+mod tls;
+#[cfg(feature = "lab")]
+pub mod tls;
 #[cfg(not(feature = "lab"))]
 with_old_paths!(runtime);
 #[cfg(feature = "lab")]

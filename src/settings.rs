@@ -25,7 +25,7 @@ pub(crate) trait Setting: Sized {
 }
 
 /// Parses `text` as a single TOML value. Any other text becomes a string.
-fn toml_value(text: &str) -> Value {
+pub(crate) fn toml_value(text: &str) -> Value {
     let table: Option<toml::Table> = format!("value = {text}").parse().ok();
     let mut entries = table.into_iter().flatten();
     // Nothing may follow the value: a line break in a variable would begin another key.
@@ -331,8 +331,9 @@ impl Setting for Vec<String> {
     }
 
     fn variable(text: &str) -> Value {
-        if text.trim_start().starts_with('[') {
-            return toml_value(text);
+        // An IPv6 address begins with a bracket, too.
+        if let list @ Value::Array(_) = toml_value(text) {
+            return list;
         }
         let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
         Value::Array(items.map(|item| Value::String(item.to_string())).collect())
@@ -384,5 +385,6 @@ mod tests {
         both("a \"b\"".to_string(), "'a \"b\"'");
         both(vec!["a".to_string(), "b".to_string()], "[\"a\", \"b\"]");
         assert_eq!(Vec::<String>::read(&Vec::<String>::variable("a, b,")), Some(vec!["a".into(), "b".into()]));
+        assert_eq!(Vec::<String>::variable("[::1]:1,[::1]:2"), Value::from(vec!["[::1]:1", "[::1]:2"]));
     }
 }

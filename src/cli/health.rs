@@ -14,15 +14,17 @@ use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Check whether a running node is healthy
+/// Check whether a running node can serve its clients
 #[derive(clap::Args)]
 #[command(after_help = "\
-All components of the node must answer the request, so a node with a hanging thread is unhealthy.
+A node is unhealthy if it reaches no majority of the voters or none of its peers, if its replica is disabled or behind,
+if its disk is full, or if one of its threads hangs. A restart cures only the last case: use --alive to decide on restarts.
 Address and secret may also come from the environment (NODEWRIGHT_LISTEN, NODEWRIGHT_SECRET_FILE), as they do in
 a container.
 
 Examples:
   nodewright health --addr 127.0.0.1:8888
+  nodewright health --addr 127.0.0.1:8888 --alive
   nodewright health --addr 172.28.0.2:8888 --secret-file cluster.secret --json
 
 Exit status: 0 healthy, 1 unhealthy or unreachable, 2 wrong usage")]
@@ -33,6 +35,9 @@ pub(crate) struct Args {
     /// File with the cluster secret, if the node uses one
     #[arg(long, env = "NODEWRIGHT_SECRET_FILE", value_name = "FILE")]
     secret_file: Option<PathBuf>,
+    /// Ask only whether the process lives, and all its threads answer
+    #[arg(long)]
+    alive: bool,
     /// Time limit for the node's reply
     #[arg(long, alias = "within", value_name = "TIME", default_value = "3s", value_parser = duration)]
     timeout: Duration,
@@ -50,7 +55,7 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         }
         None => Security::LoopbackOnly,
     };
-    let asked = ask(args, &security);
+    let asked = ask(args, &security).and_then(|stats| obstacle(&stats, args.alive).map_or(Ok(stats), Err));
     if args.json {
         match &asked {
             Ok(stats) => terminal.json(
@@ -66,16 +71,34 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let up =
         peers.iter().filter(|peer| is(peer, "alive") && !is(peer, "suspected") && peer["role"] != "client").count();
     let name = stats["name"].as_str().unwrap_or("the node");
-    terminal.line(&format!("{name} is {}: {up} peers up", terminal.paint(Colour::Green, "healthy")));
+    let state = terminal.paint(Colour::Green, if args.alive { "alive" } else { "healthy" });
+    terminal.line(&format!("{name} is {state}: {up} peers up"));
     Ok(())
+}
+
+/// Returns why a node with these statistics is unhealthy.
+fn obstacle(stats: &Value, alive_is_enough: bool) -> Option<String> {
+    let mut components = stats["components"].as_object().into_iter().flatten();
+    if let Some((name, _)) = components.find(|(_, rows)| rows["state"] == "does not answer") {
+        return Some(format!("its component {name} does not answer: restart the node"));
+    }
+    match stats.get("obstacle") {
+        _ if alive_is_enough => None,
+        Some(obstacle) => obstacle.as_str().map(String::from),
+        // A node of version 0.1 does not judge itself.
+        None => (stats["components"]["replicated_log"]["leader"] == "none")
+            .then(|| "its log has no leader: see `nodewright status`".into()),
+    }
 }
 
 /// Requests the node's statistics.
 fn ask(args: &Args, security: &Security) -> Result<Value, String> {
     let within_ms = u32::try_from(args.timeout.as_millis()).unwrap_or(u32::MAX);
-    let mut link = ClientLink::connect(&args.addr, security, args.timeout).map_err(|error| error.to_string())?;
+    let unreachable = |error| format!("{error}. Check that the node runs, and check --addr and --secret-file");
+    let mut link = ClientLink::connect(&args.addr, security, args.timeout).map_err(unreachable)?;
+    let params = if args.alive { Vec::new() } else { vec![("health".into(), "true".into())] };
     let mut block = Vec::new();
-    let request = Message::Request { id: 1, kind: Kind::of(STATS), version: 1, within_ms, params: Vec::new() };
+    let request = Message::Request { id: 1, kind: Kind::of(STATS), version: 1, within_ms, params };
     request.put(&[], &mut block);
     let requests = Kind::of("request");
     let block = link.call(requests, Bytes::from(block), args.timeout).map_err(|error| error.to_string())?;
@@ -85,5 +108,19 @@ fn ask(args: &Args, security: &Security) -> Result<Value, String> {
         }
         Some((Message::Reply { outcome, .. }, _)) => Err(format!("it answers {outcome:?}")),
         _ => Err("it sent no valid reply".to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hanging_thread_and_an_old_node_without_a_leader_are_unhealthy() {
+        let hangs = json!({ "components": { "app": { "state": "does not answer" } }, "obstacle": null });
+        assert!(obstacle(&hangs, true).is_some_and(|why| why.contains("app")));
+        let old = |leader| json!({ "components": { "replicated_log": { "leader": leader } } });
+        let verdicts = [(old("none"), false), (old("none"), true), (old("n1"), false)];
+        assert_eq!(verdicts.map(|(stats, alive)| obstacle(&stats, alive).is_some()), [true, false, false]);
     }
 }

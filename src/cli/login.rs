@@ -2,7 +2,9 @@
 
 use super::CliError;
 use super::terminal::Terminal;
+use super::tls::ClientTlsArgs;
 use crate::http::BearerToken;
+use crate::tls::Endpoint;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -21,23 +23,25 @@ Example:
 
 Exit status: 0 ok, 1 refused or unreachable, 2 wrong usage")]
 pub(crate) struct Args {
-    /// Address of the page, as given to --http
+    /// Address of the page, as given to --http; write https://HOST:PORT for TLS
     #[arg(value_name = "HOST:PORT")]
     address: String,
     /// File with the page's token; usually pages.token in the data directory
     #[arg(long, value_name = "FILE")]
     token_file: PathBuf,
+    #[command(flatten)]
+    tls: ClientTlsArgs,
 }
 
 /// Runs the subcommand.
 pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let address = args.address.trim_start_matches("http://").trim_end_matches('/');
-    terminal.line(&login_url(address, &args.token_file)?);
+    let address = Endpoint::new(&args.address, args.tls.roots()?.as_ref());
+    terminal.line(&login_url(&address, &args.token_file)?);
     Ok(())
 }
 
 /// Returns a new login address of the page at `address`.
-pub(super) fn login_url(address: &str, token_file: &Path) -> Result<String, CliError> {
+pub(super) fn login_url(address: &Endpoint, token_file: &Path) -> Result<String, CliError> {
     let token = BearerToken::load(token_file).map_err(CliError::usage)?;
     let answer =
         ask(address, &token).map_err(|error| CliError::failed(format!("{address} does not answer: {error}")))?;
@@ -49,10 +53,15 @@ pub(super) fn login_url(address: &str, token_file: &Path) -> Result<String, CliE
 }
 
 /// Sends the request by hand, because the HTTP client needs the document store's feature.
-fn ask(address: &str, token: &BearerToken) -> io::Result<String> {
-    let mut stream = TcpStream::connect(address)?;
+fn ask(address: &Endpoint, token: &BearerToken) -> io::Result<String> {
+    let (host, scheme) = (address.address(), if address.is_tls() { "https" } else { "http" });
+    let stream = TcpStream::connect(host)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
-    let headers = format!("Host: {address}\r\nAuthorization: Bearer {}\r\nContent-Length: 0", token.as_str());
+    let mut stream = address.prepare(stream).map_err(io::Error::other)?;
+    // A proxy may replace `Host`, and hides its TLS from the server.
+    let asked = format!("Host: {host}\r\nX-Forwarded-Host: {host}\r\nX-Forwarded-Proto: {scheme}");
+    let headers = format!("{asked}\r\nAuthorization: Bearer {}\r\nContent-Length: 0", token.as_str());
     stream.write_all(format!("POST /login HTTP/1.0\r\n{headers}\r\n\r\n").as_bytes())?;
+    stream.flush()?;
     io::read_to_string(stream.take(ANSWER_BYTES_MAX))
 }

@@ -12,11 +12,12 @@ pub mod payload;
 pub mod process;
 pub mod records;
 mod report;
-#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
 mod serving;
-#[cfg(any(feature = "http", feature = "ring"))]
+#[cfg_attr(not(feature = "cloud"), allow(dead_code, unused_imports, reason = "each command needs some of the calls"))]
 pub mod supervise;
 pub mod terminal;
+#[cfg(any(feature = "pages", feature = "ring"))]
+mod tls;
 #[cfg(any(feature = "ring", feature = "stego_service"))]
 mod token;
 pub mod traces;
@@ -86,6 +87,7 @@ Examples:
 Exit status: 0 ok, 1 a verdict failed or a node is unhealthy, 2 wrong usage or configuration";
 
 #[derive(Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one value of this type")]
 enum CliCommand {
     Mesh(mesh::Args),
     Node(node::Args),
@@ -173,6 +175,7 @@ pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode 
     // All files of all commands hold data or secrets: other users of the machine cannot read them.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
     env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("warn")).init();
+    process::raise_file_limit();
     let terminal = Terminal::new();
     match command(&terminal) {
         Ok(()) => ExitCode::SUCCESS,

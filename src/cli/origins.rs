@@ -2,6 +2,7 @@
 
 use super::CliError;
 use crate::http::AllowedOrigins;
+use crate::node::Config;
 
 #[derive(clap::Args)]
 pub(super) struct OriginArgs {
@@ -11,6 +12,10 @@ pub(super) struct OriginArgs {
 }
 
 impl OriginArgs {
+    pub(super) fn apply(&self, config: &mut Config) {
+        config.flag("--allow-origin", "http.allow_origins", super::serving::list(&self.allow_origin));
+    }
+
     /// Returns the origins, if they are valid for a server with or without a token.
     pub(super) fn checked(&self, has_token: bool) -> Result<Vec<String>, CliError> {
         match AllowedOrigins::parse(&self.allow_origin, has_token) {

@@ -1,34 +1,10 @@
-//! The option `--http`, and the login addresses that commands print. A build without pages has neither.
+//! The login addresses that commands print. A build without pages has none.
 
 use super::terminal::Terminal;
-use crate::node::{Node, Running};
+use crate::node::Running;
 use serde_json::{Map, Value};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-
-#[derive(clap::Args)]
-pub(super) struct PageArgs {
-    /// Serve a web page with the state of the cluster, and print its login address
-    #[cfg(feature = "pages")]
-    #[arg(long, value_name = "HOST:PORT")]
-    http: Option<String>,
-    /// File with the page's token, created if missing; default: pages.token in the data directory, if there is one
-    #[cfg(feature = "pages")]
-    #[arg(long, value_name = "FILE", requires = "http")]
-    http_token_file: Option<PathBuf>,
-}
-
-#[cfg_attr(not(feature = "pages"), allow(unused_variables))]
-impl PageArgs {
-    pub(super) fn apply(&self, node: &mut Node) {
-        #[cfg(feature = "pages")]
-        if let Some(address) = &self.http {
-            let mut pages = node.page_settings().unwrap_or_default().listen(address);
-            pages.token_file = self.http_token_file.clone().or(pages.token_file);
-            node.has_pages(pages);
-        }
-    }
-}
 
 /// Returns a login address, if the node has a page.
 #[cfg(feature = "pages")]
@@ -61,7 +37,7 @@ impl ChildPage {
 
     #[cfg(feature = "pages")]
     fn login(&self) -> Option<String> {
-        super::login::login_url(&self.address, &self.token_file)
+        super::login::login_url(&crate::tls::Endpoint::new(&self.address, None), &self.token_file)
             .inspect_err(|error| log::warn!("{}", error.message))
             .ok()
     }

@@ -1,7 +1,7 @@
 //! `nodewright plan` and `nodewright config`: inspect a configuration without starting a node.
 
 use super::CliError;
-use super::node::{OWN_VARIABLES, refused};
+use super::serving::{OTHER_VARIABLES, Server};
 use super::terminal::Terminal;
 use crate::component::{InclusionReason, Plan, Planned};
 use crate::node::{Config, config_example};
@@ -30,8 +30,8 @@ pub(crate) struct Args {
 
 /// Runs `nodewright plan`.
 pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let config = Config::read(&args.config).map_err(CliError::usage)?.with_environment(&OWN_VARIABLES);
-    let plan = config.node().map_err(CliError::usage)?.has_overview().check().map_err(refused)?;
+    let config = Config::read(&args.config).map_err(CliError::usage)?.with_environment(&OTHER_VARIABLES);
+    let plan = Server::new(&config)?.check()?;
     if args.json {
         terminal.json(&as_json(&plan));
     } else {

@@ -1,7 +1,7 @@
 //! Operating system access for this process: resource usage, the parent's death, and open connections.
 
 use super::records::ProcessSample;
-use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal};
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Resource, Rlimit, Signal};
 use std::io;
 use std::time::Instant;
 
@@ -31,6 +31,15 @@ pub fn sample(started: Instant) -> io::Result<ProcessSample> {
         descriptors: u32::try_from(std::fs::read_dir("/proc/self/fd")?.count().saturating_sub(1)).unwrap_or(u32::MAX),
         cpu_ms: ticks * 1000 / TICKS_PER_SECOND,
     })
+}
+
+/// Raises the limit of open files to the hard limit. The usual 1,024 are fewer than a node's limits for connections,
+/// so clients could take the descriptor that the log needs for its next file.
+pub(super) fn raise_file_limit() {
+    let limit = rustix::process::getrlimit(Resource::Nofile);
+    if let Err(error) = rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+        log::warn!("the limit of open files cannot be raised: {error}; raise it with `ulimit -n`");
+    }
 }
 
 /// Asks the kernel to kill this process when its parent dies for any reason.

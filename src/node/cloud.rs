@@ -65,6 +65,16 @@ impl Node {
     /// ```
     pub fn has_cloud(&mut self, settings: impl Into<Cloud>) -> &mut Self {
         let Cloud { dir, token_file } = settings.into();
+        let (ring, tasks) = Cloud::services();
+        self.has_cloud_services()
+            .has_ring(Ring { token_file: token_file.clone(), ..ring }.dir(&dir))
+            .has_steganography(Steganography { token_file, ..tasks }.dir(&dir))
+            .has_documents(&dir)
+            .has_sharing_directory(dir)
+    }
+
+    /// Adds only the named services.
+    pub(crate) fn has_cloud_services(&mut self) -> &mut Self {
         for (name, serve) in SERVICES {
             let node = self.later.clone();
             let handler =
@@ -73,12 +83,16 @@ impl Node {
                 self.bad(".has_cloud(..)", format!("the service '{name}' exists already"), "rename your own service");
             }
         }
+        self
+    }
+}
+
+impl Cloud {
+    /// Returns the settings in which the services of a cloud differ from single services.
+    pub(crate) fn services() -> (Ring, Steganography) {
         // The ring holds the pictures of other people, so other users of this machine are strangers, too.
-        let ring = Ring { token_file: token_file.clone(), ..Ring::from(&dir) }.min_part(PIECE_BYTES.into());
-        self.has_ring(ring.token_on_loopback(true))
-            .has_steganography(Steganography { token_file, ..Steganography::from(&dir) }.token_on_loopback(true))
-            .has_documents(&dir)
-            .has_sharing_directory(dir)
+        let ring = Ring::default().min_part(PIECE_BYTES.into()).token_on_loopback(true);
+        (ring, Steganography::default().token_on_loopback(true))
     }
 }
 

@@ -231,8 +231,8 @@ impl Node {
         if listed > self.most_peers + 1 {
             bad(
                 format!("Node::new(.., {})", self.most_peers),
-                format!("has_peers names {listed} addresses, but the limit is {} peers", self.most_peers),
-                "raise the third value of Node::new, in a configuration file most_peers",
+                format!("has_peers names {listed} addresses, but the limit is {} peers (most_peers)", self.most_peers),
+                &format!("Node::new(.., {listed})"),
             );
         }
         if self.secret.is_some() && self.insecure {
@@ -303,12 +303,17 @@ impl Node {
 
     /// The address to listen on, as text.
     pub(super) fn listen_text(&self) -> String {
-        match &self.listen {
-            None => format!("127.0.0.1:{}", self.port),
-            Some(address) if address.parse::<std::net::Ipv6Addr>().is_ok() => format!("[{address}]:{}", self.port),
-            Some(address) if address.ends_with(']') || !address.contains(':') => format!("{address}:{}", self.port),
-            Some(address) => address.clone(),
-        }
+        listen_text(self.listen.as_deref(), self.port)
+    }
+}
+
+/// Completes an address that may lack its port. Without an address, a node listens on loopback.
+pub(super) fn listen_text(listen: Option<&str>, port: u16) -> String {
+    match listen {
+        None => format!("127.0.0.1:{port}"),
+        Some(address) if address.parse::<std::net::Ipv6Addr>().is_ok() => format!("[{address}]:{port}"),
+        Some(address) if address.ends_with(']') || !address.contains(':') => format!("{address}:{port}"),
+        Some(address) => address.into(),
     }
 }
 

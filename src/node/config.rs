@@ -4,33 +4,31 @@
 //! part: `[ring]` with `copies = 3` is `.has_ring(Ring::default().copies(3))`. Environment variables have the same names,
 //! `NODEWRIGHT_HAS_PEERS` and `NODEWRIGHT_RING_COPIES`, and take precedence over the file. All mistakes are reported
 //! together. [`config_example`] prints every key.
+//!
+//! Three keys stand for keys of several parts: `dir`, `token_file` and `heartbeat`. The commands add their flags and
+//! defaults as further values, so every value knows its [`Origin`].
+
+mod given;
+#[cfg(feature = "cli")]
+mod wording;
+
+#[cfg(feature = "cli")]
+pub(crate) use wording::Wording;
 
 use super::builder::keys;
 use super::part::Tables;
 use super::{Node, Parts};
 use crate::error::Effect;
-use crate::settings::{Key, Section};
+use crate::settings::{Key, Section, Setting};
+use given::{Given, KeyName, KnownKey, Origin, known, path};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
+use std::time::Duration;
 use toml::Value;
 
 /// The beginning of all names of environment variables.
 pub const PREFIX: &str = "NODEWRIGHT_";
-
-/// Names of earlier versions that do not consist of table and key.
-const ALIASES: [(&str, &str, &str); 10] = [
-    ("has_documents", "documents", "dir"),
-    ("collections", "documents", "collections"),
-    ("has_http", "http", "listen"),
-    ("has_ring_store", "ring", "dir"),
-    ("has_election", "election", "by"),
-    ("allow_minority", "election", "elect_in_minority"),
-    ("election.allow_minority", "election", "elect_in_minority"),
-    ("election_allow_minority", "election", "elect_in_minority"),
-    ("joins", "", "join"),
-    ("log_leader_by_load", "", "balance_log_leader"),
-];
 
 /// Keys that the first release accepted without their part. They get a warning instead of an error.
 const ACCEPTED_ALONE: [&str; 3] = ["http_token_file", "election_timeout", "election_pre_emption"];
@@ -64,43 +62,6 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// A key without the type of its section.
-struct KnownKey {
-    /// The key's table; empty for keys outside of tables.
-    table: &'static str,
-    name: &'static str,
-    variable: fn(&str) -> Value,
-}
-
-impl KnownKey {
-    fn of<S>(table: &'static str, key: &Key<S>) -> Self {
-        KnownKey { table, name: key.name, variable: key.variable }
-    }
-
-    /// The key as an error message shows it.
-    fn path(&self) -> String {
-        if self.table.is_empty() { self.name.into() } else { format!("{}.{}", self.table, self.name) }
-    }
-
-    /// Whether `name` means this key: `ring.copies`, `ring_copies`, or a name of an earlier version.
-    fn is(&self, name: &str) -> bool {
-        let own = if self.table.is_empty() { self.name.to_string() } else { format!("{}_{}", self.table, self.name) };
-        name == own || name == self.path() || ALIASES.contains(&(name, self.table, self.name))
-    }
-}
-
-fn known() -> Vec<KnownKey> {
-    struct Known(Vec<KnownKey>);
-    impl Tables for Known {
-        fn table<S: Section + Default>(&mut self, _: fn(&mut Node, S) -> &mut Node) {
-            self.0.extend(S::KEYS.iter().map(|key| KnownKey::of(S::NAME, key)));
-        }
-    }
-    let mut known = Known(keys::keys().map(|key| KnownKey::of("", key)).collect());
-    Parts::tables(&mut known);
-    known.0
-}
-
 /// Adds the parts that a configuration asks for to a node.
 struct AddParts<'a> {
     config: &'a Config,
@@ -116,15 +77,22 @@ impl Tables for AddParts<'_> {
     }
 }
 
+/// The keys that set a failure detector. Each has a `period`.
+const DETECTORS: [&str; 3] = ["has_failure_detector", "has_growing_detector", "has_phi_detector"];
+
+/// The tables of the services that demand a token from their clients.
+const WITH_TOKEN: [&str; 3] = ["http", "ring", "stego_service"];
+
 /// Configuration values by key, each with the file or environment variable that set it.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
-    /// The key is the table's name and the key's name.
-    values: BTreeMap<(&'static str, &'static str), (Value, String)>,
-    /// Tables that a file contains.
+    values: BTreeMap<KeyName, Given>,
+    /// Tables that a file contains, or that a command needs.
     tables: BTreeSet<&'static str>,
-    /// Keys that were spelt as in [`ACCEPTED_ALONE`].
-    accepted_alone: BTreeSet<(&'static str, &'static str)>,
+    /// Keys that get a warning instead of an error if the node lacks their part.
+    accepted_alone: BTreeSet<KeyName>,
+    /// The command's flag for each key that has one.
+    flags: BTreeMap<KeyName, &'static str>,
     problems: Vec<String>,
 }
 
@@ -158,10 +126,10 @@ impl Config {
                         (Some(table), Value::Table(entries)) => {
                             config.tables.insert(table);
                             for (name, value) in entries {
-                                config.put(&known, &format!("{table}.{name}"), |_| value, place);
+                                config.put(&known, &format!("{table}.{name}"), |_| value, Origin::File, place);
                             }
                         }
-                        (_, value) => config.put(&known, &name, |_| value, place),
+                        (_, value) => config.put(&known, &name, |_| value, Origin::File, place),
                     }
                 }
             }
@@ -173,36 +141,37 @@ impl Config {
     /// `others` are variables with another purpose, without the prefix.
     #[must_use]
     pub fn with_environment(self, others: &[&str]) -> Self {
-        let variables = std::env::vars_os();
-        let texts = variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-        self.with_variables(texts, others)
+        self.with_variables(environment(), others)
     }
 
     /// Adds these variables, as [`Config::with_environment`] does.
     #[must_use]
     pub fn with_variables(mut self, variables: impl IntoIterator<Item = (String, String)>, others: &[&str]) -> Self {
-        let mut ours: Vec<_> = variables.into_iter().filter(|(name, _)| name.starts_with(PREFIX)).collect();
-        ours.sort();
         let known = known();
-        for (variable, text) in ours {
-            let name = &variable[PREFIX.len()..];
-            if !others.contains(&name) && !PEER_VARIABLES.contains(&name) {
-                self.put(&known, &name.to_ascii_lowercase(), |key| (key.variable)(&text), &variable);
-            }
+        for (variable, name, text) in ours(variables, others) {
+            self.put(&known, &name, |key| (key.variable)(&text), Origin::Variable, &variable);
         }
         self
     }
 
-    fn put(&mut self, known: &[KnownKey], name: &str, value: impl FnOnce(&KnownKey) -> Value, place: &str) {
+    /// Stores a value. Records a problem if no key has this name.
+    fn put(
+        &mut self,
+        known: &[KnownKey],
+        name: &str,
+        value: impl FnOnce(&KnownKey) -> Value,
+        origin: Origin,
+        place: &str,
+    ) {
         match known.iter().find(|key| key.is(name)) {
             Some(key) => {
-                self.values.insert((key.table, key.name), (value(key), place.to_string()));
+                self.values.insert(key.id(), Given { value: value(key), origin, place: place.into(), key: key.id() });
                 if ACCEPTED_ALONE.contains(&name) {
-                    self.accepted_alone.insert((key.table, key.name));
+                    self.accepted_alone.insert(key.id());
                 }
             }
             None => {
-                let near = known.iter().map(|key| (distance(name, &key.path()), key.path())).min();
+                let near = known.iter().map(|key| path(key.id())).map(|key| (distance(name, &key), key)).min();
                 let meant = near.filter(|(distance, _)| *distance <= 1 + name.len() / 3);
                 let meant = meant.map_or(String::new(), |(_, key)| format!("; did you mean '{key}'?"));
                 self.problems.push(format!("{place}: unknown key '{name}'{meant}"));
@@ -216,8 +185,9 @@ impl Config {
     /// All keys that are unknown or whose value is not accepted. [`Node::plan`] and [`Node::start`] report mistakes in the
     /// composition.
     pub fn node(mut self) -> Result<Node, ConfigError> {
+        self.spread();
         let mut problems = std::mem::take(&mut self.problems);
-        let value = |name| self.values.get(&("", name)).map(|(value, _)| value);
+        let value = |name| self.values.get(&("", name)).map(|given| &given.value);
         let name = value("name").and_then(Value::as_str).unwrap_or_default();
         let listed = value("has_peers").and_then(Value::as_array).map_or(0, Vec::len);
         let mut node = Node::new(name, 0, listed.max(MOST_PEERS));
@@ -226,7 +196,67 @@ impl Config {
         if !self.values.contains_key(&("", "name")) {
             problems.push(format!("the key 'name' is missing: write name = \"alpha\", or set {PREFIX}NAME"));
         }
+        if let Some(token) = self.values.get(&("", "token_file"))
+            && !WITH_TOKEN.into_iter().any(|table| self.has_part(table))
+        {
+            let place = &token.place;
+            log::warn!(target: "nodewright::config", "{place}: the token has no effect: no service of this node has clients");
+        }
         if problems.is_empty() { Ok(node) } else { Err(ConfigError { problems }) }
+    }
+
+    /// Whether the node has the part of this table: the configuration has the table or the table's first key.
+    pub(crate) fn has_part(&self, table: &str) -> bool {
+        let first = known().into_iter().find(|key| key.table == table);
+        self.tables.contains(table) || first.is_some_and(|key| self.values.contains_key(&key.id()))
+    }
+
+    /// Returns the keys that name the node's directory, for all parts that the node has.
+    fn dir_keys(&self) -> Vec<KeyName> {
+        let of_parts = known().into_iter().filter(|key| key.name == "dir" && !key.table.is_empty());
+        let log = Some(("", "has_replicated_log")).filter(|key| self.values.contains_key(key));
+        of_parts.filter(|key| self.has_part(key.table)).map(|key| key.id()).chain(log).collect()
+    }
+
+    /// Copies the values of `dir`, `token_file` and `heartbeat` to the keys that they stand for. Such a key keeps a
+    /// value of its own unless that value has a weaker origin.
+    fn spread(&mut self) {
+        let dir_keys = self.dir_keys();
+        if let Some(dir) = self.values.get(&("", "dir")).cloned() {
+            dir_keys.iter().for_each(|key| self.offer(*key, &dir));
+        }
+        // One part may name the directory for the others, but never moves them to another directory.
+        if let Some(dir) = dir_keys.iter().find_map(|key| self.values.get(key)).cloned() {
+            dir_keys.iter().for_each(|key| _ = self.values.entry(*key).or_insert_with(|| dir.clone()));
+        }
+        if let Some(token) = self.values.get(&("", "token_file")).cloned() {
+            // `http.token` would otherwise win against the file that a stronger origin names.
+            self.values.retain(|key, given| *key != ("http", "token") || given.origin >= token.origin);
+            for table in WITH_TOKEN {
+                if self.has_part(table) {
+                    self.offer((table, "token_file"), &token);
+                }
+            }
+        }
+        if let Some(heartbeat) = self.values.get(&("", "heartbeat")).cloned() {
+            let configured = DETECTORS.into_iter().find_map(|name| self.values.get_key_value(&("", name)));
+            let (key, mut value) = match configured {
+                Some((_, given)) if given.origin > heartbeat.origin => return,
+                Some((key, given)) => (*key, given.value.clone()),
+                None => (("", "has_phi_detector"), Value::from(BTreeMap::from([("threshold", 8.0)]))),
+            };
+            // A wrong value of either key is reported once, under its own key.
+            if let (Some(detector), Some(_)) = (value.as_table_mut(), Duration::read(&heartbeat.value)) {
+                detector.insert("period".into(), heartbeat.value.clone());
+                self.values.insert(key, Given { value, ..heartbeat });
+            }
+        }
+    }
+
+    fn offer(&mut self, key: KeyName, given: &Given) {
+        if self.values.get(&key).is_none_or(|own| own.origin < given.origin) {
+            self.values.insert(key, given.clone());
+        }
     }
 
     /// Stores the values of `keys` in `section`.
@@ -238,26 +268,29 @@ impl Config {
         problems: &mut Vec<String>,
     ) {
         for key in keys {
-            let Some((value, place)) = self.values.get(&(table, key.name)) else { continue };
+            let Some(Given { value, place, .. }) = self.values.get(&(table, key.name)) else { continue };
             if !(key.set)(section, value) {
-                let path = KnownKey::of(table, key).path();
+                let path = path((table, key.name));
                 problems.push(format!("{place}: {path} = {value} is not accepted: {}", (key.accepts)()));
             }
         }
     }
 
-    /// The settings of a part, if the configuration has its table or the table's first key.
+    /// The settings of a part, if the node has the part.
     fn section<S: Section + Default>(&self, problems: &mut Vec<String>) -> Option<S> {
         let first = S::KEYS.first()?.name;
         let (mut section, default) = (S::default(), S::default());
         self.apply(S::NAME, S::KEYS.iter(), &mut section, problems);
-        if self.tables.contains(S::NAME) || self.values.contains_key(&(S::NAME, first)) {
+        if self.has_part(S::NAME) {
             return Some(section);
         }
         // Files that were made from an earlier example contain defaults of parts that the node does not have.
         for key in S::KEYS.iter().filter(|key| (key.write)(&section) != (key.write)(&default)) {
-            if let Some((_, place)) = self.values.get(&(S::NAME, key.name)) {
-                let problem = format!("{place}: {0}.{1} has no effect without {0}.{first}", S::NAME, key.name);
+            if let Some(Given { place, origin, .. }) = self.values.get(&(S::NAME, key.name)) {
+                let problem = match (origin, self.flags.get(&(S::NAME, first))) {
+                    (Origin::Flag, Some(flag)) => format!("{place} has no effect without {flag}"),
+                    _ => format!("{place}: {0}.{1} has no effect without {0}.{first}", S::NAME, key.name),
+                };
                 if self.accepted_alone.contains(&(S::NAME, key.name)) {
                     log::warn!(target: "nodewright::config", "{problem}");
                 } else {
@@ -267,6 +300,116 @@ impl Config {
         }
         None
     }
+}
+
+/// What the serving commands add to a configuration, and read from it. Keys are spelt as in a file: `ring.copies`.
+#[cfg(feature = "cli")]
+#[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "each service needs some of the calls"))]
+impl Config {
+    /// Adds the environment like [`Config::with_environment`], but only warns about a variable without effect.
+    pub(crate) fn with_known_variables(mut self, others: &[&str]) -> Self {
+        let known = known();
+        for (variable, name, text) in ours(environment(), others) {
+            match known.iter().find(|key| key.is(&name)) {
+                Some(key) => {
+                    self.put(&known, &name, |key| (key.variable)(&text), Origin::Variable, &variable);
+                    self.accepted_alone.insert(key.id());
+                }
+                None => log::warn!(target: "nodewright::config", "{variable} is ignored: there is no key '{name}'"),
+            }
+        }
+        self
+    }
+
+    /// Declares that `flag` sets `key`, and stores the flag's value, which has the syntax of an environment variable.
+    pub(crate) fn flag(&mut self, flag: &'static str, key: &str, text: Option<impl ToString>) {
+        let known = known();
+        if let Some(key) = known.iter().find(|it| it.is(key)) {
+            self.flags.entry(key.id()).or_insert(flag);
+        }
+        if let Some(text) = text {
+            self.put(&known, key, |key| (key.variable)(&text.to_string()), Origin::Flag, flag);
+        }
+    }
+
+    /// Stores a value from a file of another format. `place` names the file and its own key.
+    pub(crate) fn translated(&mut self, place: &str, key: &str, text: impl ToString) {
+        self.put(&known(), key, |key| (key.variable)(&text.to_string()), Origin::File, place);
+    }
+
+    /// Stores a value unless the key has one.
+    pub(crate) fn or_default(&mut self, key: &str, text: impl ToString) {
+        if !self.has(key) {
+            self.put(&known(), key, |key| (key.variable)(&text.to_string()), Origin::Default, "the default");
+        }
+    }
+
+    /// Adds a part. `defaults` has the values for the keys that are not set.
+    pub(crate) fn add_part<S: Section + Default>(&mut self, defaults: &S) {
+        self.tables.insert(S::NAME);
+        for key in S::KEYS.iter().filter(|key| (key.write)(defaults) != (key.write)(&S::default())) {
+            let (name, text) = (path((S::NAME, key.name)), (key.write)(defaults).unwrap_or_default());
+            if !self.has(&name) {
+                self.put(&known(), &name, |_| crate::settings::toml_value(&text), Origin::Default, "the default");
+            }
+        }
+    }
+
+    pub(crate) fn remove(&mut self, key: &str) {
+        self.values.retain(|name, _| path(*name) != key);
+    }
+
+    fn value(&self, key: &str) -> Option<&Value> {
+        self.values.iter().find(|(name, _)| path(**name) == key).map(|(_, given)| &given.value)
+    }
+
+    pub(crate) fn has(&self, key: &str) -> bool {
+        self.value(key).is_some()
+    }
+
+    /// Returns the value of a key. A value of another type counts as missing; [`Config::node`] reports it.
+    pub(crate) fn get<T: Setting>(&self, key: &str) -> Option<T> {
+        self.value(key).and_then(T::read)
+    }
+
+    /// Returns this configuration as the parts get it: with the values of `dir`, `token_file` and `heartbeat` in the
+    /// keys that they stand for.
+    pub(crate) fn resolved(mut self) -> Self {
+        self.spread();
+        self
+    }
+
+    /// Whether any key names the node's directory.
+    pub(crate) fn has_dir(&self) -> bool {
+        self.has("dir") || self.dir_keys().iter().any(|key| self.values.contains_key(key))
+    }
+
+    /// Returns the address to listen on, with its port.
+    pub(crate) fn listen_address(&self) -> String {
+        super::compose::listen_text(self.get::<String>("listen").as_deref(), self.get("port").unwrap_or(0))
+    }
+
+    /// Returns what is needed to word the errors of the node's start like this configuration.
+    pub(crate) fn wording(&self) -> Wording {
+        Wording::new(self.clone().resolved().values, self.flags.clone())
+    }
+}
+
+fn environment() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+}
+
+/// Selects the variables that configure a node. Returns each with the name of its key, sorted.
+fn ours(variables: impl IntoIterator<Item = (String, String)>, others: &[&str]) -> Vec<(String, String, String)> {
+    let select = |(variable, text): (String, String)| {
+        let name =
+            variable.strip_prefix(PREFIX).filter(|name| !others.contains(name) && !PEER_VARIABLES.contains(name));
+        let name = name?.to_ascii_lowercase();
+        Some((variable, name, text))
+    };
+    let mut ours: Vec<_> = variables.into_iter().filter_map(select).collect();
+    ours.sort();
+    ours
 }
 
 /// Maximum number of connected peers, unless the configuration names one or lists more peers.
@@ -345,7 +488,7 @@ mod tests {
         let node = Config::parse(&example, "example").node().expect("the example can be read");
         node.plan().expect("and composes");
         for key in known() {
-            assert!(example.contains(&format!("{} = ", key.name)), "{} is missing", key.path());
+            assert!(example.contains(&format!("{} = ", key.name)), "{} is missing", path(key.id()));
         }
         // Lines that have no effect are right, too: first each line alone, then all tables together.
         let commented: Vec<_> = example.lines().filter_map(|line| line.strip_prefix('#')).collect();
@@ -402,6 +545,39 @@ mod tests {
                 "alpha.toml: ring.undo = 3 is not accepted: a duration as \"500ms\", \"5s\", \"2m\" or \"1h\"",
             ]
         );
+    }
+
+    #[cfg(feature = "ring")]
+    #[test]
+    fn a_key_for_all_parts_yields_only_to_an_origin_that_is_at_least_as_strong() {
+        let ring = |text: &str, variables: &[(&str, &str)]| {
+            let variables = variables.iter().map(|(name, value)| (format!("{PREFIX}{name}"), value.to_string()));
+            let config = Config::parse(&format!("name = 'a'\n{text}"), "a.toml").with_variables(variables, &[]);
+            let ring = config.node().expect("can be read").parts.ring.settings_mut().cloned().expect("a ring");
+            (ring.dir.display().to_string(), ring.token_file.map(|path| path.display().to_string()))
+        };
+        let pair = |dir: &str, token: &str| (dir.to_string(), Some(token.to_string()));
+        let own = "token_file = 'all'\n[ring]\ndir = 'ring'\ntoken_file = 'own'";
+        assert_eq!(ring("dir = 'd'\ntoken_file = 'all'\n[ring]", &[]), pair("d", "all"));
+        assert_eq!(ring(own, &[]), pair("ring", "own"));
+        assert_eq!(ring(own, &[("DIR", "d"), ("TOKEN_FILE", "t")]), pair("d", "t"));
+        assert_eq!(ring("[documents]\ndir = 'd'\n[ring]", &[]), ("d".into(), None));
+        assert_eq!(ring(own, &[("DOCUMENTS_DIR", "d")]), pair("ring", "own"));
+    }
+
+    #[test]
+    fn the_heartbeat_sets_the_period_of_the_configured_detector() {
+        let detectors = |text: &str, variables: Vec<(String, String)>| {
+            let config = Config::parse(&format!("name = 'a'\nheartbeat = '1s'\n{text}"), "a.toml");
+            let node = config.with_variables(variables, &[]).node().expect("can be read");
+            node.detectors.into_iter().map(|(_, call)| call).collect::<Vec<_>>()
+        };
+        let fixed = "{ timeout = '9s', period = '2s' }";
+        assert_eq!(detectors("", vec![]), [".has_phi_detector(8.0, 1s)"]);
+        assert_eq!(detectors(&format!("has_failure_detector = {fixed}"), vec![]), [".has_failure_detector(9s, 1s)"]);
+        let stronger = vec![("NODEWRIGHT_HAS_FAILURE_DETECTOR".into(), fixed.into())];
+        assert_eq!(detectors("", stronger), [".has_failure_detector(9s, 2s)"]);
+        assert_eq!(problems("name = 'a'\nheartbeat = 1").len(), 1);
     }
 
     #[test]

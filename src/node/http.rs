@@ -75,8 +75,9 @@ impl Node {
 impl BoundHttpServer {
     /// Starts serving requests for a running node.
     pub(in crate::node) fn serve(self, node: &Running) -> std::io::Result<HttpServer> {
+        let scheme = if self.options.certificate.is_some() { "https" } else { "http" };
         let server = HttpServer::start(self.listener, self.options, Arc::new(node.clone()))?;
-        log::info!(target: "nodewright::http", "{} answers at http://{}", node.name(), server.local_addr());
+        log::info!(target: "nodewright::http", "{} answers at {scheme}://{}", node.name(), server.local_addr());
         Ok(server)
     }
 }

@@ -17,6 +17,13 @@ impl Node {
             None => self,
         }
     }
+
+    /// Calls [`Node::id_from`] with the directory of the node's log. Returns whether the directory has an identity.
+    #[cfg(feature = "cli")]
+    pub(crate) fn keep_identity(&mut self) -> bool {
+        let owner = self.dir.as_deref().filter(|_| self.has_log()).and_then(owner);
+        owner.map(|id| self.id(id)).is_some()
+    }
 }
 
 /// The node that the replicated log in `dir` belongs to. The log itself reports a damaged file.

@@ -103,9 +103,9 @@ pub use ask::Ask;
 pub use body::Body;
 #[cfg(feature = "http")]
 pub use builder::Http;
-#[cfg(feature = "pages")]
-pub use builder::Pages;
 pub use builder::{Documents, LeaderElection, Node};
+#[cfg(feature = "pages")]
+pub use builder::{Pages, Tls};
 pub use callback_host::SlowCallback;
 #[cfg(feature = "documents")]
 pub use changes::{AsyncChanges, Changes};
@@ -114,6 +114,8 @@ pub use client::NodeClient;
 pub use cloud::Cloud;
 #[cfg(feature = "documents")]
 pub use collection_stream::{CollectionEvent, CollectionStream};
+#[cfg(feature = "cli")]
+pub(crate) use config::Wording;
 pub use config::{Config, ConfigError, config_example};
 #[cfg(feature = "documents")]
 pub use document_iter::{DocumentIter, WriteProgress};

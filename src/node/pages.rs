@@ -2,7 +2,7 @@
 
 #[cfg(feature = "http")]
 use super::builder::Http;
-use super::builder::{Node, Pages};
+use super::builder::{Node, Pages, Tls};
 use super::part::{Part, Serve, Tables};
 use super::running::Running;
 use super::web_servers::WebServers;
@@ -10,9 +10,10 @@ use crate::component::WiringFault;
 use crate::error::CallError;
 use crate::http::BearerToken;
 use crate::http::pages::{ClusterPage, ClusterSource, PageServer, Site, TOKEN_FILE, page_token};
+use crate::http::server::origins::WebOrigin;
 use crate::service::overview::{ClusterHistory, CopiesPage, HistorySpan, Overview};
-#[cfg(feature = "http")]
 use crate::settings::Wrong;
+use crate::tls::ServerCertificate;
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
@@ -24,6 +25,25 @@ pub(super) struct WebPart {
     #[cfg(feature = "http")]
     pub(super) http: Option<Http>,
     pub(super) pages: Option<Pages>,
+    pub(super) tls: Option<Tls>,
+}
+
+impl WebPart {
+    fn has_server(&self) -> bool {
+        #[cfg(feature = "http")]
+        if self.http.is_some() {
+            return true;
+        }
+        self.pages.is_some()
+    }
+
+    fn certificate(&self) -> Result<Option<ServerCertificate>, Vec<WiringFault>> {
+        let Some(Tls { cert, key }) = &self.tls else { return Ok(None) };
+        ServerCertificate::load(cert, key).map(Some).map_err(|error| {
+            let fix = "a certificate and its private key, each in a PEM file".into();
+            vec![WiringFault::BadValue { call: format!("Tls::cert({cert:?})"), problem: error.to_string(), fix }]
+        })
+    }
 }
 
 impl Part for WebPart {
@@ -31,13 +51,28 @@ impl Part for WebPart {
         #[cfg(feature = "http")]
         tables.table::<Http>(Node::has_http);
         tables.table::<Pages>(Node::has_pages);
+        tables.table::<Tls>(Node::has_tls);
     }
 
-    #[cfg(feature = "http")]
+    #[cfg_attr(not(feature = "http"), allow(unused_variables))]
     fn check(&self, node: &Node) -> Vec<Wrong> {
-        let Some(http) = self.http.as_ref().filter(|_| !node.parts.documents.is_added()) else { return Vec::new() };
-        let problem = "the HTTP server is for the document store, and this node has none";
-        vec![Wrong::new(format!(".has_http({:?})", http.listen), problem, ".has_documents(\"data\")")]
+        let mut wrong = Vec::new();
+        #[cfg(feature = "http")]
+        if let Some(http) = self.http.as_ref().filter(|_| !node.parts.documents.is_added()) {
+            let problem = "the HTTP server is for the document store, and this node has none";
+            wrong.push(Wrong::new(format!(".has_http({:?})", http.listen), problem, ".has_documents(\"data\")"));
+        }
+        if let Some(tls) = self.tls.as_ref().filter(|_| !self.has_server()) {
+            let problem = "TLS is for the web page and the HTTP server, and this node has neither";
+            wrong.push(Wrong::new(format!("Tls::cert({:?})", tls.cert), problem, ".has_pages(\"127.0.0.1:8080\")"));
+        }
+        if let Some(url) = self.pages.as_ref().and_then(|pages| pages.public_url.as_ref())
+            && let Err(problem) = WebOrigin::of_public_url(url)
+        {
+            let fix = "Pages::public_url(\"https://alpha.example\")";
+            wrong.push(Wrong::new(format!("Pages::public_url({url:?})"), problem, fix));
+        }
+        wrong
     }
 
     fn check_host(&self, node: &Node) -> Vec<WiringFault> {
@@ -49,6 +84,7 @@ impl Part for WebPart {
         }
         #[cfg(feature = "http")]
         faults.extend(node.check_http().err().unwrap_or_default());
+        faults.extend(self.certificate().err().unwrap_or_default());
         faults
     }
 
@@ -60,6 +96,7 @@ impl Part for WebPart {
 
 /// Web servers that have bound their ports but do not serve yet.
 struct BoundWebServers {
+    certificate: Option<ServerCertificate>,
     page: Option<BoundPage>,
     #[cfg(feature = "http")]
     rest: Option<super::http::BoundHttpServer>,
@@ -71,6 +108,7 @@ struct BoundPage {
     token_file: Option<PathBuf>,
     dir: Option<PathBuf>,
     hosts: Vec<String>,
+    public_url: Option<String>,
 }
 
 fn bad_address(address: &str, error: &io::Error) -> Vec<WiringFault> {
@@ -94,9 +132,16 @@ impl Node {
         let listener = self.own_page_address().map(bind).transpose()?;
         let page = self.parts.web.pages.clone().map(|mut pages| {
             pages.hosts.extend(pages.listen.rsplit_once(':').map(|(host, _)| host.to_owned()));
-            BoundPage { listener, token_file: pages.token_file, dir: self.dir.clone(), hosts: pages.hosts }
+            BoundPage {
+                listener,
+                token_file: pages.token_file,
+                dir: self.dir.clone(),
+                hosts: pages.hosts,
+                public_url: pages.public_url,
+            }
         });
         Ok(BoundWebServers {
+            certificate: self.parts.web.certificate()?,
             page,
             #[cfg(feature = "http")]
             rest: self.bind_http()?,
@@ -110,19 +155,21 @@ impl BoundPage {
             (None, Some(token)) => token.clone(),
             (file, _) => page_token(file.or(self.dir.map(|dir| dir.join(TOKEN_FILE))).as_deref())?,
         };
-        Ok(Site::new(Arc::new(ClusterPage(Box::new(node.clone()))), token, self.hosts))
+        let public_url =
+            self.public_url.as_deref().map(WebOrigin::of_public_url).transpose().map_err(io::Error::other)?;
+        Ok(Site::new(Arc::new(ClusterPage(Box::new(node.clone()))), token, self.hosts, public_url))
     }
 }
 
 impl BoundWebServers {
     /// Starts serving. The node runs already, so its directory exists for the token file.
     fn serve(mut self, node: &Running) -> io::Result<()> {
-        let mut servers = WebServers::default();
+        let mut servers = WebServers { is_tls: self.certificate.is_some(), ..WebServers::default() };
         if let Some(listener) = self.page.as_mut().and_then(|page| page.listener.take())
             && let Some(page) = self.page.take()
         {
             let site = page.site(node, None)?;
-            let server = servers.page.insert(PageServer::start(listener, site.clone())?);
+            let server = servers.page.insert(PageServer::start(listener, site.clone(), self.certificate.clone())?);
             servers.site = Some((site, server.local_addr()));
         }
         #[cfg(feature = "http")]
@@ -132,6 +179,7 @@ impl BoundWebServers {
                 servers.site = Some((site.clone(), rest.listener.local_addr()?));
                 rest.options.site = Some(site);
             }
+            rest.options.certificate = self.certificate;
             servers.rest = Some(rest.serve(node)?);
         }
         *node.web_servers() = servers;
@@ -147,7 +195,13 @@ impl Running {
 
     /// Returns a new URL that opens the node's web page, if the node serves one. The URL works once, within 24 hours.
     pub fn page_login(&self) -> Option<String> {
-        self.web_servers().site.as_ref().and_then(|(site, address)| site.login_url(*address).ok())
+        let servers = self.web_servers();
+        servers.site.as_ref().and_then(|(site, address)| site.login_url(*address, servers.is_tls).ok())
+    }
+
+    /// Returns the scheme of the node's web servers: `http` or `https`.
+    pub(crate) fn web_scheme(&self) -> &'static str {
+        if self.web_servers().is_tls { "https" } else { "http" }
     }
 
     pub(super) fn web_servers(&self) -> MutexGuard<'_, WebServers> {

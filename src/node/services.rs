@@ -22,7 +22,7 @@ pub use responder::Responder;
 use super::handle::NodeHandle;
 use super::send_window::as_callback;
 pub use super::stats::STATS;
-use super::stats::StatsCollector;
+use super::stats::{StatsCollector, StatsScope};
 use crate::component::{
     self, Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, RestartPolicy, RunMode, Token,
 };
@@ -81,7 +81,7 @@ impl ServicesSignal {
 enum RunningHandler {
     Handler(Place, ServiceCaller),
     /// The statistics of all nodes if true, else of this one.
-    Statistics(bool),
+    Statistics(StatsScope),
 }
 
 /// The component that runs request handlers and collects statistics.
@@ -94,7 +94,7 @@ pub struct Services {
     stats: StatsCollector,
     /// Callers that wait for the statistics of this node (`false`) or of all nodes (`true`). All callers that
     /// wait for the same statistics get the result of one job.
-    collecting: BTreeMap<bool, Vec<ServiceCaller>>,
+    collecting: BTreeMap<StatsScope, Vec<ServiceCaller>>,
     running: BTreeMap<Token, RunningHandler>,
     /// Requests whose responders have not answered, by ticket.
     deferred: BTreeMap<u64, (Place, ServiceCaller)>,
@@ -122,13 +122,14 @@ impl Services {
         }
     }
 
-    fn collect(&mut self, of_all: bool, caller: ServiceCaller, cx: &mut Context<'_, Self>) {
-        let callers = self.collecting.entry(of_all).or_default();
+    fn collect(&mut self, request: &Request, caller: ServiceCaller, cx: &mut Context<'_, Self>) {
+        let (scope, timeout) = (StatsScope::of(request), request.timeout);
+        let callers = self.collecting.entry(scope).or_default();
         callers.push(caller);
         if callers.len() == 1 {
-            let stats = self.stats.clone().of_all(of_all);
-            let token = cx.job(move || stats.collect(), ServicesSignal::ended);
-            self.running.insert(token, RunningHandler::Statistics(of_all));
+            let stats = self.stats.clone();
+            let token = cx.job(move || stats.collect(scope, timeout), ServicesSignal::ended);
+            self.running.insert(token, RunningHandler::Statistics(scope));
         }
     }
 
@@ -169,9 +170,9 @@ impl Services {
                 caller.send(Ok(reply), cx);
                 self.start_handlers(cx);
             }
-            Some(RunningHandler::Statistics(of_all)) => {
+            Some(RunningHandler::Statistics(scope)) => {
                 let reply = reply.unwrap_or_else(|| HandlerReply::Failed("the statistics panicked".into()));
-                for caller in self.collecting.remove(&of_all).unwrap_or_default() {
+                for caller in self.collecting.remove(&scope).unwrap_or_default() {
                     caller.send(Ok(reply.clone()), cx);
                 }
             }
@@ -202,7 +203,7 @@ impl Call for Serve {
 impl Answers<Serve> for Services {
     fn answer(&mut self, Serve(request): Serve, caller: ServiceCaller, cx: &mut Context<'_, Self>) {
         if request.kind == Kind::of(STATS) {
-            return self.collect(request.param("all").is_some(), caller, cx);
+            return self.collect(&request, caller, cx);
         }
         match self.handlers.find(&request) {
             Ok(handler) => self.queue.push(request, handler.limit(), caller, cx.now()),

@@ -9,7 +9,7 @@ use super::running::{LaterRunning, Running, StartedNode};
 use super::send_path::SendPath;
 use super::{callback_host, callback_watchdog};
 use crate::component::WiringReport;
-use crate::id::{Incarnation, Kind, NodeId};
+use crate::id::{Incarnation, Kind};
 use crate::protocol;
 use crate::runtime::{self, Recording};
 use crate::transport::{self, PeerAddr};
@@ -61,7 +61,7 @@ impl Node {
             // Without an advertised address, `start` sets the listening address once the port is known.
             let _ = reached_at.set(advertised.clone());
         }
-        let id = self.id.unwrap_or_else(|| NodeId::from_name(&self.name));
+        let id = self.own_id();
         let joiner = self.is_joiner();
         let mut links = transport::Config::new(Incarnation::new(id, 0), &self.name, listen);
         links.advertise = advertise;

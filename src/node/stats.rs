@@ -3,7 +3,7 @@
 
 use super::callback_host::NodeState;
 use crate::component::PeerRole;
-use crate::protocol::request::{HandlerReply, OutgoingRequest, RequestTarget};
+use crate::protocol::request::{HandlerReply, OutgoingRequest, Request, RequestTarget};
 use crate::runtime::{Handle, Pending};
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
@@ -11,11 +11,29 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Name of the built-in request for a node's statistics in JSON. With the parameter `all`, the answer includes all
-/// reachable nodes.
+/// reachable nodes. With the parameter `health`, the key `obstacle` says why the node cannot serve, or is null.
 pub const STATS: &str = "nodewright.stats";
 
 /// Timeout for another node's statistics.
 const PEER_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// What a request for statistics asks for.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum StatsScope {
+    Own,
+    All,
+    Health,
+}
+
+impl StatsScope {
+    pub(super) fn of(request: &Request) -> Self {
+        match (request.param("all"), request.param("health")) {
+            (Some(_), _) => StatsScope::All,
+            (None, Some(_)) => StatsScope::Health,
+            (None, None) => StatsScope::Own,
+        }
+    }
+}
 
 /// Collects statistics from outside the components. Needs the runtime's handle, which is missing in the simulator
 /// and before the start.
@@ -24,12 +42,11 @@ pub(super) struct StatsCollector {
     name: Arc<str>,
     shared: Arc<NodeState>,
     handle: Arc<OnceLock<Handle>>,
-    of_all: bool,
 }
 
 impl StatsCollector {
     pub(super) fn new(name: &str, shared: Arc<NodeState>) -> Self {
-        StatsCollector { name: name.into(), shared, handle: Arc::default(), of_all: false }
+        StatsCollector { name: name.into(), shared, handle: Arc::default() }
     }
 
     /// Stores the handle once the node has started.
@@ -43,16 +60,16 @@ impl StatsCollector {
         self.handle.clone()
     }
 
-    pub(super) fn of_all(self, of_all: bool) -> Self {
-        StatsCollector { of_all, ..self }
-    }
-
-    /// Blocks until the components have answered.
-    pub(super) fn collect(&self) -> HandlerReply {
+    /// Blocks until the components have answered. `timeout` is the time for which the caller waits.
+    pub(super) fn collect(&self, scope: StatsScope, timeout: Duration) -> HandlerReply {
         let Some(handle) = self.handle.get() else {
             return HandlerReply::Refused("this node has no statistics yet".into());
         };
-        let stats = if self.of_all { self.all(handle) } else { self.own(handle) };
+        let mut stats = if scope == StatsScope::All { self.all(handle) } else { self.own(handle) };
+        if scope == StatsScope::Health {
+            // The reason must still reach the caller. Other callers share this answer, so the wait has a limit.
+            stats["obstacle"] = super::overview::health::obstacle(handle, (timeout * 2 / 3).min(PEER_TIMEOUT)).into();
+        }
         HandlerReply::Done(Bytes::from(stats.to_string()))
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 pub(super) struct WebServers {
     /// The page with its address, on either of the two servers.
     pub(super) site: Option<(Arc<Site>, SocketAddr)>,
+    pub(super) is_tls: bool,
     pub(super) page: Option<PageServer>,
     #[cfg(feature = "http")]
     pub(super) rest: Option<crate::http::HttpServer>,

@@ -2,7 +2,8 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `server` | one thread for all connections; detects each client's protocol |
+//! | `server` `first_line` | the gateway as a front of `http/server`; detects each client's protocol |
+//! | `options` `state` | settings and limits; what all connections share |
 //! | `nodes` | polls the states of the nodes, and decides in which order they are tried |
 //! | `node_connection` | a connection to a node, with a liveness check |
 //! | `node_request` | sends a request, and retries on another node if that is safe |
@@ -33,17 +34,24 @@
 //! **Limits.** [`GatewayLimits`] limits connections, headers, times and bodies. Buffers have 256 KiB per connection and
 //! direction; nothing is spooled to memory or disk.
 //!
+//! **TLS.** With a [certificate](GatewayOptions::certificate), both protocols run inside TLS. A reset then also lacks
+//! the closing message of TLS. The connections to the nodes stay unencrypted.
+//!
 //! **Access control.** As in the REST API, only programs on this machine are served unless a token is set. With a
 //! token, clients of the text protocol send `AUTH <token>` first, and each HTTP request carries the token. The gateway
 //! sends the same token to the nodes. Web pages are rejected, except from allowed [origins](GatewayOptions::origins).
 
 mod failover_read;
+mod first_line;
 mod node_connection;
 mod node_request;
 mod nodes;
+mod options;
 mod proxy;
 mod server;
+mod state;
 mod web;
 
-pub use crate::http::origins::WebOrigin;
-pub use server::{Gateway, GatewayLimits, GatewayOptions};
+pub use crate::http::server::origins::WebOrigin;
+pub use options::{GatewayLimits, GatewayOptions};
+pub use server::Gateway;

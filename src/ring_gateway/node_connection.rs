@@ -1,6 +1,6 @@
 //! A connection to a node.
 
-use super::server::GatewayLimits;
+use super::options::GatewayLimits;
 use crate::http::BearerToken;
 use crate::service::ring::text::client_replies::accepted;
 use bytes::{Bytes, BytesMut};

@@ -1,7 +1,7 @@
 //! Tracks the nodes of the ring and their states.
 
 use super::node_connection::NodeConnection;
-use super::server::GatewayLimits;
+use super::options::GatewayLimits;
 use crate::http::BearerToken;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::rendezvous::ranked;

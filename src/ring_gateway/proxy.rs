@@ -1,10 +1,13 @@
 //! Serves clients of the text protocol.
 
 use super::failover_read::FailoverRead;
+use super::first_line::{first_line, split_line};
 use super::node_connection::{BLOCK_BYTES, NodeConnection};
 use super::node_request::{GatewayError, is_harmless, name_of};
-use super::server::{GatewayLimits, GatewayState, first_line, split_line};
-use crate::http::connections::AcceptedConnection;
+use super::options::GatewayLimits;
+use super::state::GatewayState;
+use crate::http::server::connections::AcceptedConnection;
+use crate::http::server::socket::{Socket, linger, send};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::reply::{ErrorCode, error, error_with_code};
 use crate::service::ring::text::{AfterError, InvalidRequest, RingRequest, SIZE_MAX, parse};
@@ -16,21 +19,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
-
-/// Time for a client to read the last data and close its connection.
-const LINGER: Duration = Duration::from_secs(2);
 
 /// Serves a connection; `said` was read from it already. Only [`linger`] ends the connection cleanly. In every other case
 /// the client gets a reset, also if this process is killed, so that it never takes half of a file for the whole.
 pub(super) async fn serve(
-    mut client: TcpStream,
+    mut client: Socket,
     said: Bytes,
     connection: &AcceptedConnection,
     shared: &Arc<GatewayState>,
 ) -> io::Result<()> {
-    SockRef::from(&client).set_linger(Some(Duration::ZERO))?;
+    SockRef::from(client.tcp()).set_linger(Some(Duration::ZERO))?;
     let said = match admitted(&mut client, said, shared).await? {
         Some(said) if !said.is_empty() => said,
         _ => return Ok(()),
@@ -41,7 +40,7 @@ pub(super) async fn serve(
         Ok(RingRequest::Pull(name)) => pull(client, name, connection, shared).await,
         // A node would not close this connection: it received requests of the gateway before this line.
         Err(InvalidRequest { text, then: AfterError::CloseIfFirst | AfterError::Close }) => {
-            client.write_all(error(&text).line().as_bytes()).await?;
+            send(&mut client, error(&text).line().as_bytes()).await?;
             linger(&mut client).await;
             Ok(())
         }
@@ -50,7 +49,7 @@ pub(super) async fn serve(
 }
 
 /// Checks the `AUTH` line if a token is required. Returns the remaining input, or `None` to end the connection.
-async fn admitted(client: &mut TcpStream, said: Bytes, shared: &GatewayState) -> io::Result<Option<Bytes>> {
+async fn admitted(client: &mut Socket, said: Bytes, shared: &GatewayState) -> io::Result<Option<Bytes>> {
     let Some(token) = &shared.token else { return Ok(Some(said)) };
     let (line, rest) = split_line(&said);
     let given = match parse(line.trim_ascii_end()) {
@@ -59,11 +58,11 @@ async fn admitted(client: &mut TcpStream, said: Bytes, shared: &GatewayState) ->
     };
     if given != Some(true) {
         let why = if given.is_none() { "send AUTH <token> first" } else { "the token is not this gateway's" };
-        client.write_all(error_with_code(ErrorCode::Auth, why).line().as_bytes()).await?;
+        send(client, error_with_code(ErrorCode::Auth, why).line().as_bytes()).await?;
         linger(client).await;
         return Ok(None);
     }
-    client.write_all(b"OK\n").await?;
+    send(client, b"OK\n").await?;
     let mut said = BytesMut::from(&rest[..]);
     match timeout(shared.limits.idle_timeout, first_line(client, &mut said)).await {
         Ok(read) => read.map(|()| Some(said.freeze())),
@@ -73,7 +72,7 @@ async fn admitted(client: &mut TcpStream, said: Bytes, shared: &GatewayState) ->
 
 /// Sends a whole file to the client. Resets the connection if the file cannot be completed.
 async fn pull(
-    mut client: TcpStream,
+    mut client: Socket,
     name: FileName,
     connection: &AcceptedConnection,
     shared: &Arc<GatewayState>,
@@ -86,7 +85,7 @@ async fn pull(
         match reading.next().await {
             Ok(None) => break,
             Ok(Some(bytes)) => {
-                let written = timeout(shared.limits.stall_timeout, client.write_all(&bytes)).await;
+                let written = timeout(shared.limits.stall_timeout, send(&mut client, &bytes)).await;
                 written.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
                 connection.progress();
             }
@@ -98,37 +97,22 @@ async fn pull(
 }
 
 /// Sends an error reply and closes the connection.
-async fn refuse(mut client: TcpStream, trouble: &GatewayError) -> io::Result<()> {
+async fn refuse(mut client: Socket, trouble: &GatewayError) -> io::Result<()> {
     let error = match trouble {
         trouble if trouble.code() == Some(ErrorCode::NotFound) => error("file not found"),
         GatewayError::Refused(refused) => error(&refused.to_string()),
         trouble => error_with_code(ErrorCode::Unavailable, &trouble.to_string()),
     };
-    client.write_all(error.line().as_bytes()).await?;
+    send(&mut client, error.line().as_bytes()).await?;
     linger(&mut client).await;
     Ok(())
 }
 
 /// Resets a connection whose data is not complete.
-fn reset(client: TcpStream, why: &dyn std::fmt::Display) -> io::Result<()> {
+fn reset(client: Socket, why: &dyn std::fmt::Display) -> io::Result<()> {
     log::warn!(target: "nodewright::ring_gateway", "a client's connection is reset: {why}");
     drop(client);
     Ok(())
-}
-
-/// Shuts down the write side, and waits for the client to close. Closing while the client still sends would reset the
-/// connection and discard data that the client has not read yet.
-pub(super) async fn linger(client: &mut TcpStream) {
-    let ended = async {
-        SockRef::from(&*client).set_linger(None)?;
-        client.shutdown().await?;
-        let mut sink = BytesMut::with_capacity(16 << 10);
-        while client.read_buf(&mut sink).await? > 0 {
-            sink.clear();
-        }
-        Ok::<(), io::Error>(())
-    };
-    let _ = timeout(LINGER, ended).await; // close in any case
 }
 
 /// How a proxied session with one node ended.
@@ -152,7 +136,7 @@ struct RequestReplay {
 
 /// Forwards bytes in both directions between the client and a node.
 async fn pipe(
-    mut client: TcpStream,
+    mut client: Socket,
     said: Bytes,
     request: Option<RingRequest>,
     connection: &AcceptedConnection,
@@ -193,7 +177,7 @@ async fn pipe(
 }
 
 async fn converse(
-    client: &mut TcpStream,
+    client: &mut Socket,
     link: NodeConnection,
     replay: &mut RequestReplay,
     connection: &AcceptedConnection,
@@ -202,7 +186,7 @@ async fn converse(
     let (early, mut node) = link.into_parts();
     debug_assert!(early.is_empty(), "a node answers no more than it was asked");
     let (mut from_node, mut to_node) = node.split();
-    let (mut from_client, mut to_client) = client.split();
+    let (mut from_client, mut to_client) = tokio::io::split(client);
     let started = Instant::now();
     let (active, answered) = (AtomicU64::new(0), AtomicBool::new(false));
     let touch = || {
@@ -250,7 +234,7 @@ async fn converse(
                 Ok(_) => {
                     touch();
                     answered.store(true, Ordering::Relaxed);
-                    if !matches!(timeout(limits.stall_timeout, to_client.write_all(&block)).await, Ok(Ok(()))) {
+                    if !matches!(timeout(limits.stall_timeout, send(&mut to_client, &block)).await, Ok(Ok(()))) {
                         return ProxyEnd::ClientGone;
                     }
                 }

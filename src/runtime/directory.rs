@@ -1,6 +1,7 @@
 //! A component's directory, either writable or read-only with an in-memory overlay.
 
 use super::disk::{self, OpenFiles};
+use super::disk_reserve::Reserve;
 use crate::component::{DiskDone, DiskOp};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -16,8 +17,12 @@ pub(super) enum Directory {
 }
 
 impl Directory {
-    pub(super) fn new(dir: PathBuf, unchanged: bool) -> Self {
-        if unchanged { Directory::Unchanged(Overlay::new(dir)) } else { Directory::Changed(OpenFiles::new(dir)) }
+    pub(super) fn new(dir: PathBuf, reserve: Reserve, unchanged: bool) -> Self {
+        if unchanged {
+            Directory::Unchanged(Overlay::new(dir))
+        } else {
+            Directory::Changed(OpenFiles::new(dir, reserve))
+        }
     }
 
     /// Performs one operation.

@@ -10,12 +10,16 @@
 //! Files that are written stay open from one operation to the next ([`OpenFiles`]):
 //! opening a file costs more than a write. The only visible effect is that a sync
 //! also reports the kernel's write errors since the file was opened.
+//!
+//! **No room.** A full disk, a lack of inodes and an exceeded quota all give `StorageFull`. An operation that begins or
+//! replaces a file may use the node's [`Reserve`]. `Allocate` and the growth of a file never do.
 
+use super::disk_reserve::{Reserve, lacks_room};
 use crate::component::{DiskDone, DiskOp, RESERVED, check_name};
 use crate::transport::private;
 use bytes::{Bytes, BytesMut};
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
@@ -54,7 +58,8 @@ pub(super) fn make_dir(dir: &Path) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
         other => other?,
     }
-    sync_dir(dir.parent().unwrap_or(dir))
+    // The callers repeat this function if it lacks room. The directory would then exist, and seem to be durable.
+    sync_dir(dir.parent().unwrap_or(dir)).map_err(io::Error::other)
 }
 
 fn sync_dir(dir: &Path) -> io::Result<()> {
@@ -66,16 +71,43 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
 
 /// Replaces a file's content atomically and durably. A crash may leave a temporary file, whose name is invalid
 /// for components. The next replacement overwrites that file.
-pub(super) fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn replace(path: &Path, bytes: &[u8], reserve: &Reserve) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(RESERVED.encode_utf8(&mut [0; 4]));
     let new = path.with_file_name(name);
-    let mut file = private::file_options().write(true).create(true).truncate(true).open(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    drop(file);
-    fs::rename(&new, path)?;
+    let written = reserve.lend(|| {
+        let written = private::file_options().write(true).create(true).truncate(true).open(&new);
+        match written.and_then(|file| write_synced(&file, bytes)).and_then(|()| fs::rename(&new, path)) {
+            Err(error) if lacks_room(&error) => {
+                let _ = fs::remove_file(&new); // it may not exist
+                rewrite_if_equal(path, bytes).unwrap_or(Err(error))
+            }
+            result => result,
+        }
+    });
+    // The old content has made room.
+    reserve.refill();
+    written?;
     sync_dir(path.parent().unwrap_or(path))
+}
+
+fn write_synced(file: &File, bytes: &[u8]) -> io::Result<()> {
+    file.write_all_at(bytes, 0)?;
+    file.sync_all()
+}
+
+/// Writes the file again in its place, if it has this content already. A torn write then changes nothing.
+///
+/// At a start, components replace large files by equal ones, because an earlier sync may have failed. A full disk has
+/// no room for a second copy.
+fn rewrite_if_equal(path: &Path, bytes: &[u8]) -> Option<io::Result<()>> {
+    let is_equal = fs::metadata(path).ok()?.len() == bytes.len() as u64 && fs::read(path).ok()? == bytes;
+    is_equal.then(|| write_synced(&File::options().write(true).open(path)?, bytes))
+}
+
+/// Gives an exceeded quota the kind of a full disk, so that components know only one kind.
+fn quota_as_full(error: io::Error) -> io::Error {
+    if error.kind() == ErrorKind::QuotaExceeded { io::Error::new(ErrorKind::StorageFull, error) } else { error }
 }
 
 /// Renames a file. Fails for directories.
@@ -91,16 +123,25 @@ fn rename(dir: &Path, from: &str, to: &str) -> io::Result<()> {
 /// Maximum number of files kept open per component.
 const OPEN_MAX: usize = 8;
 
+/// What a write does if its file does not exist.
+#[derive(Copy, Clone)]
+enum Missing {
+    Fail,
+    Create,
+    CreateFromReserve,
+}
+
 /// A component's directory and the files in it that are open for writing.
 pub(super) struct OpenFiles {
     dir: PathBuf,
+    reserve: Reserve,
     /// The most recently used file is last.
     open: Vec<(String, File)>,
 }
 
 impl OpenFiles {
-    pub(super) fn new(dir: PathBuf) -> Self {
-        OpenFiles { dir, open: Vec::new() }
+    pub(super) fn new(dir: PathBuf, reserve: Reserve) -> Self {
+        OpenFiles { dir, reserve, open: Vec::new() }
     }
 
     /// Performs one operation.
@@ -110,26 +151,40 @@ impl OpenFiles {
     /// After a failed `Replace`, the file has either the old or the new content.
     pub(super) fn perform(&mut self, op: DiskOp) -> io::Result<DiskDone> {
         op.check()?;
+        self.perform_checked(op).map_err(quota_as_full)
+    }
+
+    fn perform_checked(&mut self, op: DiskOp) -> io::Result<DiskDone> {
         match op {
             DiskOp::Append { name, bytes } => {
-                self.write(name, true, |file| file.write_all_at(&bytes, file.metadata()?.len()))?;
+                self.write(name, Missing::CreateFromReserve, |file| file.write_all_at(&bytes, file.metadata()?.len()))?;
+            }
+            DiskOp::WriteAt { name, offset: 0, bytes } => {
+                let reserve = self.reserve.clone();
+                self.write(name, Missing::CreateFromReserve, |file| reserve.lend(|| file.write_all_at(&bytes, 0)))?;
             }
             DiskOp::WriteAt { name, offset, bytes } => {
-                self.write(name, true, |file| file.write_all_at(&bytes, offset))?;
+                self.write(name, Missing::Create, |file| file.write_all_at(&bytes, offset))?;
             }
-            DiskOp::Sync { name } => self.write(name, false, File::sync_data)?,
-            DiskOp::Allocate { name, bytes } => self.write(name, true, |file| allocate(file, bytes))?,
+            DiskOp::Sync { name } => self.write(name, Missing::Fail, File::sync_data)?,
+            DiskOp::Allocate { name, bytes } => {
+                let grows = || bytes > fs::metadata(self.dir.join(&name)).map_or(0, |file| file.len());
+                if !self.reserve.refill() && grows() {
+                    return Err(ErrorKind::StorageFull.into());
+                }
+                self.write(name, Missing::Create, |file| allocate(file, bytes))?;
+            }
             DiskOp::Replace { name, bytes } => {
                 self.close(&name);
-                replace(&writable(&self.dir, &name)?, &bytes)?;
+                replace(&self.reserve.lend(|| writable(&self.dir, &name))?, &bytes, &self.reserve)?;
             }
             DiskOp::Rename { from, to } => {
                 self.close(&from);
                 self.close(&to);
-                rename(&self.dir, &from, &to)?;
+                self.reserve.lend(|| rename(&self.dir, &from, &to))?;
             }
             DiskOp::SyncDir { name } => {
-                make_dir(&self.dir)?;
+                self.reserve.lend(|| make_dir(&self.dir))?;
                 sync_dir(&self.dir.join(name))?;
             }
             DiskOp::Read { name, offset, bytes } => {
@@ -147,15 +202,17 @@ impl OpenFiles {
         Ok(DiskDone::Ok)
     }
 
-    /// Calls `act` on a file, opening it for writing if necessary. Creates a missing file if `create` is set.
-    /// After an error the file is closed, so the next operation reopens it.
-    fn write(&mut self, name: String, create: bool, act: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
-        let file = match self.take(&name)? {
-            Some(file) => file,
-            None => {
-                let path = if create { writable(&self.dir, &name)? } else { self.dir.join(&name) };
-                private::file_options().write(true).create(create).truncate(false).open(path)?
-            }
+    /// Calls `act` on a file, opening it for writing if necessary. After an error the file is closed, so the next
+    /// operation reopens it.
+    fn write(&mut self, name: String, missing: Missing, act: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+        let open = self.take(&name)?;
+        let options = |create| private::file_options().write(true).create(create).truncate(false).clone();
+        let create = || options(true).open(writable(&self.dir, &name)?);
+        let file = match (open, missing) {
+            (Some(file), _) => file,
+            (None, Missing::Fail) => options(false).open(self.dir.join(&name))?,
+            (None, Missing::Create) => create()?,
+            (None, Missing::CreateFromReserve) => self.reserve.lend(create)?,
         };
         act(&file)?;
         if self.open.len() >= OPEN_MAX {
@@ -235,4 +292,18 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<(String, u64)>> {
     }
     files.sort();
     Ok(files)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exceeded_quota_is_a_full_disk_and_keeps_its_text() {
+        let quota = io::Error::from(rustix::io::Errno::DQUOT);
+        let text = quota.to_string();
+        let full = quota_as_full(quota);
+        assert_eq!((full.kind(), full.to_string()), (ErrorKind::StorageFull, text));
+        assert_eq!(quota_as_full(ErrorKind::NotFound.into()).kind(), ErrorKind::NotFound);
+    }
 }

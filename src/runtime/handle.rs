@@ -203,6 +203,16 @@ impl Handle {
         rows.map(|(name, it)| (name, it.pending() as u64, it.restarts.load(Ordering::Relaxed) as u64)).collect()
     }
 
+    /// Whether a write has just found no room on the disk or in the user's quota.
+    pub(crate) fn has_refused_write(&self) -> bool {
+        self.node().refusals.is_full()
+    }
+
+    /// Returns the node's directory.
+    pub(crate) fn dir(&self) -> Option<&std::path::Path> {
+        self.node().options.dir.as_deref()
+    }
+
     /// Returns a description of `message` from each component that has information about it.
     pub fn explain(&self, message: MessageId) -> Vec<(ComponentName, String)> {
         let described = self.describe(|reply_to| ErasedInput::Explain(message, reply_to));

@@ -1,6 +1,7 @@
 //! Assigns incarnation numbers, and locks the node's directory against other processes.
 
 use super::disk;
+use super::disk_reserve::Reserve;
 use crate::id::IncarnationNumber;
 use crate::transport::private;
 use std::fs::{self, File, TryLockError};
@@ -82,7 +83,7 @@ impl IncarnationCounter {
         }
         self.last = next;
         if let Some(file) = &self.file {
-            disk::replace(file, format!("{next}\n").as_bytes())
+            disk::replace(file, format!("{next}\n").as_bytes(), &Reserve::of(file.parent().unwrap_or(file)))
                 .map_err(|error| DirError::Io { dir: file.clone(), error })?;
         }
         Ok(IncarnationNumber(next))

@@ -1,4 +1,5 @@
-//! Measures the machine's load. The measuring thread runs only if a component's manifest requests samples.
+//! Measures the load: relative to the container's limits if it has any, otherwise that of the machine. The measuring
+//! thread runs only if a component's manifest requests samples.
 
 use super::active_incarnation::ActiveIncarnation;
 use std::io;
@@ -34,8 +35,9 @@ pub(super) fn start(live: &Arc<ActiveIncarnation>) -> io::Result<Option<JoinHand
 
 #[cfg(feature = "load")]
 fn measure(live: &ActiveIncarnation, wanting: &[usize]) {
+    use super::load_limits::ControlGroups;
     use crate::component::{ErasedInput, LoadSample};
-    use std::time::Duration;
+    use std::time::{Duration, Instant};
     use sysinfo::{CpuRefreshKind, MemoryRefreshKind, RefreshKind, System};
 
     let cpu = CpuRefreshKind::nothing().with_usage();
@@ -47,12 +49,20 @@ fn measure(live: &ActiveIncarnation, wanting: &[usize]) {
         }
     };
     // CPU usage is computed from the difference between two readings.
+    let groups = ControlGroups::of_this_process();
+    let mut earlier = (groups.cpu(), Instant::now());
     live.rest(sysinfo::MINIMUM_CPU_UPDATE_INTERVAL);
     while !live.is_over() {
         system.refresh_specifics(what);
         let total = system.total_memory();
         let used = if total == 0 { f64::NAN } else { system.used_memory() as f64 / total as f64 };
-        let sample = LoadSample { cpu_percent: f64::from(system.global_cpu_usage()), memory_percent: used * 100.0 };
+        let account = groups.cpu();
+        let of_quota = account.zip(earlier.0).map(|(now, then)| now.percent_since(then, earlier.1.elapsed()));
+        earlier = (account, Instant::now());
+        let sample = LoadSample {
+            cpu_percent: of_quota.unwrap_or(f64::from(system.global_cpu_usage())),
+            memory_percent: groups.memory_percent(total).unwrap_or(used * 100.0),
+        };
         for at in wanting {
             live.mailboxes[*at].queue(ErasedInput::Load(sample));
         }

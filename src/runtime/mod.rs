@@ -26,11 +26,15 @@ mod counters;
 mod dead_letters;
 mod directory;
 mod disk;
+mod disk_refusals;
+mod disk_reserve;
 mod event_bus;
 mod events;
 mod handle;
 mod incarnation_number;
 mod load;
+#[cfg(feature = "load")]
+mod load_limits;
 mod mailbox;
 mod network;
 mod node;

@@ -6,6 +6,8 @@ use super::clock::NodeClock;
 use super::counters::AtomicCounters;
 use super::dead_letters::DeadLetters;
 use super::directory::Directory;
+use super::disk_refusals::DiskRefusals;
+use super::disk_reserve::Reserve;
 use super::event_bus::EventBus;
 use super::mailbox::ComponentGuard;
 use super::pool::Pool;
@@ -78,6 +80,7 @@ pub(super) struct NodeShared {
     /// The components' files, by index in the stack. Only the disk thread uses them; the lock exists to satisfy
     /// the compiler.
     open: Mutex<BTreeMap<usize, Directory>>,
+    pub(super) refusals: DiskRefusals,
     pub(super) supervisor: flume::Sender<SupervisorEvent>,
     /// Read by every user call; written when an incarnation starts or ends. The read lock costs about 20 ns.
     now: RwLock<NodePhase>,
@@ -131,6 +134,7 @@ impl NodeShared {
             disk,
             files,
             open: Mutex::default(),
+            refusals: DiskRefusals::default(),
             supervisor,
             now: RwLock::new(NodePhase::Between),
             between: (Mutex::new(()), Condvar::new()),
@@ -200,12 +204,12 @@ impl NodeShared {
     pub(super) fn perform(&self, me: usize, ops: Vec<(Token, DiskOp)>) -> Vec<(Token, io::Result<DiskDone>)> {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let manifest = self.stack.factories[me].manifest();
-        if let (None, Some(dir)) = (open.get(&me), self.component_dir(manifest)) {
-            open.insert(me, Directory::new(dir, self.options.dir_unchanged));
+        if let (None, Some(dir), Some(node_dir)) = (open.get(&me), self.component_dir(manifest), &self.options.dir) {
+            open.insert(me, Directory::new(dir, Reserve::of(node_dir), self.options.dir_unchanged));
         }
         let missing = || io::Error::new(io::ErrorKind::Unsupported, "this node has no directory");
         let mut perform = |op| open.get_mut(&me).ok_or_else(missing)?.perform(op);
-        ops.into_iter().map(|(token, op)| (token, perform(op))).collect()
+        ops.into_iter().map(|(token, op)| (token, self.refusals.watch(me, op, &mut perform))).collect()
     }
 
     /// Returns a component's random seed, which differs for each incarnation, index and restart.

@@ -100,8 +100,8 @@ impl ClientLink {
 
     fn connect_to(address: SocketAddr, security: &Security, deadline: Instant) -> Result<Self, HandshakeFailure> {
         if matches!(security, Security::LoopbackOnly) && !address.ip().is_loopback() {
-            let unsecured = LinkStartError::Unsecured { address: address.to_string() };
-            return Err(HandshakeFailure::Io(io::Error::other(unsecured.to_string())));
+            let why = "a client needs the cluster secret for any address but loopback";
+            return Err(HandshakeFailure::Io(io::Error::other(why)));
         }
         let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
         let socket = TcpStream::connect_timeout(&address, left)?;

@@ -37,7 +37,7 @@ fn arguments_in_another_form_are_understood_or_the_right_form_is_named() {
     json(&["add", "people", "{\"_id\":\"ada\",\"n\":1}", "{\"_id\":\"bo\",\"n\":2}", "--create", "--dir", &store]);
     refused(&["find", "people", "--sort", "{\"n\":-1}", "--dir", &store], 2, "such as name,-born");
     refused(&["get", "people", "ada", "--fields", "[\"n\"]", "--dir", &store], 2, "such as name,-born");
-    refused(&["list", "--at", "https://127.0.0.1:1"], 2, "http://HOST:PORT");
+    refused(&["list", "--at", "ftp://127.0.0.1:1"], 2, "http://HOST:PORT");
     refused(&["watch", "peple", "--dir", &store], 1, "there is no collection 'peple'");
 
     // Standard output is what `jq` reads, also without --json.

@@ -171,6 +171,27 @@ fn a_write_with_a_precondition_that_is_false_changes_nothing() {
 }
 
 #[test]
+fn if_match_takes_weak_tags_and_lists_also_in_a_retry() {
+    let served = Served::start();
+    let mut client = served.client();
+    client.create_collection("people").expect("new");
+    let first = client.insert("people", &json!({"_id": "ada", "n": 0})).expect("new").value.revision;
+    let mut count = |tags: String, key: u128| {
+        let request = HttpClientRequest::new("PATCH", "/v1/collections/people/documents/ada");
+        let request = request.header("if-match", tags).header("idempotency-key", format!("\"{key:032x}\""));
+        let reply = client.call(request.json(&json!({"$inc": {"n": 1}}))).map_err(|problem| problem.status)?;
+        Ok::<u64, u16>(reply.value().expect("JSON")["revision"].as_u64().expect("a revision"))
+    };
+    let second = count(format!("W/\"{first}\""), 1).expect("a proxy has weakened the tag");
+    let list = format!("\"{first}\", \"{second}\", \"999999\"");
+    let third = count(list.clone(), 2).expect("one tag fits");
+    assert_eq!(count(list.clone(), 2), Ok(third), "the retry gets the stored outcome");
+    assert_eq!(count(list, 3), Err(412));
+    assert_eq!(count(vec!["\"1\""; 17].join(","), 4), Err(400));
+    assert_eq!(client.get("people", "ada").expect("it answers").expect("it exists").document["n"], 2);
+}
+
+#[test]
 fn an_idempotency_key_does_a_write_once_and_is_refused_for_another_write() {
     let served = Served::start();
     let mut client = served.client();

@@ -28,6 +28,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("sim", 4),
     ("http", 4),
     ("ring_gateway", 4),
+    ("tls", 4),
     ("node", 5),
     ("cli", 6),
     ("deprecated", 6),
@@ -35,8 +36,9 @@ const LAYERS: &[(&str, u8)] = &[
     ("main", 6),
 ];
 
-/// Allowed imports within layer 4. The ring's gateway shares the HTTP server's token and rate limits.
-const NEIGHBOURS: &[(&str, &str)] = &[("runtime", "transport"), ("ring_gateway", "http")];
+/// Allowed imports within layer 4. The ring's gateway is a front of the HTTP server.
+const NEIGHBOURS: &[(&str, &str)] =
+    &[("runtime", "transport"), ("ring_gateway", "http"), ("ring_gateway", "tls"), ("http", "tls")];
 
 /// Modules of layer 4 that may use protocols: they answer for the document store, and judge recorded runs.
 const KNOWS_PROTOCOLS: &[&[&str]] = &[&["http"], &["sim", "recorded"]];
@@ -405,41 +407,10 @@ fn values_of_unknown_type_stay_in_component() {
 const CIRCLES: &[(&str, &[&str])] = &[
     ("component", &["call", "context", "effect", "input"]),
     (
-        "http",
-        &[
-            "batch",
-            "cluster_routes",
-            "collections",
-            "documents",
-            "openapi",
-            "queries",
-            "request",
-            "routes",
-            "server",
-            "watch",
-        ],
-    ),
-    (
         "protocol::delivery",
         &["broadcast", "ended_origins", "flow_control", "join", "observers", "requests", "voter_changes", "voters"],
     ),
     ("protocol::election", &["bully", "component", "safe", "textbook"]),
-    (
-        "ring_gateway",
-        &[
-            "failover_read",
-            "node_connection",
-            "node_request",
-            "nodes",
-            "proxy",
-            "server",
-            "web",
-            "web::files",
-            "web::problem",
-            "web::routes",
-            "web::upload",
-        ],
-    ),
     (
         "runtime",
         &[
@@ -588,6 +559,20 @@ fn no_new_import_circle() {
             circles.iter().any(|circle| circle.is_subset(known)),
             "well done: remove this circle from CIRCLES in this test: {known:#?}"
         );
+    }
+}
+
+#[test]
+fn the_http_server_knows_none_of_its_fronts() {
+    let is_server = |module: &[String]| module.starts_with(&["http".into(), "server".into()]);
+    let imports = Imports::of(&sources());
+    let files: Vec<_> = imports.named.iter().filter(|(module, _)| is_server(module)).collect();
+    assert!(!files.is_empty(), "the server was not found");
+    for (module, paths) in files {
+        for used in paths.iter().filter_map(|path| imports.defines(path, 0)) {
+            let is_above = ["http", "protocol", "service"].contains(&used[0].as_str()) && !is_server(used);
+            assert!(!is_above, "{} imports {}: pass it through `Front`", module.join("::"), used.join("::"));
+        }
     }
 }
 

@@ -7,6 +7,8 @@ mod cli_commands;
 #[cfg(all(feature = "cli", feature = "http"))]
 mod cli_docs;
 #[cfg(all(feature = "cli", feature = "cloud"))]
+mod cli_health;
+#[cfg(all(feature = "cli", feature = "cloud"))]
 mod cli_levels;
 #[cfg(feature = "cli")]
 mod cli_mesh;
@@ -14,6 +16,8 @@ mod cli_mesh;
 mod cli_ring;
 #[cfg(feature = "cli")]
 mod cli_sender;
+#[cfg(all(feature = "cli", feature = "cloud"))]
+mod cli_serving;
 #[cfg(feature = "cli")]
 mod cli_status;
 #[cfg(all(feature = "cli", feature = "stego"))]
@@ -96,6 +100,8 @@ mod resolver;
 mod ring;
 #[cfg(all(feature = "http", feature = "ring"))]
 mod ring_gateway;
+#[cfg(all(feature = "cli", feature = "cloud"))]
+mod run_script;
 #[cfg(feature = "cli")]
 mod rust_net;
 mod services;
@@ -105,6 +111,8 @@ mod sim_driver;
 mod sim_wal;
 #[cfg(all(feature = "cli", feature = "stego_service"))]
 mod stego_service;
+#[cfg(all(feature = "cli", feature = "cloud", feature = "tls"))]
+mod tls;
 mod transport;
 mod typed_calls;
 #[cfg(feature = "documents")]

@@ -2,7 +2,7 @@
 
 use crate::cli::CliError;
 use crate::cli::pages::ChildPage;
-use crate::cli::supervise::{self, Respawn, Supervised, keep};
+use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
 use crate::node::NodeClient;
 use crate::node::sharing::system_entropy;
 use crate::service::sharing::invitation::Invitation;
@@ -15,14 +15,13 @@ use socket2::Socket;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const CLOUD_FILE: &str = "cloud.json";
 const SECRET_FILE: &str = "cluster.secret";
 const TOKEN_FILE: &str = "client.token";
-/// Maximum number of restarts of one node within two minutes.
-const RESTARTS_MAX: usize = 10;
+/// The other nodes may still be a majority, so one broken node neither stops the cloud nor stays down for ever.
+const RESTART: Restart = Restart::WithPauses { limit: 10, then: Some(Duration::from_secs(120)) };
 
 /// Receives each event as JSON and as text.
 type Report<'a> = &'a dyn Fn(&Value, &str);
@@ -36,6 +35,12 @@ struct CloudFile {
 }
 
 impl CloudFile {
+    fn report_up(&self, number: usize, nodes: &Supervisor, report: Report<'_>) {
+        let (name, listen, http) = (name_of(number), self.listen[number], self.http[number]);
+        let event = json!({ "event": "up", "node": name, "listen": listen, "http": http, "pid": nodes.pid(number) });
+        report(&event, &format!("{name} answers at {listen}, and for documents at http://{http}"));
+    }
+
     fn load(dir: &Path) -> Result<Option<Self>, CliError> {
         let path = dir.join(CLOUD_FILE);
         let read = || Ok(serde_json::from_slice(&fs::read(&path)?)?);
@@ -49,19 +54,11 @@ impl CloudFile {
     }
 }
 
-struct CloudProcess {
-    process: Option<Supervised>,
-    respawn: Respawn,
-    start_at: Instant,
-}
-
 /// The nodes of a cloud; killed when dropped.
 pub struct LocalCloud {
     dir: PathBuf,
     file: CloudFile,
-    nodes: Vec<CloudProcess>,
-    /// Origins whose web pages may use the documents.
-    pub(super) origins: Vec<String>,
+    nodes: Supervisor,
     /// Reserves the ports, also while a node is down.
     _ports: Vec<Socket>,
 }
@@ -99,47 +96,38 @@ impl LocalCloud {
             fs::write(dir.join(TOKEN_FILE), token).map_err(|error| unusable(dir, error))?;
         }
         file.save(dir)?;
-        let stopped = |_| CloudProcess { process: None, respawn: Respawn::new(RESTARTS_MAX), start_at: Instant::now() };
-        let nodes = (0..count).map(stopped).collect();
-        Ok(LocalCloud { dir: dir.into(), nodes, file, origins: Vec::new(), _ports: ports })
-    }
-
-    /// Starts the nodes that are not running. The nodes die with the calling thread.
-    pub fn start_nodes(&mut self, report: Report<'_>) -> Result<(), CliError> {
-        let peers = self.file.listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        let addresses = self.file.listen.iter().zip(&self.file.http);
-        for ((number, node), (listen, http)) in (1..).zip(&mut self.nodes).zip(addresses) {
-            let name = format!("n{number}");
-            if let Some(status) = node.process.as_mut().and_then(|process| process.ended().ok()?) {
-                let event = json!({ "event": "ended", "node": name, "status": status.to_string() });
-                report(&event, &format!("{name} has ended: {status}"));
-                node.ended();
-            }
-            if node.process.is_some() || node.start_at > Instant::now() {
-                continue;
-            }
-            let mut command = Command::new(std::env::current_exe().map_err(CliError::failed)?);
-            command.current_dir(&self.dir).args(["cloud", "serve", "--supervised", "--name", &name, "--dir", &name]);
+        let peers = file.listen.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+        let mut nodes = Supervisor::default();
+        for (number, (listen, http)) in file.listen.iter().zip(&file.http).enumerate() {
+            let (name, mut command) = (name_of(number), supervise::node_command().map_err(CliError::failed)?);
+            command.current_dir(dir).args(["cloud", "serve", "--supervised", "--name", &name, "--dir", &name]);
             command.args(["--listen", &listen.to_string(), "--http", &http.to_string(), "--peers", &peers]);
             command.args(["--secret-file", SECRET_FILE, "--token-file", TOKEN_FILE]);
-            command.args(self.origins.iter().flat_map(|origin| ["--allow-origin", origin]));
-            let started = Supervised::start_up(&mut command, &self.dir.join(format!("{name}.log")), &name);
-            let started = started.inspect_err(|_| node.ended()).map_err(CliError::failed)?;
-            let event = json!({ "event": "up", "node": name, "listen": listen, "http": http, "pid": started.pid() });
-            report(&event, &format!("{name} answers at {listen}, and for documents at http://{http}"));
-            node.process = Some(started);
+            nodes.add(&name, command, dir.join(format!("{name}.log")));
         }
+        Ok(LocalCloud { dir: dir.into(), nodes, file, _ports: ports })
+    }
+
+    /// Lets the web pages of these origins use the documents. Call it before the nodes start.
+    pub(super) fn allow_origins(&mut self, origins: &[String]) {
+        origins.iter().for_each(|origin| self.nodes.add_arguments(&["--allow-origin", origin]));
+    }
+
+    /// Starts all nodes. They die with the calling thread.
+    pub fn start_nodes(&mut self, report: Report<'_>) -> Result<(), CliError> {
+        self.nodes.start_all().map_err(CliError::failed)?;
+        (0..self.file.listen.len()).for_each(|number| self.file.report_up(number, &self.nodes, report));
         Ok(())
     }
 
     /// Returns the web page of each node.
     pub(super) fn pages(&self) -> Vec<ChildPage> {
-        let page = |(number, http): (u16, &SocketAddr)| ChildPage {
-            name: format!("n{number}"),
+        let page = |(number, http): (usize, &SocketAddr)| ChildPage {
+            name: name_of(number),
             address: http.to_string(),
             token_file: self.dir.join(TOKEN_FILE),
         };
-        (1..).zip(&self.file.http).map(page).collect()
+        self.file.http.iter().enumerate().map(page).collect()
     }
 
     /// Creates a circle, unless an earlier start has created one.
@@ -154,22 +142,28 @@ impl LocalCloud {
 
     /// Restarts nodes until `stop` receives a value. Then stops all nodes.
     pub fn supervise(mut self, stop: &flume::Receiver<()>, report: Report<'_>) -> Result<(), CliError> {
-        while stop.recv_timeout(Duration::from_millis(100)).is_err() {
-            // The other nodes may still be a majority, so one broken node does not stop the cloud.
-            if let Err(error) = self.start_nodes(report) {
-                report(&json!({ "event": "failed", "error": error.message }), &error.message);
+        let watched = self.nodes.watch(RESTART, stop, |nodes, event| {
+            match event {
+                Some((number, ChildEvent::Up)) => self.file.report_up(number, nodes, report),
+                Some((_, ChildEvent::Ended { failure: Some(why), .. })) => {
+                    report(&json!({ "event": "failed", "error": why }), &why);
+                }
+                Some((number, ChildEvent::Ended { status, .. })) => {
+                    let name = name_of(number);
+                    let event = json!({ "event": "ended", "node": name, "status": status });
+                    report(&event, &format!("{name} has ended: {status}"));
+                }
+                None => {}
             }
-        }
-        supervise::stop(self.nodes.into_iter().filter_map(|node| node.process).collect());
-        Ok(())
+            Ok(())
+        });
+        self.nodes.stop();
+        watched
     }
 }
 
-impl CloudProcess {
-    fn ended(&mut self) {
-        let pause = self.respawn.died(Instant::now()).unwrap_or(Duration::from_secs(120));
-        (self.process, self.start_at) = (None, Instant::now() + pause);
-    }
+fn name_of(number: usize) -> String {
+    format!("n{}", number + 1)
 }
 
 /// Connects to the cloud in this directory.

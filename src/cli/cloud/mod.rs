@@ -6,11 +6,12 @@ pub use local::LocalCloud;
 
 use super::CliError;
 use super::origins::OriginArgs;
-use super::serving::{ReadyMessage, listens, serve, stop_requests};
+use super::serving::{ReadyMessage, Server, ServerArgs, listens, stop_requests};
 use super::terminal::Terminal;
 use super::values::duration;
 use crate::error::{CallError, Effect};
-use crate::node::{Cloud, Http, Node, NodeClient};
+use crate::node::sharing::Sharing;
+use crate::node::{Cloud, Documents, NodeClient};
 use crate::service::sharing::invitation::Invitation;
 use serde_json::json;
 use std::io::{Read, Write};
@@ -38,6 +39,7 @@ pub(super) struct Args {
 }
 
 #[derive(clap::Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one value of this type")]
 enum CloudCommand {
     Up(UpArgs),
     Serve(ServeArgs),
@@ -83,42 +85,19 @@ struct UpArgs {
 /// Run one node of a cluster
 #[derive(clap::Args)]
 #[command(after_help = "\
+--dir is required. The default of --listen is 127.0.0.1:7400. Without --token-file, the node rejects all clients of
+files and image tasks, also on this machine, and cannot serve --http.
+
 Example:
   nodewright keygen --secret cluster.secret
   nodewright cloud serve --dir data --listen 10.0.0.1:7400 --peers 10.0.0.1:7400,10.0.0.2:7400,10.0.0.3:7400 \\
       --secret-file cluster.secret
       One of three machines, all with the same secret. Then `nodewright cloud circle` prints an invitation")]
-#[command(mut_arg("allow_origin", |origins| origins.requires("http")))]
 struct ServeArgs {
-    /// Data directory
-    #[arg(long)]
-    dir: PathBuf,
-    /// Address to listen on for nodes, peers and clients
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7400")]
-    listen: String,
-    /// Address at which others reach this node; default: the listen address
-    #[arg(long, value_name = "HOST:PORT")]
-    advertise: Option<String>,
-    /// Addresses of all nodes; this node's own address is optional
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
-    peers: Vec<String>,
-    /// File with the cluster secret; required unless the node listens on loopback only
-    #[arg(long, value_name = "FILE")]
-    secret_file: Option<PathBuf>,
-    /// File with the token for clients of files, image tasks and HTTP; without it, these clients are rejected
-    #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
-    /// Address of an HTTP server for the documents and the web page
-    #[arg(long, value_name = "HOST:PORT", requires = "token_file")]
-    http: Option<String>,
     #[command(flatten)]
     origins: OriginArgs,
-    /// Node name, unique in the cluster; default: the node's address
-    #[arg(long)]
-    name: Option<String>,
-    /// Exit when standard input closes or the parent process exits
-    #[arg(long, hide = true)]
-    supervised: bool,
+    #[command(flatten)]
+    server: Box<ServerArgs>,
 }
 
 /// Call a named service, and write its answer to standard output
@@ -202,7 +181,7 @@ fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let report = |event: &serde_json::Value, text: &str| terminal.report(json, event, text);
     let origins = args.origins.checked(true)?;
     let mut cloud = LocalCloud::open(&args.dir, args.nodes, args.base_port)?;
-    cloud.origins = origins;
+    cloud.allow_origins(&origins);
     cloud.start_nodes(&report)?;
     let invitation = cloud.first_circle(args.invitation.people, args.invitation.valid_for)?;
     let advice = match &invitation {
@@ -217,25 +196,23 @@ fn up(args: &UpArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
 }
 
 fn serve_node(args: &ServeArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
-    let mut node = Node::new(args.name.as_ref().or(args.advertise.as_ref()).unwrap_or(&args.listen), 0, 16);
-    node.id_from(&args.dir).keeps_limits().listen(&args.listen).has_peers(&args.peers);
-    node.has_cloud(Cloud { dir: args.dir.clone(), token_file: args.token_file.clone() });
-    if let Some(address) = &args.advertise {
-        node.advertise(address);
+    let mut config = args.server.over(args.server.file()?);
+    let (ring, tasks) = Cloud::services();
+    config.add_part(&ring);
+    config.add_part(&tasks);
+    config.add_part(&Documents::default());
+    config.add_part(&Sharing::default());
+    config.or_default("port", 7400);
+    args.origins.apply(&mut config);
+    args.server.serve_documents(&mut config);
+    if config.has_part("http") && !["token_file", "http.token_file", "http.token"].iter().any(|key| config.has(key)) {
+        return Err(CliError::usage("--http needs --token-file: a cloud demands the token also on this machine"));
     }
-    if let Some(path) = &args.secret_file {
-        node.secret_file(path);
-    }
-    if let (Some(address), Some(token)) = (&args.http, &args.token_file) {
-        let http = Http::from(address).token_file(token).allow_origins(args.origins.checked(true)?);
-        node.has_pages(address).has_http(http);
-    }
-    serve(&mut node, args.supervised, json, terminal, |running| {
-        let listen = listens(running);
-        ReadyMessage {
-            line: format!("answers at {listen}"),
-            facts: json!({ "listen": listen, "http": running.http_addr() }),
-        }
+    let mut server = Server::of_service(config)?;
+    server.node.has_cloud_services();
+    server.serve(args.server.supervised, json, terminal, |running| ReadyMessage {
+        line: format!("answers at {}", listens(running)),
+        facts: json!({ "http": running.http_addr() }),
     })
 }
 

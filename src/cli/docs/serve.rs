@@ -2,17 +2,17 @@
 
 use crate::cli::CliError;
 use crate::cli::origins::OriginArgs;
-use crate::cli::serving::{ReadyMessage, listens, serve};
+use crate::cli::serving::{ReadyMessage, Server, ServerArgs, list, listens};
 use crate::cli::terminal::Terminal;
-use crate::node::{Documents, Http, Node};
+use crate::node::{Documents, Http};
 use serde_json::json;
-use std::path::PathBuf;
 
 /// Run one member of a group, with an HTTP API
 #[derive(clap::Args)]
 #[command(after_help = "\
 Give all initial members of a group the same --peers list. Unless all run on one machine, they also need the same
-secret (`nodewright keygen --secret cluster.secret`). A node without peers forms a group of one.
+secret (`nodewright keygen --secret cluster.secret`). A node without peers forms a group of one. --dir is required, and
+may be a store created by `nodewright docs add --dir`. The defaults are --listen 127.0.0.1:0 and --http 127.0.0.1:8080.
 
 Examples:
   nodewright docs serve --dir store
@@ -28,32 +28,8 @@ Examples:
   The same command with an empty directory
       A member whose disk was lost rejoins with a new identity")]
 pub(super) struct Args {
-    /// Data directory; may be a store created by `nodewright docs add --dir`
-    #[arg(long)]
-    dir: PathBuf,
-    /// Address to listen on for other members
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:0")]
-    listen: String,
-    /// Addresses of all members; this member's own address is optional
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
-    peers: Vec<String>,
-    /// Join a running group through these members; they are saved in the data directory
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "peers")]
-    join: Vec<String>,
-    /// Address of the HTTP server, for the documents and the web page
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
-    http: String,
-    /// File with the token that each HTTP request must carry; required unless HTTP is on loopback only
-    #[arg(long, value_name = "FILE")]
-    token_file: Option<PathBuf>,
     #[command(flatten)]
     origins: OriginArgs,
-    /// File with the cluster secret; required unless the node listens on loopback only
-    #[arg(long, value_name = "FILE")]
-    secret_file: Option<PathBuf>,
-    /// Node name, unique in the group; default: the listen address. Renaming a node does not change its identity
-    #[arg(long)]
-    name: Option<String>,
     /// Collections to create if they do not exist
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     collections: Vec<String>,
@@ -63,31 +39,23 @@ pub(super) struct Args {
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
-    /// Exit when standard input closes or the parent process exits
-    #[arg(long, hide = true)]
-    supervised: bool,
+    #[command(flatten)]
+    server: Box<ServerArgs>,
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let name = args.name.clone().unwrap_or_else(|| args.listen.clone());
-    let mut node = Node::new(name, 0, 16);
-    node.id_from(&args.dir).keeps_limits().listen(&args.listen).has_peers(&args.peers).join(&args.join);
-    node.has_documents(Documents::from(&args.dir).collections(&args.collections));
-    let http = Http::from(&args.http).allow_origins(args.origins.checked(args.token_file.is_some())?);
-    node.has_pages(&args.http).has_http(match &args.token_file {
-        Some(path) => http.token_file(path),
-        None => http,
-    });
-    if let Some(path) = &args.secret_file {
-        node.secret_file(path);
-    }
-    if args.leader_by_load {
-        node.balance_log_leader();
-    }
-    serve(&mut node, args.supervised, args.json, terminal, |running| {
+    let mut config = args.server.over(args.server.file()?);
+    config.add_part(&Documents::default());
+    config.add_part(&Http::default());
+    config.or_default("port", 0);
+    config.flag("--collections", "documents.collections", list(&args.collections));
+    config.flag("--leader-by-load", "balance_log_leader", args.leader_by_load.then_some(true));
+    args.origins.apply(&mut config);
+    args.server.serve_documents(&mut config);
+    Server::of_service(config)?.serve(args.server.supervised, args.json, terminal, |running| {
         let http = running.http_addr().map(|address| address.to_string()).unwrap_or_default();
-        let listen = listens(running);
-        let line = format!("answers at http://{http} and listens for peers at {listen}");
-        ReadyMessage { facts: json!({ "http": http, "listen": listen }), line }
+        let line =
+            format!("answers at {}://{http} and listens for peers at {}", running.web_scheme(), listens(running));
+        ReadyMessage { facts: json!({ "http": http }), line }
     })
 }

@@ -3,10 +3,12 @@
 use super::failed;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
+use crate::cli::tls::ClientTlsArgs;
 use crate::cli::values::duration;
 use crate::http::{BearerToken, HttpClient, Problem, client};
 use crate::node::{Http, Node, Running};
 use crate::protocol::replicated_log::{Consistency, LogLeader};
+use crate::tls::Endpoint;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -21,7 +23,7 @@ const LOOK: Duration = Duration::from_millis(200);
 /// Location of the store, and request options
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct StoreArgs {
-    /// HTTP addresses of nodes, tried in turn [env: NODEWRIGHT_AT, unless --dir is given]
+    /// HTTP addresses of nodes, tried in turn; write https://HOST:PORT for TLS [env: NODEWRIGHT_AT, unless --dir is given]
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', value_parser = address)]
     at: Vec<String>,
     /// Directory of a cluster started by `docs up`, or of a store to open in this process
@@ -30,6 +32,8 @@ pub(super) struct StoreArgs {
     /// File with the HTTP token that the nodes require
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: ClientTlsArgs,
     /// Time limit for a request, including retries
     #[arg(long, alias = "within", value_name = "TIME", default_value = "10s", value_parser = duration)]
     timeout: Duration,
@@ -40,13 +44,13 @@ pub(super) struct StoreArgs {
 
 /// Reads the address of a node's HTTP server: `HOST:PORT`, or the URL that `docs up` and `docs serve` print.
 fn address(text: &str) -> Result<String, String> {
-    let address = text.strip_prefix("http://").unwrap_or(text);
-    let address = address.strip_suffix('/').unwrap_or(address);
+    let endpoint = Endpoint::new(text, None);
+    let address = endpoint.address();
     match address.rsplit_once(':') {
         Some((host, port)) if !host.is_empty() && !address.contains('/') && port.parse::<u16>().is_ok() => {
-            Ok(address.into())
+            Ok(text.into())
         }
-        _ => Err("write HOST:PORT or http://HOST:PORT".into()),
+        _ => Err("write HOST:PORT or http://HOST:PORT, or https://HOST:PORT for TLS".into()),
     }
 }
 
@@ -134,6 +138,9 @@ impl StoreArgs {
         let mut client = HttpClient::new(nodes);
         if let Some(path) = &self.token_file {
             client = client.token(BearerToken::load(path).map_err(CliError::usage)?);
+        }
+        if let Some(roots) = self.tls.roots()? {
+            client = client.trust(roots);
         }
         Ok(self.target(client, None, terminal))
     }

@@ -4,7 +4,7 @@ use super::target::{ClusterFile, ClusterNode};
 use crate::cli::CliError;
 use crate::cli::origins::OriginArgs;
 use crate::cli::pages::{self, ChildPage};
-use crate::cli::supervise::{self, LOOK, Supervised, keep};
+use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
 use crate::http::HttpClient;
 use crate::transport::keys::ClusterSecret;
@@ -13,7 +13,6 @@ use socket2::Socket;
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// How long the nodes have to start and agree on a leader.
@@ -49,20 +48,12 @@ pub struct Args {
     json: bool,
 }
 
-/// A node and, while it runs, its process.
-struct DocsProcess {
-    node: ClusterNode,
-    /// Bound sockets that do not listen. They reserve the ports, even while the node is down.
-    _ports: [Socket; 2],
-    process: Option<Supervised>,
-}
-
 /// Processes of a cluster; killed when dropped.
 pub struct DocsCluster {
-    members: Vec<DocsProcess>,
-    /// Origins whose web pages may use the documents.
-    origins: Vec<String>,
-    dir: PathBuf,
+    nodes: Vec<ClusterNode>,
+    processes: Supervisor,
+    /// Bound sockets that do not listen. They reserve the ports, even while a node is down.
+    _ports: Vec<Socket>,
 }
 
 impl DocsCluster {
@@ -78,7 +69,7 @@ impl DocsCluster {
         if !secret.exists() {
             ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
         }
-        let mut members = Vec::new();
+        let (mut members, mut ports) = (Vec::new(), Vec::new());
         for number in 0..nodes {
             let name = format!("n{}", number + 1);
             let base = base_port.map_or(0, |base| base + number);
@@ -87,54 +78,66 @@ impl DocsCluster {
             let keep = |port| keep((Ipv4Addr::LOCALHOST, port).into()).map_err(|error| refused(port, error));
             let ((http, http_address), (listen, listen_address)) = (keep(base)?, keep(links)?);
             let node = ClusterNode { name, http: http_address.to_string(), listen: listen_address.to_string() };
-            members.push(DocsProcess { node, _ports: [http, listen], process: None });
+            members.push(node);
+            ports.extend([http, listen]);
         }
-        let file = ClusterFile { nodes: members.iter().map(|member| member.node.clone()).collect() };
+        let file = ClusterFile { nodes: members };
         file.save(dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
-        Ok(DocsCluster { members, origins: Vec::new(), dir: dir.to_path_buf() })
+        let peers: Vec<_> = file.nodes.iter().map(|node| node.listen.as_str()).collect();
+        let mut processes = Supervisor::default();
+        for ClusterNode { name, http, listen } in &file.nodes {
+            let mut command = supervise::node_command().map_err(CliError::failed)?;
+            command.args([
+                "docs",
+                "serve",
+                "--supervised",
+                "--json",
+                "--name",
+                name,
+                "--listen",
+                listen,
+                "--http",
+                http,
+            ]);
+            command
+                .args(["--peers", &peers.join(",")])
+                .arg("--dir")
+                .arg(dir.join(name))
+                .arg("--secret-file")
+                .arg(&secret);
+            processes.add(name, command, dir.join(format!("{name}.log")));
+        }
+        Ok(DocsCluster { nodes: file.nodes, processes, _ports: ports })
     }
 
     pub fn node_count(&self) -> usize {
-        self.members.len()
+        self.nodes.len()
     }
 
     /// Returns the HTTP addresses of all nodes.
     #[cfg(feature = "lab")]
     pub fn addresses(&self) -> Vec<String> {
-        self.members.iter().map(|member| member.node.http.clone()).collect()
+        self.nodes.iter().map(|node| node.http.clone()).collect()
     }
 
     /// Starts a node's process and waits until it listens. From the main thread only:
     /// the child dies with the thread that started it.
     pub fn start(&mut self, number: usize) -> io::Result<()> {
-        let peers: Vec<_> = self.members.iter().map(|member| member.node.listen.clone()).collect();
-        let member = &mut self.members[number];
-        let ClusterNode { name, http, listen } = &member.node;
-        let mut command = Command::new(std::env::current_exe()?);
-        command
-            .args(["docs", "serve", "--supervised", "--json", "--name", name, "--listen", listen, "--http", http])
-            .args(["--peers", &peers.join(",")])
-            .arg("--dir")
-            .arg(self.dir.join(name))
-            .arg("--secret-file")
-            .arg(self.dir.join("cluster.secret"));
-        command.args(self.origins.iter().flat_map(|origin| ["--allow-origin", origin]));
-        let log = self.dir.join(format!("{name}.log"));
-        member.process = Some(Supervised::start_up(&mut command, &log, name)?);
-        Ok(())
+        self.processes.start(number)
+    }
+
+    fn running(&self) -> impl Iterator<Item = &ClusterNode> {
+        self.nodes.iter().enumerate().filter(|(number, _)| self.processes.is_running(*number)).map(|(_, node)| node)
     }
 
     /// Waits until a leader is known to all nodes that run.
     pub fn ready(&self) -> Result<(), CliError> {
         let until = Instant::now() + START_TIMEOUT;
-        for member in self.members.iter().filter(|member| member.process.is_some()) {
-            let mut client = HttpClient::new([member.node.http.clone()]).timeout(Duration::from_secs(5));
+        for node in self.running() {
+            let mut client = HttpClient::new([node.http.clone()]).timeout(Duration::from_secs(5));
             while client.status().ok().is_none_or(|status| status["log"]["leader"].is_null()) {
                 if Instant::now() > until {
-                    return Err(CliError::failed(format!(
-                        "{} knows no leader within {START_TIMEOUT:?}",
-                        member.node.name
-                    )));
+                    return Err(CliError::failed(format!("{} knows no leader within {START_TIMEOUT:?}", node.name)));
                 }
                 std::thread::sleep(LOOK);
             }
@@ -145,44 +148,25 @@ impl DocsCluster {
     /// Returns the index of the leader, as reported by a running node.
     #[cfg(feature = "lab")]
     pub fn leader(&self) -> Option<usize> {
-        let running = self.members.iter().filter(|member| member.process.is_some());
-        running.into_iter().find_map(|member| {
-            let status = HttpClient::new([member.node.http.clone()]).timeout(Duration::from_secs(1)).status().ok()?;
+        self.running().find_map(|node| {
+            let status = HttpClient::new([node.http.clone()]).timeout(Duration::from_secs(1)).status().ok()?;
             let name = status["log"]["leader"].as_str()?.to_string();
-            let at = self.members.iter().position(|it| it.node.name == name)?;
-            self.members[at].process.is_some().then_some(at)
+            let at = self.nodes.iter().position(|it| it.name == name)?;
+            self.processes.is_running(at).then_some(at)
         })
     }
 
     #[cfg(feature = "lab")]
     pub fn kill(&mut self, number: usize) -> io::Result<()> {
-        self.members[number].process.take().map_or(Ok(()), |mut process| process.kill())
-    }
-
-    /// Returns the nodes that exited on their own since the last call, with their exit status.
-    fn ended(&mut self) -> Vec<(usize, String)> {
-        let mut ended = Vec::new();
-        for (number, member) in self.members.iter_mut().enumerate() {
-            if let Some(process) = &mut member.process
-                && let Ok(Some(status)) = process.ended()
-            {
-                ended.push((number, status.to_string()));
-                member.process = None;
-            }
-        }
-        ended
-    }
-
-    /// Stops all nodes and waits until they have exited.
-    fn stop(&mut self) {
-        supervise::stop(self.members.iter_mut().filter_map(|member| member.process.take()).collect());
+        self.processes.kill(number)
     }
 }
 
 pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let interrupted = crate::cli::serving::stop_requests(false)?;
     let origins = args.origins.checked(false)?;
-    let mut cluster = DocsCluster { origins, ..DocsCluster::open(&args.dir, args.nodes, args.base_port)? };
+    let mut cluster = DocsCluster::open(&args.dir, args.nodes, args.base_port)?;
+    origins.iter().for_each(|origin| cluster.processes.add_arguments(&["--allow-origin", origin]));
     let say = |event: &str, node: &ClusterNode, more: serde_json::Value, words: String| {
         if args.json {
             terminal.json(
@@ -194,35 +178,33 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     };
     for number in 0..cluster.node_count() {
         cluster.start(number).map_err(CliError::failed)?;
-        let member = &cluster.members[number];
-        let pid = member.process.as_ref().map(Supervised::pid);
-        say(
-            "up",
-            &member.node,
-            json!({ "pid": pid }),
-            format!("{} answers at http://{}", member.node.name, member.node.http),
-        );
+        let (node, pid) = (&cluster.nodes[number], cluster.processes.pid(number));
+        say("up", node, json!({ "pid": pid }), format!("{} answers at http://{}", node.name, node.http));
     }
     cluster.ready()?;
-    let page = |member: &DocsProcess| ChildPage::new(&args.dir, member.node.name.clone(), member.node.http.clone());
-    let pages = pages::announce(terminal, args.json, cluster.members.iter().map(page).collect());
+    let page = |node: &ClusterNode| ChildPage::new(&args.dir, node.name.clone(), node.http.clone());
+    let pages = pages::announce(terminal, args.json, cluster.nodes.iter().map(page).collect());
     if args.json {
         terminal.json(&json!({ "event": "ready", "nodes": cluster.node_count(), "dir": args.dir, "pages": pages }));
     } else {
         let dir = args.dir.display();
         terminal.line(&format!("ready: nodewright docs list --dir {dir}; Ctrl-C stops the cluster"));
     }
-    while interrupted.recv_timeout(Duration::from_millis(100)).is_err() {
-        for (number, status) in cluster.ended() {
-            let node = cluster.members[number].node.clone();
-            say("ended", &node, json!({ "status": status }), format!("{} ended by itself: {status}", node.name));
-            if args.restart {
-                cluster.start(number).map_err(CliError::failed)?;
-                let pid = cluster.members[number].process.as_ref().map(Supervised::pid);
-                say("up", &node, json!({ "pid": pid }), format!("{} is up again", node.name));
+    let rule = if args.restart { Restart::AtOnce } else { Restart::Never };
+    let watched = cluster.processes.watch(rule, &interrupted, |processes, event| {
+        let Some((number, event)) = event else { return Ok(()) };
+        let node = &cluster.nodes[number];
+        match event {
+            ChildEvent::Up => {
+                say("up", node, json!({ "pid": processes.pid(number) }), format!("{} is up again", node.name))
+            }
+            ChildEvent::Ended { failure: Some(why), .. } => return Err(CliError::failed(why)),
+            ChildEvent::Ended { status, .. } => {
+                say("ended", node, json!({ "status": status }), format!("{} ended by itself: {status}", node.name));
             }
         }
-    }
-    cluster.stop();
-    Ok(())
+        Ok(())
+    });
+    cluster.processes.stop();
+    watched
 }

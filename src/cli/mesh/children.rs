@@ -5,16 +5,13 @@
 //! running.
 
 use super::plan::MeshPlan;
-use crate::cli::process::signal;
 use crate::cli::report::NodeReport;
-use rustix::process::Signal;
-use socket2::{Domain, Socket, Type};
-use std::fs::OpenOptions;
-use std::io::{self, BufRead, BufReader, Write};
+use crate::cli::supervise::{Supervisor, keep};
+use socket2::Socket;
+use std::io::{self, BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
+use std::path::Path;
+use std::process::Command;
 
 /// Settings for glibc's allocator that let the nodes return memory to the system.
 ///
@@ -59,7 +56,7 @@ impl NodeCommand {
     }
 }
 
-/// A node and, while it runs, its process.
+/// A node of the mesh.
 pub(super) struct MeshProcess {
     /// The node's name.
     pub(super) name: String,
@@ -67,7 +64,6 @@ pub(super) struct MeshProcess {
     /// A bound socket that does not listen. It reserves the port, even while the node is down: only a process that
     /// binds exactly this port (the child) gets it.
     _port: Socket,
-    process: Option<(Child, ChildStdin)>,
     /// Number of times the node was started.
     pub(super) starts: u32,
 }
@@ -76,15 +72,10 @@ pub(super) struct MeshProcess {
 pub(super) struct Children {
     /// The nodes.
     pub(super) nodes: Vec<MeshProcess>,
-    dir: PathBuf,
-    common: Vec<String>,
-    /// Further arguments of the first node.
-    page: Vec<String>,
+    /// The processes, in the order of the nodes.
+    pub(super) processes: Supervisor,
     events: flume::Sender<MeshInput>,
 }
-
-/// Number of log lines that are shown when a node exits unexpectedly.
-const LOG_LINES: usize = 5;
 
 const NAMES: [&str; 12] =
     ["alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta", "theta", "iota", "kappa", "lambda", "mu"];
@@ -100,12 +91,9 @@ impl Children {
     ) -> io::Result<Self> {
         let mut nodes = Vec::new();
         for number in 0..plan.nodes {
-            let port = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-            port.set_reuse_address(true)?;
-            port.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
-            let address = port.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
+            let (port, address) = keep((Ipv4Addr::LOCALHOST, 0).into())?;
             let name = NAMES.get(number).map_or_else(|| format!("node{}", number + 1), ToString::to_string);
-            nodes.push(MeshProcess { name, address, _port: port, process: None, starts: 0 });
+            nodes.push(MeshProcess { name, address, _port: port, starts: 0 });
         }
         // `nodewright status --dir` reads this file.
         let addresses: Vec<_> = nodes.iter().map(|node| node.address.to_string()).collect();
@@ -132,30 +120,22 @@ impl Children {
         common.extend(traces.into_iter().flat_map(|dir| ["--trace".to_string(), dir.display().to_string()]));
         let token_file = format!("--http-token-file={}", dir.join("pages.token").display());
         let page = plan.http.as_ref().map(|address| vec![format!("--http={address}"), token_file]).unwrap_or_default();
-        Ok(Children { nodes, dir: dir.to_path_buf(), common, page, events })
+        let mut processes = Supervisor::default();
+        for (number, node) in nodes.iter().enumerate() {
+            let mut command = Command::new(std::env::current_exe()?);
+            command.args(["node", "--name", &node.name, "--listen", &node.address.to_string()]).args(&common);
+            command.args(page.iter().filter(|_| number == 0)).env("GLIBC_TUNABLES", ALLOCATOR);
+            processes.add(&node.name, command, dir.join(format!("{}.log", node.name)));
+        }
+        Ok(Children { nodes, processes, events })
     }
 
     /// Starts a node's process. Must be called from the main thread: the
     /// child dies with the thread that started it.
     pub(super) fn start(&mut self, number: usize) -> io::Result<()> {
-        let log = OpenOptions::new().create(true).append(true).open(self.log_of(number))?;
+        let stdout = self.processes.start_with_output(number)?;
         let node = &mut self.nodes[number];
-        let mut child = Command::new(std::env::current_exe()?)
-            .args(["node", "--name", &node.name, "--listen", &node.address.to_string()])
-            .args(&self.common)
-            .args(self.page.iter().filter(|_| number == 0))
-            .env("GLIBC_TUNABLES", ALLOCATOR)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(log)
-            // Ctrl-C reaches this process only, which then stops the nodes in order.
-            .process_group(0)
-            .spawn()?;
-        let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err(io::ErrorKind::BrokenPipe.into());
-        };
         node.starts += 1;
-        node.process = Some((child, stdin));
         let (events, starts) = (self.events.clone(), node.starts);
         std::thread::Builder::new().name(format!("reports of {}", node.name)).spawn(move || {
             for line in BufReader::new(stdout).lines().map_while(Result::ok) {
@@ -174,67 +154,11 @@ impl Children {
         Ok(())
     }
 
-    /// Returns whether the node has a process.
-    pub(super) fn is_up(&self, number: usize) -> bool {
-        self.nodes[number].process.is_some()
-    }
-
-    /// Kills a node.
-    pub(super) fn kill(&mut self, number: usize) -> io::Result<()> {
-        if let Some((mut child, _stdin)) = self.nodes[number].process.take() {
-            child.kill()?;
-            child.wait()?;
-        }
-        Ok(())
-    }
-
-    /// Sends a node's process a signal.
-    pub(super) fn signal(&self, number: usize, what: Signal) -> io::Result<()> {
-        match &self.nodes[number].process {
-            Some((child, _)) => signal(child, what),
-            None => Ok(()),
-        }
-    }
-
     /// Sends a command to a node. A node that has just ended does not receive the command;
     /// its end is reported separately.
     pub(super) fn order(&mut self, number: usize, order: NodeCommand) {
-        if let Some((_, stdin)) = &mut self.nodes[number].process
-            && let Err(error) = writeln!(stdin, "{}", order.line())
-        {
+        if let Err(error) = self.processes.tell(number, order.line()) {
             log::debug!("{} did not receive '{}': {error}", self.nodes[number].name, order.line());
-        }
-    }
-
-    /// Returns the last lines of a node's log, indented for display.
-    pub(super) fn log_tail(&self, number: usize) -> String {
-        let log = std::fs::read_to_string(self.log_of(number)).unwrap_or_default();
-        let lines: Vec<_> = log.lines().collect();
-        lines[lines.len().saturating_sub(LOG_LINES)..].iter().map(|line| format!("\n    {line}")).collect()
-    }
-
-    fn log_of(&self, number: usize) -> PathBuf {
-        self.dir.join(format!("{}.log", self.nodes[number].name))
-    }
-
-    /// Waits for a node whose output has closed, and returns its exit status.
-    pub(super) fn collect(&mut self, number: usize) -> io::Result<Option<ExitStatus>> {
-        match self.nodes[number].process.take() {
-            Some((mut child, stdin)) => {
-                drop(stdin);
-                child.wait().map(Some)
-            }
-            None => Ok(None),
-        }
-    }
-}
-
-impl Drop for Children {
-    fn drop(&mut self) {
-        for number in 0..self.nodes.len() {
-            if let Err(error) = self.kill(number) {
-                log::warn!("{} cannot be killed: {error}", self.nodes[number].name);
-            }
         }
     }
 }

@@ -235,11 +235,12 @@ impl MeshRun<'_> {
             self.children.order(number, NodeCommand::Hush);
         }
         self.say("", "no more broadcasts; waiting for messages in flight", Colour::Dim);
-        let all_quiet =
-            |run: &Self| (0..run.plan.nodes).all(|number| run.nodes[number].quiet || !run.children.is_up(number));
+        let all_quiet = |run: &Self| {
+            (0..run.plan.nodes).all(|number| run.nodes[number].quiet || !run.children.processes.is_running(number))
+        };
         self.listen_until(Instant::now() + DRAIN_TIMEOUT, all_quiet);
         for number in 0..self.plan.nodes {
-            if self.children.is_up(number) && !self.nodes[number].quiet {
+            if self.children.processes.is_running(number) && !self.nodes[number].quiet {
                 let timeout = DRAIN_TIMEOUT.as_secs();
                 self.find("unquiet", number, format!("its broadcasts did not all arrive within {timeout} s"));
             }
@@ -251,10 +252,10 @@ impl MeshRun<'_> {
         for number in 0..self.plan.nodes {
             self.children.order(number, NodeCommand::Stop);
         }
-        let down = |run: &Self| (0..run.plan.nodes).all(|number| !run.children.is_up(number));
+        let down = |run: &Self| (0..run.plan.nodes).all(|number| !run.children.processes.is_running(number));
         self.listen_until(Instant::now() + STOP_TIMEOUT, down);
         for number in 0..self.plan.nodes {
-            if self.children.is_up(number) {
+            if self.children.processes.is_running(number) {
                 self.find("crashed", number, format!("it did not stop within {} s", STOP_TIMEOUT.as_secs()));
             }
         }
@@ -322,13 +323,13 @@ impl MeshRun<'_> {
     }
 
     fn closed(&mut self, number: usize) {
-        let ended = match self.children.collect(number) {
+        let ended = match self.children.processes.wait(number) {
             Ok(Some(status)) if status.success() && self.nodes[number].stopped => return,
             Ok(Some(status)) => format!("its process ended by itself ({status})"),
             Ok(None) => return,
             Err(error) => format!("cannot wait for its process: {error}"),
         };
-        let log = self.children.log_tail(number);
+        let log = self.children.processes.log_tail(number);
         self.find("crashed", number, format!("{ended}{log}"));
     }
 
@@ -361,7 +362,7 @@ impl MeshRun<'_> {
     }
 
     fn kill(&mut self, number: usize) {
-        match self.children.kill(number) {
+        match self.children.processes.kill(number) {
             // Recorded after the kill, so that no event of the process has a later time.
             Ok(()) => self.mark(number, trace::TraceEvent::Crashed),
             Err(error) => self.find("crashed", number, format!("it cannot be killed: {error}")),
@@ -375,7 +376,7 @@ impl MeshRun<'_> {
     }
 
     fn signal(&mut self, number: usize, signal: Signal) {
-        if let Err(error) = self.children.signal(number, signal) {
+        if let Err(error) = self.children.processes.signal(number, signal) {
             self.find("crashed", number, format!("it cannot be signalled: {error}"));
         }
     }
@@ -412,7 +413,7 @@ impl MeshRun<'_> {
         }
         let of = |(number, node): (usize, &NodeProgress)| {
             let name = &self.children.nodes[number].name;
-            match (self.children.is_up(number), node.paused) {
+            match (self.children.processes.is_running(number), node.paused) {
                 (false, _) => format!("{name} {}", self.terminal.paint(Colour::Red, "down")),
                 (true, true) => format!("{name} {}", self.terminal.paint(Colour::Yellow, "paused")),
                 (true, false) => format!("{name} {}", node.delivered),
@@ -426,7 +427,7 @@ impl MeshRun<'_> {
         if self.json {
             return;
         }
-        let up = (0..self.plan.nodes).filter(|number| self.children.is_up(*number)).count();
+        let up = (0..self.plan.nodes).filter(|number| self.children.processes.is_running(*number)).count();
         let delivered: u64 = self.nodes.iter().map(|node| node.delivered).sum();
         let suspected: u64 = self.nodes.iter().map(|node| node.suspected).sum();
         self.terminal.progress(&format!(

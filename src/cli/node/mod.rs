@@ -4,14 +4,14 @@ mod broadcaster;
 mod orders;
 mod recording;
 
-use super::pages::{self, PageArgs};
+use super::pages;
 use super::records::{FLUSH_EVERY, FLUSH_EVERY_IDLE, HistoryRecord};
 use super::report::{NodeReport, ReportEvent};
+use super::serving::{OTHER_VARIABLES, Server, ServerArgs};
 use super::terminal::Terminal;
 use super::values::{duration, rate};
 use super::{CliError, payload, process};
-use crate::id::NodeId;
-use crate::node::{Config, MessageType, Node, StartError};
+use crate::node::{MessageType, Node};
 use crate::protocol::delivery::{Delivery, Guarantee};
 use crate::protocol::election::LeaderElected;
 use crate::protocol::membership::View;
@@ -25,8 +25,7 @@ use std::time::{Duration, Instant};
 /// Run one node in the foreground; Ctrl-C stops it gracefully
 #[derive(clap::Args)]
 #[command(after_help = "\
-Options override environment variables, which override the file. The variables are named NODEWRIGHT_<KEY>, with the
-keys of `nodewright config --example` and the names of the options.
+The node needs a name. By default, it listens on a free port on loopback.
 
 Examples:
   nodewright node --config alpha.toml
@@ -41,44 +40,13 @@ Examples:
 
 Exit status: 0 stopped as asked, 1 it failed, 2 wrong usage or configuration")]
 pub(crate) struct Args {
-    /// Configuration file; see `nodewright config --example`
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    /// The node's name
-    #[arg(long)]
-    name: Option<String>,
-    /// Address to listen on; default: a free port on loopback
-    #[arg(long, value_name = "HOST:PORT")]
-    listen: Option<String>,
-    /// Addresses of all voters, separated by commas; may include this node's address
-    #[arg(long, value_name = "HOST:PORT,...")]
-    peers: Option<String>,
-    /// File with the cluster secret; required unless the node listens on loopback only
-    #[arg(long, value_name = "FILE")]
-    secret_file: Option<String>,
-    /// File with this node's private key; required if other nodes allow or pin its public key
-    #[arg(long, value_name = "FILE")]
-    key_file: Option<String>,
-    /// Public keys that may connect, separated by commas; default: every node that has the secret
-    #[arg(long, value_name = "KEY,...")]
-    allow_keys: Option<String>,
-    /// Names bound to public keys, separated by commas; another key under such a name is refused
-    #[arg(long, value_name = "NAME@KEY,...")]
-    pin_key: Option<String>,
-    /// Record a trace for `nodewright check` and `nodewright trace`, in this new file or in a new file in this
-    /// directory
-    #[arg(long, value_name = "FILE|DIR")]
-    trace: Option<String>,
     #[command(flatten)]
     demo: DemoArgs,
-    #[command(flatten)]
-    page: PageArgs,
     /// Print one JSON object per line
     #[arg(long, env = "NODEWRIGHT_JSON")]
     json: bool,
-    /// Read commands from standard input, and exit with the parent process
-    #[arg(long, hide = true)]
-    supervised: bool,
+    #[command(flatten)]
+    server: Box<ServerArgs>,
 }
 
 /// Options for broadcasting and recording test messages.
@@ -125,7 +93,7 @@ impl DemoArgs {
 
 /// Runs the subcommand.
 pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
-    if args.supervised {
+    if args.server.supervised {
         process::die_with_parent().map_err(CliError::failed)?;
     }
     let demo = &args.demo;
@@ -137,18 +105,18 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
         std::fs::create_dir_all(dir)
             .map_err(|error| CliError::usage(format!("--record {}: {error}", dir.display())))?;
     }
-    let mut node = composed(&args)?;
-    args.page.apply(&mut node);
+    let config = args.server.file()?.with_environment(&OTHER_VARIABLES);
+    let mut server = Server::new(&args.server.with_options(config))?;
     let identity = Identity {
-        name: node.name().to_string(),
+        name: server.node.name().to_string(),
         delivery: demo.delivery,
         dir: demo.record.clone(),
         show_messages: demo.shows_messages(),
     };
     let (reports, told) = flume::bounded(REPORTS_MAX);
     let session = Arc::new(DemoSession::new(identity, reports));
-    watch(&mut node, &session, demo.delivery);
-    let running = node.has_overview().start().map_err(refused)?;
+    watch(&mut server.node, &session, demo.delivery);
+    let running = server.start()?;
     if let Some(url) = pages::login_of(&running) {
         session.report(ReportEvent::Page { url });
     }
@@ -157,7 +125,7 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
         .map(|interval| Broadcaster::start(running.clone(), session.clone(), demo.delivery, interval, demo.size))
         .transpose()
         .map_err(CliError::failed)?;
-    let orders = orders::listen(args.supervised);
+    let orders = orders::listen(args.server.supervised);
     let linger_ms = u64::try_from(demo.linger.as_millis()).unwrap_or(u64::MAX);
     let mut host =
         NodeLoop { terminal, json: args.json, session: &session, told, broadcaster, linger_ms, hushed: false };
@@ -170,39 +138,9 @@ pub(crate) fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
 /// Maximum number of reports that wait to be printed.
 const REPORTS_MAX: usize = 4096;
 
-/// A wrong configuration is wrong usage; everything else is a failure.
-pub(super) fn refused(error: StartError) -> CliError {
-    match error {
-        StartError::Wiring(report) => CliError::usage(report),
-        error => CliError::failed(error),
-    }
-}
-
-/// Environment variables that belong to this command or to the simulator, not to the node's configuration.
-pub(super) const OWN_VARIABLES: [&str; 11] =
-    ["AT", "DELIVERY", "BROADCAST_EVERY", "RATE", "SHOW_MESSAGES", "SIZE", "RECORD", "LINGER", "JSON", "SEED", "SEEDS"];
-
-/// The node that file, environment and arguments describe.
-fn composed(args: &Args) -> Result<Node, CliError> {
-    let file = args.config.as_deref().map_or_else(|| Ok(Config::default()), Config::read);
-    let said = [
-        ("NAME", &args.name),
-        ("LISTEN", &args.listen),
-        ("HAS_PEERS", &args.peers),
-        ("SECRET_FILE", &args.secret_file),
-        ("KEY_FILE", &args.key_file),
-        ("ALLOW_KEYS", &args.allow_keys),
-        ("PIN_KEY", &args.pin_key),
-        ("TRACE", &args.trace),
-    ];
-    let said = said.into_iter().filter_map(|(key, value)| Some((format!("NODEWRIGHT_{key}"), value.clone()?)));
-    let config = file.map_err(CliError::usage)?.with_environment(&OWN_VARIABLES).with_variables(said, &[]);
-    config.node().map_err(CliError::usage)
-}
-
 /// Registers the session's callbacks.
 fn watch(node: &mut Node, session: &Arc<DemoSession>, delivery: Delivery) {
-    let (entered, id) = (session.clone(), NodeId::from_name(session.name()));
+    let (entered, id) = (session.clone(), node.own_id());
     node.has_delivery(delivery).on_event(move |view: &View| {
         let own = view.voters.iter().chain(&view.observers).find(|member| member.incarnation.node == id);
         if let Some(member) = own {

@@ -15,6 +15,7 @@ mod socket;
 
 use super::CliError;
 use super::terminal::Terminal;
+use super::tls::ServerTlsArgs;
 use super::values::duration;
 use crate::node::sharing::PeerOptions;
 use commands::PeerCommand;
@@ -47,7 +48,8 @@ pub(super) struct Args {
     /// Folder for the person's keys and for sealed pictures [default: profile]
     #[arg(long, value_name = "DIR", global = true, env = "NODEWRIGHT_PROFILE")]
     profile: Option<PathBuf>,
-    /// TOML file with the keys profile, name, invitation, folder, copy, http, listen, advertise, servers, prefetch and timeout
+    /// TOML file with the keys profile, name, invitation, folder, copy, http, tls_cert, tls_key,
+    /// public_url, listen, advertise, servers, prefetch and timeout
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
     /// Time limit of an operation; a transfer may take longer while it makes progress [default: 15s]
@@ -71,6 +73,11 @@ pub(super) struct Args {
     /// Serve the page Pictures on this address, such as 127.0.0.1:9100, and print a login
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
+    #[command(flatten)]
+    tls: ServerTlsArgs,
+    /// Address under which browsers reach the page, such as `https://alpha.example` behind a proxy
+    #[arg(long, value_name = "URL")]
+    public_url: Option<String>,
     /// Address on which other peers fetch pictures [default: a free port on loopback]
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
@@ -98,6 +105,9 @@ impl Args {
             folder: self.folder.clone().or(file.folder),
             copy: file.copy && !self.no_copy,
             http: self.http.clone().or(file.http),
+            tls_cert: self.tls.tls_cert.clone().or(file.tls_cert),
+            tls_key: self.tls.tls_key.clone().or(file.tls_key),
+            public_url: self.public_url.clone().or(file.public_url),
             listen: self.listen.clone().unwrap_or(file.listen),
             advertise: self.advertise.clone().or(file.advertise),
             servers: self.servers.clone().unwrap_or(file.servers),
@@ -107,8 +117,9 @@ impl Args {
     }
 
     fn has_start_options(&self) -> bool {
-        let has_text = [&self.name, &self.http, &self.listen, &self.advertise].into_iter().any(Option::is_some);
-        has_text || self.no_copy || self.folder.is_some() || self.servers.is_some()
+        let has_text =
+            [&self.name, &self.http, &self.public_url, &self.listen, &self.advertise].into_iter().any(Option::is_some);
+        has_text || self.no_copy || self.folder.is_some() || self.servers.is_some() || self.tls.tls_cert.is_some()
     }
 }
 

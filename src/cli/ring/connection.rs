@@ -4,6 +4,7 @@ use crate::error::Effect;
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::client_replies::{ReplyError, accepted};
 use crate::service::ring::text::reply::{ErrorCode, REMOVED};
+use crate::tls::{BlockingStream, Endpoint, HandshakeError};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
@@ -97,19 +98,28 @@ impl RingClientError {
 
 /// A connection to a node or gateway.
 pub(super) struct RingConnection {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Box<dyn BlockingStream>>,
 }
 
 impl RingConnection {
-    /// Connects, and authenticates if `token` is given.
+    /// Connects to a node without TLS, and authenticates if `token` is given.
     pub(super) fn open(address: &str, token: Option<&str>, timeout: Duration) -> io::Result<RingConnection> {
+        Self::open_at(&Endpoint::new(address, None), token, timeout)
+    }
+
+    /// Connects, and authenticates if `token` is given. An error of the kind `InvalidData` is a refusal by TLS.
+    pub(super) fn open_at(endpoint: &Endpoint, token: Option<&str>, timeout: Duration) -> io::Result<RingConnection> {
         let mut failed = io::Error::from(io::ErrorKind::NotFound);
-        for address in address.to_socket_addrs()? {
+        for address in endpoint.address().to_socket_addrs()? {
             match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
                 Ok(stream) => {
                     stream.set_nodelay(true)?;
                     stream.set_read_timeout(Some(timeout))?;
                     stream.set_write_timeout(Some(timeout))?;
+                    let stream = endpoint.prepare(stream).map_err(|error| match error {
+                        HandshakeError::Refused { .. } => io::Error::new(io::ErrorKind::InvalidData, error),
+                        HandshakeError::Broken(_) => io::Error::other(error),
+                    })?;
                     let mut talk = RingConnection { stream: BufReader::with_capacity(BLOCK_BYTES, stream) };
                     if let Some(token) = token {
                         talk.say(format!("AUTH {token}\n").as_bytes())?;
@@ -125,7 +135,8 @@ impl RingConnection {
     }
 
     pub(super) fn say(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.get_mut().write_all(bytes)
+        self.stream.get_mut().write_all(bytes)?;
+        self.stream.get_mut().flush()
     }
 
     /// Reads the next line, without its line break.

@@ -4,6 +4,7 @@ use crate::cli::CliError;
 use crate::cli::process::die_with_parent;
 use crate::cli::serving::at_end_of_input;
 use crate::cli::terminal::Terminal;
+use crate::cli::tls::ServerTlsArgs;
 use crate::cli::token::token;
 use crate::cli::values::duration;
 use crate::http::BearerToken;
@@ -22,7 +23,9 @@ Examples:
   curl -r 0-99 http://127.0.0.1:8000/files/photo.jpg
   printf 'FILE PULL photo.jpg\\n' | nc 127.0.0.1 8000 > photo.jpg
   nodewright ring gateway --listen 10.0.0.9:8000 --nodes 10.0.0.1:7000,10.0.0.2:7000 --token-file ring.token
-      Reachable from other machines: each client must send the token, and the gateway sends it to the nodes")]
+      Reachable from other machines: each client must send the token, and the gateway sends it to the nodes
+  nodewright ring gateway --nodes 127.0.0.1:7000 --tls-cert alpha.crt --tls-key alpha.key
+      Both protocols need TLS; the connections to the nodes stay unencrypted")]
 pub(super) struct Args {
     /// Address to listen on for clients
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8000")]
@@ -39,6 +42,8 @@ pub(super) struct Args {
     /// Web origins that may use the gateway, such as http://localhost:5173
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
     allow_origin: Vec<WebOrigin>,
+    #[command(flatten)]
+    tls: ServerTlsArgs,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -55,13 +60,16 @@ pub(super) fn start(
     said: Option<&PathBuf>,
     origins: Vec<WebOrigin>,
 ) -> Result<Gateway, CliError> {
+    start_with(listen, said, GatewayOptions { nodes, poll, origins, ..GatewayOptions::default() })
+}
+
+fn start_with(listen: &str, said: Option<&PathBuf>, options: GatewayOptions) -> Result<Gateway, CliError> {
     let wrong = |error: &dyn std::fmt::Display| CliError::usage(format!("the gateway at {listen}: {error}"));
     let mut addresses = listen.to_socket_addrs().map_err(|error| wrong(&error))?;
     let address = addresses.next().ok_or_else(|| wrong(&"no such host"))?;
     let token = token(said)?.map(BearerToken::new).transpose().map_err(CliError::usage)?;
     let listener = TcpListener::bind(address).map_err(|error| wrong(&error))?;
-    let options = GatewayOptions { nodes, poll, token, origins, ..GatewayOptions::default() };
-    Gateway::start(listener, options).map_err(|error| wrong(&error))
+    Gateway::start(listener, GatewayOptions { token, ..options }).map_err(|error| wrong(&error))
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
@@ -77,11 +85,15 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         let _ = interrupt.try_send(()); // once is enough
     });
     handled.map_err(CliError::failed)?;
-    let (token, origins) = (args.token_file.as_ref(), args.allow_origin.clone());
-    let mut gateway = start(&args.listen, args.nodes.clone(), args.poll, token, origins)?;
+    let (nodes, origins, certificate) = (args.nodes.clone(), args.allow_origin.clone(), args.tls.certificate()?);
+    let is_tls = certificate.is_some();
+    let options = GatewayOptions { nodes, poll: args.poll, origins, certificate, ..GatewayOptions::default() };
+    let mut gateway = start_with(&args.listen, args.token_file.as_ref(), options)?;
     let address = gateway.local_addr();
     if args.json {
-        terminal.json(&json!({ "event": "up", "pid": std::process::id(), "listen": address }));
+        terminal.json(&json!({ "event": "up", "pid": std::process::id(), "listen": address, "tls": is_tls }));
+    } else if is_tls {
+        terminal.line(&format!("the gateway answers at https://{address}; Ctrl-C stops it"));
     } else {
         terminal.line(&format!("the gateway answers at {address}, and at http://{address}; Ctrl-C stops it"));
     }

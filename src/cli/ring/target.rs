@@ -3,9 +3,11 @@
 use super::connection::{RingClientError, RingConnection};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
+use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
 use crate::cli::values::duration;
 use crate::service::ring::text::RingRequest;
+use crate::tls::Endpoint;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -22,7 +24,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Location of the ring, and request options
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct RingArgs {
-    /// Addresses of a gateway or of nodes, tried in turn
+    /// Addresses of a gateway or of nodes, tried in turn; write https://HOST:PORT for a gateway with TLS
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', env = "NODEWRIGHT_RING")]
     at: Vec<String>,
     /// Directory of a ring started by `ring up`; default without --at: try 127.0.0.1:8000, then port 7000
@@ -31,6 +33,8 @@ pub(super) struct RingArgs {
     /// File with the token that the ring requires
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: ClientTlsArgs,
     /// Time limit for retries, and for a connection that makes no progress
     #[arg(long, alias = "within", value_name = "TIME", default_value = "30s", value_parser = duration)]
     pub(super) timeout: Duration,
@@ -71,7 +75,7 @@ impl RingFile {
 
 /// A client for the nodes of a ring.
 pub(super) struct RingTarget<'t> {
-    addresses: Vec<String>,
+    addresses: Vec<Endpoint>,
     token: Option<String>,
     pub(super) timeout: Duration,
     pub(super) json: bool,
@@ -84,7 +88,7 @@ pub(super) struct RingTarget<'t> {
 
 impl RingArgs {
     pub(super) fn find<'t>(&self, terminal: &'t Terminal) -> Result<RingTarget<'t>, CliError> {
-        let addresses = match &self.dir {
+        let addresses: Vec<String> = match &self.dir {
             Some(dir) => {
                 let found = RingFile::load(dir)?;
                 let none = || CliError::usage(format!("{} is not a ring directory: no {RING_FILE}", dir.display()));
@@ -95,8 +99,9 @@ impl RingArgs {
             None => self.at.clone(),
         };
         let token = token(self.token_file.as_ref())?;
+        let roots = self.tls.roots()?;
         Ok(RingTarget {
-            addresses,
+            addresses: addresses.iter().map(|address| Endpoint::new(address, roots.as_ref())).collect(),
             token,
             timeout: self.timeout,
             json: self.json,
@@ -121,12 +126,18 @@ impl RingTarget<'_> {
 
     /// Connects to the first address that answers.
     pub(super) fn talk(&self) -> Result<RingConnection, RingClientError> {
-        let mut whys = Vec::new();
+        let (mut whys, mut may_pass) = (Vec::new(), false);
         for address in &self.addresses[*self.removed.get_or_init(|| self.count_removed())..] {
-            match RingConnection::open(address, self.token.as_deref(), self.timeout) {
+            match RingConnection::open_at(address, self.token.as_deref(), self.timeout) {
                 Ok(talk) => return Ok(talk),
-                Err(why) => whys.push(format!("{address}: {why}")),
+                Err(why) => {
+                    may_pass |= why.kind() != std::io::ErrorKind::InvalidData;
+                    whys.push(format!("{address}: {why}"));
+                }
             }
+        }
+        if !may_pass && !whys.is_empty() {
+            return Err(RingClientError::Here(format!("{} (nothing was done)", whys.join("; "))));
         }
         Err(RingClientError::Nobody(format!("nobody answers ({})", whys.join("; "))))
     }
@@ -137,7 +148,7 @@ impl RingTarget<'_> {
         let mut count = 0;
         for (at, address) in self.addresses.iter().enumerate().take(self.addresses.len().saturating_sub(1)) {
             // A connection of its own, because a gateway chooses the node by the first request.
-            let Ok(mut talk) = RingConnection::open(address, self.token.as_deref(), PING_TIMEOUT) else { continue };
+            let Ok(mut talk) = RingConnection::open_at(address, self.token.as_deref(), PING_TIMEOUT) else { continue };
             if !talk.is_removed() {
                 break;
             }

@@ -14,28 +14,23 @@ use super::connection::RingConnection;
 use super::target::RingFile;
 use crate::cli::CliError;
 use crate::cli::pages::{self, ChildPage};
-use crate::cli::supervise::{self, Respawn, Supervised, keep};
+use crate::cli::serving::stop_requests;
+use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::{duration, show};
 use crate::service::ring::durability::Durability;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::text::{ListRequest, RingRequest};
 use crate::transport::keys::ClusterSecret;
-use flume::{Receiver, Sender};
 use serde_json::{Value, json};
 use socket2::Socket;
-use std::io::{self, BufRead, BufReader};
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The file with the cluster secret, in the ring's directory.
 const SECRET_FILE: &str = "cluster.secret";
-/// Interval between checks for exited processes.
-const LOOK: Duration = Duration::from_millis(100);
-/// Capacity of the main thread's event queue. A full queue blocks the sender.
-const EVENTS_MAX: usize = 64;
 /// Timeout for checking whether a node is ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -109,25 +104,13 @@ pub(super) struct Args {
     pub(super) json: bool,
 }
 
-/// An event for the main thread.
-enum RingInput {
-    Interrupted,
-    /// The process of a node listens.
-    Up(usize, u32),
-}
-
 struct RingProcess {
     address: SocketAddr,
     /// Reserves the port, even while the node is down.
     _port: Socket,
     /// The reserved port of the web page.
     page: (Socket, SocketAddr),
-    process: Option<Supervised>,
-    /// The node has reported that it listens, but may not be ready yet.
-    up: bool,
     ready: bool,
-    respawn: Respawn,
-    again_at: Option<Instant>,
 }
 
 impl RingProcess {
@@ -142,29 +125,20 @@ struct RingProcesses<'a> {
     members: Vec<RingProcess>,
     /// The ring has run before, so nodes may have left it.
     has_run: bool,
-    events: (Sender<RingInput>, Receiver<RingInput>),
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let events = flume::bounded(EVENTS_MAX);
-    let interrupt = events.0.clone();
-    let handled = ctrlc::set_handler(move || {
-        let _ = interrupt.send(RingInput::Interrupted); // the main thread ends with it
-    });
-    handled.map_err(CliError::failed)?;
+    let interrupted = stop_requests(false)?;
     let members = members(args)?;
-    let mut ring = RingProcesses { args, terminal, members, has_run: RingFile::load(&args.dir)?.is_some(), events };
+    let mut ring = RingProcesses { args, terminal, members, has_run: RingFile::load(&args.dir)?.is_some() };
     let secret = args.dir.join(SECRET_FILE);
     if !secret.exists() {
         ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
     }
-    for number in 0..ring.members.len() {
-        ring.start(number).map_err(CliError::failed)?;
-    }
-    if !ring.all_up()? {
-        ring.stop();
-        return Ok(());
-    }
+    let mut nodes = ring.supervisor().map_err(CliError::failed)?;
+    // A node that exits at the first start is an error, because a restart would fail too.
+    nodes.start_all().map_err(CliError::failed)?;
+    (0..ring.members.len()).for_each(|number| ring.say(&nodes, "up", number, Value::Null, "is up"));
     let gateway = ring.gateway()?;
     let addresses = ring.members.iter().map(|member| member.address.to_string()).collect();
     #[cfg(feature = "http")]
@@ -173,9 +147,9 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let address = gateway.clone();
     let file = RingFile { nodes: addresses, gateway: address };
     file.save(&args.dir).map_err(|error| CliError::failed(format!("{}: {error}", args.dir.display())))?;
-    let watched = ring.watch(file.gateway.as_deref());
+    let watched = ring.watch(&mut nodes, &interrupted, file.gateway.as_deref());
     drop(gateway);
-    ring.stop();
+    nodes.stop();
     watched
 }
 
@@ -211,17 +185,8 @@ fn members(args: &Args) -> Result<Vec<RingProcess>, CliError> {
         };
         let (socket, address) = keep((args.host, port).into())
             .map_err(|error| CliError::failed(format!("cannot bind port {port}: {error} (nothing was started)")))?;
-        let respawn = Respawn::new(args.respawn_limit);
-        members.push(RingProcess {
-            address,
-            _port: socket,
-            page: keep(([127, 0, 0, 1], 0).into()).map_err(CliError::failed)?,
-            process: None,
-            up: false,
-            ready: false,
-            respawn,
-            again_at: None,
-        });
+        let page = keep(([127, 0, 0, 1], 0).into()).map_err(CliError::failed)?;
+        members.push(RingProcess { address, _port: socket, page, ready: false });
     }
     let now: Vec<String> = members.iter().map(|member| member.address.to_string()).collect();
     match before {
@@ -238,11 +203,11 @@ fn members(args: &Args) -> Result<Vec<RingProcess>, CliError> {
 }
 
 impl RingProcesses<'_> {
-    fn say(&self, event: &str, number: usize, more: Value, words: &str) {
+    fn say(&self, nodes: &Supervisor, event: &str, number: usize, more: Value, words: &str) {
         let member = &self.members[number];
         if self.args.json {
             let node = member.port().to_string();
-            let pid = member.process.as_ref().map(Supervised::pid);
+            let pid = nodes.pid(number);
             self.terminal
                 .json(&json!({ "event": event, "node": node, "listen": member.address, "pid": pid, "more": more }));
         } else {
@@ -250,74 +215,35 @@ impl RingProcesses<'_> {
         }
     }
 
-    /// Starts a node's process. Call only from the main thread: the child dies with the thread that started it.
-    fn start(&mut self, number: usize) -> io::Result<()> {
+    /// Returns the supervisor of the nodes, which have not started yet.
+    fn supervisor(&self) -> io::Result<Supervisor> {
         let peers: Vec<String> = self.members.iter().map(|member| member.address.to_string()).collect();
-        let member = &mut self.members[number];
-        let (args, port) = (self.args, member.port().to_string());
-        let mut command = Command::new(std::env::current_exe()?);
-        command
-            .args(["ring", "serve", "--supervised", "--json", "--listen", &member.address.to_string()])
-            .args(["--peers", &peers.join(","), "--replicas", &args.replicas.to_string()])
-            .args(["--min-part", &args.min_part.to_string(), "--durability", args.durability.name()])
-            .args(["--wait-time", &format!("{}ms", args.wait_time.as_millis())])
-            .args(pages::child_arguments(member.page.1))
-            .arg("--dir")
-            .arg(args.dir.join(&port))
-            .arg("--secret-file")
-            .arg(args.dir.join(SECRET_FILE));
-        if args.exact_split {
-            command.arg("--exact-split");
-        }
-        if let Some(token) = &args.token_file {
-            command.arg("--token-file").arg(token);
-        }
-        if let Some(bytes) = args.max_file_size {
-            command.args(["--max-file-size", &bytes.to_string()]);
-        }
-        let (process, stdout) = Supervised::start(&mut command, &args.dir.join(format!("{port}.log")))?;
-        let (events, pid) = (self.events.0.clone(), process.pid());
-        (member.up, member.ready, member.again_at) = (false, false, None);
-        member.process = Some(process);
-        std::thread::spawn(move || {
-            for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-                let up = serde_json::from_str::<Value>(&line).is_ok_and(|line| line["event"] == "up");
-                if up && events.send(RingInput::Up(number, pid)).is_err() {
-                    return; // nobody waits for it any more
-                }
+        let (args, mut nodes) = (self.args, Supervisor::default());
+        for member in &self.members {
+            let port = member.port().to_string();
+            let mut command = supervise::node_command()?;
+            command
+                .args(["ring", "serve", "--supervised", "--json", "--listen", &member.address.to_string()])
+                .args(["--peers", &peers.join(","), "--replicas", &args.replicas.to_string()])
+                .args(["--min-part", &args.min_part.to_string(), "--durability", args.durability.name()])
+                .args(["--wait-time", &format!("{}ms", args.wait_time.as_millis())])
+                .args(pages::child_arguments(member.page.1))
+                .arg("--dir")
+                .arg(args.dir.join(&port))
+                .arg("--secret-file")
+                .arg(args.dir.join(SECRET_FILE));
+            if args.exact_split {
+                command.arg("--exact-split");
             }
-        });
-        Ok(())
-    }
-
-    fn take(&mut self, event: RingInput) {
-        if let RingInput::Up(number, pid) = event
-            && self.members[number].process.as_ref().is_some_and(|process| process.pid() == pid)
-        {
-            self.members[number].up = true;
-            self.say("up", number, Value::Null, "is up");
-        }
-    }
-
-    /// Waits until all nodes listen. Returns `false` if interrupted. A node that exits during startup is an error,
-    /// because a restart would fail too.
-    fn all_up(&mut self) -> Result<bool, CliError> {
-        while self.members.iter().any(|member| !member.up) {
-            match self.events.1.recv_timeout(LOOK) {
-                Ok(RingInput::Interrupted) => return Ok(false),
-                Ok(event) => self.take(event),
-                Err(_) => {}
+            if let Some(token) = &args.token_file {
+                command.arg("--token-file").arg(token);
             }
-            for member in &mut self.members {
-                let port = member.port();
-                if let Some(process) = &mut member.process
-                    && let Ok(Some(status)) = process.ended()
-                {
-                    return Err(CliError::failed(process.did_not_start(&port.to_string(), status)));
-                }
+            if let Some(bytes) = args.max_file_size {
+                command.args(["--max-file-size", &bytes.to_string()]);
             }
+            nodes.add(&port, command, args.dir.join(format!("{port}.log")));
         }
-        Ok(true)
+        Ok(nodes)
     }
 
     #[cfg(feature = "http")]
@@ -338,73 +264,64 @@ impl RingProcesses<'_> {
     }
 
     /// Supervises the nodes until Ctrl-C, or until all nodes have exceeded their restart limit.
-    fn watch(&mut self, gateway: Option<&str>) -> Result<(), CliError> {
+    fn watch(
+        &mut self,
+        nodes: &mut Supervisor,
+        stop: &flume::Receiver<()>,
+        gateway: Option<&str>,
+    ) -> Result<(), CliError> {
         let mut told = false;
-        loop {
-            match self.events.1.recv_timeout(LOOK) {
-                Ok(RingInput::Interrupted) => return Ok(()),
-                Ok(event) => self.take(event),
-                Err(_) => {}
+        nodes.watch(Restart::WithPauses { limit: self.args.respawn_limit, then: None }, stop, |nodes, event| {
+            match event {
+                Some((number, ChildEvent::Up)) => self.say(nodes, "up", number, Value::Null, "is up"),
+                Some((number, ChildEvent::Ended { status, again_in, .. })) => {
+                    self.ended(nodes, number, &status, again_in)
+                }
+                None if nodes.all_stay_down() => return Err(CliError::failed("all nodes died too often")),
+                None if !told && self.is_ready(nodes) => {
+                    told = true;
+                    self.tell_ready(gateway);
+                }
+                None => {}
             }
-            self.bury();
-            self.start_due()?;
-            if self.members.iter().all(|member| member.process.is_none() && member.again_at.is_none()) {
-                return Err(CliError::failed("all nodes died too often"));
-            }
-            if !told && self.is_ready() {
-                told = true;
-                self.tell_ready(gateway);
-            }
-        }
+            Ok(())
+        })
     }
 
-    /// Collects exited processes and schedules their restart.
-    fn bury(&mut self) {
-        for number in 0..self.members.len() {
-            let member = &mut self.members[number];
-            let Some(process) = &mut member.process else { continue };
-            let Ok(Some(status)) = process.ended() else { continue };
-            (member.process, member.up, member.ready) = (None, false, false);
-            let now = Instant::now();
-            let wait = member.respawn.died(now);
-            member.again_at = wait.map(|wait| now + wait);
-            let status = status.to_string();
-            match wait {
-                Some(wait) => {
-                    let words = format!("ended by itself ({status}), and is started again in {}", show(wait));
-                    self.say("ended", number, json!({ "status": status, "again_ms": wait.as_millis() as u64 }), &words);
-                }
-                None => {
-                    let log = self.args.dir.join(format!("{}.log", self.members[number].port()));
-                    let words = format!("died too often ({status}) and is not restarted; its log: {}", log.display());
-                    self.say(
-                        "given_up",
-                        number,
-                        json!({ "status": status }),
-                        &self.terminal.paint(Colour::Red, &words),
-                    );
-                }
+    fn ended(&mut self, nodes: &Supervisor, number: usize, status: &str, again_in: Option<Duration>) {
+        self.members[number].ready = false;
+        match again_in {
+            Some(wait) => {
+                let words = format!("ended by itself ({status}), and is started again in {}", show(wait));
+                self.say(
+                    nodes,
+                    "ended",
+                    number,
+                    json!({ "status": status, "again_ms": wait.as_millis() as u64 }),
+                    &words,
+                );
+            }
+            None => {
+                let log = self.args.dir.join(format!("{}.log", self.members[number].port()));
+                let words = format!("died too often ({status}) and is not restarted; its log: {}", log.display());
+                self.say(
+                    nodes,
+                    "given_up",
+                    number,
+                    json!({ "status": status }),
+                    &self.terminal.paint(Colour::Red, &words),
+                );
             }
         }
-    }
-
-    fn start_due(&mut self) -> Result<(), CliError> {
-        let now = Instant::now();
-        for number in 0..self.members.len() {
-            if self.members[number].again_at.is_some_and(|at| at <= now) {
-                self.start(number).map_err(CliError::failed)?;
-            }
-        }
-        Ok(())
     }
 
     /// Returns whether every running node of the ring answers, and sees all these nodes as alive.
-    fn is_ready(&mut self) -> bool {
+    fn is_ready(&mut self, nodes: &Supervisor) -> bool {
         let token = self.args.token_file.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
-        let waits = |member: &RingProcess| member.process.is_some() && !member.ready;
-        for number in 0..self.members.len() {
+        let running: Vec<_> = (0..self.members.len()).filter(|number| nodes.is_running(*number)).collect();
+        for &number in &running {
             let member = &self.members[number];
-            if !waits(member) || !member.up {
+            if member.ready || !nodes.is_up(number) {
                 continue;
             }
             let Some(map) = netmap_if_serving(member.address, token.as_deref().map(str::trim)) else { continue };
@@ -412,13 +329,13 @@ impl RingProcesses<'_> {
                 map.0.get(&member.port().to_string()).or_else(|| map.0.get(&member.address.to_string())).copied()
             };
             let has_left = |member: &RingProcess| self.has_run && state(member).is_none();
-            let mut running = self.members.iter().filter(|member| member.process.is_some());
-            if running.all(|member| has_left(member) || state(member) == Some(NodeStatus::Alive)) {
+            let mut members = running.iter().map(|number| &self.members[*number]);
+            if members.all(|member| has_left(member) || state(member) == Some(NodeStatus::Alive)) {
                 self.members.iter_mut().for_each(|member| member.ready |= has_left(member));
                 self.members[number].ready = true;
             }
         }
-        !self.members.iter().any(waits)
+        running.iter().all(|number| self.members[*number].ready)
     }
 
     fn tell_ready(&self, gateway: Option<&str>) {
@@ -435,11 +352,6 @@ impl RingProcesses<'_> {
             let at = gateway.map(|address| format!("the gateway is at {address}; ")).unwrap_or_default();
             self.terminal.line(&format!("ready: {at}nodewright ring status --dir {dir}; Ctrl-C stops the ring"));
         }
-    }
-
-    /// Stops all nodes and waits until they have exited.
-    fn stop(&mut self) {
-        supervise::stop(self.members.iter_mut().filter_map(|member| member.process.take()).collect());
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::schedule::Schedule;
 use crate::cli::CliError;
+use crate::node::Config;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::path::{Path, PathBuf};
@@ -154,6 +155,46 @@ fn read<T: DeserializeOwned>(path: &Path) -> Result<T, CliError> {
 }
 
 impl ServerFile {
+    /// Whether the file has this format, and not that of `nodewright config --example`.
+    pub(super) fn is_in(path: &Path) -> bool {
+        let is_table = |file: &toml::Table, name| file.get(name).is_some_and(toml::Value::is_table);
+        read(path).is_ok_and(|file| is_table(&file, "server") || is_table(&file, "peers"))
+    }
+
+    /// Returns the values under the keys of a node's configuration.
+    pub(super) fn config(&self, path: &Path) -> Config {
+        let (server, election, encryption) = (&self.server, &self.election, &self.encryption);
+        let (heartbeat, failure) = (election.heartbeat_interval_secs, election.failure_timeout_secs);
+        let peers: Vec<_> = self.peers.peers.iter().map(|peer| peer.address.as_str()).collect();
+        let mut config = Config::default();
+        let mut set = |own: &str, key, text| config.translated(&format!("{} ({own})", path.display()), key, text);
+        set("server.id", "name", format!("server{}", server.id));
+        set("server.address", "listen", server.address.clone());
+        set("peers.peers", "has_peers", peers.join(","));
+        let detector = format!("{{ timeout = '{failure}s', period = '{heartbeat}s' }}");
+        set("election.failure_timeout_secs", "has_failure_detector", detector);
+        set(
+            "election.failure_timeout_secs",
+            "stego_service.report_timeout",
+            format!("{}s", failure.max(2.0 * heartbeat)),
+        );
+        set("election.heartbeat_interval_secs", "stego_service.report_every", format!("{heartbeat}s"));
+        set(
+            "election.monitor_interval_secs",
+            "stego_service.check_every",
+            format!("{}s", election.monitor_interval_secs),
+        );
+        set("election", "election.by", "load".into());
+        set("election.election_timeout_secs", "election.timeout", format!("{}s", election.election_timeout_secs));
+        set("encryption.thread_pool_size", "stego_service.workers", encryption.thread_pool_size.to_string());
+        set("encryption.max_queue_size", "stego_service.max_queued", encryption.max_queue_size.to_string());
+        if let Some(cover) = &server.cover_image {
+            set("server.cover_image", "stego_service.cover_file", cover.display().to_string());
+        }
+        config.or_default("most_peers", peers.len().max(1));
+        config
+    }
+
     pub(super) fn load(path: &Path) -> Result<Self, CliError> {
         let file: ServerFile = read(path)?;
         match file.fault() {
@@ -208,6 +249,6 @@ impl ClientFile {
 }
 
 /// Converts seconds from a configuration file to a duration.
-pub(super) fn seconds(value: f64) -> Duration {
+fn seconds(value: f64) -> Duration {
     Duration::from_secs_f64(value)
 }

@@ -58,6 +58,7 @@ pub struct Args {
 }
 
 #[derive(clap::Subcommand)]
+#[allow(clippy::large_enum_variant, reason = "a process has one value of this type")]
 enum StegoCommand {
     Embed(embed::Args),
     Extract(extract::Args),

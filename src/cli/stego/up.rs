@@ -2,27 +2,20 @@
 
 use crate::cli::CliError;
 use crate::cli::pages::{self, ChildPage};
-use crate::cli::process::signal;
+use crate::cli::serving::stop_requests;
+use crate::cli::supervise::{self, ChildEvent, LOOK, Restart, Supervisor, keep};
 use crate::cli::terminal::Terminal;
 use crate::node::StegoClient;
 use crate::transport::keys::ClusterSecret;
-use rustix::process::Signal;
 use serde_json::json;
-use socket2::{Domain, Socket, Type};
-use std::fs::OpenOptions;
-use std::io::{self, BufRead, BufReader};
+use socket2::Socket;
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// How long the servers have to start and elect a leader.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit for a server to stop before it is killed.
-const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-/// Polling interval.
-const LOOK: Duration = Duration::from_millis(20);
 
 /// Set up and run a cluster of servers on this machine
 #[derive(clap::Args)]
@@ -73,28 +66,19 @@ impl PollInterval {
     pub const AS_IN_FILES: PollInterval = PollInterval { heartbeat: 1.0, failure: 3.0, election: 2.0 };
 }
 
-struct StegoProcess {
+struct StegoPorts {
     address: SocketAddr,
     /// A bound socket that does not listen. It reserves the port, even while the server is down.
     _port: Socket,
     /// The reserved port of the web page.
     page: (Socket, SocketAddr),
-    process: Option<(Child, ChildStdin)>,
 }
 
 /// Processes of a cluster; killed when dropped.
 pub struct StegoCluster {
-    members: Vec<StegoProcess>,
+    members: Vec<StegoPorts>,
+    processes: Supervisor,
     dir: PathBuf,
-}
-
-/// Reserves a port. Only a process that binds exactly this port can use it.
-fn keep(port: u16) -> io::Result<(Socket, SocketAddr)> {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    socket.set_reuse_address(true)?;
-    socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())?;
-    let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
-    Ok((socket, address))
 }
 
 impl StegoCluster {
@@ -111,19 +95,22 @@ impl StegoCluster {
         if !secret.exists() {
             ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(CliError::failed)?;
         }
-        let mut members = Vec::new();
+        let (mut members, keep) = (Vec::new(), |port| keep((Ipv4Addr::LOCALHOST, port).into()));
         for number in 0..servers {
             let base = base_port.map_or(0, |base| base + number);
             let refused = |error: io::Error| CliError::failed(format!("port {base} of server{}: {error}", number + 1));
             let (port, address) = keep(base).map_err(refused)?;
-            members.push(StegoProcess {
-                address,
-                _port: port,
-                page: keep(0).map_err(CliError::failed)?,
-                process: None,
-            });
+            members.push(StegoPorts { address, _port: port, page: keep(0).map_err(CliError::failed)? });
         }
-        let cluster = StegoCluster { members, dir: dir.to_path_buf() };
+        let mut cluster = StegoCluster { members, processes: Supervisor::default(), dir: dir.to_path_buf() };
+        for (number, member) in cluster.members.iter().enumerate() {
+            let name = format!("server{}", number + 1);
+            let mut command = supervise::node_command().map_err(CliError::failed)?;
+            command.args(["stego", "serve", "--supervised", "--json", "--config"]).arg(cluster.file(number));
+            command.args(pages::child_arguments(member.page.1));
+            command.arg("--dir").arg(dir.join(&name)).arg("--secret-file").arg(&secret);
+            cluster.processes.add(&name, command, dir.join(format!("{name}.log")));
+        }
         cluster.write_files(workers, pace).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
         Ok(cluster)
     }
@@ -168,43 +155,13 @@ impl StegoCluster {
     }
 
     pub fn pid(&self, number: usize) -> Option<u32> {
-        self.members[number].process.as_ref().map(|(child, _)| child.id())
+        self.processes.pid(number)
     }
 
     /// Starts a server's process and waits until it listens. From the main thread only:
     /// the child dies with the thread that started it.
     pub fn start(&mut self, number: usize) -> io::Result<()> {
-        let name = format!("server{}", number + 1);
-        let log_file = self.dir.join(format!("{name}.log"));
-        let log = OpenOptions::new().create(true).append(true).open(&log_file)?;
-        let mut child = Command::new(std::env::current_exe()?)
-            .args(["stego", "serve", "--supervised", "--json", "--config"])
-            .arg(self.file(number))
-            .args(pages::child_arguments(self.members[number].page.1))
-            .arg("--dir")
-            .arg(self.dir.join(&name))
-            .arg("--secret-file")
-            .arg(self.dir.join("cluster.secret"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(log)
-            // Ctrl-C reaches this process only, which then stops the servers.
-            .process_group(0)
-            .spawn()?;
-        let (Some(stdin), Some(stdout)) = (child.stdin.take(), child.stdout.take()) else {
-            return Err(io::ErrorKind::BrokenPipe.into());
-        };
-        let mut line = String::new();
-        BufReader::new(stdout).read_line(&mut line)?;
-        if line.is_empty() {
-            let status = child.wait()?;
-            let text = std::fs::read_to_string(&log_file).unwrap_or_default();
-            let tail: Vec<_> = text.lines().rev().take(5).collect();
-            let tail = tail.into_iter().rev().collect::<Vec<_>>().join("\n    ");
-            return Err(io::Error::other(format!("{name} did not start ({status}):\n    {tail}")));
-        }
-        self.members[number].process = Some((child, stdin));
-        Ok(())
+        self.processes.start(number)
     }
 
     /// Waits until all running servers agree on a running leader, and returns its index.
@@ -223,73 +180,24 @@ impl StegoCluster {
 
     /// Returns the index of the leader, if all running servers agree on a running leader.
     pub fn leader(&self) -> Option<usize> {
-        let running = self.members.iter().filter(|member| member.process.is_some());
-        let addresses: Vec<String> = running.map(|member| member.address.to_string()).collect();
+        let running = self.members.iter().enumerate().filter(|(number, _)| self.processes.is_running(*number));
+        let addresses: Vec<String> = running.map(|(_, member)| member.address.to_string()).collect();
         let stats = StegoClient::new("up", addresses).stats();
         let mut leaders = stats.iter().map(|(_, stats)| stats.as_ref().ok().and_then(|stats| stats.leader));
         let leader = leaders.next()??;
         let place = usize::try_from(leader).ok()?.checked_sub(1)?;
         let all = leaders.all(|other| other == Some(leader));
-        (all && self.members.get(place)?.process.is_some()).then_some(place)
+        (all && place < self.members.len() && self.processes.is_running(place)).then_some(place)
     }
 
+    #[cfg(feature = "lab")]
     pub fn kill(&mut self, number: usize) -> io::Result<()> {
-        if let Some((mut child, _stdin)) = self.members[number].process.take() {
-            child.kill()?;
-            child.wait()?;
-        }
-        Ok(())
-    }
-
-    /// Returns the servers that exited on their own since the last call, with their exit status.
-    fn ended(&mut self) -> Vec<(usize, String)> {
-        let mut ended = Vec::new();
-        for (number, member) in self.members.iter_mut().enumerate() {
-            if let Some((child, _)) = &mut member.process
-                && let Ok(Some(status)) = child.try_wait()
-            {
-                ended.push((number, status.to_string()));
-                member.process = None;
-            }
-        }
-        ended
-    }
-
-    /// Stops all servers and waits until they have exited.
-    fn stop(&mut self) {
-        let mut children: Vec<Child> =
-            self.members.iter_mut().filter_map(|member| member.process.take()).map(|(child, _stdin)| child).collect();
-        for child in &children {
-            // A paused process would not notice that its input has closed.
-            let _ = signal(child, Signal::CONT);
-        }
-        let until = Instant::now() + STOP_TIMEOUT;
-        while children.iter_mut().any(|child| matches!(child.try_wait(), Ok(None))) && Instant::now() < until {
-            std::thread::sleep(LOOK);
-        }
-        for child in &mut children {
-            let _ = child.kill(); // it may have ended
-            let _ = child.wait();
-        }
-    }
-}
-
-impl Drop for StegoCluster {
-    fn drop(&mut self) {
-        for number in 0..self.members.len() {
-            if let Err(error) = self.kill(number) {
-                log::warn!("server{} cannot be killed: {error}", number + 1);
-            }
-        }
+        self.processes.kill(number)
     }
 }
 
 pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let (interrupt, interrupted) = flume::bounded(1);
-    let handled = ctrlc::set_handler(move || {
-        let _ = interrupt.try_send(()); // once is enough
-    });
-    handled.map_err(CliError::failed)?;
+    let interrupted = stop_requests(false)?;
     let pace = if args.as_in_files { PollInterval::AS_IN_FILES } else { PollInterval::QUICK };
     let mut cluster = StegoCluster::open(&args.dir, args.servers, args.base_port, args.workers, pace)?;
     let say = |event: &str, number: usize, address: &str, pid: Option<u32>, words: &str| {
@@ -306,7 +214,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         say("up", number, address, cluster.pid(number), &format!("answers at {address}"));
     }
     let leader = cluster.ready()?;
-    let page = |(number, member): (u16, &StegoProcess)| {
+    let page = |(number, member): (u16, &StegoPorts)| {
         ChildPage::new(&args.dir, format!("server{number}"), member.page.1.to_string())
     };
     let pages = pages::announce(terminal, args.json, (1..).zip(&cluster.members).map(page).collect());
@@ -322,15 +230,19 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             file.display()
         ));
     }
-    while interrupted.recv_timeout(Duration::from_millis(100)).is_err() {
-        for (number, status) in cluster.ended() {
-            say("ended", number, &addresses[number], None, &format!("ended by itself: {status}"));
-            if args.restart {
-                cluster.start(number).map_err(CliError::failed)?;
-                say("up", number, &addresses[number], cluster.pid(number), "is up again");
+    let rule = if args.restart { Restart::AtOnce } else { Restart::Never };
+    let watched = cluster.processes.watch(rule, &interrupted, |processes, event| {
+        let Some((number, event)) = event else { return Ok(()) };
+        let address = &addresses[number];
+        match event {
+            ChildEvent::Up => say("up", number, address, processes.pid(number), "is up again"),
+            ChildEvent::Ended { failure: Some(why), .. } => return Err(CliError::failed(why)),
+            ChildEvent::Ended { status, .. } => {
+                say("ended", number, address, None, &format!("ended by itself: {status}"))
             }
         }
-    }
-    cluster.stop();
-    Ok(())
+        Ok(())
+    });
+    cluster.processes.stop();
+    watched
 }

@@ -5,14 +5,15 @@
 //! paused (SIGSTOP).
 
 mod respawn;
+mod supervisor;
 
-pub use respawn::Respawn;
+pub use supervisor::{ChildEvent, Restart, Supervisor};
 
 use super::process::signal;
 use rustix::process::Signal;
 use socket2::{Domain, Socket, Type};
 use std::fs::OpenOptions;
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Write};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -21,6 +22,8 @@ use std::time::{Duration, Instant};
 
 /// Time limit for processes to stop before they are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// Number of log lines that are shown when a child ends unexpectedly.
+const LOG_LINES: usize = 5;
 /// Polling interval.
 pub const LOOK: Duration = Duration::from_millis(20);
 
@@ -32,6 +35,18 @@ pub fn keep(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     socket.bind(&address.into())?;
     let address = socket.local_addr()?.as_socket().ok_or(io::ErrorKind::AddrNotAvailable)?;
     Ok((socket, address))
+}
+
+/// Returns this program as the command for a node of a service. The parent chooses all settings of its nodes, so they
+/// inherit no variable that configures a node, except the limit of the warning about disk space.
+pub fn node_command() -> io::Result<Command> {
+    let mut command = Command::new(std::env::current_exe()?);
+    for (name, _) in std::env::vars_os() {
+        if name.as_encoded_bytes().starts_with(b"NODEWRIGHT_") && name != "NODEWRIGHT_DISK_WARNING_BYTES" {
+            command.env_remove(name);
+        }
+    }
+    Ok(command)
 }
 
 /// A child process that exits with its parent, and is killed on drop.
@@ -60,11 +75,12 @@ impl Supervised {
     }
 
     /// Like `start`, but waits for the child's first line of output.
+    #[cfg(any(feature = "lab", test))]
     pub fn start_up(command: &mut Command, log: &Path, name: &str) -> io::Result<Self> {
         Supervised::start_up_with_line(command, log, name).map(|(started, _)| started)
     }
 
-    /// Works like [`Supervised::start_up`], and also returns the first line of the child's output.
+    /// Like `start`, but waits for the first line of the child's output, and returns that line.
     pub fn start_up_with_line(command: &mut Command, log: &Path, name: &str) -> io::Result<(Self, String)> {
         let (mut started, stdout) = Supervised::start(command, log)?;
         let mut line = String::new();
@@ -77,10 +93,8 @@ impl Supervised {
     }
 
     /// Builds the error message for a failed start, with the last lines of the child's log.
-    pub fn did_not_start(&self, name: &str, status: ExitStatus) -> String {
-        let log = std::fs::read_to_string(&self.log).unwrap_or_default();
-        let tail: Vec<_> = log.lines().rev().take(5).collect();
-        format!("{name} did not start ({status}):\n    {}", tail.into_iter().rev().collect::<Vec<_>>().join("\n    "))
+    fn did_not_start(&self, name: &str, status: ExitStatus) -> String {
+        format!("{name} did not start ({status}):{}", log_tail(&self.log))
     }
 
     pub fn pid(&self) -> u32 {
@@ -90,6 +104,20 @@ impl Supervised {
     /// Returns the exit status, or `None` if the child is still running.
     pub fn ended(&mut self) -> io::Result<Option<ExitStatus>> {
         self.child.try_wait()
+    }
+
+    fn signal(&self, what: Signal) -> io::Result<()> {
+        signal(&self.child, what)
+    }
+
+    fn tell(&mut self, line: &str) -> io::Result<()> {
+        self.stdin.as_mut().map_or(Ok(()), |stdin| writeln!(stdin, "{line}"))
+    }
+
+    /// Asks the child to exit, and waits for its end.
+    fn wait(&mut self) -> io::Result<ExitStatus> {
+        self.stdin = None;
+        self.child.wait()
     }
 
     pub fn kill(&mut self) -> io::Result<()> {
@@ -106,11 +134,18 @@ impl Drop for Supervised {
     }
 }
 
+/// Returns the last lines of a log, each indented on a new line.
+fn log_tail(log: &Path) -> String {
+    let log = std::fs::read_to_string(log).unwrap_or_default();
+    let lines: Vec<_> = log.lines().collect();
+    lines[lines.len().saturating_sub(LOG_LINES)..].iter().map(|line| format!("\n    {line}")).collect()
+}
+
 /// Asks all processes to exit, and kills any that still run after the time limit.
 pub fn stop(mut all: Vec<Supervised>) {
     for process in &mut all {
         // A paused process would not notice that its input has closed.
-        let _ = signal(&process.child, Signal::CONT);
+        let _ = process.signal(Signal::CONT);
         process.stdin = None;
     }
     let until = Instant::now() + STOP_TIMEOUT;

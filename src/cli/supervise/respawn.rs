@@ -11,27 +11,21 @@ const LONGEST: Duration = Duration::from_secs(10);
 const SPAN: Duration = Duration::from_secs(120);
 
 /// Recent exits of one process.
-#[derive(Clone, Debug)]
-pub struct Respawn {
-    /// Maximum number of restarts within two minutes.
-    limit: usize,
+#[derive(Clone, Debug, Default)]
+pub(super) struct Respawn {
     deaths: VecDeque<Instant>,
 }
 
 impl Respawn {
-    pub fn new(limit: usize) -> Self {
-        Respawn { limit, deaths: VecDeque::new() }
-    }
-
-    /// Records an exit. Returns the delay before the restart, or `None` if the limit is exceeded.
-    pub fn died(&mut self, now: Instant) -> Option<Duration> {
+    /// Records an exit. Returns the delay before the restart, or `None` after more than `limit` exits in two minutes.
+    pub(super) fn died(&mut self, limit: usize, now: Instant) -> Option<Duration> {
         while self.deaths.front().is_some_and(|at| now.saturating_duration_since(*at) > SPAN) {
             self.deaths.pop_front();
         }
         self.deaths.push_back(now);
         let before = u32::try_from(self.deaths.len() - 1).unwrap_or(u32::MAX);
         let wait = FIRST.saturating_mul(2u32.saturating_pow(before)).min(LONGEST);
-        (self.deaths.len() <= self.limit).then_some(wait)
+        (self.deaths.len() <= limit).then_some(wait)
     }
 }
 
@@ -41,8 +35,8 @@ mod tests {
 
     #[test]
     fn waits_double_up_to_a_bound_and_the_limit_gives_up() {
-        let (mut respawn, now) = (Respawn::new(9), Instant::now());
-        let waits: Vec<_> = (0..10).map(|n| respawn.died(now + Duration::from_secs(n))).collect();
+        let (mut respawn, now) = (Respawn::default(), Instant::now());
+        let waits: Vec<_> = (0..10).map(|n| respawn.died(9, now + Duration::from_secs(n))).collect();
         let expected = [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000].map(Duration::from_millis);
         assert_eq!(waits[..9], expected.map(Some));
         assert_eq!(waits[9], None);
@@ -50,9 +44,9 @@ mod tests {
 
     #[test]
     fn what_is_long_ago_is_forgotten() {
-        let (mut respawn, now) = (Respawn::new(1), Instant::now());
-        assert_eq!(respawn.died(now), Some(FIRST));
-        assert_eq!(respawn.died(now + SPAN * 2), Some(FIRST));
-        assert_eq!(respawn.died(now + SPAN * 2 + FIRST), None);
+        let (mut respawn, now) = (Respawn::default(), Instant::now());
+        assert_eq!(respawn.died(1, now), Some(FIRST));
+        assert_eq!(respawn.died(1, now + SPAN * 2), Some(FIRST));
+        assert_eq!(respawn.died(1, now + SPAN * 2 + FIRST), None);
     }
 }

@@ -4,7 +4,8 @@
 //! The cookie is signed with the token, and therefore stays valid when the server restarts.
 
 use super::token::random_text;
-use crate::http::auth::{self, BearerToken};
+use crate::http::server::auth::{self, BearerToken};
+use crate::http::server::origins::WebOrigin;
 use axum::http::{HeaderMap, header};
 use std::collections::VecDeque;
 use std::io;
@@ -21,13 +22,24 @@ pub(super) struct Gate {
     token: BearerToken,
     /// Allowed host names besides `localhost`.
     hosts: Vec<String>,
-    /// Unused login codes, each with the time of its end.
-    codes: Mutex<VecDeque<(BearerToken, u64)>>,
+    /// The address under which browsers reach the server, for example through a proxy.
+    public_url: Option<WebOrigin>,
+    codes: Mutex<VecDeque<LoginCode>>,
+}
+
+/// An unused login.
+struct LoginCode {
+    code: BearerToken,
+    end: u64,
+    /// Whether the login's address has TLS. A proxy need not say so when the browser opens the address.
+    is_https: bool,
 }
 
 impl Gate {
-    pub(super) fn new(token: BearerToken, hosts: Vec<String>) -> Self {
-        Gate { token, hosts, codes: Mutex::default() }
+    pub(super) fn new(token: BearerToken, mut hosts: Vec<String>, public_url: Option<WebOrigin>) -> Self {
+        let public_host = public_url.as_ref().and_then(|url| url.as_str().split_once("://"));
+        hosts.extend(public_host.map(|(_, host)| auth::without_port(host).to_owned()));
+        Gate { token, hosts, public_url, codes: Mutex::default() }
     }
 
     pub(super) fn token(&self) -> &BearerToken {
@@ -35,15 +47,21 @@ impl Gate {
     }
 
     /// Refuses requests that another site has caused, whatever their credentials. The error is the reason.
-    pub(super) fn check_source(&self, headers: &HeaderMap, is_post: bool) -> Result<(), &'static str> {
-        // DNS rebinding needs a name that the attacker controls, so numeric addresses are safe.
+    pub(super) fn check_source(&self, headers: &HeaderMap, is_post: bool, is_tls: bool) -> Result<(), &'static str> {
+        // DNS rebinding needs a name that the attacker controls, so numeric addresses are safe. The attacker has
+        // neither the token nor a certificate of this server for that name.
         let name = auth::host_name(headers);
         let is_listed = self.hosts.iter().any(|host| host.eq_ignore_ascii_case(name));
-        if !(is_listed || name == "localhost" || name.parse::<IpAddr>().is_ok()) {
-            return Err("This host name is unknown here. Use the IP address, or add the name to 'pages.hosts'.");
+        if !(is_listed || name == "localhost" || name.parse::<IpAddr>().is_ok() || is_tls || self.has_token(headers)) {
+            return Err(
+                "This host name is unknown here. Use the IP address, or name it with --public-url or in 'pages.hosts'.",
+            );
         }
         let origin = headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or_default());
         let origin_fits = match origin {
+            // A proxy may replace `Host`, so the browser's own verdict and the public address count, too.
+            Some(_) if auth::is_from_same_origin(headers) => true,
+            Some(origin) if self.public_url.as_ref().is_some_and(|url| url.as_str() == origin) => true,
             Some(origin) => origin.split_once("://").is_some_and(|(_, host)| host == auth::host(headers)),
             // Browsers name the origin of each POST.
             None => !is_post || !headers.contains_key(header::COOKIE),
@@ -70,23 +88,31 @@ impl Gate {
         lines.any(|line| line.split(';').any(|cookie| is_valid(cookie) == Some(true)))
     }
 
-    /// Returns a new one-time code.
-    pub(super) fn new_code(&self, now: u64) -> io::Result<String> {
+    /// Returns a new address with a one-time code. It begins with the public address, or else with `origin`.
+    pub(super) fn new_login(&self, origin: &str, now: u64) -> io::Result<String> {
+        let origin = self.public_url.as_ref().map_or(origin, WebOrigin::as_str);
         let code = random_text()?;
         let mut codes = self.codes.lock().unwrap_or_else(PoisonError::into_inner);
-        codes.push_front((BearerToken::new(&code).map_err(io::Error::other)?, now + CODE_SECONDS));
+        codes.push_front(LoginCode {
+            code: BearerToken::new(&code).map_err(io::Error::other)?,
+            end: now + CODE_SECONDS,
+            is_https: origin.starts_with("https:"),
+        });
         codes.truncate(CODES_MAX);
-        Ok(code)
+        Ok(format!("{origin}/login?code={code}"))
     }
 
     /// Uses up a valid code, and returns the value of the header `Set-Cookie`.
-    pub(super) fn log_in(&self, given: &str, headers: &HeaderMap, now: u64) -> Option<String> {
+    pub(super) fn log_in(&self, given: &str, headers: &HeaderMap, is_https: bool, now: u64) -> Option<String> {
         let mut codes = self.codes.lock().unwrap_or_else(PoisonError::into_inner);
-        let position = codes.iter().position(|(code, end)| code.is(given.as_bytes()) && now < *end)?;
-        codes.remove(position);
+        let position = codes.iter().position(|login| login.code.is(given.as_bytes()) && now < login.end)?;
+        let secure = if codes.remove(position)?.is_https || is_https { "; Secure" } else { "" };
         let cookie = format!("{}={}", cookie_name(headers), now + COOKIE_SECONDS);
         let signed = self.token.sign(&cookie)?;
-        Some(format!("{cookie}.{}; Path=/; Max-Age={COOKIE_SECONDS}; HttpOnly; SameSite=Strict", signed.as_str()))
+        Some(format!(
+            "{cookie}.{}; Path=/; Max-Age={COOKIE_SECONDS}; HttpOnly; SameSite=Strict{secure}",
+            signed.as_str()
+        ))
     }
 }
 

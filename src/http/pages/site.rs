@@ -5,9 +5,14 @@ use super::frame::{self, Scripts};
 use super::gate::Gate;
 use super::live::Streams;
 use super::page::{FORM_BYTES_MAX, Page, PageReply, PageRequest, PageView};
-use crate::http::auth::{self, BearerToken};
-use crate::http::listener::{self, Client, HttpLimits, RequestHandler};
-use crate::http::server_thread::ServerThread;
+use crate::http::server::auth::{self, BearerToken};
+use crate::http::server::exchange::{self, UNBUFFERED};
+use crate::http::server::limits::HttpLimits;
+use crate::http::server::listener::{self, Client, Front, PortRules};
+use crate::http::server::origins::WebOrigin;
+use crate::http::server::socket::Socket;
+use crate::http::server::thread::ServerThread;
+use crate::tls::ServerCertificate;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -46,10 +51,16 @@ pub struct Site {
 
 impl Site {
     /// Protects `page` with `token`. Requests may name an IP address, `localhost`, or one of `hosts`.
-    pub fn new(page: Arc<dyn Page>, token: BearerToken, hosts: Vec<String>) -> Arc<Self> {
+    /// Login addresses begin with `public_url`, if there is one.
+    pub fn new(
+        page: Arc<dyn Page>,
+        token: BearerToken,
+        hosts: Vec<String>,
+        public_url: Option<WebOrigin>,
+    ) -> Arc<Self> {
         Arc::new(Site {
             page,
-            gate: Gate::new(token, hosts),
+            gate: Gate::new(token, hosts, public_url),
             streams: Streams::default(),
             workers: Arc::new(Semaphore::new(WORKERS_MAX)),
             uploads: Arc::new(Semaphore::new(UPLOADS_MAX)),
@@ -57,15 +68,16 @@ impl Site {
     }
 
     /// Returns a new address with a one-time login, for a server that listens on `address`.
-    pub(crate) fn login_url(&self, mut address: SocketAddr) -> io::Result<String> {
+    pub(crate) fn login_url(&self, mut address: SocketAddr, is_tls: bool) -> io::Result<String> {
         if address.ip().is_unspecified() {
             address.set_ip(if address.is_ipv4() { Ipv4Addr::LOCALHOST.into() } else { Ipv6Addr::LOCALHOST.into() });
         }
-        self.login_url_at(&address.to_string())
+        self.login_url_at(&address.to_string(), is_tls)
     }
 
-    fn login_url_at(&self, host: &str) -> io::Result<String> {
-        Ok(format!("http://{host}/login?code={}", self.gate.new_code(now())?))
+    fn login_url_at(&self, host: &str, is_https: bool) -> io::Result<String> {
+        let scheme = if is_https { "https" } else { "http" };
+        self.gate.new_login(&format!("{scheme}://{host}"), now())
     }
 
     /// Returns whether the path belongs to the page, on a port that also has the REST API.
@@ -74,7 +86,7 @@ impl Site {
     }
 
     /// Answers one request.
-    pub(crate) async fn answer(self: Arc<Self>, client: Client, request: Request) -> Response {
+    pub(crate) async fn answer(&self, client: &Client, request: Request) -> Response {
         let mut response = match client.connection.request() {
             Ok(in_progress) => self.route(client, request).await.map(|body| Body::new(in_progress.until_sent(body))),
             Err(_) => self.text(503, "Too many requests are being answered. Nothing was done. Try again."),
@@ -85,23 +97,30 @@ impl Site {
         response
     }
 
-    async fn route(&self, client: Client, request: Request) -> Response {
+    async fn route(&self, client: &Client, request: Request) -> Response {
         let (head, body) = request.into_parts();
         let (headers, path, is_post) = (head.headers, head.uri.path(), head.method == Method::POST);
-        if let Err(reason) = self.gate.check_source(&headers, is_post) {
+        if let Err(reason) = self.gate.check_source(&headers, is_post, client.is_tls) {
             return self.text(403, reason);
         }
-        if !is_post && head.method != Method::GET {
-            return ([(header::ALLOW, "GET, POST")], self.text(405, "Pages take only GET and POST.")).into_response();
+        // The server drops the body of a response to HEAD. A link checker must not use up a login.
+        let is_head = head.method == Method::HEAD && path != "/login";
+        if !is_post && !is_head && head.method != Method::GET {
+            let allowed = if path == "/login" { "GET, POST" } else { "GET, HEAD, POST" };
+            let refusal = self.text(405, &format!("This address takes only {allowed}."));
+            return ([(header::ALLOW, allowed)], refusal).into_response();
         }
         if let Some(asset) = path.strip_prefix("/assets/").and_then(|name| frame::asset(&*self.page, name)) {
             return self.response(asset);
         }
         let query = Fields::parse(head.uri.query().unwrap_or_default().as_bytes());
+        let is_https = client.is_tls || forwarded(&headers, "x-forwarded-proto") == Some("https");
         match (is_post, path) {
-            (false, "/login") => self.log_in(query.get("code").unwrap_or_default(), &headers),
-            (true, "/login") => self.new_login(&headers),
-            _ if !self.gate.has_token(&headers) && !self.gate.has_cookie(&headers, now()) => self.refuse(&headers),
+            (false, "/login") => self.log_in(query.get("code").unwrap_or_default(), &headers, is_https),
+            (true, "/login") => self.new_login(&headers, is_https),
+            _ if !self.gate.has_token(&headers) && !self.gate.has_cookie(&headers, now()) => {
+                self.refuse(&headers, is_https)
+            }
             (false, "/events") => self.stream(client),
             _ => {
                 let request = PageRequest { is_post, path: path.into(), query, headers, body: Bytes::new() };
@@ -110,44 +129,46 @@ impl Site {
         }
     }
 
-    fn log_in(&self, code: &str, headers: &HeaderMap) -> Response {
+    fn log_in(&self, code: &str, headers: &HeaderMap, is_https: bool) -> Response {
         // The redirect removes the code from the address bar.
         let to_page = self.response(PageReply::SeeOther("/".into()));
-        match self.gate.log_in(code, headers, now()) {
+        match self.gate.log_in(code, headers, is_https, now()) {
             Some(cookie) => ([(header::SET_COOKIE, cookie)], to_page).into_response(),
             // The same browser opens the used address again.
             None if self.gate.has_cookie(headers, now()) => to_page,
-            None => self.refuse(headers),
+            None => self.refuse(headers, is_https),
         }
     }
 
     /// Needs the token itself. Otherwise a stolen cookie could renew itself for ever.
-    fn new_login(&self, headers: &HeaderMap) -> Response {
+    fn new_login(&self, headers: &HeaderMap, is_https: bool) -> Response {
         if !self.gate.has_token(headers) {
-            return self.refuse(headers);
+            return self.refuse(headers, is_https);
         }
-        match self.login_url_at(auth::host(headers)) {
+        match self.login_url_at(public_host(headers), is_https) {
             Ok(url) => self.text(200, &url),
             Err(error) => self.text(500, &error.to_string()),
         }
     }
 
-    fn refuse(&self, headers: &HeaderMap) -> Response {
+    fn refuse(&self, headers: &HeaderMap, is_https: bool) -> Response {
+        let own_address = format!("{}{}", if is_https { "https://" } else { "" }, public_host(headers));
         let is_browser = headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"text/html"));
         let reply = match is_browser {
-            true => document(&*self.page, 401, &frame::login_needed(auth::host(headers)), Scripts::None),
+            true => document(&*self.page, 401, &frame::login_needed(&own_address), Scripts::None),
             false => PageReply::text(401, "The token is missing or wrong. Nothing was done."),
         };
         ([(header::WWW_AUTHENTICATE, "Bearer")], self.response(reply)).into_response()
     }
 
-    fn stream(&self, client: Client) -> Response {
-        let Some(events) = self.streams.open(&self.page, client.stopping) else {
+    fn stream(&self, client: &Client) -> Response {
+        let Some(events) = self.streams.open(&self.page, client.stopping.clone()) else {
             return self.text(503, "Too many tabs watch this page. Close some of them.");
         };
         // Streams have their own limit, so watchers never take the places of other clients.
         client.connection.release_place();
-        ([(header::CONTENT_TYPE, "text/event-stream"), (header::CONNECTION, "close")], events).into_response()
+        ([(header::CONTENT_TYPE, "text/event-stream"), (header::CONNECTION, "close")], UNBUFFERED, events)
+            .into_response()
     }
 
     /// Reads the body, and calls the page on a worker thread.
@@ -191,6 +212,13 @@ impl Site {
     }
 }
 
+impl Front for Site {
+    async fn serve(self: Arc<Self>, socket: Socket, client: Client) -> io::Result<()> {
+        let rules = (&HttpLimits::default()).into();
+        exchange::serve(socket, &client, rules, |request| self.answer(&client, request)).await
+    }
+}
+
 impl std::fmt::Debug for Site {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Site({})", self.page.name())
@@ -202,6 +230,17 @@ fn document(page: &dyn Page, status: u16, view: &PageView, scripts: Scripts) -> 
     PageReply::Content(status, "text/html; charset=utf-8", markup.into())
 }
 
+/// Returns what the proxy next to the client says about the request. Any client can send these headers, so they must
+/// never grant access.
+fn forwarded<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+    headers.get(name)?.to_str().ok()?.split(',').next().map(str::trim)
+}
+
+/// Returns the host and the port that the client has asked for.
+fn public_host(headers: &HeaderMap) -> &str {
+    forwarded(headers, "x-forwarded-host").unwrap_or(auth::host(headers))
+}
+
 fn now() -> u64 {
     auth::since_1970().as_secs()
 }
@@ -210,6 +249,7 @@ fn now() -> u64 {
 pub struct PageServer {
     site: Arc<Site>,
     thread: ServerThread,
+    is_tls: bool,
 }
 
 impl std::fmt::Debug for PageServer {
@@ -219,17 +259,16 @@ impl std::fmt::Debug for PageServer {
 }
 
 impl PageServer {
-    /// Serves on a bound listener, on a thread of its own.
+    /// Serves on a bound listener, on a thread of its own. With a certificate, the port accepts only TLS.
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn start(listener: TcpListener, site: Arc<Site>) -> io::Result<Self> {
-        let served = site.clone();
-        let handler: RequestHandler = Arc::new(move |client, request| Box::pin(served.clone().answer(client, request)));
+    pub fn start(listener: TcpListener, site: Arc<Site>, certificate: Option<ServerCertificate>) -> io::Result<Self> {
+        let (served, is_tls) = (site.clone(), certificate.is_some());
         let thread = ServerThread::start("pages", listener, Some(site.gate.token()), |listener, stopping| {
-            listener::serve(listener, stopping, HttpLimits::default(), handler)
+            listener::serve(listener, stopping, PortRules::new(&HttpLimits::default(), certificate), served)
         })?;
-        Ok(PageServer { site, thread })
+        Ok(PageServer { site, thread, is_tls })
     }
 
     /// Returns the address on which the server listens.
@@ -242,6 +281,6 @@ impl PageServer {
     /// # Errors
     /// The system gives no random numbers.
     pub fn login_url(&self) -> io::Result<String> {
-        self.site.login_url(self.local_addr())
+        self.site.login_url(self.local_addr(), self.is_tls)
     }
 }

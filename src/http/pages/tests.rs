@@ -2,6 +2,7 @@ use super::gate::{CODE_SECONDS, COOKIE_SECONDS, Gate};
 use super::live::STREAMS_MAX;
 use super::*;
 use crate::http::BearerToken;
+use crate::http::server::origins::WebOrigin;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -51,9 +52,14 @@ impl Page for Board {
 }
 
 fn serve(token: &str) -> (PageServer, Arc<Board>) {
-    let board = Arc::new(Board::default());
-    let site = Site::new(board.clone(), BearerToken::new(token).unwrap(), vec!["alpha.example".into()]);
-    (PageServer::start(TcpListener::bind("127.0.0.1:0").unwrap(), site).unwrap(), board)
+    serve_at(token, None)
+}
+
+fn serve_at(token: &str, public_url: Option<&str>) -> (PageServer, Arc<Board>) {
+    let (board, public_url) =
+        (Arc::new(Board::default()), public_url.map(|url| WebOrigin::of_public_url(url).unwrap()));
+    let site = Site::new(board.clone(), BearerToken::new(token).unwrap(), vec!["alpha.example".into()], public_url);
+    (PageServer::start(TcpListener::bind("127.0.0.1:0").unwrap(), site, None).unwrap(), board)
 }
 
 fn send(server: &PageServer, request: &str, headers: &[&str], body: &str) -> BufReader<TcpStream> {
@@ -104,10 +110,10 @@ fn a_login_works_once_and_its_cookie_fits_one_port_and_one_token() {
 
 #[test]
 fn codes_and_cookies_end() {
-    let (gate, mut headers) = (Gate::new(page_token(None).unwrap(), Vec::new()), axum::http::HeaderMap::new());
-    let code = gate.new_code(0).unwrap();
-    assert_eq!(gate.log_in(&code, &headers, CODE_SECONDS), None);
-    let cookie = gate.log_in(&code, &headers, 0).unwrap();
+    let (gate, mut headers) = (Gate::new(page_token(None).unwrap(), Vec::new(), None), axum::http::HeaderMap::new());
+    let code = gate.new_login("", 0).unwrap().replace("/login?code=", "");
+    assert_eq!(gate.log_in(&code, &headers, false, CODE_SECONDS), None);
+    let cookie = gate.log_in(&code, &headers, false, 0).unwrap();
     headers.insert("cookie", cookie.parse().unwrap());
     assert!(gate.has_cookie(&headers, COOKIE_SECONDS - 1) && !gate.has_cookie(&headers, COOKIE_SECONDS));
 }
@@ -117,14 +123,52 @@ fn other_sites_are_refused_even_with_credentials() {
     let (server, _) = serve(TOKEN);
     let (_, cookie) = log_in(&server);
     for request in ["GET /", "GET /events", "POST /", "POST /login", "GET /assets/nw.css"] {
-        assert_eq!(ask(&server, request, &["Host: evil.example:81", BEARER]).0, 403);
+        assert_eq!(ask(&server, request, &["Host: evil.example:81", &cookie, "Origin: http://evil.example:81"]).0, 403);
         for foreign in ["Origin: http://localhost:82", "Origin: null", "Sec-Fetch-Site: same-site"] {
             assert_eq!(ask(&server, request, &[HOST, BEARER, foreign]).0, 403, "{request} {foreign}");
         }
     }
     assert_eq!(ask(&server, "POST /", &[HOST, &cookie]).0, 403);
     assert_eq!(ask(&server, "POST /", &[HOST, &cookie, "Origin: http://localhost:81"]).0, 303);
-    assert_eq!(ask(&server, "GET /", &["Host: alpha.example", BEARER]).0, 200);
+    assert_eq!(ask(&server, "GET /", &["Host: alpha.example:81", &cookie]).0, 200);
+    assert_eq!(ask(&server, "GET /", &["Host: any.example", BEARER]).0, 200, "a scraper with the token");
+}
+
+#[test]
+fn forms_and_logins_work_behind_a_proxy_that_replaces_the_host() {
+    let (public, proxied) = ("Origin: https://public.example", "X-Forwarded-Proto: https");
+    let (server, _) = serve(TOKEN);
+    let (_, cookie) = log_in(&server);
+    assert_eq!(ask(&server, "POST /", &[HOST, &cookie, public]).0, 403);
+    assert_eq!(ask(&server, "POST /", &[HOST, &cookie, public, "Sec-Fetch-Site: same-origin"]).0, 303);
+    let secure_login = |server: &PageServer, headers: &[&str]| {
+        let (_, answer) = ask(server, "POST /login", headers);
+        let login = format!("GET {}", answer.split_once("https://public.example").expect(&answer).1.trim());
+        assert!(ask(server, &login, &[HOST]).1.contains("; Secure"));
+    };
+    secure_login(&server, &[HOST, BEARER, proxied, "X-Forwarded-Host: public.example"]);
+
+    let (server, _) = serve_at(TOKEN, Some("https://Public.example:443/"));
+    secure_login(&server, &[HOST, BEARER]);
+    assert_eq!(ask(&server, "POST /", &[HOST, &cookie, public]).0, 303);
+    assert_eq!(ask(&server, "POST /", &[HOST, &cookie, "Origin: http://public.example"]).0, 403);
+    assert_eq!(ask(&server, "GET /", &["Host: public.example:81", &cookie]).0, 200);
+    assert!(WebOrigin::of_public_url("https://public.example/nodes").is_err());
+}
+
+#[test]
+fn head_gives_the_headers_of_get_and_uses_up_no_login() {
+    let (server, _) = serve(TOKEN);
+    for (request, header) in [("HEAD /", "text/html"), ("HEAD /events", "x-accel-buffering: no")] {
+        let (status, answer) = ask(&server, request, &[HOST, BEARER]);
+        assert!(status == 200 && answer.contains(header) && answer.ends_with("\r\n\r\n"), "{answer}");
+        assert_eq!(ask(&server, request, &[HOST]).0, 401);
+    }
+    let url = server.login_url().unwrap();
+    let login = &url[url.find("/login").unwrap()..];
+    assert_eq!(ask(&server, &format!("HEAD {login}"), &[HOST]).0, 405);
+    let (status, answer) = ask(&server, &format!("GET {login}"), &[HOST]);
+    assert!(status == 303 && !answer.contains("Secure"), "{answer}");
 }
 
 #[test]

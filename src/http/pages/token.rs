@@ -1,6 +1,6 @@
 //! The token of a page, and the secrets that stand for the token in a browser.
 
-use crate::http::auth::BearerToken;
+use crate::http::server::auth::BearerToken;
 use snow::resolvers::{CryptoResolver, DefaultResolver};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

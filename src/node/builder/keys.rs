@@ -1,4 +1,5 @@
-//! The top-level keys of a configuration file. Each key corresponds to a method of [`Node`].
+//! The top-level keys of a configuration file. Each key corresponds to a method of [`Node`], except `token_file` and
+//! `heartbeat`: the configuration copies their values to other keys.
 
 use super::Node;
 use super::limits::LIMITS;
@@ -66,8 +67,12 @@ const CALLS: &[Key<Node>] = calls! {
     /// Members of a running cluster that this node joins. With a replicated log it becomes a member, else an observer
     /// without a vote.
     join: Vec<String> = "[]" => |node, members| node.join(members);
-    /// The node's directory. Without one, the node loses its state at every restart.
+    /// The node's directory, also for all its parts. Without one, the node loses its state at every restart.
     dir: PathBuf, as "\"data/alpha\"" => |node, dir| node.dir(dir);
+    /// File with the token that clients of documents, files and image tasks must send, unless their table names one.
+    token_file: PathBuf, as "\"client.token\"" => |_node, _path| {};
+    /// Interval between heartbeats: replaces the 'period' of the failure detector.
+    heartbeat: Duration, as "\"500ms\"" => |_node, _period| {};
     /// Failure detector: suspects a node after a silence of 'timeout'. Nodes send a heartbeat every 'period'.
     has_failure_detector: Fixed, as "{ timeout = \"5s\", period = \"500ms\" }"
         => |node, it| node.has_failure_detector(it.timeout, it.period);

@@ -12,6 +12,8 @@ mod links;
 #[cfg(feature = "pages")]
 mod pages;
 mod parts;
+#[cfg(feature = "pages")]
+mod tls;
 
 pub use documents::Documents;
 pub(super) use documents::DocumentsPart;
@@ -21,6 +23,8 @@ pub use election::LeaderElection;
 pub use http::Http;
 #[cfg(feature = "pages")]
 pub use pages::Pages;
+#[cfg(feature = "pages")]
+pub use tls::Tls;
 
 use limits::Limits;
 
@@ -211,6 +215,11 @@ impl Node {
         }
         self.id = Some(id);
         self
+    }
+
+    /// Returns the id with which the node will start.
+    pub(crate) fn own_id(&self) -> NodeId {
+        self.id.unwrap_or_else(|| NodeId::from_name(&self.name))
     }
 
     /// Returns the deliveries that were requested explicitly.

@@ -15,6 +15,8 @@ settings! {
         /// Host names under which the page may be opened, besides 'localhost' and IP addresses.
         hosts: Vec<String> = Vec::new(),
             from |names: impl IntoIterator<Item: Into<String>>| names.into_iter().map(Into::into).collect();
+        /// The address under which browsers reach the page, for example through a proxy. Login addresses begin with it.
+        public_url: Option<String> = None, from |url: impl Into<String>| Some(url.into()), as "\"https://alpha.example\"";
     }
 }
 
@@ -38,10 +40,5 @@ impl Node {
     pub fn has_pages(&mut self, pages: impl Into<Pages>) -> &mut Self {
         self.parts.web.pages = Some(pages.into());
         self.has_overview()
-    }
-
-    /// Returns the settings of the page, so that options of a command can change them.
-    pub(crate) fn page_settings(&self) -> Option<Pages> {
-        self.parts.web.pages.clone()
     }
 }

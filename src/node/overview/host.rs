@@ -1,7 +1,7 @@
 //! Measures the process and its machine for the overview.
 
 use crate::runtime::Handle;
-use crate::service::overview::{ComponentOverview, Host, MachineUsage};
+use crate::service::overview::{ComponentOverview, Host, MachineUsage, Shortage};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -29,6 +29,10 @@ impl Host for ThisMachine {
         }
     }
 
+    fn shortage(&self) -> Option<Shortage> {
+        self.runtime.get().and_then(disk_shortage).or_else(descriptor_shortage)
+    }
+
     fn delivered(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
     }
@@ -42,6 +46,31 @@ impl Host for ThisMachine {
         };
         self.runtime.get().into_iter().flat_map(Handle::mailboxes).map(describe).collect()
     }
+}
+
+/// Inodes are short below 5 %, unless this many are free.
+const INODES_ENOUGH: u64 = 50_000;
+
+pub(super) fn disk_shortage(node: &Handle) -> Option<Shortage> {
+    let disk = rustix::fs::statvfs(node.dir()?).ok()?;
+    // A file system without a fixed number of blocks or inodes reports a total of 0.
+    let is_used_up = |free: u64, all: u64| free == 0 && all > 0;
+    let (free, all) = (disk.f_favail, disk.f_files);
+    if node.has_refused_write() || is_used_up(disk.f_bavail, disk.f_blocks) || is_used_up(free, all) {
+        return Some(Shortage::DiskFull);
+    }
+    (free < (all / 20).min(INODES_ENOUGH)).then_some(Shortage::Inodes { free, all })
+}
+
+/// File descriptors are short if less than a tenth is left.
+fn descriptor_shortage() -> Option<Shortage> {
+    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current?;
+    let open = match std::fs::read_dir("/proc/self/fd") {
+        Ok(descriptors) => descriptors.count() as u64,
+        Err(error) if error.raw_os_error() == Some(rustix::io::Errno::MFILE.raw_os_error()) => limit,
+        Err(_) => return None,
+    };
+    (open > limit - limit / 10).then_some(Shortage::Descriptors { open, limit })
 }
 
 /// Returns the machine's load average of one minute.

@@ -1,5 +1,6 @@
 //! The overview: the call that adds it to a node, and the calls that read it.
 
+pub(super) mod health;
 pub(super) mod host;
 pub mod sources;
 

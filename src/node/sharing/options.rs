@@ -28,6 +28,12 @@ settings! {
         advertise: Option<String> = None, from |address: impl Into<String>| Some(address.into());
         /// Serves the page *Pictures* on this address, such as `127.0.0.1:9100`. Needs the feature `pages`. Default: no page.
         http: Option<String> = None, from |address: impl Into<String>| Some(address.into());
+        /// The address under which browsers reach the page, for example through a proxy. Login addresses begin with it.
+        public_url: Option<String> = None, from |url: impl Into<String>| Some(url.into());
+        /// PEM file with a certificate: the page then accepts only TLS. Read again when it changes. Needs the feature `tls`.
+        tls_cert: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into());
+        /// PEM file with the private key of that certificate, without a password.
+        tls_key: Option<PathBuf> = None, from |path: impl Into<PathBuf>| Some(path.into());
         /// Replaces the invitation's addresses of the cluster, for example after the nodes have moved.
         servers: Vec<String> = Vec::new();
         /// Granted pictures are fetched in advance, up to this number of bytes. Default: 4 GiB.

@@ -5,9 +5,11 @@ use super::options::PeerOptions;
 use super::peer::Peer;
 use crate::http::pages::pictures::{PeerBackend, PicturesPage};
 use crate::http::pages::{PageServer, Site, TOKEN_FILE, page_token};
+use crate::http::server::origins::WebOrigin;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::peer::{Catalog, OpenPicture, PeerOperation, PeerStatus};
+use crate::tls::ServerCertificate;
 use bytes::Bytes;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -15,15 +17,23 @@ use std::sync::Arc;
 /// Serves the page until the peer stops, if the options have an address for the page.
 pub(super) fn serve(peer: &Peer, options: &PeerOptions) -> Result<(), SharingError> {
     let Some(address) = &options.http else { return Ok(()) };
+    let certificate = match (&options.tls_cert, &options.tls_key) {
+        (Some(cert), Some(key)) => Some(ServerCertificate::load(cert, key).map_err(local)?),
+        (None, None) => None,
+        _ => return Err(SharingError::Invalid("TLS needs both 'tls_cert' and 'tls_key'".into())),
+    };
+    let public_url = options.public_url.as_deref().map(WebOrigin::of_public_url);
+    let public_url = public_url.transpose().map_err(SharingError::Invalid)?;
     let listener = TcpListener::bind(address)
         .map_err(|error| local(format!("cannot serve the page on {address}: {error}; choose another address")))?;
-    if !listener.local_addr().map_err(local)?.ip().is_loopback() {
+    if certificate.is_none() && !listener.local_addr().map_err(local)?.ip().is_loopback() {
         log::warn!(target: "nodewright::sharing", "the page on {address} sends pictures over the network without encryption");
     }
     let token = page_token(Some(&options.profile.join(TOKEN_FILE))).map_err(local)?;
     let folder = options.folder.as_ref().map(|folder| folder.display().to_string());
     let page = PicturesPage::start(Arc::new(peer.clone()), folder).map_err(local)?;
-    *peer.page() = Some(PageServer::start(listener, Site::new(Arc::new(page), token, Vec::new())).map_err(local)?);
+    let site = Site::new(Arc::new(page), token, Vec::new(), public_url);
+    *peer.page() = Some(PageServer::start(listener, site, certificate).map_err(local)?);
     Ok(())
 }
 

@@ -2,10 +2,10 @@
 
 use super::super::failover_read::FailoverRead;
 use super::super::node_request::{GatewayError, ask, ask_line};
-use super::super::server::GatewayState;
-use super::problem::GatewayProblem;
+use super::super::state::GatewayState;
+use super::problem::{GatewayProblem, HttpResult};
 use super::range::{ByteRange, wanted};
-use super::{HttpResult, ResponseBody, json, whole};
+use super::replies::{ResponseBody, json, whole};
 use crate::service::ring::name::{FileName, percent_decode};
 use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine, ReplyError, version};
 use crate::service::ring::text::reply::ErrorCode;
@@ -13,9 +13,9 @@ use crate::service::ring::text::{ListRequest, RingRequest as Line};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use http_body_util::channel::{Channel, Sender};
-use hyper::body::Incoming;
 use hyper::header::{self, HeaderMap, HeaderValue};
-use hyper::{Method, Request, Response, StatusCode};
+use hyper::http::request::Parts;
+use hyper::{Method, Response, StatusCode};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -45,8 +45,8 @@ pub(super) fn names(header: Option<&HeaderValue>, tag: &str) -> bool {
     given.split(',').map(str::trim).any(|one| one == "*" || one.trim_start_matches("W/") == tag)
 }
 
-pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Request<Incoming>) -> HttpResult {
-    let headers = request.headers();
+pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Parts) -> HttpResult {
+    let headers = &request.headers;
     for _ in 0..TRIES_MAX {
         let stat = stat(shared, &name).await?;
         let tag = tag(&stat.root);
@@ -60,7 +60,7 @@ pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Re
             ByteRange::Part(offset, length) => (StatusCode::PARTIAL_CONTENT, offset, length),
             ByteRange::Beyond => return Err(GatewayProblem::range(stat.size)),
         };
-        if request.method() == Method::HEAD || length == 0 {
+        if request.method == Method::HEAD || length == 0 {
             return Ok(headed(status, &stat, Some((offset, length)), whole(Bytes::new())));
         }
         let reading = FailoverRead::begin(shared.nodes.clone(), name.clone(), offset, length).await?;

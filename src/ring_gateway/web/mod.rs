@@ -22,35 +22,24 @@
 mod files;
 mod problem;
 mod range;
+mod replies;
 mod routes;
 mod upload;
 
-use super::node_request::GatewayError;
-use super::server::GatewayState;
-use crate::http::connections::AcceptedConnection;
-use crate::http::origins;
-use crate::http::write_timeout::WriteTimeout;
+use super::state::GatewayState;
+use crate::http::server::exchange::{self, ExchangeRules};
+use crate::http::server::listener::Client;
+use crate::http::server::socket::Socket;
+use crate::http::server::{auth, origins};
+use axum::body::Body;
 use bytes::Bytes;
-use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full};
-use hyper::body::Incoming;
-use hyper::service::service_fn;
-use hyper::{Request, Response, StatusCode, header};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use problem::GatewayProblem;
-use serde::Serialize;
-use std::convert::Infallible;
+use hyper::{Request, Response, StatusCode};
+use problem::{GatewayProblem, HttpResult};
+use replies::ResponseBody;
 use std::io::{self, Cursor};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
-
-/// Longest head of a request, in bytes.
-const HEAD_BYTES_MAX: usize = 64 << 10;
-
-pub(super) type ResponseBody = UnsyncBoxBody<Bytes, GatewayError>;
-type HttpResult = Result<Response<ResponseBody>, GatewayProblem>;
 
 /// Returns whether the first line is an HTTP request line, which ends in ` HTTP/1.` and a digit. The method does not
 /// matter, because a web page can choose any method for its own host name.
@@ -61,50 +50,29 @@ pub(super) fn speaks_http(said: &[u8]) -> bool {
 }
 
 /// Serves an HTTP connection. `said` contains the bytes that were already read.
-pub(super) async fn serve(
-    stream: TcpStream,
-    said: Bytes,
-    from: SocketAddr,
-    connection: &AcceptedConnection,
-    shared: &Arc<GatewayState>,
-) -> io::Result<()> {
-    let (read, write) = stream.into_split();
+pub(super) async fn serve(socket: Socket, said: Bytes, client: &Client, shared: &Arc<GatewayState>) -> io::Result<()> {
+    let (read, write) = tokio::io::split(socket);
     let rewound = tokio::io::join(Cursor::new(said).chain(read), write);
-    let mut http = hyper::server::conn::http1::Builder::new();
-    http.timer(TokioTimer::new())
-        .header_read_timeout(shared.limits.head_timeout)
-        .max_buf_size(HEAD_BYTES_MAX)
+    let rules = ExchangeRules {
+        head_timeout: shared.limits.head_timeout,
+        write_timeout: shared.limits.stall_timeout,
         // netcat closes its write side before the response arrives.
-        .half_close(true);
-    let service = service_fn(|request: Request<Incoming>| async move {
-        let Ok(in_progress) = connection.request() else {
-            let why = "too many other requests are being answered: nothing was done, try again";
-            return Ok::<_, Infallible>(
-                GatewayProblem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why).into_response(),
-            );
-        };
-        let response = respond(request, from, shared).await;
-        Ok(response.map(|body| in_progress.until_sent(body).boxed_unsync()))
-    });
-    let io = TokioIo::new(WriteTimeout::new(rewound, connection.clone(), shared.limits.stall_timeout));
-    let mut http = std::pin::pin!(http.serve_connection(io, service));
-    let mut stopping = shared.stopping.clone();
-    let ended = tokio::select! {
-        ended = http.as_mut() => ended,
-        _ = stopping.changed() => {
-            http.as_mut().graceful_shutdown();
-            http.await
-        }
+        half_close: true,
     };
-    ended.map_err(io::Error::other)
+    exchange::serve(rewound, client, rules, |request| let_in(request, client, shared)).await
+}
+
+/// Answers a request, if its client may send one now.
+async fn let_in(request: Request<Body>, client: &Client, shared: &Arc<GatewayState>) -> Response<Body> {
+    let Ok(in_progress) = client.connection.request() else {
+        let why = "too many other requests are being answered: nothing was done, try again";
+        return GatewayProblem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why).into_response().map(Body::new);
+    };
+    respond(request, client.address, shared).await.map(|body| Body::new(in_progress.until_sent(body)))
 }
 
 /// Answers a request. Pages of an allowed origin are treated as programs of this machine, and may read the answer.
-async fn respond(
-    mut request: Request<Incoming>,
-    from: SocketAddr,
-    shared: &Arc<GatewayState>,
-) -> Response<ResponseBody> {
+async fn respond(mut request: Request<Body>, from: SocketAddr, shared: &Arc<GatewayState>) -> Response<ResponseBody> {
     let page = shared.origins.find_with_links(request.headers());
     let mut response = match &page {
         Some(_) if origins::is_preflight(&request) => origins::preflight(request.headers()),
@@ -121,26 +89,13 @@ async fn respond(
     response
 }
 
-async fn answer(request: Request<Incoming>, from: SocketAddr, shared: &Arc<GatewayState>) -> HttpResult {
-    if !shared.may(from) {
+async fn answer(request: Request<Body>, from: SocketAddr, shared: &Arc<GatewayState>) -> HttpResult {
+    if !shared.rates.allows(from.ip()) {
         let why = format!("more than {} requests a second", shared.limits.requests_per_second);
         return Err(GatewayProblem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why));
     }
-    crate::http::auth::admit(shared.token.as_ref(), request.headers()).map_err(GatewayProblem::from)?;
+    auth::admit(shared.token.as_ref(), request.headers()).map_err(GatewayProblem::from)?;
     routes::answer(request, shared).await
-}
-
-/// Creates a response body from bytes in memory.
-fn whole(bytes: impl Into<Bytes>) -> ResponseBody {
-    Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
-}
-
-/// A JSON answer.
-fn json(status: StatusCode, value: &impl Serialize) -> Response<ResponseBody> {
-    let mut response = Response::new(whole(serde_json::to_vec(value).unwrap_or_default()));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
-    response
 }
 
 #[cfg(test)]

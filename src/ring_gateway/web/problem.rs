@@ -1,13 +1,15 @@
 //! Error responses in JSON.
 
 use super::super::node_request::GatewayError;
-use super::{ResponseBody, json};
+use super::replies::{ResponseBody, json};
 use crate::error::Effect;
-use crate::http::auth::AccessError;
+use crate::http::server::auth::AccessError;
 use crate::service::ring::text::client_replies::ReplyError;
 use crate::service::ring::text::reply::ErrorCode;
 use hyper::{Response, StatusCode, header};
 use serde_json::json;
+
+pub(super) type HttpResult = Result<Response<ResponseBody>, GatewayProblem>;
 
 #[derive(Debug)]
 pub(super) struct GatewayProblem {

@@ -1,35 +1,41 @@
 //! Routes HTTP requests by path.
 
 use super::super::node_request::{ask, ask_line};
-use super::super::server::GatewayState;
-use super::problem::GatewayProblem;
-use super::{HttpResult, files, json, upload};
+use super::super::state::GatewayState;
+use super::problem::{GatewayProblem, HttpResult};
+use super::replies::{ResponseBody, json};
+use super::{files, upload};
 use crate::service::ring::name::{FileName, percent_decode};
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::text::RingRequest as Line;
-use hyper::body::Incoming;
+use axum::body::Body;
 use hyper::{Method, Request, StatusCode, header};
 use serde_json::{Map, Value, json};
 use std::sync::Arc;
 
-pub(super) async fn answer(request: Request<Incoming>, shared: &Arc<GatewayState>) -> HttpResult {
-    let path = request.uri().path().to_owned();
+pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -> HttpResult {
+    let uri = request.uri().clone();
+    let path = uri.path();
     let method = request.method().clone();
     let read = method == Method::GET || method == Method::HEAD;
     if let Some(text) = path.strip_prefix("/files/").filter(|text| !text.is_empty()) {
         let name = name(text)?;
         return match method {
-            Method::GET | Method::HEAD => files::get(shared, name, &request).await,
+            Method::GET | Method::HEAD => files::get(shared, name, &request.into_parts().0).await,
             Method::PUT | Method::POST => upload::put(shared, name, request).await,
             Method::DELETE => files::delete(shared, name).await,
             _ => Err(not_allowed("GET, HEAD, PUT, POST, DELETE")),
         };
     }
     if let Some(text) = path.strip_prefix("/file/pull/") {
-        return if read { files::get(shared, name(text)?, &request).await } else { Err(not_allowed("GET, HEAD")) };
+        return if read {
+            files::get(shared, name(text)?, &request.into_parts().0).await
+        } else {
+            Err(not_allowed("GET, HEAD"))
+        };
     }
-    match path.as_str() {
-        "/files" if read => files::list(shared, request.uri().query().unwrap_or_default()).await,
+    match path {
+        "/files" if read => files::list(shared, uri.query().unwrap_or_default()).await,
         "/netmap" if read => Ok(netmap(shared.nodes.netmap(), |status| status)),
         "/health" if read => health(&shared.nodes.netmap()),
         "/api/nodes" | "/netmap/get" if read => fresh(shared).await,
@@ -67,7 +73,7 @@ fn of_bytes(bytes: &[u8]) -> Result<FileName, GatewayProblem> {
     FileName::from_bytes(bytes).map_err(|error| GatewayProblem::new(StatusCode::BAD_REQUEST, "name", error.to_string()))
 }
 
-fn netmap(map: Netmap, shown: impl Fn(NodeStatus) -> NodeStatus) -> hyper::Response<super::ResponseBody> {
+fn netmap(map: Netmap, shown: impl Fn(NodeStatus) -> NodeStatus) -> hyper::Response<ResponseBody> {
     let states: Map<String, Value> =
         map.0.into_iter().map(|(port, status)| (port, Value::String(shown(status).to_string()))).collect();
     let mut response = json(StatusCode::OK, &states);

@@ -2,17 +2,17 @@
 
 use super::super::node_connection::NodeConnection;
 use super::super::node_request::GatewayError;
-use super::super::server::GatewayState;
+use super::super::state::GatewayState;
 use super::files::{names, stat, tag};
-use super::problem::GatewayProblem;
-use super::{HttpResult, json};
+use super::problem::{GatewayProblem, HttpResult};
+use super::replies::json;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::{OK, PushReceipt, accepted};
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ExpectedVersion, RingRequest as Line, SIZE_MAX};
+use axum::body::{Body, HttpBody};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
-use hyper::body::{Body as _, Incoming};
 use hyper::header::{self, HeaderMap};
 use hyper::{Request, StatusCode};
 use serde_json::json;
@@ -28,7 +28,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lines of the reply to a push.
 const PUSHED_LINES: usize = 3;
 
-pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Request<Incoming>) -> HttpResult {
+pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Request<Body>) -> HttpResult {
     let (head, mut body) = request.into_parts();
     // A client that waits for `100 Continue` has sent no body, and reading would make it send one.
     let waits = head.headers.contains_key(header::EXPECT);
@@ -40,7 +40,7 @@ pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Req
     answer
 }
 
-async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, body: &mut Incoming) -> HttpResult {
+async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, body: &mut Body) -> HttpResult {
     let expected = expected(shared, &name, headers).await?;
     let stall = shared.limits.stall_timeout;
     let (size, early) = match declared(headers, body)? {
@@ -102,7 +102,7 @@ async fn expected(
 }
 
 /// Returns the body length, if the client declared it.
-fn declared(headers: &HeaderMap, body: &Incoming) -> Result<Option<u64>, GatewayProblem> {
+fn declared(headers: &HeaderMap, body: &Body) -> Result<Option<u64>, GatewayProblem> {
     let told = headers.get("x-file-size").map(|value| {
         let number = value.to_str().ok().and_then(|text| text.parse::<u64>().ok());
         number.ok_or_else(|| GatewayProblem::new(StatusCode::BAD_REQUEST, "size", "X-File-Size: a number of bytes"))
@@ -123,7 +123,7 @@ fn declared(headers: &HeaderMap, body: &Incoming) -> Result<Option<u64>, Gateway
 }
 
 /// The next bytes of a body.
-async fn next(body: &mut Incoming, within: Duration) -> Result<Option<Bytes>, GatewayError> {
+async fn next(body: &mut Body, within: Duration) -> Result<Option<Bytes>, GatewayError> {
     loop {
         match timeout(within, body.frame()).await {
             Err(_) => return Err(GatewayError::Client(format!("no body data arrived for {within:?}"))),
@@ -139,7 +139,7 @@ async fn next(body: &mut Incoming, within: Duration) -> Result<Option<Bytes>, Ga
 }
 
 /// Buffers a body without a declared length, up to `most` bytes.
-async fn hold(body: &mut Incoming, most: usize, stall: Duration) -> Result<Bytes, GatewayProblem> {
+async fn hold(body: &mut Body, most: usize, stall: Duration) -> Result<Bytes, GatewayProblem> {
     let mut held = BytesMut::new();
     while let Some(bytes) = next(body, stall).await? {
         if held.len() + bytes.len() > most {
@@ -170,7 +170,7 @@ async fn push(
     link: &mut NodeConnection,
     line: &Line,
     early: Bytes,
-    body: &mut Incoming,
+    body: &mut Body,
     sent: &mut UploadRest,
     stall: Duration,
     within: Duration,

@@ -170,7 +170,11 @@ impl ClusterMonitor {
             _ => Lane::Probe,
         };
         self.messages_sent += 1;
-        cx.send(To::Incarnation(peer.incarnation), lane, message);
+        let body = match &message.content {
+            Content::Report { report, .. } => report.shortage.and_then(|it| postcard::to_stdvec(&it).ok()),
+            _ => None,
+        };
+        cx.send_with(To::Incarnation(peer.incarnation), lane, message, &body.unwrap_or_default());
     }
 
     pub(super) fn receive(&mut self, sender: NodeId, message: Message, cx: Cx<'_, '_>) {

@@ -4,7 +4,7 @@ use super::census::{Census, FileList};
 use super::contacts::Contacts;
 use super::elapsed_ms;
 use super::history::{HISTORY_BYTES_MAX, History, Totals};
-use super::report::{Content, Fact, Inventory, InventoryRequest, Message, NodeReport, Route, ServiceFacts};
+use super::report::{Content, Fact, Inventory, InventoryRequest, Message, NodeReport, Route, ServiceFacts, Shortage};
 use super::round::Round;
 use super::survey::Composition;
 use super::values::{ComponentOverview, Health, MachineUsage, Overview, Situation, TimelineEvent};
@@ -51,6 +51,7 @@ pub trait Host: Send + Sync {
     /// Returns the milliseconds since 1970.
     fn wall_ms(&self) -> u64;
     fn machine(&self) -> MachineUsage;
+    fn shortage(&self) -> Option<Shortage>;
     /// Returns the number of broadcast messages that the user has received.
     fn delivered(&self) -> u64;
     fn components(&self) -> Vec<ComponentOverview>;
@@ -210,11 +211,13 @@ impl ClusterMonitor {
     fn own_report(&mut self, services: ServiceFacts, now: Time) -> NodeReport {
         let machine = self.config.host.as_ref().map(|host| host.machine()).unwrap_or_default();
         let warning_bytes = (machine.disk_bytes.unwrap_or(0) / 20).min(1 << 30).max(self.config.disk_warning_bytes);
+        let shortage = self.config.host.as_ref().and_then(|host| host.shortage());
         NodeReport {
+            shortage,
             up_for_ms: elapsed_ms(self.started, now),
             steady_ms: elapsed_ms(self.contacts.changed_at.max(self.started), now),
             contacts: self.contacts.report(),
-            disk_is_low: machine.disk_free_bytes.is_some_and(|free| free < warning_bytes),
+            disk_is_low: shortage.is_some() || machine.disk_free_bytes.is_some_and(|free| free < warning_bytes),
             disk_full_in_ms: machine.disk_free_bytes.and_then(|free| self.history.disk_full_in_ms(free, now)),
             settled_index: self.history.settled_index(),
             machine,
@@ -309,7 +312,12 @@ impl NetComponent for ClusterMonitor {
                 self.note(Health::Well, format!("{} starts", start.name), cx.now());
                 cx.set_timer(Timer::Sample, Duration::from_secs(1));
             }
-            Input::Message { from, head, .. } if !from.node.is_client() => self.receive(from.node, head, cx),
+            Input::Message { from, mut head, body, .. } if !from.node.is_client() => {
+                if let Content::Report { report, .. } = &mut head.content {
+                    report.shortage = postcard::from_bytes(&body).ok();
+                }
+                self.receive(from.node, head, cx);
+            }
             Input::Peer(change) => self.peer_changed(change, cx),
             Input::Event(event) => self.event(event, cx),
             Input::Signal(Signal::Timer(Timer::Sample)) => self.tick(cx),

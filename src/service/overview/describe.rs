@@ -1,6 +1,7 @@
 //! Turns a survey into the tables of an overview.
 
 use super::census::FileTally;
+use super::report::Shortage;
 use super::survey::{Standing, Survey, SurveyedNode, name_order};
 use super::values::{
     CollectionOverview, DocumentsOverview, FilesOverview, Health, Hearing, NodeOverview, Overview, RepairProgress,
@@ -67,6 +68,7 @@ fn node_state<'a>(survey: &Survey<'a>, node: &SurveyedNode<'a>) -> (Health, &'st
         }
         _ if node.log().is_some_and(|log| log.disabled.is_some()) => (Health::Look, "Disabled"),
         _ if node.is_unknown() => (Health::Unknown, "No answer yet"),
+        _ if node.report().is_some_and(|report| report.shortage == Some(Shortage::DiskFull)) => (Health::Look, "Full"),
         _ if node.report().is_some_and(|report| report.disk_is_low) => (Health::Look, "Nearly full"),
         _ if survey.is_catching_up(node) => (Health::Busy, "Catching up"),
         _ => (Health::Well, "Well"),

@@ -28,6 +28,9 @@ values! {
         /// The log index that the node had applied at least a second ago. Healthy replicas have reached this index.
         pub settled_index: u64,
         pub services: ServiceFacts,
+        /// Travels in the body of the message, because older versions decode this struct.
+        #[serde(skip)]
+        pub shortage: Option<Shortage>,
     }
 
     /// A node's view of one peer.
@@ -75,6 +78,21 @@ values! {
         pub members: BTreeSet<NodeId>,
         pub repair: Option<RepairProgress>,
     }
+}
+
+/// A resource that runs out, although the free space of the disk may not show it.
+#[derive(Copy, Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Shortage {
+    /// The disk takes no more data, for lack of space, inodes or quota.
+    DiskFull,
+    Inodes {
+        free: u64,
+        all: u64,
+    },
+    Descriptors {
+        open: u64,
+        limit: u64,
+    },
 }
 
 /// The answer of one local service.

@@ -56,7 +56,7 @@ pub enum Situation {
     LogDisabled,
     /// The log has no leader.
     NobodyLeads,
-    /// A disk is nearly full.
+    /// A disk is full or nearly full, or a node is short of inodes or file descriptors.
     NearlyFull,
     /// A node is copying file parts or log entries.
     CatchingUp,

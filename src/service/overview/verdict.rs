@@ -1,6 +1,7 @@
 //! Describes a cluster in sentences: the state, the reason, the consequence and the next step.
 
 use super::census::FileTally;
+use super::report::Shortage;
 use super::stop::writes;
 use super::survey::{Standing, Survey};
 use super::values::{ClusterVerdict, Health, MayStop, NodeOverview, Situation};
@@ -196,15 +197,30 @@ impl Evidence<'_> {
 
     fn nearly_full(&self) -> Option<ClusterVerdict> {
         let low = self.survey.all().filter_map(|node| node.report()).filter(|report| report.disk_is_low);
-        let report = low.min_by_key(|report| report.machine.disk_free_bytes)?;
-        let headline = match report.disk_full_in_ms {
-            Some(left_ms) => format!("{}'s disk is full in about {}.", report.name, duration(left_ms)),
-            None => format!("{}'s disk is nearly full.", report.name),
+        let report = low.min_by_key(|it| (it.shortage != Some(Shortage::DiskFull), it.machine.disk_free_bytes))?;
+        let (name, mut consequence) = (&report.name, "A full node stores nothing new.");
+        let space = report.machine.disk_free_bytes.zip(report.machine.disk_bytes);
+        let space = space.map(|(free, all)| format!("{} of {} are free.", size(free), size(all))).unwrap_or_default();
+        let (headline, reason, action) = match (report.shortage, report.disk_full_in_ms) {
+            (Some(Shortage::DiskFull), _) => {
+                let reason = sentences(&["It is out of space, inodes or quota.", &space]);
+                (format!("{name}'s disk is full."), reason, "Delete files, or enlarge the disk or the quota.")
+            }
+            (Some(Shortage::Inodes { free, all }), _) => {
+                let reason = format!("{} of {} are free.", number(free), counted(all, "inode"));
+                (format!("{name}'s disk is running out of inodes."), reason, "Delete files, or add a node.")
+            }
+            (Some(Shortage::Descriptors { open, limit }), _) => {
+                consequence = "At the limit, the node cannot write or accept connections.";
+                let reason = format!("{} of {} are open.", number(open), number(limit));
+                (format!("{name} is running out of file descriptors."), reason, "Raise its limit of open files.")
+            }
+            (None, left_ms) => {
+                let state = left_ms.map_or("nearly full".into(), |ms| format!("full in about {}", duration(ms)));
+                (format!("{name}'s disk is {state}."), space, "Free some space, or add a node.")
+            }
         };
-        let (free, all) = (size(report.machine.disk_free_bytes?), size(report.machine.disk_bytes?));
-        let reason = format!("{free} of {all} are free.");
-        let texts = [&headline, &reason, "A full node stores nothing new.", "Free some space, or add a node."];
-        Some(stated(Situation::NearlyFull, std::slice::from_ref(&report.name), texts))
+        Some(stated(Situation::NearlyFull, std::slice::from_ref(name), [&headline, &reason, consequence, action]))
     }
 
     fn catching_up(&self) -> Option<ClusterVerdict> {

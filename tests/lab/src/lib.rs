@@ -6,6 +6,7 @@
 //! | [`isolated_cluster`] | many broadcast components over perfect queues, for the scenarios `core.*` |
 //! | [`sim`], [`bench`], [`soak`] | the commands of `nodewright-lab` |
 //! | [`browser`] | a real Chromium for the tests of the pages |
+//! | [`certificates`] | a certificate authority for the tests and the benchmark of TLS |
 //! | [`fuzzing`] | one function for each fuzz target of `fuzz/` |
 //!
 //! `cargo test` in the root folder runs `tests/main.rs`: long simulations, exhaustive models, and a check that every
@@ -13,6 +14,7 @@
 
 pub mod bench;
 pub mod browser;
+pub mod certificates;
 mod command;
 pub mod fuzzing;
 pub mod isolated_cluster;

@@ -64,6 +64,12 @@ fn a_state_machine_stands_beside_the_log() {
 }
 
 #[test]
+fn tls_stands_beside_plain_http() {
+    let names: Vec<_> = bench(&["tls"]).iter().map(|figure| figure["figure"].clone()).collect();
+    assert_eq!(names, ["tls read 256 B", "tls write 256 B"]);
+}
+
+#[test]
 fn the_log_stands_beside_bare_group_commit() {
     let log = bench(&["log"]);
     let names: Vec<_> = log.iter().map(|figure| figure["figure"].as_str().expect("a name")).collect();

@@ -170,6 +170,17 @@ def answers(folder: Folder) -> Iterator[str]:
                 yield f"verb {noun} {verb}"
 
 
+def with_looser_commands(today: set[str], released: set[str]) -> set[str]:
+    """Adds each released line "requires only" that holds because the command now requires fewer flags."""
+
+    def required(lines: set[str]) -> list[tuple[str, str, set[str]]]:
+        found = (re.fullmatch(r"(.*) requires only \[(.*)\]", line) for line in lines)
+        return [(it[0], it[1], set(it[2].split())) for it in found if it]
+
+    now = {command: flags for _, command, flags in required(today)}
+    return today | {line for line, command, flags in required(released) if command in now and now[command] <= flags}
+
+
 def surface(program: Path) -> set[str]:
     with tempfile.TemporaryDirectory() as path, Folder(Path(path), program) as folder:
         return {*commands(folder), *hidden_flags(folder), *settings(folder), *answers(folder)}
@@ -182,6 +193,7 @@ if __name__ == "__main__":
         listing.store(releases.GOLDEN / f"surface/{commits[0]}.txt", set.intersection(*runs))
     else:
         folder, today = releases.GOLDEN / "surface", surface(releases.TODAY)
+        today = with_looser_commands(today, listing.released(folder))
         for _ in range(2):
             if not listing.released(folder) <= today:
                 today |= surface(releases.TODAY)

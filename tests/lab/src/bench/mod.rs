@@ -26,6 +26,7 @@
 //! | `docs newest ten` | a descending sort by an index, linearizable | one document by its id |
 //! | `docs array index` | time for one entry of an index on arrays of ten | the same for a plain field |
 //! | `snapshot ...` | memory and entries from one snapshot to the next; the longest write; elections | the size of the state; the median write; snapshots |
+//! | `tls read` `tls write` | 16 clients of the REST API of one node, with TLS and kept connections | the same without TLS |
 //! | `ring ...` | files pushed to and pulled from five processes | bare processes that do the same work: see `ring` |
 //! | `sharing look` | from the call to the decrypted picture | two bare log writes and one decryption |
 //! | `sharing grants` `sharing views` | whole peers, over TCP, on a cloud of three nodes | bare group commit |
@@ -62,6 +63,7 @@ mod sharing;
 mod simulator;
 mod stego;
 mod stego_service;
+mod tls;
 
 pub use children::SUBCOMMAND as CHILD;
 use clap::ValueEnum;
@@ -103,6 +105,8 @@ enum BenchCommand {
     DocsFind,
     /// Memory, waits and elections that the snapshots of a million documents cause.
     Snapshot,
+    /// Reads and writes per second of the REST API with TLS, compared with plain HTTP.
+    Tls,
     /// Pushes and pulls on a ring of five processes, memory per node, and the time to read a file after a node is
     /// killed.
     Ring,
@@ -131,7 +135,7 @@ Examples:
 pub struct Args {
     /// The benchmark to run
     what: BenchCommand,
-    /// Message size in bytes; default: 64, for `link` also 1 KiB, for `log`, `machine`, `docs`, `docs-find` and `snapshot` 256
+    /// Message size in bytes; default: 64, for `link` also 1 KiB, for `log`, `machine`, `docs`, `docs-find`, `snapshot` and `tls` 256
     #[arg(long, value_parser = clap::value_parser!(u32).range(16..=60_000))]
     size: Option<u32>,
     /// Number of nodes in broadcast benchmarks
@@ -220,7 +224,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if !args.json {
         Measurement::heading(terminal);
     }
-    let bench = Bench { rounds: args.rounds.into(), time: args.time / args.rounds.into(), terminal };
+    let bench = Bench { rounds: args.rounds.into(), time: args.time / u32::from(args.rounds), terminal };
     let size = args.size.unwrap_or(64) as usize;
     let show = |figure: Measurement| figure.show(terminal, args.json);
     let measure = || -> io::Result<()> {
@@ -281,6 +285,7 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
                 bench.docs_find(args.size.unwrap_or(256) as usize, args.documents, terminal, args.json)?;
             }
             BenchCommand::Snapshot => bench.snapshot(args.size.unwrap_or(256) as usize, args.documents, &show)?,
+            BenchCommand::Tls => bench.tls(args.size.unwrap_or(256) as usize, &show)?,
             BenchCommand::Ring => bench.ring(args.file_mib << 20, args.kills.min(10), args.json, &show)?,
             BenchCommand::Sharing => {
                 bench.sharing(args.clients.last().map_or(64, |count| 2.max(*count)), args.pictures, &show)?

@@ -1,0 +1,22 @@
+//! The one way to start a server: `node`, `docs serve`, `ring serve`, `ring join`, `stego serve` and `cloud serve`.
+//!
+//! ```text
+//! file, variables, shared options --> Config <-- the command's own options, its service, its defaults
+//!                                       '--> Server --> Running
+//! ```
+
+mod options;
+mod server;
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+mod service;
+
+#[cfg(feature = "http")]
+pub(super) use options::list;
+#[cfg(feature = "ring")]
+pub(super) use options::time;
+pub(super) use options::{OTHER_VARIABLES, ServerArgs};
+pub(super) use server::Server;
+#[cfg(all(feature = "http", feature = "ring"))]
+pub(super) use service::at_end_of_input;
+#[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+pub(super) use service::{ReadyMessage, listens, stop_requests};

@@ -1,0 +1,166 @@
+//! The options that all serving commands share. Each option sets a key of the node's configuration.
+
+use crate::cli::CliError;
+#[cfg(feature = "pages")]
+use crate::cli::tls::ServerTlsArgs;
+use crate::cli::values::duration;
+use crate::node::Config;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Environment variables that belong to a client, to `nodewright node` or to the simulator, not to a configuration.
+pub(in crate::cli) const OTHER_VARIABLES: [&str; 12] = [
+    "AT",
+    "RING",
+    "DELIVERY",
+    "BROADCAST_EVERY",
+    "RATE",
+    "SHOW_MESSAGES",
+    "SIZE",
+    "RECORD",
+    "LINGER",
+    "JSON",
+    "SEED",
+    "SEEDS",
+];
+
+// No option has a default for clap, which would hide the variables and the file. See `Config::or_default`.
+#[derive(clap::Args)]
+#[command(next_help_heading = "Options of all servers")]
+pub(in crate::cli) struct ServerArgs {
+    /// Configuration file; see `nodewright config --example`. Options override the variables NODEWRIGHT_<KEY>, which
+    /// override the file
+    #[arg(short, long, value_name = "FILE")]
+    pub(in crate::cli) config: Option<PathBuf>,
+    /// The node's directory. It holds the node's identity, so name and address may change later
+    #[arg(long)]
+    dir: Option<String>,
+    /// The node's name, unique in the cluster; the default of a service is its address
+    #[arg(long)]
+    name: Option<String>,
+    /// Address to listen on for other nodes and for clients
+    #[arg(long, value_name = "HOST:PORT")]
+    listen: Option<String>,
+    /// Address at which others reach this node; default: the address to listen on
+    #[arg(long, value_name = "HOST:PORT")]
+    advertise: Option<String>,
+    /// Addresses of all initial members, separated by commas; this node's own address is optional
+    #[arg(long, value_name = "HOST:PORT,...")]
+    peers: Vec<String>,
+    /// Join a running cluster through these members; they are saved in the node's directory
+    #[arg(long, value_name = "HOST:PORT,...", conflicts_with = "peers")]
+    join: Vec<String>,
+    /// File with the cluster secret; required unless the node listens on loopback only
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<String>,
+    /// File with this node's private key; required if other nodes allow or pin its public key
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<String>,
+    /// Public keys that may connect, separated by commas; default: every node that has the secret
+    #[arg(long, value_name = "KEY,...")]
+    allow_keys: Option<String>,
+    /// Names bound to public keys, separated by commas; another key under such a name is refused
+    #[arg(long, value_name = "NAME@KEY,...")]
+    pin_key: Option<String>,
+    /// File with the token for clients of documents, files and image tasks; without it, other machines are rejected
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<String>,
+    /// Address of the web page with the state of the cluster; `docs` and `cloud` also serve the documents there
+    #[cfg(feature = "pages")]
+    #[arg(long, value_name = "HOST:PORT")]
+    http: Option<String>,
+    /// File with the page's token, created if missing; default: the token of the documents, or else pages.token in the
+    /// node's directory
+    #[cfg(feature = "pages")]
+    #[arg(long, value_name = "FILE")]
+    http_token_file: Option<String>,
+    /// Address under which browsers reach the page, such as `https://alpha.example` behind a proxy
+    #[cfg(feature = "pages")]
+    #[arg(long, value_name = "URL")]
+    public_url: Option<String>,
+    #[cfg(feature = "pages")]
+    #[command(flatten)]
+    tls: ServerTlsArgs,
+    /// Interval between heartbeats; default: 200ms, in a ring 500ms
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    heartbeat: Option<Duration>,
+    /// Time after which the others exclude a silent node from broadcasts; default: 30s
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    exclude_after: Option<Duration>,
+    /// Record a trace for `nodewright check` and `nodewright trace`, in this new file or in a new file in this
+    /// directory
+    #[arg(long, value_name = "FILE|DIR")]
+    trace: Option<String>,
+    /// Stop when standard input closes or the parent process exits
+    #[arg(long, hide = true)]
+    pub(in crate::cli) supervised: bool,
+}
+
+impl ServerArgs {
+    /// Reads the file of `--config`.
+    pub(in crate::cli) fn file(&self) -> Result<Config, CliError> {
+        self.config.as_deref().map_or_else(|| Ok(Config::default()), Config::read).map_err(CliError::usage)
+    }
+
+    /// Adds the environment and the options to the values of a file, for the command of a service.
+    ///
+    /// A variable without effect causes only a warning: scripts for these commands may use the prefix for their own
+    /// variables.
+    #[cfg(any(feature = "http", feature = "ring", feature = "stego_service"))]
+    pub(in crate::cli) fn over(&self, file: Config) -> Config {
+        self.with_options(file.with_known_variables(&OTHER_VARIABLES))
+    }
+
+    pub(in crate::cli) fn with_options(&self, mut config: Config) -> Config {
+        if !self.join.is_empty() {
+            // The file of the initial members also serves a node that joins them.
+            config.remove("has_peers");
+        }
+        for (flag, key, text) in [
+            ("--dir", "dir", &self.dir),
+            ("--name", "name", &self.name),
+            ("--listen", "listen", &self.listen),
+            ("--advertise", "advertise", &self.advertise),
+            ("--peers", "has_peers", &list(&self.peers)),
+            ("--join", "join", &list(&self.join)),
+            ("--secret-file", "secret_file", &self.secret_file),
+            ("--key-file", "key_file", &self.key_file),
+            ("--allow-keys", "allow_keys", &self.allow_keys),
+            ("--pin-key", "pin_key", &self.pin_key),
+            ("--token-file", "token_file", &self.token_file),
+            #[cfg(feature = "pages")]
+            ("--http", "pages.listen", &self.http),
+            #[cfg(feature = "pages")]
+            ("--http-token-file", "pages.token_file", &self.http_token_file),
+            #[cfg(feature = "pages")]
+            ("--public-url", "pages.public_url", &self.public_url),
+            ("--heartbeat", "heartbeat", &time(self.heartbeat)),
+            ("--exclude-after", "exclude_after", &time(self.exclude_after)),
+            ("--trace", "trace", &self.trace),
+        ] {
+            config.flag(flag, key, text.as_ref());
+        }
+        #[cfg(feature = "pages")]
+        self.tls.apply(&mut config);
+        config
+    }
+
+    /// Lets `--http` also serve the documents. The page shares their address, unless it has one of its own.
+    #[cfg(feature = "http")]
+    pub(in crate::cli) fn serve_documents(&self, config: &mut Config) {
+        config.flag("--http", "http.listen", self.http.as_ref());
+        if config.has_part("http") {
+            config.or_default("pages.listen", config.get("http.listen").unwrap_or(crate::node::Http::default().listen));
+        }
+    }
+}
+
+/// Returns the value of a flag that may be repeated.
+pub(in crate::cli) fn list(items: &[String]) -> Option<String> {
+    (!items.is_empty()).then(|| items.join(","))
+}
+
+/// Returns the value of a flag with a duration. Flags know more units than keys.
+pub(in crate::cli) fn time(value: Option<Duration>) -> Option<String> {
+    value.map(|value| format!("{}ms", value.as_nanos() as f64 / 1e6))
+}

@@ -1,0 +1,39 @@
+//! A configured node that reports its mistakes in the words of its configuration.
+
+use crate::cli::CliError;
+use crate::component::Plan;
+use crate::node::{Config, Node, Running, StartError, Wording};
+
+pub(in crate::cli) struct Server {
+    /// The command may add callbacks before the start.
+    pub(in crate::cli) node: Node,
+    wording: Wording,
+}
+
+impl Server {
+    /// Creates the node. It has the overview, and the identity that its directory holds.
+    pub(in crate::cli) fn new(config: &Config) -> Result<Self, CliError> {
+        let mut node = config.clone().node().map_err(CliError::usage)?;
+        node.has_overview();
+        #[cfg(feature = "replicated_log")]
+        node.keep_identity();
+        Ok(Server { node, wording: config.wording() })
+    }
+
+    /// Runs all checks of the start. Starts and writes nothing.
+    pub(in crate::cli) fn check(&mut self) -> Result<Plan, CliError> {
+        self.node.check().map_err(|error| self.refused(&error))
+    }
+
+    pub(in crate::cli) fn start(&mut self) -> Result<Running, CliError> {
+        self.node.start().map_err(|error| self.refused(&error))
+    }
+
+    /// A wrong configuration is wrong usage; everything else is a failure.
+    fn refused(&self, error: &StartError) -> CliError {
+        match error {
+            StartError::Wiring(_) => CliError::usage(self.wording.of(error)),
+            _ => CliError::failed(self.wording.of(error)),
+        }
+    }
+}

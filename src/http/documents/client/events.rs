@@ -1,0 +1,266 @@
+//! Receives changes as server-sent events, and fails over to another node if necessary.
+
+use super::connection::{ConnectionError, HttpConnection, whole};
+use super::{HttpAttempt, HttpClient, HttpClientRequest, HttpResponse, PAUSE, TLS, judged, no_handshake, nobody};
+use crate::http::documents::problem::Problem;
+use crate::service::documents::DOCUMENT_BYTES_MAX;
+use crate::service::documents::json;
+use axum::http::{HeaderMap, HeaderValue, header};
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use serde_json::Value;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+use tokio::time::timeout;
+
+/// Time without data after which the client switches to another node. A node sends data at least every ten seconds.
+const SILENCE_MAX: Duration = Duration::from_secs(25);
+/// Longest line of an event: a document, with room for its id and its collection.
+const LINE_BYTES_MAX: usize = DOCUMENT_BYTES_MAX + (64 << 10);
+
+/// An event of a watch.
+#[derive(Clone, PartialEq, Debug)]
+pub struct ServerEvent {
+    /// `document`, `state`, `change`, `through` or `gone`.
+    pub name: String,
+    /// The token for resuming the watch after this event.
+    pub token: Option<u64>,
+    /// The event's JSON payload.
+    pub data: Value,
+}
+
+/// The endless event stream of a watch. If a node goes silent or fails, the watch resumes on the next node, after the
+/// last token.
+pub struct ServerEvents<'c> {
+    client: &'c mut HttpClient,
+    path: String,
+    filter: Option<String>,
+    /// The position for resuming; `None` starts with the full state.
+    token: Option<u64>,
+    open: Option<OpenStream>,
+    ready: VecDeque<ServerEvent>,
+    /// Number of events since the last token. The server repeats them after a reconnect.
+    behind: usize,
+    /// Number of repeated events to skip, because the caller has already received them.
+    skip: usize,
+}
+
+struct OpenStream {
+    _connection: HttpConnection,
+    body: Incoming,
+    line: Vec<u8>,
+    event: PartialEvent,
+}
+
+#[derive(Default)]
+struct PartialEvent {
+    name: String,
+    token: Option<u64>,
+    data: String,
+}
+
+impl HttpClient {
+    /// Watches one collection, or all collections. Starts after the index `after`, or else with the full state.
+    pub fn watch(&mut self, collection: Option<&str>, after: Option<u64>, filter: Option<&str>) -> ServerEvents<'_> {
+        let path = match collection {
+            Some(name) => format!("/v1/collections/{}/watch", super::segment(name)),
+            None => "/v1/watch".to_string(),
+        };
+        let (filter, ready) = (filter.map(str::to_string), VecDeque::new());
+        ServerEvents { client: self, path, filter, token: after, open: None, ready, behind: 0, skip: 0 }
+    }
+}
+
+impl ServerEvents<'_> {
+    /// Waits up to `within` for the next event. Returns `None` on timeout.
+    ///
+    /// # Errors
+    /// The watch is refused; or no node answers within the time.
+    pub fn next_timeout(&mut self, within: Duration) -> Result<Option<ServerEvent>, Problem> {
+        let until = Instant::now() + within;
+        // Attempts in a row that failed at TLS.
+        let mut tls_failures: usize = 0;
+        loop {
+            while let Some(event) = self.ready.pop_front() {
+                if event.name == "problem" {
+                    self.broke(); // this node cannot continue, so try the next node
+                    continue;
+                }
+                if event.name == "gone" {
+                    self.skip = 0; // a new state follows, which repeats no earlier event
+                }
+                self.behind = if event.token.is_some() { 0 } else { self.behind + 1 };
+                self.token = event.token.or(self.token);
+                if self.skip > 0 && event.token.is_none() {
+                    self.skip -= 1;
+                    continue;
+                }
+                self.skip = 0;
+                return Ok(Some(event));
+            }
+            let left = until.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Ok(None);
+            }
+            match self.open.take() {
+                None => {
+                    if let Err(problem) = self.connect(left)? {
+                        tls_failures = if problem.code == TLS { tls_failures + 1 } else { 0 };
+                        if Instant::now() + PAUSE >= until || tls_failures >= self.client.addresses.len().max(1) {
+                            return Err(problem);
+                        }
+                        std::thread::sleep(PAUSE);
+                    }
+                }
+                Some(open) => {
+                    tls_failures = 0;
+                    self.read(open, left);
+                }
+            }
+        }
+    }
+
+    /// Drops the connection and selects the next node, which repeats the events after the last token.
+    /// An incomplete initial state is returned again from its start. Repeated events of a batch are skipped.
+    fn broke(&mut self) {
+        self.open = None;
+        self.ready.clear();
+        // A further break can come before all repeated events were skipped.
+        self.skip = if self.token.is_some() { self.skip + self.behind } else { 0 };
+        self.behind = 0;
+        let count = self.client.addresses.len().max(1);
+        self.client.at = (self.client.at + 1) % count;
+    }
+
+    fn read(&mut self, mut open: OpenStream, left: Duration) {
+        let client = &*self.client;
+        let frame = client.runtime.block_on(async { timeout(left.min(SILENCE_MAX), open.body.frame()).await });
+        match frame {
+            Ok(Some(Ok(frame))) => {
+                if let Ok(bytes) = frame.into_data() {
+                    self.ready.extend(open.take(&bytes));
+                }
+                if open.line.len() > LINE_BYTES_MAX {
+                    self.broke();
+                } else {
+                    self.open = Some(open);
+                }
+            }
+            Err(_) if left < SILENCE_MAX => self.open = Some(open),
+            _ => self.broke(),
+        }
+    }
+
+    /// Opens the watch on the current node. The outer error is final. After an inner error, a retry may succeed.
+    fn connect(&mut self, left: Duration) -> Result<Result<(), Problem>, Problem> {
+        let endpoint = self.client.endpoint();
+        let mut headers = HeaderMap::new();
+        let mut put = |name: header::HeaderName, value: String| {
+            if let Ok(value) = HeaderValue::from_str(&value) {
+                headers.insert(name, value);
+            }
+        };
+        put(header::HOST, endpoint.address().into());
+        if let Some(token) = &self.client.token {
+            put(header::AUTHORIZATION, format!("Bearer {}", token.as_str()));
+        }
+        let mut request = HttpClientRequest::new("GET", self.path.clone());
+        match self.token {
+            Some(token) => put(header::HeaderName::from_static("last-event-id"), token.to_string()),
+            None => request = request.query("state", "true"),
+        }
+        if let Some(filter) = &self.filter {
+            request = request.query("filter", filter);
+        }
+        let target = format!("{}{}", request.path, request.query);
+        let begun = self.client.runtime.block_on(async {
+            let mut connection = HttpConnection::open(&endpoint, left).await?;
+            let response = connection.begin("GET", &target, headers, Bytes::new(), left.min(SILENCE_MAX)).await?;
+            if response.status().is_success() {
+                return Ok(Ok((connection, response.into_body())));
+            }
+            whole(response, left).await.map(Err::<(HttpConnection, Incoming), HttpResponse>)
+        });
+        let problem = match begun {
+            Ok(Ok((connection, body))) => {
+                let (line, event) = (Vec::new(), PartialEvent::default());
+                self.open = Some(OpenStream { _connection: connection, body, line, event });
+                return Ok(Ok(()));
+            }
+            Ok(Err(reply)) => match judged(reply) {
+                // The code "token" means that the node lags behind the token, so a retry may succeed.
+                HttpAttempt::Refused(problem) if problem.code != "token" => return Err(problem),
+                HttpAttempt::Refused(problem) | HttpAttempt::Elsewhere(problem) | HttpAttempt::Unknown(problem) => {
+                    problem
+                }
+                HttpAttempt::Answered(_) => nobody("no stream", ""),
+            },
+            Err(ConnectionError::Tls(error)) => no_handshake(&endpoint, error),
+            Err(ConnectionError::NotSent(why) | ConnectionError::Sent(why)) => {
+                nobody(&format!("{endpoint} cannot be watched: {why}"), "is a node running there?")
+            }
+        };
+        self.broke();
+        Ok(Err(problem))
+    }
+}
+
+impl OpenStream {
+    /// Parses `bytes` and returns the events that are now complete.
+    fn take(&mut self, bytes: &[u8]) -> Vec<ServerEvent> {
+        let mut events = Vec::new();
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            self.line.extend_from_slice(part);
+            if self.line.pop_if(|last| *last == b'\n').is_none() {
+                continue;
+            }
+            let line = std::mem::take(&mut self.line);
+            let line = String::from_utf8_lossy(&line);
+            match line.split_once(": ").unwrap_or((&line, "")) {
+                ("event", name) => self.event.name = name.to_string(),
+                ("id", token) => self.event.token = token.parse().ok(),
+                ("data", data) => self.event.data = data.to_string(),
+                ("", "") if !self.event.name.is_empty() => {
+                    let PartialEvent { name, token, data } = std::mem::take(&mut self.event);
+                    let data = json::parse(data.as_bytes()).unwrap_or(Value::Null);
+                    events.push(ServerEvent { name, token, data });
+                }
+                _ => {}
+            }
+        }
+        events
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_break_in_a_fresh_state_loses_no_document() {
+        let event = |name: &str, number: u64| ServerEvent { name: name.into(), token: None, data: number.into() };
+        let mut client = HttpClient::new(["127.0.0.1:1"]);
+        let mut events = client.watch(None, Some(7), None);
+        for state in [1, 2] {
+            for sent in [event("gone", state), event("document", state)] {
+                events.ready.push_back(sent.clone());
+                assert_eq!(events.next_timeout(Duration::ZERO).expect("an event"), Some(sent));
+            }
+            events.broke();
+        }
+    }
+
+    #[test]
+    fn two_breaks_in_a_row_repeat_no_event() {
+        let change = |number: u64, token| ServerEvent { name: "change".into(), token, data: number.into() };
+        let mut client = HttpClient::new(["127.0.0.1:1"]);
+        let mut events = client.watch(None, Some(7), None);
+        events.ready.push_back(change(1, None));
+        assert_eq!(events.next_timeout(Duration::ZERO).expect("an event"), Some(change(1, None)));
+        events.broke();
+        events.broke();
+        events.ready.extend([change(1, None), change(2, Some(8))]);
+        assert_eq!(events.next_timeout(Duration::ZERO).expect("an event"), Some(change(2, Some(8))));
+    }
+}

@@ -1,0 +1,419 @@
+//! An HTTP client for a cluster. Sends each request to one node, and retries on the next node when that is safe.
+//!
+//! ```no_run
+//! use nodewright::documents::HttpClient;
+//! use serde_json::json;
+//!
+//! # fn main() -> Result<(), nodewright::documents::Problem> {
+//! let mut client = HttpClient::new(["127.0.0.1:8080", "127.0.0.1:8081"]);
+//! client.create_collection("people")?;
+//! let ada = client.insert("people", &json!({"name": "Ada", "born": 1815}))?;
+//! println!("{:?} is synced on {} nodes, at index {}", ada.value.id, ada.synced, ada.index);
+//! let page = client.find("people", &json!({"filter": {"born": {"$lt": 1900}}}))?;
+//! println!("{}", page["documents"]);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! **Guarantee.** Each write has its own idempotency key, so it takes effect at most once, even with retries on other
+//! nodes. The client retries until the timeout. The error then says whether the outcome is *not done* or *unknown*.
+//! For an unknown outcome, the error includes the key.
+
+mod connection;
+mod events;
+mod typed;
+
+pub use events::{ServerEvent, ServerEvents};
+pub use typed::RemoteDocument;
+
+use super::problem::Problem;
+use super::{IDEMPOTENCY_KEY, RECEIPT, body};
+use crate::error::Effect;
+use crate::http::server::auth::BearerToken;
+use crate::http::server::limits::HttpLimits;
+use crate::protocol::replicated_log::IdempotencyKey;
+use crate::service::documents::json;
+use crate::tls::{Endpoint, HandshakeError, TrustedRoots};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use bytes::Bytes;
+use connection::{ConnectionError, HttpConnection};
+use serde_json::Value;
+use std::fmt::Write;
+use std::hash::{BuildHasher, Hasher, RandomState};
+use std::time::{Duration, Instant};
+
+/// Default timeout of a call, including retries.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// A node answers at its deadline; the client waits a little longer.
+const GRACE: Duration = Duration::from_secs(3);
+/// Pause after each round of attempts on all nodes.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The code of a problem that only a change of certificates or addresses solves.
+const TLS: &str = "tls";
+
+/// A blocking client that makes one call at a time. Create one client per thread.
+pub struct HttpClient {
+    addresses: Vec<String>,
+    /// The address in use, or to be tried next.
+    at: usize,
+    token: Option<BearerToken>,
+    roots: Option<TrustedRoots>,
+    timeout: Duration,
+    key: Option<IdempotencyKey>,
+    runtime: tokio::runtime::Runtime,
+    connection: Option<HttpConnection>,
+}
+
+/// A request to a route.
+#[derive(Clone, Debug)]
+pub struct HttpClientRequest {
+    method: &'static str,
+    path: String,
+    query: String,
+    body: Bytes,
+    /// Whether the request is safe to retry without an idempotency key.
+    reads: bool,
+    headers: Vec<(&'static str, String)>,
+}
+
+impl HttpClientRequest {
+    /// A request without a body. Parts of the path are encoded by [`segment`].
+    pub fn new(method: &'static str, path: impl Into<String>) -> Self {
+        let (path, reads) = (path.into(), method == "GET");
+        HttpClientRequest { method, path, query: String::new(), body: Bytes::new(), reads, headers: Vec::new() }
+    }
+
+    /// Sets a JSON body.
+    #[must_use]
+    pub fn json(self, body: &Value) -> Self {
+        HttpClientRequest { body: body.to_string().into(), ..self }
+    }
+
+    /// Sets a body that is already serialized as JSON.
+    #[must_use]
+    pub fn body(self, body: impl Into<Bytes>) -> Self {
+        HttpClientRequest { body: body.into(), ..self }
+    }
+
+    /// Marks the request as a read, regardless of its method. Reads are retried without an idempotency key.
+    #[must_use]
+    pub fn idempotent(self) -> Self {
+        HttpClientRequest { reads: true, ..self }
+    }
+
+    /// Adds the query parameter `name=value`.
+    #[must_use]
+    pub fn query(mut self, name: &str, value: &str) -> Self {
+        self.query += if self.query.is_empty() { "?" } else { "&" };
+        self.query += &format!("{name}={}", segment(value));
+        self
+    }
+
+    /// Adds a header.
+    #[must_use]
+    pub fn header(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.headers.push((name, value.into()));
+        self
+    }
+}
+
+/// Percent-encodes `text` as a path segment. Only ASCII letters, digits and `-_.~` stay unchanged.
+pub fn segment(text: &str) -> String {
+    let mut out = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
+            out.push(char::from(byte));
+        } else {
+            let _ = write!(out, "%{byte:02X}"); // writing to a String cannot fail
+        }
+    }
+    out
+}
+
+/// A successful response.
+#[derive(Clone, Debug)]
+pub struct HttpResponse {
+    /// Its status.
+    pub status: u16,
+    /// Its headers.
+    pub headers: HeaderMap,
+    /// Its body.
+    pub body: Bytes,
+}
+
+impl HttpResponse {
+    /// The body as JSON.
+    ///
+    /// # Errors
+    /// The body is not valid JSON, so the server is probably another program.
+    pub fn value(&self) -> Result<Value, Problem> {
+        json::parse(&self.body).map_err(|error| foreign(&error.to_string()))
+    }
+
+    /// Returns the receipt header of a write.
+    pub fn receipt(&self) -> Option<&str> {
+        self.headers.get(RECEIPT)?.to_str().ok()
+    }
+}
+
+/// The result of one attempt on one node.
+enum HttpAttempt {
+    Answered(HttpResponse),
+    Refused(Problem),
+    /// Nothing was done; another node may do it.
+    Elsewhere(Problem),
+    /// The request may have taken effect.
+    Unknown(Problem),
+}
+
+impl HttpClient {
+    /// Creates a client for the nodes with these HTTP addresses. Connects on the first call.
+    ///
+    /// An address is `host:port`, `http://host:port` or `https://host:port`. With `https://`, the client trusts the
+    /// system's certificate authorities, or those of [`HttpClient::trust`]. If no node has an acceptable certificate,
+    /// a call fails at once as *not done*, with the code `tls` and the cause.
+    ///
+    /// # Panics
+    /// If the process has no file descriptors left for a tokio runtime.
+    pub fn new<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Self {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().enable_time().build();
+        HttpClient {
+            addresses: addresses.into_iter().map(Into::into).collect(),
+            at: 0,
+            token: None,
+            roots: None,
+            timeout: TIMEOUT,
+            key: None,
+            runtime: runtime.expect("a process has a few descriptors left"),
+            connection: None,
+        }
+    }
+
+    /// Sets the bearer token that the nodes require.
+    #[must_use]
+    pub fn token(mut self, token: BearerToken) -> Self {
+        self.token = Some(token);
+        self
+    }
+
+    /// Trusts only these certificate authorities. Addresses without a scheme then use TLS, too.
+    ///
+    /// ```no_run
+    /// use nodewright::documents::{HttpClient, TrustedRoots};
+    ///
+    /// let client = HttpClient::new(["https://alpha.example:8080"]).trust(TrustedRoots::load("ca.crt")?);
+    /// # Ok::<(), nodewright::documents::TlsError>(())
+    /// ```
+    #[must_use]
+    pub fn trust(mut self, roots: TrustedRoots) -> Self {
+        self.roots = Some(roots);
+        // An open connection was not checked against these authorities.
+        self.connection = None;
+        self
+    }
+
+    /// Sets the timeout of each call, including retries. Default: 10 s. Each whole MiB of a body adds one second.
+    #[must_use]
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Sets the idempotency key of the next call. Use this to retry a write whose outcome is unknown.
+    pub fn idempotency_key(&mut self, key: IdempotencyKey) {
+        self.key = Some(key);
+    }
+
+    /// The address in use, or to be tried next.
+    pub fn address(&self) -> &str {
+        self.addresses.get(self.at).map_or("", String::as_str)
+    }
+
+    fn endpoint(&self) -> Endpoint {
+        Endpoint::new(self.address(), self.roots.as_ref())
+    }
+
+    /// Sends a request and blocks until the response arrives. Retries until the timeout when that is safe.
+    ///
+    /// # Errors
+    /// [`Problem::state`] says whether the request took effect.
+    pub fn call(&mut self, request: HttpClientRequest) -> Result<HttpResponse, Problem> {
+        let key = self.key.take_if(|_| !request.reads).unwrap_or_else(new_key);
+        // The server would close the connection during the upload, and the outcome would seem unknown.
+        let bytes_max = HttpLimits::default().body_bytes;
+        if request.body.len() > bytes_max {
+            return Err(body::too_long(bytes_max));
+        }
+        let until = Instant::now() + self.timeout + connection::extra_time(request.body.len());
+        let (mut tried, mut unknown): (usize, Option<Problem>) = (0, None);
+        // Attempts in a row that failed at TLS. One node with a bad certificate must not stop the client.
+        let mut tls_failures: usize = 0;
+        loop {
+            let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+            let problem = match self.attempt(&request, key, left) {
+                HttpAttempt::Answered(reply) => return Ok(reply),
+                HttpAttempt::Refused(problem) => {
+                    return Err(match unknown {
+                        Some(unknown) if !request.reads && !self.settles_all_attempts(&problem, key, until) => {
+                            let message = format!("{}; a retry was refused: {}", unknown.message, problem.message);
+                            with_key(Problem { message, ..unknown }, key)
+                        }
+                        _ => problem,
+                    });
+                }
+                HttpAttempt::Elsewhere(problem) => problem,
+                HttpAttempt::Unknown(problem) => unknown.insert(problem).clone(),
+            };
+            self.connection = None;
+            self.at = (self.at + 1) % self.addresses.len().max(1);
+            tried += 1;
+            tls_failures = if problem.code == TLS { tls_failures + 1 } else { 0 };
+            let over = Instant::now() + PAUSE >= until;
+            if over || tls_failures >= self.addresses.len() {
+                return Err(match unknown {
+                    Some(unknown) if !request.reads => with_key(unknown, key),
+                    _ => problem,
+                });
+            }
+            if tried.is_multiple_of(self.addresses.len()) {
+                std::thread::sleep(PAUSE); // all nodes were tried: wait for an election or a restart
+            }
+        }
+    }
+
+    /// Returns whether `refusal` also holds for the earlier attempts with `key`. Only the log knows these attempts, so a
+    /// refusal before the log, such as a wrong token, proves nothing.
+    fn settles_all_attempts(&mut self, refusal: &Problem, key: IdempotencyKey, until: Instant) -> bool {
+        // These refusals come after the log, but differ from the outcome that the log stores for the key.
+        if refusal.state == Effect::Done
+            || ["key_reused", "duplicates", "index_refused"].contains(&refusal.code.as_str())
+        {
+            return true;
+        }
+        let request = HttpClientRequest::new("GET", format!("/v1/outcome/{key:032x}"));
+        match self.attempt(&request, key, until.saturating_duration_since(Instant::now()).max(PAUSE)) {
+            HttpAttempt::Answered(reply) => reply.value().is_ok_and(|outcome| outcome["state"] == "not_done"),
+            _ => false,
+        }
+    }
+
+    fn attempt(&mut self, request: &HttpClientRequest, key: IdempotencyKey, left: Duration) -> HttpAttempt {
+        if self.addresses.is_empty() {
+            return HttpAttempt::Refused(nobody("no address is known", "name one"));
+        }
+        let endpoint = self.endpoint();
+        let mut headers = HeaderMap::new();
+        let mut put = |name: header::HeaderName, value: &str| {
+            if let Ok(value) = HeaderValue::from_str(value) {
+                headers.insert(name, value);
+            }
+        };
+        put(header::HOST, endpoint.address());
+        put(header::CONTENT_TYPE, "application/json");
+        if let Some(token) = &self.token {
+            put(header::AUTHORIZATION, &format!("Bearer {}", token.as_str()));
+        }
+        if !request.reads {
+            put(header::HeaderName::from_static(IDEMPOTENCY_KEY), &format!("{key:032x}"));
+        }
+        for (name, value) in &request.headers {
+            put(header::HeaderName::from_static(name), value);
+        }
+        let separator = if request.query.is_empty() { '?' } else { '&' };
+        let timeout = left.min(Duration::from_secs(290)).as_millis().max(1);
+        let target = format!("{}{}{separator}within={timeout}ms", request.path, request.query);
+        let kept = self.connection.take().filter(HttpConnection::is_open);
+        let asked = self.runtime.block_on(async {
+            let mut connection = match kept {
+                Some(connection) => connection,
+                None => HttpConnection::open(&endpoint, left).await?,
+            };
+            let reply = connection.ask(request.method, &target, headers, request.body.clone(), left + GRACE).await?;
+            Ok((connection, reply))
+        });
+        match asked {
+            Ok((connection, reply)) => {
+                self.connection = Some(connection);
+                judged(reply)
+            }
+            Err(ConnectionError::NotSent(why)) => HttpAttempt::Elsewhere(nobody(
+                &format!("{endpoint} cannot be reached: {why}"),
+                "is a node running there?",
+            )),
+            Err(ConnectionError::Tls(error)) => HttpAttempt::Elsewhere(no_handshake(&endpoint, error)),
+            Err(ConnectionError::Sent(why)) => HttpAttempt::Unknown(Problem {
+                state: Effect::Unknown,
+                ..nobody(&format!("{endpoint} did not answer: {why}"), "")
+            }),
+        }
+    }
+}
+
+fn judged(reply: HttpResponse) -> HttpAttempt {
+    if reply.status < 400 {
+        return HttpAttempt::Answered(reply);
+    }
+    let problem = match serde_json::from_slice::<Problem>(&reply.body) {
+        Ok(problem) => Problem { status: reply.status, ..problem },
+        Err(error) => foreign(&format!("status {}: {error}", reply.status)),
+    };
+    match (problem.state, problem.code.as_str()) {
+        (Effect::Unknown, _) => HttpAttempt::Unknown(problem),
+        (Effect::NotDone, "unavailable" | "connections" | "watches" | "rate" | "busy" | TLS) => {
+            HttpAttempt::Elsewhere(problem)
+        }
+        _ => HttpAttempt::Refused(problem),
+    }
+}
+
+fn with_key(unknown: Problem, key: IdempotencyKey) -> Problem {
+    Problem { hint: format!("ask again with the idempotency key {key:032x}, or for its outcome"), ..unknown }
+}
+
+fn nobody(message: &str, hint: &str) -> Problem {
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unreachable", message, hint)
+}
+
+fn no_handshake(endpoint: &Endpoint, error: HandshakeError) -> Problem {
+    match error {
+        HandshakeError::Refused { cause, remedy } => {
+            Problem::new(StatusCode::BAD_GATEWAY, TLS, format!("{endpoint}: {cause}"), remedy)
+        }
+        broken => nobody(&format!("{endpoint} cannot be reached: {broken}"), "is a node with TLS running there?"),
+    }
+}
+
+fn foreign(why: &str) -> Problem {
+    let message = format!("unexpected response: {why}");
+    Problem {
+        state: Effect::Unknown,
+        ..Problem::new(StatusCode::BAD_GATEWAY, "foreign", message, "is that a node's address?")
+    }
+}
+
+/// A random key. The standard library's hashers are keyed by the system's randomness.
+pub fn new_key() -> IdempotencyKey {
+    let half = || u128::from(RandomState::new().build_hasher().finish());
+    half() << 64 | half()
+}
+
+impl std::fmt::Debug for HttpClient {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Client({})", self.addresses.join(", "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_leaves_the_idempotency_key_for_the_next_write() {
+        let mut client = HttpClient::new(Vec::<String>::new());
+        client.idempotency_key(7);
+        assert!(client.call(HttpClientRequest::new("GET", "/v1/status")).is_err());
+        assert_eq!(client.key, Some(7));
+        assert!(client.call(HttpClientRequest::new("PUT", "/v1/collections/a")).is_err());
+        assert_eq!(client.key, None);
+    }
+}

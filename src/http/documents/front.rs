@@ -1,0 +1,141 @@
+//! Starts the REST API, and decides which requests reach its routes.
+
+use super::backend::StoreBackend;
+use super::body::Budgets;
+use super::problem::Problem;
+use super::state::{AppState, HttpOptions};
+use super::{openapi, routes, watch_token};
+use crate::http::server::auth::{self, AccessError};
+use crate::http::server::listener::{self, Client, Front, PortRules};
+use crate::http::server::rate::RateLimit;
+use crate::http::server::socket::Socket;
+use crate::http::server::thread::ServerThread;
+use crate::http::server::{exchange, origins};
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use hyper::service::Service;
+use hyper_util::service::TowerToHyperService;
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// The response headers that pages of allowed origins can read.
+const EXPOSED_HEADERS: &str = "etag, nodewright-index, nodewright-receipt, retry-after, www-authenticate";
+
+/// A running HTTP server, which stops when it is dropped.
+pub struct HttpServer(ServerThread);
+
+impl HttpServer {
+    /// Serves on a bound listener, on a thread of its own.
+    ///
+    /// # Errors
+    /// The thread cannot be started, or the token is missing for a non-loopback address.
+    pub fn start(listener: TcpListener, options: HttpOptions, store: Arc<dyn StoreBackend>) -> io::Result<Self> {
+        let token = options.token.clone();
+        let serving = ServerThread::start("http", listener, token.as_ref(), |listener, stopping| {
+            let limits = options.limits.clone();
+            let rules = PortRules::new(&limits, options.certificate.clone());
+            let state = Arc::new(AppState {
+                store,
+                description: openapi::description(options.token.is_some()).to_string(),
+                watches: Arc::new(Semaphore::new(limits.watches)),
+                budgets: Budgets::new(limits.transit_bytes),
+                options,
+                stopping: stopping.clone(),
+            });
+            let (router, rates) = (routes::router(&state).with_state(()), RateLimit::new(limits.requests_per_second));
+            listener::serve(listener, stopping, rules, Arc::new(RestFront { state, router, rates }))
+        });
+        serving.map(HttpServer)
+    }
+
+    /// Returns the address on which the server listens.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.0.address()
+    }
+
+    /// Stops the server. Blocks for up to two seconds, so that requests in progress can finish.
+    #[cfg(feature = "lab")]
+    pub fn stop(&mut self) {
+        self.0.stop();
+    }
+}
+
+impl std::fmt::Debug for HttpServer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Server({})", self.0.address())
+    }
+}
+
+/// The routes behind their access rules.
+struct RestFront {
+    state: Arc<AppState>,
+    router: Router,
+    rates: RateLimit,
+}
+
+impl Front for RestFront {
+    async fn serve(self: Arc<Self>, socket: Socket, client: Client) -> io::Result<()> {
+        let rules = (&self.state.options.limits).into();
+        exchange::serve(socket, &client, rules, |request| self.dispatch(&client, request)).await
+    }
+}
+
+impl RestFront {
+    /// Sends a request to the page or to the REST API. Both have their own access rules.
+    async fn dispatch(&self, client: &Client, request: Request) -> Response {
+        let HttpOptions { site, origins, .. } = &self.state.options;
+        if let Some(site) = site.as_ref().filter(|site| site.takes(request.uri().path())) {
+            return site.answer(client, request).await;
+        }
+        let origin = origins.find(request.headers());
+        let mut response = self.let_in(client, request).await;
+        origins.expose(response.headers_mut(), origin, EXPOSED_HEADERS);
+        response
+    }
+
+    /// Answers a request, if its client may send one now.
+    async fn let_in(&self, client: &Client, request: Request) -> Response {
+        let Ok(in_progress) = client.connection.request() else {
+            let why = "too many other requests are being answered: nothing was done";
+            let hint = "try again, or ask another node";
+            return Problem::new(StatusCode::SERVICE_UNAVAILABLE, "connections", why, hint).into_response();
+        };
+        self.answer(client.address, request).await.map(|body| Body::new(in_progress.until_sent(body)))
+    }
+
+    async fn answer(&self, from: SocketAddr, request: Request) -> Response {
+        if !self.rates.allows(from.ip()) {
+            let most = self.state.options.limits.requests_per_second;
+            let why = format!("more than {most} requests a second come from {}", from.ip());
+            let hint = "wait a second, and combine writes into batches";
+            return Problem::new(StatusCode::TOO_MANY_REQUESTS, "rate", why, hint).into_response();
+        }
+        let is_preflight = origins::is_preflight(&request);
+        match self.admit(&request, is_preflight) {
+            Ok(()) if is_preflight => origins::preflight(request.headers()),
+            Ok(()) => TowerToHyperService::new(self.router.clone()).call(request).await.into_response(),
+            Err(error) => Problem::from(error).into_response(),
+        }
+    }
+
+    fn admit(&self, request: &Request, is_preflight: bool) -> Result<(), AccessError> {
+        let headers = request.headers();
+        let is_allowed = self.state.options.origins.find(headers).is_some();
+        match &self.state.options.token {
+            None if is_allowed => auth::names_this_machine(headers),
+            None if headers.contains_key(header::ORIGIN) => Err(AccessError::ForeignOrigin),
+            None => auth::admit(None, headers),
+            // Browsers send a preflight without the token.
+            Some(_) if is_preflight => is_allowed.then_some(()).ok_or(AccessError::ForeignOrigin),
+            Some(token) => match auth::admit(Some(token), headers) {
+                Err(AccessError::NoToken) => watch_token::admit(token, request.uri()),
+                checked => checked,
+            },
+        }
+    }
+}

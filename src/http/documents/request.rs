@@ -1,0 +1,211 @@
+//! Parses requests and enforces their limits.
+
+use super::IDEMPOTENCY_KEY;
+use super::problem::Problem;
+use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
+use crate::service::documents::json;
+use crate::service::documents::query::DEPTH_MAX;
+use axum::http::{HeaderMap, StatusCode, header};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The default timeout of a request; the next constant is the maximum.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+/// Maximum number of revisions in `If-Match`.
+const REVISIONS_MAX: usize = 16;
+
+/// A request to one route.
+pub(super) struct HttpRequest {
+    /// Path parameters, by name.
+    pub(super) params: BTreeMap<String, String>,
+    /// Query parameters, by name.
+    pub(super) query: BTreeMap<String, String>,
+    pub(super) headers: HeaderMap,
+    pub(super) body: Bytes,
+}
+
+impl HttpRequest {
+    /// Returns a path parameter.
+    pub(super) fn param(&self, name: &str) -> String {
+        self.params.get(name).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.body.iter().all(u8::is_ascii_whitespace)
+    }
+
+    /// The body as JSON. Documents, filters and patches check their own depth; the parser stops at 128 levels.
+    pub(super) fn value(&self) -> Result<Value, Problem> {
+        json::parse(&self.body).map_err(|error| {
+            if error.to_string().starts_with("recursion limit") {
+                deep()
+            } else {
+                let hint = "NaN, infinities and numbers beyond 1.8e308 are not supported";
+                Problem::new(StatusCode::BAD_REQUEST, "json", format!("the body is not valid JSON: {error}"), hint)
+            }
+        })
+    }
+
+    /// Reads the body, a JSON object, as the type that a route takes.
+    pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
+        let refused = |why: &dyn std::fmt::Display| {
+            let hint = "see /v1/openapi.json for the request format; nothing was done";
+            Problem::new(StatusCode::BAD_REQUEST, "request", format!("invalid request body: {why}"), hint)
+        };
+        match self.value()? {
+            value @ Value::Object(_) => T::deserialize(value).map_err(|error| refused(&error)),
+            // Without this check, serde would read a list as the fields of the type, in their order.
+            _ => Err(refused(&"it has to be an object")),
+        }
+    }
+
+    /// Like [`HttpRequest::json`], but returns the default value for an empty body.
+    pub(super) fn json_or_default<T: DeserializeOwned + Default>(&self) -> Result<T, Problem> {
+        if self.is_empty() { Ok(T::default()) } else { self.json() }
+    }
+
+    /// `level=linearizable`, `stale` or `at_least:INDEX`.
+    pub(super) fn level(&self) -> Result<Consistency, Problem> {
+        match self.query.get("level").map(String::as_str) {
+            None | Some("linearizable") => Ok(Consistency::Linearizable),
+            Some("stale") => Ok(Consistency::Stale),
+            Some(text) => match text.strip_prefix("at_least:").and_then(|index| index.parse().ok()) {
+                Some(index) => Ok(Consistency::AtLeast(index)),
+                None => {
+                    Err(Problem::bad("level", format!("bad level '{text}': use linearizable, stale or at_least:INDEX")))
+                }
+            },
+        }
+    }
+
+    /// Returns the timeout from the query, such as `within=500ms`. A bare number means seconds.
+    pub(super) fn timeout(&self) -> Result<Duration, Problem> {
+        let Some(text) = self.query.get("within") else { return Ok(TIMEOUT) };
+        let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len()));
+        let factor = match unit {
+            "ms" => Some(1),
+            "s" | "" => Some(1000),
+            "m" => Some(60_000),
+            _ => None,
+        };
+        let ms = factor.and_then(|factor| number.parse::<u64>().ok()?.checked_mul(factor));
+        match ms.map(Duration::from_millis).filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUT_MAX) {
+            Some(timeout) => Ok(timeout),
+            None => Err(Problem::bad("within", format!("bad timeout '{text}': use 500ms, 10s or 2m (at most 5m)"))),
+        }
+    }
+
+    /// The idempotency key. The IETF's draft of the header puts the key in quotes.
+    pub(super) fn key(&self) -> Result<Option<IdempotencyKey>, Problem> {
+        self.headers
+            .get(IDEMPOTENCY_KEY)
+            .map(|value| read_key(value.to_str().unwrap_or_default().trim_matches('"')))
+            .transpose()
+    }
+
+    /// The precondition of a write on one document: at least one, and several for a list in `If-Match`. The write
+    /// takes effect if one of them holds.
+    pub(super) fn conditions(&self) -> Result<Vec<Precondition>, Problem> {
+        // Several lines of a header are one list.
+        let header = |name| {
+            let lines = self.headers.get_all(name).iter().map(|line| line.to_str().unwrap_or_default().trim());
+            lines.map(String::from).reduce(|list, line| format!("{list},{line}"))
+        };
+        let (if_match, if_none_match) = (header(header::IF_MATCH), header(header::IF_NONE_MATCH));
+        match (if_match.as_deref(), if_none_match.as_deref(), self.query.get("revision")) {
+            (None, None, None) => Ok(vec![Precondition::None]),
+            (Some("*"), None, None) => Ok(vec![Precondition::Exists]),
+            (None, Some("*"), None) => Ok(vec![Precondition::Absent]),
+            (Some(list), None, None) => revisions(list),
+            (None, None, Some(text)) => Ok(vec![revision(text)?]),
+            (None, Some(_), None) => Err(Problem::bad("revision", "a write takes only '*' in If-None-Match")),
+            _ => {
+                Err(Problem::bad("revision", "several preconditions: send one of If-Match, If-None-Match and revision"))
+            }
+        }
+    }
+
+    /// Returns a numeric query parameter.
+    pub(super) fn number(&self, name: &str) -> Result<Option<u64>, Problem> {
+        let parse = |text: &String| text.parse().map_err(|_| Problem::bad(name, format!("{name}={text}: bad number")));
+        self.query.get(name).map(parse).transpose()
+    }
+
+    /// Returns a boolean query parameter. A bare name, such as `upsert`, means true.
+    pub(super) fn flag(&self, name: &str) -> Result<bool, Problem> {
+        match self.query.get(name).map(String::as_str) {
+            None | Some("false" | "0") => Ok(false),
+            Some("true" | "1" | "") => Ok(true),
+            Some(other) => Err(Problem::bad(name, format!("{name}={other} is neither true nor false"))),
+        }
+    }
+}
+
+/// The condition that a document must meet for a write to take effect (RFC 9110, section 13).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Precondition {
+    None,
+    /// `If-Match: *`
+    Exists,
+    /// `If-None-Match: *`
+    Absent,
+    /// `If-Match: "41"`, or `revision=41` in the query.
+    Revision(u64),
+}
+
+impl Precondition {
+    /// The revision, for writes that check nothing else; `Exists` is checked by the caller.
+    pub(super) fn revision(self) -> Result<Option<u64>, Problem> {
+        match self {
+            Precondition::None | Precondition::Exists => Ok(None),
+            Precondition::Revision(revision) => Ok(Some(revision)),
+            Precondition::Absent => Err(Problem::bad("revision", "If-None-Match is for PUT and GET only")),
+        }
+    }
+
+    /// Changes the status to 412 if the store's error means that this precondition failed.
+    pub(super) fn failed(self, problem: Problem) -> Problem {
+        match problem.code.as_str() {
+            "exists" | "no_document" if self != Precondition::None => Problem { status: 412, ..problem },
+            _ => problem,
+        }
+    }
+}
+
+/// Reads the tags of `If-Match`. A weak tag counts, too: a proxy that compresses a response weakens its tag, and the
+/// revision still names exactly one version of the document.
+fn revisions(list: &str) -> Result<Vec<Precondition>, Problem> {
+    let tags: Vec<&str> = list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).collect();
+    if !(1..=REVISIONS_MAX).contains(&tags.len()) {
+        return Err(Problem::bad("revision", format!("If-Match takes 1 to {REVISIONS_MAX} revisions, or '*'")));
+    }
+    tags.into_iter().map(|tag| revision(tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"'))).collect()
+}
+
+fn revision(text: &str) -> Result<Precondition, Problem> {
+    let number = text.parse().map(Precondition::Revision);
+    number.map_err(|_| {
+        Problem::bad("revision", format!("'{text}' is not a revision: the header ETag of a document is one"))
+    })
+}
+
+/// Reads 32 hexadecimal digits, with or without a UUID's dashes.
+pub(super) fn read_key(text: &str) -> Result<IdempotencyKey, Problem> {
+    let digits: String = text.chars().filter(|c| *c != '-').collect();
+    let is_key = digits.len() == 32 && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_key.then(|| IdempotencyKey::from_str_radix(&digits, 16).ok()).flatten().ok_or_else(|| {
+        Problem::bad(
+            "idempotency_key",
+            "an idempotency key is 32 hexadecimal digits, or a UUID; a new random one for each write",
+        )
+    })
+}
+
+fn deep() -> Problem {
+    let why = format!("the body is nested deeper than {DEPTH_MAX}");
+    Problem::new(StatusCode::BAD_REQUEST, "too_deep", why, "flatten it, or keep the inner part as a string")
+}

@@ -1,0 +1,96 @@
+//! What all route handlers share: the options, the limits and the way to the store.
+
+use super::backend::StoreBackend;
+use super::body::Budgets;
+use super::problem::Problem;
+use super::replies::{ReceiptBody, WriteReply, answer, lost, receipt_headers};
+use super::request::HttpRequest;
+use super::worker;
+use crate::http::pages::Site;
+use crate::http::server::auth::BearerToken;
+use crate::http::server::limits::HttpLimits;
+use crate::http::server::origins::AllowedOrigins;
+use crate::protocol::replicated_log::Consistency;
+use crate::service::documents::{
+    BatchWrite, CommandResult, DocumentError, QueryAnswer, StoreCommand, StoreQuery, StoreReadResult, Write, Written,
+};
+use crate::tls::ServerCertificate;
+use axum::http::{HeaderValue, header};
+use axum::response::Response;
+use std::sync::Arc;
+use tokio::sync::{Semaphore, watch};
+
+/// The configuration of an HTTP server.
+#[derive(Clone, Debug, Default)]
+pub struct HttpOptions {
+    /// The token that every request must include. Required unless the server listens on a loopback address.
+    pub token: Option<BearerToken>,
+    /// The origins whose web pages may use the REST API.
+    pub origins: AllowedOrigins,
+    /// Resource limits and timeouts.
+    pub limits: HttpLimits,
+    /// A page that shares the port.
+    pub site: Option<Arc<Site>>,
+    /// With a certificate, the port accepts only TLS.
+    pub certificate: Option<ServerCertificate>,
+}
+
+/// State that all route handlers share.
+pub(super) struct AppState {
+    pub(super) store: Arc<dyn StoreBackend>,
+    pub(super) options: HttpOptions,
+    /// The OpenAPI document, as JSON.
+    pub(super) description: String,
+    pub(super) watches: Arc<Semaphore>,
+    pub(super) budgets: Budgets,
+    /// Changes when the server stops: streams end then.
+    pub(super) stopping: watch::Receiver<bool>,
+}
+
+impl AppState {
+    /// Commits writes.
+    pub(super) async fn write(
+        &self,
+        steps: Vec<BatchWrite>,
+        asked: &HttpRequest,
+    ) -> Result<(ReceiptBody, Vec<Written>), Problem> {
+        let receipt = self.store.commit(StoreCommand::Write(steps), asked.key()?, asked.timeout()?).await?;
+        worker::move_if_large(worker::result_bytes(&receipt.value)).await;
+        let synced = ReceiptBody::from(&receipt);
+        match receipt.value {
+            CommandResult::Written(written) => Ok((synced, written)),
+            CommandResult::Changed(_) => Err(lost("an answer of another kind")),
+        }
+    }
+
+    /// Commits one write. The answer has this `status`, or 201 if there is a new document.
+    pub(super) async fn write_one(&self, write: Write, asked: &HttpRequest, status: u16) -> Result<Response, Problem> {
+        let step = BatchWrite { collection: asked.param("collection"), write };
+        let (receipt, mut written) = self.write(vec![step], asked).await?;
+        let written = written.pop().unwrap_or_default();
+        let status = if written.inserted > 0 { 201 } else { status };
+        let mut headers = receipt_headers(receipt);
+        if written.revision > 0
+            && let Ok(tag) = HeaderValue::from_str(&format!("\"{}\"", written.revision))
+        {
+            headers.insert(header::ETAG, tag);
+        }
+        answer(status, headers, &WriteReply { written, receipt })
+    }
+
+    /// Runs a query. A missing result is reported as a timeout.
+    pub(super) async fn ask(
+        &self,
+        question: StoreQuery,
+        level: Consistency,
+        asked: &HttpRequest,
+    ) -> Result<StoreReadResult<QueryAnswer>, Problem> {
+        match self.store.ask(question, level, asked.timeout()?).await? {
+            Some(got) => {
+                worker::move_if_large(worker::answer_bytes(&got.value)).await;
+                Ok(got)
+            }
+            None => Err(DocumentError::NotDone("nothing was read in time".into()).into()),
+        }
+    }
+}

@@ -1,0 +1,334 @@
+//! Changes as server-sent events.
+//!
+//! ```text
+//!   event: document   data: {"collection","found"}                       with ?state, page by page
+//!   event: state      id: 41   data: {"index":41}                        all before it is the state at 41
+//!   event: change     id: 42   data: {"index","collection","type","id","document"}
+//!   event: through    id: 50   data: {"index":50}                        nothing else happened up to here
+//!   event: gone                data: {"after","oldest"}                  history is not held: a fresh state follows
+//!   event: problem             data: {"code","message",..}               the stream ends
+//! ```
+//!
+//! **Guarantee.** A watch sends the state at an index and then every later change, in order and exactly once.
+//! The id of an event is a resume token: pass it as `Last-Event-ID` (or `after=`) to continue on any node.
+//! If several changes share an index (a batch), only the last has an id, so an interrupted reader misses nothing.
+//!
+//! `/v1/watch?state` reads the collections one after another and reports the earliest index.
+//! The following changes may therefore repeat data that the state of a later collection already contained.
+
+use super::body::UNCOUNTED_BYTES_MAX;
+use super::problem::Problem;
+use super::replies::{answer, append_found, index_headers, strange};
+use super::request::HttpRequest;
+use super::state::AppState;
+use super::watch_events::{append_change, append_event, change_events, event};
+use super::{replies, watch_token, worker};
+use crate::http::server::auth::AccessError;
+use crate::http::server::budget::Reservation;
+use crate::http::server::exchange::UNBUFFERED;
+use crate::protocol::replicated_log::Consistency;
+use crate::service::documents::query::Filter;
+use crate::service::documents::{
+    DocumentChanges, Find, FoundDocument, QUERY_BYTES_MAX, QueryAnswer, StoreError, StoreQuery, WatchQuery,
+};
+use axum::body::Body;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use http_body_util::channel::{Channel, Sender};
+use serde_json::{Value, json};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// Number of changes or documents to request from the store at once.
+const PAGE: u32 = 500;
+/// Idle time after which the server sends a comment, to detect a disconnected client.
+const QUIET: Duration = Duration::from_secs(10);
+/// Number of chunks to buffer for a slow reader, each at most one page. A full buffer pauses the queries to the store.
+const PIECES: usize = 2;
+const EVENT_STREAM: &str = "text/event-stream";
+/// A comment line for idle connections.
+const NOTHING_NEW: &str = ": nothing new\n\n";
+
+pub(super) async fn all(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+    begin(front, asked, None).await
+}
+
+pub(super) async fn one(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+    let collection = asked.param("collection");
+    begin(front, asked, Some(collection)).await
+}
+
+pub(super) async fn create_token(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+    answer(200, HeaderMap::new(), &watch_token::create(front.options.token.as_ref(), asked.json_or_default()?)?)
+}
+
+/// Answers with the changes after an index, without waiting for new ones.
+pub(super) async fn changes(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
+    let after = asked.number("after")?.unwrap_or(0);
+    let watch = WatchQuery { collection: None, after, limit: PAGE };
+    let got = front.ask(StoreQuery::Changes(watch), asked.level()?, &asked).await?;
+    match got.value {
+        QueryAnswer::Watched(DocumentChanges::Changes { changes, through }) => {
+            let mut body = b"{\"changes\":[".to_vec();
+            for change in &changes {
+                append_change(&mut body, change, &Filter::default());
+                body.push(b',');
+            }
+            body.pop_if(|last| *last == b',');
+            body.extend_from_slice(format!("],\"index\":{},\"through\":{through}}}", got.applied).as_bytes());
+            Ok(replies::json(200, index_headers(got.applied), body))
+        }
+        QueryAnswer::Watched(DocumentChanges::Gone { oldest }) => {
+            let why = format!("the changes after index {after} are no longer stored");
+            let hint = format!("read the documents again, then ask for the changes after index {oldest}");
+            Err(Problem::new(StatusCode::GONE, "history", why, hint))
+        }
+        _ => Err(strange()),
+    }
+}
+
+struct Stream {
+    front: Arc<AppState>,
+    collection: Option<String>,
+    filter: Filter,
+    out: Sender<Bytes, Infallible>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// The size of an answer, and its part of the budget for events.
+struct Room {
+    bytes: usize,
+    reservation: Reservation,
+}
+
+/// Why a watch ended: the connection closed, or a query to the store failed.
+enum WatchEnd {
+    Closed,
+    Problem(Problem),
+}
+
+impl From<Problem> for WatchEnd {
+    fn from(problem: Problem) -> Self {
+        WatchEnd::Problem(problem)
+    }
+}
+
+async fn begin(front: Arc<AppState>, asked: HttpRequest, collection: Option<String>) -> Result<Response, Problem> {
+    let is_event_source = asked.headers.get(header::ACCEPT).is_some_and(|accept| accept == EVENT_STREAM);
+    let body = match open(front, asked, collection).await {
+        // An `EventSource` gives up after an error status, but reconnects after the end of a stream.
+        Err(problem) if is_event_source && problem.status == 503 => event("problem", None, &json!(problem)).into(),
+        opened => opened?,
+    };
+    Ok(([(header::CONTENT_TYPE, EVENT_STREAM), (header::CACHE_CONTROL, "no-store")], UNBUFFERED, body).into_response())
+}
+
+async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<String>) -> Result<Body, Problem> {
+    let Ok(permit) = front.watches.clone().try_acquire_owned() else {
+        let why = format!("{} watches are open already", front.options.limits.watches);
+        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "watches", why, "close some, or ask another node"));
+    };
+    // The header overrides the query, because a browser reconnects to its first address.
+    let last = asked.headers.get("last-event-id").and_then(|value| value.to_str().ok());
+    let after = match last {
+        Some(token) => match token.parse() {
+            Ok(index) => Some(index),
+            Err(_) => return Err(Problem::bad("token", format!("'{token}' is not the id of an event"))),
+        },
+        None => asked.number("after")?,
+    };
+    // Even a short filter may have patterns that take long to compile.
+    worker::move_if_large(asked.query.get("filter").map_or(0, |_| usize::MAX)).await;
+    let filter = match asked.query.get("filter") {
+        Some(text) => text.parse::<Filter>().map_err(StoreError::from)?,
+        None => Filter::default(),
+    };
+    let (state, level) = (asked.flag("state")?, Consistency::Linearizable);
+    // Run the first query before the response starts, so that a failure gets an HTTP error status.
+    let got = front.ask(StoreQuery::Collections, level, &asked).await?;
+    let QueryAnswer::Collections(stats) = got.value else { return Err(strange()) };
+    if let Some(name) = &collection
+        && after.is_none()
+        && !stats.collections.iter().any(|it| it.name == *name)
+    {
+        return Err(StoreError::NoCollection(name.clone()).into());
+    }
+    if let Some(after) = after.filter(|after| *after > got.applied) {
+        return Err(Problem::bad("token", format!("index {after} is in the future: the newest is {}", got.applied)));
+    }
+    let (out, body) = Channel::<Bytes, Infallible>::new(PIECES);
+    let mut stream = Stream { front, collection, filter, out, _permit: permit };
+    let from = if state && after.is_none() { None } else { Some(after.unwrap_or(got.applied)) };
+    let lifetime = asked.query.get(watch_token::PARAMETER).map_or(Duration::MAX, |token| watch_token::time_left(token));
+    tokio::spawn(async move {
+        if let (None, Some(now)) = (after, from) {
+            // Without an id, a reader that reconnects before the first change would miss changes.
+            let _ = stream.send("through", Some(now), &json!({ "index": now })).await; // `run` notices a failure
+        }
+        let mut stopping = stream.front.stopping.clone();
+        let ended = tokio::select! {
+            ended = stream.run(from) => ended,
+            () = tokio::time::sleep(lifetime) => WatchEnd::Problem(AccessError::ExpiredWatchToken.into()),
+            _ = stopping.changed() => WatchEnd::Closed,
+        };
+        if let WatchEnd::Problem(problem) = ended {
+            let _ = stream.send("problem", None, &json!(problem)).await; // the other side may be gone as well
+        }
+    });
+    Ok(Body::new(body))
+}
+
+impl Stream {
+    async fn run(&mut self, from: Option<u64>) -> WatchEnd {
+        let mut after = from;
+        loop {
+            let told = match after {
+                None => self.state().await.map(Some),
+                Some(index) => self.changes(index).await,
+            };
+            match told {
+                Ok(next) => after = next,
+                Err(end) => return end,
+            }
+        }
+    }
+
+    async fn piece(&mut self, piece: impl Into<Bytes>) -> Result<(), WatchEnd> {
+        self.out.send_data(piece.into()).await.map_err(|_| WatchEnd::Closed)
+    }
+
+    async fn send(&mut self, name: &str, id: Option<u64>, data: &Value) -> Result<(), WatchEnd> {
+        self.piece(event(name, id, data)).await
+    }
+
+    /// Sends the events that `render` makes of an answer. A large answer is rendered on a worker thread.
+    async fn send_answer(
+        &mut self,
+        room: Room,
+        render: impl FnOnce() -> Vec<u8> + Send + 'static,
+    ) -> Result<(), WatchEnd> {
+        let piece = worker::run(async move {
+            let Room { bytes, reservation } = room;
+            worker::move_if_large(bytes).await;
+            Ok(reservation.attach(render().into()))
+        });
+        self.piece(piece.await?).await
+    }
+
+    /// Returns the applied index and the answer, as soon as the budget for events has room for the answer.
+    async fn ask(
+        &mut self,
+        question: StoreQuery,
+        level: Consistency,
+        timeout: Duration,
+    ) -> Result<Option<(u64, QueryAnswer, Room)>, WatchEnd> {
+        let (front, mut reservation) = (self.front.clone(), Reservation::default());
+        loop {
+            let got = front.store.ask(question.clone(), level, timeout).await.map_err(Problem::from)?;
+            let Some(got) = got else { return Ok(None) };
+            let bytes = worker::answer_bytes(&got.value);
+            let fits = bytes <= UNCOUNTED_BYTES_MAX || reservation.covers(bytes);
+            if let Some(reservation) = fits.then_some(reservation).or_else(|| front.budgets.events.try_reserve(bytes)) {
+                return Ok(Some((got.applied, got.value, Room { bytes, reservation })));
+            }
+            // A waiting watch must hold no documents, so the query runs again.
+            drop(got);
+            reservation = self.keep_alive(front.budgets.events.reserve(bytes)).await?;
+        }
+    }
+
+    /// Sends comments until `future` is ready.
+    async fn keep_alive<T>(&mut self, future: impl Future<Output = T>) -> Result<T, WatchEnd> {
+        let mut future = std::pin::pin!(future);
+        loop {
+            match tokio::time::timeout(QUIET, &mut future).await {
+                Ok(value) => return Ok(value),
+                Err(_) => self.piece(NOTHING_NEW).await?,
+            }
+        }
+    }
+
+    /// Sends all documents page by page, followed by the index of that state.
+    async fn state(&mut self) -> Result<u64, WatchEnd> {
+        let timeout = Duration::from_secs(10);
+        let asked = self.ask(StoreQuery::Collections, Consistency::Linearizable, timeout).await?;
+        let Some((start, QueryAnswer::Collections(stats), _)) = asked else { return Err(strange().into()) };
+        let names: Vec<String> = match &self.collection {
+            Some(name) => vec![name.clone()],
+            None => stats.collections.into_iter().map(|it| it.name).collect(),
+        };
+        let mut index = start;
+        for (at, name) in names.iter().enumerate() {
+            let mut find = Find { filter: self.filter.clone(), limit: PAGE, ..Find::default() };
+            loop {
+                let asked = self
+                    .ask(StoreQuery::Find(name.clone(), find.clone()), Consistency::AtLeast(start), timeout)
+                    .await?;
+                let Some((_, QueryAnswer::Page(page), room)) = asked else { return Err(strange().into()) };
+                let (collection, documents) = (Value::from(name.as_str()), page.documents);
+                self.send_answer(room, move || document_events(&collection, &documents)).await?;
+                // Each collection is read at its own index. Use the earliest; later writes are sent again as changes.
+                index = if at == 0 { page.at } else { index.min(page.at) };
+                match page.cursor {
+                    Some(cursor) => find.cursor = Some(cursor),
+                    None => break,
+                }
+            }
+        }
+        self.send("state", Some(index), &json!({ "index": index })).await?;
+        Ok(index)
+    }
+
+    /// Sends the changes after an index. Returns the index for the next query, or `None` if the history is gone and the
+    /// full state must be sent.
+    async fn changes(&mut self, after: u64) -> Result<Option<u64>, WatchEnd> {
+        let watch = WatchQuery { collection: self.collection.clone(), after, limit: PAGE };
+        let asked = self.ask(StoreQuery::Watch(watch), Consistency::Stale, QUIET).await?;
+        let (watched, room) = match asked {
+            None => {
+                self.piece(NOTHING_NEW).await?;
+                return Ok(Some(after));
+            }
+            Some((_, QueryAnswer::Watched(watched), room)) => (watched, room),
+            Some(_) => return Err(strange().into()),
+        };
+        match watched {
+            DocumentChanges::Gone { oldest } => {
+                self.send("gone", None, &json!({ "after": after, "oldest": oldest })).await?;
+                Ok(None)
+            }
+            DocumentChanges::Changes { changes, through } => {
+                let (front, filter) = (self.front.clone(), self.filter.clone());
+                let work = filter.cost().of_text(room.bytes);
+                if work > QUERY_BYTES_MAX {
+                    return Err(Problem::from(StoreError::Work { max: QUERY_BYTES_MAX }).into());
+                }
+                let parsed = match !filter.is_all() && room.bytes > UNCOUNTED_BYTES_MAX {
+                    true => self.keep_alive(front.budgets.parsed.reserve(room.bytes)).await?,
+                    false => Reservation::default(),
+                };
+                let render = move || {
+                    let _parsed = parsed;
+                    change_events(&changes, through, &filter)
+                };
+                self.send_answer(Room { bytes: work as usize, ..room }, render).await?;
+                Ok(Some(through))
+            }
+        }
+    }
+}
+
+fn document_events(collection: &Value, documents: &[FoundDocument]) -> Vec<u8> {
+    let (mut out, start) = (Vec::new(), format!(r#"{{"collection":{collection},"found":"#));
+    for found in documents {
+        append_event(&mut out, "document", None, |out| {
+            out.extend_from_slice(start.as_bytes());
+            append_found(out, found);
+            out.push(b'}');
+        });
+    }
+    out
+}

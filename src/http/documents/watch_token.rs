@@ -1,0 +1,72 @@
+//! Tokens that may stand in an address, because a browser's `EventSource` cannot send headers.
+//!
+//! A watch token is `END.SIGNATURE`. The bearer token signs the end and the path of the watch. Nothing is stored, so
+//! each node with the same bearer token accepts the watch token, also after a restart.
+
+use super::client::segment;
+use super::problem::Problem;
+use crate::http::server::auth::{AccessError, BearerToken, since_1970};
+use axum::http::Uri;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// Name of the query parameter.
+pub(super) const PARAMETER: &str = "watch_token";
+/// A token for this path also opens the watch of each collection.
+const WATCH_ALL: &str = "/v1/watch";
+const DEFAULT_LIFETIME_MS: u64 = 3_600_000;
+const LIFETIMES_MS: RangeInclusive<u64> = 1000..=86_400_000;
+
+#[derive(Deserialize, Default)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct WatchTokenOptions {
+    collection: Option<String>,
+    expire_after_ms: Option<u64>,
+}
+
+/// Returns a new token, with its path and its end.
+pub(super) fn create(bearer: Option<&BearerToken>, options: WatchTokenOptions) -> Result<Value, Problem> {
+    let WatchTokenOptions { collection, expire_after_ms } = options;
+    let lifetime_ms = expire_after_ms.unwrap_or(DEFAULT_LIFETIME_MS);
+    if !LIFETIMES_MS.contains(&lifetime_ms) {
+        return Err(Problem::bad("request", "'expire_after_ms' must be between 1000 and 86400000, which is one day"));
+    }
+    let end_ms = since_1970().as_millis() as u64 + lifetime_ms;
+    let path = collection.map_or(WATCH_ALL.into(), |name| format!("/v1/collections/{}/watch", segment(&name)));
+    // A server without a bearer token checks no signature. The route still answers, so one page fits both servers.
+    let signed = bearer.and_then(|bearer| signature(bearer, end_ms, &path));
+    let token = format!("{end_ms}.{}", signed.as_ref().map_or("unsigned", BearerToken::as_str));
+    Ok(json!({ "token": token, "path": format!("{path}?{PARAMETER}={token}"), "expires_at_ms": end_ms }))
+}
+
+/// Checks whether `uri` is a watch with a valid watch token.
+pub(super) fn admit(bearer: &BearerToken, uri: &Uri) -> Result<(), AccessError> {
+    let mut pairs = uri.query().unwrap_or_default().split('&');
+    let token = pairs.find_map(|pair| pair.strip_prefix(PARAMETER)?.strip_prefix('=')).ok_or(AccessError::NoToken)?;
+    let (end_ms, given) = parts(token).ok_or(AccessError::WrongWatchToken)?;
+    // The end of the path is not enough: a document or a collection may have the name "watch".
+    let segments: Vec<_> = uri.path().split('/').collect();
+    let is_watch = matches!(segments[..], ["", "v1", "watch"] | ["", "v1", "collections", _, "watch"]);
+    let is_for = |path| signature(bearer, end_ms, path).is_some_and(|expected| expected.is(given.as_bytes()));
+    if !(is_watch && (is_for(uri.path()) || is_for(WATCH_ALL))) {
+        return Err(AccessError::WrongWatchToken);
+    }
+    if time_left(token).is_zero() { Err(AccessError::ExpiredWatchToken) } else { Ok(()) }
+}
+
+/// Returns the time until `token` expires. Only [`admit`] checks the signature.
+pub(super) fn time_left(token: &str) -> Duration {
+    parts(token).map_or(Duration::ZERO, |(end_ms, _)| Duration::from_millis(end_ms).saturating_sub(since_1970()))
+}
+
+fn parts(token: &str) -> Option<(u64, &str)> {
+    let (end_ms, signature) = token.split_once('.')?;
+    Some((end_ms.parse().ok()?, signature))
+}
+
+/// The first word separates these signatures from the signatures of cookies.
+fn signature(bearer: &BearerToken, end_ms: u64, path: &str) -> Option<BearerToken> {
+    bearer.sign(&format!("watch {end_ms} {path}"))
+}

@@ -1,0 +1,70 @@
+//! HTTP/1.1 on one connection: one request at a time.
+
+use super::limits::HttpLimits;
+use super::listener::Client;
+use super::unread::UnreadBody;
+use super::write_timeout::WriteTimeout;
+use axum::extract::Request;
+use axum::response::Response;
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use std::convert::Infallible;
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// Longest head of a request, in bytes.
+const HEAD_BYTES_MAX: usize = 64 << 10;
+/// The header that makes nginx pass each event of a stream on at once. By default, nginx fills a buffer first.
+pub(crate) const UNBUFFERED: [(&str, &str); 1] = [("x-accel-buffering", "no")];
+
+/// When a connection ends.
+#[derive(Clone, Copy)]
+pub(crate) struct ExchangeRules {
+    /// Timeout for the head of a request, and for the idle time between requests.
+    pub(crate) head_timeout: Duration,
+    /// Timeout for a client that stops reading its response.
+    pub(crate) write_timeout: Duration,
+    /// Whether a client that has closed its write side still gets its response. Otherwise its request is cancelled.
+    pub(crate) half_close: bool,
+}
+
+impl From<&HttpLimits> for ExchangeRules {
+    fn from(limits: &HttpLimits) -> Self {
+        ExchangeRules { head_timeout: limits.head_timeout, write_timeout: limits.write_timeout, half_close: false }
+    }
+}
+
+/// Calls `answer` for each request. When the server stops, the request in progress is the last one.
+pub(crate) async fn serve<F: Future<Output = Response> + Send>(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send,
+    client: &Client,
+    rules: ExchangeRules,
+    answer: impl Fn(Request) -> F + Send,
+) -> io::Result<()> {
+    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
+        let (request, unread) = UnreadBody::track(request);
+        let response = answer(request);
+        async move {
+            let mut response = response.await;
+            unread.settle(&mut response).await;
+            Ok::<_, Infallible>(response)
+        }
+    });
+    let mut http = hyper::server::conn::http1::Builder::new();
+    http.timer(TokioTimer::new())
+        .header_read_timeout(rules.head_timeout)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .half_close(rules.half_close);
+    let io = TokioIo::new(WriteTimeout::new(stream, client.connection.clone(), rules.write_timeout));
+    let mut http = std::pin::pin!(http.serve_connection(io, service));
+    let mut stopping = client.stopping.clone();
+    let ended = tokio::select! {
+        ended = http.as_mut() => ended,
+        _ = stopping.changed() => {
+            http.as_mut().graceful_shutdown();
+            http.await
+        }
+    };
+    ended.map_err(io::Error::other)
+}

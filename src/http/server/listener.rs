@@ -1,0 +1,138 @@
+//! The connection loop: accepts connections within their limit, and hands them to a front.
+
+use super::connections::{AcceptedConnection, Connections};
+use super::handshake;
+use super::limits::HttpLimits;
+use super::socket::Socket;
+use crate::tls::{Acceptor, ServerCertificate};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+/// How long connections have to end when the thread is stopped.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How a port accepts connections.
+pub(crate) struct PortRules {
+    /// Open connections, including those in their handshake.
+    pub(crate) connections_max: usize,
+    /// With a certificate, the port accepts only TLS.
+    pub(crate) certificate: Option<ServerCertificate>,
+    /// Time from the connection to the end of its handshake.
+    pub(crate) handshake_timeout: Duration,
+}
+
+impl PortRules {
+    pub(crate) fn new(limits: &HttpLimits, certificate: Option<ServerCertificate>) -> Self {
+        PortRules { connections_max: limits.connections, certificate, handshake_timeout: limits.head_timeout }
+    }
+}
+
+/// What answers on a port.
+pub(crate) trait Front: Send + Sync + 'static {
+    /// Decides whether a new connection gets a place. To refuse, a front may write a short reply without waiting.
+    fn admits(&self, _from: SocketAddr, _stream: &TcpStream) -> bool {
+        true
+    }
+
+    /// Returns the reply to a client that begins with the bytes `_first` on a port that needs TLS.
+    fn refusal_without_tls(&self, _first: &[u8]) -> String {
+        handshake::http_refusal()
+    }
+
+    /// Serves one connection until it ends. The future is dropped if another connection needs the place.
+    fn serve(self: Arc<Self>, socket: Socket, client: Client) -> impl Future<Output = io::Result<()>> + Send;
+}
+
+/// The other side of a connection.
+#[derive(Clone)]
+pub(crate) struct Client {
+    pub(crate) address: SocketAddr,
+    pub(crate) is_tls: bool,
+    pub(crate) connection: AcceptedConnection,
+    /// Changes when the server stops.
+    pub(crate) stopping: watch::Receiver<bool>,
+}
+
+/// Serves connections until `stopping` changes.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    mut stopping: watch::Receiver<bool>,
+    rules: PortRules,
+    front: Arc<impl Front>,
+) {
+    let (connections, mut tasks) = (Connections::new(rules.connections_max), JoinSet::new());
+    let acceptor = rules.certificate.map(Acceptor::start);
+    while let Some((stream, from)) = accept(&listener, &mut stopping).await {
+        while tasks.try_join_next().is_some() {} // remove finished tasks
+        if !front.admits(from, &stream) {
+            continue;
+        }
+        let connection = connections.connected(from.ip());
+        let _ = stream.set_nodelay(true); // a failure only delays responses
+        let client = Client {
+            address: from,
+            is_tls: acceptor.is_some(),
+            connection: connection.clone(),
+            stopping: stopping.clone(),
+        };
+        let serve = open(stream, client, acceptor.clone(), rules.handshake_timeout, front.clone());
+        tasks.spawn(async move {
+            match connection.serve(serve).await {
+                Some(Ok(())) => {}
+                Some(Err(error)) => log::debug!(target: "nodewright::http", "the connection of {from} broke: {error}"),
+                None => log::debug!(target: "nodewright::http", "the connection of {from} made room for another one"),
+            }
+        });
+    }
+    drop(listener);
+    drain(tasks).await;
+}
+
+/// Hands a connection to the front, after the handshake if the port has TLS. Until its first request the connection
+/// counts as idle, so stalled handshakes only displace each other.
+async fn open(
+    stream: TcpStream,
+    mut client: Client,
+    acceptor: Option<Acceptor>,
+    handshake_timeout: Duration,
+    front: Arc<impl Front>,
+) -> io::Result<()> {
+    let Some(acceptor) = acceptor else { return front.serve(Box::new(stream), client).await };
+    let secure = handshake::secure(stream, &acceptor, |first| front.refusal_without_tls(first));
+    let socket = tokio::select! {
+        secured = tokio::time::timeout(handshake_timeout, secure) => secured??,
+        _ = client.stopping.changed() => return Ok(()),
+    };
+    front.serve(socket, client).await
+}
+
+/// The next connection; `None` once the thread is to stop.
+async fn accept(listener: &TcpListener, stopping: &mut watch::Receiver<bool>) -> Option<(TcpStream, SocketAddr)> {
+    loop {
+        let accepted = tokio::select! {
+            _ = stopping.changed() => return None,
+            accepted = listener.accept() => accepted,
+        };
+        match accepted {
+            Ok(accepted) => return Some(accepted),
+            Err(error) => {
+                // The process may be out of file descriptors. Wait for other connections to close.
+                log::warn!(target: "nodewright::http", "cannot accept a connection: {error}");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+}
+
+/// Waits until all connections have ended. Closes the remaining connections after two seconds.
+async fn drain(mut connections: JoinSet<()>) {
+    let ended = async { while connections.join_next().await.is_some() {} };
+    if tokio::time::timeout(STOP_TIMEOUT, ended).await.is_err() {
+        log::debug!(target: "nodewright::http", "connections that did not end in time are cut");
+    }
+}

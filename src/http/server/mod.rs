@@ -1,0 +1,29 @@
+//! The one server below the REST API, the pages and the ring's gateway. It must not know any of them.
+//!
+//! | file | what |
+//! |---|---|
+//! | `thread` | the thread that runs all connections of one port |
+//! | `listener` | the connection loop, which hands each connection to a [`Front`](listener::Front) |
+//! | `handshake` | TLS on a new connection; the reply to a client without TLS |
+//! | `exchange` `unread` | HTTP/1.1 on one connection; keeps the connection usable after a refused request |
+//! | `socket` `write_timeout` | a client's connection; closes it if the client stops reading |
+//! | `limits` `connections` `rate` `budget` | limits for connections, requests and memory |
+//! | `auth` `origins` | tokens, and the checks against foreign web pages |
+//!
+//! Each front has its own error body and its own access rules, because clients depend on both.
+
+pub(crate) mod auth;
+#[cfg(feature = "http")]
+pub(crate) mod budget;
+pub(crate) mod connections;
+pub(crate) mod exchange;
+pub(crate) mod handshake;
+pub(crate) mod limits;
+pub(crate) mod listener;
+pub(crate) mod origins;
+#[cfg(feature = "http")]
+pub(crate) mod rate;
+pub(crate) mod socket;
+pub(crate) mod thread;
+mod unread;
+mod write_timeout;

@@ -1,0 +1,96 @@
+//! The keys that exist, and a value together with the place where a person wrote it.
+
+use super::super::builder::keys;
+use super::super::part::Tables;
+use super::super::{Node, Parts};
+use crate::settings::{Key, Section};
+use toml::Value;
+
+/// The name of a table and the name of a key. The table is empty for keys outside of tables.
+pub(super) type KeyName = (&'static str, &'static str);
+
+/// The source of a value. A greater source takes precedence.
+#[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only commands have defaults and flags"))]
+pub(super) enum Origin {
+    Default,
+    File,
+    Variable,
+    Flag,
+}
+
+/// A value of a configuration.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "cli"), allow(dead_code, reason = "only commands quote values"))]
+pub(super) struct Given {
+    pub(super) value: Value,
+    pub(super) origin: Origin,
+    /// The file, the variable or the flag.
+    pub(super) place: String,
+    /// The key that was set. It differs from the key that has the value if one key stands for several.
+    pub(super) key: KeyName,
+}
+
+/// Other names of keys, mostly those of earlier versions.
+const ALIASES: [(&str, &str, &str); 11] = [
+    ("has_documents", "documents", "dir"),
+    ("collections", "documents", "collections"),
+    ("has_http", "http", "listen"),
+    ("has_ring_store", "ring", "dir"),
+    ("has_election", "election", "by"),
+    ("allow_minority", "election", "elect_in_minority"),
+    ("election.allow_minority", "election", "elect_in_minority"),
+    ("election_allow_minority", "election", "elect_in_minority"),
+    ("peers", "", "has_peers"),
+    ("joins", "", "join"),
+    ("log_leader_by_load", "", "balance_log_leader"),
+];
+
+/// A key without the type of its section.
+pub(super) struct KnownKey {
+    /// The key's table; empty for keys outside of tables.
+    pub(super) table: &'static str,
+    pub(super) name: &'static str,
+    pub(super) variable: fn(&str) -> Value,
+    #[cfg(feature = "cli")]
+    pub(super) example: &'static str,
+}
+
+impl KnownKey {
+    fn of<S>(table: &'static str, key: &Key<S>) -> Self {
+        KnownKey {
+            table,
+            name: key.name,
+            variable: key.variable,
+            #[cfg(feature = "cli")]
+            example: key.example,
+        }
+    }
+
+    pub(super) fn id(&self) -> KeyName {
+        (self.table, self.name)
+    }
+
+    /// Whether `name` means this key: `ring.copies`, `ring_copies`, or one of the [`ALIASES`].
+    pub(super) fn is(&self, name: &str) -> bool {
+        let path = path(self.id());
+        name == path || name == path.replace('.', "_") || ALIASES.contains(&(name, self.table, self.name))
+    }
+}
+
+/// Returns the key as a file spells it in one line.
+pub(super) fn path((table, name): KeyName) -> String {
+    if table.is_empty() { name.into() } else { format!("{table}.{name}") }
+}
+
+pub(super) fn known() -> Vec<KnownKey> {
+    struct Known(Vec<KnownKey>);
+    impl Tables for Known {
+        fn table<S: Section + Default>(&mut self, _: fn(&mut Node, S) -> &mut Node) {
+            self.0.extend(S::KEYS.iter().map(|key| KnownKey::of(S::NAME, key)));
+        }
+    }
+    let mut known = Known(keys::keys().map(|key| KnownKey::of("", key)).collect());
+    Parts::tables(&mut known);
+    known.0
+}

@@ -1,0 +1,50 @@
+//! Decides whether this node can serve its clients now.
+
+use super::host::disk_shortage;
+use crate::runtime::Handle;
+use crate::service::overview::{ReadOverview, Shortage, Situation};
+use std::time::Duration;
+
+const CHECK_THE_OTHERS: &str = "check that the other nodes run, and that all have the same secret and list of peers";
+
+/// Returns why the node cannot serve, with the next step. Blocks for up to `timeout`.
+pub(in crate::node) fn obstacle(node: &Handle, timeout: Duration) -> Option<String> {
+    if disk_shortage(node) == Some(Shortage::DiskFull) {
+        return Some("its disk is out of space, inodes or quota, so it stores nothing new: make room".into());
+    }
+    #[cfg(feature = "replicated_log")]
+    if node.mailboxes().iter().any(|(name, ..)| *name == crate::protocol::replicated_log::NAME) {
+        return of_log(node, timeout);
+    }
+    // A node without the overview cannot know more than that it runs.
+    let overview = node.call(ReadOverview, timeout).ok()?;
+    let (own, others): (Vec<_>, Vec<_>) = overview.nodes.iter().partition(|it| it.name == overview.seen_from);
+    let has_peers = overview.voters > 1 || own.iter().any(|it| !it.votes);
+    if overview.verdict.situation == Situation::MajorityLost {
+        Some(format!("it reaches no majority of the voters, so uniform broadcasts wait: {CHECK_THE_OTHERS}"))
+    } else if has_peers && others.iter().all(|it| it.health == crate::service::overview::Health::Down) {
+        Some(format!("it reaches none of its peers: {CHECK_THE_OTHERS}"))
+    } else {
+        None
+    }
+}
+
+/// Reads as a client does. The read succeeds only if a leader has a majority and this replica has caught up.
+#[cfg(feature = "replicated_log")]
+fn of_log(node: &Handle, timeout: Duration) -> Option<String> {
+    use crate::protocol::replicated_log::{Consistency, ReadStatus};
+    use crate::protocol::replicated_map::Get;
+    node.call(Get { keys: Vec::new(), level: Consistency::Linearizable }, timeout).err()?;
+    Some(match node.call(ReadStatus, timeout / 4) {
+        Ok(status) => match (status.unusable, status.leader) {
+            (Some(why), _) => format!("its replica is disabled: {why}"),
+            (None, None) => {
+                format!("it reaches no majority of the voters, so reads and writes fail: {CHECK_THE_OTHERS}")
+            }
+            (None, Some(_)) => "a read has not ended in time, because the node is catching up or has just lost the \
+                                majority: see `nodewright status`"
+                .into(),
+        },
+        Err(_) => "it is still reading its log: wait".into(),
+    })
+}

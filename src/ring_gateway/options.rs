@@ -1,0 +1,77 @@
+//! The settings of a gateway.
+
+use crate::http::BearerToken;
+use crate::http::server::origins::WebOrigin;
+use crate::tls::ServerCertificate;
+use std::time::Duration;
+
+/// Limits and timeouts of a gateway.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GatewayLimits {
+    /// Open connections. Default: 256. If more clients connect, idle connections are closed. At most three quarters may
+    /// have a request in progress; a further request is answered with an error. See
+    /// [`ConnectionLimit`](crate::connection_limit::ConnectionLimit).
+    pub connections: usize,
+    /// New connections and HTTP requests per second from one address; also the burst size. Default: 50,000.
+    pub requests_per_second: u32,
+    /// Timeout for a TLS handshake, for a client's first line, or for the head of an HTTP request. Default: 30 s.
+    pub head_timeout: Duration,
+    /// Time after which a client or node is disconnected if a transfer makes no progress. Default: 30 s.
+    pub stall_timeout: Duration,
+    /// Time after which an idle connection is closed. Default: 10 min, as on a node.
+    pub idle_timeout: Duration,
+    /// Timeout for connecting to a node, and again for its reply to the ping. If a node is paused, a client waits this
+    /// long before the next node is tried. Default: 1 s.
+    pub connect_timeout: Duration,
+    /// Timeout for a node's reply, excluding file transfers. Default: 75 s, because a heal may take 60 s.
+    pub answer_timeout: Duration,
+    /// Maximum size of an HTTP body without a declared length, in bytes. The body is buffered in memory, because a push
+    /// must begin with its size. Default: 256 KiB.
+    pub unsized_body_bytes: usize,
+}
+
+impl Default for GatewayLimits {
+    fn default() -> Self {
+        GatewayLimits {
+            connections: 256,
+            requests_per_second: 50_000,
+            head_timeout: Duration::from_secs(30),
+            stall_timeout: Duration::from_secs(30),
+            idle_timeout: Duration::from_secs(600),
+            connect_timeout: Duration::from_secs(1),
+            answer_timeout: Duration::from_secs(75),
+            unsized_body_bytes: 256 << 10,
+        }
+    }
+}
+
+/// Configuration of a gateway.
+#[derive(Clone, Debug)]
+pub struct GatewayOptions {
+    /// Some nodes of the ring, as `host:port`. The gateway discovers the other nodes through them.
+    pub nodes: Vec<String>,
+    /// Interval for polling the netmap. Default: 5 s. A node that fails is skipped immediately.
+    pub poll: Duration,
+    /// Token that clients must send, and that the gateway sends to the nodes. Without a token, only loopback is served.
+    pub token: Option<BearerToken>,
+    /// Web pages that may send requests. Default: none.
+    pub origins: Vec<WebOrigin>,
+    /// With a certificate, HTTP and the text protocol both need TLS. Default: none.
+    pub certificate: Option<ServerCertificate>,
+    /// Limits and timeouts.
+    pub limits: GatewayLimits,
+}
+
+impl Default for GatewayOptions {
+    fn default() -> Self {
+        let (nodes, origins) = (Vec::new(), Vec::new());
+        GatewayOptions {
+            nodes,
+            poll: Duration::from_secs(5),
+            token: None,
+            origins,
+            certificate: None,
+            limits: GatewayLimits::default(),
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! A few files that hold back inodes and space, so that a node on a full disk can start and can delete.
+//!
+//! A start replaces some small files, and a deletion may need a new folder or log segment before it frees anything.
+//! Such an operation gets the reserve, file by file. New data cannot use it up: space for data is allocated only
+//! while the reserve is complete.
+
+use crate::transport::private;
+use std::fs::{self, DirBuilder};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+/// The folder in the node's directory. No component can use a name that ends in `~`.
+const FOLDER: &str = "reserve~";
+const FILES: usize = 16;
+const FILE_BYTES: u64 = 64 << 10;
+
+/// The reserve of one node's directory. The files are its only state, so it also survives a crash.
+#[derive(Clone, Debug)]
+pub(super) struct Reserve(PathBuf);
+
+impl Reserve {
+    pub(super) fn of(node_dir: &Path) -> Self {
+        Reserve(node_dir.join(FOLDER))
+    }
+
+    /// Repeats `act` with more and more of the reserve, as long as `act` lacks room.
+    pub(super) fn lend<T>(&self, mut act: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        let mut numbers = 0..FILES;
+        loop {
+            match act() {
+                Err(error) if lacks_room(&error) && numbers.any(|it| fs::remove_file(self.file(it)).is_ok()) => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Creates the missing files. Returns false if there is no room for them. Other errors leave the node without a
+    /// reserve, and do not stop its work.
+    pub(super) fn refill(&self) -> bool {
+        // File 0 goes first and returns last, so it stands for all files.
+        if self.file(0).exists() {
+            return true;
+        }
+        // Not recursive: a node's directory that somebody has removed must not come back.
+        let made = DirBuilder::new().mode(0o700).create(&self.0);
+        let made = made.or_else(|error| if error.kind() == ErrorKind::AlreadyExists { Ok(()) } else { Err(error) });
+        let made = made.and_then(|()| (0..FILES).rev().try_for_each(|number| self.create(number)));
+        !made.is_err_and(|error| lacks_room(&error))
+    }
+
+    fn create(&self, number: usize) -> io::Result<()> {
+        let path = self.file(number);
+        let file = private::file_options().write(true).create(true).truncate(false).open(&path)?;
+        match rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, FILE_BYTES) {
+            // Such a file system can reserve only the inode.
+            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
+            Err(error) => fs::remove_file(path).and(Err(error.into())),
+        }
+    }
+
+    fn file(&self, number: usize) -> PathBuf {
+        self.0.join(number.to_string())
+    }
+}
+
+/// Whether the file system is out of space or inodes, or the user's quota is.
+pub(super) fn lacks_room(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reserve_gives_as_many_files_as_an_operation_needs_and_only_for_lack_of_room() {
+        let dir = std::env::temp_dir().join(format!("nodewright-reserve-{}", std::process::id()));
+        fs::create_dir_all(&dir).expect("a directory");
+        let (reserve, left) = (Reserve::of(&dir), || fs::read_dir(dir.join(FOLDER)).expect("exists").count());
+        let needs = |files: usize, kind: ErrorKind| {
+            reserve.lend(|| if left() + files <= FILES { Ok(()) } else { Err(kind.into()) }).is_ok()
+        };
+        assert!(reserve.refill());
+        assert_eq!((needs(1, ErrorKind::PermissionDenied), left()), (false, FILES));
+        assert_eq!((needs(2, ErrorKind::QuotaExceeded), left()), (true, FILES - 2));
+        assert_eq!((needs(FILES + 1, ErrorKind::StorageFull), left()), (false, 0));
+        assert_eq!((reserve.refill(), left()), (true, FILES));
+        fs::remove_dir_all(&dir).expect("is removed");
+        assert!(reserve.refill() && !dir.exists());
+    }
+}

@@ -1,0 +1,37 @@
+//! TLS for clients of the HTTP server and of the ring's gateway. Nodes talk to each other through `transport`.
+//!
+//! | file | what |
+//! |---|---|
+//! | `server` | a server's certificate, which follows its files |
+//! | `client` | the authorities that a client trusts; its handshake, and why a handshake failed |
+//! | `endpoint` | an address, and whether it needs TLS |
+//! | `pem` `provider` `error` | reads certificate files; the algorithms; errors |
+//! | `absent` | replaces `server` and `client` without the feature `tls`: asking for TLS is then an error |
+//!
+//! **Guarantee.** Neither side ever falls back to an unencrypted connection.
+
+#[cfg(not(feature = "tls"))]
+mod absent;
+#[cfg(feature = "tls")]
+mod client;
+mod endpoint;
+mod error;
+#[cfg(feature = "tls")]
+mod pem;
+#[cfg(feature = "tls")]
+mod provider;
+#[cfg(feature = "tls")]
+mod server;
+
+#[cfg(not(feature = "tls"))]
+use {absent as client, absent as server};
+
+pub use client::TrustedRoots;
+pub(crate) use endpoint::{BlockingStream, Endpoint};
+pub(crate) use error::HandshakeError;
+pub use error::TlsError;
+pub(crate) use server::Acceptor;
+pub use server::ServerCertificate;
+
+/// The first byte that a TLS client sends: the type of a handshake record. No line of text begins with it.
+pub(crate) const FIRST_BYTE: u8 = 0x16;

@@ -1,0 +1,157 @@
+//! `health` and `status` are not green while a node cannot serve, and a node on a full disk starts and can delete.
+
+use crate::cli_serving::{Server, Site, said};
+use crate::process::Port;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+/// `health` once was green on a node with the wrong secret, without a majority, or with a disabled replica.
+#[test]
+fn a_node_that_cannot_serve_is_alive_but_not_healthy() {
+    let (site, ports) = (Site::new(), [(); 3].map(|()| Port::keep()));
+    let [a, b, c] = ports.each_ref().map(|port| port.address);
+    assert!(site.run("keygen --secret other").status.success());
+    let start = |address, name, secret| {
+        let common = format!("--http 127.0.0.1:0 --peers {a},{b},{c}");
+        site.start(&format!("docs serve --dir {name} --name {name} --listen {address} --secret-file {secret} {common}"))
+    };
+    let health = |address, secret| format!("health --addr {address} --secret-file {secret}");
+    let is_only_alive = |address, secret, why| {
+        site.until(&health(address, secret), 1, why);
+        site.until(&format!("{} --alive", health(address, secret)), 0, "is alive");
+    };
+    let (_a, server_b, server_c) = (start(a, "a", "secret"), start(b, "b", "secret"), start(c, "c", "secret"));
+    for address in [a, b, c] {
+        site.until(&health(address, "secret"), 0, "is healthy");
+    }
+    site.until(&format!("health --addr {a}"), 1, "--secret-file");
+
+    drop(server_c);
+    let server_c = start(c, "c", "other");
+    is_only_alive(c, "other", "the same secret");
+    site.until(&health(a, "secret"), 0, "is healthy");
+
+    drop(server_c);
+    site.write("c/replicated_log/IDENTITY", "damaged");
+    let _c = start(c, "c", "secret");
+    is_only_alive(c, "secret", "its replica is disabled: IDENTITY is damaged");
+
+    drop(server_b);
+    is_only_alive(a, "secret", "no majority");
+}
+
+#[test]
+fn a_node_without_a_log_needs_its_peers() {
+    let (site, ports) = (Site::new(), [(); 4].map(|()| Port::keep()));
+    for (pair, delivery, why) in [(&ports[..2], "uniform", "no majority"), (&ports[2..], "best_effort", "none of its")]
+    {
+        let (a, b) = (pair[0].address, pair[1].address);
+        let start =
+            |name, at| site.start(&format!("node --name {name} --listen {at} --peers {a},{b} --delivery {delivery}"));
+        let _a = start("a", a);
+        site.until(&format!("health --addr {a}"), 1, why);
+        let _b = start("b", b);
+        site.until(&format!("health --addr {a}"), 0, "a is healthy");
+    }
+}
+
+#[test]
+fn the_limit_of_open_files_is_raised_and_watched() {
+    let (site, port) = (Site::new(), Port::keep());
+    let script = format!("ulimit -Sn 40; ulimit -Hn 200; exec \"$0\" ring serve --dir data --listen {}", port.address);
+    let mut command = Command::new("sh");
+    command.args(["-c", &script, env!("CARGO_BIN_EXE_nodewright")]).current_dir(site.0.path("")).stdout(Stdio::null());
+    let server = Server(command.spawn().expect("starts"));
+    let status = format!("status --at {}", port.address);
+    site.until(&format!("health --addr {}", port.address), 0, "");
+    let open = || std::fs::read_dir(format!("/proc/{}/fd", server.0.id())).expect("it runs").count();
+    let mut clients = Vec::new();
+    while open() < 185 {
+        let mut client = TcpStream::connect(port.address).expect("it listens");
+        client.write_all(b"NODE PING\n").expect("is written");
+        assert!(BufReader::new(&client).read_line(&mut String::new()).expect("it answers") > 0);
+        clients.push(client);
+    }
+    site.until(&status, 1, "running out of file descriptors");
+}
+
+/// A small file system, which a process holds in its own namespace.
+struct SmallDisk(Server);
+
+impl SmallDisk {
+    /// Returns `None` if the system allows no user namespaces.
+    fn mount(site: &Site, options: &str) -> Option<Self> {
+        let script = format!("mkdir disk && mount -t tmpfs -o {options} none disk && echo mounted && exec cat");
+        let mut command = Command::new("unshare");
+        command.args(["-Urm", "sh", "-c", &script]).current_dir(site.0.path(""));
+        let mut holder = Server(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?);
+        let lines = BufReader::new(holder.0.stdout.take()?).lines();
+        lines.map_while(Result::ok).next().map(|_| SmallDisk(holder))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        format!("/proc/{}/cwd/disk/{name}", self.0.0.id()).into()
+    }
+
+    /// Takes all free inodes, or all free space, as another program might.
+    fn fill(&self, inodes: bool) {
+        if inodes {
+            (0..).find(|number| {
+                std::fs::write(self.path(&format!("filler/{number}")), "").is_err() && !self.has(*number)
+            });
+        } else {
+            let mut file =
+                std::fs::File::options().create(true).append(true).open(self.path("filler/0")).expect("opens");
+            [1 << 20, 1].into_iter().for_each(|bytes| while file.write_all(&vec![0; bytes]).is_ok() {});
+        }
+    }
+
+    fn has(&self, number: u32) -> bool {
+        self.path(&format!("filler/{number}")).exists()
+    }
+}
+
+/// Without inodes, `status` once was green, the first deletion ended the node, and the node did not start again.
+#[test]
+fn a_node_on_a_full_disk_says_so_starts_and_deletes() {
+    let check = |inodes: bool| {
+        let (site, ports) = (Site::new(), [Port::keep(), Port::keep()]);
+        let Some(disk) = SmallDisk::mount(&site, "size=96m,nr_inodes=100") else {
+            return println!("not tried: `unshare -Urm` cannot mount a file system here");
+        };
+        let [at, other] = ports.each_ref().map(|port| port.address);
+        let start = |at, dir: PathBuf| {
+            site.start(&format!(
+                "ring serve --listen {at} --dir {} --peers {},{other} --undo 0s",
+                dir.display(),
+                ports[0].address
+            ))
+        };
+        let (server, _other) = (start(at, disk.path("data")), start(other, "data".into()));
+        site.until(&format!("status --at {at}"), 0, "All is well");
+        for name in ["one", "two"] {
+            site.write(name, name);
+            site.until(&format!("ring push {name} --at {at}"), 0, "");
+        }
+        std::fs::create_dir(disk.path("filler")).expect("there is room");
+        disk.fill(inodes);
+        site.until(&format!("status --at {other}"), 1, &format!("{at}'s disk is full"));
+        site.until(&format!("health --addr {at}"), 1, "out of space, inodes or quota");
+        let delete = |name| {
+            site.until(&format!("ring stat {name} --at {at}"), 0, "");
+            let output = site.run(&format!("ring rm {name} --at {at}"));
+            assert!(output.status.success(), "{}", said(&output));
+        };
+        delete("one");
+        drop(server);
+        disk.fill(inodes);
+        let _server = start(at, disk.path("data"));
+        delete("two");
+        std::fs::remove_dir_all(disk.path("filler")).expect("is removed");
+        site.until(&format!("ring push one --at {at}"), 0, "");
+        site.until(&format!("health --addr {at}"), 0, "is healthy");
+    };
+    std::thread::scope(|scope| [true, false].into_iter().for_each(|inodes| _ = scope.spawn(move || check(inodes))));
+}

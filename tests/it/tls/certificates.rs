@@ -1,0 +1,97 @@
+//! Wrong files, and files that change.
+
+use super::*;
+use crate::process::{Port, Process};
+use nodewright::error::Effect;
+use std::fs;
+
+#[test]
+fn a_client_names_what_is_wrong_with_a_certificate_and_tries_the_next_node() {
+    let mut scene = Scene::new();
+    let (authority, loopback) = (&scene.authority, &["127.0.0.1"]);
+    let stranger = Authority::new(scene.dir.path("other"), "stranger").unwrap();
+    let namesake = Authority::new(scene.dir.path("other"), "ca").unwrap();
+    let cases = [
+        (authority.issue_for_years("old", loopback, 2000, 2001).unwrap(), "has expired"),
+        (authority.issue_for_years("early", loopback, 3000, 3001).unwrap(), "is not valid yet"),
+        (authority.issue("elsewhere", &["beta.example"]).unwrap(), "is not for this host"),
+        (stranger.issue("foreign", loopback).unwrap(), "is not signed by a trusted authority"),
+        (namesake.issue("similar", loopback).unwrap(), "is not signed by a trusted authority"),
+        (authority.files().clone(), "uses the certificate of an authority"),
+    ];
+    let mut addresses: Vec<String> = Vec::new();
+    for (files, cause) in cases {
+        let node = scene.start(Node::new("alone", 0, 1).has_pages("127.0.0.1:0").has_tls(tls(&files)));
+        let url = format!("https://{}", node.page_addr().unwrap());
+        // A client that retries until this timeout never ends the test.
+        let mut client = scene.client(std::slice::from_ref(&url)).timeout(Duration::from_secs(86_400));
+        let write = client.create_collection("c").unwrap_err();
+        assert_eq!((write.code.as_str(), write.state), ("tls", Effect::NotDone), "{write}");
+        assert!(write.message.contains(cause) && write.message.contains(&url), "{write}");
+        assert_eq!(client.watch(None, None, None).next_timeout(Duration::from_secs(86_400)), Err(write));
+        addresses.push(url);
+    }
+    addresses.push(https(&scene.good_store()));
+    scene.client(&addresses).create_collection("c").expect("the last node has a valid certificate");
+}
+
+#[test]
+fn a_node_does_not_start_with_files_that_it_cannot_use() {
+    let scene = Scene::new();
+    let (CertificateFiles { cert, key }, other) = (&scene.good, scene.authority.issue("other", &["a"]).unwrap());
+    let (missing, half) = (scene.dir.path("missing").into(), scene.dir.path("half").into());
+    fs::write(&half, &fs::read(cert).unwrap()[..200]).unwrap();
+    for (cert, key, cause) in [
+        (&missing, key, "missing cannot be read"),
+        (cert, &missing, "missing cannot be read"),
+        (key, key, "good.key contains no certificate"),
+        (cert, cert, "good.crt contains no private key"),
+        (&half, key, "half contains a damaged or incomplete certificate"),
+        (cert, &other.key, "other.key is not the key of the first certificate in"),
+    ] {
+        let mut node = Node::new("alone", 0, 1);
+        let error = node.has_pages("127.0.0.1:0").has_tls(Tls::default().cert(cert).key(key)).start().unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+    }
+    let idle = Node::new("alone", 0, 1).has_tls(tls(&scene.good)).start().unwrap_err();
+    assert!(idle.to_string().contains("this node has neither"), "{idle}");
+    assert!(TrustedRoots::load(key).unwrap_err().to_string().contains("contains no certificate"));
+}
+
+#[test]
+fn a_running_node_takes_new_files_and_keeps_its_certificate_if_they_are_broken() {
+    let (scene, port) = (Scene::new(), Port::keep());
+    let (url, live) = (
+        [format!("https://{}", port.address)],
+        scene.authority.issue_for_years("live", &["127.0.0.1"], 2000, 2001).unwrap(),
+    );
+    let (store, http) = (scene.dir.path("store"), port.address.to_string());
+    let variables = [
+        ("NODEWRIGHT_DOCUMENTS_DIR", store.as_str()),
+        ("NODEWRIGHT_HTTP_LISTEN", &http),
+        ("NODEWRIGHT_TLS_CERT", live.cert.to_str().unwrap()),
+        ("NODEWRIGHT_TLS_KEY", live.key.to_str().unwrap()),
+    ];
+    let node = Process::supervised(&["--name", "alone", "--listen", "127.0.0.1:0"], &variables);
+    let warns = |text: &str| wait_for(text, || node.log().contains(text));
+    warns("clients will refuse this server");
+
+    scene.authority.issue("live", &["127.0.0.1"]).unwrap();
+    let mut connected = scene.client(&url);
+    wait_for("the renewed certificate", || connected.status().is_ok());
+
+    let next = Authority::new(scene.dir.path("next"), "next").unwrap();
+    let renewed = next.issue("renewed", &["127.0.0.1"]).unwrap();
+    fs::copy(&renewed.cert, &live.cert).unwrap();
+    warns("the previous certificate stays in use, because");
+    scene.client(&url).status().expect("the key does not fit yet");
+    scene.authority.issue_for_years("live", &["127.0.0.1"], 2000, 2001).unwrap();
+    warns(&format!("stays in use, because {} has expired", live.cert.display()));
+    scene.client(&url).status().expect("an expired certificate replaces nothing");
+
+    fs::copy(&renewed.cert, &live.cert).unwrap();
+    fs::copy(&renewed.key, &live.key).unwrap();
+    let mut later = HttpClient::new(&url).trust(TrustedRoots::load(&next.files().cert).unwrap());
+    wait_for("the certificate of the next authority", || later.status().is_ok());
+    connected.status().expect("an open connection stays");
+}

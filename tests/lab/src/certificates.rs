@@ -1,0 +1,61 @@
+//! A certificate authority for one test. The repository stores no certificates, because they expire.
+
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, date_time_ymd};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The two files of a server.
+#[derive(Clone, Debug)]
+pub struct CertificateFiles {
+    pub cert: PathBuf,
+    pub key: PathBuf,
+}
+
+/// An authority that writes its files into one folder.
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    dir: PathBuf,
+    own: CertificateFiles,
+}
+
+impl Authority {
+    /// Creates an authority with a new key, and writes `NAME.crt` and `NAME.key`.
+    pub fn new(dir: impl AsRef<Path>, name: &str) -> io::Result<Self> {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().map_err(io::Error::other)?);
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+        let own = write(dir.as_ref(), name, &params.self_signed(&key).map_err(io::Error::other)?, &key)?;
+        Ok(Authority { issuer: Issuer::new(params, key), dir: dir.as_ref().into(), own })
+    }
+
+    /// Returns the authority's own files. Clients trust its certificate.
+    pub fn files(&self) -> &CertificateFiles {
+        &self.own
+    }
+
+    /// Writes `NAME.crt` and `NAME.key` for a server with these names and IP addresses.
+    pub fn issue(&self, name: &str, hosts: &[&str]) -> io::Result<CertificateFiles> {
+        self.issue_for_years(name, hosts, 2000, 4000)
+    }
+
+    /// Like [`Authority::issue`], for a certificate that is valid from the start of one year to the start of another.
+    pub fn issue_for_years(&self, name: &str, hosts: &[&str], from: i32, until: i32) -> io::Result<CertificateFiles> {
+        let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+        let mut params = CertificateParams::new(hosts).map_err(io::Error::other)?;
+        params.distinguished_name.push(DnType::CommonName, name);
+        (params.not_before, params.not_after) = (date_time_ymd(from, 1, 1), date_time_ymd(until, 1, 1));
+        // Python 3.13 demands this extension.
+        params.use_authority_key_identifier_extension = true;
+        let key = KeyPair::generate().map_err(io::Error::other)?;
+        write(&self.dir, name, &params.signed_by(&key, &self.issuer).map_err(io::Error::other)?, &key)
+    }
+}
+
+fn write(dir: &Path, name: &str, certificate: &rcgen::Certificate, key: &KeyPair) -> io::Result<CertificateFiles> {
+    let files = CertificateFiles { cert: dir.join(format!("{name}.crt")), key: dir.join(format!("{name}.key")) };
+    std::fs::create_dir_all(dir)?;
+    std::fs::write(&files.cert, certificate.pem())?;
+    std::fs::write(&files.key, key.serialize_pem())?;
+    Ok(files)
+}
