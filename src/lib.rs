@@ -58,6 +58,8 @@ pub use encoding::Encoding;
 pub use error::CallError;
 #[cfg(feature = "cloud")]
 pub use inside::node::Cloud;
+#[cfg(feature = "replicated_log")]
+pub use inside::node::ClusterMember;
 pub use inside::node::NodeHandle;
 pub use inside::node::{Ask, RequestFuture, Responder};
 pub use inside::node::{
@@ -249,6 +251,8 @@ pub mod stego {
         ImageLimits, ImageReport, Output, PasswordSession, Payload, ProbeResult, StegoImage, capacity, changed_bits,
         embed, embed_over, extract, extract_over, probe, report,
     };
+    #[cfg(feature = "stego_service")]
+    pub use crate::tls::TrustedRoots;
 }
 
 /// Picture sharing: the owner of a picture decides how many times each person may look at it.

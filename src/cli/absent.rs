@@ -1,8 +1,9 @@
 //! Commands that are missing from this build, because they need another Cargo feature.
 
 /// Optional commands: the name, whether this build contains the command, and its feature.
-const OPTIONAL: [(&str, bool, &str); 8] = [
+const OPTIONAL: [(&str, bool, &str); 9] = [
     ("cloud", cfg!(feature = "cloud"), "cloud"),
+    ("cluster", cfg!(feature = "ring"), "ring"),
     ("demo", cfg!(feature = "cloud"), "cloud"),
     ("peer", cfg!(feature = "cloud"), "cloud"),
     ("docs", cfg!(feature = "http"), "http"),

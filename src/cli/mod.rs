@@ -16,7 +16,7 @@ mod serving;
 #[cfg_attr(not(feature = "cloud"), allow(dead_code, unused_imports, reason = "each command needs some of the calls"))]
 pub mod supervise;
 pub mod terminal;
-#[cfg(any(feature = "pages", feature = "ring"))]
+#[cfg(any(feature = "pages", feature = "ring", feature = "stego_service"))]
 mod tls;
 #[cfg(any(feature = "ring", feature = "stego_service"))]
 mod token;
@@ -27,6 +27,8 @@ pub mod verdict;
 mod check;
 #[cfg(feature = "cloud")]
 pub mod cloud;
+#[cfg(feature = "ring")]
+mod cluster;
 mod cluster_args;
 #[cfg(feature = "cloud")]
 mod demo;
@@ -100,6 +102,8 @@ enum CliCommand {
     Keygen(keygen::Args),
     Health(health::Args),
     Status(status::Args),
+    #[cfg(feature = "ring")]
+    Cluster(cluster::Args),
     #[cfg(feature = "replicated_log")]
     Upgrade(levels::UpgradeArgs),
     #[cfg(feature = "replicated_log")]
@@ -145,6 +149,8 @@ pub fn main() -> ExitCode {
             CliCommand::Keygen(args) => keygen::run(&args, terminal),
             CliCommand::Health(args) => health::run(&args, terminal),
             CliCommand::Status(args) => status::run(&args, terminal),
+            #[cfg(feature = "ring")]
+            CliCommand::Cluster(args) => cluster::run(&args, terminal),
             #[cfg(feature = "replicated_log")]
             CliCommand::Upgrade(args) => levels::upgrade(&args, terminal),
             #[cfg(feature = "replicated_log")]

@@ -54,12 +54,12 @@ impl Terminal {
     }
 
     /// Prints a result as JSON or as text.
-    #[cfg(feature = "http")]
+    #[cfg(any(feature = "http", feature = "ring"))]
     pub fn report(&self, as_json: bool, value: &serde_json::Value, text: &str) {
         if as_json { self.json(value) } else { self.line(text) }
     }
 
-    #[cfg(feature = "http")]
+    #[cfg(any(feature = "http", feature = "ring"))]
     /// Prints a note to standard error, so that standard output stays readable for programs such as `jq`.
     pub fn note(&self, text: &str) {
         let _ = writeln!(std::io::stderr().lock(), "{text}"); // nobody may read it

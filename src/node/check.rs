@@ -17,7 +17,7 @@ use std::sync::Arc;
 type WiringFaults = Vec<WiringFault>;
 
 /// The file in a joining node's directory that lists the members' addresses.
-pub(super) const MEMBERS: &str = "members";
+pub(crate) const MEMBERS: &str = "members";
 
 /// Whether the checks may write into the node's directory.
 #[derive(Copy, Clone, PartialEq, Eq)]
@@ -79,7 +79,8 @@ impl Node {
     /// Adds the members that the directory of a joining node remembers: after the first start it needs no seed node.
     /// At the first join, a part may refuse the data in the directory.
     fn joined_before(&mut self) -> Result<(), StartError> {
-        let Some(dir) = self.dir.as_ref().filter(|_| self.has_log() && self.peers.is_empty()) else {
+        let may_join = self.has_log() && self.peers.is_empty() && !self.parts.log.founds_group();
+        let Some(dir) = self.dir.as_ref().filter(|_| may_join) else {
             return Ok(());
         };
         let file = dir.join(MEMBERS);

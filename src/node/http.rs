@@ -3,6 +3,7 @@
 use super::builder::Node;
 use super::running::Running;
 use crate::component::{Call, WiringFault};
+use crate::error::CallError;
 use crate::error::Effect;
 use crate::http::{AllowedOrigins, BearerToken, HttpOptions, HttpServer, StoreBackend, StoreFuture, TokenError};
 use crate::id::NodeId;
@@ -160,6 +161,13 @@ impl StoreBackend for Running {
     }
 
     fn remove(&self, node: NodeId, timeout: Duration) -> StoreFuture<()> {
-        self.later(RemoveMember { node }, timeout)
+        if !super::cluster::has_files(self) {
+            return self.later(RemoveMember { node }, timeout);
+        }
+        let running = self.clone();
+        Box::pin(async move {
+            let removed = tokio::task::spawn_blocking(move || running.remove_member(&node.to_string(), timeout)).await;
+            Ok(removed.map_err(|_| CallError::Stopping)??)
+        })
     }
 }

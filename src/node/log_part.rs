@@ -27,6 +27,8 @@ pub(super) struct LogPart {
     balancer: Option<String>,
     #[cfg(feature = "replicated_log")]
     keeps_limits: bool,
+    #[cfg(feature = "replicated_log")]
+    new_group: Option<replicated_log::NewGroup>,
     #[cfg(any(feature = "documents", feature = "sharing"))]
     has_every_machine: bool,
 }
@@ -36,6 +38,14 @@ impl LogPart {
     #[cfg(feature = "ring")]
     pub(super) fn is_shared(&self) -> bool {
         self.is_shared
+    }
+
+    /// Whether the node leaves the other members of its directory behind.
+    pub(super) fn founds_group(&self) -> bool {
+        #[cfg(feature = "replicated_log")]
+        return self.new_group.is_some();
+        #[cfg(not(feature = "replicated_log"))]
+        false
     }
 
     /// Whether the log needs the state machines of services that the node does not run.
@@ -80,6 +90,10 @@ impl Node {
             self.bad(&call, problem, "give both calls the same directory");
         }
         self.dir = Some(dir);
+        #[cfg(feature = "replicated_log")]
+        if !self.has_log() {
+            self.has_cluster_service();
+        }
         self.parts.log.call = Some(call);
         self
     }
@@ -113,6 +127,13 @@ impl Node {
     #[cfg(all(feature = "cli", feature = "replicated_log"))]
     pub(crate) fn keeps_limits(&mut self) -> &mut Self {
         self.parts.log.keeps_limits = true;
+        self
+    }
+
+    /// Lets the log found a group of its own from its directory. The addresses of the earlier members are ignored.
+    #[cfg(all(feature = "cli", any(feature = "ring", feature = "http")))]
+    pub(crate) fn founds(&mut self, group: replicated_log::NewGroup) -> &mut Self {
+        self.parts.log.new_group = Some(group);
         self
     }
 
@@ -152,7 +173,13 @@ impl Part for LogPart {
     #[cfg(feature = "replicated_log")]
     fn add_components(&self, node: &Node, assembly: &mut Assembly<'_>) {
         let Some(call) = &self.call else { return };
-        let config = replicated_log::Config { keeps_limits: self.keeps_limits, ..replicated_log::Config::default() };
+        let config = replicated_log::Config {
+            keeps_limits: self.keeps_limits,
+            new_group: self.new_group,
+            replace_after: node.limits.replace_after,
+            forget_after: Some(node.limits.forget_after).filter(|time| !time.is_zero()),
+            ..replicated_log::Config::default()
+        };
         let config = node.parts.iter().fold(config, |log, part| part.add_machines(node, assembly.driver(), log));
         assembly.add(Factory::new(move || ReplicatedLog::new(config.clone())), call);
         assembly.add(Factory::new(ReplicatedMap::following_leases), call);

@@ -41,6 +41,8 @@ mod client;
 mod closure_slot;
 #[cfg(feature = "cloud")]
 mod cloud;
+#[cfg(feature = "replicated_log")]
+pub mod cluster;
 #[cfg(feature = "documents")]
 mod collection_stream;
 mod compose;
@@ -109,9 +111,13 @@ pub use builder::{Pages, Tls};
 pub use callback_host::SlowCallback;
 #[cfg(feature = "documents")]
 pub use changes::{AsyncChanges, Changes};
+#[cfg(all(feature = "cli", feature = "ring"))]
+pub(crate) use check::MEMBERS;
 pub use client::NodeClient;
 #[cfg(feature = "cloud")]
 pub use cloud::Cloud;
+#[cfg(feature = "replicated_log")]
+pub use cluster::ClusterMember;
 #[cfg(feature = "documents")]
 pub use collection_stream::{CollectionEvent, CollectionStream};
 #[cfg(feature = "cli")]
@@ -123,6 +129,8 @@ pub use document_iter::{DocumentIter, WriteProgress};
 pub use documents::{DocumentsHandle, WriteBatch};
 pub use error::{SendError, StartError};
 pub use handle::NodeHandle;
+#[cfg(all(feature = "cli", any(feature = "http", feature = "ring")))]
+pub(crate) use identity::has_group;
 pub use join::{Join, NodeError};
 #[cfg(feature = "replicated_log")]
 pub use leases::Lease;

@@ -37,7 +37,7 @@ impl WebPart {
         self.pages.is_some()
     }
 
-    fn certificate(&self) -> Result<Option<ServerCertificate>, Vec<WiringFault>> {
+    pub(super) fn certificate(&self) -> Result<Option<ServerCertificate>, Vec<WiringFault>> {
         let Some(Tls { cert, key }) = &self.tls else { return Ok(None) };
         ServerCertificate::load(cert, key).map(Some).map_err(|error| {
             let fix = "a certificate and its private key, each in a PEM file".into();
@@ -62,8 +62,8 @@ impl Part for WebPart {
             let problem = "the HTTP server is for the document store, and this node has none";
             wrong.push(Wrong::new(format!(".has_http({:?})", http.listen), problem, ".has_documents(\"data\")"));
         }
-        if let Some(tls) = self.tls.as_ref().filter(|_| !self.has_server()) {
-            let problem = "TLS is for the web page and the HTTP server, and this node has neither";
+        if let Some(tls) = self.tls.as_ref().filter(|_| !self.has_server() && !node.has_port_clients()) {
+            let problem = "TLS is for the clients of pages, documents, files and image tasks, and this node has none";
             wrong.push(Wrong::new(format!("Tls::cert({:?})", tls.cert), problem, ".has_pages(\"127.0.0.1:8080\")"));
         }
         if let Some(url) = self.pages.as_ref().and_then(|pages| pages.public_url.as_ref())

@@ -64,6 +64,12 @@ impl Node {
         let id = self.own_id();
         let joiner = self.is_joiner();
         let mut links = transport::Config::new(Incarnation::new(id, 0), &self.name, listen);
+        #[cfg(feature = "tls")]
+        if self.has_port_clients() {
+            let certificate =
+                self.parts.web.certificate().map_err(|faults| WiringReport { node: self.name.clone(), faults })?;
+            links.client_cipher = certificate.map(|it| Arc::new(crate::tls::PortCipher::new(it)) as _);
+        }
         links.advertise = advertise;
         links.peers = self.peers;
         links.members_file = self.dir.as_ref().map(|dir| dir.join(MEMBERS));

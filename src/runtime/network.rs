@@ -7,9 +7,9 @@ use super::streams::STREAM;
 use crate::component::{ErasedInput, Lane, PeerChange, To};
 use crate::id::{Incarnation, Kind};
 use crate::time::Time;
+use crate::transport::ClientConnection;
 use crate::transport::{LinkEvents, Links, ReceivedBlock};
 use bytes::Bytes;
-use std::net::TcpStream;
 use std::sync::{Arc, Weak};
 
 /// The runtime's interface to the links. Only `stop` blocks.
@@ -98,7 +98,7 @@ impl LinkEvents for LinkSink {
         }
     }
 
-    fn dialect(&self, component: Kind, connection: TcpStream, first: Vec<u8>) {
+    fn dialect(&self, component: Kind, connection: ClientConnection, first: Vec<u8>) {
         if let Some(live) = self.live.upgrade() {
             live.dialect(component, connection, first);
         }

@@ -108,6 +108,8 @@ pub(super) struct SimNode {
     pub(super) streams: SimStreams,
     /// The disk. Survives restarts; only a machine crash loses unsynced data.
     pub(super) storage: Storage,
+    /// What each sync takes, besides the time of any disk operation.
+    pub(super) sync_time: std::time::Duration,
     /// Times of the recent restarts that component faults caused.
     pub(super) fallen: VecDeque<Time>,
     pub(super) faults: Vec<(Incarnation, Fault)>,
@@ -145,6 +147,7 @@ impl SimNode {
             heard: BTreeMap::new(),
             streams: SimStreams::default(),
             storage: Storage::default(),
+            sync_time: std::time::Duration::ZERO,
             fallen: VecDeque::new(),
             faults: Vec::new(),
         }

@@ -7,7 +7,7 @@ use super::trace::SimTraceEvent;
 use super::world::World;
 use crate::codec::{BatchBuilder, put_item};
 use crate::component::{
-    AnyCall, EndReason, Erased, ErasedInput, Lane, ReplyTo, SENT_BYTES_MAX, SLACK, Target, To, Unsent,
+    AnyCall, DiskOp, EndReason, Erased, ErasedInput, Lane, ReplyTo, SENT_BYTES_MAX, SLACK, Target, To, Unsent,
 };
 use crate::envelope::Content;
 use crate::error::CallError;
@@ -135,7 +135,12 @@ impl World {
                 self.queue.plan(self.now + delay, SimEvent::Hand { node: node as u16, run, cell: cell as u16, item });
             }
             RecordedEffect::Disk(token, op) => {
-                let delay = Duration::from_micros(self.rng.u64(20..2000));
+                let syncs = match op {
+                    DiskOp::Sync { .. } | DiskOp::SyncDir { .. } => 1,
+                    DiskOp::Replace { .. } => 2, // the file, and its directory
+                    _ => 0,
+                };
+                let delay = Duration::from_micros(self.rng.u64(20..2000)) + self.nodes[node].sync_time * syncs;
                 let free_at = &mut self.nodes[node].cells[cell].disk_free_at;
                 *free_at = self.now.max(*free_at) + delay;
                 let event = SimEvent::Disk { node: node as u16, run, cell: cell as u16, op: Box::new((token, op)) };

@@ -36,6 +36,12 @@ impl Endpoint {
         Endpoint { address, is_tls, roots: roots.cloned() }
     }
 
+    /// Demands TLS if `is_required`, whatever the address says.
+    #[cfg(feature = "stego_service")]
+    pub(crate) fn requiring_tls(self, is_required: bool) -> Self {
+        Endpoint { is_tls: self.is_tls || is_required, ..self }
+    }
+
     /// Returns `host:port`.
     pub(crate) fn address(&self) -> &str {
         &self.address

@@ -47,3 +47,13 @@ pub(crate) enum HandshakeError {
     #[error("the TLS handshake did not finish ({0})")]
     Broken(io::Error),
 }
+
+/// A refusal gets the kind `InvalidData`, so that callers do not try again.
+impl From<HandshakeError> for io::Error {
+    fn from(error: HandshakeError) -> Self {
+        match error {
+            HandshakeError::Refused { .. } => io::Error::new(io::ErrorKind::InvalidData, error),
+            HandshakeError::Broken(_) => io::Error::other(error),
+        }
+    }
+}

@@ -1,8 +1,9 @@
-//! TLS for clients of the HTTP server and of the ring's gateway. Nodes talk to each other through `transport`.
+//! TLS for the clients of all servers. Nodes talk to each other through `transport`.
 //!
 //! | file | what |
 //! |---|---|
 //! | `server` | a server's certificate, which follows its files |
+//! | `node_port` | sessions of the ring's and the image service's clients |
 //! | `client` | the authorities that a client trusts; its handshake, and why a handshake failed |
 //! | `endpoint` | an address, and whether it needs TLS |
 //! | `pem` `provider` `error` | reads certificate files; the algorithms; errors |
@@ -17,6 +18,8 @@ mod client;
 mod endpoint;
 mod error;
 #[cfg(feature = "tls")]
+mod node_port;
+#[cfg(feature = "tls")]
 mod pem;
 #[cfg(feature = "tls")]
 mod provider;
@@ -30,6 +33,8 @@ pub use client::TrustedRoots;
 pub(crate) use endpoint::{BlockingStream, Endpoint};
 pub(crate) use error::HandshakeError;
 pub use error::TlsError;
+#[cfg(feature = "tls")]
+pub(crate) use node_port::PortCipher;
 pub(crate) use server::Acceptor;
 pub use server::ServerCertificate;
 

@@ -20,7 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 /// Time between two readings of the files. The content is compared, because copies and links may keep a file's time.
-const READ_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A certificate chain with its private key, as read from two files.
 #[derive(Clone)]
@@ -106,7 +106,7 @@ impl Acceptor {
     /// Starts a task that follows the files. The task ends with the runtime of the server thread.
     pub(crate) fn start(certificate: ServerCertificate) -> Self {
         let (sender, receiver) = watch::channel(certificate.config.clone());
-        tokio::spawn(follow(Arc::new(certificate), sender));
+        tokio::spawn(follow(Follower::new(certificate), sender));
         Acceptor(receiver)
     }
 
@@ -117,29 +117,53 @@ impl Acceptor {
     }
 }
 
-async fn follow(mut current: Arc<ServerCertificate>, in_use: watch::Sender<Arc<ServerConfig>>) {
-    let mut warned: Vec<String> = Vec::new();
+async fn follow(mut follower: Follower, in_use: watch::Sender<Arc<ServerConfig>>) {
     loop {
-        let mut warnings: Vec<String> = Vec::new();
         // A slow disk must not stop the thread that serves all connections.
-        let known = current.clone();
-        let Ok(successor) = tokio::task::spawn_blocking(move || known.successor()).await else { return };
-        match successor {
+        let read = tokio::task::spawn_blocking(move || {
+            follower.read_files();
+            follower
+        });
+        let Ok(read) = read.await else { return };
+        follower = read;
+        in_use.send_replace(follower.config());
+        tokio::time::sleep(READ_INTERVAL).await;
+    }
+}
+
+/// The newest usable certificate of two files.
+#[derive(Debug)]
+pub(super) struct Follower {
+    current: ServerCertificate,
+    warned: Vec<String>,
+}
+
+impl Follower {
+    pub(super) fn new(current: ServerCertificate) -> Self {
+        Follower { current, warned: Vec::new() }
+    }
+
+    pub(super) fn config(&self) -> Arc<ServerConfig> {
+        self.current.config.clone()
+    }
+
+    /// Takes a new certificate from the files, and logs each problem once.
+    pub(super) fn read_files(&mut self) {
+        let mut warnings: Vec<String> = Vec::new();
+        match self.current.successor() {
             Ok(None) => {}
             Ok(Some(successor)) => {
-                current = Arc::new(successor);
-                in_use.send_replace(current.config.clone());
-                log::info!(target: "nodewright::tls", "now using the new certificate in {}", current.cert.path().display());
+                log::info!(target: "nodewright::tls", "now using the new certificate in {}", successor.cert.path().display());
+                self.current = successor;
             }
             Err(error) => warnings.push(format!("the previous certificate stays in use, because {error}")),
         }
-        if let Err(error) = current.check_dates() {
+        if let Err(error) = self.current.check_dates() {
             warnings.push(format!("clients will refuse this server, because the certificate from {error}"));
         }
-        for warning in warnings.iter().filter(|warning| !warned.contains(warning)) {
+        for warning in warnings.iter().filter(|warning| !self.warned.contains(warning)) {
             log::warn!(target: "nodewright::tls", "{warning}");
         }
-        warned = warnings;
-        tokio::time::sleep(READ_INTERVAL).await;
+        self.warned = warnings;
     }
 }

@@ -6,6 +6,7 @@
 //! handshakes of nodes, also if those are far away.
 
 use super::admission::ConnectionOrigin;
+use super::client_cipher::{ClientConnection, ClientSession, PlainBytes};
 use super::clock::TransportClock;
 use super::dial::{configure, configure_link};
 use super::handshake::{self, HandshakeFailure, MAGIC};
@@ -75,13 +76,16 @@ fn welcome(
 ) {
     let forever = shared.planted.is(Mutant::DeadlineNotKept);
     let deadline = Instant::now() + if forever { FOREVER } else { shared.limits.handshake_timeout };
-    let mut first = Vec::new();
+    let (mut first, mut session) = (Vec::new(), None);
     let sniffed = configure(&stream, shared)
-        .and_then(|()| sniff(&stream, deadline, &shared.dialects, &mut first))
+        .and_then(|()| {
+            session = encrypt(shared, &stream, deadline)?;
+            sniff(PlainBytes(&stream, session.as_deref()), deadline, &shared.dialects, &mut first)
+        })
         .unwrap_or(ConnectionKind::Unknown);
     let mut judged = None;
     let agreed = match sniffed {
-        ConnectionKind::Link => {
+        ConnectionKind::Link if session.is_none() => {
             let judge = |hello: HandshakeHello, key| {
                 judged = Some(hello.incarnation);
                 shared.judge(&hello, key, ConnectionOrigin::Accepted, remote)
@@ -98,11 +102,11 @@ fn welcome(
             if let Some(stream) = Arc::into_inner(stream)
                 && stream.set_read_timeout(None).is_ok()
             {
-                shared.sink.dialect(component, stream, first);
+                shared.sink.dialect(component, ClientConnection { socket: stream, session }, first);
             }
             return;
         }
-        ConnectionKind::Unknown => {
+        ConnectionKind::Link | ConnectionKind::Unknown => {
             half_open.leave(id);
             shared.counters.refused(if first.is_empty() { "silent connection" } else { "unknown first bytes" });
             return;
@@ -129,9 +133,22 @@ fn welcome(
     }
 }
 
+/// Begins an encrypted session, if the node offers one and the first byte asks for it.
+fn encrypt(
+    shared: &TransportState,
+    stream: &TcpStream,
+    deadline: Instant,
+) -> io::Result<Option<Box<dyn ClientSession>>> {
+    let Some(cipher) = &shared.client_cipher else { return Ok(None) };
+    let mut first = [0];
+    stream.set_read_timeout(Some(shared.limits.handshake_timeout))?;
+    let is_asked = stream.peek(&mut first)? == 1 && cipher.is_asked_by(first[0]);
+    is_asked.then(|| cipher.accept(stream, deadline)).transpose()
+}
+
 /// Reads byte by byte until the protocol is known. The remaining bytes stay in the socket for the protocol's handler.
 fn sniff(
-    mut stream: &TcpStream,
+    mut stream: PlainBytes<'_>,
     deadline: Instant,
     dialects: &[(&'static [u8], Kind)],
     first: &mut Vec<u8>,
@@ -152,7 +169,7 @@ fn sniff(
         if left.is_zero() {
             return Err(io::ErrorKind::TimedOut.into());
         }
-        stream.set_read_timeout(Some(left))?;
+        stream.0.set_read_timeout(Some(left))?;
         let mut byte = [0];
         match stream.read(&mut byte) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),

@@ -105,6 +105,12 @@ impl PeerRegistry {
         self.known.get(&node).map(|known| known.peer.clone())
     }
 
+    /// Returns the address at which a node listens, if this node has met it.
+    #[cfg(feature = "replicated_log")]
+    pub(super) fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
+        if node == self.mine.incarnation.node { self.mine.listen } else { self.known.get(&node)?.listen }
+    }
+
     /// Returns the addresses of the configured members and of the members that joined later.
     pub(super) fn members(&self) -> Vec<MemberAddress> {
         let met = self.known.iter().filter_map(|(node, known)| {

@@ -1,6 +1,7 @@
 //! Configuration of a node's links.
 
 use super::HandshakeError;
+use super::client_cipher::ClientCipher;
 use super::clock::TransportClock;
 use super::keys::{ClusterSecret, KeyPair, PublicKey};
 use super::planted::{Mutant, PlantedMutant};
@@ -45,6 +46,8 @@ pub struct Config {
     pub provides: Vec<(Kind, String)>,
     /// The first bytes of each client protocol, and the component that handles it.
     pub dialects: Vec<(&'static [u8], Kind)>,
+    /// Encryption for the clients of these protocols that ask for it.
+    pub client_cipher: Option<Arc<dyn ClientCipher>>,
     /// Settings of the perfect links.
     pub link: link::Config,
     /// The node's clock.
@@ -105,6 +108,7 @@ impl Config {
             limits: TransportLimits::default(),
             provides: Vec::new(),
             dialects: Vec::new(),
+            client_cipher: None,
             link: link::Config::default(),
             clock: TransportClock::start(),
             watch: None,

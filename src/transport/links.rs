@@ -91,6 +91,12 @@ impl Prepared {
 }
 
 impl Links {
+    /// Returns the address at which a node listens, if this node has met it.
+    #[cfg(feature = "replicated_log")]
+    pub fn address_of(&self, node: crate::id::NodeId) -> Option<SocketAddr> {
+        lock(&self.shared.registry).address_of(node)
+    }
+
     /// Creates links that report their events to `sink`. [`Prepared::start`] begins to accept and to dial.
     ///
     /// # Errors
@@ -114,6 +120,7 @@ impl Links {
             limits: config.limits,
             planted,
             dialects: config.dialects,
+            client_cipher: config.client_cipher,
             counters: HandshakeCounts::default(),
             thread_group: ThreadGroup::default(),
             end_notifier: Mutex::new(Some(end_notifier)),

@@ -17,6 +17,7 @@ mod accept;
 mod admission;
 mod bound;
 pub mod client;
+mod client_cipher;
 mod clock;
 mod config;
 mod counters;
@@ -39,6 +40,7 @@ mod wire;
 mod writer;
 
 pub use bound::BoundLinks;
+pub use client_cipher::{ClientCipher, ClientConnection, ClientSession, PlainBytes};
 pub use clock::TransportClock;
 pub use config::{
     Config, Credentials, FrameDirection, FrameObserver, LinkStartError, PeerAddr, PeerAddrError, Security,
@@ -54,7 +56,6 @@ pub use {counters::PeerInfo, links::Disconnect};
 use crate::component::{Lane, PeerChange};
 use crate::id::{Incarnation, Kind};
 use bytes::Bytes;
-use std::net::TcpStream;
 
 /// Receives data and events from a node's links. Called on reader threads, so the methods must not block for long.
 pub trait LinkEvents: Send + Sync + 'static {
@@ -65,7 +66,7 @@ pub trait LinkEvents: Send + Sync + 'static {
     /// and its `Ended`.
     fn peer(&self, change: PeerChange);
     /// Takes over a connection whose first bytes belong to a client protocol.
-    fn dialect(&self, component: Kind, connection: TcpStream, first: Vec<u8>);
+    fn dialect(&self, component: Kind, connection: ClientConnection, first: Vec<u8>);
     /// The peers reject this incarnation, because a majority excluded it or they know a newer incarnation.
     /// The node must restart with an incarnation number of at least `at_least`.
     fn superseded(&self, at_least: u64, why: String);

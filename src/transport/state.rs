@@ -2,6 +2,7 @@
 
 use super::LinkEvents;
 use super::admission::{ConnectionOrigin, PeerRegistry, incarnation_max};
+use super::client_cipher::ClientCipher;
 use super::config::{Security, TransportLimits};
 use super::handshake::{HandshakeFailure, HandshakeResult};
 use super::hello::{HandshakeError, HandshakeHello};
@@ -69,6 +70,7 @@ pub(super) struct TransportState {
     pub(super) limits: TransportLimits,
     pub(super) planted: PlantedMutant,
     pub(super) dialects: Vec<(&'static [u8], Kind)>,
+    pub(super) client_cipher: Option<Arc<dyn ClientCipher>>,
     pub(super) counters: HandshakeCounts,
     pub(super) thread_group: ThreadGroup,
     /// Queue of the `nw-end_notifier` thread. Dropped when the links stop, which ends that thread.

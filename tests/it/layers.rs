@@ -37,8 +37,13 @@ const LAYERS: &[(&str, u8)] = &[
 ];
 
 /// Allowed imports within layer 4. The ring's gateway is a front of the HTTP server.
-const NEIGHBOURS: &[(&str, &str)] =
-    &[("runtime", "transport"), ("ring_gateway", "http"), ("ring_gateway", "tls"), ("http", "tls")];
+const NEIGHBOURS: &[(&str, &str)] = &[
+    ("runtime", "transport"),
+    ("ring_gateway", "http"),
+    ("ring_gateway", "tls"),
+    ("http", "tls"),
+    ("tls", "transport"),
+];
 
 /// Modules of layer 4 that may use protocols: they answer for the document store, and judge recorded runs.
 const KNOWS_PROTOCOLS: &[&[&str]] = &[&["http"], &["sim", "recorded"]];

@@ -3,6 +3,7 @@
 
 mod advisories;
 #[cfg(feature = "cli")]
+mod cli_cluster;
 mod cli_commands;
 #[cfg(all(feature = "cli", feature = "http"))]
 mod cli_docs;
@@ -73,6 +74,7 @@ mod node_leader;
 #[cfg(feature = "replicated_log")]
 mod node_log;
 mod node_log_disk;
+mod node_members;
 mod node_messages;
 mod node_receipts;
 mod node_replies;

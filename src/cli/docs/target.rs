@@ -7,7 +7,7 @@ use crate::cli::tls::ClientTlsArgs;
 use crate::cli::values::duration;
 use crate::http::{BearerToken, HttpClient, Problem, client};
 use crate::node::{Http, Node, Running};
-use crate::protocol::replicated_log::{Consistency, LogLeader};
+use crate::protocol::replicated_log::{Consistency, GroupFounded, LogLeader, NewGroup};
 use crate::tls::Endpoint;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -156,6 +156,9 @@ impl StoreArgs {
         node.id_from(dir).keeps_limits().has_documents(dir);
         if only_reads {
             node.dir_unchanged();
+            if crate::node::has_group(dir) {
+                node.opens_any_log(dir).founds(NewGroup { index: None });
+            }
         }
         let running =
             node.has_http(Http::from("127.0.0.1:0").token(token.clone())).start().map_err(CliError::failed)?;
@@ -164,6 +167,16 @@ impl StoreArgs {
         };
         let target = self.target(HttpClient::new([address.to_string()]).token(token), Some(running), terminal);
         target.led(self.timeout)?;
+        if let Some(founded) = target
+            .embedded
+            .as_ref()
+            .filter(|_| only_reads)
+            .and_then(|node| node.events::<GroupFounded>().next_timeout(Duration::ZERO))
+            && !founded.others.is_empty()
+        {
+            let others = crate::words::list(&founded.others, "and");
+            terminal.note(&format!("This is one member's copy. Newer writes may be only on {others}."));
+        }
         if !only_reads && target.embedded.as_ref().is_some_and(|node| serves_others_only(node, self.timeout)) {
             return Err(CliError::failed(format!(
                 "{} belongs to another service, such as a ring, which would not start with documents in its log \

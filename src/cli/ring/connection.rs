@@ -4,7 +4,7 @@ use crate::error::Effect;
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::client_replies::{ReplyError, accepted};
 use crate::service::ring::text::reply::{ErrorCode, REMOVED};
-use crate::tls::{BlockingStream, Endpoint, HandshakeError};
+use crate::tls::{BlockingStream, Endpoint};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
@@ -116,10 +116,7 @@ impl RingConnection {
                     stream.set_nodelay(true)?;
                     stream.set_read_timeout(Some(timeout))?;
                     stream.set_write_timeout(Some(timeout))?;
-                    let stream = endpoint.prepare(stream).map_err(|error| match error {
-                        HandshakeError::Refused { .. } => io::Error::new(io::ErrorKind::InvalidData, error),
-                        HandshakeError::Broken(_) => io::Error::other(error),
-                    })?;
+                    let stream = endpoint.prepare(stream)?;
                     let mut talk = RingConnection { stream: BufReader::with_capacity(BLOCK_BYTES, stream) };
                     if let Some(token) = token {
                         talk.say(format!("AUTH {token}\n").as_bytes())?;

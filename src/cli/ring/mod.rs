@@ -104,3 +104,5 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         RingCommand::Rebalance(args) => rebalance::run(args, terminal),
     }
 }
+
+pub(super) use push::Uploader;

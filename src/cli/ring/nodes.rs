@@ -104,7 +104,7 @@ The exit status is 1 if any file would be unreadable.
 Examples:
   nodewright ring whatif 7001,7002")]
 pub(super) struct WhatifArgs {
-    /// Ports of the nodes
+    /// Addresses of the nodes; a port is enough if only one node has it
     #[arg(value_delimiter = ',', required = true)]
     ports: Vec<String>,
     #[command(flatten)]
@@ -162,7 +162,7 @@ pub(super) fn drain(args: &DrainArgs, terminal: &Terminal) -> Result<(), CliErro
 #[command(after_help = "\
 The node's parts are restored from their backups. Do not use this command for a node that is only temporarily down.
 The node also loses its vote, unless it runs other services, as in a cloud; the answer then says how to remove the vote.
-You can repeat the command. Do so for a node that version 0.1.0 has forgotten. A new node needs a new address or --name.
+You can repeat the command. Do so for a node that version 0.1.0 has forgotten. 
 
 Examples:
   nodewright ring forget 127.0.0.1:7004")]

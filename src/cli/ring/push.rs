@@ -97,6 +97,21 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Stores files through a node in this process.
+pub(in crate::cli) struct Uploader<'t>(RingTarget<'t>);
+
+impl<'t> Uploader<'t> {
+    pub(in crate::cli) fn new(address: &str, timeout: std::time::Duration, terminal: &'t Terminal) -> Self {
+        Uploader(RingTarget::local(address, timeout, terminal))
+    }
+
+    /// Stores `size` bytes of `input` as the file `text`, and returns the hash that the ring has recorded.
+    pub(in crate::cli) fn store(&self, text: &str, size: u64, input: impl Read) -> Result<String, CliError> {
+        let stored = push(&self.0, input, size, &name(text)?, None);
+        stored.map(|receipt| receipt.root).map_err(|why| CliError::failed(format!("{text}: {why}")))
+    }
+}
+
 fn named(path: &Path, given: Option<&str>) -> Result<FileName, CliError> {
     let own = path.file_name().and_then(|name| name.to_str()).filter(|name| *name != "-");
     let text = given.or(own);
@@ -122,7 +137,7 @@ fn opened(path: &Path, size: Option<u64>) -> Result<(Box<dyn Read>, u64), CliErr
 
 fn push(
     target: &RingTarget<'_>,
-    mut input: Box<dyn Read>,
+    mut input: impl Read,
     size: u64,
     name: &FileName,
     expected: Option<ExpectedVersion>,

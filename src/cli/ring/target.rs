@@ -24,7 +24,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Location of the ring, and request options
 #[derive(clap::Args, Clone, Debug)]
 pub(super) struct RingArgs {
-    /// Addresses of a gateway or of nodes, tried in turn; write https://HOST:PORT for a gateway with TLS
+    /// Addresses of a gateway or of nodes, tried in turn; write https://HOST:PORT for TLS
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', env = "NODEWRIGHT_RING")]
     at: Vec<String>,
     /// Directory of a ring started by `ring up`; default without --at: try 127.0.0.1:8000, then port 7000
@@ -112,7 +112,13 @@ impl RingArgs {
     }
 }
 
-impl RingTarget<'_> {
+impl<'t> RingTarget<'t> {
+    /// Returns a client without progress bars for a node in this process.
+    pub(super) fn local(address: &str, timeout: Duration, terminal: &'t Terminal) -> Self {
+        let addresses = vec![Endpoint::new(address, None)];
+        RingTarget { addresses, token: None, timeout, json: true, terminal, stale: false, removed: OnceLock::new() }
+    }
+
     /// Accepts answers that may be older than the newest files, and need no majority.
     #[must_use]
     pub(super) fn accepting_older(self) -> Self {

@@ -87,6 +87,9 @@ pub(in crate::cli) struct ServerArgs {
     /// Time after which the others exclude a silent node from broadcasts; default: 30s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     exclude_after: Option<Duration>,
+    /// Time after which a member that is down is removed for good, as long as three voters stay; default: never
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    forget_after: Option<Duration>,
     /// Record a trace for `nodewright check` and `nodewright trace`, in this new file or in a new file in this
     /// directory
     #[arg(long, value_name = "FILE|DIR")]
@@ -136,6 +139,7 @@ impl ServerArgs {
             ("--public-url", "pages.public_url", &self.public_url),
             ("--heartbeat", "heartbeat", &time(self.heartbeat)),
             ("--exclude-after", "exclude_after", &time(self.exclude_after)),
+            ("--forget-after", "forget_after", &time(self.forget_after)),
             ("--trace", "trace", &self.trace),
         ] {
             config.flag(flag, key, text.as_ref());

@@ -35,12 +35,6 @@ impl Server {
         if !config.has("listen") && !config.has("port") {
             return Err(missing("listen", "the address for nodes and clients"));
         }
-        if joins && config.has_part("stego_service") {
-            return Err(CliError::usage(
-                "--join: a node with image tasks cannot join later, because only initial members elect the leader of \
-                 the tasks (nothing was started): list the node in --peers on all nodes",
-            ));
-        }
         let wildcard = listen.parse::<SocketAddr>().ok().filter(|it| it.ip().is_unspecified());
         if let Some(wildcard) = wildcard.filter(|_| !config.has("advertise") && !others.is_empty()) {
             let advice = "add --advertise HOST:PORT with the address at which the others reach this machine";

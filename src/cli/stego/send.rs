@@ -7,6 +7,7 @@ use super::schedule::Schedule;
 use super::send_report::SendReport;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
+use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
 use crate::node::{StegoClient, TaskError};
 use crate::service::stego::Format;
@@ -46,6 +47,8 @@ pub(super) struct Args {
     /// File with the servers' token; needed for servers on other machines
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: ClientTlsArgs,
     /// Text to hide; default: the client name, request number and image name
     #[arg(long)]
     text: Option<String>,
@@ -88,6 +91,7 @@ struct SendPlan<'a> {
     servers: Vec<String>,
     schedule: Schedule,
     token: Option<String>,
+    roots: Option<crate::tls::TrustedRoots>,
     images: Vec<(String, Bytes)>,
     /// First request id. Based on the start time, so that two runs of a client use different ids.
     base: u64,
@@ -113,6 +117,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         servers: file.client.server_addresses.clone(),
         schedule: file.requests.schedule().map_err(CliError::usage)?,
         token: token(args.token_file.as_ref())?,
+        roots: args.tls.roots()?,
         images: images(folder)?,
         base: u64::try_from(since.as_micros()).unwrap_or(u64::MAX / 2),
         begun: Instant::now(),
@@ -180,6 +185,9 @@ impl SendPlan<'_> {
         let mut client = StegoClient::new(&self.name, &self.servers).prefer_server(sender);
         if let Some(token) = &self.token {
             client = client.token(token);
+        }
+        if let Some(roots) = &self.roots {
+            client = client.trust(roots.clone());
         }
         // Clients that start together do not pause for the same times.
         let mut random = fastrand::Rng::with_seed(self.base ^ sender as u64);

@@ -3,6 +3,7 @@
 use super::config::ClientFile;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
+use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
 use crate::node::StegoClient;
 use serde_json::json;
@@ -26,6 +27,8 @@ pub(super) struct Args {
     /// File with the servers' token; needed for servers on other machines
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    #[command(flatten)]
+    tls: ClientTlsArgs,
     /// Print one JSON object per line
     #[arg(long)]
     json: bool,
@@ -43,6 +46,9 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let mut client = StegoClient::new("stats", servers);
     if let Some(token) = token(args.token_file.as_ref())? {
         client = client.token(token);
+    }
+    if let Some(roots) = args.tls.roots()? {
+        client = client.trust(roots);
     }
     for (server, stats) in client.stats() {
         match stats {

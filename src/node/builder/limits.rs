@@ -39,7 +39,12 @@ limits! {
     /// Use many times the timeout of the failure detector. A longer time tolerates longer pauses, a shorter one frees
     /// memory sooner. At least 100 ms; default: 30 s.
     exclude_after: Duration = Duration::from_secs(30);
-    /// Maximum number of bytes that one delivery stores for a node that does not acknowledge. Above this limit, the
+    /// Time after which a member of the log without a vote takes the vote of a voter that does not answer. At least 1 s.
+replace_after: Duration = Duration::from_secs(10);
+/// Time after which a member of the log that is down is removed, as long as three voters stay. Its directory cannot
+/// be used afterwards. The time starts again with each leader of the log. At least 1 s; default: 0, which means never.
+forget_after: Duration = Duration::ZERO;
+/// Maximum number of bytes that one delivery stores for a node that does not acknowledge. Above this limit, the
     /// voters exclude that node.
     ///
     /// A larger limit tolerates longer pauses and costs memory. At least 64 KiB.
@@ -77,6 +82,15 @@ impl Limits {
             Wrong::new(format!(".{call}({value})"), format!("at least {least} is needed"), format!(".{call}({least})"))
         })
         .collect();
+        let second = Duration::from_secs(1);
+        for (call, time, may_be_zero) in
+            [("replace_after", self.replace_after, false), ("forget_after", self.forget_after, true)]
+        {
+            if time < second && !(may_be_zero && time.is_zero()) {
+                let fix = format!(".{call}(Duration::from_secs(60))");
+                wrong.push(Wrong::new(format!(".{call}({time:?})"), "at least 1 s is needed", fix));
+            }
+        }
         if let Some(problem) = membership::Config::new(self.exclude_after).fault() {
             let call = format!(".exclude_after({:?})", self.exclude_after);
             wrong.push(Wrong::new(call, problem, ".exclude_after(Duration::from_secs(30))"));

@@ -108,8 +108,8 @@ impl Node {
     /// members to contact first.
     ///
     /// With a replicated log, the node becomes a member of the log. The node connects to all members, catches up,
-    /// and then becomes a voter if there are fewer than five voters. As a voter, it can also use all other deliveries,
-    /// which must be the same on all nodes. Until then, these deliveries reject its messages and deliver nothing.
+    /// and then becomes a voter if there are fewer than five voters. With or without a vote, it uses all other
+    /// deliveries, which must be the same on all nodes. At cluster level 1, only voters do.
     /// The members are stored in the node's directory, so later starts do not need this call.
     ///
     /// Without a log, the node is an *observer*: it receives broadcasts, but cannot vote or broadcast.

@@ -105,11 +105,17 @@ mod ring {
     const TIMEOUT: Duration = Duration::from_secs(2);
 
     pub(super) fn member(deadline: Time, cx: Cx<'_, '_>) {
-        super::probe(ReadMemberStatus, deadline, cx, |MemberStatus { members, missing, repaired, repairing_for }| {
-            let left_ms = (repairing_for.as_millis() as u64 * missing).checked_div(repaired);
-            let repair = (missing > 0).then_some(RepairProgress { done: repaired, total: repaired + missing, left_ms });
-            Some(Fact::Ring(RingFacts { members, repair }))
-        });
+        super::probe(
+            ReadMemberStatus,
+            deadline,
+            cx,
+            |MemberStatus { members, missing, repaired, repairing_for, .. }| {
+                let left_ms = (repairing_for.as_millis() as u64 * missing).checked_div(repaired);
+                let repair =
+                    (missing > 0).then_some(RepairProgress { done: repaired, total: repaired + missing, left_ms });
+                Some(Fact::Ring(RingFacts { members, repair }))
+            },
+        );
     }
 
     fn list(census: u64, after: Option<Bytes>, index: u64, members: BTreeSet<NodeId>, cx: Cx<'_, '_>) {

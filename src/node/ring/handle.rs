@@ -136,19 +136,32 @@ impl RingHandle {
     pub fn list(&self, prefix: &str) -> Result<Vec<FileRow>, RingError> {
         let (mut rows, mut after) = (Vec::new(), Some(Vec::new()));
         while let Some(last) = after.take() {
-            let page = ListRequest { prefix: prefix.as_bytes().to_vec(), after: last, limit: PAGE };
-            for reply in self.all(RingRequest::ListPage(page), Bytes::new())? {
-                let RingReply::Listed(lines) = reply else { return Err(unexpected(&reply)) };
-                for line in lines {
-                    match line {
-                        ListLine::Header => {}
-                        ListLine::Row(row) => rows.push(row),
-                        ListLine::End(next) => after = next,
-                    }
+            let (page, next) = self.page(prefix, last)?;
+            rows.extend(page);
+            after = next;
+        }
+        Ok(rows)
+    }
+
+    /// Lists the next files behind `after`. Also returns where the list goes on, unless it has ended.
+    pub(in crate::node) fn page(
+        &self,
+        prefix: &str,
+        after: Vec<u8>,
+    ) -> Result<(Vec<FileRow>, Option<Vec<u8>>), RingError> {
+        let (mut rows, mut next) = (Vec::new(), None);
+        let page = ListRequest { prefix: prefix.as_bytes().to_vec(), after, limit: PAGE };
+        for reply in self.all(RingRequest::ListPage(page), Bytes::new())? {
+            let RingReply::Listed(lines) = reply else { return Err(unexpected(&reply)) };
+            for line in lines {
+                match line {
+                    ListLine::Header => {}
+                    ListLine::Row(row) => rows.push(row),
+                    ListLine::End(end) => next = end,
                 }
             }
         }
-        Ok(rows)
+        Ok((rows, next))
     }
 
     /// Deletes a file, and returns the version of the deletion. [`undo`](RingHandle::undo) brings the file back.
@@ -181,7 +194,7 @@ impl RingHandle {
     }
 
     /// Sends a request, and returns all its replies.
-    fn all(&self, request: RingRequest, body: Bytes) -> Result<Vec<RingReply>, RingError> {
+    pub(in crate::node) fn all(&self, request: RingRequest, body: Bytes) -> Result<Vec<RingReply>, RingError> {
         let replies = self.node.call(Execute { request, body }, self.timeout)?;
         replies
             .into_iter()
@@ -190,7 +203,7 @@ impl RingHandle {
     }
 }
 
-fn checked(name: &str) -> Result<FileName, NameError> {
+pub(in crate::node) fn checked(name: &str) -> Result<FileName, NameError> {
     FileName::from_bytes(name.as_bytes())
 }
 

@@ -3,6 +3,7 @@
 mod handle;
 
 pub use crate::service::ring::durability::Durability;
+pub(super) use handle::checked;
 pub use handle::{RingError, RingHandle};
 
 use super::builder::Node;

@@ -8,9 +8,10 @@ use crate::service::stego::service::{
     ClientAction, ClientEvent, OwnerKey, StegoStats, TaskClient, TaskId, TaskInput, TaskReply, TaskRequest,
 };
 use crate::service::stego::{ExtractOptions, extract};
+use crate::tls::{Endpoint, TrustedRoots};
 use crate::transport::keys;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -36,6 +37,7 @@ pub struct StegoClient {
     servers: Vec<String>,
     connections: BTreeMap<String, ServerConnection>,
     token: Option<String>,
+    roots: Option<TrustedRoots>,
     /// Chosen at random for the first task, unless it was given.
     key: Option<OwnerKey>,
     /// The server that answered last.
@@ -91,6 +93,7 @@ impl StegoClient {
             servers: servers.into_iter().map(Into::into).collect(),
             connections: BTreeMap::new(),
             token: None,
+            roots: None,
             key: None,
             first: 0,
             task_timeout: Duration::from_secs(30),
@@ -110,6 +113,14 @@ impl StegoClient {
     #[must_use]
     pub fn token(mut self, token: impl Into<String>) -> Self {
         self.token = Some(token.into());
+        self
+    }
+
+    /// Connects to all servers with TLS, and trusts these authorities. Each server's certificate must name the address
+    /// that the server advertises. See [`Node::has_tls`](crate::Node::has_tls).
+    #[must_use]
+    pub fn trust(mut self, roots: TrustedRoots) -> Self {
+        self.roots = Some(roots);
         self
     }
 
@@ -141,7 +152,10 @@ impl StegoClient {
             self.connections.insert(server.to_string(), kept);
             return Ok(answer);
         }
-        let mut new = match ServerConnection::open(server, self.token.as_deref(), ANSWER_TIMEOUT)? {
+        // Servers name each other without a scheme, and a client that was given `https://` must never send plain bytes.
+        let is_tls = self.servers.iter().any(|server| Endpoint::new(server, None).is_tls());
+        let endpoint = Endpoint::new(server, self.roots.as_ref()).requiring_tls(is_tls);
+        let mut new = match ServerConnection::open(&endpoint, self.token.as_deref(), ANSWER_TIMEOUT)? {
             Ok(new) => new,
             Err(why) => return Ok(TaskReply::Refused(why)),
         };
@@ -167,14 +181,23 @@ impl StegoClient {
         let key = self.own_key().map_err(|error| TaskError::Failed(error.to_string()))?;
         let mut errand = TaskClient::new(task, key, work, self.servers.clone(), self.first, self.pace);
         let (mut step, mut result, mut wrong) = (errand.begin(), Bytes::new(), 0);
+        let mut distrusted = BTreeSet::new();
         loop {
             if until.is_some_and(|until| Instant::now() > until) {
                 return Err(TaskError::TimedOut(begun.elapsed()));
             }
             let told = match step {
-                ClientAction::Ask { server, request } => {
-                    self.exchange(&server, &request).map_or(ClientEvent::Broken, ClientEvent::Answer)
-                }
+                ClientAction::Ask { server, request } => match self.exchange(&server, &request) {
+                    Ok(answer) => ClientEvent::Answer(answer),
+                    Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                        distrusted.insert(server.clone());
+                        if distrusted.len() >= self.servers.len() {
+                            return Err(TaskError::Failed(format!("{server}: {error}")));
+                        }
+                        ClientEvent::Broken
+                    }
+                    Err(_) => ClientEvent::Broken,
+                },
                 ClientAction::Wait(time) => {
                     std::thread::sleep(time); // the client must poll: servers do not announce a new leader
                     ClientEvent::Waited

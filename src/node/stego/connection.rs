@@ -3,9 +3,11 @@
 use crate::service::stego::service::frame::{HEAD_BYTES, LIMIT_BYTES_MAX, head};
 use crate::service::stego::service::{RemoteClock, TaskRejection, TaskReply, TaskRequest, binary};
 use crate::time::Time;
+use crate::tls::{BlockingStream, Endpoint};
 use bytes::Bytes;
-use std::io::{self, Read, Write};
+use std::io::{self};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// Timeout for connecting to one server.
@@ -13,22 +15,29 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An open connection, and the clock of its server.
 pub(super) struct ServerConnection {
+    /// Only for its timeouts.
     socket: TcpStream,
+    /// Never locked. The mutex keeps the public client `Sync` and unwind safe.
+    stream: Mutex<Box<dyn BlockingStream>>,
     clock: RemoteClock,
     opened: Instant,
 }
 
 impl ServerConnection {
-    /// Connects and sends the token. The inner error is the server's reason to reject this client.
+    /// Connects and sends the token. The inner error is the server's reason to reject this client. An error of the kind
+    /// `InvalidData` is a refusal by TLS.
     pub(super) fn open(
-        server: &str,
+        server: &Endpoint,
         token: Option<&str>,
         timeout: Duration,
     ) -> io::Result<Result<ServerConnection, TaskRejection>> {
-        let socket = connect(server)?;
+        let socket = connect(server.address())?;
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
+        let stream = Mutex::new(server.prepare(socket.try_clone()?)?);
         let opened = Instant::now();
         let clock = RemoteClock::new(Time::ZERO, Time::ZERO); // not known yet, and not needed for the first request
-        let mut connection = ServerConnection { socket, clock, opened };
+        let mut connection = ServerConnection { socket, stream, clock, opened };
         match connection.exchange(&TaskRequest::Hello { token: token.map(str::to_owned) }, timeout)? {
             TaskReply::Welcome(reading) => {
                 connection.clock = RemoteClock::new(reading, connection.now());
@@ -37,6 +46,10 @@ impl ServerConnection {
             TaskReply::Refused(why) => Ok(Err(why)),
             other => Err(io::Error::other(format!("unexpected answer to a greeting: {other:?}"))),
         }
+    }
+
+    fn stream(&mut self) -> &mut dyn BlockingStream {
+        self.stream.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut()
     }
 
     /// Time since this connection was opened.
@@ -50,10 +63,11 @@ impl ServerConnection {
         self.socket.set_write_timeout(Some(timeout))?;
         let (first, parts) = binary::encode(request, self.clock.deadline(self.now(), timeout));
         let length = first.len() + parts.iter().map(Bytes::len).sum::<usize>();
-        self.socket.write_all(&[&head(length)[..], &first].concat())?;
+        self.stream().write_all(&[&head(length)[..], &first].concat())?;
         for part in parts {
-            self.socket.write_all(&part)?;
+            self.stream().write_all(&part)?;
         }
+        self.stream().flush()?;
         let length = self.read_until(until, HEAD_BYTES)?;
         let length = length.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
         if length > LIMIT_BYTES_MAX {
@@ -73,7 +87,7 @@ impl ServerConnection {
             }
             self.socket.set_read_timeout(Some(left))?;
             let most = buffer.len().min(wanted - got.len());
-            match self.socket.read(&mut buffer[..most]) {
+            match self.stream().read(&mut buffer[..most]) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(read) => got.extend_from_slice(&buffer[..read]),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

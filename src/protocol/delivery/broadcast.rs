@@ -24,7 +24,7 @@ use crate::component::{
 use crate::error::Fault;
 use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::failure_detector::Suspicion;
-use crate::protocol::membership::VoterSet;
+use crate::protocol::membership::MemberSet;
 use crate::protocol::ordering::causal::Causal;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,7 @@ pub struct Broadcast {
     #[cfg(feature = "lab")]
     pub(super) mutant: Option<super::Mutant>,
     pub(super) me: Incarnation,
-    /// Whether this node votes. An observer receives only from its sync source.
+    /// Whether this node is listed, as a voter or a learner. An observer receives only from its sync source.
     pub(super) voter: bool,
     pub(super) voters: VoterTable,
     pub(super) lists: PendingVoterSets,
@@ -262,7 +262,7 @@ impl NetComponent for Broadcast {
             Input::Event(event) => {
                 if let Some(suspicion) = event.get::<Suspicion>() {
                     self.suspicion(suspicion, cx);
-                } else if let Some(list) = event.get::<VoterSet>() {
+                } else if let Some(list) = event.get::<MemberSet>() {
                     self.voter_set_received(list);
                 }
             }

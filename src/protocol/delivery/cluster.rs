@@ -11,7 +11,7 @@ use crate::component::{
 use crate::error::Fault;
 use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::failure_detector::Suspicion;
-use crate::protocol::membership::{AckStalled, VoterEntry, VoterSet};
+use crate::protocol::membership::{AckStalled, MemberSet, VoterEntry};
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -54,7 +54,7 @@ pub(super) struct Cluster {
     pub(super) causes: BTreeMap<(Incarnation, u64), BTreeSet<MessageId>>,
     sent: BTreeMap<Incarnation, u64>,
     /// The voter sets that the log has produced, oldest first.
-    pub(super) lists: Vec<VoterSet>,
+    pub(super) lists: Vec<MemberSet>,
     /// Nodes that have ended their own incarnation and must be restarted.
     pub(super) reborn: BTreeSet<NodeId>,
     /// Whether the cluster was still busy at the step limit.
@@ -131,18 +131,24 @@ impl Cluster {
     }
 
     /// Appends a voter set with these nodes to the log, without applying it on any node.
-    pub(super) fn list(&mut self, nodes: &[u64]) -> VoterSet {
+    pub(super) fn list(&mut self, nodes: &[u64]) -> MemberSet {
+        self.list_with(nodes, &[])
+    }
+
+    /// The same, where those of the nodes that are in `learners` have no vote.
+    pub(super) fn list_with(&mut self, nodes: &[u64], learners: &[u64]) -> MemberSet {
+        let learners = learners.iter().copied().map(NodeId).collect();
         let before = self.lists.last().cloned();
         let version = before.as_ref().map_or(1, |list| list.version + 5);
         let since = |node| before.as_ref().and_then(|list| list.seat(node)).map_or(version, |seat| seat.since);
         let seats = nodes.iter().map(|node| VoterEntry { node: NodeId(*node), since: since(NodeId(*node)) }).collect();
-        let list = VoterSet { version, previous: before.as_ref().map_or(0, |list| list.version), seats };
+        let list = MemberSet { version, previous: before.as_ref().map_or(0, |list| list.version), seats, learners };
         self.lists.push(list.clone());
         list
     }
 
     /// Applies a voter set on `node`.
-    pub(super) fn applies(&mut self, node: u64, list: &VoterSet) {
+    pub(super) fn applies(&mut self, node: u64, list: &MemberSet) {
         self.step(NodeId(node), vec![ErasedInput::Event(crate::event::AnyEvent::new(list.clone()))]);
     }
 

@@ -156,7 +156,7 @@ impl Broadcast {
         let end = Broadcast::known(origin);
         let reported = over.reported
             && !self.voters.awaits_absent()
-            && self.voters.incarnations().all(|(slot, _)| origin.reported.get(slot).copied().unwrap_or(false));
+            && self.voters.awaited().all(|(slot, _)| origin.reported.get(slot).copied().unwrap_or(false));
         let held = stored_by_all(&self.voters, incarnation, &origin.acked) >= end && origin.delivered >= end;
         let eldest = !self.origins.keys().any(|other| other.node == incarnation.node && *other < incarnation);
         if reported && held && eldest {

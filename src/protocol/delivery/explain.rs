@@ -30,6 +30,9 @@ impl Broadcast {
             into.row("voters seen", format!("{} of {}", self.voters.seen(), self.voters.configured));
             if let Some(list) = &self.voters.list {
                 into.row("voters listed", format!("by entry {} of the log", list.version));
+                if !list.learners.is_empty() {
+                    into.row("members without a vote", list.learners.len());
+                }
             }
             into.row("held unstable", format!("{} B", self.held_bytes()));
         } else {

@@ -87,7 +87,7 @@ impl Broadcast {
         let mut accused_any = false;
         for slot in 0..self.voters.slots.len() {
             let voter = &self.voters.slots[slot];
-            let Some(incarnation) = voter.incarnation.filter(|_| voter.listed) else { continue };
+            let Some(incarnation) = voter.incarnation.filter(|_| voter.is_awaited()) else { continue };
             let stuck = too_much && *voter.progress == *voter.progress_seen && self.lags(slot, incarnation);
             if stuck && !voter.accused {
                 self.voters.slots[slot].accused = true;

@@ -194,14 +194,11 @@ impl Broadcast {
         if self.has_enough_old_voters() || self.has_enough_new_voters() {
             return self.join(cx);
         }
-        if self.joining.under > 0 {
-            return; // only new incarnations use the cold start; peers rely on this node's batches
+        // Only new incarnations use the cold start: peers rely on the batches of the others. Learners follow the voters.
+        if self.joining.under > 0 || self.voters.learns {
+            return;
         }
-        let reports = || {
-            self.voters
-                .incarnations()
-                .filter_map(|(slot, incarnation)| Some((incarnation, self.voters.slots[slot].report.as_ref()?)))
-        };
+        let reports = || self.voters.counted().filter_map(|(_, voter)| voter.incarnation.zip(voter.report.as_ref()));
         let told = reports().filter(|(_, report)| report.joined > 0);
         let (told, taken_in) = told.fold((0, 0), |(told, taken_in), (_, report)| {
             (told + 1, taken_in + usize::from(self.has_taken_in(&report.holdings)))
@@ -247,7 +244,7 @@ impl Broadcast {
     fn has_enough_new_voters(&self) -> bool {
         let version = self.voters.version;
         let joined = |report: &&VoterReport| report.list == version && report.joined >= version;
-        let reports = self.voters.incarnations().filter_map(|(slot, _)| self.voters.slots[slot].report.as_ref());
+        let reports = self.voters.counted().filter_map(|(_, voter)| voter.incarnation.and(voter.report.as_ref()));
         let taken_in = reports.filter(joined).filter(|report| self.has_taken_in(&report.holdings));
         taken_in.count() >= self.voters.configured.div_ceil(2)
     }
@@ -260,7 +257,7 @@ impl Broadcast {
         let told = before.slots.iter().filter_map(|slot| self.voters.slots[*slot].report.as_ref());
         let told = told.filter(|report| report.list >= version && report.joined >= before.version);
         let taken_in = told.filter(|report| self.has_taken_in(&report.holdings)).count();
-        taken_in + 1 >= before.voters.div_ceil(2)
+        taken_in + usize::from(before.voted) >= before.voters.div_ceil(2)
     }
 
     fn has_taken_in(&self, holdings: &[StoredRange]) -> bool {

@@ -5,7 +5,7 @@ use super::{Delivery, Guarantee};
 use crate::component::{Capability, Manifest, RestartPolicy, RunMode};
 use crate::event::EventType;
 use crate::protocol::failure_detector::Suspicion;
-use crate::protocol::membership::VoterSet;
+use crate::protocol::membership::MemberSet;
 
 /// The manifest of `delivery`'s component.
 pub(super) fn of(delivery: Delivery) -> Manifest {
@@ -19,7 +19,7 @@ pub(super) fn of(delivery: Delivery) -> Manifest {
         provides: vec![delivery.capability()],
         requires,
         wants,
-        subscribes: vec![EventType::of::<Suspicion>(), EventType::of::<VoterSet>()],
+        subscribes: vec![EventType::of::<Suspicion>(), EventType::of::<MemberSet>()],
         run_mode: RunMode::Inline,
         restart_policy: RestartPolicy::RestartNode,
         wants_credit: delivery.guarantee() == Guarantee::BestEffort,

@@ -144,7 +144,8 @@ impl Broadcast {
         if !self.origins.contains_key(&incarnation) {
             let closed = self.closed_at(incarnation).is_some();
             let future_me = incarnation.node == self.me.node && incarnation.number > self.me.number;
-            let full = self.origins.len() >= ORIGINS_PER_VOTER * self.voters.configured.max(1);
+            let listed = self.voters.list.as_ref().map_or(self.voters.configured, |list| list.seats.len());
+            let full = self.origins.len() >= ORIGINS_PER_VOTER * listed.max(1);
             if closed || future_me || full || incarnation.node.is_client() {
                 return None;
             }

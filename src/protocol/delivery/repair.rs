@@ -75,7 +75,7 @@ impl Broadcast {
         let Some(causal) = &mut self.causal else { return false };
         let missing = causal.waits_for_closed();
         self.hopeless.retain(|incarnation, _| missing.iter().any(|(missing, _)| missing == incarnation));
-        let told = self.voters.linked().all(|(slot, _)| self.voters.slots[slot].report.is_some());
+        let told = self.voters.awaited().all(|(_, voter)| !voter.linked || voter.report.is_some());
         let mut ready = Vec::new();
         for (incarnation, count) in missing {
             let looks = self.hopeless.entry(incarnation).or_insert(0);

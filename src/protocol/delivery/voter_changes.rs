@@ -18,6 +18,10 @@
 //! Within a set, the usual majority argument applies. Joint majorities of two sets are unnecessary,
 //! because delivery pauses during a switch.
 //!
+//! Learners are in the sets, and switch by the same rules. Only the counts leave them out: a learner needs the state
+//! of ceil(n/2) voters, and its own state helps nobody. Gaining or losing a vote is a switch in which the node keeps
+//! its entry, so its broadcasts go on.
+//!
 //! A removed node is treated as an ended origin. Rule 2 may need its state, so it keeps its batches until a
 //! majority of the new set has joined. If it stops earlier, it counts as failed. A node that is added again
 //! gets a new voter entry, and restarts if its incarnation has used the old entry. After a start, a node waits
@@ -40,7 +44,7 @@ use super::voters::VoterState;
 use crate::component::{FailureReason, Lane, Target, To};
 use crate::error::Fault;
 use crate::id::{Incarnation, NodeId};
-use crate::protocol::membership::VoterSet;
+use crate::protocol::membership::MemberSet;
 use std::collections::VecDeque;
 
 /// Maximum number of pending voter sets. Above this limit, the node skips them and joins like a new node.
@@ -49,7 +53,7 @@ const PENDING_MAX: usize = 64;
 /// Voter sets from the log that are not installed yet, and this node's voter entry.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct PendingVoterSets {
-    pending: VecDeque<VoterSet>,
+    pending: VecDeque<MemberSet>,
     /// The version of the set that added this node.
     pub(super) seat: Option<u64>,
     /// Whether this node was removed but still provides its stored batches.
@@ -62,6 +66,8 @@ pub(super) struct PreviousVoters {
     pub(super) version: u64,
     pub(super) slots: Vec<usize>,
     pub(super) voters: usize,
+    /// Whether this node had a vote.
+    pub(super) voted: bool,
 }
 
 impl Broadcast {
@@ -86,7 +92,7 @@ impl Broadcast {
     }
 
     /// Queues a voter set from the log.
-    pub(super) fn voter_set_received(&mut self, list: &VoterSet) {
+    pub(super) fn voter_set_received(&mut self, list: &MemberSet) {
         let newest = self.lists.pending.back().map_or(self.voters.version, |list| list.version);
         if self.config.voters_from_log && list.version > newest {
             if self.lists.pending.len() == PENDING_MAX {
@@ -107,7 +113,7 @@ impl Broadcast {
     }
 
     /// Returns the next set to install, and whether it directly follows a set under which this node has joined.
-    fn next_list(&mut self) -> Option<(VoterSet, bool)> {
+    fn next_list(&mut self) -> Option<(MemberSet, bool)> {
         let newest = self.lists.pending.back()?;
         let follows = self.lists.pending.front().is_some_and(|next| next.previous == self.voters.version);
         let goes_on = self.voter && self.joining.under > 0 && follows;
@@ -121,35 +127,37 @@ impl Broadcast {
 
     /// Returns whether enough voters have joined under `list` for this node to join there as a new node.
     /// This is necessary because the voters of an intermediate set may be gone.
-    fn is_overtaken_by(&self, list: &VoterSet) -> bool {
+    fn is_overtaken_by(&self, list: &MemberSet) -> bool {
         let there = |voter: &&VoterState| {
-            voter.report.as_ref().is_some_and(|report| report.joined >= list.version) && list.seat(voter.node).is_some()
+            voter.report.as_ref().is_some_and(|report| report.joined >= list.version) && list.votes(voter.node)
         };
         let joined = self.voters.slots.iter().filter(there).count();
-        !self.joining.joined && joined >= list.seats.len().div_ceil(2)
+        !self.joining.joined && joined >= list.voters().count().div_ceil(2)
     }
 
     /// Makes `list` the current voter set. `step` is true if this node had joined under the preceding set.
-    fn install_voter_set(&mut self, list: VoterSet, step: bool, cx: Cx<'_, '_>) -> Result<(), Fault> {
+    fn install_voter_set(&mut self, list: MemberSet, step: bool, cx: Cx<'_, '_>) -> Result<(), Fault> {
         let seat = list.seat(self.me.node).map(|seat| seat.since);
         if self.lists.seat.is_some() && seat.is_some() && seat != self.lists.seat {
             let why = "this node was removed from the voters and added again, so it restarts";
             return Err(Fault::Excluded(why.into()));
         }
         log::info!(
-        target: "nodewright::delivery",
-        "{}: switched to {} voters (voter set {})",
-        self.config.delivery,
-        list.seats.len(),
+                target: "nodewright::delivery",
+                "{}: switched to {} voters (voter set {})",
+                self.config.delivery,
+                list.voters().count(),
         list.version
-            );
+        );
         self.voters.before = (step && self.guarantee == Guarantee::Uniform).then(|| PreviousVoters {
             version: self.voters.version,
-            slots: self.voters.listed().map(|(slot, _)| slot).collect(),
+            slots: self.voters.counted().map(|(slot, _)| slot).collect(),
             voters: self.voters.configured,
+            voted: !self.voters.learns,
         });
         let removed = self.update_voter_table(&list, step, cx);
-        (self.voters.version, self.voters.configured) = (list.version, list.seats.len());
+        (self.voters.version, self.voters.configured) = (list.version, list.voters().count());
+        self.voters.learns = list.learners.contains(&self.me.node);
         self.voters.list = Some(list);
         self.lists.seat = self.lists.seat.or(seat);
         if seat.is_none() {
@@ -166,7 +174,7 @@ impl Broadcast {
 
     /// Updates the voter table to `list` and returns the removed incarnations. During a switch (`step`),
     /// this node can still request batches from removed voters until it has joined under the new set.
-    fn update_voter_table(&mut self, list: &VoterSet, step: bool, cx: Cx<'_, '_>) -> Vec<Incarnation> {
+    fn update_voter_table(&mut self, list: &MemberSet, step: bool, cx: Cx<'_, '_>) -> Vec<Incarnation> {
         let (me, asks) = (self.me.node, step && self.guarantee == Guarantee::Uniform);
         let mut removed = Vec::new();
         for slot in 0..self.voters.slots.len() {
@@ -189,8 +197,8 @@ impl Broadcast {
         for seat in list.seats.iter().filter(|seat| seat.node != me) {
             let slot = self.voters.place(seat.node);
             let voter = &mut self.voters.slots[slot];
-            (voter.listed, voter.since) = (true, Some(seat.since));
-            self.voters.absent_given_up &= voter.seen;
+            (voter.listed, voter.since, voter.learns) = (true, Some(seat.since), !list.votes(seat.node));
+            self.voters.absent_given_up &= voter.seen || voter.learns;
         }
         removed
     }
@@ -263,7 +271,7 @@ impl Broadcast {
     fn has_left(&mut self) {
         let version = self.voters.version;
         let joined = |voter: &VoterState| voter.report.as_ref().is_some_and(|report| report.joined >= version);
-        let joined = self.voters.listed().filter(|(_, voter)| joined(voter)).count();
+        let joined = self.voters.counted().filter(|(_, voter)| joined(voter)).count();
         if self.lists.leaving && joined >= self.voters.majority() {
             self.lists.leaving = false;
             self.origins.clear();

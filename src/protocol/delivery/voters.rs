@@ -3,12 +3,16 @@
 //! The configuration or a replicated log ([`super::voter_changes`]) defines the voters. Their incarnations
 //! are known from links and announcements. A vote belongs to a *node*, but an acknowledgement belongs to an
 //! *incarnation*. As soon as a newer incarnation is known, the earlier acknowledgements stop counting.
+//!
+//! A log's set also lists its *learners*. They broadcast, store and deliver like voters, and these files call both
+//! voters. But no majority counts a learner, and stability waits for a learner only once it has announced its entry:
+//! it may need long to copy the log, or may never return.
 
 use super::message::{StoredRange, VoterSetRef};
 use super::voter_changes::PreviousVoters;
 use crate::component::NotCompared;
 use crate::id::{Incarnation, IncarnationNumber, NodeId};
-use crate::protocol::membership::VoterSet;
+use crate::protocol::membership::MemberSet;
 use std::sync::Arc;
 
 /// The version of the configured voter set, which never changes.
@@ -21,6 +25,8 @@ pub(super) struct VoterState {
     pub(super) name: Arc<str>,
     /// Whether the node is in the current voter set.
     pub(super) listed: bool,
+    /// Whether the node is listed without a vote.
+    pub(super) learns: bool,
     /// The former entry of a removed voter, while this node still needs the voter's batches.
     pub(super) leaving: Option<u64>,
     /// The node's highest incarnation that an installed voter set has removed.
@@ -50,6 +56,13 @@ pub(super) struct VoterState {
     pub(super) paused: bool,
 }
 
+impl VoterState {
+    /// Returns whether stability waits for this node.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.listed && self.incarnation.is_some() && (!self.learns || self.under.seat.is_some())
+    }
+}
+
 /// A voter's `State`.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct VoterReport {
@@ -67,12 +80,14 @@ pub(super) struct VoterReport {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct VoterTable {
     pub(super) slots: Vec<VoterState>,
-    /// The number of voters, including this node.
+    /// The number of nodes with a vote, including this node if it has one.
     pub(super) configured: usize,
+    /// Whether this node is listed without a vote.
+    pub(super) learns: bool,
     /// Version of the current voter set; 0 until the log provides the first set.
     pub(super) version: u64,
     /// The current voter set, if it comes from a log.
-    pub(super) list: Option<VoterSet>,
+    pub(super) list: Option<MemberSet>,
     /// The planted bug: also what is acknowledged under later lists.
     #[cfg(feature = "lab")]
     pub(super) counts_all: bool,
@@ -104,6 +119,7 @@ impl VoterTable {
                 node,
                 name: Arc::from(node.to_string()),
                 listed: self.votes(node),
+                learns: false,
                 leaving: None,
                 removed: None,
                 since: None,
@@ -139,6 +155,16 @@ impl VoterTable {
         self.listed().filter_map(|(slot, voter)| Some((slot, voter.incarnation?)))
     }
 
+    /// Returns the other nodes that majorities count, with their indexes.
+    pub(super) fn counted(&self) -> impl Iterator<Item = (usize, &VoterState)> {
+        self.listed().filter(|(_, voter)| !voter.learns)
+    }
+
+    /// Returns the running nodes that must store a batch before it is stable, with their indexes.
+    pub(super) fn awaited(&self) -> impl Iterator<Item = (usize, &VoterState)> {
+        self.listed().filter(|(_, voter)| voter.is_awaited())
+    }
+
     /// Returns the connected voters.
     pub(super) fn linked(&self) -> impl Iterator<Item = (usize, Incarnation)> {
         self.incarnations().filter(|(slot, _)| self.slots[*slot].linked)
@@ -165,7 +191,7 @@ impl VoterTable {
 
     /// How many voters were ever seen, this node included.
     pub(super) fn seen(&self) -> usize {
-        self.listed().filter(|(_, voter)| voter.seen).count() + 1
+        self.counted().filter(|(_, voter)| voter.seen).count() + usize::from(!self.learns)
     }
 
     /// Returns whether stability still waits for voters that have never connected.
@@ -210,7 +236,7 @@ fn held(voter: &VoterState, slot: usize, origin: Incarnation, acked: &[u64]) -> 
     }
 }
 
-/// Returns the highest batch number of `origin` that a majority of the voters stores. This node counts as
+/// Returns the highest batch number of `origin` that a majority of the voters stores. If this node votes, it is
 /// part of the majority, because the caller delivers only stored batches. `scratch` saves an allocation.
 pub(super) fn stored_by_majority(
     voters: &VoterTable,
@@ -218,13 +244,13 @@ pub(super) fn stored_by_majority(
     acked: &[u64],
     scratch: &mut Vec<u64>,
 ) -> u64 {
-    let others = voters.majority() - 1;
+    let others = voters.majority() - usize::from(!voters.learns);
     if others == 0 {
         return u64::MAX;
     }
     scratch.clear();
     let counted =
-        voters.listed().filter(|(_, voter)| voter.under.list <= voters.version || planted!(voters.counts_all));
+        voters.counted().filter(|(_, voter)| voter.under.list <= voters.version || planted!(voters.counts_all));
     scratch.extend(counted.map(|(slot, voter)| held(voter, slot, origin, acked)));
     scratch.sort_unstable_by(|a, b| b.cmp(a));
     scratch.get(others - 1).copied().unwrap_or(0)
@@ -244,7 +270,7 @@ fn least(voters: &VoterTable, origin: Incarnation, acked: &[u64], counts: impl F
     if voters.awaits_absent() || voters.listed().any(|(_, voter)| voter.succeeded) {
         return 0;
     }
-    let incarnations = voters.listed().filter(|(_, voter)| voter.incarnation.is_some() && counts(voter));
+    let incarnations = voters.awaited().filter(|(_, voter)| counts(voter));
     incarnations.map(|(slot, voter)| held(voter, slot, origin, acked)).min().unwrap_or(u64::MAX)
 }
 

@@ -7,7 +7,7 @@ use super::event::ElectionRank;
 use super::message::Message;
 use super::rank::{Candidate, Rank};
 use super::score;
-use crate::component::{Lane, Members, PeerRole, To};
+use crate::component::{Lane, Members, To};
 use crate::id::Incarnation;
 
 /// The phase of a node in an election.
@@ -56,7 +56,8 @@ impl Election {
 
     /// Sends [`Message::Election`] to all voters that may be better than this node.
     pub(super) fn begin(&mut self, number: u64, challenge: bool, cx: Cx<'_, '_>) {
-        if !self.voter {
+        if !self.may_stand() {
+            self.phase = ElectionPhase::Resting;
             return;
         }
         let (number, rank) = self.rank(number, cx);
@@ -70,7 +71,7 @@ impl Election {
         self.phase = ElectionPhase::Asking { number };
         let mut asked = 0;
         let leader = self.known.map(|known| known.incarnation);
-        for peer in cx.members().iter().filter(|peer| peer.role == PeerRole::Voter) {
+        for peer in cx.members().iter().filter(|peer| self.standing.takes_part(peer)) {
             let may_be_better = self.config.by == RankBy::Load || Candidate::of(peer).is_better(&self.candidate());
             if may_be_better || Some(peer.incarnation) == leader {
                 cx.send(
@@ -132,7 +133,7 @@ impl Election {
         if self.leads(cx.now()) && !(challenge && self.consents(&rank, cx)) {
             return self.show(To::Incarnation(from), Lane::Control, cx);
         }
-        if number <= self.base() || !self.voter {
+        if number <= self.base() || !self.may_stand() {
             self.counts.refused += 1; // the candidate's epoch would be outdated; the leader informs it
             return;
         }
@@ -270,7 +271,7 @@ impl Election {
 
     /// Compares the leader's present load, or its name, with this node's.
     fn weigh(&mut self, leaders: Option<u16>, cx: Cx<'_, '_>) {
-        let Some(known) = self.known.filter(|_| self.config.pre_emption && self.voter) else { return };
+        let Some(known) = self.known.filter(|_| self.config.pre_emption && self.may_stand()) else { return };
         let is_better = match self.config.by {
             RankBy::Id => self.is_better_than(known.incarnation, cx.members()),
             RankBy::Load => self.score.zip(leaders).is_some_and(|(mine, theirs)| score::has_advantage(mine, theirs)),

@@ -8,6 +8,7 @@ use super::leader::LeaderView;
 use super::message::{ActiveTasks, ElectionStatus, Message, ReadElectionStatus};
 use super::rank::FrozenScore;
 use super::score;
+use super::standing::Standing;
 use super::textbook::EpochFile;
 use crate::component::{
     Answers, Call, Context, Input, Inspection, Lane, LoadSample, Manifest, Members, ModelState, NetComponent,
@@ -37,6 +38,8 @@ pub enum Timer {
     Lease,
     /// Reads the epoch file or the map again.
     Again,
+    /// The log has been without a leader for too long.
+    CutOff,
 }
 
 pub(super) type Cx<'a, 'b> = &'a mut Context<'b, Election>;
@@ -47,6 +50,8 @@ pub(super) struct Leadership {
     pub(super) epoch: Epoch,
     pub(super) incarnation: Incarnation,
     pub(super) since: Time,
+    /// The leader has said that it cannot work.
+    pub(super) has_resigned: bool,
 }
 
 /// Counters for `inspect`.
@@ -64,7 +69,9 @@ pub struct Election {
     pub(super) config: Config,
     pub(super) me: Incarnation,
     pub(super) name: Arc<str>,
-    pub(super) voter: bool,
+    /// Whether this node is a configured voter.
+    voter: bool,
+    pub(super) standing: Standing,
     /// The leadership with the highest known epoch. The epoch is durable if the mode requires that.
     pub(super) known: Option<Leadership>,
     /// The leader's name, from [`LeaderElected`] until [`LeaderLost`] is published.
@@ -97,6 +104,7 @@ impl Election {
             me: Incarnation::new(NodeId(0), 0),
             name: "".into(),
             voter: false,
+            standing: Standing::default(),
             known: None,
             announced: None,
             phase: ElectionPhase::Resting,
@@ -134,6 +142,11 @@ impl Election {
         self.disk.is_ready()
     }
 
+    /// Returns whether this node may be a candidate now.
+    pub(super) fn may_stand(&self) -> bool {
+        self.standing.may_stand(self.voter)
+    }
+
     /// Whether this incarnation leads now.
     pub(super) fn leads(&self, now: Time) -> bool {
         self.known.is_some_and(|known| known.incarnation == self.me) && self.lease_lasts(now)
@@ -148,16 +161,18 @@ impl Election {
         true
     }
 
-    /// Returns whether the known leader is this node, or a connected peer that is not suspected.
+    /// Returns whether the known leader is this node, or a connected peer that can work and is not suspected.
     pub(super) fn is_led(&self, members: &Members) -> bool {
         self.known.is_some_and(|known| {
-            known.incarnation == self.me || members.current(known.incarnation).is_some_and(|peer| !peer.suspected)
+            let is_able = !known.has_resigned && !self.standing.is_outside(known.incarnation.node);
+            known.incarnation == self.me
+                || is_able && members.current(known.incarnation).is_some_and(|peer| !peer.suspected)
         })
     }
 
     /// Follows the leader of a higher epoch, which is stored durably.
     pub(super) fn follow(&mut self, epoch: Epoch, incarnation: Incarnation, cx: Cx<'_, '_>) {
-        self.known = Some(Leadership { epoch, incarnation, since: cx.now() });
+        self.known = Some(Leadership { epoch, incarnation, since: cx.now(), has_resigned: false });
         self.announced = None;
         self.advantage = None;
         self.rest(cx);
@@ -243,6 +258,8 @@ impl Election {
     pub(super) fn show(&self, to: To, lane: Lane, cx: Cx<'_, '_>) {
         if let Some(known) = self.known.filter(|_| self.leads(cx.now())) {
             cx.send(to, lane, &Message::Coordinator { epoch: known.epoch, score: self.score });
+        } else if let Some(known) = self.known.filter(|it| it.incarnation == self.me && self.standing.is_cut_off()) {
+            cx.send(to, lane, &Message::Resigned { epoch: known.epoch });
         }
     }
 
@@ -291,18 +308,30 @@ impl Election {
 
     fn message(&mut self, from: Incarnation, head: Message, cx: Cx<'_, '_>) {
         let Some(peer) = cx.members().current(from).filter(|peer| peer.role != PeerRole::Client) else { return };
-        let is_voter = peer.role == PeerRole::Voter;
+        let is_voter = self.standing.takes_part(peer);
         if !self.is_ready() {
             return; // leaders and candidates repeat their messages
         }
         match head {
-            Message::Coordinator { epoch, score } => self.coordinator(from, epoch, score, cx),
+            Message::Coordinator { epoch, score } => {
+                self.mark_resigned(from, epoch, false, cx);
+                self.coordinator(from, epoch, score, cx);
+            }
+            Message::Resigned { epoch } => self.mark_resigned(from, epoch, true, cx),
             Message::Election { number, rank, challenge } if is_voter => {
                 self.election(from, number, rank, challenge, cx);
             }
             Message::Answer { number } if is_voter => self.answer(number, cx),
             Message::Outdated { epoch } if is_voter => self.outdated(epoch, cx),
             _ => self.counts.junk += 1, // observers do not vote
+        }
+    }
+
+    fn mark_resigned(&mut self, leader: Incarnation, epoch: Epoch, has_resigned: bool, cx: Cx<'_, '_>) {
+        if let Some(known) = self.known.as_mut().filter(|known| (known.incarnation, known.epoch) == (leader, epoch))
+            && std::mem::replace(&mut known.has_resigned, has_resigned) != has_resigned
+        {
+            self.review(cx);
         }
     }
 
@@ -318,6 +347,7 @@ impl Election {
             }
             Timer::Lease => self.review(cx),
             Timer::Again => self.ask_again(cx),
+            Timer::CutOff => self.standing.set_cut_off(true),
         }
     }
 
@@ -382,10 +412,13 @@ impl NetComponent for Election {
         let safe = self.is_safe();
         let mut requires = vec!["failure_detector"];
         requires.extend(safe.then_some("replicated_map"));
+        let subscribes = vec![EventType::of::<Suspicion>()];
+        #[cfg(feature = "replicated_log")]
+        let subscribes = if safe { [subscribes, super::safe::log_events()].concat() } else { subscribes };
         Manifest {
             provides: vec![NAME],
             requires,
-            subscribes: vec![EventType::of::<Suspicion>()],
+            subscribes,
             wants_load: self.config.by == RankBy::Load,
             run_mode: RunMode::Inline,
             restart_policy: RestartPolicy::RestartNode,
@@ -417,6 +450,8 @@ impl NetComponent for Election {
                 if let Some(suspicion) = event.get::<Suspicion>() {
                     self.suspicion(suspicion, cx);
                 }
+                #[cfg(feature = "replicated_log")]
+                self.log_event(event, cx);
             }
             Input::Signal(Signal::Timer(timer)) => self.timer(timer, cx),
             Input::Disk { token, result } => self.disk_done(token, result, cx),

@@ -35,6 +35,11 @@ pub enum Message {
         /// The highest epoch that the sender has followed, in any of its incarnations.
         epoch: Epoch,
     },
+    /// The sender was elected, but cannot work. Version 0.1 drops this message.
+    Resigned {
+        /// The sender's epoch.
+        epoch: Epoch,
+    },
 }
 
 /// Reads the [`ElectionStatus`] of the election.

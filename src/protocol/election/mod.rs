@@ -27,7 +27,8 @@
 //! the epoch, so there is at most one leader per epoch, under any fault. A minority cannot elect a leader.
 //! The leader confirms its key with linearizable reads. Each read renews the lease, measured from the
 //! request on the leader's monotonic clock. The lease only *shortens* the time in which a replaced leader
-//! still acts; the fence makes its commands harmless.
+//! still acts; the fence makes its commands harmless. All members of the log take part, also those that joined later.
+//! A leader that has been without the log's leader for [`Config::timeout`] resigns.
 //!
 //! **Textbook mode** (without a log, or by choice). Applies Garcia-Molina's rules to the suspicions of the
 //! failure detector. In a partition, each side elects its own leader with its own epoch. When the partition
@@ -64,6 +65,7 @@ mod rank;
 #[cfg(feature = "replicated_log")]
 mod safe;
 pub mod score;
+mod standing;
 #[cfg(test)]
 mod tests;
 mod textbook;

@@ -9,8 +9,9 @@
 use super::component::{Cx, Election, Signal, Timer};
 use super::epoch::Epoch;
 use crate::error::CallError;
+use crate::event::{AnyEvent, EventType};
 use crate::id::Incarnation;
-use crate::protocol::replicated_log::Consistency;
+use crate::protocol::replicated_log::{Consistency, LogLeader, LogMembers, ReplicaDisabled};
 use crate::protocol::replicated_map::{self as map, Condition, KeyValue, ReadResult, Transaction, TxnOutcome};
 use crate::time::Time;
 use std::time::Duration;
@@ -72,7 +73,29 @@ impl LeaseState {
     }
 }
 
+/// Returns the events that [`Election::log_event`] needs.
+pub(super) fn log_events() -> Vec<EventType> {
+    vec![EventType::of::<LogLeader>(), EventType::of::<LogMembers>(), EventType::of::<ReplicaDisabled>()]
+}
+
 impl Election {
+    /// Follows what the log says about this node and the others. See [`super::standing`].
+    pub(super) fn log_event(&mut self, event: &AnyEvent, cx: Cx<'_, '_>) {
+        if let Some(members) = event.get::<LogMembers>() {
+            self.standing.set_members(members.nodes.clone());
+        } else if event.get::<LogLeader>().is_some_and(|leader| leader.node.is_some()) {
+            cx.cancel_timer(&Timer::CutOff);
+            self.standing.set_cut_off(false);
+        } else if event.get::<LogLeader>().is_some() {
+            return cx.set_timer(Timer::CutOff, self.config.timeout);
+        } else if event.get::<ReplicaDisabled>().is_some() {
+            return self.standing.set_cut_off(true);
+        } else {
+            return;
+        }
+        self.review(cx);
+    }
+
     fn get(
         &self,
         signal: impl FnOnce(Result<Entries, CallError>) -> MapAnswer + Clone + Send + 'static,

@@ -284,10 +284,12 @@ impl Membership {
             self.send_votes(cx);
         }
         let configured = self.start_info.as_ref().is_some_and(|start_info| start_info.voter);
-        match (self.is_voter(), configured) {
-            (true, _) => self.end_observers(cx),
-            (false, true) => {} // no voter set has arrived yet, or this node was removed
-            (false, false) => return self.check_sync_source(now, cx.members()),
+        if self.is_voter() || self.list.is_some() {
+            self.end_observers(cx);
+        }
+        // A configured node has no sync source: it waits for its first voter set, or has lost its vote.
+        if !self.is_voter() && !configured {
+            return self.check_sync_source(now, cx.members());
         }
         Ok(())
     }

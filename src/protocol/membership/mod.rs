@@ -23,7 +23,7 @@
 //! alone, and only locally. An observer that has had no sync source for `exclude_after` restarts and
 //! joins again.
 //!
-//! A *joining node* has no vote either, but connects to all voters. Each voter excludes it locally
+//! A *joining node* has no vote either, but connects to all voters. Each member excludes it locally
 //! if it stops answering. The node then returns as a new incarnation.
 //!
 //! If a log defines the voters, each node uses the latest voter set that it has applied. A node votes
@@ -54,7 +54,7 @@ pub use config::Config;
 pub use config::Mutant;
 pub use message::MembershipMessage;
 pub use view::{Member, PeerEnded, View};
-pub use voter_set::{VoterEntry, VoterSet};
+pub use voter_set::{MemberSet, VoterEntry, VoterSet};
 
 use crate::event::Event;
 use crate::id::{Incarnation, Kind};

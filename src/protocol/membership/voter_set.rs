@@ -38,3 +38,41 @@ impl Event for VoterSet {
     const NAME: &'static str = "voter_list";
     const RETAINED: bool = true;
 }
+
+/// The nodes that take part in broadcasts, according to the replicated log. The last event is retained.
+///
+/// These sets form a sequence of their own. A node keeps its entry when it gains or loses its vote. At cluster level 1,
+/// the sets are those of [`VoterSet`], because the releases of that level know no others.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct MemberSet {
+    /// Index of the log entry that created this set. Later sets have higher versions.
+    pub version: u64,
+    /// The version of the previous set; 0 for the first set.
+    pub previous: u64,
+    /// The members, sorted by node id.
+    pub seats: Arc<[VoterEntry]>,
+    /// The members without a vote.
+    pub learners: Arc<[NodeId]>,
+}
+
+impl MemberSet {
+    /// Returns the entry of `node`, if the node is a member.
+    pub fn seat(&self, node: NodeId) -> Option<VoterEntry> {
+        self.seats.iter().find(|seat| seat.node == node).copied()
+    }
+
+    /// Lists the entries of the members with a vote.
+    pub fn voters(&self) -> impl Iterator<Item = &VoterEntry> {
+        self.seats.iter().filter(|seat| !self.learners.contains(&seat.node))
+    }
+
+    /// Returns whether `node` is a member with a vote.
+    pub fn votes(&self, node: NodeId) -> bool {
+        self.voters().any(|seat| seat.node == node)
+    }
+}
+
+impl Event for MemberSet {
+    const NAME: &'static str = "member_list";
+    const RETAINED: bool = true;
+}

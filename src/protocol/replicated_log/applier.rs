@@ -7,6 +7,7 @@ use super::engine::Engine;
 use super::entry::EntryHeader;
 use super::event::EntriesSkipped;
 use super::level::take_mark;
+use super::member_events::MemberEvents;
 use super::members::ConfChange;
 use super::message::ProposalReply;
 use super::signal::{Halt, Host};
@@ -28,14 +29,13 @@ pub(super) struct Applier {
     committed: VecDeque<WireEntry>,
     committed_bytes: u64,
     unhandled: Unhandled,
-    /// Version of the last published voter set.
-    published_voters: u64,
+    events: MemberEvents,
 }
 
 impl Applier {
     pub(super) fn new(config: Config) -> Self {
         let (committed, unhandled) = (VecDeque::new(), Unhandled::default());
-        Applier { config, state: None, committed, committed_bytes: 0, unhandled, published_voters: 0 }
+        Applier { config, state: None, committed, committed_bytes: 0, unhandled, events: MemberEvents::default() }
     }
 
     pub(super) fn state(&self) -> Option<&ReplicatedState> {
@@ -101,20 +101,17 @@ impl Applier {
         match entry.kind {
             EntryKind::Normal if entry.payload.is_empty() => state.applied = entry.index,
             EntryKind::Normal => {
-                outcome = state
-                    .apply(LogId { index: entry.index, term: entry.term }, &entry.payload)
-                    .map_err(Halt::Disabled)?
+                let (at, level) = (LogId { index: entry.index, term: entry.term }, state.rules().level);
+                outcome = state.apply(at, &entry.payload).map_err(Halt::Disabled)?;
+                if state.rules().level > level {
+                    self.events.publish(state, cx);
+                }
             }
             EntryKind::Change => {
-                let (level, mark) = take_mark(&entry.payload);
-                let change = postcard::from_bytes::<ConfChange>(&entry.payload[mark..]).ok();
-                // The engine's own change, which leaves a joint configuration, is empty.
-                if change.is_none() && !entry.payload.is_empty() || level > state.rules().level {
-                    return Err(Halt::Disabled(undecodable(entry.index)));
-                }
+                let change = decode_change(entry, state).map_err(Halt::Disabled)?;
                 state.change(entry.index, change.as_ref(), engine.apply_change(change.as_ref())?);
                 // Subscribers must see every set, also if the next entry changes the voters again.
-                publish_voters(state, &mut self.published_voters, cx);
+                self.events.publish(state, cx);
             }
         }
         Ok((outcome, state))
@@ -150,16 +147,19 @@ impl Applier {
         };
         match answer {
             Some(answer) => callers.settle(head.number, answer, cx),
-            // The entry was applied before, or it overtook an earlier proposal of this node.
-            // Sending all open proposals again, in order, is safe.
-            None => callers.proposals.again(),
+            None => callers.proposals.skipped(head.number),
         }
     }
 
-    /// Publishes the voter set if it has changed.
-    pub(super) fn publish_voters(&mut self, cx: &mut Context<'_, impl Host>) {
+    /// Records that the next state is the first one of a replica that joins.
+    pub(super) fn joins(&mut self, index: u64) {
+        self.events.joined(index);
+    }
+
+    /// Publishes the members if they have changed.
+    pub(super) fn publish_members(&mut self, cx: &mut Context<'_, impl Host>) {
         if let Some(state) = &self.state {
-            publish_voters(state, &mut self.published_voters, cx);
+            self.events.publish(state, cx);
         }
     }
 }
@@ -168,9 +168,12 @@ fn memory(entry: &WireEntry) -> u64 {
     entry.payload.len() as u64 + OVERHEAD_BYTES
 }
 
-fn publish_voters(state: &ReplicatedState, published: &mut u64, cx: &mut Context<'_, impl Host>) {
-    if state.seats.version > *published {
-        *published = state.seats.version;
-        cx.publish(state.seats.list());
+/// Decodes a change of the members. The engine's own change, which leaves a joint configuration, is empty.
+pub(super) fn decode_change(entry: &WireEntry, state: &ReplicatedState) -> Result<Option<ConfChange>, String> {
+    let (level, mark) = take_mark(&entry.payload);
+    let change = postcard::from_bytes::<ConfChange>(&entry.payload[mark..]).ok();
+    match change.is_none() && !entry.payload.is_empty() || level > state.rules().level {
+        true => Err(undecodable(entry.index)),
+        false => Ok(change),
     }
 }

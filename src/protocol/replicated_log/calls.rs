@@ -86,6 +86,10 @@ pub struct ClientRequest(pub(super) Bytes);
 #[derive(Clone, Copy, Debug)]
 pub struct ReadStatus;
 
+/// Reads the names of the members, as this replica last saw them.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadNames;
+
 /// Returns the numbers of this node's applied [`Propose`] calls since the last call, by their duration in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct TakeWriteTimes;

@@ -4,8 +4,8 @@
 
 use super::callers::Callers;
 use super::calls::{
-    ClientRequest, Consistency, LevelRequest, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes,
-    TransferLeadership,
+    ClientRequest, Consistency, LevelRequest, Propose, Query, ReadNames, ReadOutcome, ReadStatus, RemoveMember,
+    TakeWriteTimes, TransferLeadership,
 };
 use super::config::Config;
 use super::event::ReplicaDisabled;
@@ -23,13 +23,13 @@ use super::signal::{Halt, Host, Signal, Timer};
 use super::state_machine::StateMachine;
 use super::upgrade::Upgrade;
 use super::visit::Visit;
-use super::{DISABLED, NAME, NO_MACHINE};
+use super::{DISABLED, NAME, NO_MACHINE, REMOVED};
 use crate::component::{
     Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, PeerChange, Reply, RequestNumber,
     RequestState, RestartPolicy, RunMode, StreamInput, StreamOp, Token,
 };
 use crate::error::{CallError, Fault};
-use crate::id::{Incarnation, Kind};
+use crate::id::{Incarnation, Kind, NodeId};
 use crate::protocol::request::{ComponentRoute, HandlerReply};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -84,7 +84,7 @@ impl ReplicatedLog {
         match (input, &mut self.phase) {
             (Input::Started(start), _) => {
                 self.peers = Group::new(start, &self.config);
-                let (loader, first) = DirectoryLoader::new(start.me.node, self.config.level_max);
+                let (loader, first) = DirectoryLoader::new(start.me.node, &self.config);
                 cx.disk(first);
                 self.phase = Phase::Loading(Box::new(loader));
                 cx.set_timer(Timer::Tick, self.config.tick);
@@ -258,7 +258,13 @@ impl ReplicatedLog {
             Halt::Fault(fault) => return Err(fault),
             Halt::Disabled(why) => why,
         };
-        log::error!(target: "nodewright::replicated_log", "{}: {DISABLED}: {why}", cx.me());
+        let leaving = match &self.phase {
+            Phase::Running(replica) if why == REMOVED => self.callers.reconfigurations.take_removals(replica.id()),
+            _ => Vec::new(),
+        };
+        let level = if leaving.is_empty() { log::Level::Error } else { log::Level::Info };
+        log::log!(target: "nodewright::replicated_log", level, "{}: {DISABLED}: {why}", cx.me());
+        leaving.into_iter().for_each(|reply| reply.send(Ok(()), cx));
         cx.publish(ReplicaDisabled { why: why.clone() });
         for reply in self.callers.reads.take_all() {
             reply.send(Err(disabled(&why)), cx);
@@ -467,6 +473,19 @@ impl Call for ReadStatus {
     type Error = CallError;
 }
 
+impl Call for ReadNames {
+    type To = ReplicatedLog;
+    type Reply = BTreeMap<NodeId, String>;
+    type Error = CallError;
+}
+
+impl Answers<ReadNames> for ReplicatedLog {
+    fn answer(&mut self, _: ReadNames, reply: Reply<ReadNames>, cx: Cx<'_, '_>) {
+        let names = if let Phase::Running(replica) = &self.phase { Some(replica.names().all()) } else { None };
+        reply.send(Ok(names.cloned().unwrap_or_default()), cx);
+    }
+}
+
 impl Call for TakeWriteTimes {
     type To = ReplicatedLog;
     type Reply = BTreeMap<u64, u64>;
@@ -486,8 +505,8 @@ impl Call for Visit {
 }
 
 impl Answers<Visit> for ReplicatedLog {
-    fn answer(&mut self, Visit { channel, level, visitor }: Visit, reply: Reply<Visit>, cx: Cx<'_, '_>) {
-        self.read(ReadRequest::Visit(channel, visitor), level, reply.cast(), cx);
+    fn answer(&mut self, Visit { level, visitor }: Visit, reply: Reply<Visit>, cx: Cx<'_, '_>) {
+        self.read(ReadRequest::Visit(visitor), level, reply.cast(), cx);
     }
 }
 

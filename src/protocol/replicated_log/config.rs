@@ -27,6 +27,12 @@ pub struct Config {
     pub proposed_bytes_max: u64,
     /// Bytes delivered and not yet handled, above which all nodes hold their broadcasts: 8 MiB.
     pub unhandled_bytes_max: u64,
+    /// Time after which a learner takes the vote of a silent voter. Default: 10 s.
+    pub replace_after: Duration,
+    /// Time after which a member that is down is removed, as long as three voters stay. Default: never.
+    pub forget_after: Option<Duration>,
+    /// Makes the replica the only member of a new group, with the data in its directory.
+    pub new_group: Option<NewGroup>,
     /// Whether nobody has chosen the limits of the machines, so that they never replace the limits of an existing group.
     pub keeps_limits: bool,
     /// The highest cluster level that the replica knows. The simulator lowers it to play an older program.
@@ -38,6 +44,15 @@ pub struct Config {
     pub mutant: Option<Mutant>,
 }
 
+/// A group that takes over the state of a directory.
+#[derive(Clone, Copy, Debug)]
+pub struct NewGroup {
+    /// The index at which its log begins. Versions and fencing tokens are indexes, so this must be above all indexes
+    /// that the earlier group has used, also those that the directory lacks. `None` serves to read a
+    /// directory without changing it: the indexes go on, and a group of one stays as it is.
+    pub index: Option<u64>,
+}
+
 impl Default for Config {
     fn default() -> Self {
         Config {
@@ -47,6 +62,9 @@ impl Default for Config {
             tick: Duration::from_millis(25),
             proposed_bytes_max: 16 << 20,
             unhandled_bytes_max: 8 << 20,
+            replace_after: Duration::from_secs(10),
+            forget_after: None,
+            new_group: None,
             keeps_limits: false,
             level_max: LEVEL_MAX,
             traced: false,

@@ -70,6 +70,8 @@ pub(super) struct EngineReady {
 pub(super) struct Engine {
     raw: RawNode<EntryCache>,
     seed: u64,
+    /// The ticks since this replica became the leader.
+    led_ticks: usize,
 }
 
 impl Engine {
@@ -104,7 +106,7 @@ impl Engine {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let raw = RawNode::new(&config, store, &logger).map_err(broken)?;
-        let mut engine = Engine { raw, seed };
+        let mut engine = Engine { raw, seed, led_ticks: 0 };
         engine.settle();
         Ok(engine)
     }
@@ -118,6 +120,11 @@ impl Engine {
     }
 
     pub(super) fn tick(&mut self) {
+        self.led_ticks = if self.leads() { self.led_ticks.saturating_add(1) } else { 0 };
+        // The first quorum check would come before the first heartbeats have returned from far away.
+        if (1..=ELECTION_TICKS.0).contains(&self.led_ticks) {
+            self.raw.raft.election_elapsed = 0;
+        }
         if !self.is_installing() {
             self.raw.tick();
             self.settle();
@@ -292,6 +299,11 @@ impl Engine {
 
     pub(super) fn leads(&self) -> bool {
         self.raw.raft.state == StateRole::Leader
+    }
+
+    /// Returns whether the election timer has ended, and the next term has not begun.
+    pub(super) fn asks_for_pre_votes(&self) -> bool {
+        self.raw.raft.state == StateRole::PreCandidate
     }
 
     /// Returns the replica id of the known leader, or zero.

@@ -2,6 +2,7 @@
 
 use crate::event::Event;
 use crate::id::NodeId;
+use std::collections::BTreeSet;
 
 /// The leader that this replica knows. The last event is retained.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -14,6 +15,36 @@ pub struct LogLeader {
 
 impl Event for LogLeader {
     const NAME: &'static str = "log_leader";
+    const RETAINED: bool = true;
+}
+
+/// The members of the group, with and without a vote. The last event is retained.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LogMembers {
+    /// The nodes of the members.
+    pub nodes: BTreeSet<NodeId>,
+    /// If this incarnation has joined the group as a new replica: the index of its first state.
+    pub joined_at: Option<u64>,
+}
+
+impl Event for LogMembers {
+    const NAME: &'static str = "log_members";
+    const RETAINED: bool = true;
+}
+
+/// This replica has founded a [`NewGroup`](super::NewGroup) from its directory. The event is retained.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GroupFounded {
+    /// The index of the last entry of the earlier group that the directory held.
+    pub last: u64,
+    /// So many of the last entries were not known to be committed.
+    pub unconfirmed: u64,
+    /// The names of the earlier group's other members.
+    pub others: Vec<String>,
+}
+
+impl Event for GroupFounded {
+    const NAME: &'static str = "log_founded";
     const RETAINED: bool = true;
 }
 

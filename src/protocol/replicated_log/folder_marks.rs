@@ -44,6 +44,12 @@ pub(super) fn write_format(level: u8) -> DiskOp {
     DiskOp::Replace { name: FORMAT.into(), bytes: format!("nodewright replicated log, version {level}\n").into() }
 }
 
+/// Returns the write of the file `LIMITS`.
+pub(super) fn write_limits<'a>(lines: impl Iterator<Item = (&'a str, u64)>) -> DiskOp {
+    let text: String = lines.map(|(name, value)| format!("{name} = {value}\n")).collect();
+    DiskOp::Replace { name: LIMITS.into(), bytes: text.into() }
+}
+
 impl FolderMarks {
     /// Reads `FORMAT`, or returns why a program that knows the levels up to `level_max` cannot use the directory.
     pub(super) fn read_format(&mut self, bytes: &[u8], level_max: u8) -> Result<(), String> {
@@ -94,9 +100,7 @@ impl FolderMarks {
 
     fn write_limits(&self) -> DiskOp {
         let limits = self.limits.iter().map(|(name, value)| (name.as_str(), *value));
-        let lines = limits.chain(self.replay_from.map(|index| (REPLAY_FROM, index)));
-        let text: String = lines.map(|(name, value)| format!("{name} = {value}\n")).collect();
-        DiskOp::Replace { name: LIMITS.into(), bytes: text.into() }
+        write_limits(limits.chain(self.replay_from.map(|index| (REPLAY_FROM, index))))
     }
 
     /// Begins the replay from `state` to the index `last`. Returns the write of the limits that are not recorded yet.

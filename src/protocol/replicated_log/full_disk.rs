@@ -62,6 +62,11 @@ impl LastWrite {
         Ok(if is_last && !self.refused { self.awaited } else { None })
     }
 
+    /// Returns whether the batch waits for room.
+    pub(super) fn lacks_room(&self) -> bool {
+        self.refused
+    }
+
     /// Discards the pending write, because the log is being replaced.
     pub(super) fn forget(&mut self) {
         *self = LastWrite::default();

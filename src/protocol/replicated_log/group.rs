@@ -7,6 +7,7 @@ use super::level::{Limits, Rules, difference};
 use super::level_status::NodeVersion;
 use super::members::{GroupMember, HelloBody, InitialMembers, ReplicaHello};
 use super::message::{LogMessage, Message};
+use super::names::Names;
 use super::reconfiguration::ReconfigRequest;
 use super::signal::Host;
 use super::state::ReplicatedState;
@@ -169,9 +170,10 @@ impl Group {
         })
     }
 
-    pub(super) fn version_of(&self, node: NodeId, cx: &Context<'_, impl Host>) -> NodeVersion {
+    pub(super) fn version_of(&self, node: NodeId, names: &Names, cx: &Context<'_, impl Host>) -> NodeVersion {
         let (name, program) = match node == cx.me().node {
             true => (self.own_name.clone(), Some((PROGRAM, self.level_max))),
+            false if cx.members().get(node).is_none() => (names.of(node), None),
             false => (name(node, cx), self.program(node)),
         };
         NodeVersion { name, version: program.map(|it| it.0.into()), level_max: program.map(|it| it.1) }
@@ -186,6 +188,18 @@ impl Group {
         if let Some(peer) = self.incarnation(replica).filter(|peer| self.body(peer.node).is_some()) {
             cx.send(To::Incarnation(peer), Lane::Control, &Message(message));
         }
+    }
+
+    /// Tells each replica that has a state of this group, but is no member, that it was removed.
+    pub(super) fn tell_removed(&self, state: &ReplicatedState, cx: &mut Context<'_, impl Host>) {
+        let group = state.founders.group();
+        for hello in self.hellos.values().filter(|it| it.group() == Some(group) && !state.conf.has(it.replica)) {
+            self.tell(hello.replica, LogMessage::Removed(group, state.applied), cx);
+        }
+    }
+
+    pub(super) fn own_name(&self) -> &str {
+        &self.own_name
     }
 
     pub(super) fn replicas(&self) -> impl Iterator<Item = u64> {
@@ -300,7 +314,8 @@ impl Group {
     pub(super) fn reason_to_yield(&self, state: &ReplicatedState, cx: &Context<'_, impl Host>) -> Option<String> {
         // A node that comes to join must not stop the group that it has found.
         let is_guest = |node: NodeId| cx.members().get(node).is_some_and(|peer| peer.role == PeerRole::Joiner);
-        let rivals = || self.strangers(state).filter(|(node, _)| self.configured_voters.is_none() || !is_guest(*node));
+        let strangers = || self.strangers(state).filter(|(_, group)| !state.succeeds(*group));
+        let rivals = || strangers().filter(|(node, _)| self.configured_voters.is_none() || !is_guest(*node));
         let present = 1 + self.hellos.values().filter(|hello| hello.group() == Some(state.founders.group())).count();
         // During a start, the own members may connect last. Without a majority of them, this replica serves nothing.
         let majority = state.conf.voters.len().min(self.configured_voters.unwrap_or(usize::MAX)) / 2 + 1;
@@ -318,7 +333,14 @@ impl Group {
             self.programs.keys().filter_map(|node| Some(format!("{} {}", name(*node, cx), self.misfit(*node)?)));
         let mut conflicts: Vec<String> = unfit.collect();
         if let Some(state) = state {
-            conflicts.extend(self.strangers(state).map(|(node, _)| another_log(&name(node, cx), &self.own_name)));
+            conflicts.extend(self.strangers(state).map(|(node, group)| match state.succeeds(group) {
+                true => format!(
+                    "{} still belongs to the cluster from before the recovery or restore, and is ignored: stop it, \
+                     move its directory aside, and let it join again",
+                    name(node, cx)
+                ),
+                false => another_log(&name(node, cx), &self.own_name),
+            }));
             conflicts.extend(self.other_limits(state, cx));
             conflicts.extend(self.awaits_voters(state).then(|| {
                 format!(

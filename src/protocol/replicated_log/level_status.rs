@@ -32,7 +32,7 @@ impl LevelStatus {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct NodeVersion {
-    /// The name of the node, or its id if the node is not connected.
+    /// The name of the node, or its id if this node has never met it.
     pub name: String,
     /// The version of Nodewright. `None` if the node is not connected.
     pub version: Option<String>,

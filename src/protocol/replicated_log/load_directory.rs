@@ -1,14 +1,16 @@
 //! Loads a replica from its data directory, one file at a time.
 //!
 //! ```text
-//!   FORMAT -> LIMITS -> IDENTITY -> list log, snapshot -> each snapshot, each segment -> recover
+//!   FORMAT -> LIMITS -> NAMES -> IDENTITY -> list log, snapshot -> each snapshot, each segment -> recover
 //! ```
 //!
 //! `FORMAT` contains the version of the files as a line of text. Older versions are accepted, newer versions
 //! are rejected. `IDENTITY` contains the replica's random id and its node. So a node detects another node's
 //! directory, and an emptied directory becomes a new replica.
 
+use super::config::Config;
 use super::folder_marks::{FORMAT, FolderMarks, LIMITS, write_format};
+use super::names::{NAMES, Names};
 use super::recovery::{RecoveredLog, recover};
 use super::snapshot::{Decoder, SnapshotMeta, is_newer};
 use super::{MOVE_ASIDE, wal};
@@ -35,7 +37,10 @@ pub(super) struct DirectoryLoader {
     node: NodeId,
     asked: LoadStep,
     level_max: u8,
+    /// A snapshot without a log is enough, because a new group starts from it.
+    needs_no_log: bool,
     marks: FolderMarks,
+    names: Names,
     replica: Option<u64>,
     segments: BTreeMap<u64, wal::SegmentBytes>,
     /// The indexes of all snapshot files, the oldest first.
@@ -54,6 +59,7 @@ pub(super) struct DirectoryLoader {
 enum LoadStep {
     Format,
     Limits,
+    Names,
     Identity,
     Logs,
     Snapshots,
@@ -85,16 +91,19 @@ pub(super) struct LoadedDirectory {
     /// The indexes of the snapshot files.
     pub(super) snapshots: Vec<u64>,
     pub(super) marks: FolderMarks,
+    pub(super) names: Names,
 }
 
 impl DirectoryLoader {
     /// Returns a loader for this node's directory, and the first disk operation.
-    pub(super) fn new(node: NodeId, level_max: u8) -> (Self, DiskOp) {
+    pub(super) fn new(node: NodeId, config: &Config) -> (Self, DiskOp) {
         let loader = DirectoryLoader {
             node,
             asked: LoadStep::Format,
-            level_max,
+            level_max: config.level_max,
+            needs_no_log: config.new_group.is_some(),
             marks: FolderMarks::default(),
+            names: Names::default(),
             replica: None,
             segments: BTreeMap::new(),
             snapshots: Vec::new(),
@@ -127,9 +136,13 @@ impl DirectoryLoader {
                 fault.map_or(LoadAction::Ask(read(LIMITS.into(), 0)), LoadAction::Refused)
             }
             LoadStep::Limits => {
-                self.asked = LoadStep::Identity;
+                self.asked = LoadStep::Names;
                 let fault = bytes.and_then(|bytes| self.marks.read_limits(&bytes).err());
-                fault.map_or(LoadAction::Ask(read(IDENTITY.into(), 0)), LoadAction::Refused)
+                fault.map_or(LoadAction::Ask(read(NAMES.into(), 0)), LoadAction::Refused)
+            }
+            LoadStep::Names => {
+                (self.asked, self.names) = (LoadStep::Identity, Names::read(&bytes.unwrap_or_default()));
+                LoadAction::Ask(read(IDENTITY.into(), 0))
             }
             LoadStep::Identity => match bytes.as_deref().map(|bytes| self.identity(bytes)) {
                 Some(Err(fault)) => LoadAction::Refused(fault),
@@ -216,12 +229,17 @@ impl DirectoryLoader {
         };
         let (marks, mut whole) = (std::mem::take(&mut self.marks), std::mem::take(&mut self.whole));
         whole.sort_by_key(|(meta, _)| Some(meta.index) != marks.replay_from());
-        match recover(replica, &self.segments, whole) {
+        let recovered = match self.needs_no_log && self.segments.is_empty() {
+            true => Ok(Some(RecoveredLog { snapshot: whole.into_iter().next(), ..RecoveredLog::empty() })),
+            false => recover(replica, &self.segments, whole),
+        };
+        let (replica, names) = (Some(replica), std::mem::take(&mut self.names));
+        match recovered {
             Err(why) => LoadAction::Refused(format!(
                 "the log is corrupt ({why}). {MOVE_ASIDE}. Otherwise restore a backup elsewhere"
             )),
             Ok(recovered) => {
-                LoadAction::Loaded(Box::new(LoadedDirectory { replica: Some(replica), recovered, snapshots, marks }))
+                LoadAction::Loaded(Box::new(LoadedDirectory { replica, recovered, snapshots, marks, names }))
             }
         }
     }
@@ -271,8 +289,8 @@ mod tests {
     #[test]
     fn trap_5_an_exchanged_and_a_damaged_directory_are_recognised() {
         let [_, identity] = make(NodeId(1), 77).map(|op| bytes(&op));
-        let (mine, _) = DirectoryLoader::new(NodeId(1), 1);
-        let (other, _) = DirectoryLoader::new(NodeId(2), 1);
+        let (mine, _) = DirectoryLoader::new(NodeId(1), &Config { level_max: 1, ..Config::default() });
+        let (other, _) = DirectoryLoader::new(NodeId(2), &Config { level_max: 1, ..Config::default() });
         assert_eq!(mine.identity(&identity), Ok(77));
         assert!(other.identity(&identity).is_err_and(|why| why.contains("exchanged")));
         let mut damaged = identity.to_vec();

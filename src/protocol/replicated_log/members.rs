@@ -8,7 +8,7 @@ use super::level::{Limits, Rules};
 use super::mix::mix;
 use super::snapshot::{GroupConfig, SnapshotMeta};
 use crate::id::NodeId;
-use crate::protocol::membership::{VoterEntry, VoterSet};
+use crate::protocol::membership::{MemberSet, VoterEntry, VoterSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,7 +73,7 @@ impl ConfChange {
     }
 }
 
-/// The voting nodes, each with the log index that added it. Broadcasts count majorities with this set.
+/// A set of nodes, each with the log index that added it: the voters, or those that take part in broadcasts.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(super) struct VoterEntries {
     pub(super) version: u64,
@@ -94,11 +94,20 @@ impl VoterEntries {
         VoterEntries { version: 1, previous: 0, since: nodes.into_iter().map(|node| (node, 1)).collect() }
     }
 
-    /// Makes `nodes` the voters, starting at `index`.
+    /// Returns the set of a group that `node` founds alone at `index`.
+    pub(super) fn alone(node: NodeId, index: u64) -> Self {
+        VoterEntries { version: index, previous: 0, since: [(node, index)].into() }
+    }
+
+    /// Makes `nodes` the set, starting at `index`, unless it has these nodes already.
     pub(super) fn change(&mut self, index: u64, nodes: &BTreeSet<NodeId>) {
-        if nodes.iter().eq(self.since.keys()) {
-            return;
+        if !nodes.iter().eq(self.since.keys()) {
+            self.renew(index, nodes);
         }
+    }
+
+    /// Begins a new version of the set at `index`.
+    pub(super) fn renew(&mut self, index: u64, nodes: &BTreeSet<NodeId>) {
         (self.previous, self.version) = (self.version, index);
         self.since.retain(|node, _| nodes.contains(node));
         for node in nodes {
@@ -110,6 +119,13 @@ impl VoterEntries {
     pub(super) fn list(&self) -> VoterSet {
         let seats = self.since.iter().map(|(node, since)| VoterEntry { node: *node, since: *since }).collect();
         VoterSet { version: self.version, previous: self.previous, seats }
+    }
+
+    /// Converts the entries to the event for broadcasts.
+    pub(super) fn list_with(&self, voters: &VoterEntries) -> MemberSet {
+        let VoterSet { version, previous, seats } = self.list();
+        let learners = self.since.keys().filter(|node| !voters.since.contains_key(node)).copied().collect();
+        MemberSet { version, previous, seats, learners }
     }
 }
 

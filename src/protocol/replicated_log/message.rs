@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 ///   Position(..)           ->  <-  Differs    at the first contact, and after changes
 ///   Prepare(level)         ->  <-  Prepared   before the level rises
 ///   Behind(yes or no)      ->                 while a consumer of broadcasts is slow
+///   Removed(index)         <-                 from the leader, which sends a former member no entries
 /// ```
 #[derive(Serialize, Deserialize)]
 pub struct Message(pub(super) LogMessage);
@@ -52,6 +53,8 @@ pub(super) enum LogMessage {
     Prepared(u64, Readiness),
     /// Whether the receiver must hold its new broadcasts: see [`super::back_pressure`].
     Behind(u64, bool),
+    /// The receiver is no member of the group at this index.
+    Removed(u64, u64),
 }
 
 /// The end of a replica's history. See [`super::histories`].
@@ -87,6 +90,7 @@ impl LogMessage {
             | LogMessage::Differs(group, _)
             | LogMessage::Prepare(group, _)
             | LogMessage::Behind(group, _)
+            | LogMessage::Removed(group, _)
             | LogMessage::Prepared(group, _) => Some(*group),
         }
     }

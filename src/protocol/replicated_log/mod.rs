@@ -34,7 +34,7 @@
 //! ([`PeerRole::Joiner`](crate::component::PeerRole)) and repeatedly sends its replica id. The leader adds the
 //! replica as a learner, which catches up from a snapshot and the following log entries. Joint consensus then
 //! makes it a voter, if there are fewer than [`VOTERS_MAX`] voters. Further replicas stay learners until a
-//! voter is removed.
+//! voter is removed, or stays silent.
 //!
 //! The log does not store addresses. An address may change without a majority, and must be known before the log
 //! can be read. Direct links to all members keep a joining node independent of its seed node.
@@ -47,9 +47,11 @@
 //! |---|---|
 //! | `component` `signal` `load_directory` | the phases of a replica, and its inputs |
 //! | `group` `members` | hellos; founding and joining |
+//! | `attendance` `member_events` `names` | silent members; events about the members; their names |
+//! | `new_group` `state_image` | recovery from one directory; backups |
 //! | `calls` `callers` `proposals` `broadcasts` `reads` `reconfiguration` | open requests of this node |
 //! | `replica` | connects the engine with the machines below |
-//! | `engine` `entry_cache` | wrapper of the consensus engine |
+//! | `engine` `entry_cache` `pace` | wrapper of the consensus engine; its election timer |
 //! | `leadership` `leader_clock` `proposal_batcher` | the way of a proposal into the engine |
 //! | `persist_queue` `wal` `record` `recovery` `full_disk` | the log on disk |
 //! | `back_pressure` | slow consumers of broadcasts |
@@ -62,6 +64,7 @@
 //! Tests named `trap_N` cover known pitfalls of the consensus engine.
 
 mod applier;
+mod attendance;
 mod back_pressure;
 mod broadcasts;
 mod callers;
@@ -83,10 +86,14 @@ mod leadership;
 mod level;
 mod level_status;
 mod load_directory;
+mod member_events;
 mod members;
 mod message;
 mod mix;
+mod names;
+mod new_group;
 mod outcomes;
+mod pace;
 mod persist_queue;
 mod pieces;
 mod proposal_batcher;
@@ -103,6 +110,7 @@ mod snapshot_transfer;
 mod snapshots;
 mod state;
 mod state_hashes;
+mod state_image;
 mod state_machine;
 mod upgrade;
 mod visit;
@@ -110,16 +118,17 @@ mod wal;
 mod wire;
 
 pub use calls::{
-    Consistency, LevelRequest, Propose, Query, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes,
+    Consistency, LevelRequest, Propose, Query, ReadNames, ReadOutcome, ReadStatus, RemoveMember, TakeWriteTimes,
     TransferLeadership,
 };
 pub use component::{ReplicatedLog, route};
 #[cfg(feature = "lab")]
 pub use config::Mutant;
-pub use config::{Config, Machines};
+pub use config::{Config, Machines, NewGroup};
 pub use entry::{IdempotencyKey, RequestKey};
 pub use event::{
-    EntriesSkipped, LogApplied, LogLeader, LogVote, ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
+    EntriesSkipped, GroupFounded, LogApplied, LogLeader, LogMembers, LogVote, ReplicaDisabled, SnapshotInstalled,
+    StateDiverged, TornTail,
 };
 pub use fence::FencingToken;
 pub use folder_marks::LIMITS;
@@ -131,6 +140,7 @@ pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
 pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX};
 pub use pieces::Pieces;
 pub use signal::Timer;
+pub use state_image::{ImageHead, StateImage};
 pub use state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
 pub use visit::Visit;
 
@@ -143,6 +153,8 @@ const MOVE_ASIDE: &str = "Keep this directory. If a majority of the other nodes 
                           directory aside, and start this node again: it then copies their data";
 /// Precedes the reason in each error of a disabled replica.
 pub const DISABLED: &str = "this replica is disabled";
+/// The reason for which the replica of a former member is disabled.
+pub const REMOVED: &str = "it was removed from the group: to rejoin, move its directory aside and start it again";
 const NO_MACHINE: &str = "no state machine of this log has that channel";
 /// The text of [`CallError::Failed`](crate::error::CallError) for a proposal that took effect,
 /// but whose reply is unavailable because a snapshot replaced its entry.

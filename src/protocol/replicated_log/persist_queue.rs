@@ -12,6 +12,9 @@ use crate::component::{Context, DiskDone, DiskOp, Token};
 use std::collections::VecDeque;
 use std::io;
 
+/// Ticks after which a write counts as stalled: 10 s.
+const STALLED_TICKS: u32 = 400;
+
 /// The log on the disk, and the rounds that wait for it.
 pub(super) struct PersistQueue {
     config: Config,
@@ -23,6 +26,8 @@ pub(super) struct PersistQueue {
     hard: DurableState,
     /// The newest durable term. A restart recovers at least this term.
     durable_term: u64,
+    /// The ticks that the present write has taken so far, and those of the write before it.
+    write_ticks: (u32, u32),
 }
 
 /// A round of the engine, with the messages that wait for its sync.
@@ -41,7 +46,8 @@ impl PersistQueue {
         let wal = Wal::new(replica, config.segment_bytes, live, hard);
         #[cfg(feature = "lab")]
         let wal = wal.tearing(planted!(config.mutant, SegmentTorn));
-        PersistQueue { config, wal, last_write: LastWrite::default(), waiting: VecDeque::new(), hard, durable_term: 0 }
+        let (last_write, waiting) = (LastWrite::default(), VecDeque::new());
+        PersistQueue { config, wal, last_write, waiting, hard, durable_term: 0, write_ticks: (0, 0) }
     }
 
     /// Performs `first`, continues the log at `start`, and then removes the segments `dead`. All rounds wait for this.
@@ -63,6 +69,18 @@ impl PersistQueue {
 
     pub(super) fn segments(&self) -> usize {
         self.wal.segments()
+    }
+
+    /// Counts a tick, and returns how many ticks a write takes at present.
+    pub(super) fn tick(&mut self) -> u32 {
+        let (present, last) = &mut self.write_ticks;
+        *present = present.saturating_add(u32::from(self.wal.wanted() > self.wal.durable()));
+        (*present).max(*last)
+    }
+
+    /// Returns whether the disk is more than slow: it is full, or hangs.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.last_write.lacks_room() || self.write_ticks.0 >= STALLED_TICKS
     }
 
     /// Queues the records of a round. After a round that installs a snapshot, writing waits for [`Self::restart`].
@@ -103,7 +121,11 @@ impl PersistQueue {
             Err(_) if planted!(self.config.mutant, FailedSyncIgnored) => Some(token),
             other => other?,
         };
-        Ok(known.filter(|token| !self.wal.done(*token, &mut |op| cx.disk(op))))
+        if known.is_some_and(|token| self.wal.done(token, &mut |op| cx.disk(op))) {
+            self.write_ticks = (0, self.write_ticks.0);
+            return Ok(None);
+        }
+        Ok(known)
     }
 
     /// Completes the durable rounds, and moves their messages to `outgoing`. Returns whether there were such rounds.

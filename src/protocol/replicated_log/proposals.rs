@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// Time without an outcome after which all open proposals are resent.
 const AGAIN_AFTER: Duration = Duration::from_millis(1000);
+/// That time doubles up to this many times. On a slow disk, the copies would only lengthen the wait.
+const DOUBLINGS_MAX: u32 = 2;
 /// Maximum bytes of proposals that are sent but not yet applied.
 const SENT_BYTES_MAX: u64 = 4 << 20;
 
@@ -68,6 +70,8 @@ pub(super) struct Proposals {
     sent: usize,
     sent_to: Option<(u64, u64)>,
     moved_at: Time,
+    /// How often the proposals were resent to this leader since the last outcome.
+    repeats: u32,
     /// Numbers of applied calls, by their rounded duration in microseconds.
     write_times: BTreeMap<u64, u64>,
 }
@@ -132,8 +136,9 @@ impl Proposals {
         mut send: impl FnMut(Vec<u8>, Option<Time>) -> bool,
     ) {
         self.first = self.first.max(1);
-        let stuck = !self.open.is_empty() && now.since(self.moved_at) > AGAIN_AFTER;
+        let stuck = !self.open.is_empty() && now.since(self.moved_at) > AGAIN_AFTER * (1 << self.repeats);
         if self.sent_to != Some(leader) || stuck {
+            self.repeats = if self.sent_to == Some(leader) { DOUBLINGS_MAX.min(self.repeats + 1) } else { 0 };
             (self.sent_to, self.sent, self.moved_at) = (Some(leader), 0, now);
         }
         loop {
@@ -190,7 +195,7 @@ impl Proposals {
         }
         self.first += 1;
         self.sent = self.sent.saturating_sub(1);
-        self.moved_at = now;
+        (self.moved_at, self.repeats) = (now, 0);
         self.open_bytes -= done.body.len() as u64;
         if !matches!(done.asker, Proposer::Broadcast) {
             self.bytes -= done.body.len() as u64;
@@ -210,9 +215,12 @@ impl Proposals {
         done
     }
 
-    /// Schedules all open proposals for resending, after a proposal has overtaken its predecessor.
-    pub(super) fn again(&mut self) {
-        self.sent = 0;
+    /// Handles an entry that the log has skipped. If it has overtaken its predecessor, all open proposals are resent.
+    /// A copy of an applied proposal must not cause that: the new copies would cause it again.
+    pub(super) fn skipped(&mut self, number: u64) {
+        if number >= self.first {
+            self.sent = 0;
+        }
     }
 
     /// Calls whose deadline has passed: proposals that were never sent (`true`), and
@@ -281,7 +289,7 @@ mod tests {
         assert!(proposals.settle(2, Time(3)).is_none() && proposals.settle(1, Time(3)).is_some());
         assert_eq!(numbers(&mut proposals, (8, 2), 4, 9), [0u64; 0]);
         assert_eq!(numbers(&mut proposals, (8, 2), 2_000_000_000, 9), [2, 3], "nothing moved");
-        proposals.again();
+        proposals.skipped(u64::MAX);
         assert_eq!(numbers(&mut proposals, (8, 2), 2_000_000_001, 9), [2, 3]);
         assert_eq!(proposals.settle_through(3, Time(5)).len(), 2);
         assert!(proposals.is_empty());

@@ -80,8 +80,8 @@ impl Queries {
 fn query(state: &ReplicatedState, what: &ReadRequest) -> Option<QueryOutcome> {
     match what {
         ReadRequest::Query(channel, query) => state.query(*channel, query),
-        ReadRequest::Visit(channel, visitor) => {
-            visitor(state.machine(*channel)?);
+        ReadRequest::Visit(visitor) => {
+            visitor(state);
             Some(QueryOutcome::Now(Bytes::new()))
         }
         ReadRequest::Outcome(key) => {

@@ -3,6 +3,9 @@
 //! A linearizable read requests an index from the engine. The leader answers once a majority has confirmed
 //! its leadership after the request. Each attempt has a unique context: replica, nonce of the incarnation,
 //! and counter. A reused context could receive an outdated index.
+//!
+//! An answer serves all reads that began before its attempt. So a late answer counts, however often the read was
+//! attempted again meanwhile.
 
 use super::calls::{Consistency, Query};
 use super::entry::IdempotencyKey;
@@ -15,20 +18,21 @@ use std::time::Duration;
 
 /// Maximum number of pending reads.
 const READS_MAX: usize = 4096;
-/// Time after which a new attempt replaces an unanswered attempt.
+/// Time after which an unanswered read is attempted again.
 const AGAIN_AFTER: Duration = Duration::from_millis(400);
 
 /// A query of a state machine, or a lookup of an idempotency key.
 #[derive(Clone)]
 pub(super) enum ReadRequest {
     Query(Kind, Bytes),
-    Visit(Kind, Visitor),
+    Visit(Visitor),
     Outcome(IdempotencyKey),
 }
 
 #[derive(Copy, Clone, PartialEq, Eq)]
 enum ReadStage {
     Unasked,
+    /// The counter of the first attempt, and the time of the last one.
     Asked(u64, Time),
     At(u64),
 }
@@ -103,7 +107,8 @@ impl Reads {
         };
         let mut any = false;
         for read in self.waiting.iter_mut().filter(|read| lost(read.stage)) {
-            read.stage = ReadStage::Asked(self.counter + 1, now);
+            let first = if let ReadStage::Asked(first, _) = read.stage { first } else { self.counter + 1 };
+            read.stage = ReadStage::Asked(first, now);
             any = true;
         }
         any.then(|| {
@@ -119,8 +124,8 @@ impl Reads {
     /// The attempt with this context, if a read waits for it.
     fn outstanding(&self, context: &[u8]) -> Option<u64> {
         let counter = u64::from_le_bytes(*context.last_chunk()?);
-        let ours = self.context(counter) == context;
-        let waits = |read: &PendingRead| matches!(read.stage, ReadStage::Asked(asked, _) if asked == counter);
+        let ours = counter <= self.counter && self.context(counter) == context;
+        let waits = |read: &PendingRead| matches!(read.stage, ReadStage::Asked(first, _) if first <= counter);
         (ours && self.waiting.iter().any(waits)).then_some(counter)
     }
 
@@ -133,7 +138,7 @@ impl Reads {
     pub(super) fn indexed(&mut self, context: &[u8], index: u64) {
         if let Some(counter) = self.outstanding(context) {
             for read in &mut self.waiting {
-                if matches!(read.stage, ReadStage::Asked(asked, _) if asked == counter) {
+                if matches!(read.stage, ReadStage::Asked(first, _) if first <= counter) {
                     read.stage = ReadStage::At(index);
                 }
             }

@@ -59,6 +59,12 @@ impl Reconfigurations {
         self.0.extract_if(.., |(request, ..)| request.is_true(state, leader)).map(|(_, reply, _)| reply).collect()
     }
 
+    /// Removes the requests to remove `replica`, and returns their callers.
+    pub(super) fn take_removals(&mut self, replica: u64) -> Vec<Reply<RemoveMember>> {
+        let removals = self.0.extract_if(.., |(request, ..)| *request == ReconfigRequest::Remove(replica));
+        removals.map(|(_, reply, _)| reply).collect()
+    }
+
     /// Removes the requests whose deadline has passed.
     pub(super) fn overdue(&mut self, now: Time) -> Vec<(Reply<RemoveMember>, Duration)> {
         let over = self.0.extract_if(.., |(_, reply, _)| reply.deadline() <= now);
@@ -83,6 +89,20 @@ pub(super) fn promote(state: &ReplicatedState, engine: &mut Engine) {
         && !engine.is_changing()
         && let Some(change) = state.conf.auto_leave.then(ConfChange::default).or_else(|| promotable(state, engine))
     {
+        engine.propose_change(&change, state.rules().level);
+    }
+}
+
+/// Takes the vote of a silent voter, if a learner is ready to get it. Two changes of one vote each keep the majorities
+/// of consecutive voter sets overlapping.
+pub(super) fn make_room(replica: u64, me: u64, state: &ReplicatedState, engine: &mut Engine) {
+    if !engine.is_changing()
+        && state.conf.voters_outgoing.is_empty()
+        && state.conf.learners.iter().any(|id| has_caught_up(*id, engine))
+        && has_majority_without(replica, me, state, engine)
+        && let Some(&node) = state.members.get(&replica)
+    {
+        let change = ConfChange { learners: vec![GroupMember { replica, node }], ..ConfChange::default() };
         engine.propose_change(&change, state.rules().level);
     }
 }

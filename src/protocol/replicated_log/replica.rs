@@ -2,6 +2,7 @@
 
 use super::MOVE_ASIDE;
 use super::applier::Applier;
+use super::attendance::Attendance;
 use super::back_pressure::BackPressure;
 use super::callers::Callers;
 use super::config::Config;
@@ -18,6 +19,9 @@ use super::level_status::LevelStatus;
 use super::load_directory::{LoadedDirectory, SNAPSHOTS, snapshot_name};
 use super::members::{GroupMember, InitialMembers};
 use super::message::{LogMessage, Message, ProposalReply, Readiness, ReplicaStatus};
+use super::names::Names;
+use super::new_group;
+use super::pace::Pace;
 use super::persist_queue::{PersistQueue, Round};
 use super::pieces::Pieces;
 use super::queries::Queries;
@@ -63,6 +67,11 @@ pub(super) struct Replica {
     hashes: StateHashes,
     leadership: Leadership,
     queries: Queries,
+    pace: Pace,
+    attendance: Attendance,
+    names: Names,
+    /// A leader whose state is at least as new has said that this replica is no member.
+    is_removed: bool,
     /// A leader's snapshot that the engine has yet to accept.
     arrived: Option<(SnapshotMeta, Bytes, ReplicatedState)>,
     has_new_hellos: bool,
@@ -77,11 +86,15 @@ impl Replica {
     pub(super) fn start(
         id: u64,
         config: &Config,
-        loaded: LoadedDirectory,
+        mut loaded: LoadedDirectory,
         reads: &mut Reads,
         cx: &mut Context<'_, impl Host>,
     ) -> Result<Self, Halt> {
         let seed = cx.rng().u64(..);
+        let mut first = match config.new_group {
+            Some(group) => new_group::found(group, id, &mut loaded, config, cx).map_err(Halt::Disabled)?,
+            None => Vec::new(),
+        };
         let RecoveredLog { mut hard, snapshot, entries, start, live, dead, torn } =
             loaded.recovered.unwrap_or_else(RecoveredLog::empty);
         if planted!(config.mutant, TermForgotten) {
@@ -93,11 +106,12 @@ impl Replica {
         }
         let (mut engine, mut applier, mut newest) = (None, Applier::new(config.clone()), 0);
         let state_bytes = snapshot.as_ref().map_or(0, |(_, bytes)| bytes.len() as u64);
-        let (mut marks, mut files, mut first) = (loaded.marks, loaded.snapshots, Vec::new());
+        let (mut marks, mut files) = (loaded.marks, loaded.snapshots);
         if let Some((meta, bytes)) = snapshot {
             let state = ReplicatedState::restored(&meta, &bytes, marks.limits(), config).map_err(Halt::Disabled)?;
             if !state.conf.has(id) {
                 cx.publish(state.seats.list());
+                cx.publish(state.listed());
                 return Err(Halt::removed());
             }
             newest = meta.index;
@@ -136,6 +150,10 @@ impl Replica {
             hashes: StateHashes::default(),
             leadership: Leadership::default(),
             queries: Queries::default(),
+            pace: Pace::default(),
+            attendance: Attendance::default(),
+            names: loaded.names,
+            is_removed: false,
             arrived: None,
             has_new_hellos: false,
             outgoing: Vec::new(),
@@ -235,6 +253,8 @@ impl Replica {
             LogMessage::Clock(_, sent) => {
                 self.leadership.set_clock(LeaderClock { leader: from, sent, received: cx.now() });
             }
+            // A leader that lags may not know yet that this replica was added.
+            LogMessage::Removed(_, index) => self.is_removed |= self.state().is_some_and(|own| own.applied <= index),
             LogMessage::Behind(_, is_behind) => self.pressure.record(sender.replica, is_behind),
             LogMessage::Hello(_) | LogMessage::HelloRequest | LogMessage::Prepared(..) => {}
         }
@@ -325,6 +345,7 @@ impl Replica {
         }
         let kept = self.marks.replay_from();
         if !self.marks.finished(token, &result)
+            && !self.names.finished(token)
             && !self.snapshots.was_refused(token, &result, cx)
             && let Some(token) = self.log.finished(token, result, cx)?
             && let Some(DurableSnapshot { meta, then, obsolete }) = self.snapshots.performed(token, kept, cx)
@@ -384,13 +405,21 @@ impl Replica {
     /// Advances the engine's clock, and repeats what may have been lost. `ticks` counts from the start of the node.
     pub(super) fn tick(&mut self, ticks: u64, peers: &Group, callers: &mut Callers, cx: &mut Context<'_, impl Host>) {
         let waits = self.state().is_some_and(|state| peers.awaits_voters(state));
-        if let Some(engine) = self.engine.as_mut().filter(|engine| !waits || engine.leads()) {
+        let sync_ticks = self.log.tick();
+        if let Some(engine) = self.engine.as_mut().filter(|engine| !waits || engine.leads())
+            && self.pace.ticks(engine, sync_ticks)
+        {
             engine.tick();
         }
         if ticks.is_multiple_of(TICKS_PER_ROUND) {
             self.send_reconfigurations(&mut callers.reconfigurations, peers, cx);
             peers.request_hellos(ticks / TICKS_PER_ROUND, cx);
-            if let (Some(engine), Some(state)) = (&self.engine, self.applier.state()) {
+            if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
+                self.attendance.review(self.id, &self.config, state, engine, cx);
+                self.names.update(state.members.values().copied(), peers.own_name(), cx);
+                if engine.leads() {
+                    peers.tell_removed(state, cx);
+                }
                 send_clock(engine, state, peers, cx);
                 self.leadership.count_period(engine, state, cx.me(), cx.now());
                 self.histories.report(false, engine, state, peers, cx);
@@ -479,7 +508,7 @@ impl Replica {
         }
         self.log.write(cx);
         callers.broadcasts.report(cx);
-        self.applier.publish_voters(cx);
+        self.applier.publish_members(cx);
         Ok(())
     }
 
@@ -509,12 +538,16 @@ impl Replica {
 
     fn take_round(
         &mut self,
-        ready: EngineReady,
+        mut ready: EngineReady,
         peers: &mut Group,
         callers: &mut Callers,
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(), Fault> {
         self.outgoing.extend(ready.messages);
+        // A slow disk must not look like a lost follower. But each answer brings more entries, so a stalled one must.
+        if !self.log.is_stalled() {
+            self.outgoing.extend(ready.messages_after_sync.extract_if(.., |message| message.answers_heartbeat()));
+        }
         if let Some(meta) = &ready.install {
             self.install(meta, peers, callers, cx)?;
         }
@@ -547,6 +580,9 @@ impl Replica {
         self.snapshots.adopt(meta, bytes.into(), AfterSnapshot::Restart, self.marks.adopt(&state), cx);
         let (done, is_news) = (state.done(cx.me()), self.state().is_none_or(|own| own.rules() != state.rules()));
         cx.publish(SnapshotInstalled { index });
+        if self.state().is_none() {
+            self.applier.joins(index);
+        }
         self.applier.replace(state, cx);
         callers.settle_unseen(done, cx);
         if is_news {
@@ -645,6 +681,9 @@ impl Replica {
     /// Disables this replica if it must not serve beside its peers.
     fn check_peers(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
         let Some(state) = self.applier.state() else { return Ok(()) };
+        if self.is_removed {
+            return Err(Halt::removed());
+        }
         // This follows the replay, because the snapshot alone may list too few members.
         if std::mem::take(&mut self.has_new_hellos)
             && let Some(why) = peers.reason_to_yield(state, cx)
@@ -683,6 +722,10 @@ impl Replica {
         if engine.leads() { Some(me) } else { self.state()?.members.get(&engine.leader()).copied() }
     }
 
+    pub(super) fn names(&self) -> &Names {
+        &self.names
+    }
+
     pub(super) fn id(&self) -> u64 {
         self.id
     }
@@ -713,7 +756,7 @@ impl Replica {
                  voters have it{upgrade}"
             ));
         }
-        let mut nodes: Vec<_> = state.members.values().map(|node| peers.version_of(*node, cx)).collect();
+        let mut nodes: Vec<_> = state.members.values().map(|node| peers.version_of(*node, &self.names, cx)).collect();
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
         LevelStatus { level: Some(level), limits, nodes, conflicts, doubt, warnings }
     }

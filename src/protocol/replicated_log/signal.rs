@@ -1,5 +1,6 @@
 //! The component's own inputs, and the ways in which a replica ends.
 
+use super::REMOVED;
 use super::calls::{ClientRequest, Propose};
 use super::level_status::LevelStatus;
 use super::message::Message;
@@ -52,7 +53,7 @@ pub(super) enum Halt {
 
 impl Halt {
     pub(super) fn removed() -> Self {
-        Halt::Disabled("it was removed from the group: to rejoin, move its directory aside and start it again".into())
+        Halt::Disabled(REMOVED.into())
     }
 }
 

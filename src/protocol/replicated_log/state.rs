@@ -24,12 +24,17 @@ use super::snapshot::{GroupConfig, SnapshotMeta};
 use super::state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
 use crate::codec::{Batch, Items, put_head, put_item, take_head};
 use crate::id::{Incarnation, IncarnationNumber, Kind, NodeId};
+use crate::protocol::membership::MemberSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Tag of the snapshot section with the voter entries. Older snapshots lack this section.
 const SEATS: Kind = Kind::of("replicated_log.seats");
+/// Tag of the snapshot section with the nodes that take part in broadcasts, from level 2 on.
+const LISTED: Kind = Kind::of("replicated_log.listed");
+/// Tag of the snapshot section with the groups whose state this group has taken over. Most groups have none.
+const PREDECESSORS: Kind = Kind::of("replicated_log.predecessors");
 /// Tag of the snapshot section with the outcomes.
 const OUTCOMES: Kind = Kind::of("replicated_log.outcomes");
 /// The reason for refusing data without a state machine. The next snapshot would drop the data.
@@ -62,6 +67,10 @@ pub(super) struct ReplicatedState {
     pub(super) members: BTreeMap<u64, NodeId>,
     pub(super) conf: GroupConfig,
     pub(super) seats: VoterEntries,
+    /// The nodes that take part in broadcasts: the voters, and from level 2 on also the learners.
+    listed: VoterEntries,
+    /// The ids of the groups whose state this group has taken over. See [`super::new_group`].
+    predecessors: Vec<u64>,
     sessions: BTreeMap<NodeId, (IncarnationNumber, u64)>,
     outcomes: Outcomes,
     delivered: u64,
@@ -115,6 +124,8 @@ impl ReplicatedState {
             applied: founders.meta().index,
             conf: founders.meta().conf,
             seats: VoterEntries::founded(&founders),
+            listed: VoterEntries::founded(&founders),
+            predecessors: Vec::new(),
             founders,
             members,
             sessions: BTreeMap::new(),
@@ -252,7 +263,11 @@ impl ReplicatedState {
 
     fn change_rules(&mut self, at: LogId, body: &[u8]) -> Result<ApplyOutcome, String> {
         let Ok(change) = postcard::from_bytes::<RuleChange>(body) else { return self.undecodable() };
+        let level = self.rules.level;
         self.rules.change(change, self.members.keys().copied());
+        if self.rules.level > level {
+            self.update_listed(at.index);
+        }
         check_level(self.rules.level, &self.config)?;
         self.enforce_limits();
         Ok(ApplyOutcome::Replied(at, Bytes::new()))
@@ -320,6 +335,48 @@ impl ReplicatedState {
         self.members.retain(|replica, _| conf.has(*replica));
         self.conf = conf;
         self.seats.change(index, &self.voting());
+        self.update_listed(index);
+    }
+
+    fn update_listed(&mut self, index: u64) {
+        let nodes = if self.rules.level > 1 { self.members.values().copied().collect() } else { self.voting() };
+        match self.seats.version == index {
+            true => self.listed.renew(index, &nodes),
+            false => self.listed.change(index, &nodes),
+        }
+    }
+
+    /// Returns the nodes that take part in broadcasts.
+    pub(super) fn listed(&self) -> MemberSet {
+        self.listed.list_with(&self.seats)
+    }
+
+    pub(super) fn listed_version(&self) -> u64 {
+        self.listed.version
+    }
+
+    /// Returns whether this group has taken over the state of `group`.
+    pub(super) fn succeeds(&self, group: u64) -> bool {
+        self.predecessors.contains(&group)
+    }
+
+    /// Turns this into the first state of the group `founders`, at `index`, with `me` as its only member.
+    ///
+    /// # Errors
+    /// The state of the first release cannot be converted.
+    pub(super) fn refound(&mut self, founders: InitialMembers, me: GroupMember, index: u64) -> Result<(), String> {
+        // The conversion expects the index of the entry that ends the first release.
+        self.applied += 1;
+        self.choose_lineage(true)?;
+        self.predecessors.push(std::mem::replace(&mut self.founders, founders).group());
+        self.applied = index;
+        self.members = [(me.replica, me.node)].into();
+        self.conf = GroupConfig { voters: vec![me.replica], ..GroupConfig::default() };
+        self.seats = VoterEntries::alone(me.node, index);
+        self.listed = self.seats.clone();
+        self.sessions.clear();
+        self.machines.values_mut().for_each(|machine| machine.begin_history(index));
+        Ok(())
     }
 
     fn voting(&self) -> BTreeSet<NodeId> {
@@ -370,6 +427,8 @@ impl ReplicatedState {
             machines.map(|(kind, machine)| (*kind, part(machine.as_ref()))).collect();
         let (seats, outcomes) = (self.seats.clone(), self.outcomes.clone());
         let rules = (self.rules.level > 1).then(|| (RULES, self.rules.clone(), self.first_rules.clone()));
+        let listed = (self.rules.level > 1 && self.listed != self.seats).then(|| (LISTED, self.listed.clone()));
+        let predecessors = (!self.predecessors.is_empty()).then(|| (PREDECESSORS, self.predecessors.clone()));
         let bytes = move || {
             let mut out = Vec::new();
             put_head(&mut out, &frame);
@@ -381,6 +440,12 @@ impl ReplicatedState {
                 put_head(out, &SEATS);
                 put_head(out, &seats);
             });
+            if let Some(listed) = &listed {
+                put_item(&mut out, |out| put_head(out, listed));
+            }
+            if let Some(predecessors) = &predecessors {
+                put_item(&mut out, |out| put_head(out, predecessors));
+            }
             put_item(&mut out, |out| {
                 put_head(out, &OUTCOMES);
                 outcomes.encode(out);
@@ -428,6 +493,13 @@ impl ReplicatedState {
             Some(section) => take_head(section).ok_or_else(|| unreadable("its voters"))?.0,
             None => VoterEntries::unknown(state.voting()),
         };
+        state.listed = match sections.remove(&LISTED) {
+            Some(section) => take_head(section).ok_or_else(|| unreadable("its learners"))?.0,
+            None => state.seats.clone(),
+        };
+        if let Some(section) = sections.remove(&PREDECESSORS) {
+            state.predecessors = take_head(section).ok_or_else(|| unreadable("its earlier groups"))?.0;
+        }
         if let Some(section) = sections.remove(&OUTCOMES) {
             state.outcomes = Outcomes::decode(section).ok_or_else(|| unreadable("its outcomes"))?;
         } else {

@@ -88,6 +88,10 @@ pub trait StateMachine: Typed + Send {
     /// The bytes are not a valid snapshot of this state machine.
     fn restore(&mut self, index: u64, snapshot: &[u8]) -> Result<(), String>;
 
+    /// A new group continues this state at `index`. Clients may have seen later states of the earlier group, so a
+    /// machine must invalidate the positions that it hands out, unless they are indexes.
+    fn begin_history(&mut self, _index: u64) {}
+
     /// Returns a hash of the state, which replicas compare. This must be cheap, so update the hash in
     /// [`StateMachine::apply`].
     fn hash(&self) -> u64;

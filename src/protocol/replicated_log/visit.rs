@@ -2,17 +2,18 @@
 
 use super::calls::Consistency;
 use super::message::QueryReply;
+use super::state::ReplicatedState;
+use super::state_image::StateImage;
 use super::state_machine::StateMachine;
 use crate::component::with_type;
 use crate::error::CallError;
 use crate::id::Kind;
 use std::sync::{Arc, Mutex, PoisonError};
 
-pub(super) type Visitor = Arc<dyn Fn(&dyn StateMachine) + Send + Sync>;
+pub(super) type Visitor = Arc<dyn Fn(&ReplicatedState) + Send + Sync>;
 
 /// Runs a closure on the state machine of a channel, when a query would be answered.
 pub struct Visit {
-    pub(super) channel: Kind,
     pub(super) level: Consistency,
     pub(super) visitor: Visitor,
 }
@@ -27,14 +28,26 @@ impl Visit {
         level: Consistency,
         read: impl FnOnce(&M) -> R + Send + 'static,
     ) -> (Self, Visited<R>) {
+        Visit::of_state(level, move |state| with_type(state.machine(channel)?).map(read))
+    }
+
+    /// Returns the call that copies the state of all machines, with everything that was acknowledged before.
+    pub fn image() -> (Self, Visited<StateImage>) {
+        Visit::of_state(Consistency::Linearizable, |state| Some(StateImage::of(state)))
+    }
+
+    fn of_state<R: Send + 'static>(
+        level: Consistency,
+        read: impl FnOnce(&ReplicatedState) -> Option<R> + Send + 'static,
+    ) -> (Self, Visited<R>) {
         let (read, result) = (Mutex::new(Some(read)), Visited(Arc::default()));
         let place = result.0.clone();
-        let visitor = Arc::new(move |machine: &dyn StateMachine| {
+        let visitor = Arc::new(move |state: &ReplicatedState| {
             let read = read.lock().unwrap_or_else(PoisonError::into_inner).take();
-            let value = read.zip(with_type(machine)).map(|(read, machine)| read(machine));
+            let value = read.and_then(|read| read(state));
             *place.lock().unwrap_or_else(PoisonError::into_inner) = value;
         });
-        (Visit { channel, level, visitor }, result)
+        (Visit { level, visitor }, result)
     }
 }
 

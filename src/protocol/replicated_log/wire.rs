@@ -141,6 +141,11 @@ impl WireMessage {
             && later.commit >= self.commit
     }
 
+    /// Returns whether this answers a heartbeat. Such an answer promises nothing about the log on the disk.
+    pub(super) fn answers_heartbeat(&self) -> bool {
+        self.kind() == Some(MessageType::MsgHeartbeatResponse)
+    }
+
     /// Returns the metadata of the announced snapshot.
     pub(super) fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.snapshot.as_ref()

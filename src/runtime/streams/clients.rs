@@ -12,6 +12,7 @@ use super::{StreamEnd, StreamKey, StreamMap};
 use crate::component::{StreamInput, StreamOp};
 use crate::connection_limit::ConnectionId;
 use crate::id::Kind;
+use crate::transport::{ClientConnection, PlainBytes};
 use bytes::{Bytes, BytesMut};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
@@ -31,11 +32,13 @@ const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of one read, in bytes. Also limited by the granted credit.
 const READ_BYTES: u64 = 256 << 10;
+/// Bytes that are encrypted and written at once.
+const SEALED_BYTES: usize = 64 << 10;
 
 pub(super) struct ClientEnd {
     /// The connection's id in the limit for all clients.
     pub(super) id: ConnectionId,
-    connection: Arc<TcpStream>,
+    connection: Arc<ClientConnection>,
     credit: Arc<Credit>,
     /// Bounded by `writable`; dropped when the component has finished.
     writer: Option<flume::Sender<Bytes>>,
@@ -52,7 +55,7 @@ impl ClientEnd {
     fn reset(self) {
         self.credit.reset();
         // Shutting down the write direction would signal a clean end of the data.
-        let _ = self.connection.shutdown(Shutdown::Read);
+        let _ = self.connection.socket.shutdown(Shutdown::Read);
     }
 
     /// Ends the connection and both threads: cleanly if the component has finished and everything was written, otherwise
@@ -62,7 +65,7 @@ impl ClientEnd {
             return self.reset();
         }
         // The client may have closed it already.
-        let _ = self.connection.shutdown(Shutdown::Both);
+        let _ = self.connection.socket.shutdown(Shutdown::Both);
         self.credit.close();
     }
 }
@@ -110,7 +113,7 @@ impl Credit {
 impl ActiveIncarnation {
     /// Opens a stream for a connection that uses a client protocol of `component`. The bytes in `first` were
     /// already read. The stream's name is the client's address.
-    pub(in crate::runtime) fn dialect(&self, component: Kind, connection: TcpStream, first: Vec<u8>) {
+    pub(in crate::runtime) fn dialect(&self, component: Kind, connection: ClientConnection, first: Vec<u8>) {
         let Some(me) = self.index(component) else { return count(&self.counts().unknown_kind) };
         let mut table = self.streams.table();
         let key = table.name(me);
@@ -128,8 +131,9 @@ impl ActiveIncarnation {
             let Some(live) = live.upgrade() else { return };
             let mut table = live.streams.table();
             if table.ends.contains_key(&key)
-                && let Err(error) =
-                    connection.and_then(|connection| live.adopt(&mut table, key, connection, Vec::new()))
+                && let Err(error) = connection.and_then(|socket| {
+                    live.adopt(&mut table, key, ClientConnection { socket, session: None }, Vec::new())
+                })
             {
                 live.cut_stream(&mut table, key, &format!("{address}: {error}"));
             }
@@ -140,8 +144,14 @@ impl ActiveIncarnation {
     }
 
     /// Makes an established connection the stream `key`.
-    fn adopt(&self, table: &mut StreamMap, key: StreamKey, connection: TcpStream, first: Vec<u8>) -> io::Result<()> {
-        let address = connection.peer_addr()?;
+    fn adopt(
+        &self,
+        table: &mut StreamMap,
+        key: StreamKey,
+        connection: ClientConnection,
+        first: Vec<u8>,
+    ) -> io::Result<()> {
+        let address = connection.socket.peer_addr()?;
         let (id, closed) = table.clients.connected(address.ip(), key, self.now());
         if let Some(idle) = closed {
             self.cut_stream(table, idle, "the client was idle, and another one needs its place");
@@ -157,12 +167,18 @@ impl ActiveIncarnation {
     }
 
     /// Starts a client's threads. They can report nothing until the caller unlocks the stream table.
-    fn serve(&self, key: StreamKey, id: ConnectionId, connection: TcpStream, first: Vec<u8>) -> io::Result<ClientEnd> {
-        connection.set_nonblocking(false)?;
-        connection.set_read_timeout(None)?;
-        connection.set_write_timeout(Some(WRITE_TIMEOUT))?;
-        socket2::SockRef::from(&connection).set_linger(Some(Duration::ZERO))?;
-        connection.set_nodelay(true)?;
+    fn serve(
+        &self,
+        key: StreamKey,
+        id: ConnectionId,
+        connection: ClientConnection,
+        first: Vec<u8>,
+    ) -> io::Result<ClientEnd> {
+        connection.socket.set_nonblocking(false)?;
+        connection.socket.set_read_timeout(None)?;
+        connection.socket.set_write_timeout(Some(WRITE_TIMEOUT))?;
+        socket2::SockRef::from(&connection.socket).set_linger(Some(Duration::ZERO))?;
+        connection.socket.set_nodelay(true)?;
         let connection = Arc::new(connection);
         let credit = Arc::new(Credit::default());
         let (writer, written) = flume::unbounded();
@@ -273,10 +289,11 @@ fn connect_to(address: &str) -> io::Result<TcpStream> {
 fn read_loop(
     live: &Weak<ActiveIncarnation>,
     key: StreamKey,
-    mut connection: &TcpStream,
+    connection: &ClientConnection,
     credit: &Credit,
     mut first: Bytes,
 ) {
+    let mut connection = PlainBytes(&connection.socket, connection.session.as_deref());
     while let Some(granted) = credit.wait() {
         let wanted = granted.min(READ_BYTES) as usize;
         let chunk = if first.is_empty() {
@@ -300,22 +317,40 @@ fn read_loop(
     }
 }
 
-/// Writes all bytes, unless the stream is reset while the client does not read. The component learns of each part that
-/// the socket accepts, so that it does not take a slow client for one that has stopped reading.
-fn write_all(
+/// Writes the component's bytes. The component learns of each part that the socket accepts, so that it does not take
+/// a slow client for one that has stopped reading.
+fn write_plain(
     live: &Weak<ActiveIncarnation>,
     key: StreamKey,
-    mut connection: &TcpStream,
-    mut bytes: &[u8],
+    connection: &ClientConnection,
+    bytes: &[u8],
     credit: &Credit,
 ) -> io::Result<()> {
+    let accepted = |count: usize| {
+        let live = live.upgrade().ok_or(io::ErrorKind::BrokenPipe)?;
+        live.client_input(key, StreamInput::Writable(count as u64));
+        Ok(())
+    };
+    let Some(session) = &connection.session else { return write_all(&connection.socket, bytes, credit, accepted) };
+    bytes.chunks(SEALED_BYTES).try_for_each(|part| {
+        write_all(&connection.socket, &session.seal(part), credit, |_| Ok(()))?;
+        accepted(part.len())
+    })
+}
+
+/// Writes all bytes, unless the stream is reset while the client does not read.
+fn write_all(
+    mut socket: &TcpStream,
+    mut bytes: &[u8],
+    credit: &Credit,
+    accepted: impl Fn(usize) -> io::Result<()>,
+) -> io::Result<()> {
     while !bytes.is_empty() {
-        match connection.write(bytes) {
+        match socket.write(bytes) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(written) => {
                 bytes = &bytes[written..];
-                let live = live.upgrade().ok_or(io::ErrorKind::BrokenPipe)?;
-                live.client_input(key, StreamInput::Writable(written as u64));
+                accepted(written)?;
             }
             Err(error) => match error.kind() {
                 io::ErrorKind::Interrupted => {}
@@ -331,21 +366,25 @@ fn write_all(
 fn write_loop(
     live: &Weak<ActiveIncarnation>,
     key: StreamKey,
-    connection: &TcpStream,
+    connection: &ClientConnection,
     credit: &Credit,
     written: &flume::Receiver<Bytes>,
 ) {
     for bytes in written {
-        if let Err(error) = write_all(live, key, connection, &bytes, credit) {
+        if let Err(error) = write_plain(live, key, connection, &bytes, credit) {
             return live.upgrade().iter().for_each(|live| live.client_cut(key, &error));
         }
     }
     if credit.reset.load(Ordering::Acquire) {
         return; // dropping the connection sends the reset
     }
+    let end = connection.session.as_ref().map(|session| session.finish()).unwrap_or_default();
+    if let Err(error) = write_all(&connection.socket, &end, credit, |_| Ok(())) {
+        return live.upgrade().iter().for_each(|live| live.client_cut(key, &error));
+    }
     // The component has finished. From here on the system delivers the rest, whatever happens to this process.
-    let _ = socket2::SockRef::from(connection).set_linger(None);
-    let _ = connection.shutdown(Shutdown::Write);
+    let _ = socket2::SockRef::from(&connection.socket).set_linger(None);
+    let _ = connection.socket.shutdown(Shutdown::Write);
     if let Some(live) = live.upgrade() {
         live.client_finished(key, false);
     }

@@ -167,7 +167,7 @@ pub enum Action {
 /// A position in the changes of a circle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct FeedCursor {
-    /// Rises when the directory forgets deletions. A peer with an older epoch reads all records again.
+    /// Rises when the directory forgets deletions, or is restored. A peer with another epoch reads all records again.
     pub epoch: u64,
     pub position: u64,
 }

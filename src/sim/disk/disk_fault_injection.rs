@@ -36,6 +36,12 @@ impl World {
         self.nodes[node.0].storage.set_space(bytes);
     }
 
+    /// Makes each sync of this node take `time` longer, also after restarts and [`World::heal`]. The component's later
+    /// operations wait for the sync. For a slow network, set [`FaultPlan::delay`](crate::sim::FaultPlan::delay).
+    pub fn set_sync_time(&mut self, node: NodeIndex, time: Duration) {
+        self.nodes[node.0].sync_time = time;
+    }
+
     /// Makes the component's next disk operation of this kind fail with EIO, even after a restart.
     /// [`World::heal`] cancels the fault.
     pub fn fail_next_disk(&mut self, node: NodeIndex, component: Kind, fault: DiskFault) {

@@ -71,7 +71,7 @@ impl LinkEvents for Seen {
             PeerChange::Ended { incarnation, .. } => linked.remove(&incarnation),
         };
     }
-    fn dialect(&self, _: Kind, _: TcpStream, _: Vec<u8>) {}
+    fn dialect(&self, _: Kind, _: crate::transport::ClientConnection, _: Vec<u8>) {}
     fn superseded(&self, at_least: u64, _: String) {
         *self.restart.lock().expect("no panic") = Some(at_least);
     }

@@ -65,3 +65,37 @@ fn the_commands_that_the_demo_prints_work() {
     demo.stop();
     scene.expect("demo/alpha list", 4, "no peer is running");
 }
+
+#[test]
+fn after_a_restore_peers_keep_their_pictures_and_correct_their_lists() {
+    let scene = Scene::new("restore");
+    let (cloud, invitation, nodes) = scene.cloud(1);
+    let (_owner, viewer) = (scene.peer("owner", &invitation), scene.peer("viewer", &invitation));
+    let _third = scene.peer("third", &invitation);
+    let picture = scene.share("--views 2");
+    assert_eq!(scene.run("cluster backup b.nwc --dir cloud").0, 0);
+    scene.picture("lost.png", 20);
+    scene.ok("owner publish lost.png");
+    scene.shows("viewer list", "lost.png");
+    drop(viewer);
+    scene.ok("owner remove third");
+    cloud.stop();
+
+    let name = text(&nodes[0]["node"]);
+    fs::remove_dir_all(scene.0.join("cloud").join(name)).expect("a directory");
+    let restored = scene.run(&format!("cluster restore b.nwc --dir cloud/{name} --name {name}"));
+    assert_eq!(restored.0, 0, "{restored:?}");
+    let (_cloud, ..) = scene.cloud(1);
+    wait_until("the owner's list", || !scene.expect("owner list", 0, "").contains("lost.png"));
+    // The directory moves beyond the position that the absent viewer has seen.
+    for number in 0..4 {
+        scene.picture(format!("new{number}.png"), 30 + number);
+        scene.ok(&format!("owner publish new{number}.png"));
+    }
+    assert_eq!(scene.files("owner/own").len(), 6);
+    let _viewer = scene.peer("viewer", "");
+    scene.shows("viewer list", "new0.png");
+    assert!(!scene.expect("viewer list", 0, "").contains("lost.png"));
+    scene.ok("viewer view a.png --out seen.png");
+    assert!(scene.read("seen.png") == picture);
+}

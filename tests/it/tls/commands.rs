@@ -42,3 +42,27 @@ fn a_mistake_names_its_option() {
         check((output.status.code().unwrap_or(-1), String::from_utf8_lossy(&output.stderr).into()), 2, message);
     }
 }
+
+#[test]
+fn files_and_image_tasks_travel_encrypted_on_the_port_of_the_node() {
+    let (site, port) = (Site::new(), Port::keep());
+    let authority = Authority::new(site.0.path(""), "ca").unwrap();
+    authority.issue("alpha", &["127.0.0.1"]).unwrap();
+    Authority::new(site.0.path(""), "other").unwrap();
+    let (address, tls) = (port.address, "--tls-cert alpha.crt --tls-key alpha.key");
+    let _server = site.start(&format!("cloud serve --dir data --listen {address} --token-file token {tls}"));
+    let plain = format!("--at {address} --token-file token");
+    let content = "0123456789".repeat(300_000);
+    site.write("large", &content);
+    site.until(&format!("ring push large {plain} --tls-ca ca.crt"), 0, "stored");
+    for client in [format!("{plain} --tls-ca ca.crt"), plain.clone()] {
+        assert!(site.until(&format!("ring pull large -o - {client}"), 0, "").starts_with(&content));
+        site.until(&format!("stego stats {client}"), 0, "");
+    }
+    for command in ["ring list", "stego stats"] {
+        let refused = site.run(&format!("{command} {plain} --tls-ca other.crt"));
+        assert!(!refused.status.success() && crate::cli_serving::said(&refused).contains("authorit"), "{refused:?}");
+    }
+    authority.issue("alpha", &["alpha.example"]).unwrap();
+    site.until(&format!("ring list {plain} --tls-ca ca.crt"), 1, "alpha.example");
+}

@@ -94,7 +94,8 @@ impl LinkEvents for Recorder {
             told.changes.push(change);
         });
     }
-    fn dialect(&self, component: Kind, mut connection: TcpStream, mut first: Vec<u8>) {
+    fn dialect(&self, component: Kind, connection: nodewright::transport::ClientConnection, mut first: Vec<u8>) {
+        let mut connection = connection.socket;
         assert_eq!(component, DIALECT);
         let _ = connection.read_to_end(&mut first);
         self.note(|told| told.dialects.push(first));

@@ -29,6 +29,7 @@ mod sim_ring_planted;
 mod sim_ring_rebalance;
 mod sim_schedules;
 mod sim_sharing;
+mod sim_slow;
 mod sim_snapshots;
 mod sim_steering;
 mod sim_stego;

@@ -9,7 +9,7 @@ use super::{Cluster, judge_by, seeds};
 use crate::component::PeerRole;
 use crate::id::{Incarnation, NodeId};
 use crate::protocol::delivery::{Delivery, Guarantee, Mutant};
-use crate::protocol::membership::{VoterEntry, VoterSet};
+use crate::protocol::membership::{MemberSet, VoterEntry};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ struct Run {
     /// Incarnations that were absent for a part of the run.
     late: BTreeSet<Incarnation>,
     removed: u64,
+    /// Whether nodes are added without a vote, and gain and lose it.
+    has_learners: bool,
 }
 
 impl Run {
@@ -33,7 +35,7 @@ impl Run {
         cluster.mutant = mutant;
         cluster.config.voters_from_log = true;
         cluster.list(&[0, 1, 2]);
-        let mut run = Run { cluster, applied: BTreeMap::new(), late: BTreeSet::new(), removed: 0 };
+        let mut run = Run { cluster, applied: BTreeMap::new(), late: BTreeSet::new(), removed: 0, has_learners: false };
         for node in 0..NODES {
             run.start(node);
         }
@@ -75,12 +77,12 @@ impl Run {
     }
 
     /// Returns the voter sets that must keep a majority.
-    fn in_force(&self) -> &[VoterSet] {
-        let joined = |list: &&VoterSet| {
+    fn in_force(&self) -> &[MemberSet] {
+        let joined = |list: &&MemberSet| {
             let there = |node: NodeId| {
                 self.cluster.up.get(&node).is_some_and(|it| it.adapter.component().joining.under >= list.version)
             };
-            2 * list.seats.iter().filter(|seat| there(seat.node)).count() > list.seats.len()
+            2 * list.voters().filter(|seat| there(seat.node)).count() > list.voters().count()
         };
         let last = self.cluster.lists.iter().rposition(|list| joined(&list)).unwrap_or(0);
         &self.cluster.lists[last..]
@@ -90,12 +92,12 @@ impl Run {
     fn may_fail(&self, node: u64) -> bool {
         let uniform = self.cluster.config.delivery.guarantee() == Guarantee::Uniform;
         self.in_force().iter().all(|list| {
-            let kept = list.seats.iter().filter(|seat| seat.node.0 != node && self.keeps(**seat, uniform)).count();
-            if uniform { 2 * kept > list.seats.len() } else { kept > 0 }
+            let kept = list.voters().filter(|seat| seat.node.0 != node && self.keeps(**seat, uniform)).count();
+            if uniform { 2 * kept > list.voters().count() } else { kept > 0 }
         })
     }
 
-    /// Adds or removes one voter.
+    /// Adds or removes one node, or one vote.
     fn change(&mut self) {
         if self.in_force().len() > AHEAD_MAX || !self.may_fail(NODES) {
             return;
@@ -103,17 +105,23 @@ impl Run {
         let Some(newest) = self.cluster.lists.last() else { return };
         let mut nodes: Vec<u64> = newest.seats.iter().map(|seat| seat.node.0).collect();
         let one = self.cluster.rng.u64(..NODES);
-        if nodes.contains(&one) {
-            nodes.retain(|node| *node != one);
-            let left = newest.seats.iter().filter(|seat| seat.node.0 != one);
-            if 2 * left.filter(|seat| self.keeps(**seat, true)).count() <= nodes.len() {
+        let mut learners: Vec<u64> = newest.learners.iter().map(|node| node.0).filter(|node| *node != one).collect();
+        let stays = self.has_learners && self.cluster.rng.u32(..3) > 0;
+        if newest.votes(NodeId(one)) {
+            let left = || newest.voters().filter(|seat| seat.node.0 != one);
+            if 2 * left().filter(|seat| self.keeps(**seat, true)).count() <= left().count() {
                 return; // the log keeps voters that are needed for a majority
             }
-            self.removed += 1;
-        } else {
-            nodes.push(one);
+            learners.extend(stays.then_some(one));
         }
-        self.cluster.list(&nodes);
+        if !nodes.contains(&one) {
+            nodes.push(one);
+            learners.extend(self.has_learners.then_some(one));
+        } else if !stays {
+            nodes.retain(|node| *node != one);
+            self.removed += 1;
+        }
+        self.cluster.list_with(&nodes, &learners);
     }
 
     fn chaos(&mut self) {
@@ -213,6 +221,20 @@ fn every_rung_keeps_its_promise_while_the_voters_change() {
             }
         }
         assert!(lists as u64 > 2 * seeds() && removed > 0, "{delivery}: {lists} lists, {removed} removals");
+    }
+}
+
+#[test]
+fn every_rung_keeps_its_promise_with_members_that_have_no_vote() {
+    for delivery in super::rungs().into_iter().filter(|it| it.guarantee() != Guarantee::BestEffort) {
+        let mut with_learners = 0;
+        for seed in 0..seeds() {
+            let mut run = Run { has_learners: true, ..Run::new(delivery, None, seed) };
+            run.chaos();
+            run.judge().unwrap_or_else(|fault| panic!("{delivery} seed {seed}: {fault}"));
+            with_learners += run.cluster.lists.iter().filter(|list| !list.learners.is_empty()).count();
+        }
+        assert!(with_learners as u64 > seeds(), "{delivery}: {with_learners} lists with learners");
     }
 }
 

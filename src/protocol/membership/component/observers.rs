@@ -6,8 +6,8 @@ use crate::error::Fault;
 use crate::time::Time;
 
 impl Membership {
-    /// Excludes overdue observers and joining nodes without a vote. This is safe: only its sync source
-    /// waits for an observer, and no node waits for a joining node.
+    /// Excludes overdue observers and joining nodes without a vote. This is safe, because no majority
+    /// counts on them.
     pub(super) fn end_observers(&self, cx: &mut Context<'_, Self>) {
         let members = cx.members();
         let now = cx.now();

@@ -66,7 +66,7 @@ impl RingMember {
             RingRequest::WhatIf(ports) => {
                 let named: Vec<Option<NodeId>> = ports.iter().map(|port| self.topology.named(port)).collect();
                 if let Some(at) = named.iter().position(Option::is_none) {
-                    return self.answer(id, error(&format!("no node of the ring is at {}", ports[at])), cx);
+                    return self.answer(id, error(&self.topology.unnamed(&ports[at])), cx);
                 }
                 let down = named.into_iter().flatten().collect();
                 self.chores.insert(id, ClusterCommand::WhatIf { down, tally: AvailabilitySummary::default() });

@@ -314,7 +314,7 @@ impl RingMember {
                 (TopologyChange::Next(_), _) => self.meet(id, address, cx),
                 (TopologyChange::Drains(_), Some(node)) => self.wait_for_copies(id, node, cx),
                 (TopologyChange::Leaves(_), Some(node)) => self.remove_vote(id, node, cx),
-                _ => self.answer(id, error(&format!("no node of the ring is at {address}")), cx),
+                _ => self.answer(id, error(&self.topology.unnamed(&address)), cx),
             };
         };
         let (nodes, copies) = (self.topology.members().len(), self.config.copies);

@@ -14,6 +14,7 @@ use super::push::Push;
 use super::rebalance::Rebalance;
 use super::reconciler::{Doing, Reconciler};
 use super::repair::Repairs;
+use super::roster::Roster;
 use super::topology::{NodeHealth, Topology};
 use super::unknown::Unknown;
 use super::{ClientId, part_store};
@@ -25,7 +26,7 @@ use crate::event::EventType;
 use crate::id::NodeId;
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::VoterSet;
-use crate::protocol::replicated_log::{LogLeader, ReplicaDisabled, ReplicaStatus};
+use crate::protocol::replicated_log::{LogLeader, LogMembers, ReplicaDisabled, ReplicaStatus};
 use crate::service::ring::manifest::FileManifest;
 use crate::service::ring::part_log::PartId;
 use crate::service::ring::part_store::{PartCallError, StoredPartInfo};
@@ -64,6 +65,7 @@ pub struct RingMember {
     pub(super) mapping: MetadataClient,
     pub(super) health: NodeHealth,
     pub(super) topology: Topology,
+    pub(super) roster: Roster,
     pub(super) following: Reconciler,
     pub(super) expiry: Expiry,
     pub(super) refills: Repairs,
@@ -102,6 +104,7 @@ impl RingMember {
             mapping: MetadataClient::default(),
             health: NodeHealth::default(),
             topology: Topology::default(),
+            roster: Roster::default(),
             following: Reconciler::default(),
             expiry: Expiry::default(),
             refills: Repairs::default(),
@@ -260,6 +263,7 @@ impl NetComponent for RingMember {
                 EventType::of::<Suspicion>(),
                 EventType::of::<LogLeader>(),
                 EventType::of::<VoterSet>(),
+                EventType::of::<LogMembers>(),
                 EventType::of::<ReplicaDisabled>(),
             ],
             restart_policy: RestartPolicy::RestartNode,
@@ -294,6 +298,9 @@ impl NetComponent for RingMember {
                 }
                 if let Some(voters) = event.get::<VoterSet>() {
                     self.unreported_voters = voters.seats.iter().map(|seat| seat.node).collect();
+                }
+                if let Some(members) = event.get::<LogMembers>() {
+                    self.roster.follow(members);
                 }
                 if let Some(disabled) = event.get::<ReplicaDisabled>() {
                     self.replica_disabled(disabled, cx);

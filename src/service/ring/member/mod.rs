@@ -43,6 +43,7 @@ mod push_commit;
 mod rebalance;
 mod reconciler;
 mod repair;
+mod roster;
 mod status;
 mod topology;
 mod unknown;
@@ -60,7 +61,7 @@ pub use config::Mutant;
 pub use connections::ConnectionReset;
 pub use meeting::Meeting;
 pub use message::{Message, PartReply, PartRequest};
-pub use status::{MemberStatus, ReadMemberStatus};
+pub use status::{MarkNode, MemberStatus, ReadMemberStatus};
 
 /// Identifies a client connection, or a call from inside the process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

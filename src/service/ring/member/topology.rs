@@ -152,9 +152,19 @@ impl Topology {
         named(text, self.present())
     }
 
+    /// Returns why `text` names no node of the ring.
+    pub(super) fn unnamed(&self, text: &str) -> String {
+        let fitting: Vec<&str> =
+            self.present().map(|it| it.address.as_str()).filter(|it| port_of(it) == text).collect();
+        match fitting.len() {
+            0 => format!("no node of the ring is at {text}"),
+            _ => format!("{text} fits {} (nothing was changed): write HOST:PORT", fitting.join(" and ")),
+        }
+    }
+
     /// Returns the node with this address or port that has left the ring.
     pub(super) fn left(&self, text: &str) -> Option<NodeId> {
-        named(text, self.former())
+        named(text, self.former()).filter(|_| self.present().all(|member| port_of(&member.address) != text))
     }
 
     /// Returns the address of the node's successor in the ring.
@@ -213,10 +223,11 @@ impl Topology {
     }
 }
 
-/// Returns the member with this address, or else the first member with this port.
+/// Returns the member with this address or id, or else the only member with this port.
 fn named<'a>(text: &str, members: impl Iterator<Item = &'a RingNode> + Clone) -> Option<NodeId> {
-    let whole = members.clone().find(|member| member.address == text);
-    whole.or_else(|| members.clone().find(|member| port_of(&member.address) == text)).map(|member| member.node)
+    let whole = members.clone().find(|member| member.address == text || member.node.to_string() == text);
+    let mut by_port = members.filter(|member| port_of(&member.address) == text);
+    whole.or_else(|| by_port.next().filter(|_| by_port.next().is_none())).map(|member| member.node)
 }
 
 fn port_of(address: &str) -> &str {
@@ -250,7 +261,7 @@ impl RingMember {
         Netmap(ring.into_iter().map(|node| (self.topology.port(node), state(node))).collect())
     }
 
-    /// Adds this node to the record if its entry is missing or has an outdated address.
+    /// Adds this node to the record if its entry is missing or outdated. Otherwise follows the [roster](super::roster).
     pub(super) fn topology_tick(&mut self, cx: Cx<'_, '_>) {
         let (me, address) = (cx.me().node, self.own_address());
         let topology = &mut self.topology;
@@ -258,18 +269,27 @@ impl RingMember {
             return;
         }
         let own = topology.record.members.iter().find(|member| member.node == me);
-        if own.is_some_and(|own| own.left || own.address == address) {
+        let is_current = |own: &RingNode| match own.left {
+            true => !self.roster.precedes_join(topology.version),
+            false => own.address == address,
+        };
+        let has_left = |node| topology.record.members.iter().find(|it| it.node == node).map(|it| it.left);
+        let change = if !own.is_some_and(is_current) {
+            topology.change(|record| {
+                record.members.retain(|member| member.node != me);
+                let behind = |member: &RingNode| place_of(&member.address) > place_of(&address);
+                let at = record.members.iter().position(behind).unwrap_or(record.members.len());
+                record.members.insert(at, RingNode { node: me, address: address.clone(), left: false });
+            })
+        } else if let Some((node, left)) = self.roster.next(self.expiry.leads, has_left) {
+            topology
+                .change(|record| record.members.iter_mut().filter(|it| it.node == node).for_each(|it| it.left = left))
+        } else {
             return;
-        }
-        let enter = topology.change(|record| {
-            record.members.retain(|member| member.node != me);
-            let behind = |member: &RingNode| place_of(&member.address) > place_of(&address);
-            let at = record.members.iter().position(behind).unwrap_or(record.members.len());
-            record.members.insert(at, RingNode { node: me, address: address.clone(), left: false });
-        });
+        };
         topology.entering = true;
         topology.enter_at = cx.now() + ENTER_EVERY;
-        self.transact(MetadataCaller::Topology, enter, cx);
+        self.transact(MetadataCaller::Topology, change, cx);
     }
 
     /// Ends an attempt to enter the record. The reply is ignored, because the watch delivers the current record.

@@ -13,7 +13,7 @@ use super::component::{Cx, RingMember, Signal};
 use super::metadata_client::TIMEOUT;
 use crate::error::CallError;
 use crate::id::NodeId;
-use crate::protocol::replicated_log::{ReadStatus, RemoveMember, ReplicaDisabled, ReplicaStatus};
+use crate::protocol::replicated_log::{REMOVED, ReadStatus, RemoveMember, ReplicaDisabled, ReplicaStatus};
 use crate::service::ring::netmap::NodeStatus;
 use crate::service::ring::text::reply::{self, RingReply};
 
@@ -39,7 +39,7 @@ impl RingMember {
 
     /// A replica that applies its own removal answers no call any more. Only this event shows the success.
     pub(super) fn replica_disabled(&mut self, event: &ReplicaDisabled, cx: Cx<'_, '_>) {
-        self.is_removed = event.why.contains("removed from the group");
+        self.is_removed = event.why == REMOVED;
         let me = cx.me().node;
         let is_done = |chore: &ClusterCommand| matches!(chore, ClusterCommand::Vote(node) if *node == me);
         let done = self.chores.iter().filter(|(_, chore)| self.is_removed && is_done(chore));

@@ -298,7 +298,7 @@ pub fn vote_unknown() -> RequestError {
 pub fn still_votes(node: NodeId) -> String {
     format!(
         "OK the node has left the ring, but it still votes, because other services use its log. Before you switch it off \
-         for good, remove its vote: `nodewright docs members --remove {}`, or `Running::log_remove` in a program\n",
+         for good, remove its vote: `nodewright cluster remove {}`, or `Running::remove_member` in a program\n",
         node.0
     )
 }

@@ -77,6 +77,11 @@ impl Feed {
         }
     }
 
+    /// Makes all peers read all records again. `index` is above every epoch that a peer may have seen.
+    pub(super) fn begin_history(&mut self, index: u64) {
+        self.newest.epoch = index;
+    }
+
     fn take(&mut self, key: RecordKey) -> Option<Record> {
         let record = self.records.0.remove(&key)?;
         if let Some(at) = deadline(&record) {
@@ -117,7 +122,7 @@ impl Feed {
 
     /// Returns the next changes that `person` may see.
     pub(super) fn page(&self, person: PersonId, cursor: FeedCursor) -> ChangePage {
-        // A cursor can be ahead if the cluster was restored from a backup.
+        // A cursor can be ahead if older copies of the directories were put back.
         let restart = cursor.epoch != self.newest.epoch || cursor.position > self.newest.position;
         let start = if restart { 0 } else { cursor.position };
         let mut page = ChangePage { restart, next: self.newest, ..ChangePage::default() };

@@ -225,6 +225,10 @@ impl StateMachine for DirectoryState {
         Ok(())
     }
 
+    fn begin_history(&mut self, index: u64) {
+        self.circles.values_mut().for_each(|circle| circle.feed.begin_history(index));
+    }
+
     fn hash(&self) -> u64 {
         self.circles.iter().fold(0, |hash, (id, circle)| hash.rotate_left(7) ^ id ^ u64::from(circle.feed.checksum))
     }

@@ -129,7 +129,8 @@ impl SharingPeer {
             }
             AfterDisk::MirrorLoaded => {
                 for id in peer.mirror.load(&result.unwrap_or_default().bytes) {
-                    self.transfers.changed(id, peer);
+                    // The saved copy names a picture without a record only in the loans that its withdrawal ended.
+                    self.transfers.changed(id, true, peer);
                 }
                 self.is_loaded = true;
                 self.tick(cx);
@@ -196,8 +197,8 @@ impl SharingPeer {
             let is_used = |loan: &Loan| loan.used > 0 && loan.terms().owner == peer.mirror.me();
             page.changes.retain(|(_, record)| !matches!(record, Some(Record::Loan(loan)) if is_used(loan)));
         }
-        for id in peer.mirror.receive(page, now) {
-            self.transfers.changed(id, peer);
+        for (id, is_withdrawn) in peer.mirror.receive(page, now) {
+            self.transfers.changed(id, is_withdrawn, peer);
         }
     }
 

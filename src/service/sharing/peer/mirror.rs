@@ -16,6 +16,8 @@ const UNREADABLE: &str = "(unreadable)";
 pub(super) struct Mirror {
     pub(super) identity: Arc<Identity>,
     titles: TitleKeys,
+    /// The keys of the profile, before any renewal.
+    first_titles: TitleKeys,
     records: Records,
     cursor: FeedCursor,
     /// Pages that wait for the last page.
@@ -35,6 +37,7 @@ impl Mirror {
         let (records, cursor) = Default::default();
         Mirror {
             identity,
+            first_titles: titles.clone(),
             titles,
             records,
             cursor,
@@ -78,8 +81,9 @@ impl Mirror {
         self.name(person).map(|_| person.keys).ok_or(Refusal::NoSuchPerson)
     }
 
-    /// Adds a page. After the last page, returns the pictures whose files may need attention.
-    pub(super) fn receive(&mut self, mut page: ChangePage, now: u64) -> Vec<PictureId> {
+    /// Adds a page. After the last page, returns the pictures whose files may need attention, each with whether the
+    /// directory reports its withdrawal. A picture that is only missing may have been lost in a restore.
+    pub(super) fn receive(&mut self, mut page: ChangePage, now: u64) -> Vec<(PictureId, bool)> {
         if let Some(mut earlier) = self.incoming.take().filter(|_| !page.restart) {
             earlier.changes.append(&mut page.changes);
             (page.restart, page.changes) = (earlier.restart, earlier.changes);
@@ -93,20 +97,24 @@ impl Mirror {
             return Vec::new();
         }
         let dropped = if page.restart { std::mem::take(&mut self.records) } else { Records::default() };
-        let mut touched: Vec<_> = dropped.0.keys().filter_map(picture_in).collect();
+        let mut touched: Vec<_> = dropped.0.keys().filter_map(picture_in).map(|id| (id, false)).collect();
         let has_renewal = page.changes.iter().any(|(key, _)| *key == RecordKey::Renewal);
         for (key, record) in page.changes {
-            touched.extend(picture_in(&key));
+            touched.extend(picture_in(&key).map(|id| (id, key == RecordKey::Picture(id) && record.is_none())));
             match record.filter(|record| record.key() == key) {
                 Some(record) => self.records.0.insert(key, record),
                 None => self.records.0.remove(&key),
             };
         }
-        if has_renewal {
+        if page.restart {
+            // A restored directory may lack the last renewal.
+            self.titles = self.first_titles.clone();
+        }
+        if has_renewal || page.restart {
             self.renew_titles();
             self.pictures.clear();
         }
-        for id in &touched {
+        for (id, _) in &touched {
             self.pictures.remove(id);
         }
         (self.version, self.catalog) = (self.version + 1, None);

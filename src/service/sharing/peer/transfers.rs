@@ -102,9 +102,9 @@ impl Transfers {
     }
 
     /// Handles changed records of a picture.
-    pub(super) fn changed(&mut self, id: PictureId, peer: &PeerResources) {
-        // An own body without a record may belong to a publication in flight. Only a change shows a withdrawal.
-        if peer.mirror.records().picture(id).is_err() {
+    pub(super) fn changed(&mut self, id: PictureId, is_withdrawn: bool, peer: &PeerResources) {
+        // An own body without a record may belong to a publication in flight, or be all that a restore has left.
+        if is_withdrawn && peer.mirror.records().picture(id).is_err() {
             self.discard(id, FileKind::Own);
         }
         self.failed.remove(&id);

@@ -60,6 +60,8 @@ impl Tab {
     /// Checks names, widths from 360 to 1600 pixels, all [`Colours`], and the console. Ends with the default window.
     #[track_caller]
     pub fn check_page(&self) {
+        // A page that is still being parsed may end within a link.
+        self.wait_for("document.readyState == 'complete'");
         let controls = self.controls();
         assert!(controls.iter().all(|control| !control.name.is_empty()), "a control has no name: {controls:?}");
         for width in WIDTHS {

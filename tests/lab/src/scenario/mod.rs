@@ -21,7 +21,8 @@
 //! | `stego` | the steganography service: tasks, leaders, crashed servers |
 //! | `sharing` | counted views on several devices |
 //! | `overview` | "May I stop this node?" against a real stop |
-//! | `voters` | a delivery's voters change as entries of the log |
+//! | `voters` | members come and go as entries of the log, with and without a vote |
+//! | `slow` | progress on slow networks and disks |
 //! | `changes` | other settings, mixed levels and older copies, for the scenarios with a log |
 //! | `exclusions` | excluded voters count as failed, and must stay a minority |
 //! | `chaos` `stacks` | shared helpers: fault injection, and the components of simulated nodes |
@@ -47,6 +48,7 @@ mod map;
 pub mod overview;
 mod ring;
 pub mod sharing;
+mod slow;
 pub mod stacks;
 pub mod stego;
 mod voters;
@@ -128,6 +130,7 @@ pub fn scenarios() -> Vec<Box<dyn Scenario>> {
     all.extend(stego::scenarios());
     all.extend(sharing::scenarios());
     all.extend(overview::scenarios());
+    all.extend(slow::scenarios());
     all
 }
 

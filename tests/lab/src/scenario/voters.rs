@@ -1,8 +1,8 @@
 //! The voters of a delivery change as entries of the log, under all faults.
 //!
-//! The cluster starts with three nodes, and the other nodes join during the run. Sometimes a voter is removed and
-//! added again with an empty disk. Meanwhile the voters broadcast. Then the faults stop, all nodes become voters,
-//! and each node broadcasts once more.
+//! The cluster starts with three nodes, and up to four others join during the run, so two may stay without a vote. They
+//! take the votes of silent voters. Sometimes a member is removed and added again with an empty disk. Meanwhile all
+//! members broadcast. Then the faults stop, all nodes become members, and each node broadcasts once more.
 
 use super::delivery::judge;
 use super::exclusions::is_being_excluded;
@@ -13,8 +13,8 @@ use nodewright::component::{ComponentStack, Factory};
 use nodewright::id::Kind;
 use nodewright::protocol::delivery::{Broadcast, Config, Delivery, Mutant};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
-use nodewright::protocol::membership::{self, Membership, VoterSet};
-use nodewright::protocol::replicated_log::{self as log, Propose, RemoveMember, ReplicatedLog};
+use nodewright::protocol::membership::{self, MemberSet, Membership, VoterSet};
+use nodewright::protocol::replicated_log::{self as log, Propose, RemoveMember, ReplicatedLog, VOTERS_MAX};
 use nodewright::sim::check::{self, DeliveryHistory, Violation};
 use nodewright::sim::{
     DiskFaults, EventCounts, FaultClass, FaultPlan, NodeIndex, RunResult, Setup, SurvivingDisk, World,
@@ -29,7 +29,9 @@ pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
 
 struct VotersScenario;
 
-const GOALS: [Goal; 7] = [
+const GOALS: [Goal; 9] = [
+    Goal { what: "lists with learners", by: &[] },
+    Goal { what: "votes passed on", by: &[FaultClass::Crash, FaultClass::Partition] },
     Goal { what: "lists of voters", by: &[] },
     Goal { what: "joiners", by: &[] },
     Goal { what: "removed", by: &[] },
@@ -47,7 +49,7 @@ const MUTANTS: [(PlantedBug, Mutant); 1] = [(
 const PLANTED: [PlantedBug; 1] = [MUTANTS[0].0];
 
 /// Names of the joining nodes.
-const JOINERS: [&str; 2] = ["zeta", "eta"];
+const JOINERS: [&str; 4] = ["zeta", "eta", "theta", "iota"];
 /// The initial and minimum number of voters. Every voter set must tolerate one failure.
 const VOTERS_MIN: usize = 3;
 
@@ -58,7 +60,12 @@ fn stack(rung: Delivery, mutant: Option<Mutant>) -> ComponentStack {
         None => Broadcast::new(config()),
     });
     let members = membership::Config { voters_from_log: true, ..membership::Config::new(EXCLUDE_AFTER) };
-    let small = || log::Config { segment_bytes: 4096, snapshot_bytes: 2500, ..log::Config::default() };
+    let small = || log::Config {
+        segment_bytes: 4096,
+        snapshot_bytes: 2500,
+        replace_after: millis(1000),
+        ..log::Config::default()
+    };
     ComponentStack {
         factories: vec![
             Factory::new(|| Detector::new(detector::Config::phi(8.0, millis(200)))),
@@ -96,6 +103,7 @@ impl Scenario for VotersScenario {
         let result = run.settle().and_then(|()| run.judge());
         let lists = run.world.all().map(|node| run.world.events::<VoterSet>(node).count() as u64).max();
         run.counts.insert("lists of voters", lists.unwrap_or(0).saturating_sub(1));
+        run.count_learners();
         let mut outcome = RunResult::from((run.world, result));
         outcome.counts.append(&mut run.counts);
         outcome
@@ -135,6 +143,13 @@ impl<'a> VotersRun<'a> {
         world.set_faults(drawn_faults);
         let joins = (VOTERS_MIN..setup.nodes).map(|_| drawn.usize(0..=setup.calls)).collect();
         VotersRun { setup, rung, mutant, world, counts: EventCounts::new(), joins, leaving: None, removed: false }
+    }
+
+    fn count_learners(&mut self) {
+        let lists: Vec<&MemberSet> = self.world.events::<MemberSet>(NodeIndex(0)).map(|(.., list)| list).collect();
+        let loses_vote = |pair: &&[&MemberSet]| pair[1].learners.iter().any(|node| pair[0].votes(*node));
+        self.counts.insert("lists with learners", lists.iter().filter(|it| !it.learners.is_empty()).count() as u64);
+        self.counts.insert("votes passed on", lists.windows(2).filter(loses_vote).count() as u64);
     }
 
     fn any(&mut self) -> NodeIndex {
@@ -224,7 +239,7 @@ impl<'a> VotersRun<'a> {
         }
     }
 
-    /// Waits until all nodes are voters and have joined, then sends the final broadcasts.
+    /// Waits until all nodes are members and have joined, then sends the final broadcasts.
     fn settle(&mut self) -> Result<(), Violation> {
         for _ in 0..60 {
             self.world.run_for(millis(500));
@@ -247,10 +262,12 @@ impl<'a> VotersRun<'a> {
 
     fn all_vote(&mut self) -> bool {
         let nodes: Vec<NodeIndex> = self.world.all().collect();
-        let there = nodes.len();
+        let (voters, learners) = (nodes.len().min(VOTERS_MAX), nodes.len().saturating_sub(VOTERS_MAX));
         nodes.into_iter().all(|node| {
-            let row = self.world.inspect_row(node, self.rung.name(), "voters seen");
-            joined(&mut self.world, node, self.rung) && row.is_some_and(|row| row == format!("{there} of {there}"))
+            let mut row = |name| self.world.inspect_row(node, self.rung.name(), name);
+            row("voters seen") == Some(format!("{voters} of {voters}"))
+                && row("members without a vote").unwrap_or("0".into()) == learners.to_string()
+                && joined(&mut self.world, node, self.rung)
         })
     }
 
@@ -259,8 +276,8 @@ impl<'a> VotersRun<'a> {
         let trace = self.world.trace();
         let history = DeliveryHistory::of(trace, self.rung.kind()).reporting(trace, &missing);
         judge(self.rung, &history.listening(self.world.observers(), true))?;
-        if self.removed {
-            return Ok(()); // each node excludes a removed voter on its own, without a majority
+        if self.removed || self.world.len() > VOTERS_MAX {
+            return Ok(()); // each node excludes a node without a vote on its own, without a majority
         }
         check::decided_by_majority(trace, &self.world.voters(), &against)
     }

@@ -61,7 +61,8 @@ impl Checked {
     fn all_deliver(&self, world: &World, owed: impl Fn(&World) -> BTreeSet<Msg>) -> bool {
         let Some(rest) = self.rest(world) else { return true };
         let has = |node: &Node, msg: &Msg| node.delivered.contains(msg) || node.excused(*msg, &self.scope);
-        owed(&rest).iter().all(|msg| rest.up().all(|(_, node)| has(node, msg)))
+        let stays = |node: &&Node| self.scope.change.is_none_or(|change| change.keeps(node.incarnation.node));
+        owed(&rest).iter().all(|msg| rest.up().map(|(_, node)| node).filter(stays).all(|node| has(node, msg)))
     }
 }
 
@@ -83,8 +84,9 @@ impl Model for Checked {
         for n in 0..world.places.len() {
             world.start(n, &self.scope, &mut Run::whole());
         }
-        let world = world.settled(&self.scope).expect("comes to rest");
+        let mut world = world.settled(&self.scope).expect("comes to rest");
         assert!(world.up().all(|(_, node)| node.joined()));
+        world.is_changing = self.scope.change.is_some();
         vec![world]
     }
 

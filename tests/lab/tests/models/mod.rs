@@ -16,6 +16,9 @@
 //! state, true and false suspicions, and the exclusion of the crashed incarnation.
 //! Each node learns of an exclusion at its own time.
 //!
+//! A scope may instead have one change of the voters. Each node applies it at its own time, and nodes crash between
+//! steps, with all their messages in flight, as far as both sets keep a majority.
+//!
 //! **Abstractions, and why they are sound.**
 //! - Links are FIFO queues for each pair of incarnations and each lane, as the link model verifies.
 //!   A block contains either the first message of a queue or the whole queue. Sizes in between are left out.
@@ -47,6 +50,7 @@
 
 mod best_effort;
 mod causal;
+mod change;
 #[expect(clippy::print_stdout, reason = "a check says what it looked at")]
 mod checked;
 mod election;

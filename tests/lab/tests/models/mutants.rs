@@ -28,6 +28,8 @@ pub fn rows() -> Vec<Row> {
             Scope::rolling_restart(Delivery::Uniform),
         ),
         ("uniform: no creation", NO_CREATION, Mutant::ForgetIncarnation, Scope::rolling_restart(Delivery::Uniform)),
+        ("voter changes: uniform agreement", UNIFORM_AGREEMENT, Mutant::MoveAtOnce, Scope::handing_over()),
+        ("voter changes: uniform agreement", UNIFORM_AGREEMENT, Mutant::CountAcrossLists, Scope::handing_over()),
         ("FIFO: order", ORDER, Mutant::DeliverOnArrival, restart(Delivery::ReliableFifo)),
         ("causal: order", ORDER, Mutant::DeliverOnArrival, Scope::new(Delivery::ReliableCausal)),
         ("causal: order", ORDER, Mutant::DeliverOnArrival, Scope::new(Delivery::UniformCausal)),

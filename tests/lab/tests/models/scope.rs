@@ -1,5 +1,6 @@
 //! Scopes: the events that a model explores, in addition to every order of message arrival.
 
+use super::change::Change;
 use nodewright::protocol::delivery::{Delivery, Guarantee, Mutant};
 use std::fmt;
 
@@ -27,6 +28,8 @@ pub struct Scope {
     pub depth: Option<usize>,
     /// Whether agreement also covers messages that crashed incarnations delivered.
     pub uniform: bool,
+    /// A change of the voters. Without one, the three voters are configured.
+    pub change: Option<Change>,
 }
 
 impl Scope {
@@ -43,6 +46,7 @@ impl Scope {
             mistakes: 0,
             hurried: 0,
             depth: None,
+            change: None,
             uniform: matches!(rung.guarantee(), Guarantee::Uniform | Guarantee::UniformAllAck),
         }
     }
@@ -59,6 +63,9 @@ impl fmt::Display for Scope {
         write!(f, "{}", self.rung)?;
         if let Some(mutant) = self.mutant {
             write!(f, " with {mutant:?}")?;
+        }
+        if let Some(Change(before, after)) = self.change {
+            write!(f, ", from {before} to {after}")?;
         }
         let [a, b, c] = self.broadcasts;
         write!(f, ", {a}+{b}+{c} broadcasts, {} crash(es)", self.crashes)?;

@@ -47,6 +47,10 @@ pub enum Step {
         of: usize,
         suspected: bool,
     },
+    /// A node applies the change of the voters.
+    Apply {
+        at: usize,
+    },
     /// The active timer with index `which` fires.
     Timer {
         at: usize,
@@ -88,6 +92,9 @@ impl World {
             }
         }
         for (at, node) in self.up() {
+            if self.is_changing && !self.places[at].has_changed {
+                steps.push(Step::Apply { at });
+            }
             for (other, peer) in self.up().filter(|(other, _)| *other != at) {
                 let new = match &node.peers[other] {
                     Peer::Unmet(_) => true,
@@ -145,7 +152,10 @@ impl World {
         for step in &steps {
             actions.push(Action::Step(*step));
         }
-        if self.may_crash(scope) {
+        if let Some(change) = scope.change {
+            let may_crash = |at: &usize| self.crashes < scope.crashes && change.may_crash(self, *at);
+            actions.extend(self.up().map(|(at, _)| at).filter(may_crash).map(|at| Action::Crash { at }));
+        } else if self.may_crash(scope) {
             for step in &steps {
                 let mut run = Run::whole();
                 self.clone().perform(*step, scope, &mut run);
@@ -212,6 +222,11 @@ impl World {
                 self.broadcast(at, scope, run);
             }
             Step::Arrive { from, to, lane, all } => self.arrive((from, to, lane), all, scope, run),
+            Step::Apply { at } => {
+                run.say(|| format!("{} applies the change of the voters", incarnation_name(self.incarnation(at))));
+                self.places[at].has_changed = true;
+                self.publish_set(at, scope, run);
+            }
             Step::Meet { at, other } => self.meet(at, other, scope, run),
             Step::Told { at, incarnation } => {
                 run.say(|| {

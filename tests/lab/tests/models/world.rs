@@ -12,6 +12,7 @@ use nodewright::codec::{BatchBuilder, put_item, take_head};
 use nodewright::component::{
     Adapter, AnyComponent, ComponentEffect, Effects, ErasedInput, Lane, NetComponent, StartInfo, Target, To,
 };
+use nodewright::event::AnyEvent;
 use nodewright::id::{Incarnation, Kind, MessageId, NodeId};
 use nodewright::protocol::delivery::{Broadcast, Config, Gap, Order};
 use nodewright::time::Time;
@@ -54,12 +55,16 @@ pub struct World {
     pub mistakes: u8,
     /// Number of timers that fired while messages were in flight.
     pub hurried: u8,
+    /// Whether the change of the voters is committed.
+    pub is_changing: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Place {
     pub incarnation_number: u64,
     pub broadcasts: u8,
+    /// Whether the node's log has applied the change of the voters.
+    pub has_changed: bool,
     up: Option<Arc<Node>>,
 }
 
@@ -159,7 +164,8 @@ impl Run<'_> {
 impl World {
     /// Creates a world in which all nodes are down.
     pub fn empty(scope: &Scope) -> Self {
-        let place = |n: usize| Place { incarnation_number: 0, broadcasts: scope.broadcasts[n], up: None };
+        let place =
+            |n: usize| Place { incarnation_number: 0, broadcasts: scope.broadcasts[n], has_changed: false, up: None };
         World {
             places: std::array::from_fn(place),
             queues: BTreeMap::new(),
@@ -171,6 +177,7 @@ impl World {
             restarts: 0,
             mistakes: 0,
             hurried: 0,
+            is_changing: false,
         }
     }
 
@@ -198,7 +205,7 @@ impl World {
     pub fn start(&mut self, n: usize, scope: &Scope, run: &mut Run<'_>) {
         self.places[n].incarnation_number += 1;
         let incarnation = self.incarnation(n);
-        let config = Config::new(scope.rung);
+        let config = Config { voters_from_log: scope.change.is_some(), ..Config::new(scope.rung) };
         let component = match scope.mutant {
             Some(mutant) => Broadcast::mutant(config, mutant),
             None => Broadcast::new(config),
@@ -216,6 +223,14 @@ impl World {
         self.places[n].up = Some(Arc::new(node));
         let name = incarnation_name(incarnation).into();
         self.give(n, ErasedInput::Started(StartInfo { me: incarnation, name, voters: NODES, voter: true }), scope, run);
+        self.publish_set(n, scope, run);
+    }
+
+    /// Gives a node the newest set that its log has applied.
+    pub fn publish_set(&mut self, n: usize, scope: &Scope, run: &mut Run<'_>) {
+        if let Some(change) = scope.change {
+            self.give(n, ErasedInput::Event(AnyEvent::new(change.set(self.places[n].has_changed))), scope, run);
+        }
     }
 
     pub fn crash(&mut self, n: usize, scope: &Scope, run: &mut Run<'_>) {
@@ -225,6 +240,9 @@ impl World {
             self.ghosts.extend(node.delivered.iter().copied());
         }
         self.crashes += 1;
+        if scope.change.is_some() {
+            self.queues.retain(|(from, ..), _| *from != node.incarnation);
+        }
     }
 
     pub fn broadcast(&mut self, n: usize, scope: &Scope, run: &mut Run<'_>) {

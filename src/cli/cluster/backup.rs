@@ -1,0 +1,196 @@
+//! `nodewright cluster backup`: writes the replicated state and all files into one file.
+
+use super::archive::{self, FileHead, Head, Totals, Writer, progress_bar};
+use super::folder::OpenFolder;
+use super::remote::Remote;
+use crate::cli::CliError;
+use crate::cli::cluster_args::ClusterArgs;
+use crate::cli::terminal::Terminal;
+use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, OpenImage};
+use crate::protocol::replicated_log as log;
+use crate::transport::Security;
+use crate::words::{counted, size};
+use bytes::Bytes;
+use indicatif::ProgressBar;
+use serde_json::json;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+/// How often a file is read before it counts as missing.
+const TRIES_MAX: usize = 4;
+
+/// Write everything that a cluster stores into one file, while the cluster runs
+#[derive(clap::Args)]
+#[command(after_help = "\
+The backup holds the documents, the map, your own state machines and the circles as of one moment, and then each file of
+the ring as it was when it was read. It is read again and checked before it gets its name. It is not encrypted, and
+lacks the secret, tokens and certificates. --dir also takes the directory of one node that is not running.
+
+If a file cannot be read, the backup is written without it, and the exit status is 1.
+
+Examples:
+  nodewright cluster backup monday.nwc --at 10.0.0.1:7400 --secret-file cluster.secret
+  nodewright cluster backup survivor.nwc --dir data")]
+pub(super) struct Args {
+    /// The file to write; it must not exist
+    file: PathBuf,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// A backup under construction.
+struct Backup {
+    remote: Remote,
+    writer: Writer,
+    totals: Totals,
+    /// The files that could not be read, each with the reason.
+    missing: Vec<(String, String)>,
+    bar: ProgressBar,
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Self {
+        Stop::Disk(error)
+    }
+}
+
+impl From<CliError> for Stop {
+    fn from(error: CliError) -> Self {
+        Stop::Cluster(error)
+    }
+}
+
+/// Why no backup was written.
+enum Stop {
+    Disk(io::Error),
+    Cluster(CliError),
+}
+
+pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+    let path = args.file.display();
+    if args.file.symlink_metadata().is_ok() || args.file.as_os_str() == "-" {
+        return Err(CliError::usage(format!(
+            "{path} exists, or is no file (nothing was done): choose a new file name"
+        )));
+    }
+    let folder =
+        args.cluster.dir().filter(|dir| dir.join(log::NAME).is_dir()).map(OpenFolder::unchanged).transpose()?;
+    let nodes = match &folder {
+        Some(folder) => (vec![folder.address()], Security::LoopbackOnly),
+        None => args.cluster.locate()?,
+    };
+    let (remote, _) = Remote::connect(&nodes, true)?;
+    let partial = args.file.with_added_extension(format!("partial-{}", std::process::id()));
+    let (totals, missing) = write(remote, &partial, &args.file, json).map_err(|stop| {
+        let _ = fs::remove_file(&partial); // it may not exist
+        match stop {
+            Stop::Disk(error) => CliError::failed(format!("{path}: {error} (no backup was written)")),
+            Stop::Cluster(error) => CliError::failed(format!("no backup was written: {}", error.message)),
+        }
+    })?;
+
+    let (state, files) = (size(totals.state_bytes), counted(totals.files, "file"));
+    let mut text =
+        format!("{path} is written and checked: {state} of state, and {files} with {}.", size(totals.file_bytes));
+    if folder.and_then(|folder| folder.founded()).is_some_and(|founded| !founded.others.is_empty()) {
+        text += "\nThis is one member's copy, which may lack the newest writes.";
+    }
+    text.extend(missing.iter().map(|(name, why)| format!("\nNot in the backup: {name:?}: {why}")));
+    let names: Vec<&String> = missing.iter().map(|(name, _)| name).collect();
+    let result = json!({
+        "file": args.file.to_string_lossy(), "state_bytes": totals.state_bytes, "files": totals.files,
+        "file_bytes": totals.file_bytes, "missing": names,
+    });
+    terminal.report(json, &result, &text);
+    if missing.is_empty() { Ok(()) } else { Err(CliError::told()) }
+}
+
+fn write(mut remote: Remote, partial: &Path, path: &Path, json: bool) -> Result<(Totals, Vec<(String, String)>), Stop> {
+    let file = File::create(partial)?;
+    let made_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    // The state comes first, so every picture that it lists has its file by the time the files are read.
+    let OpenImage { number, head, bytes } = remote.ask(&ClusterRequest::OpenImage)?;
+    let (writer, bar) = (Writer::begin(file, &Head { made_ms, image: head })?, progress_bar("backing up", bytes, json));
+    let mut backup = Backup { remote, writer, totals: Totals::default(), missing: Vec::new(), bar };
+    backup.copy_state(number)?;
+    backup.copy_files()?;
+    let Backup { writer, totals, missing, bar, .. } = backup;
+    let totals = Totals { files_missing: missing.len() as u64, ..totals };
+    writer.finish(&totals)?;
+    drop(bar);
+
+    let bar = progress_bar("checking", fs::metadata(partial)?.len(), json);
+    archive::verify(partial, |position| bar.set_position(position))?;
+    fs::rename(partial, path)?;
+    File::open(std::path::absolute(path)?.parent().unwrap_or(path))?.sync_all()?;
+    Ok((totals, missing))
+}
+
+impl Backup {
+    fn copy_state(&mut self, number: u64) -> Result<(), Stop> {
+        loop {
+            let part: Bytes = self.remote.ask(&ClusterRequest::ReadImage(number))?;
+            if part.is_empty() {
+                return Ok(());
+            }
+            self.writer.state(&part)?;
+            self.totals.state_bytes += part.len() as u64;
+            self.bar.inc(part.len() as u64);
+        }
+    }
+
+    fn copy_files(&mut self) -> Result<(), Stop> {
+        let (mut names, mut after) = (Vec::new(), Some(Vec::new()));
+        while let Some(last) = after.take()
+            && let FileAnswer::Names { files, next } = self.remote.files(FileRequest::List { after: last })?
+        {
+            self.bar.inc_length(files.iter().map(|(_, size)| size).sum());
+            names.extend(files.into_iter().map(|(name, _)| name));
+            after = next;
+        }
+        for name in names {
+            let mut problem = self.copy_file(&name)?;
+            for _ in 1..TRIES_MAX {
+                problem = if problem.is_some() { self.copy_file(&name)? } else { break };
+            }
+            self.missing.extend(problem.map(|why| (name, why)));
+        }
+        Ok(())
+    }
+
+    /// Copies the present content of a file, unless the file was deleted. Returns why that has failed.
+    fn copy_file(&mut self, name: &str) -> Result<Option<String>, Stop> {
+        let head = match self.remote.files(FileRequest::Describe { name: name.into() })? {
+            FileAnswer::File { size, root, copies } => FileHead { name: name.into(), size, root, copies },
+            FileAnswer::Unreadable(why) => return Ok(Some(why)),
+            _ => return Ok(None),
+        };
+        let (position, mut hash) = (self.writer.file(&head)?, blake3::Hasher::new());
+        let mut problem = "it changed each time while it was read".to_string();
+        // The hash decides, because a file gets a new version also when it only moves to other nodes.
+        while hash.count() < head.size {
+            match self.remote.files(FileRequest::Read { name: name.into(), offset: hash.count() })? {
+                FileAnswer::Range(bytes) if !bytes.is_empty() => {
+                    hash.update(&bytes);
+                    self.writer.data(&bytes)?;
+                    self.bar.inc(bytes.len() as u64);
+                }
+                FileAnswer::Unreadable(why) => {
+                    problem = why;
+                    break;
+                }
+                _ => break,
+            }
+        }
+        if hash.finalize().to_hex().as_str() != head.root {
+            self.bar.dec(hash.count());
+            self.writer.drop_from(position)?;
+            return Ok(Some(problem));
+        }
+        self.totals.files += 1;
+        self.totals.file_bytes += head.size;
+        Ok(None)
+    }
+}

@@ -1,0 +1,75 @@
+//! Runs the directory of a stopped node in this process, as a cluster of one.
+
+use crate::cli::CliError;
+use crate::error::CallError;
+use crate::node::{Node, Running, has_group};
+use crate::protocol::replicated_log::{self as log, GroupFounded, NewGroup, ReadOutcome};
+use crate::service::ring::part_store;
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// Time for a request to the node. Nothing but its own disk can make it wait.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The node. It stops when this is dropped.
+pub(super) struct OpenFolder(Running);
+
+/// Returns a new group whose indexes lie above those of every earlier one: no log takes an entry each microsecond.
+/// JavaScript's numbers hold such indexes exactly until the year 2255.
+pub(super) fn new_group() -> NewGroup {
+    NewGroup { index: Some(UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64) }
+}
+
+impl OpenFolder {
+    /// Opens the directory without changing it, with its documents and its files.
+    pub(super) fn unchanged(dir: &Path) -> Result<Self, CliError> {
+        if !has_group(dir) {
+            return Err(CliError::failed(format!(
+                "{} holds no data of a cluster (nothing was done): name the directory of one node, which contains {}/",
+                dir.display(),
+                log::NAME
+            )));
+        }
+        OpenFolder::open(dir, |node| {
+            node.dir_unchanged().founds(NewGroup { index: None });
+            #[cfg(feature = "documents")]
+            node.has_documents(dir);
+            if dir.join(part_store::NAME).is_dir() {
+                node.has_ring(dir);
+            }
+        })
+    }
+
+    /// Starts the node with what `prepare` adds, and waits until it has applied its whole log.
+    pub(super) fn open(dir: &Path, prepare: impl FnOnce(&mut Node)) -> Result<Self, CliError> {
+        let mut node = Node::new("local", 0, 1);
+        prepare(node.opens_any_log(dir));
+        let in_use = |error| CliError::failed(format!("{error}. If a node runs in {}, stop it first", dir.display()));
+        let folder = OpenFolder(node.start().map_err(in_use)?);
+        folder.0.call(ReadOutcome { key: 0 }, TIMEOUT).map_err(|error| folder_failed(dir, &error))?;
+        Ok(folder)
+    }
+
+    pub(super) fn node(&self) -> &Running {
+        &self.0
+    }
+
+    pub(super) fn address(&self) -> String {
+        self.0.local_addr().map(|address| address.to_string()).unwrap_or_default()
+    }
+
+    /// Returns what the directory held of its earlier group, unless it was the only member.
+    pub(super) fn founded(&self) -> Option<GroupFounded> {
+        self.0.events::<GroupFounded>().next_timeout(Duration::ZERO)
+    }
+}
+
+pub(super) fn folder_failed(dir: &Path, error: &CallError) -> CliError {
+    CliError::failed(format!("{} cannot be used: {error}", dir.display()))
+}
+
+impl Drop for OpenFolder {
+    fn drop(&mut self) {
+        self.0.stop();
+    }
+}

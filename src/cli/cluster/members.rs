@@ -1,0 +1,212 @@
+//! The commands `members`, `add` and `remove`.
+
+use super::remote::Remote;
+use crate::cli::CliError;
+use crate::cli::cluster_args::ClusterArgs;
+use crate::cli::terminal::Terminal;
+use crate::cli::values::duration;
+use crate::node::ClusterMember;
+use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest};
+use crate::node::cluster::{Removal, named};
+use crate::protocol::replicated_log::VOTERS_MAX;
+use crate::words::{self, counted};
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+/// Pause between two questions to the cluster.
+const PAUSE: Duration = Duration::from_millis(300);
+/// Time in which a node must appear among the members. Admission comes before any data is copied.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time after which files that a pass of the rebalance has left count as stuck, if nothing else moves.
+const STUCK_AFTER: Duration = Duration::from_secs(15);
+
+/// List the members with their roles; needs no majority
+#[derive(clap::Args)]
+#[command(after_help = "Example:\n  nodewright cluster members --at 10.0.0.1:7400 --secret-file cluster.secret")]
+pub(super) struct ListArgs {
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Wait until a new node has the data and its vote, and move its share of the files to it
+#[derive(clap::Args)]
+#[command(after_help = "\
+Start the new node with an empty directory and --join, before this command or within a minute. The first five members
+vote. This command also lets a node store files again that `ring drain` has taken out of a cloud.
+
+Example:
+  nodewright cloud serve --config node.toml --name delta --listen 10.0.0.4:7400 --join 10.0.0.1:7400
+  nodewright cluster add delta --at 10.0.0.1:7400 --secret-file cluster.secret")]
+pub(super) struct AddArgs {
+    /// Name or address of the new node
+    node: String,
+    /// Time limit; the cluster goes on afterwards
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+/// Remove a member for good, and wait until its machine can be switched off
+#[derive(clap::Args)]
+#[command(after_help = "\
+The member may be up or down. First its files get their copies on other nodes, then it loses its vote. Deleted files that
+can still be restored count too, for at most 10 minutes. To replace a machine, add the new one first.
+
+Examples:
+  nodewright cluster remove alpha --at 10.0.0.2:7400 --secret-file cluster.secret
+  nodewright cluster remove 10.0.0.3:7400 --force --at 10.0.0.2:7400 --secret-file cluster.secret")]
+pub(super) struct RemoveArgs {
+    /// Name, address or id of the member
+    node: String,
+    /// Do not wait for the copies of its files; only for a member that is down. Files that only it holds are lost
+    #[arg(long)]
+    force: bool,
+    /// Time limit; copying goes on afterwards
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration)]
+    timeout: Duration,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+fn role(member: &ClusterMember) -> &'static str {
+    match member {
+        ClusterMember { leads: true, .. } => "leads",
+        ClusterMember { votes: true, .. } => "votes",
+        ClusterMember { has_log: true, .. } => "learns",
+        _ => "former",
+    }
+}
+
+fn to_json(it: &ClusterMember) -> Value {
+    json!({
+        "name": it.name, "id": it.id.to_string(), "address": it.address, "up": it.is_up, "role": role(it),
+        "votes": it.votes, "stores_files": it.stores_files,
+    })
+}
+
+pub(super) fn list(args: &ListArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+    let (remote, members) = Remote::connect(&args.cluster.locate()?, false)?;
+    let address = |it: &ClusterMember| it.address.clone().unwrap_or("-".into());
+    let names = members.iter().map(|it| it.name.chars().count()).fold(4, usize::max);
+    let addresses = members.iter().map(|it| address(it).len()).fold(7, usize::max);
+    let mut text = format!("{:names$}  {:addresses$}  state  role    files  id", "name", "address");
+    for it in &members {
+        let (state, files) = (if it.is_up { "up" } else { "down" }, if it.stores_files { "yes" } else { "no" });
+        text += &format!(
+            "\n{:names$}  {:addresses$}  {state:5}  {:6}  {files:5}  {}",
+            it.name,
+            address(it),
+            role(it),
+            it.id
+        );
+    }
+    if !members.iter().any(|it| it.leads) {
+        text += &format!("\n{} knows no leader, so this list may be outdated.", remote.name());
+    }
+    let rows: Vec<Value> = members.iter().map(to_json).collect();
+    terminal.report(json, &json!({ "members": rows, "asked": remote.name() }), &text);
+    Ok(())
+}
+
+/// Shows what a command waits for, and ends the wait at its time limit.
+struct Waiting<'a> {
+    since: Instant,
+    limit: Duration,
+    terminal: &'a Terminal,
+}
+
+impl Waiting<'_> {
+    fn pause(&self, what: &str) -> Result<(), CliError> {
+        if self.since.elapsed() >= self.limit {
+            return Err(CliError { status: 3, message: format!("not finished in time: {what}. Repeat the command") });
+        }
+        self.terminal.progress(what);
+        std::thread::sleep(PAUSE);
+        Ok(())
+    }
+}
+
+pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+    let (mut remote, mut members) = Remote::connect(&args.cluster.locate()?, true)?;
+    let waiting = Waiting { since: Instant::now(), limit: args.timeout, terminal };
+    let has_ring = members.iter().any(|it| it.stores_files);
+    let member = loop {
+        let voters = members.iter().filter(|it| it.votes).count();
+        // After a recovery, the ring still lists an earlier node with the same name or address.
+        members.retain(|it| it.has_log);
+        let lacks = match named(&members, &args.node) {
+            Err(why) if waiting.since.elapsed() + PAUSE >= JOIN_TIMEOUT.min(args.timeout) => {
+                let advice = "Start the node with --join, the same secret and an empty directory, and read its log";
+                return Err(CliError::failed(format!("{why} (nothing was done). {advice}")));
+            }
+            Err(_) => "has not joined yet",
+            Ok(it) if !it.is_up => "is down",
+            Ok(it) if !it.votes && voters < VOTERS_MAX => "is copying the log",
+            Ok(it) if has_ring && !it.stores_files => {
+                remote.ask::<()>(&ClusterRequest::Admit(it.id))?;
+                "is entering the ring"
+            }
+            Ok(it) => break it.clone(),
+        };
+        waiting.pause(&format!("{} {lacks}", args.node))?;
+        members = remote.ask(&ClusterRequest::Members(false))?;
+    };
+    let mut text = format!("{} is a member, {} a vote.", member.name, if member.votes { "with" } else { "without" });
+    let (mut moved, mut stuck) = (0, 0);
+    if has_ring {
+        let members: Vec<ClusterMember> = remote.ask(&ClusterRequest::Members(false))?;
+        let down: Vec<String> =
+            members.into_iter().filter(|it| it.stores_files && !it.is_up).map(|it| it.name).collect();
+        // A rebalance would wait for these nodes, and would hold up the copies that their removal needs.
+        if down.is_empty() {
+            (moved, stuck) = spread(&mut remote, &waiting)?;
+            text += &format!(" {} moved.", counted(moved, "file"));
+            if stuck > 0 {
+                text += &format!(" {} could not be moved: see `nodewright status`.", counted(stuck, "file"));
+            }
+        } else {
+            let down = words::list(&down, "and");
+            text += &format!(" It gets new files. For the others, start or remove {down}, and repeat this command.");
+        }
+    }
+    terminal.progress_done();
+    terminal.report(json, &json!({ "added": to_json(&member), "files_moved": moved, "files_stuck": stuck }), &text);
+    Ok(())
+}
+
+/// Spreads the files over all nodes of the ring. Returns how many have moved, and how many cannot be moved.
+fn spread(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<(u64, u64), CliError> {
+    let (mut order, mut progress) = (Some(true), (0, Instant::now()));
+    while let FileAnswer::Spreading { goes_on, moved, left } = remote.files(FileRequest::Spread(order.take()))? {
+        if !goes_on {
+            return Ok((moved, left));
+        }
+        if moved != progress.0 || left == 0 {
+            progress = (moved, Instant::now());
+        }
+        // The ring would try a file whose parts are lost again and again.
+        order = (progress.1.elapsed() >= STUCK_AFTER).then_some(false);
+        waiting.pause(&format!("moving files, {moved} so far"))?;
+    }
+    Ok((0, 0))
+}
+
+pub(super) fn remove(args: &RemoveArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+    let (mut remote, members) = Remote::connect(&args.cluster.locate()?, true)?;
+    let member = named(&members, &args.node).map_err(|why| CliError::failed(format!("{why} (nothing was done)")))?;
+    if args.force && member.is_up && member.has_log {
+        let why = format!("{} is up, so its files can be copied: leave out --force (nothing was done)", member.name);
+        return Err(CliError::failed(why));
+    }
+    let waiting = Waiting { since: Instant::now(), limit: args.timeout, terminal };
+    let hint = if member.is_up { "" } else { "; if they are lost with the node, use --force" };
+    terminal.progress(&format!("removing {}", member.name));
+    while let Removal::Waiting(why) = remote.ask(&ClusterRequest::Remove { id: member.id, skips_files: args.force })? {
+        waiting.pause(&format!("{why}{hint}"))?;
+    }
+    terminal.progress_done();
+    let text = format!("{} is removed. Its machine can be switched off.", member.name);
+    terminal.report(json, &json!({ "removed": member.name, "id": member.id.to_string() }), &text);
+    Ok(())
+}

@@ -1,0 +1,60 @@
+//! `nodewright cluster`: members, backups and recovery, for every kind of node with a replicated log.
+
+mod archive;
+mod backup;
+mod folder;
+mod members;
+mod recover;
+mod remote;
+mod restore;
+
+use super::CliError;
+use super::terminal::Terminal;
+
+/// List, add and remove members; back up, restore and recover a cluster
+#[derive(clap::Args)]
+#[command(after_help = "\
+These commands work for documents, rings, image tasks, clouds, and your own programs with a replicated log. They use the
+port on which the nodes reach each other, not an HTTP port.
+
+Examples:
+  nodewright cluster members --at 10.0.0.1:7400 --secret-file cluster.secret
+  nodewright cluster remove alpha --at 10.0.0.2:7400 --secret-file cluster.secret
+  nodewright cluster backup monday.nwc --at 10.0.0.1:7400 --secret-file cluster.secret
+  nodewright cluster recover --dir data --dry-run
+
+Exit status: 0 done, 1 refused or incomplete, 2 wrong usage, 3 begun and safe to repeat, 4 no node answers (not done)")]
+pub(super) struct Args {
+    #[command(subcommand)]
+    command: ClusterCommand,
+    /// Print the result as one JSON object
+    #[arg(long, global = true)]
+    json: bool,
+}
+
+#[derive(clap::Subcommand)]
+enum ClusterCommand {
+    Members(members::ListArgs),
+    Add(members::AddArgs),
+    Remove(members::RemoveArgs),
+    Backup(backup::Args),
+    Restore(restore::Args),
+    Recover(recover::Args),
+}
+
+pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
+    let json = args.json;
+    let result = match &args.command {
+        ClusterCommand::Members(args) => members::list(args, json, terminal),
+        ClusterCommand::Add(args) => members::add(args, json, terminal),
+        ClusterCommand::Remove(args) => members::remove(args, json, terminal),
+        ClusterCommand::Backup(args) => backup::run(args, json, terminal),
+        ClusterCommand::Restore(args) => restore::run(args, json, terminal),
+        ClusterCommand::Recover(args) => recover::run(args, json, terminal),
+    };
+    terminal.progress_done();
+    if let Some(error) = result.as_ref().err().filter(|error| json && !error.message.is_empty()) {
+        terminal.json(&serde_json::json!({ "problem": { "message": error.message, "status": error.status } }));
+    }
+    result
+}

@@ -1,0 +1,158 @@
+//! `nodewright cluster recover`: makes a new cluster from the directory of one surviving node.
+
+use super::folder::{OpenFolder, TIMEOUT, folder_failed, new_group};
+use crate::cli::CliError;
+use crate::cli::terminal::Terminal;
+use crate::error::CallError;
+use crate::node::{MEMBERS, Running};
+use crate::protocol::replicated_log::{self as log, Consistency, GroupFounded};
+use crate::service::ring::manifest::{FILES, FileManifest, ManifestState};
+use crate::service::ring::part_log::{PartId, PartLocation};
+use crate::service::ring::part_store;
+use crate::words::{ago, counted, list};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// So many names of files are printed without `--json`.
+const NAMES_SHOWN: usize = 20;
+
+/// Make a new cluster from one node's directory, after the majority is lost for good
+#[derive(clap::Args)]
+#[command(after_help = "\
+Stop the node first. If several directories survive, run the dry run on each, and take the one with the highest entry.
+Then start the node without --peers and --join, and let other nodes join it with empty directories. The new cluster
+ignores the old members, but cannot stop them: keep them off.
+
+Examples:
+  nodewright cluster recover --dir data --dry-run
+  nodewright cluster recover --dir data")]
+pub(super) struct Args {
+    /// The directory of the surviving node
+    #[arg(long)]
+    dir: PathBuf,
+    /// Say what the new cluster would have and what may be missing, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// What a directory holds.
+struct Survey {
+    founded: GroupFounded,
+    /// The number of documents in each collection.
+    collections: BTreeMap<String, u64>,
+    whole_files: u64,
+    /// The files of which a part is only on other nodes.
+    partial_files: Vec<String>,
+}
+
+pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+    let dir = &args.dir;
+    terminal.progress("reading the directory");
+    let (idle_ms, survey) = (idle_ms(dir), survey(dir)?);
+    if !args.dry_run {
+        terminal.progress("founding the new cluster");
+        drop(OpenFolder::open(dir, |node| _ = node.founds(new_group()))?);
+        // With these addresses, the node would dial the old members.
+        let _ = fs::remove_file(dir.join(MEMBERS));
+    }
+    terminal.progress_done();
+    let Survey { founded, collections, whole_files, partial_files } = &survey;
+    let result = json!({
+        "recovered": !args.dry_run, "last_entry": founded.last, "unconfirmed_entries": founded.unconfirmed,
+        "last_write_ms_ago": idle_ms, "old_members": founded.others, "collections": collections,
+        "whole_files": whole_files, "partial_files": partial_files,
+    });
+    let end = match args.dry_run {
+        true => "Nothing was changed. Without --dry-run, this directory becomes the only member of a new cluster.",
+        false => "Recovered. Start this node without --peers and --join, and let others join with empty directories.",
+    };
+    terminal.report(json, &result, &format!("{}\n{end}", describe(&survey, idle_ms)));
+    Ok(())
+}
+
+/// Returns the time since the log was last written.
+fn idle_ms(dir: &Path) -> Option<u64> {
+    let segments = fs::read_dir(dir.join(log::NAME).join("log")).ok()?.flatten();
+    let newest = segments.filter_map(|segment| segment.metadata().ok()?.modified().ok()).max()?;
+    Some(newest.elapsed().unwrap_or_default().as_millis() as u64)
+}
+
+fn survey(dir: &Path) -> Result<Survey, CliError> {
+    let folder = OpenFolder::unchanged(dir)?;
+    let Some(founded) = folder.founded().filter(|founded| !founded.others.is_empty()) else {
+        return Err(CliError::failed(format!(
+            "{} is the only member of its cluster, and needs no recovery (nothing was done): start the node without \
+             --peers and --join",
+            dir.display()
+        )));
+    };
+    let failed = |error| folder_failed(dir, &error);
+    let (whole_files, partial_files) = files(folder.node()).map_err(failed)?;
+    Ok(Survey { founded, collections: collections(folder.node()).map_err(failed)?, whole_files, partial_files })
+}
+
+#[cfg(feature = "documents")]
+fn collections(node: &Running) -> Result<BTreeMap<String, u64>, CallError> {
+    let stats = node.documents().timeout(TIMEOUT).collections().map_err(|why| CallError::Refused(why.to_string()))?;
+    Ok(stats.value.collections.into_iter().map(|it| (it.name, it.documents)).collect())
+}
+
+#[cfg(not(feature = "documents"))]
+fn collections(_: &Running) -> Result<BTreeMap<String, u64>, CallError> {
+    Ok(BTreeMap::new())
+}
+
+/// Returns the number of files that have all their parts on this disk, and the names of the others.
+fn files(node: &Running) -> Result<(u64, Vec<String>), CallError> {
+    let (mut whole, mut partial) = (0, Vec::new());
+    if node.plan().component(part_store::NAME).is_none() {
+        return Ok((whole, partial));
+    }
+    let parts =
+        node.handle().call(part_store::Inventory, TIMEOUT).map_err(|why| CallError::Refused(why.to_string()))?;
+    let here: BTreeSet<PartId> =
+        parts.iter().filter(|it| it.place != PartLocation::Quarantine).map(|it| it.id).collect();
+    let mut after = None;
+    loop {
+        let page = node.map().list(FILES, after, 1000, Consistency::Linearizable, TIMEOUT)?.value;
+        for entry in &page.entries {
+            let file = FileManifest::decode(FILES, &entry.key, &entry.value, entry.version);
+            let file = file.map_err(|why| CallError::Refused(why.to_string()))?;
+            match (1..=file.cuts.parts()).all(|part| here.contains(&PartId { push: file.push, part })) {
+                _ if file.state != ManifestState::Live => {}
+                true => whole += 1,
+                false => partial.push(file.name.to_string()),
+            }
+        }
+        after = page.entries.last().filter(|_| page.more).map(|entry| entry.key.clone());
+        if after.is_none() {
+            return Ok((whole, partial));
+        }
+    }
+}
+
+fn describe(Survey { founded, collections, whole_files, partial_files }: &Survey, idle_ms: Option<u64>) -> String {
+    let written = idle_ms.map(|ms| format!(", last written {}", ago(ms))).unwrap_or_default();
+    let mut text = format!("The directory has the log up to entry {}{written}. It holds:", founded.last);
+    let documents = counted(collections.values().sum(), "document");
+    text += &format!("\n  {documents} in {}", counted(collections.len() as u64, "collection"));
+    text += &format!("\n  {} with all parts", counted(*whole_files, "file"));
+    text += &format!("\nMay be missing: writes that only {} received.", list(&founded.others, "and"));
+    if founded.unconfirmed > 0 {
+        text += &format!(
+            "\nKept, although their writers may have got no answer: the last {} of the log.",
+            founded.unconfirmed
+        );
+    }
+    if !partial_files.is_empty() {
+        let files = counted(partial_files.len() as u64, "file");
+        text += &format!("\nUnreadable, unless the parts on another disk survive: {files}");
+        text.extend(partial_files.iter().take(NAMES_SHOWN).map(|name| format!("\n  {name}")));
+        if partial_files.len() > NAMES_SHOWN {
+            text += "\n  ... --json lists all";
+        }
+    }
+    text
+}

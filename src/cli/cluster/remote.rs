@@ -1,0 +1,67 @@
+//! Sends requests to the cluster service of one node.
+
+use crate::cli::CliError;
+use crate::cli::cluster_args::unanswered;
+use crate::error::{CallError, Effect};
+use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, SERVICE, encoded};
+use crate::node::{ClusterMember, NodeClient};
+use crate::protocol::request::service_name;
+use crate::transport::Security;
+use serde::de::DeserializeOwned;
+use std::time::Duration;
+
+/// Time for one request. A node works for half of it, and the ring reports on a drain after 20 s.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(50);
+/// Time in which a node must list the members, even if it asks a majority.
+const LIST_TIMEOUT: Duration = Duration::from_secs(14);
+
+/// A connection to a node that is a member.
+pub(super) struct Remote(NodeClient);
+
+impl Remote {
+    /// Connects to the first node that lists the members. With `needs_majority`, a majority must confirm the list.
+    pub(super) fn connect(
+        (addresses, security): &(Vec<String>, Security),
+        needs_majority: bool,
+    ) -> Result<(Self, Vec<ClusterMember>), CliError> {
+        let (mut unreached, mut refusal) = (Vec::new(), None);
+        for address in addresses {
+            match NodeClient::connect([address], security.clone()) {
+                Err(CallError::Refused(why)) => unreached.push(why),
+                Err(error) => unreached.push(error.to_string()),
+                Ok(client) => {
+                    let mut remote = Remote(client.timeout(LIST_TIMEOUT));
+                    match remote.ask(&ClusterRequest::Members(needs_majority)) {
+                        Ok(members) => return Ok((Remote(remote.0.timeout(REQUEST_TIMEOUT)), members)),
+                        Err(error) => refusal = refusal.or(Some(CliError::failed(error.message))),
+                    }
+                }
+            }
+        }
+        let nobody = || CliError { status: 4, message: unanswered(&CallError::Refused(unreached.join("; "))) };
+        Err(refusal.unwrap_or_else(nobody))
+    }
+
+    /// Returns the name of the node.
+    pub(super) fn name(&self) -> String {
+        self.0.node_name().unwrap_or("the node").into()
+    }
+
+    pub(super) fn ask<T: DeserializeOwned>(&mut self, request: &ClusterRequest) -> Result<T, CliError> {
+        let answer = self.0.send_data(&encoded(request), SERVICE).map_err(failed)?;
+        let unreadable = |_| CliError::failed("the node's answer cannot be read: use the same version as the node");
+        postcard::from_bytes(&answer).map_err(unreadable)
+    }
+
+    pub(super) fn files(&mut self, request: FileRequest) -> Result<FileAnswer, CliError> {
+        self.ask(&ClusterRequest::Files(request))
+    }
+}
+
+fn failed(error: CallError) -> CliError {
+    // The name of the service means nothing to an operator.
+    let (service, lacks) = (service_name(SERVICE), "has no replicated log, or runs version 0.1");
+    let text = error.to_string().replace(&format!("has no {service}"), lacks);
+    let message = text.replace(&format!("refused {service}"), "says").replace(&format!("{service} at "), "");
+    CliError { status: if error.effect() == Effect::NotDone { 1 } else { 3 }, message }
+}

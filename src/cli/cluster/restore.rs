@@ -1,0 +1,182 @@
+//! `nodewright cluster restore`: makes the directory of a new cluster's first node from a backup.
+
+use super::archive::{self, Reader, Verified, progress_bar};
+use super::folder::{OpenFolder, TIMEOUT, folder_failed, new_group};
+use crate::cli::CliError;
+use crate::cli::ring::Uploader;
+use crate::cli::terminal::Terminal;
+use crate::error::CallError;
+use crate::id::NodeId;
+use crate::node::{Ring, Running};
+use crate::protocol::replicated_log::{self as log, Consistency, ImageHead};
+use crate::protocol::replicated_map::{Transaction, TxnOutcome};
+use crate::words::{ago, counted, size};
+use serde_json::json;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+/// The folder in which the directory is built.
+const UNFINISHED: &str = "restore.partial";
+
+/// Make the first node of a new cluster from a backup
+#[derive(clap::Args)]
+#[command(after_help = "\
+Run this on one machine, before any node starts. Then start that node, and start the others with empty directories: they
+copy the data, and the files get their copies. The first machine needs room for one copy of all files.
+
+The new cluster ignores the nodes of the old one. All versions and fencing tokens that it gives out are higher than the
+old ones. Files get a new version and a new time, and deleted files cannot be brought back.
+
+Examples:
+  nodewright cluster restore monday.nwc --dir data --name alpha
+  nodewright cluster restore monday.nwc --dry-run
+      Only check the backup")]
+pub(super) struct Args {
+    /// A file of `cluster backup`
+    file: PathBuf,
+    /// The node's directory; it must be empty or new
+    #[arg(long, required_unless_present = "dry_run")]
+    dir: Option<PathBuf>,
+    /// The name with which the node will start; for a server without --name, its address
+    #[arg(long, required_unless_present = "dry_run")]
+    name: Option<String>,
+    /// Check the backup, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+    let target = args.dir.as_deref().zip(args.name.as_deref()).filter(|_| !args.dry_run);
+    target.map(|(dir, _)| check_empty(dir)).transpose()?;
+    let unreadable = |error| CliError::failed(format!("{}: {error} (nothing was done)", args.file.display()));
+    let bar = progress_bar("checking", fs::metadata(&args.file).map_err(unreadable)?.len(), json);
+    let backup = archive::verify(&args.file, |position| bar.set_position(position)).map_err(unreadable)?;
+    drop(bar);
+
+    let Verified { head, totals, .. } = &backup;
+    let age = ago((UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64).saturating_sub(head.made_ms));
+    let (state, files) = (size(totals.state_bytes), counted(totals.files, "file"));
+    let mut text = format!(
+        "The backup is intact, and was made {age}: {state} of state, and {files} with {}.",
+        size(totals.file_bytes)
+    );
+    if totals.files_missing > 0 {
+        text += &format!("\nIt lacks {} that could not be read.", counted(totals.files_missing, "file"));
+    }
+    if let Some((dir, name)) = target {
+        let unfinished = dir.join(UNFINISHED);
+        let restored =
+            build(&args.file, &backup, &unfinished, NodeId::from_name(name), json, terminal).and_then(|()| {
+                publish(&unfinished, dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))
+            });
+        restored.map_err(|error| {
+            let _ = fs::remove_dir_all(&unfinished); // the next restore removes it, too
+            CliError::failed(format!("the restore has failed: {}", error.message))
+        })?;
+        text += &format!(
+            "\nRestored into {}. Start {name} there, and the other nodes with empty directories.",
+            dir.display()
+        );
+    }
+    let result = json!({
+        "restored": target.is_some(), "made_ms": head.made_ms, "state_bytes": totals.state_bytes, "files": totals.files,
+        "file_bytes": totals.file_bytes, "files_missing": totals.files_missing,
+    });
+    terminal.report(json, &result, &text);
+    Ok(())
+}
+
+fn check_empty(dir: &Path) -> Result<(), CliError> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        other => other.map_err(|error| CliError::failed(format!("{}: {error} (nothing was done)", dir.display())))?,
+    };
+    match entries.flatten().map(|entry| entry.file_name()).find(|name| name != UNFINISHED && name != "lost+found") {
+        Some(name) => Err(CliError::failed(format!(
+            "{} is not empty, it holds {name:?} (nothing was done): stop its node and move the directory aside",
+            dir.display()
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn build(
+    path: &Path,
+    backup: &Verified,
+    dir: &Path,
+    node: NodeId,
+    json: bool,
+    terminal: &Terminal,
+) -> Result<(), CliError> {
+    let unreadable = |error| CliError::failed(format!("{}: {error}", path.display()));
+    let (mut reader, head) = Reader::open(path).map_err(unreadable)?;
+    terminal.progress("loading the state");
+    write_log(&mut reader, &head.image, dir, node)
+        .map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;
+    let folder = OpenFolder::open(dir, |node| _ = node.founds(new_group()))?;
+    forget_ring(folder.node()).map_err(|error| folder_failed(dir, &error))?;
+    drop(folder);
+    terminal.progress_done();
+    if backup.totals.files == 0 {
+        return Ok(());
+    }
+
+    let ring = Ring::from(dir).copies(backup.copies.clamp(1, 8) as u8);
+    let folder = OpenFolder::open(dir, |node| _ = node.has_ring(ring))?;
+    let uploader = Uploader::new(&folder.address(), TIMEOUT, terminal);
+    let bar = progress_bar("restoring files", backup.totals.file_bytes, json);
+    while let Some((file, content)) = reader.next_file().map_err(unreadable)? {
+        if uploader.store(&file.name, file.size, bar.wrap_read(content))? != file.root {
+            return Err(CliError::failed(format!("{:?} has another hash than in the backup", file.name)));
+        }
+    }
+    Ok(())
+}
+
+/// Writes a log that consists of the backup's snapshot.
+fn write_log(reader: &mut Reader, image: &ImageHead, dir: &Path, node: NodeId) -> io::Result<()> {
+    if dir.exists() {
+        fs::remove_dir_all(dir)?;
+    }
+    let log = dir.join(log::NAME);
+    fs::create_dir_all(log.join(log::SNAPSHOTS))?;
+    let mut snapshot = File::create(log.join(image.file()))?;
+    io::copy(&mut reader.state(), &mut snapshot)?;
+    snapshot.sync_all()?;
+    let random = crate::transport::keys::random().map_err(io::Error::other)?;
+    let replica = random.iter().take(8).fold(0, |id, byte| id << 8 | u64::from(*byte)).max(1);
+    for (name, bytes) in image.other_files(node, replica) {
+        let mut file = File::create(log.join(name))?;
+        file.write_all(&bytes).and_then(|()| file.sync_all())?;
+    }
+    File::open(log)?.sync_all()
+}
+
+/// Deletes the ring's records from the map. They describe the disks of the old cluster.
+fn forget_ring(node: &Running) -> Result<(), CallError> {
+    // Users of a map without a ring may use the prefix for their own keys.
+    let has_ring = node.map().get("ring/topology", TIMEOUT)?.is_some();
+    while has_ring
+        && let keys = node.map().list("ring/", None, 128, Consistency::Linearizable, TIMEOUT)?.value.entries
+        && !keys.is_empty()
+    {
+        let transaction = keys.into_iter().fold(Transaction::default(), |all, entry| all.delete(entry.key));
+        if let TxnOutcome::Refused(why) = node.map().commit(transaction, TIMEOUT)? {
+            return Err(CallError::Refused(format!("{why:?}")));
+        }
+    }
+    Ok(())
+}
+
+/// Moves the finished directory into place. The log comes last, so no node starts with only a part of the data.
+fn publish(unfinished: &Path, dir: &Path) -> io::Result<()> {
+    let mut names: Vec<_> = fs::read_dir(unfinished)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<_>>()?;
+    names.sort_by_key(|name| name == log::NAME);
+    for name in names {
+        fs::rename(unfinished.join(&name), dir.join(&name))?;
+        File::open(dir)?.sync_all()?;
+    }
+    fs::remove_dir(unfinished)
+}

@@ -1,0 +1,117 @@
+//! The ring's share in a change of members, a backup and a recovery.
+
+use super::super::ring::{RingError, checked};
+use super::super::running::Running;
+use super::messages::{FileAnswer, FileRequest, LOCAL_TIMEOUT, RingNode, encoded};
+use crate::error::CallError;
+use crate::id::NodeId;
+use crate::service::ring::member::{self, MarkNode, ReadMemberStatus};
+use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply};
+use crate::service::ring::text::{RebalanceRate, RingRequest};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// Bytes of a file in one answer.
+const RANGE_BYTES: u64 = 4 << 20;
+/// Pause between two looks at something that the ring does by itself.
+const PAUSE: Duration = Duration::from_millis(100);
+
+pub(in crate::node) fn has_files(node: &Running) -> bool {
+    node.requires(member::NAME).is_ok()
+}
+
+/// Returns the nodes of the ring, also those that have left.
+pub(super) fn nodes(node: &Running) -> Result<BTreeMap<NodeId, RingNode>, CallError> {
+    if !has_files(node) {
+        return Ok(BTreeMap::new());
+    }
+    let status = node.call(ReadMemberStatus, LOCAL_TIMEOUT)?;
+    let describe = |(id, address)| (id, RingNode { address, stores_files: status.members.contains(&id) });
+    Ok(status.addresses.into_iter().map(describe).collect())
+}
+
+/// Takes a node out of the ring at once, or lets it return. Ignores a node that was never in the ring.
+pub(super) fn mark(node: &Running, id: NodeId, has_left: bool) -> Result<(), CallError> {
+    let until = Instant::now() + LOCAL_TIMEOUT;
+    while nodes(node)?.get(&id).is_some_and(|it| it.stores_files == has_left) {
+        if Instant::now() >= until {
+            return Err(CallError::TimedOut(LOCAL_TIMEOUT));
+        }
+        node.call(MarkNode { node: id, has_left }, LOCAL_TIMEOUT)?;
+        std::thread::sleep(PAUSE);
+    }
+    Ok(())
+}
+
+/// Moves the parts off a node. Returns what is left to do after `timeout`, or after the ring's first report.
+pub(super) fn drain(node: &Running, id: NodeId, timeout: Duration) -> Result<Option<String>, CallError> {
+    if !nodes(node)?.contains_key(&id) {
+        return Ok(None);
+    }
+    match node.ring().timeout(timeout).all(RingRequest::Drain(id.to_string()), Bytes::new()) {
+        Ok(_) => Ok(None),
+        // The rest of the text tells clients of the ring's protocol what to send.
+        Err(RingError::Refused(RequestError { code: Some(ErrorCode::Busy | ErrorCode::Unavailable), text })) => {
+            std::thread::sleep(PAUSE);
+            Ok(text.split(':').next().map(String::from))
+        }
+        Err(RingError::Refused(why)) => Err(CallError::Refused(why.text)),
+        Err(RingError::Call(CallError::TimedOut(_)) | RingError::Cut(_)) => {
+            Ok(Some("its files are being copied".into()))
+        }
+        Err(error) => Err(failed(error)),
+    }
+}
+
+/// Answers a request about the files with a [`FileAnswer`].
+pub(super) fn answer(node: &Running, request: FileRequest, timeout: Duration) -> Result<Vec<u8>, CallError> {
+    let ring = node.ring().timeout(timeout);
+    let answer = match request {
+        _ if !has_files(node) => FileAnswer::NoRing,
+        FileRequest::List { after } => {
+            let (rows, next) = ring.page("", after).map_err(failed)?;
+            FileAnswer::Names { files: rows.into_iter().map(|row| (row.name, row.size)).collect(), next }
+        }
+        FileRequest::Describe { name } => match ring.stat(&name) {
+            Ok(stat) if stat.deleted => FileAnswer::Gone,
+            Ok(stat) => FileAnswer::File { size: stat.size, root: stat.root, copies: stat.copies },
+            Err(error) => unread(error)?,
+        },
+        FileRequest::Read { name, offset } => {
+            let name = checked(&name).map_err(|why| failed(why.into()))?;
+            ring.all(RingRequest::Get { offset, length: RANGE_BYTES, name }, Bytes::new()).map(range).or_else(unread)?
+        }
+        FileRequest::Spread(runs) => {
+            let rate = runs
+                .map_or(RebalanceRate::Status, |runs| if runs { RebalanceRate::Usual } else { RebalanceRate::Stop });
+            let replies = ring.all(RingRequest::Rebalance(rate), Bytes::new()).map_err(failed)?;
+            let line: Vec<u8> = replies.into_iter().flat_map(RingReply::into_text).collect();
+            let line = String::from_utf8_lossy(&line);
+            let field = |key| line.split_whitespace().find_map(|field| field.strip_prefix(key));
+            let [moved, left] = ["moved=", "left="].map(|key| field(key).and_then(|it| it.parse().ok()).unwrap_or(0));
+            FileAnswer::Spreading { goes_on: field("state=") == Some("running"), moved, left }
+        }
+    };
+    Ok(encoded(&answer))
+}
+
+fn range(replies: Vec<RingReply>) -> FileAnswer {
+    let pieces = replies.into_iter().filter(|reply| matches!(reply, RingReply::Bytes(_)));
+    FileAnswer::Range(pieces.map(RingReply::into_text).collect::<Vec<_>>().concat().into())
+}
+
+/// Tells a file that has changed or cannot be read from a ring that does not answer.
+fn unread(error: RingError) -> Result<FileAnswer, CallError> {
+    match error {
+        RingError::Refused(RequestError { code: Some(ErrorCode::NotFound | ErrorCode::Range), .. }) => {
+            Ok(FileAnswer::Gone)
+        }
+        RingError::Refused(_) | RingError::Cut(_) => Ok(FileAnswer::Unreadable(error.to_string())),
+        error => Err(failed(error)),
+    }
+}
+
+fn failed(error: RingError) -> CallError {
+    if let RingError::Call(error) = error { error } else { CallError::Refused(error.to_string()) }
+}

@@ -1,0 +1,226 @@
+//! The members of a cluster. The log decides who is a member, and the ring follows.
+
+use super::super::running::Running;
+use super::files;
+use super::messages::LOCAL_TIMEOUT;
+use crate::error::CallError;
+use crate::id::NodeId;
+use crate::protocol::replicated_log::{DISABLED, REMOVED, ReadNames, ReadOutcome};
+use crate::words::list;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+/// A member of a cluster, as one node sees it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClusterMember {
+    /// The node's name, or its id if the asked node has never met it.
+    pub name: String,
+    /// The node's id.
+    pub id: NodeId,
+    /// Where the node listens, or listened last, if that is known.
+    pub address: Option<String>,
+    /// Whether the node is connected to the asked node, and is not suspected.
+    pub is_up: bool,
+    /// Whether the node is a member of the replicated log. After a recovery, the ring still lists the earlier nodes.
+    pub has_log: bool,
+    /// Whether majorities count the node.
+    pub votes: bool,
+    /// Whether the node leads the replicated log.
+    pub leads: bool,
+    /// Whether the ring stores files on the node.
+    pub stores_files: bool,
+}
+
+/// How far a removal has come.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Removal {
+    /// The machine can be switched off.
+    Done,
+    /// The removal has begun. The text says what it waits for.
+    Waiting(String),
+}
+
+/// Returns the member with this name, address or id.
+///
+/// # Errors
+/// The text fits no member, or several.
+pub fn named<'a>(members: &'a [ClusterMember], text: &str) -> Result<&'a ClusterMember, String> {
+    let has_id = |it: &&ClusterMember| it.id.to_string() == text || it.id.0.to_string() == text;
+    let fits = |it: &&ClusterMember| has_id(it) || it.name == text || it.address.as_deref() == Some(text);
+    match members.iter().filter(fits).collect::<Vec<_>>()[..] {
+        [only] => Ok(only),
+        [] => {
+            let names: Vec<String> = members.iter().map(|it| it.name.clone()).collect();
+            Err(format!("no member is called {text:?}: the members are {}", list(&names, "and")))
+        }
+        ref several => {
+            let describe = |it: &&ClusterMember| format!("{} ({})", it.id, if it.is_up { "up" } else { "down" });
+            let ids: Vec<String> = several.iter().map(describe).collect();
+            Err(format!("{text:?} fits several members: name one by its id, {}", list(&ids, "or")))
+        }
+    }
+}
+
+impl Running {
+    /// Returns the members of the replicated log and of the ring, sorted by name. The call needs no majority, so the
+    /// list can be outdated.
+    ///
+    /// # Errors
+    /// The node has no replicated log, is no member, or is stopping.
+    pub fn members(&self) -> Result<Vec<ClusterMember>, CallError> {
+        let log = self.log_status()?;
+        if let Some(why) = log.unusable {
+            return Err(CallError::Refused(format!("{DISABLED}: {why}")));
+        }
+        if log.voters.is_empty() {
+            return Err(CallError::Refused("this node is still loading its log, or waiting to join".into()));
+        }
+        let (names, ring, peers) = (self.call(ReadNames, LOCAL_TIMEOUT)?, files::nodes(self)?, self.peers());
+        let in_log: BTreeSet<NodeId> = log.voters.iter().chain(&log.learners).map(|it| it.node).collect();
+        let in_ring = ring.iter().filter(|(_, it)| it.stores_files).map(|(id, _)| *id).collect();
+        let describe = |&id: &NodeId| {
+            let is_me = id == self.incarnation().node;
+            let peer = peers.iter().find(|peer| peer.incarnation.node == id);
+            let name = if is_me { Some(self.name().into()) } else { peer.map(|peer| peer.name.to_string()) };
+            let met_at = self.handle().links().and_then(|links| links.address_of(id)).map(|at| at.to_string());
+            ClusterMember {
+                name: name.or(names.get(&id).cloned()).unwrap_or(id.to_string()),
+                id,
+                address: ring.get(&id).map(|it| it.address.clone()).or(met_at),
+                is_up: is_me || peer.is_some_and(|peer| peer.alive && peer.connected && !peer.suspected),
+                has_log: in_log.contains(&id),
+                votes: log.voters.iter().any(|voter| voter.node == id),
+                leads: log.leader == Some(id),
+                stores_files: ring.get(&id).is_some_and(|it| it.stores_files),
+            }
+        };
+        let mut members: Vec<ClusterMember> = in_log.union(&in_ring).map(describe).collect();
+        members.sort_by(|one, other| one.name.cmp(&other.name));
+        Ok(members)
+    }
+
+    /// Removes the member with this name, address or id, whether it is up or down. First its files get their copies on
+    /// other nodes, then it loses its vote. After `Ok`, its machine can be switched off, and its directory is of no use.
+    ///
+    /// # Errors
+    /// `Refused`: nothing was changed, for example because the others would have no majority. After any other error,
+    /// the removal may have begun, and the call is safe to repeat.
+    pub fn remove_member(&self, node: &str, timeout: Duration) -> Result<(), CallError> {
+        let until = Instant::now() + timeout;
+        let id = named(&self.latest_members(timeout)?, node).map_err(CallError::Refused)?.id;
+        loop {
+            match self.advance_removal(id, false, until.saturating_duration_since(Instant::now()))? {
+                Removal::Done => return Ok(()),
+                Removal::Waiting(why) if Instant::now() >= until => return Err(CallError::Failed(why)),
+                Removal::Waiting(_) => {}
+            }
+        }
+    }
+
+    /// Removes this node from its cluster for good, as [`Running::remove_member`] does, and stops it. A node that only
+    /// [stops](Running::stop) stays a member, and counts as failed. Without a replicated log, this call only stops.
+    ///
+    /// ```no_run
+    /// # let node = nodewright::Node::new("delta", 0, 8).join(["127.0.0.1:7001"]).has_replicated_log("data").start()?;
+    /// node.leave(std::time::Duration::from_secs(60))?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Running::remove_member`]. The node keeps running then.
+    pub fn leave(&self, timeout: Duration) -> Result<(), CallError> {
+        if self.requires(crate::protocol::replicated_log::NAME).is_ok() && !self.is_removed() {
+            self.remove_member(&self.incarnation().node.to_string(), timeout)?;
+        }
+        self.stop();
+        Ok(())
+    }
+
+    fn is_removed(&self) -> bool {
+        self.log_status().is_ok_and(|log| log.unusable.as_deref() == Some(REMOVED))
+    }
+
+    /// Returns the members, with all changes that were acknowledged before.
+    pub(super) fn latest_members(&self, timeout: Duration) -> Result<Vec<ClusterMember>, CallError> {
+        // Any linearizable read brings the replica up to date.
+        self.call(ReadOutcome { key: 0 }, timeout).map_err(|error| match error {
+            CallError::TimedOut(_) => CallError::Refused(
+                "no majority of the voters answers: start them, or see `nodewright cluster recover`".into(),
+            ),
+            error => error,
+        })?;
+        self.members()
+    }
+
+    /// Works on a removal for at most `timeout`. With `skips_files`, nobody waits for the copies of the node's files.
+    pub(super) fn advance_removal(
+        &self,
+        id: NodeId,
+        skips_files: bool,
+        timeout: Duration,
+    ) -> Result<Removal, CallError> {
+        let has_left = || id == self.incarnation().node && self.is_removed();
+        if has_left() {
+            return Ok(Removal::Done);
+        }
+        let members = self.members()?;
+        let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(Removal::Done) };
+        check_majority(&members, member).map_err(CallError::Refused)?;
+        let until = Instant::now() + timeout;
+        let moved =
+            if skips_files { files::mark(self, id, true).map(|()| None) } else { files::drain(self, id, timeout) };
+        if let Some(why) = moved? {
+            return Ok(Removal::Waiting(why));
+        }
+        match self.log_remove(id, until.saturating_duration_since(Instant::now())) {
+            _ if has_left() => Ok(Removal::Done),
+            Ok(()) => Ok(Removal::Done),
+            Err(CallError::TimedOut(_)) => Ok(Removal::Waiting(format!("{} still has its vote", member.name))),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Refuses a removal after which the cluster could not work.
+fn check_majority(members: &[ClusterMember], leaving: &ClusterMember) -> Result<(), String> {
+    let voters = || members.iter().filter(|member| member.votes && member.id != leaving.id);
+    let down: Vec<String> = voters().filter(|voter| !voter.is_up).map(|voter| voter.name.clone()).collect();
+    match voters().count() {
+        0 => Err(format!("{} is the only voter: add another node first", leaving.name)),
+        count if 2 * down.len() >= count => Err(format!(
+            "without {}, no majority of the voters would be up: start or remove {} first",
+            leaving.name,
+            list(&down, "and")
+        )),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: u64, name: &str, is_up: bool) -> ClusterMember {
+        let (name, id, address) = (name.into(), NodeId(id), Some(format!("10.0.0.{id}:7000")));
+        ClusterMember { name, id, address, is_up, has_log: true, votes: true, leads: false, stores_files: false }
+    }
+
+    #[test]
+    fn a_text_that_fits_several_members_is_refused() {
+        let members = [member(1, "alpha", true), member(2, "alpha", false), member(3, "10.0.0.1:7000", true)];
+        let found = |text| named(&members, text).map(|member| member.id.0);
+        assert_eq!([found("n2"), found("2"), found("10.0.0.2:7000")], [Ok(2), Ok(2), Ok(2)]);
+        assert!(found("alpha").is_err_and(|why| why.ends_with("n1 (up) or n2 (down)")));
+        assert!(found("10.0.0.1:7000").is_err() && found("7000").is_err());
+    }
+
+    #[test]
+    fn a_removal_must_leave_a_majority() {
+        let members = [member(1, "a", true), member(2, "b", true), member(3, "c", false)];
+        assert!(check_majority(&members, &members[0]).is_err_and(|why| why.ends_with("start or remove c first")));
+        assert_eq!(check_majority(&members, &members[2]), Ok(()));
+        assert!(check_majority(&members[..1], &members[0]).is_err());
+    }
+}

@@ -1,0 +1,104 @@
+//! The requests of `nodewright cluster`, and their answers, in postcard. Variants are only appended.
+
+use crate::id::NodeId;
+use crate::protocol::replicated_log::ImageHead;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The name of the service.
+pub const SERVICE: &str = "nodewright.cluster";
+/// How long a component may take to answer from its memory.
+pub(super) const LOCAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A request. Each variant names its answer.
+#[derive(Serialize, Deserialize, Debug)]
+pub enum ClusterRequest {
+    /// The members, as the node knows them; with `true`, as a majority confirms them.
+    Members(bool),
+    /// Works on a removal for a while: [`Removal`](super::Removal).
+    Remove {
+        /// The member.
+        id: NodeId,
+        /// Nobody waits for the copies of the member's files.
+        skips_files: bool,
+    },
+    /// Lets a member that has left the ring store files again. The answer is empty.
+    Admit(NodeId),
+    /// Copies the replicated state: [`OpenImage`].
+    OpenImage,
+    /// The next bytes of the image with this number. The answer is empty behind the last bytes.
+    ReadImage(u64),
+    /// A [`FileAnswer`].
+    Files(FileRequest),
+}
+
+/// A copy of the replicated state that a node keeps for one reader.
+#[derive(Serialize, Deserialize, Debug)]
+pub struct OpenImage {
+    /// Its number.
+    pub number: u64,
+    /// Its index, level and limits.
+    pub head: ImageHead,
+    /// Its approximate size.
+    pub bytes: u64,
+}
+
+/// A request about the files of the ring.
+#[derive(Serialize, Deserialize, Debug)]
+#[allow(missing_docs, reason = "the names say it")]
+pub enum FileRequest {
+    List {
+        after: Vec<u8>,
+    },
+    Describe {
+        name: String,
+    },
+    Read {
+        name: String,
+        offset: u64,
+    },
+    /// Reads the progress of the rebalance, after starting (`true`) or stopping it.
+    Spread(Option<bool>),
+}
+
+/// The answer to a [`FileRequest`].
+#[derive(Serialize, Deserialize, Debug)]
+#[allow(missing_docs, reason = "the names say it")]
+pub enum FileAnswer {
+    NoRing,
+    /// Names with sizes, and where the list goes on.
+    Names {
+        files: Vec<(String, u64)>,
+        next: Option<Vec<u8>>,
+    },
+    File {
+        size: u64,
+        root: String,
+        copies: u64,
+    },
+    Range(Bytes),
+    /// The file was deleted, or has become shorter.
+    Gone,
+    Unreadable(String),
+    Spreading {
+        goes_on: bool,
+        moved: u64,
+        left: u64,
+    },
+}
+
+/// A node in the ring's record.
+pub(super) struct RingNode {
+    pub(super) address: String,
+    pub(super) stores_files: bool,
+}
+
+/// Encodes a request or an answer.
+pub fn encoded(value: &impl Serialize) -> Vec<u8> {
+    // Encoding plain values into memory cannot fail.
+    postcard::to_stdvec(value).unwrap_or_default()
+}
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(cluster_service: ClusterRequest, OpenImage, FileAnswer, super::ClusterMember, super::Removal);

@@ -1,0 +1,37 @@
+//! Publishes who belongs to the group, after each change.
+
+use super::event::LogMembers;
+use super::signal::Host;
+use super::state::ReplicatedState;
+use crate::component::Context;
+use crate::id::NodeId;
+
+/// What was published last.
+#[derive(Default)]
+pub(super) struct MemberEvents {
+    voters: u64,
+    listed: u64,
+    nodes: Vec<NodeId>,
+    joined_at: Option<u64>,
+}
+
+impl MemberEvents {
+    /// Records that this replica has joined its group with the state at `index`.
+    pub(super) fn joined(&mut self, index: u64) {
+        self.joined_at = Some(index);
+    }
+
+    /// Publishes the sets that have changed.
+    pub(super) fn publish(&mut self, state: &ReplicatedState, cx: &mut Context<'_, impl Host>) {
+        if std::mem::replace(&mut self.voters, state.seats.version) < state.seats.version {
+            cx.publish(state.seats.list());
+        }
+        if std::mem::replace(&mut self.listed, state.listed_version()) < state.listed_version() {
+            cx.publish(state.listed());
+        }
+        if !self.nodes.iter().eq(state.members.values()) {
+            self.nodes = state.members.values().copied().collect();
+            cx.publish(LogMembers { nodes: self.nodes.iter().copied().collect(), joined_at: self.joined_at });
+        }
+    }
+}

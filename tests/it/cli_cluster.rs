@@ -1,0 +1,215 @@
+//! `nodewright cluster` on real processes: members, backups, restores and recoveries.
+
+use crate::cli_serving::{Server, Site, said};
+use crate::process::{DEADLINE, Port};
+use nodewright::machine::{Applied, StateMachine};
+use nodewright::map::{Consistency, Transaction};
+use nodewright::{Node, Running};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+/// Nodes `n0`, `n1`, ... of one service, each with a port for its peers and one for HTTP.
+struct Nodes {
+    site: Site,
+    service: &'static str,
+    ports: Vec<[Port; 2]>,
+}
+
+impl Nodes {
+    fn new(service: &'static str) -> Self {
+        Nodes { site: Site::new(), service, ports: (0..4).map(|_| [Port::keep(), Port::keep()]).collect() }
+    }
+
+    fn at(&self, node: usize) -> String {
+        format!("--at {}", self.ports[node][0].address)
+    }
+
+    fn http(&self, node: usize) -> String {
+        format!("--at {}", self.ports[node][1].address)
+    }
+
+    fn start(&self, node: usize, more: &str) -> Server {
+        let (service, [link, http]) = (self.service, &self.ports[node]);
+        let (link, http) = (link.address, http.address);
+        self.site.start(&format!("{service} serve --name n{node} --dir n{node} --listen {link} --http {http} {more}"))
+    }
+
+    fn founder(&self, node: usize) -> Server {
+        let peers: Vec<String> = self.ports[..3].iter().map(|ports| ports[0].address.to_string()).collect();
+        self.start(node, &format!("--peers {}", peers.join(",")))
+    }
+
+    fn joiner(&self, node: usize, seed: usize) -> Server {
+        self.start(node, &format!("--join {}", self.ports[seed][0].address))
+    }
+
+    /// Runs a command once, and returns its output.
+    #[track_caller]
+    fn expect(&self, line: &str, status: i32, text: &str) -> String {
+        let output = self.site.run(line);
+        assert!(output.status.code() == Some(status) && said(&output).contains(text), "{line}: {output:?}");
+        said(&output)
+    }
+
+    #[track_caller]
+    fn json(&self, line: &str, status: i32) -> Value {
+        serde_json::from_str(&self.expect(&format!("{line} --json"), status, "")).expect("one object")
+    }
+
+    fn remove(&self, dir: &str) {
+        std::fs::remove_dir_all(self.site.0.path(dir)).expect("a directory");
+    }
+
+    /// Starts a ring of three, and stores `count` files.
+    fn ring(count: usize) -> (Self, Vec<Server>) {
+        let nodes = Nodes::new("ring");
+        let servers = (0..3).map(|node| nodes.founder(node)).collect();
+        nodes.site.until(&format!("ring status {}", nodes.at(0)), 0, "ring of 3");
+        for number in 0..count {
+            nodes.site.write(&format!("f{number}"), &content(number));
+            nodes.expect(&format!("ring push f{number} {}", nodes.at(0)), 0, "2 copies");
+        }
+        (nodes, servers)
+    }
+
+    #[track_caller]
+    fn has_files(&self, node: usize, count: usize) {
+        for number in 0..count {
+            let pulled = self.site.until(&format!("ring pull f{number} -o - {}", self.at(node)), 0, "");
+            assert!(pulled.starts_with(&content(number)), "f{number}");
+        }
+    }
+}
+
+/// The first file is empty, and the second needs two answers of a node.
+fn content(number: usize) -> String {
+    format!("file {number};").repeat([0, 700_000].get(number).copied().unwrap_or(number))
+}
+
+#[test]
+fn a_ring_replaces_a_live_node_and_a_dead_one_at_the_same_address() {
+    let (nodes, mut servers) = Nodes::ring(4);
+    let at = nodes.at(1);
+    servers.push(nodes.joiner(3, 0));
+    nodes.expect(&format!("cluster add n3 {at}"), 0, "n3 is a member, with a vote.");
+    nodes.expect(&format!("cluster remove n9 {at}"), 1, "the members are n0, n1, n2 and n3");
+    nodes.expect(&format!("cluster remove n0 --force {at}"), 1, "leave out --force");
+    nodes.expect(&format!("cluster remove n0 {}", nodes.at(0)), 0, "n0 is removed");
+    drop(servers.remove(0));
+
+    drop(servers.remove(1));
+    nodes.site.until(&format!("cluster members {at}"), 0, "down   votes");
+    nodes.expect(&format!("cluster remove n3 {at}"), 1, "start or remove n2 first");
+    nodes.expect(&format!("cluster remove n2 {at}"), 0, "n2 is removed");
+    let returned = nodes.founder(2);
+    nodes.site.until(&format!("health --addr {}", nodes.ports[2][0].address), 1, "removed from the group");
+    drop(returned);
+
+    // The new machine enters the ring by itself, although the ring knows that a node with its name has left.
+    nodes.remove("n2");
+    servers.push(nodes.joiner(2, 1));
+    nodes.site.until(&format!("ring status {at}"), 0, "ring of 3");
+    nodes.site.until(&format!("status {at}"), 0, "");
+    nodes.has_files(2, 4);
+}
+
+#[test]
+fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
+    let (nodes, servers) = Nodes::ring(4);
+    assert_eq!(nodes.json(&format!("cluster backup all.nwc {}", nodes.at(1)), 0)["files"], 4);
+    nodes.expect(&format!("cluster backup all.nwc {}", nodes.at(1)), 2, "exists");
+    nodes.expect("cluster backup live.nwc --dir n0", 1, "stop it first");
+    drop(servers);
+    // One disk has only two of the three parts of a file.
+    let alone = nodes.json("cluster backup alone.nwc --dir n0", 1);
+    let dry_run = nodes.json("cluster recover --dir n0 --dry-run", 0);
+    assert!(alone["missing"].as_array().is_some_and(|names| names.contains(&json!("f1"))), "{alone}");
+    assert!(dry_run["partial_files"].as_array().is_some_and(|names| names.contains(&json!("f1"))), "{dry_run}");
+
+    nodes.expect("cluster restore all.nwc --dir n0 --name n0", 1, "is not empty");
+    ["n0", "n1", "n2"].into_iter().for_each(|dir| nodes.remove(dir));
+    let whole = std::fs::read(nodes.site.0.path("all.nwc")).expect("a file");
+    std::fs::write(nodes.site.0.path("cut.nwc"), &whole[..whole.len() / 2]).expect("room");
+    nodes.expect("cluster restore cut.nwc --dir n0 --name n0", 1, "ends too early");
+    nodes.expect("cluster restore all.nwc --dir n0 --name n0", 0, "4 files");
+    let mut servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();
+    nodes.site.until(&format!("ring status {}", nodes.at(0)), 0, "ring of 3");
+    nodes.site.until(&format!("ring whatif {} {}", nodes.ports[0][0].address, nodes.at(1)), 0, "0 of 4 files");
+    nodes.site.until(&format!("cluster add n1 {}", nodes.at(1)), 0, "with a vote");
+    nodes.site.until(&format!("cluster add n2 {}", nodes.at(1)), 0, "with a vote");
+    drop(servers.remove(0));
+    nodes.has_files(1, 4);
+}
+
+#[test]
+fn a_lone_survivor_gives_up_its_documents_and_ignores_the_old_members() {
+    let nodes = Nodes::new("docs");
+    let servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();
+    let add = |node, id: &str| format!(r#"docs add notes {{"_id":"{id}"}} {}"#, nodes.http(node));
+    nodes.site.until(&format!("docs create notes {}", nodes.http(0)), 0, "");
+    nodes.expect(&add(0, "before"), 0, "");
+    drop(servers);
+
+    nodes.expect("docs export notes --dir n0", 0, r#"{"_id":"before"}"#);
+    nodes.expect("docs backup documents.backup --dir n0", 0, "only on n1 and n2");
+    let dry_run = nodes.json("cluster recover --dir n0 --dry-run", 0);
+    assert_eq!(
+        (&dry_run["collections"], &dry_run["old_members"].as_array().map(Vec::len)),
+        (&json!({ "notes": 1 }), &Some(2))
+    );
+    nodes.expect("cluster recover --dir n0", 0, "Recovered.");
+    nodes.expect("cluster recover --dir n0", 1, "needs no recovery");
+
+    // The worst case: all three start as before, and the old members have a majority.
+    let mut servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();
+    nodes.site.until(&add(1, "old"), 0, "");
+    nodes.site.until(&format!("status {}", nodes.at(0)), 1, "from before the recovery");
+    nodes.site.until(&add(0, "after"), 0, "");
+    servers.truncate(1);
+    nodes.remove("n1");
+    servers.push(nodes.founder(1));
+    nodes.expect(&format!("cluster add n1 {}", nodes.at(0)), 0, "with a vote");
+    let found = nodes.expect(&format!("docs export notes {}", nodes.http(1)), 0, "before");
+    assert!(found.contains("after") && !found.contains("old"), "{found}");
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Sum(u64);
+
+impl StateMachine for Sum {
+    const NAME: &'static str = "sum";
+    type Command = u64;
+    type Output = u64;
+
+    fn apply(&mut self, _: Applied, more: u64) -> u64 {
+        self.0 += more;
+        self.0
+    }
+}
+
+#[test]
+fn a_backup_holds_the_map_and_the_machines_of_a_program() -> Result<(), Box<dyn std::error::Error>> {
+    let nodes = Nodes::new("");
+    let start = |dir| {
+        Node::new("alpha", 0, 2).has_replicated_log(nodes.site.0.path(dir)).has_state_machine(Sum::default).start()
+    };
+    let version = |node: &Running, key: &'static str| -> Result<u64, Box<dyn std::error::Error>> {
+        node.map().commit(Transaction::default().put(key, "value"), DEADLINE)?;
+        Ok(node.map().get(key, DEADLINE)?.ok_or("the key is missing")?.version)
+    };
+    let old = start("old")?;
+    old.machine::<Sum>().propose(40, DEADLINE)?;
+    version(&old, "ring/own")?;
+    nodes.expect(&format!("cluster backup b.nwc --at {}", old.local_addr().ok_or("no address")?), 0, "0 files");
+    let lost = version(&old, "later")?;
+    old.stop();
+
+    nodes.expect("cluster restore b.nwc --dir new --name alpha", 0, "Restored");
+    let new = start("new")?;
+    new.machine::<Sum>().propose(2, DEADLINE)?;
+    assert_eq!(new.machine::<Sum>().read(Consistency::Linearizable, |sum| sum.0, DEADLINE)?, 42);
+    assert!(new.map().get("ring/own", DEADLINE)?.is_some() && new.map().get("later", DEADLINE)?.is_none());
+    assert!(version(&new, "later")? > lost, "no version is given out twice");
+    new.stop();
+    Ok(())
+}
