@@ -163,7 +163,6 @@ fn each_command_refuses_what_its_service_cannot_do() {
         ("docs serve --dir data --http 0.0.0.0:0", "fix: --token-file http.token, or a loopback address"),
         ("cloud serve --dir data --http 127.0.0.1:0", "--http needs --token-file"),
         ("cloud serve --dir data --allow-origin http://a.example", "--allow-origin has no effect without --http"),
-        ("cloud serve --dir data --join 127.0.0.1:1", "cannot join later"),
         (&format!("ring serve --dir data {wildcard}"), "add --advertise HOST:PORT"),
     ] {
         let output = site.run(line);

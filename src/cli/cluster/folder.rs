@@ -34,7 +34,7 @@ impl OpenFolder {
             node.dir_unchanged().founds(NewGroup { index: None });
             #[cfg(feature = "documents")]
             node.has_documents(dir);
-            if dir.join(part_store::NAME).is_dir() {
+            if dir.join(part_store::LOG).exists() {
                 node.has_ring(dir);
             }
         })

@@ -118,13 +118,15 @@ fn build(
     let folder = OpenFolder::open(dir, |node| _ = node.founds(new_group()))?;
     forget_ring(folder.node()).map_err(|error| folder_failed(dir, &error))?;
     drop(folder);
-    terminal.progress_done();
-    if backup.totals.files == 0 {
-        return Ok(());
-    }
 
-    let ring = Ring::from(dir).copies(backup.copies.clamp(1, 8) as u8);
-    let folder = OpenFolder::open(dir, |node| _ = node.has_ring(ring))?;
+    // A second founding puts the deletions into the snapshot. Otherwise each start would first see the old ring.
+    let folder = OpenFolder::open(dir, |node| {
+        node.founds(new_group());
+        if backup.totals.files > 0 {
+            node.has_ring(Ring::from(dir).copies(backup.copies.clamp(1, 8) as u8));
+        }
+    })?;
+    terminal.progress_done();
     let uploader = Uploader::new(&folder.address(), TIMEOUT, terminal);
     let bar = progress_bar("restoring files", backup.totals.file_bytes, json);
     while let Some((file, content)) = reader.next_file().map_err(unreadable)? {

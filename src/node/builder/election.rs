@@ -128,9 +128,13 @@ impl Part for ElectionPart {
             let call = format!("LeaderElection::timeout({:?})", config.timeout);
             wrong.push(Wrong::new(call, problem, "timeout(Duration::from_secs(2))"));
         }
-        if let (Some((_, call)), true) = (&node.election, node.is_joiner()) {
-            let problem = "this node joins a replicated log, but only configured voters take part in an election";
-            wrong.push(Wrong::new(call, problem, "remove the election from a node that uses .join([..])"));
+        if let (Some((_, call)), true) = (&node.election, node.is_joiner() && config.mode != ElectionMode::Safe) {
+            let problem = "this node joins a replicated log, but only configured voters take part in textbook mode";
+            wrong.push(Wrong::new(
+                call,
+                problem,
+                "do not let a minority elect a leader, or remove the election from this node",
+            ));
         }
         wrong
     }

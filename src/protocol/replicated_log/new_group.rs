@@ -49,7 +49,9 @@ pub(super) fn found(
     std::mem::take(&mut log.entries).iter().try_for_each(|entry| apply(&mut state, entry))?;
 
     let node = cx.me().node;
-    let others = state.members.values().filter(|other| **other != node).map(|other| loaded.names.of(*other)).collect();
+    let others = state.members.values().filter(|other| **other != node);
+    let mut others: Vec<String> = others.map(|other| loaded.names.of(*other)).collect();
+    others.sort();
     let founded =
         GroupFounded { last: state.applied, unconfirmed: state.applied.saturating_sub(log.hard.commit), others };
     // The group's id follows from its founders. No directory has this founder's id, so none can found the group again.

@@ -289,7 +289,9 @@ mod tests {
         assert!(proposals.settle(2, Time(3)).is_none() && proposals.settle(1, Time(3)).is_some());
         assert_eq!(numbers(&mut proposals, (8, 2), 4, 9), [0u64; 0]);
         assert_eq!(numbers(&mut proposals, (8, 2), 2_000_000_000, 9), [2, 3], "nothing moved");
-        proposals.skipped(u64::MAX);
+        proposals.skipped(1);
+        assert_eq!(numbers(&mut proposals, (8, 2), 2_000_000_001, 9), [0u64; 0], "a copy causes no copies");
+        proposals.skipped(3);
         assert_eq!(numbers(&mut proposals, (8, 2), 2_000_000_001, 9), [2, 3]);
         assert_eq!(proposals.settle_through(3, Time(5)).len(), 2);
         assert!(proposals.is_empty());

@@ -65,3 +65,5 @@ pub use call::{
 #[cfg(feature = "lab")]
 pub use component::Mutant;
 pub use component::{NAME, PartStore, PartStoreRecovered};
+#[cfg(feature = "cli")]
+pub use part_index::LOG;

@@ -16,7 +16,7 @@ pub(super) const OLD: &str = "old";
 pub(super) const QUARANTINE: &str = "quarantine";
 pub(super) const UNLISTED: &str = "unlisted";
 /// The log.
-pub(super) const LOG: &str = "parts.log";
+pub const LOG: &str = "parts.log";
 
 /// A complete part.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -31,7 +31,7 @@ struct VotersScenario;
 
 const GOALS: [Goal; 9] = [
     Goal { what: "lists with learners", by: &[] },
-    Goal { what: "votes passed on", by: &[FaultClass::Crash, FaultClass::Partition] },
+    Goal { what: "votes passed on", by: &[] },
     Goal { what: "lists of voters", by: &[] },
     Goal { what: "joiners", by: &[] },
     Goal { what: "removed", by: &[] },
@@ -100,7 +100,7 @@ impl Scenario for VotersScenario {
     fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
         let mut run = VotersRun::new(setup, chosen(&MUTANTS, planted));
         run.chaos();
-        let result = run.settle().and_then(|()| run.judge());
+        let result = run.gather().and_then(|()| run.outage()).and_then(|()| run.judge());
         let lists = run.world.all().map(|node| run.world.events::<VoterSet>(node).count() as u64).max();
         run.counts.insert("lists of voters", lists.unwrap_or(0).saturating_sub(1));
         run.count_learners();
@@ -239,8 +239,29 @@ impl<'a> VotersRun<'a> {
         }
     }
 
-    /// Waits until all nodes are members and have joined, then sends the final broadcasts.
-    fn settle(&mut self) -> Result<(), Violation> {
+    /// If there are learners, a node stays silent long enough to lose its vote. Then all send their final broadcasts.
+    fn outage(&mut self) -> Result<(), Violation> {
+        if self.world.len() > VOTERS_MAX {
+            let silent = self.any();
+            if self.world.rng().bool() {
+                self.world.crash(silent)
+            } else {
+                self.world.partition(&[silent])
+            }
+            for call in 0..self.world.rng().u32(10..30) {
+                self.broadcast(format!("outage {call}"));
+                self.world.run_for(millis(200));
+            }
+            self.world.heal();
+            self.gather()?;
+        }
+        let members = self.world.len();
+        last_words(&mut self.world, members, self.rung.kind());
+        Ok(())
+    }
+
+    /// Waits until all nodes are members and have joined.
+    fn gather(&mut self) -> Result<(), Violation> {
         for _ in 0..60 {
             self.world.run_for(millis(500));
             self.take_in_again();
@@ -251,8 +272,6 @@ impl<'a> VotersRun<'a> {
                 self.world.run_for(EXCLUDE_AFTER + millis(1500));
             }
             if self.all_vote() {
-                let voters = self.world.len();
-                last_words(&mut self.world, voters, self.rung.kind());
                 return Ok(());
             }
         }

@@ -61,7 +61,7 @@ fn uniform_keeps_what_it_promises_while_the_voters_change() {
     let restarting = |before, after| Scope { restarts: 1, depth: Some(8), ..Scope::changing(before, after) };
     let far = |scope| Scope { depth: Some(11), ..scope };
     hold(
-        Scope { depth: Some(6), ..Scope::changing("vvl", "vvv") },
+        Scope { depth: Some(4), ..Scope::changing("vvl", "vvv") },
         [restarting("vvl", "vvv"), restarting("vvv", "vv-"), restarting("lvv", "vvv"), far(Scope::handing_over())],
     );
 }

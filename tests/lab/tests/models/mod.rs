@@ -17,7 +17,7 @@
 //! Each node learns of an exclusion at its own time.
 //!
 //! A scope may instead have one change of the voters. Each node applies it at its own time, and nodes crash between
-//! steps, with all their messages in flight, as far as both sets keep a majority.
+//! steps, with all their messages in flight, as far as both sets keep a majority. Queues arrive only as a whole.
 //!
 //! **Abstractions, and why they are sound.**
 //! - Links are FIFO queues for each pair of incarnations and each lane, as the link model verifies.

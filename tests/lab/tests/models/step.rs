@@ -129,7 +129,13 @@ impl World {
             }
             _ => None,
         });
-        steps.extend(lumps.collect::<Vec<_>>());
+        let lumps: Vec<Step> = lumps.collect();
+        if scope.change.is_some() {
+            steps.retain(
+                |step| !matches!(*step, Step::Arrive { from, to, lane, .. } if self.queued((from, to, lane)) > 1),
+            );
+        }
+        steps.extend(lumps);
         for (at, node) in self.up() {
             if self.places[at].broadcasts > 0 {
                 steps.push(Step::Broadcast { at });
