@@ -10,7 +10,7 @@ const IS_ABSENT: bool = cfg!(not(feature = "tls"));
 
 #[derive(clap::Args, Clone, Debug, Default)]
 pub(super) struct ServerTlsArgs {
-    /// PEM file with a certificate chain: HTTP then needs TLS, and clients of files and image tasks may use it. Read again when it changes
+    /// PEM file with a certificate chain: HTTP then needs TLS; on the port of a node, clients may use it. Read again when it changes
     #[arg(long, value_name = "FILE", requires = "tls_key", hide = IS_ABSENT)]
     pub(super) tls_cert: Option<PathBuf>,
     /// PEM file with the private key of --tls-cert

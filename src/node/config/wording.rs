@@ -254,7 +254,6 @@ mod tests {
             ("[pages]\nlisten = 'x'", "a.toml: pages.listen = \"x\": "),
             ("[election]\ntimeout = '1ms'", "fix: election.timeout = \"2s\""),
             ("[stego_service]\nworkers = 0", "a.toml: stego_service.workers = 0: "),
-            ("join = ['a:1']\n[stego_service]", "from a node that uses join"),
             ("[documents]\ndir = 'a'\n[sharing]\ndir = 'b'", "a.toml: sharing.dir = \"b\": "),
         ] {
             let found = mistakes(file, None, None);

@@ -145,7 +145,8 @@ fn judge_by(
         }
         let core = cluster.core_of(peer.incarnation);
         let left = core.held_bytes() + core.window.bytes();
-        if left > 0 || core.origins.len() > core.voters.configured {
+        let members = core.voters.list.as_ref().map_or(core.voters.configured, |list| list.seats.len());
+        if left > 0 || core.origins.len() > members {
             return Err(format!("memory at {}: {left} B\n{}", peer.incarnation, cluster.state()));
         }
         if core.causal.as_ref().is_some_and(|causal| causal.held_back() > 0) {

@@ -197,8 +197,11 @@ impl Broadcast {
         for seat in list.seats.iter().filter(|seat| seat.node != me) {
             let slot = self.voters.place(seat.node);
             let voter = &mut self.voters.slots[slot];
-            (voter.listed, voter.since, voter.learns) = (true, Some(seat.since), !list.votes(seat.node));
-            self.voters.absent_given_up &= voter.seen || voter.learns;
+            let learned = std::mem::replace(&mut voter.learns, !list.votes(seat.node));
+            (voter.listed, voter.since) = (true, Some(seat.since));
+            // Dead learners stay in the sets, and must not cause a new wait at each change.
+            let is_known = if voter.learns { voter.met || learned && seat.since < list.version } else { voter.seen };
+            self.voters.absent_given_up &= is_known;
         }
         removed
     }
@@ -306,6 +309,7 @@ impl Broadcast {
         let news = under.list > voter.under.list || voter.under.seat.is_none();
         if news && voter.under != under {
             voter.under = under;
+            voter.met |= under.seat.is_some();
             self.touch_all();
         }
     }

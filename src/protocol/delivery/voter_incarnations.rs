@@ -75,7 +75,7 @@ impl Broadcast {
             return;
         }
         let voter = &mut self.voters.slots[slot];
-        voter.seen = true;
+        (voter.seen, voter.met) = (true, true);
         voter.over = voter.over.max(Some(incarnation.number));
         if voter.incarnation.is_some_and(|current| current.number <= incarnation.number) {
             self.reset_voter(slot, cx);

@@ -5,8 +5,8 @@
 //! *incarnation*. As soon as a newer incarnation is known, the earlier acknowledgements stop counting.
 //!
 //! A log's set also lists its *learners*. They broadcast, store and deliver like voters, and these files call both
-//! voters. But no majority counts a learner, and stability waits for a learner only once it has announced its entry:
-//! it may need long to copy the log, or may never return.
+//! voters. But no majority counts a learner. And until a learner has announced its entry, stability waits for it only
+//! as for an absent voter: it may need long to copy the log, and no majority would exclude it.
 
 use super::message::{StoredRange, VoterSetRef};
 use super::voter_changes::PreviousVoters;
@@ -35,6 +35,8 @@ pub(super) struct VoterState {
     pub(super) since: Option<u64>,
     /// Whether any incarnation of the node has been seen.
     pub(super) seen: bool,
+    /// Whether any incarnation of the node has announced its entry to this node, or has ended.
+    pub(super) met: bool,
     /// The voter set that the node's current incarnation has last announced.
     pub(super) under: VoterSetRef,
     /// The current incarnation; `None` between its end and the next start.
@@ -124,6 +126,7 @@ impl VoterTable {
                 removed: None,
                 since: None,
                 seen: false,
+                met: false,
                 under: VoterSetRef { list: CONFIGURED, seat: None },
                 incarnation: None,
                 linked: false,
@@ -196,7 +199,8 @@ impl VoterTable {
 
     /// Returns whether stability still waits for voters that have never connected.
     pub(super) fn awaits_absent(&self) -> bool {
-        !self.absent_given_up && self.seen() < self.configured
+        let lacks_learner = || self.listed().any(|(_, voter)| voter.learns && !voter.met);
+        !self.absent_given_up && (self.seen() < self.configured || lacks_learner())
     }
 
     /// Returns whether the voter has switched to a newer set than this node.

@@ -1,6 +1,7 @@
 //! The names of the members, as this replica last saw them. Operators need them most for nodes that are down.
 //!
-//! The file `NAMES` has one line for each member. It is no part of the replicated state, and may be lost.
+//! The file `NAMES` has one line for each member, also for former ones: the ring may still list them.
+//! It is no part of the replicated state, and may be lost.
 
 use super::signal::Host;
 use crate::component::{Context, DiskOp, Token};
@@ -8,6 +9,8 @@ use crate::id::NodeId;
 use std::collections::BTreeMap;
 
 pub(super) const NAMES: &str = "NAMES";
+/// Above this number of names, those of former members are dropped.
+const NAMES_MAX: usize = 256;
 
 /// See the module.
 #[derive(Default)]
@@ -26,14 +29,15 @@ impl Names {
         Names { names: String::from_utf8_lossy(bytes).lines().filter_map(entry).collect(), writing: None }
     }
 
-    /// Takes the names of the connected members, forgets those of former members, and stores any change.
+    /// Takes the names of the connected members, and stores any change.
     pub(super) fn update(&mut self, members: impl Iterator<Item = NodeId>, own: &str, cx: &mut Context<'_, impl Host>) {
         let name = |node: NodeId| match cx.members().get(node) {
             Some(peer) => Some(peer.name.to_string()),
             None if node == cx.me().node => Some(own.to_owned()),
             None => self.names.get(&node).cloned(),
         };
-        let names: BTreeMap<NodeId, String> = members.filter_map(|node| Some((node, name(node)?))).collect();
+        let mut names = if self.names.len() < NAMES_MAX { self.names.clone() } else { BTreeMap::new() };
+        names.extend(members.filter_map(|node| Some((node, name(node)?))));
         if names != self.names && self.writing.is_none() {
             let text: String = names.iter().map(|(node, name)| format!("{:016x} {name}\n", node.0)).collect();
             self.writing = Some(cx.disk(DiskOp::Replace { name: NAMES.into(), bytes: text.into() }));

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_1_every_attempt_has_its_own_context_and_no_other_answer_counts() {
+    fn trap_1_an_answer_counts_only_for_the_reads_that_began_before_its_attempt() {
         let mut reads = Reads::default().of(5, 77);
         add(&mut reads, Consistency::Linearizable);
         let first = reads.attempt(Time(0)).expect("one");
@@ -231,13 +231,15 @@ mod tests {
         let second = reads.attempt(Time(1)).expect("a later read never joins an older attempt");
         assert_ne!(first, second);
         let third = reads.attempt(Time(2_000_000_000)).expect("both are lost");
-        assert!(!reads.expects(&first) && !reads.expects(&second) && reads.expects(&third));
+        assert!([&first, &second, &third].iter().all(|context| reads.expects(context)));
+        assert!(!reads.expects(&reads.context(4)), "no such attempt was made");
         reads.indexed(&first, 9);
-        assert_eq!(answered(&mut reads, 100), 0, "an answer to an old attempt");
+        assert_eq!(answered(&mut reads, 100), 1, "a late answer serves the first read, but not the later one");
+        assert!(!reads.expects(&first));
         let foreign = Reads::default().of(5, 78).context(3);
         assert!(!reads.expects(&foreign), "from another incarnation");
         reads.indexed(&third, 9);
-        assert_eq!((answered(&mut reads, 8), answered(&mut reads, 9)), (0, 2));
+        assert_eq!((answered(&mut reads, 8), answered(&mut reads, 9)), (0, 1));
     }
 
     #[test]

@@ -54,7 +54,7 @@ fn a_node_does_not_start_with_files_that_it_cannot_use() {
         assert!(error.to_string().contains(cause), "{error}");
     }
     let idle = Node::new("alone", 0, 1).has_tls(tls(&scene.good)).start().unwrap_err();
-    assert!(idle.to_string().contains("this node has neither"), "{idle}");
+    assert!(idle.to_string().contains("this node has none"), "{idle}");
     assert!(TrustedRoots::load(key).unwrap_err().to_string().contains("contains no certificate"));
 }
 

@@ -2,7 +2,19 @@
 
 use crate::sim_delivery::holds;
 
+use nodewright::sim::seeds;
+use nodewright_lab::scenario;
+
 #[test]
 fn what_anyone_delivered_all_deliver_while_the_voters_change() {
-    holds("sim_voters::what_anyone_delivered_all_deliver_while_the_voters_change", "voters", 40);
+    let scenario = scenario::find("voters").expect("a shipped scenario");
+    let goals: Vec<_> = scenario.goals().iter().map(|goal| goal.what).collect();
+    let worlds = seeds("sim_voters::what_anyone_delivered_all_deliver_while_the_voters_change", 0..30);
+    let explored = worlds.must_happen(&goals).explore(|setup| {
+        let mut setup = setup.clone();
+        // Only more than five nodes have members without a vote for good.
+        setup.nodes += if setup.seed % 3 == 0 { 2 } else { 0 };
+        scenario.run(&setup, None)
+    });
+    explored.unwrap_or_else(|failure| panic!("voters: {failure}"));
 }

@@ -29,9 +29,10 @@ pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
 
 struct VotersScenario;
 
+const VOTES_PASSED_ON: Goal = Goal { what: "votes passed on", by: &[] };
 const GOALS: [Goal; 9] = [
     Goal { what: "lists with learners", by: &[] },
-    Goal { what: "votes passed on", by: &[] },
+    VOTES_PASSED_ON,
     Goal { what: "lists of voters", by: &[] },
     Goal { what: "joiners", by: &[] },
     Goal { what: "removed", by: &[] },
@@ -91,6 +92,10 @@ impl Scenario for VotersScenario {
 
     fn goals(&self) -> &'static [Goal] {
         &GOALS
+    }
+
+    fn reaches(&self, goal: &Goal, setup: &Setup) -> bool {
+        goal.applies(setup) && (*goal != VOTES_PASSED_ON || setup.nodes > VOTERS_MAX)
     }
 
     fn mutants(&self) -> &'static [PlantedBug] {

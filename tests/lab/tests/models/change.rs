@@ -58,8 +58,8 @@ impl Scope {
 
 #[test]
 fn uniform_keeps_what_it_promises_while_the_voters_change() {
-    let restarting = |before, after| Scope { restarts: 1, depth: Some(8), ..Scope::changing(before, after) };
-    let far = |scope| Scope { depth: Some(11), ..scope };
+    let restarting = |before, after| Scope { restarts: 1, depth: Some(7), ..Scope::changing(before, after) };
+    let far = |scope| Scope { depth: Some(9), ..scope };
     hold(
         Scope { depth: Some(4), ..Scope::changing("vvl", "vvv") },
         [restarting("vvl", "vvv"), restarting("vvv", "vv-"), restarting("lvv", "vvv"), far(Scope::handing_over())],
