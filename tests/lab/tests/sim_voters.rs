@@ -1,7 +1,5 @@
 //! The voters of a delivery change as entries of the log, in virtual time.
 
-use crate::sim_delivery::holds;
-
 use nodewright::sim::seeds;
 use nodewright_lab::scenario;
 
@@ -11,7 +9,7 @@ fn what_anyone_delivered_all_deliver_while_the_voters_change() {
     let goals: Vec<_> = scenario.goals().iter().map(|goal| goal.what).collect();
     let worlds = seeds("sim_voters::what_anyone_delivered_all_deliver_while_the_voters_change", 0..30);
     let explored = worlds.must_happen(&goals).explore(|setup| {
-        let mut setup = setup.clone();
+        let mut setup = *setup;
         // Only more than five nodes have members without a vote for good.
         setup.nodes += if setup.seed % 3 == 0 { 2 } else { 0 };
         scenario.run(&setup, None)
