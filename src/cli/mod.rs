@@ -7,6 +7,7 @@
 mod absent;
 #[cfg(feature = "http")]
 mod origins;
+mod output_file;
 mod pages;
 pub mod payload;
 pub mod process;

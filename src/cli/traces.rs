@@ -1,9 +1,10 @@
 //! Saves, finds and merges trace files.
 
 use super::CliError;
+use super::output_file::OutputFile;
 use crate::trace::{Trace, merge};
 use std::fs::File;
-use std::io::{BufReader, BufWriter, Write};
+use std::io::{BufReader, BufWriter};
 use std::path::{Path, PathBuf};
 
 /// Extension of traces in a directory.
@@ -16,19 +17,11 @@ pub fn save(trace: &Trace, path: &Path) -> Result<(), CliError> {
 
 /// Atomically replaces `path` with the output of `write`.
 pub fn replace(path: &Path, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>) -> Result<(), CliError> {
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(".part");
-    let beside = PathBuf::from(beside);
-    let written = File::create(&beside).and_then(|file| {
-        let mut out = BufWriter::new(file);
-        write(&mut out)?;
-        out.flush()?;
-        std::fs::rename(&beside, path)
+    let written = OutputFile::create(path, |path| path.with_added_extension("part")).and_then(|mut out| {
+        write(out.writer())?;
+        out.finish()
     });
-    written.map_err(|error| {
-        _ = std::fs::remove_file(&beside); // of no use, and perhaps never made
-        CliError::failed(format!("cannot write {}: {error}", path.display()))
-    })
+    written.map_err(|error| CliError::failed(format!("cannot write {}: {error}", path.display())))
 }
 
 /// Loads the traces at `paths` (a directory stands for all `*.trace` in it)

@@ -13,6 +13,8 @@ mod cli_health;
 mod cli_levels;
 #[cfg(feature = "cli")]
 mod cli_mesh;
+#[cfg(all(feature = "cli", feature = "cloud"))]
+mod cli_output;
 #[cfg(all(feature = "cli", feature = "http", feature = "ring"))]
 mod cli_ring;
 #[cfg(feature = "cli")]

@@ -15,7 +15,7 @@
 
 use super::read::has_duplicates;
 use super::target::{StoreArgs, StoreTarget};
-use super::transfer::{AtomicFile, progress};
+use super::transfer::{LineOutput, progress};
 use super::write::of;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
@@ -47,7 +47,7 @@ pub(super) struct BackupArgs {
 pub(super) fn backup(args: &BackupArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open_to_read(terminal)?;
     let (start, names) = listed(&mut target)?;
-    let out = AtomicFile::create(Some(&args.file))?;
+    let out = LineOutput::create(Some(&args.file))?;
     let changes = BackupChanges::create(&args.file, start)?;
     let mut backup = Backup { target: &mut target, out, checksum: 0, changes };
     let bar = progress(None, "backup", args.at.json);
@@ -86,7 +86,7 @@ fn listed(target: &mut StoreTarget<'_>) -> Result<(u64, Vec<Value>), CliError> {
 /// A backup under construction.
 struct Backup<'a, 't> {
     target: &'a mut StoreTarget<'t>,
-    out: AtomicFile,
+    out: LineOutput,
     checksum: u32,
     changes: BackupChanges,
 }

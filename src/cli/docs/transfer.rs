@@ -4,12 +4,12 @@ use super::target::StoreArgs;
 use super::write::of;
 use super::{failed, read_json};
 use crate::cli::CliError;
+use crate::cli::output_file::OutputFile;
 use crate::cli::terminal::Terminal;
 use crate::http::client::HttpClientRequest;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::json;
-use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::{self, BufWriter, Stdout, Write};
 use std::path::{Path, PathBuf};
 
 /// Creates a progress bar on standard error. The bar is shown only on a terminal, and never with `json`.
@@ -54,7 +54,7 @@ pub(super) struct ExportArgs {
 pub(super) fn export(args: &ExportArgs, terminal: &Terminal) -> Result<(), CliError> {
     let filter = read_json("the filter", &args.filter)?;
     let mut target = args.at.open_to_read(terminal)?;
-    let mut out = AtomicFile::create(args.file.as_deref())?;
+    let mut out = LineOutput::create(args.file.as_deref())?;
     let bar = progress(None, "export", args.at.json || args.file.is_none());
     // An export may scan the whole collection, so use the highest limit.
     let mut body = json!({ "filter": filter, "limit": 1000, "max_examined": crate::service::documents::EXAMINED_MAX });
@@ -89,47 +89,35 @@ pub(super) fn export(args: &ExportArgs, terminal: &Terminal) -> Result<(), CliEr
     Ok(())
 }
 
-/// Writes to standard output, or to a file that gets its final name only when it is complete and synced.
-pub(super) struct AtomicFile {
-    out: Box<dyn Write>,
-    file: Option<(PathBuf, PathBuf, File)>,
+/// Writes lines to a file or to standard output.
+pub(super) enum LineOutput {
+    Standard(BufWriter<Stdout>),
+    File(OutputFile),
 }
 
-impl AtomicFile {
+impl LineOutput {
     pub(super) fn create(path: Option<&Path>) -> Result<Self, CliError> {
-        let Some(path) = path else {
-            return Ok(AtomicFile { out: Box::new(BufWriter::new(std::io::stdout())), file: None });
-        };
-        let mut part = path.as_os_str().to_owned();
-        part.push(".part");
-        let part = PathBuf::from(part);
-        let refused = |error: std::io::Error| CliError::usage(format!("{}: {error}", part.display()));
-        let file = File::create(&part).map_err(refused)?;
-        let out = file.try_clone().map_err(refused)?;
-        Ok(AtomicFile { out: Box::new(BufWriter::new(out)), file: Some((part, path.to_path_buf(), file)) })
+        let Some(path) = path else { return Ok(LineOutput::Standard(BufWriter::new(io::stdout()))) };
+        let file = OutputFile::create(path, |path| path.with_added_extension("part"));
+        file.map(LineOutput::File).map_err(|error| CliError::usage(format!("{}: {error}", path.display())))
     }
 
     pub(super) fn line(&mut self, text: &str) -> Result<(), CliError> {
-        writeln!(self.out, "{text}").map_err(|error| CliError::failed(format!("cannot write the output: {error}")))
+        let out: &mut dyn Write = match self {
+            LineOutput::Standard(out) => out,
+            LineOutput::File(file) => file.writer(),
+        };
+        writeln!(out, "{text}").map_err(unwritten)
     }
 
-    pub(super) fn finish(mut self) -> Result<(), CliError> {
-        let failed = |error: std::io::Error| CliError::failed(format!("cannot write the output: {error}"));
-        self.out.flush().map_err(failed)?;
-        if let Some((part, path, file)) = &self.file {
-            file.sync_all().map_err(failed)?;
-            std::fs::rename(part, path).map_err(failed)?;
+    pub(super) fn finish(self) -> Result<(), CliError> {
+        match self {
+            LineOutput::Standard(mut out) => out.flush().map_err(unwritten),
+            LineOutput::File(file) => file.finish().map_err(unwritten),
         }
-        self.file = None; // nothing is left to remove
-        Ok(())
     }
 }
 
-/// Removes a file that did not become complete.
-impl Drop for AtomicFile {
-    fn drop(&mut self) {
-        if let Some((part, ..)) = &self.file {
-            let _ = std::fs::remove_file(part); // the failure that led here is reported
-        }
-    }
+fn unwritten(error: io::Error) -> CliError {
+    CliError::failed(format!("cannot write the output: {error}"))
 }

@@ -4,6 +4,7 @@ use super::connection::{BLOCK_BYTES, RingClientError};
 use super::push::{name, progress};
 use super::target::{RingArgs, RingTarget};
 use crate::cli::CliError;
+use crate::cli::output_file::{Destination, publish};
 use crate::cli::terminal::Terminal;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::RingRequest;
@@ -48,11 +49,16 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
     let target = if args.stale { target.accepting_older() } else { target };
     let mut pull = Download { target: &target, name: &name, until: Instant::now() + target.timeout };
-    let stat = match output.as_os_str() == "-" {
-        true => target.well(pull.fill_output())?,
-        false => target.well(pull.fill_file(&output))?,
+    let stat = if output.as_os_str() == "-" {
+        pull.fill_stream(io::stdout().lock(), "standard output")
+    } else {
+        let unusable = |error| CliError::failed(format!("{}: {error} (nothing was done)", output.display()));
+        match Destination::open(&output).map_err(unusable)? {
+            Destination::Stream(stream) => pull.fill_stream(stream, &output.to_string_lossy()),
+            Destination::File(path) => pull.fill_file(&path),
+        }
     };
-    let FileStat { size, root, version, .. } = stat;
+    let FileStat { size, root, version, .. } = target.well(stat)?;
     if output.as_os_str() == "-" {
         return Ok(());
     }
@@ -147,12 +153,12 @@ impl Download<'_> {
                 self.name, stat.root
             ))));
         }
-        file.sync_all().map_err(|error| here(&partial, error))?;
-        std::fs::rename(&partial, output).map_err(|error| here(output, error))
+        publish(&file, &partial, output).map_err(|error| here(output, error))
     }
 
-    fn fill_output(&mut self) -> Result<FileStat, RingClientError> {
-        let (mut out, mut hash) = (io::stdout().lock(), blake3::Hasher::new());
+    fn fill_stream(&mut self, mut out: impl Write, label: &str) -> Result<FileStat, RingClientError> {
+        let here = |error: io::Error| RingClientError::Here(format!("{label}: {error}"));
+        let mut hash = blake3::Hasher::new();
         let mut stat = self.stat();
         while let Err(trouble) = stat {
             self.again(trouble)?;
@@ -163,8 +169,7 @@ impl Download<'_> {
         let mut had = 0;
         while had < stat.size {
             let mut write = |bytes: &[u8]| {
-                let written =
-                    out.write_all(bytes).map_err(|error| RingClientError::Here(format!("standard output: {error}")));
+                let written = out.write_all(bytes).map_err(here);
                 had += bytes.len() as u64;
                 written.map_err(PullError::Trouble)
             };
@@ -179,7 +184,7 @@ impl Download<'_> {
             }
         }
         bar.finish_and_clear();
-        out.flush().map_err(|error| RingClientError::Here(format!("standard output: {error}")))?;
+        out.flush().map_err(here)?;
         if hash.finalize().to_hex().as_str() != stat.root {
             return Err(RingClientError::Wrong(format!("{}: the download does not match its hash", self.name)));
         }

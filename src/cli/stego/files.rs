@@ -1,6 +1,7 @@
 //! Files, folders, patterns and pipes.
 
 use crate::cli::CliError;
+use crate::cli::output_file::OutputFile;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -112,17 +113,9 @@ pub(super) fn write_stdout(bytes: &[u8]) -> Result<(), CliError> {
 pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
     let fault = |error: io::Error| CliError::failed(format!("{}: {error}; nothing was written there", path.display()));
     let name = path.file_name().ok_or_else(|| CliError::usage(format!("{} names no file", path.display())))?;
-    let beside = path.with_file_name(format!(".{}.{}.partial", name.to_string_lossy(), std::process::id()));
-    let whole = || -> io::Result<()> {
-        let mut file = File::create(&beside)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&beside, path)
-    };
-    whole().map_err(|error| {
-        let _ = fs::remove_file(&beside); // it may not even be there
-        fault(error)
-    })
+    let hidden = format!(".{}.{}.partial", name.to_string_lossy(), std::process::id());
+    let mut out = OutputFile::create(path, |path| path.with_file_name(hidden)).map_err(fault)?;
+    out.writer().write_all(bytes).and_then(|()| out.finish()).map_err(fault)
 }
 
 /// Creates a folder if it does not exist.
