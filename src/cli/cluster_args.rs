@@ -47,7 +47,9 @@ impl ClusterArgs {
 }
 
 pub(super) fn unanswered(error: &CallError) -> String {
-    format!("no node answers: {error}. Start the cluster, or check --dir, --at and --secret-file")
+    format!(
+        "no node answers: {error}. Start the cluster, or check --dir, --at and --secret-file. --at takes the address of --listen, not of --http"
+    )
 }
 
 /// Reads the addresses of the nodes from the file that the starting command has written.

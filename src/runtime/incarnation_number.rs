@@ -43,6 +43,9 @@ pub enum DirError {
     },
 }
 
+/// The folder in which a restore builds a node's directory.
+pub(crate) const UNFINISHED_RESTORE: &str = "restore.partial";
+
 impl IncarnationCounter {
     /// Creates a counter for a node without a directory.
     pub(super) fn by_clock() -> Self {
@@ -52,6 +55,10 @@ impl IncarnationCounter {
     /// Opens the counter in `dir`, and creates the directory if necessary.
     pub(super) fn open(dir: &Path) -> Result<Self, DirError> {
         let refused = |error| DirError::Io { dir: dir.to_owned(), error };
+        if dir.join(UNFINISHED_RESTORE).exists() {
+            let why = "a restore into it has not finished: wait for `nodewright cluster restore`, or repeat it";
+            return Err(refused(io::Error::other(why)));
+        }
         disk::make_dir(dir).map_err(refused)?;
         let lock = private::file_options().write(true).create(true).truncate(false).open(dir.join("lock"));
         let lock = locked(lock.map_err(refused)?, dir)?;

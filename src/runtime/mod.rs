@@ -66,6 +66,8 @@ use crate::transport::{self, Links, PeerAddr};
 use clock::NodeClock;
 pub(crate) use handle::Caller;
 use incarnation_number::IncarnationCounter;
+#[cfg(all(feature = "cli", feature = "ring"))]
+pub(crate) use incarnation_number::UNFINISHED_RESTORE;
 use node::NodeShared;
 use recorder::TraceRecorder;
 use std::collections::BTreeMap;

@@ -17,7 +17,7 @@ struct Nodes {
 
 impl Nodes {
     fn new(service: &'static str) -> Self {
-        Nodes { site: Site::new(), service, ports: (0..4).map(|_| [Port::keep(), Port::keep()]).collect() }
+        Nodes { site: Site::new(), service, ports: (0..6).map(|_| [Port::keep(), Port::keep()]).collect() }
     }
 
     fn at(&self, node: usize) -> String {
@@ -114,6 +114,19 @@ fn a_ring_replaces_a_live_node_and_a_dead_one_at_the_same_address() {
 }
 
 #[test]
+fn a_sixth_member_is_well_without_a_vote() {
+    let nodes = Nodes::new("docs");
+    let _servers: Vec<Server> =
+        (0..6).map(|node| if node < 3 { nodes.founder(node) } else { nodes.joiner(node, 0) }).collect();
+    nodes.site.until(&format!("cluster members {}", nodes.at(0)), 0, "leads");
+    for node in 3..6 {
+        nodes.site.until(&format!("cluster add n{node} {}", nodes.at(0)), 0, "is a member");
+    }
+    nodes.expect(&format!("cluster members {}", nodes.at(0)), 0, "learns");
+    nodes.site.until(&format!("status {}", nodes.at(0)), 0, "");
+}
+
+#[test]
 fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
     let (nodes, servers) = Nodes::ring(4);
     assert_eq!(nodes.json(&format!("cluster backup all.nwc {}", nodes.at(1)), 0)["files"], 4);
@@ -131,6 +144,16 @@ fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
     let whole = std::fs::read(nodes.site.0.path("all.nwc")).expect("a file");
     std::fs::write(nodes.site.0.path("cut.nwc"), &whole[..whole.len() / 2]).expect("room");
     nodes.expect("cluster restore cut.nwc --dir n0 --name n0", 1, "ends too early");
+    // A killed restore leaves this folder behind.
+    std::fs::create_dir_all(nodes.site.0.path("n0/restore.partial/log")).expect("room");
+    for service in ["ring", "docs", "cloud"] {
+        let link = nodes.ports[0][0].address;
+        nodes.expect(
+            &format!("{service} serve --name n0 --dir n0 --listen {link}"),
+            1,
+            "restore into it has not finished",
+        );
+    }
     nodes.expect("cluster restore all.nwc --dir n0 --name n0", 0, "4 files");
     let mut servers: Vec<Server> = (0..3).map(|node| nodes.founder(node)).collect();
     nodes.site.until(&format!("ring status {}", nodes.at(0)), 0, "ring of 3");

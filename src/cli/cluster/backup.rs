@@ -13,6 +13,7 @@ use crate::words::{counted, size};
 use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde_json::json;
+
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -83,6 +84,7 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     };
     let (remote, _) = Remote::connect(&nodes, true)?;
     let partial = args.file.with_added_extension(format!("partial-{}", std::process::id()));
+    remove_on_signal(partial.clone());
     let (totals, missing) = write(remote, &partial, &args.file, json).map_err(|stop| {
         let _ = fs::remove_file(&partial); // it may not exist
         match stop {
@@ -105,6 +107,15 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     });
     terminal.report(json, &result, &text);
     if missing.is_empty() { Ok(()) } else { Err(CliError::told()) }
+}
+
+/// Lets SIGINT and SIGTERM remove the unfinished file, which can be as large as all data.
+fn remove_on_signal(partial: PathBuf) {
+    // Without a handler, only the file stays behind.
+    let _ = ctrlc::set_handler(move || {
+        let _ = fs::remove_file(&partial); // it may have its final name already
+        std::process::exit(130);
+    });
 }
 
 fn write(mut remote: Remote, partial: &Path, path: &Path, json: bool) -> Result<(Totals, Vec<(String, String)>), Stop> {

@@ -2,7 +2,7 @@
 
 use crate::cli::CliError;
 use crate::error::CallError;
-use crate::node::{Node, Running, has_group};
+use crate::node::{Node, Running, StartError, has_group};
 use crate::protocol::replicated_log::{self as log, GroupFounded, NewGroup, ReadOutcome};
 use crate::service::ring::part_store;
 use std::path::Path;
@@ -44,7 +44,11 @@ impl OpenFolder {
     pub(super) fn open(dir: &Path, prepare: impl FnOnce(&mut Node)) -> Result<Self, CliError> {
         let mut node = Node::new("local", 0, 1);
         prepare(node.opens_any_log(dir));
-        let in_use = |error| CliError::failed(format!("{error}. If a node runs in {}, stop it first", dir.display()));
+        let in_use = |error| {
+            let why = if let StartError::Refused { why, .. } = error { why } else { error.to_string() };
+            let cause = why.trim_end_matches(": give each node a directory of its own");
+            CliError::failed(format!("{cause}. If a node runs there, stop it first"))
+        };
         let folder = OpenFolder(node.start().map_err(in_use)?);
         folder.0.call(ReadOutcome { key: 0 }, TIMEOUT).map_err(|error| folder_failed(dir, &error))?;
         Ok(folder)

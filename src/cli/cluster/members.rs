@@ -11,10 +11,14 @@ use crate::node::cluster::{Removal, named};
 use crate::protocol::replicated_log::VOTERS_MAX;
 use crate::words::{self, counted};
 use serde_json::{Value, json};
+use std::cell::Cell;
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// Pause between two questions to the cluster.
 const PAUSE: Duration = Duration::from_millis(300);
+/// Pause between two lines of progress without a terminal.
+const TELL_EVERY: Duration = Duration::from_secs(10);
 /// Time in which a node must appear among the members. Admission comes before any data is copied.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time after which files that a pass of the rebalance has left count as stuck, if nothing else moves.
@@ -28,7 +32,7 @@ pub(super) struct ListArgs {
     cluster: ClusterArgs,
 }
 
-/// Wait until a new node has the data and its vote, and move its share of the files to it
+/// Wait until a new node has the data and its vote, and move its share of the large files to it
 #[derive(clap::Args)]
 #[command(after_help = "\
 Start the new node with an empty directory and --join, before this command or within a minute. The first five members
@@ -50,8 +54,9 @@ pub(super) struct AddArgs {
 /// Remove a member for good, and wait until its machine can be switched off
 #[derive(clap::Args)]
 #[command(after_help = "\
-The member may be up or down. First its files get their copies on other nodes, then it loses its vote. Deleted files that
-can still be restored count too, for at most 10 minutes. To replace a machine, add the new one first.
+The member may be up or down. First its files get their copies on other nodes, then it loses its vote. Deleted and
+overwritten files count too, while `ring undo` can restore them: at most 10 minutes. The member takes no new files from
+now on, even if you interrupt the command; `cluster add` reverses that. To replace a machine, add the new one first.
 
 Examples:
   nodewright cluster remove alpha --at 10.0.0.2:7400 --secret-file cluster.secret
@@ -114,14 +119,24 @@ struct Waiting<'a> {
     since: Instant,
     limit: Duration,
     terminal: &'a Terminal,
+    /// When a line was last written for a reader without a terminal.
+    told: Cell<Instant>,
 }
 
-impl Waiting<'_> {
+impl<'a> Waiting<'a> {
+    fn new(limit: Duration, terminal: &'a Terminal) -> Self {
+        Waiting { since: Instant::now(), limit, terminal, told: Cell::new(Instant::now()) }
+    }
+
     fn pause(&self, what: &str) -> Result<(), CliError> {
         if self.since.elapsed() >= self.limit {
             return Err(CliError { status: 3, message: format!("not finished in time: {what}. Repeat the command") });
         }
         self.terminal.progress(what);
+        if !std::io::stderr().is_terminal() && self.told.get().elapsed() >= TELL_EVERY {
+            self.told.set(Instant::now());
+            self.terminal.note(&format!("waiting: {what}"));
+        }
         std::thread::sleep(PAUSE);
         Ok(())
     }
@@ -129,7 +144,7 @@ impl Waiting<'_> {
 
 pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let (mut remote, mut members) = Remote::connect(&args.cluster.locate()?, true)?;
-    let waiting = Waiting { since: Instant::now(), limit: args.timeout, terminal };
+    let waiting = Waiting::new(args.timeout, terminal);
     let has_ring = members.iter().any(|it| it.stores_files);
     let member = loop {
         let voters = members.iter().filter(|it| it.votes).count();
@@ -193,14 +208,15 @@ fn spread(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<(u64, u64), CliE
 }
 
 pub(super) fn remove(args: &RemoveArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
-    let (mut remote, members) = Remote::connect(&args.cluster.locate()?, true)?;
+    let (remote, members) = Remote::connect(&args.cluster.locate()?, true)?;
+    let mut remote = remote.within(args.timeout);
     let member = named(&members, &args.node).map_err(|why| CliError::failed(format!("{why} (nothing was done)")))?;
     if args.force && member.is_up && member.has_log {
         let why = format!("{} is up, so its files can be copied: leave out --force (nothing was done)", member.name);
         return Err(CliError::failed(why));
     }
-    let waiting = Waiting { since: Instant::now(), limit: args.timeout, terminal };
-    let hint = if member.is_up { "" } else { "; if they are lost with the node, use --force" };
+    let waiting = Waiting::new(args.timeout, terminal);
+    let hint = if member.is_up { "" } else { "; --force does not wait" };
     terminal.progress(&format!("removing {}", member.name));
     while let Removal::Waiting(why) = remote.ask(&ClusterRequest::Remove { id: member.id, skips_files: args.force })? {
         waiting.pause(&format!("{why}{hint}"))?;

@@ -42,6 +42,11 @@ impl Remote {
         Err(refusal.unwrap_or_else(nobody))
     }
 
+    /// Shortens the requests, so that a command can keep its time limit.
+    pub(super) fn within(self, limit: Duration) -> Self {
+        Remote(self.0.timeout(limit.max(Duration::from_secs(3)).saturating_mul(2).min(REQUEST_TIMEOUT)))
+    }
+
     /// Returns the name of the node.
     pub(super) fn name(&self) -> String {
         self.0.node_name().unwrap_or("the node").into()

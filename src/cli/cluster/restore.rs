@@ -10,15 +10,13 @@ use crate::id::NodeId;
 use crate::node::{Ring, Running};
 use crate::protocol::replicated_log::{self as log, Consistency, ImageHead};
 use crate::protocol::replicated_map::{Transaction, TxnOutcome};
+use crate::runtime::UNFINISHED_RESTORE;
 use crate::words::{ago, counted, size};
 use serde_json::json;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
-
-/// The folder in which the directory is built.
-const UNFINISHED: &str = "restore.partial";
 
 /// Make the first node of a new cluster from a backup
 #[derive(clap::Args)]
@@ -66,14 +64,15 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         text += &format!("\nIt lacks {} that could not be read.", counted(totals.files_missing, "file"));
     }
     if let Some((dir, name)) = target {
-        let unfinished = dir.join(UNFINISHED);
+        let unfinished = dir.join(UNFINISHED_RESTORE);
         let restored =
             build(&args.file, &backup, &unfinished, NodeId::from_name(name), json, terminal).and_then(|()| {
                 publish(&unfinished, dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))
             });
         restored.map_err(|error| {
-            let _ = fs::remove_dir_all(&unfinished); // the next restore removes it, too
-            CliError::failed(format!("the restore has failed: {}", error.message))
+            // The empty folder stays, so that no node starts here without the data.
+            let _ = fs::remove_dir_all(&unfinished).and_then(|()| fs::create_dir(&unfinished));
+            CliError::failed(format!("the restore has failed: {}. Repeat it", error.message))
         })?;
         text += &format!(
             "\nRestored into {}. Start {name} there, and the other nodes with empty directories.",
@@ -93,7 +92,11 @@ fn check_empty(dir: &Path) -> Result<(), CliError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other.map_err(|error| CliError::failed(format!("{}: {error} (nothing was done)", dir.display())))?,
     };
-    match entries.flatten().map(|entry| entry.file_name()).find(|name| name != UNFINISHED && name != "lost+found") {
+    match entries
+        .flatten()
+        .map(|entry| entry.file_name())
+        .find(|name| name != UNFINISHED_RESTORE && name != "lost+found")
+    {
         Some(name) => Err(CliError::failed(format!(
             "{} is not empty, it holds {name:?} (nothing was done): stop its node and move the directory aside",
             dir.display()
@@ -172,13 +175,14 @@ fn forget_ring(node: &Running) -> Result<(), CallError> {
     Ok(())
 }
 
-/// Moves the finished directory into place. The log comes last, so no node starts with only a part of the data.
+/// Moves the finished directory into place. No node starts until the last step has removed `unfinished`.
 fn publish(unfinished: &Path, dir: &Path) -> io::Result<()> {
-    let mut names: Vec<_> = fs::read_dir(unfinished)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<_>>()?;
-    names.sort_by_key(|name| name == log::NAME);
+    let names: Vec<_> = fs::read_dir(unfinished)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<_>>()?;
+
     for name in names {
         fs::rename(unfinished.join(&name), dir.join(&name))?;
         File::open(dir)?.sync_all()?;
     }
-    fs::remove_dir(unfinished)
+    fs::remove_dir(unfinished)?;
+    File::open(dir)?.sync_all()
 }

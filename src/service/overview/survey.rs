@@ -5,6 +5,7 @@ use super::report::{Contact, LogFacts, NodeReport};
 use super::round::{Received, Round};
 use super::values::RepairProgress;
 use crate::id::NodeId;
+use crate::protocol::replicated_log::VOTERS_MAX;
 use crate::time::Time;
 use std::collections::BTreeMap;
 
@@ -241,7 +242,8 @@ impl<'a> Survey<'a> {
     }
 
     pub fn is_catching_up(&self, node: &SurveyedNode<'a>) -> bool {
-        let is_behind = |log: &LogFacts| !node.votes || log.voters.is_empty() || log.applied < self.settled_index;
+        let awaits_vote = |log: &LogFacts| !node.votes && log.voters.len() < VOTERS_MAX;
+        let is_behind = |log: &LogFacts| awaits_vote(log) || log.voters.is_empty() || log.applied < self.settled_index;
         node.repair().is_some() || node.log().is_some_and(is_behind)
     }
 }

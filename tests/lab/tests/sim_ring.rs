@@ -20,7 +20,7 @@ fn acknowledged_files_are_there_and_copies_are_repaired() {
 fn a_read_that_looks_again_reads_as_much_as_was_asked_for() {
     let scenario = find("ring").expect("shipped");
     // Changes of the simulator can move the case. Then `sim --scenario ring --mutant old-length` finds a new seed.
-    const SEED: u64 = 461;
+    const SEED: u64 = 965;
     let mutant = scenario.mutants().iter().find(|mutant| mutant.name == "old-length");
     assert!(scenario.run(&Setup::default().seeded(SEED), mutant).violates("no wrong byte"), "the seed misses the case");
     let batch = seeds("sim_ring::a_read_that_looks_again_reads_as_much_as_was_asked_for", SEED..SEED + 1);
@@ -35,7 +35,7 @@ fn a_read_that_looks_again_reads_as_much_as_was_asked_for() {
 #[test]
 fn a_world_destroys_fewer_copies_than_a_part_has() {
     let scenario = find("ring").expect("shipped");
-    let batch = seeds("sim_ring::a_world_destroys_fewer_copies_than_a_part_has", 48..49)
+    let batch = seeds("sim_ring::a_world_destroys_fewer_copies_than_a_part_has", 433..434)
         .must_happen(&["disks kept because of unreported damage"]);
     let run = batch.start_with(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None));
     if let Err(failure) = run {

@@ -291,6 +291,9 @@ impl NetComponent for RingMember {
             Input::Event(event) => {
                 if let Some(suspicion) = event.get::<Suspicion>() {
                     self.health.suspicion(suspicion.incarnation, suspicion.suspected, cx.now());
+                    if suspicion.suspected {
+                        self.asking.suspected(suspicion.incarnation, cx.now());
+                    }
                 }
                 if let Some(leader) = event.get::<LogLeader>() {
                     self.expiry.leads = leader.node == Some(cx.me().node);

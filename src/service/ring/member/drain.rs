@@ -19,12 +19,13 @@ use super::{ClientId, part_store};
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
 use crate::protocol::replicated_map::KeyValue;
+use crate::service::ring::manifest::ManifestState;
 use crate::service::ring::part_log::{PartId, PartLocation};
 use crate::service::ring::text::reply::{self, RequestError};
 use crate::service::ring::transactions::Known;
 use crate::time::Time;
 use bytes::Bytes;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// After this time the client learns how many parts are left.
@@ -49,6 +50,8 @@ pub(super) struct Drain {
     after: Option<Bytes>,
     /// Parts that lack a copy on another node.
     left: BTreeSet<PartId>,
+    /// The parts of deleted and overwritten files that can get no new copy, with the end of their undo time.
+    expiring: BTreeMap<PartId, u64>,
     /// When the next check begins; `None` during a check.
     again_at: Option<Time>,
 }
@@ -69,6 +72,9 @@ impl Drain {
             let id = PartId { push: content.push, part };
             let holders = content.replica_nodes(part, members);
             if under_way || holders.len() < wanted {
+                if let ManifestState::Deleted { until_ms } = content.state {
+                    self.expiring.insert(id, until_ms);
+                }
                 self.left.insert(id);
             } else {
                 self.todo.extend(holders.into_iter().map(|holder| (holder, id)));
@@ -82,7 +88,7 @@ impl RingMember {
     /// Answers the client once the parts of `node`, which has left the ring, are elsewhere.
     pub(super) fn wait_for_copies(&mut self, id: ClientId, node: NodeId, cx: Cx<'_, '_>) {
         let (until, todo, left) = (cx.now() + ANSWERED_TIMEOUT, VecDeque::new(), BTreeSet::new());
-        let drain = Drain { node, until, todo, open: 0, after: None, left, again_at: None };
+        let drain = Drain { node, until, todo, open: 0, after: None, left, expiring: BTreeMap::new(), again_at: None };
         self.chores.insert(id, ClusterCommand::Drain(drain));
         self.next_of_drain(id, None, cx);
     }
@@ -122,7 +128,7 @@ impl RingMember {
     }
 
     fn drain_on(&mut self, id: ClientId, cx: Cx<'_, '_>) {
-        let now = cx.now();
+        let (now, wall_ms) = (cx.now(), self.wall_ms(cx));
         let Some(ClusterCommand::Drain(drain)) = self.chores.get_mut(&id) else { return };
         let free = ASKED_AT_ONCE.saturating_sub(drain.open).min(drain.todo.len());
         let asks: Vec<(NodeId, PartId)> = drain.todo.drain(..free).collect();
@@ -144,7 +150,10 @@ impl RingMember {
             return self.next_of_drain(id, Some(after), cx);
         }
         let left = drain.left.len();
-        if left > 0 && now < drain.until {
+        let last_expiry = drain.expiring.values().max().filter(|_| drain.expiring.len() == left);
+        let expire_in = last_expiry.map(|until_ms| Duration::from_millis(until_ms.saturating_sub(wall_ms)));
+        // If nothing can change in time, the client learns at once what it waits for.
+        if left > 0 && now + expire_in.unwrap_or_default() < drain.until {
             drain.again_at = Some(now + AGAIN_AFTER);
             return;
         }
@@ -153,7 +162,11 @@ impl RingMember {
             return self.remove_vote(id, node, cx);
         }
         self.chores.remove(&id);
-        self.answer(id, reply::parts_left(left), cx);
+        self.answer(
+            id,
+            expire_in.map_or_else(|| reply::parts_left(left), |time| reply::old_parts_left(left, time)),
+            cx,
+        );
     }
 
     pub(super) fn drain_tick(&mut self, cx: Cx<'_, '_>) {
@@ -164,6 +177,7 @@ impl RingMember {
                 && drain.again_at.take_if(|at| *at <= now).is_some()
             {
                 drain.left.clear();
+                drain.expiring.clear();
                 due.push(*id);
             }
         }

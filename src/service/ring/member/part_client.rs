@@ -103,6 +103,14 @@ impl PartClient {
         with.into_iter().for_each(|number| self.answer(number, None));
     }
 
+    /// Ends the reservations at a suspected node. Their pushes have sent no data yet, and can choose other nodes.
+    pub(super) fn suspected(&mut self, incarnation: Incarnation, now: Time) {
+        let reserves = |why: ReplyTarget| matches!(why, ReplyTarget::Push(_, PushRequest::Prepare(_)));
+        for put in self.put.values_mut().filter(|put| put.incarnation == Some(incarnation) && reserves(put.why)) {
+            put.until = now;
+        }
+    }
+
     /// Fails all requests whose deadline has passed.
     pub(super) fn late(&mut self, now: Time) {
         let late: Vec<u64> = self.put.iter().filter(|(_, put)| put.until <= now).map(|(number, _)| *number).collect();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   begin     write ring/t/<push> to the map
-//!   prepare   every replica node reserves space; if one is full, retry without that node
+//!   prepare   every replica node reserves space; if one is full or silent, retry without that node
 //!   body      send each chunk to the owner and the backups in parallel; at most
 //!             WINDOW bytes may be granted but not yet written on all these nodes
 //!   seal      every replica node has complete parts, stored with the configured durability
@@ -78,7 +78,8 @@ pub(super) struct Push {
     chunks: BTreeMap<u64, (usize, u64)>,
     next_chunk: u64,
     under_way: u64,
-    full: BTreeSet<NodeId>,
+    /// Nodes that could not reserve space for this push.
+    avoided: BTreeSet<NodeId>,
     pub(super) tries: u32,
     /// The source content, if this push moves an existing file.
     pub(super) moves: Option<MoveSource>,
@@ -93,7 +94,7 @@ pub(super) struct MoveSource {
 }
 
 impl Push {
-    fn new(intent: FileManifest, expected: Option<ExpectedVersion>, full: BTreeSet<NodeId>) -> Self {
+    fn new(intent: FileManifest, expected: Option<ExpectedVersion>, avoided: BTreeSet<NodeId>) -> Self {
         let stage = if expected.is_some() { PushStage::Looking } else { PushStage::Beginning };
         Push {
             expected,
@@ -105,7 +106,7 @@ impl Push {
             chunks: BTreeMap::new(),
             next_chunk: 0,
             under_way: 0,
-            full,
+            avoided,
             tries: 0,
             moves: None,
             suspended: false,
@@ -192,12 +193,12 @@ impl RingMember {
         name: FileName,
         size: u64,
         expected: Option<ExpectedVersion>,
-        full: BTreeSet<NodeId>,
+        avoided: BTreeSet<NodeId>,
         cx: Cx<'_, '_>,
     ) -> Option<Push> {
         let (me, now) = (cx.me(), cx.now());
         let ring = self.topology.ring();
-        let takes = |node: NodeId| self.health.takes(node, me.node, now, cx.members()) && !full.contains(&node);
+        let takes = |node: NodeId| self.health.takes(node, me.node, now, cx.members()) && !avoided.contains(&node);
         let there = ring.iter().filter(|node| takes(**node)).count() as u16;
         let copies = self.config.copies;
         let width = PartLayout::part_count(size, there, self.config.min_part).max(u16::from(copies)).min(there.max(1));
@@ -220,7 +221,7 @@ impl RingMember {
             state: ManifestState::Live,
             origin: Origin::default(), // known when the push is committed
         };
-        Some(Push::new(intent, expected, full))
+        Some(Push::new(intent, expected, avoided))
     }
 
     /// Registers the push, unless the ring's members have changed since its nodes were chosen.
@@ -385,6 +386,11 @@ impl RingMember {
             Some(PartReply::Done(Ok(()))) => {}
             Some(PartReply::Done(Err(refusal))) => return self.push_refused(id, step, node, &refusal, cx),
             _ => {
+                // A node that has only restarted is not left out, because that could cost the file a copy.
+                let is_away = !self.health.takes(node, cx.me().node, cx.now(), cx.members());
+                if is_away && matches!(step, PushRequest::Prepare(_)) && self.push_without(id, node, cx) {
+                    return;
+                }
                 let port = self.topology.port(node);
                 let text = format!("node {port} has stopped or does not answer: nothing was stored, try again");
                 return self.fail_push(id, error_with_code(ErrorCode::Unavailable, &text), cx);
@@ -423,6 +429,22 @@ impl RingMember {
         }
     }
 
+    /// Begins a client's push anew, without `node`. Returns whether other nodes were found.
+    fn push_without(&mut self, id: ClientId, node: NodeId, cx: Cx<'_, '_>) -> bool {
+        let Some(push) = self.pushes.get_mut(&id).filter(|push| push.moves.is_none()) else { return false };
+        push.avoided.insert(node);
+        if push.avoided.len() > push.intent.placement.len() {
+            return false;
+        }
+        let (name, size, expected, avoided) =
+            (push.intent.name.clone(), push.size, push.expected, push.avoided.clone());
+        self.abort_push(id, cx);
+        let Some(push) = self.planned(name, size, expected, avoided, cx) else { return false };
+        self.pushes.insert(id, push);
+        self.begin(id, cx);
+        true
+    }
+
     fn push_refused(
         &mut self,
         id: ClientId,
@@ -437,17 +459,8 @@ impl RingMember {
             if *refusal == PartStoreError::Full {
                 self.health.full(node, cx.now());
             }
-            let Some(push) = self.pushes.get_mut(&id) else { return };
-            let replan = matches!(step, PushRequest::Prepare(_)) && push.moves.is_none();
-            push.full.insert(node);
-            if replan && push.full.len() <= push.intent.placement.len() {
-                let (name, size, expected, full) =
-                    (push.intent.name.clone(), push.size, push.expected, push.full.clone());
-                self.abort_push(id, cx);
-                if let Some(push) = self.planned(name, size, expected, full, cx) {
-                    self.pushes.insert(id, push);
-                    return self.begin(id, cx);
-                }
+            if matches!(step, PushRequest::Prepare(_)) && self.push_without(id, node, cx) {
+                return;
             }
             let text = match refusal {
                 PartStoreError::Full => format!("the disk of node {port} is full: nothing was stored"),

@@ -2,6 +2,7 @@
 
 use super::RingWorld;
 use nodewright::service::ring::member::Config;
+use nodewright::sim::NodeIndex;
 use std::time::Duration;
 
 const FILES: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
@@ -53,6 +54,34 @@ fn a_drain_says_how_many_parts_are_left_until_all_copies_are_elsewhere() {
     }
     ring.restart(&[deaf]);
     assert_eq!(ring.until(1, &drain, |answer| !answer.starts_with("ERR BUSY")), "OK\n");
+}
+
+#[test]
+fn a_drain_that_waits_for_the_undo_time_says_so() {
+    let mut ring = RingWorld::start(4, &Config { min_part: 1 << 20, ..Config::default() });
+    ring.store(0, "replaced", b"older");
+    ring.store(0, "replaced", b"newer");
+    let since = ring.world.now();
+    let answer = ring.text(1, "NODE DRAIN alpha\n");
+    assert!(answer.starts_with("ERR BUSY 2 parts are left of deleted or overwritten files"), "{answer}");
+    assert!(answer.contains(" min") && ring.world.now().since(since).as_secs() < 15, "{answer}");
+}
+
+#[test]
+fn a_push_that_begins_as_a_node_dies_takes_other_nodes() {
+    let mut ring = RingWorld::start(4, &Config::default());
+    let leader = ring.log(0).leader;
+    let dying = (1..4).find(|node| Some(ring.world.incarnation(NodeIndex(*node)).node) != leader).expect("a follower");
+    ring.crash(&[dying]);
+    let since = ring.world.now();
+
+    let living = (0..4).filter(|node| *node != dying);
+    let pushes: Vec<_> = living.map(|node| ring.begin(node, format!("FILE PUSH 2 f{node}\nhi").into_bytes())).collect();
+    for push in pushes {
+        let answer = ring.end(&push);
+        assert!(answer.contains("STORED ") && answer.contains("copies=2"), "{answer}");
+    }
+    assert!(ring.world.now().since(since).as_secs() < 15);
 }
 
 #[test]

@@ -48,10 +48,16 @@ fn a_move_syncs_the_new_copies_at_every_level_of_durability() {
 
 #[test]
 fn a_push_that_meets_a_stopped_node_does_not_blame_a_disk() {
-    let mut ring = RingWorld::start(5, &Config::default());
-    ring.store(0, "first", b"content");
-    let follower = (1..5).find(|node| !ring.log(*node).leads).expect("one of four");
-    ring.crash(&[follower]);
-    let answer = ring.push(0, "file", b"content");
+    // Only a push that has begun to send its data cannot choose other nodes.
+    let answers = [0, 2, 4, 8, 16, 32].map(|millis| {
+        let mut ring = RingWorld::start(5, &Config::default());
+        ring.store(0, "first", b"content");
+        let follower = (1..5).find(|node| !ring.log(*node).leads).expect("one of four");
+        let push = ring.begin(0, [b"FILE PUSH 8388608 file\n", &vec![7; 8 << 20][..]].concat());
+        ring.world.run_for(Duration::from_millis(millis));
+        ring.crash(&[follower]);
+        ring.end(&push)
+    });
+    let answer = answers.iter().find(|answer| !answer.contains("STORED")).expect("one push meets the crash");
     assert!(answer.contains("has stopped or does not answer: nothing was stored"), "{answer}");
 }

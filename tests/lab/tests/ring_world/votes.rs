@@ -77,7 +77,7 @@ fn a_node_with_other_services_says_that_the_vote_stays_and_a_later_request_can_r
         let request = format!("NODE {verb} delta\n");
         let id = ring.world.incarnation(NodeIndex(3)).node.0;
         let answer = ring.text(0, &request);
-        assert!(answer.starts_with("OK ") && answer.contains(&format!("docs members --remove {id}`")), "{answer}");
+        assert!(answer.starts_with("OK ") && answer.contains(&format!("nodewright cluster remove {id}`")), "{answer}");
         assert_eq!(members(&mut ring, 0), 4);
         ring.crash(&[3]);
         ring.until(1, &request, |answer| answer == "OK\n");
