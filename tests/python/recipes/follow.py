@@ -111,7 +111,11 @@ class Operator:
 
 def years_of_change(operator: Operator) -> None:
     machines, clients = operator.machines, operator.clients
-    for old, new, address in (("alpha", "delta", "10.0.0.4"), ("beta", "epsilon", "10.0.0.5"), ("gamma", "zeta", "10.0.0.6")):
+    for old, new, address in (
+        ("alpha", "delta", "10.0.0.4"),
+        ("beta", "epsilon", "10.0.0.5"),
+        ("gamma", "zeta", "10.0.0.6"),
+    ):
         is_dead = old == "beta"
         if is_dead:
             machines.destroy(operator.nodes.pop(old))

@@ -44,7 +44,9 @@ class Machines:
             (root / folder).mkdir()
         (root / "bin/nodewright").symlink_to(program)
         for name in STAND_INS:
-            (root / "bin" / name).write_text(f'#!/bin/sh\nexec {sys.executable} {Path(__file__).resolve()} {name} "$@"\n')
+            (root / "bin" / name).write_text(
+                f'#!/bin/sh\nexec {sys.executable} {Path(__file__).resolve()} {name} "$@"\n'
+            )
             (root / "bin" / name).chmod(0o755)
         os.environ.update(PATH=f"{root}/bin:{os.environ['PATH']}", MACHINES=str(root))
         for line in ("link set lo up", "link add hub type bridge", "addr add 10.0.0.254/16 dev hub", "link set hub up"):
