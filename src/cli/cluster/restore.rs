@@ -178,7 +178,6 @@ fn forget_ring(node: &Running) -> Result<(), CallError> {
 /// Moves the finished directory into place. No node starts until the last step has removed `unfinished`.
 fn publish(unfinished: &Path, dir: &Path) -> io::Result<()> {
     let names: Vec<_> = fs::read_dir(unfinished)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<_>>()?;
-
     for name in names {
         fs::rename(unfinished.join(&name), dir.join(&name))?;
         File::open(dir)?.sync_all()?;

@@ -5,9 +5,14 @@ use super::report::{Contact, LogFacts, NodeReport};
 use super::round::{Received, Round};
 use super::values::RepairProgress;
 use crate::id::NodeId;
+#[cfg(feature = "replicated_log")]
 use crate::protocol::replicated_log::VOTERS_MAX;
 use crate::time::Time;
 use std::collections::BTreeMap;
+
+/// Without the log, no joined node ever gets a vote.
+#[cfg(not(feature = "replicated_log"))]
+const VOTERS_MAX: usize = 0;
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Standing {
@@ -242,7 +247,7 @@ impl<'a> Survey<'a> {
     }
 
     pub fn is_catching_up(&self, node: &SurveyedNode<'a>) -> bool {
-        let awaits_vote = |log: &LogFacts| !node.votes && log.voters.len() < VOTERS_MAX;
+        let awaits_vote = |log: &LogFacts| !node.votes && (0..VOTERS_MAX).contains(&log.voters.len());
         let is_behind = |log: &LogFacts| awaits_vote(log) || log.voters.is_empty() || log.applied < self.settled_index;
         node.repair().is_some() || node.log().is_some_and(is_behind)
     }

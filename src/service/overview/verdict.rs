@@ -5,7 +5,6 @@ use super::report::Shortage;
 use super::stop::writes;
 use super::survey::{Standing, Survey};
 use super::values::{ClusterVerdict, Health, MayStop, NodeOverview, Situation};
-use crate::protocol::replicated_log::REMOVED;
 use crate::words::{counted, duration, form, list, number, sentences, size, spelled};
 
 /// Nodes that fall silent within this time probably have a common cause.
@@ -180,8 +179,7 @@ impl Evidence<'_> {
     fn log_disabled(&self) -> Option<ClusterVerdict> {
         let (name, why) = self.survey.all().find_map(|node| Some((&node.name, node.log()?.disabled.as_ref()?)))?;
         let (headline, reason) = (format!("{name} no longer takes part in writes."), format!("It reports: {why}."));
-        let action = if why == REMOVED { "Switch it off." } else { "Repair or stop it." };
-        let texts: [&str; 4] = [&headline, &reason, &self.writes_now(), &self.and_keep_running(action)];
+        let texts: [&str; 4] = [&headline, &reason, &self.writes_now(), &self.and_keep_running("Repair or stop it.")];
         Some(stated(Situation::LogDisabled, std::slice::from_ref(name), texts))
     }
 

@@ -150,10 +150,7 @@ impl RingMember {
             return self.next_of_drain(id, Some(after), cx);
         }
         let left = drain.left.len();
-        let last_expiry = drain.expiring.values().max().filter(|_| drain.expiring.len() == left);
-        let expire_in = last_expiry.map(|until_ms| Duration::from_millis(until_ms.saturating_sub(wall_ms)));
-        // If nothing can change in time, the client learns at once what it waits for.
-        if left > 0 && now + expire_in.unwrap_or_default() < drain.until {
+        if left > 0 && now < drain.until {
             drain.again_at = Some(now + AGAIN_AFTER);
             return;
         }
@@ -161,12 +158,12 @@ impl RingMember {
             let node = drain.node;
             return self.remove_vote(id, node, cx);
         }
+        let answer = match drain.expiring.values().max().filter(|_| drain.expiring.len() == left) {
+            Some(until_ms) => reply::old_parts_left(left, until_ms.saturating_sub(wall_ms)),
+            None => reply::parts_left(left),
+        };
         self.chores.remove(&id);
-        self.answer(
-            id,
-            expire_in.map_or_else(|| reply::parts_left(left), |time| reply::old_parts_left(left, time)),
-            cx,
-        );
+        self.answer(id, answer, cx);
     }
 
     pub(super) fn drain_tick(&mut self, cx: Cx<'_, '_>) {

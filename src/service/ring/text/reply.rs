@@ -271,12 +271,12 @@ pub fn unreadable(key: &[u8], why: ManifestError) -> RequestError {
     error(&format!("the entry '{}' {cause}: use a newer program. Its data is kept", String::from_utf8_lossy(key)))
 }
 
-/// The answer to `NODE DRAIN` while only parts of old contents are left, the last of which expires in `time`.
-pub(crate) fn old_parts_left(left: usize, time: std::time::Duration) -> RingReply {
+/// The answer to `NODE DRAIN` while only parts of old contents are left, the last of which expires in `time_ms`.
+pub(crate) fn old_parts_left(left: usize, time_ms: u64) -> RingReply {
     let text = format!(
         "{left} parts are left of deleted or overwritten files, which undo can restore for another {}: keep the node \
          running, and repeat NODE DRAIN until the answer is OK",
-        crate::words::duration((time.as_millis() as u64).max(1000))
+        crate::words::duration(time_ms.max(1000))
     );
     error_with_code(ErrorCode::Busy, &text).into()
 }

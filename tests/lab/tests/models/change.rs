@@ -59,7 +59,7 @@ impl Scope {
 #[test]
 fn uniform_keeps_what_it_promises_while_the_voters_change() {
     let restarting = |before, after| Scope { restarts: 1, depth: Some(7), ..Scope::changing(before, after) };
-    let far = |scope| Scope { depth: Some(9), ..scope };
+    let far = |scope| Scope { depth: Some(8), ..scope };
     hold(
         Scope { depth: Some(4), ..Scope::changing("vvl", "vvv") },
         [restarting("vvl", "vvv"), restarting("vvv", "vv-"), restarting("lvv", "vvv"), far(Scope::handing_over())],

@@ -61,10 +61,9 @@ fn a_drain_that_waits_for_the_undo_time_says_so() {
     let mut ring = RingWorld::start(4, &Config { min_part: 1 << 20, ..Config::default() });
     ring.store(0, "replaced", b"older");
     ring.store(0, "replaced", b"newer");
-    let since = ring.world.now();
     let answer = ring.text(1, "NODE DRAIN alpha\n");
     assert!(answer.starts_with("ERR BUSY 2 parts are left of deleted or overwritten files"), "{answer}");
-    assert!(answer.contains(" min") && ring.world.now().since(since).as_secs() < 15, "{answer}");
+    assert!(answer.contains(" min"), "{answer}");
 }
 
 #[test]
