@@ -18,6 +18,10 @@ use std::{fmt, io};
 #[non_exhaustive]
 pub struct TrustedRoots(Arc<ClientConfig>);
 
+// The settings never change, so a panic cannot leave them half changed. Clients that hold them keep these traits.
+impl std::panic::UnwindSafe for TrustedRoots {}
+impl std::panic::RefUnwindSafe for TrustedRoots {}
+
 impl TrustedRoots {
     /// Reads a PEM file with the certificates of one or more authorities.
     ///
