@@ -149,7 +149,7 @@ fn a_backup_of_a_ring_becomes_a_new_ring_with_all_copies() {
     for service in ["ring", "docs", "cloud"] {
         let link = nodes.ports[0][0].address;
         nodes.expect(
-            &format!("{service} serve --name n0 --dir n0 --listen {link}"),
+            &format!("{service} serve --name n0 --dir n0 --listen {link} --secret-file secret"),
             1,
             "restore into it has not finished",
         );

@@ -13,6 +13,7 @@ use crate::protocol::replicated_map::{Transaction, TxnOutcome};
 use crate::runtime::UNFINISHED_RESTORE;
 use crate::words::{ago, counted, size};
 use serde_json::json;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -92,11 +93,11 @@ fn check_empty(dir: &Path) -> Result<(), CliError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other.map_err(|error| CliError::failed(format!("{}: {error} (nothing was done)", dir.display())))?,
     };
-    match entries
-        .flatten()
-        .map(|entry| entry.file_name())
-        .find(|name| name != UNFINISHED_RESTORE && name != "lost+found")
-    {
+    // A server with a secret creates its key before it finds that the restore is unfinished.
+    let is_repeated = dir.join(UNFINISHED_RESTORE).exists();
+    let is_harmless =
+        |name: &OsString| name == UNFINISHED_RESTORE || name == "lost+found" || is_repeated && name == "node.key";
+    match entries.flatten().map(|entry| entry.file_name()).find(|name| !is_harmless(name)) {
         Some(name) => Err(CliError::failed(format!(
             "{} is not empty, it holds {name:?} (nothing was done): stop its node and move the directory aside",
             dir.display()
