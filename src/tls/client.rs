@@ -1,4 +1,4 @@
-//! The client's side of TLS: whom it trusts, and what it tells its user about a failed handshake.
+//! The client's side of TLS: the trusted authorities, and the messages for failed handshakes.
 
 use super::error::{HandshakeError, TlsError};
 use super::pem::PemFile;

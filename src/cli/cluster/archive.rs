@@ -195,7 +195,7 @@ impl Read for Content<'_> {
     }
 }
 
-/// What a check of a whole backup has found.
+/// The summary of a backup that was read and checked completely.
 pub(super) struct Verified {
     pub(super) head: Head,
     pub(super) totals: Totals,

@@ -8,10 +8,10 @@ use crate::service::ring::part_store;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Time for a request to the node. Nothing but its own disk can make it wait.
+/// Time for a request to the node. Only the local disk can delay the answer.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The node. It stops when this is dropped.
+/// A node that runs on the directory. Dropping the value stops the node.
 pub(super) struct OpenFolder(Running);
 
 /// Returns a new group whose indexes lie above those of every earlier one: no log takes an entry each microsecond.

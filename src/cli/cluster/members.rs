@@ -64,7 +64,7 @@ Examples:
 pub(super) struct RemoveArgs {
     /// Name, address or id of the member
     node: String,
-    /// Do not wait for the copies of its files; only for a member that is down. Files that only it holds are lost
+    /// Remove a dead member without waiting for new copies. Files with no copy on another node are lost
     #[arg(long)]
     force: bool,
     /// Time limit; copying goes on afterwards

@@ -37,7 +37,7 @@ pub(super) struct Args {
     dry_run: bool,
 }
 
-/// What a directory holds.
+/// The log, documents and files in the surviving node's directory.
 struct Survey {
     founded: GroupFounded,
     /// The number of documents in each collection.

@@ -44,7 +44,7 @@ pub(crate) trait Front: Send + Sync + 'static {
         handshake::http_refusal()
     }
 
-    /// Serves one connection until it ends. The future is dropped if another connection needs the place.
+    /// Serves all requests of one connection. The future is dropped if another connection needs the place.
     fn serve(self: Arc<Self>, socket: Socket, client: Client) -> impl Future<Output = io::Result<()>> + Send;
 }
 

@@ -1,4 +1,4 @@
-//! The one server below the REST API, the pages and the ring's gateway. It must not know any of them.
+//! The HTTP server that the REST API, the pages and the ring's gateway share. This module must not import these three.
 //!
 //! | file | what |
 //! |---|---|

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 /// The largest rest that is read to keep a connection, in bytes.
 const REST_BYTES_MAX: usize = 64 << 10;
-/// How long a response waits for the rest.
+/// Maximum delay of a response while the rest of the request's body is read.
 const REST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Receives what a front leaves of a body.

@@ -38,7 +38,7 @@ pub struct ClusterMember {
 pub enum Removal {
     /// The machine can be switched off.
     Done,
-    /// The removal has begun. The text says what it waits for.
+    /// The removal has begun. The text names the unfinished step.
     Waiting(String),
 }
 
