@@ -3,7 +3,8 @@
 //!
 //! Failures are limited for the last voter set with a joined majority, and for all later sets:
 //! a majority of each set keeps its memory. An incarnation counts as failed until it has joined,
-//! and also if it skips a set.
+//! and also if it skips a set. A node that is removed and added again restarts by itself, and that can exceed the
+//! limit. A voter may then wait in a switch until it is restarted, too.
 
 use super::{Cluster, judge_by, seeds};
 use crate::component::PeerRole;
@@ -27,6 +28,8 @@ struct Run {
     removed: u64,
     /// Whether nodes are added without a vote, and gain and lose it.
     has_learners: bool,
+    /// Whether a node has restarted by itself while a majority needed its memory.
+    has_lost_majority: bool,
 }
 
 impl Run {
@@ -35,7 +38,14 @@ impl Run {
         cluster.mutant = mutant;
         cluster.config.voters_from_log = true;
         cluster.list(&[0, 1, 2]);
-        let mut run = Run { cluster, applied: BTreeMap::new(), late: BTreeSet::new(), removed: 0, has_learners: false };
+        let mut run = Run {
+            cluster,
+            applied: BTreeMap::new(),
+            late: BTreeSet::new(),
+            removed: 0,
+            has_learners: false,
+            has_lost_majority: false,
+        };
         for node in 0..NODES {
             run.start(node);
         }
@@ -62,7 +72,9 @@ impl Run {
     fn apply(&mut self, node: u64, upto: usize) {
         let list = self.cluster.lists[upto - 1].clone();
         self.applied.insert(node, upto);
+        let is_needed = !self.may_fail(node);
         self.cluster.applies(node, &list);
+        self.has_lost_majority |= is_needed && self.cluster.reborn.contains(&NodeId(node));
         while let Some(node) = self.cluster.reborn.pop_first() {
             self.start(node.0);
         }
@@ -160,13 +172,17 @@ impl Run {
                 _ => {}
             }
         }
-        // Healing: all nodes come back, and all logs catch up.
+        self.heal(&dead);
+    }
+
+    /// All nodes come back, and all logs catch up.
+    fn heal(&mut self, dead: &[Incarnation]) {
         self.cluster.cut.clear();
         for node in 0..NODES {
             if !self.cluster.up.contains_key(&NodeId(node)) {
                 self.start(node);
             }
-            for incarnation in &dead {
+            for incarnation in dead {
                 self.cluster.end_at(node, *incarnation);
             }
         }
@@ -188,12 +204,37 @@ impl Run {
         }
     }
 
-    fn judge(&self) -> Result<(), String> {
+    fn has_waiting_voter(&self) -> bool {
+        self.cluster.up.values().any(|peer| peer.adapter.component().voters.before.is_some())
+    }
+
+    fn judge(&mut self) -> Result<(), String> {
+        let needs_restart = self.has_lost_majority && self.has_waiting_voter();
+        for node in (0..NODES).filter(|_| needs_restart) {
+            if self.cluster.core(node).voters.before.is_some() {
+                self.cluster.crash(node);
+                self.start(node);
+                self.heal(&[]);
+            }
+        }
         let newest = self.cluster.lists.last().ok_or("no list")?;
         for seat in newest.seats.iter() {
             if !self.cluster.core(seat.node.0).joining.joined {
-                return Err(format!("{} does not join\n{}", seat.node, self.cluster.state()));
+                let cores = self.cluster.up.values().map(|peer| peer.adapter.component());
+                let cores: String = cores
+                    .map(|it| {
+                        format!(
+                            "{} uses set {}: {:?} {:?} {:?}\n",
+                            it.me, it.voters.version, it.joining, it.voters.before, it.lists
+                        )
+                    })
+                    .collect();
+                let sets: String = self.cluster.lists.iter().map(|list| format!("{list:?}\n")).collect();
+                return Err(format!("{} does not join\n{sets}{cores}{}", seat.node, self.cluster.state()));
             }
+        }
+        if needs_restart {
+            return Ok(()); // the restarts have lost batches, as they may without a majority
         }
         let votes = |incarnation: Incarnation| newest.seat(incarnation.node).is_some();
         let late = |incarnation: Incarnation| {
@@ -247,5 +288,15 @@ fn planted_bugs_of_the_lists_are_caught() {
         let seed = (from..from + 20_000).find(|seed| lost(*seed).is_some());
         eprintln!("{mutant:?}: seed {seed:?}");
         assert!(seed.is_some(), "{mutant:?} was not caught");
+    }
+}
+
+#[test]
+fn a_restart_ends_a_switch_whose_old_majority_has_lost_its_memory() {
+    for (seed, has_learners) in [(2057, false), (1520, true)] {
+        let mut run = Run { has_learners, ..Run::new(Delivery::UniformCausal, None, seed) };
+        run.chaos();
+        assert!(run.has_waiting_voter() && run.has_lost_majority, "seed {seed} no longer shows the case");
+        run.judge().unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
     }
 }
