@@ -643,7 +643,8 @@ fn holds(scope: &Elections) {
 
 #[test]
 fn textbook_mode() {
-    let scope = Elections { timers: 2, restarts: 0, ..Elections::of(ElectionMode::Textbook) };
+    let timers = if super::is_full() { 2 } else { 1 };
+    let scope = Elections { timers, restarts: 0, ..Elections::of(ElectionMode::Textbook) };
     holds(&scope);
 }
 
