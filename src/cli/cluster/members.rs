@@ -128,8 +128,12 @@ impl<'a> Waiting<'a> {
         Waiting { since: Instant::now(), limit, terminal, told: Cell::new(Instant::now()) }
     }
 
+    fn left(&self) -> Duration {
+        self.limit.saturating_sub(self.since.elapsed())
+    }
+
     fn pause(&self, what: &str) -> Result<(), CliError> {
-        if self.since.elapsed() >= self.limit {
+        if self.left() <= PAUSE {
             return Err(CliError { status: 3, message: format!("not finished in time: {what}. Repeat the command") });
         }
         self.terminal.progress(what);
@@ -143,8 +147,8 @@ impl<'a> Waiting<'a> {
 }
 
 pub(super) fn add(args: &AddArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
-    let (mut remote, mut members) = Remote::connect(&args.cluster.locate()?, true)?;
     let waiting = Waiting::new(args.timeout, terminal);
+    let (mut remote, mut members) = Remote::connect_within(&args.cluster.locate()?, true, args.timeout)?;
     let has_ring = members.iter().any(|it| it.stores_files);
     let member = loop {
         let voters = members.iter().filter(|it| it.votes).count();
@@ -202,23 +206,26 @@ fn spread(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<(u64, u64), CliE
         }
         // The ring would try a file whose parts are lost again and again.
         order = (progress.1.elapsed() >= STUCK_AFTER).then_some(false);
-        waiting.pause(&format!("moving files, {moved} so far"))?;
+        let failed = if left > 0 { format!("; trying {} again", counted(left, "file")) } else { String::new() };
+        waiting.pause(&format!("moving files, {moved} so far{failed}"))?;
     }
     Ok((0, 0))
 }
 
 pub(super) fn remove(args: &RemoveArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
-    let (remote, members) = Remote::connect(&args.cluster.locate()?, true)?;
-    let mut remote = remote.within(args.timeout);
+    let waiting = Waiting::new(args.timeout, terminal);
+    let (mut remote, members) = Remote::connect_within(&args.cluster.locate()?, true, args.timeout)?;
     let member = named(&members, &args.node).map_err(|why| CliError::failed(format!("{why} (nothing was done)")))?;
     if args.force && member.is_up && member.has_log {
         let why = format!("{} is up, so its files can be copied: leave out --force (nothing was done)", member.name);
         return Err(CliError::failed(why));
     }
-    let waiting = Waiting::new(args.timeout, terminal);
     let hint = if member.is_up { "" } else { "; --force does not wait" };
     terminal.progress(&format!("removing {}", member.name));
-    while let Removal::Waiting(why) = remote.ask(&ClusterRequest::Remove { id: member.id, skips_files: args.force })? {
+    let request = ClusterRequest::Remove { id: member.id, skips_files: args.force };
+    loop {
+        remote = remote.within(waiting.left());
+        let Removal::Waiting(why) = remote.ask(&request)? else { break };
         waiting.pause(&format!("{why}{hint}"))?;
     }
     terminal.progress_done();

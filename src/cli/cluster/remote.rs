@@ -21,8 +21,17 @@ pub(super) struct Remote(NodeClient);
 impl Remote {
     /// Connects to the first node that lists the members. With `needs_majority`, a majority must confirm the list.
     pub(super) fn connect(
+        nodes: &(Vec<String>, Security),
+        needs_majority: bool,
+    ) -> Result<(Self, Vec<ClusterMember>), CliError> {
+        Self::connect_within(nodes, needs_majority, LIST_TIMEOUT)
+    }
+
+    /// Like [`Remote::connect`], for a command with a time limit. Each node gets that time.
+    pub(super) fn connect_within(
         (addresses, security): &(Vec<String>, Security),
         needs_majority: bool,
+        limit: Duration,
     ) -> Result<(Self, Vec<ClusterMember>), CliError> {
         let (mut unreached, mut refusal) = (Vec::new(), None);
         for address in addresses {
@@ -30,7 +39,7 @@ impl Remote {
                 Err(CallError::Refused(why)) => unreached.push(why),
                 Err(error) => unreached.push(error.to_string()),
                 Ok(client) => {
-                    let mut remote = Remote(client.timeout(LIST_TIMEOUT));
+                    let mut remote = Remote(client).within(limit.min(LIST_TIMEOUT / 2));
                     match remote.ask(&ClusterRequest::Members(needs_majority)) {
                         Ok(members) => return Ok((Remote(remote.0.timeout(REQUEST_TIMEOUT)), members)),
                         Err(error) => refusal = refusal.or(Some(CliError::failed(error.message))),
@@ -42,9 +51,9 @@ impl Remote {
         Err(refusal.unwrap_or_else(nobody))
     }
 
-    /// Shortens the requests, so that a command can keep its time limit.
+    /// Makes the node answer after `limit`, also if its work has not ended.
     pub(super) fn within(self, limit: Duration) -> Self {
-        Remote(self.0.timeout(limit.max(Duration::from_secs(3)).saturating_mul(2).min(REQUEST_TIMEOUT)))
+        Remote(self.0.timeout(limit.max(Duration::from_secs(1)).saturating_mul(2).min(REQUEST_TIMEOUT)))
     }
 
     /// Returns the name of the node.

@@ -58,7 +58,7 @@ pub(super) fn drain(node: &Running, id: NodeId, timeout: Duration) -> Result<Opt
         }
         Err(RingError::Refused(why)) => Err(CallError::Refused(why.text)),
         Err(RingError::Call(CallError::TimedOut(_)) | RingError::Cut(_)) => {
-            Ok(Some("its files are being copied, or deleted ones can still be restored".into()))
+            Ok(Some("its files are being copied, or their old contents have not expired".into()))
         }
         Err(error) => Err(failed(error)),
     }

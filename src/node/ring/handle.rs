@@ -5,7 +5,7 @@ use crate::error::{CallError, Effect};
 use crate::service::ring::member::{ConnectionReset, Execute, RingCallError};
 use crate::service::ring::name::{FileName, NameError};
 use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine, PushReceipt};
-use crate::service::ring::text::reply::{RequestError, RingReply};
+use crate::service::ring::text::reply::{RequestError, RingReply, explanation};
 use crate::service::ring::text::{ListRequest, RingRequest};
 use bytes::{Bytes, BytesMut};
 use std::time::Duration;
@@ -31,7 +31,7 @@ pub enum RingError {
     #[error("{0} (nothing was done)")]
     Name(#[from] NameError),
     /// The store refused the request, or could not finish it. The text says whether anything was changed.
-    #[error("{0}")]
+    #[error("{0}{why}", why = explanation(&ToString::to_string(.0)))]
     Refused(#[from] RequestError),
     /// The answer is not complete.
     #[error(transparent)]

@@ -65,8 +65,8 @@ impl RingMember {
             if is_dead && self.unreported_voters.remove(&member.node) {
                 log::warn!(
                     target: "nodewright::ring",
-                    "{0} has left the ring but still votes, so the ring survives fewer crashes: run `nodewright ring \
-                     forget {0}`",
+                    "{0} has left the ring but still votes, so the ring survives fewer crashes: unless its removal is \
+                     still running, run `nodewright ring forget {0}`",
                     member.address
                 );
             }

@@ -2,7 +2,7 @@
 
 use super::super::durability::Durability;
 use super::super::name::percent_decode;
-use super::reply::{CSV_HEADER, ErrorCode, effect};
+use super::reply::{CSV_HEADER, ErrorCode, effect, explanation};
 use crate::error::Effect;
 use thiserror::Error;
 
@@ -10,7 +10,7 @@ use thiserror::Error;
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum ReplyError {
     /// The node replied with an error.
-    #[error("{text}")]
+    #[error("{text}{}", explanation(.text))]
     Refused {
         /// The error code, if the reply has one.
         code: Option<ErrorCode>,

@@ -121,6 +121,16 @@ impl RequestError {
     }
 }
 
+/// Returns what a person needs to understand an error whose wording the protocol fixes. Empty for all other errors.
+pub(crate) fn explanation(text: &str) -> &'static str {
+    match text.split_whitespace().collect::<Vec<_>>()[..] {
+        ["UNAVAILABLE", "part", _, "holders", ..] => {
+            ": no node that answers has this part of the file. `nodewright status --copies` names the nodes to start"
+        }
+        _ => "",
+    }
+}
+
 impl fmt::Display for RequestError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(code) = self.code {
@@ -274,7 +284,7 @@ pub fn unreadable(key: &[u8], why: ManifestError) -> RequestError {
 /// The answer to `NODE DRAIN` while only parts of old contents are left, the last of which expires in `time_ms`.
 pub(crate) fn old_parts_left(left: usize, time_ms: u64) -> RingReply {
     let text = format!(
-        "{left} parts are left of deleted or overwritten files, which undo can restore for another {}: keep the node \
+        "{left} parts are left of deleted, overwritten or moved files, which stay for another {}: keep the node \
          running, and repeat NODE DRAIN until the answer is OK",
         crate::words::duration(time_ms.max(1000))
     );

@@ -62,7 +62,7 @@ fn a_drain_that_waits_for_the_undo_time_says_so() {
     ring.store(0, "replaced", b"older");
     ring.store(0, "replaced", b"newer");
     let answer = ring.text(1, "NODE DRAIN alpha\n");
-    assert!(answer.starts_with("ERR BUSY 2 parts are left of deleted or overwritten files"), "{answer}");
+    assert!(answer.starts_with("ERR BUSY 2 parts are left of deleted, overwritten or moved files"), "{answer}");
     assert!(answer.contains(" min"), "{answer}");
 }
 
