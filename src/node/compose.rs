@@ -101,7 +101,11 @@ impl Node {
             }),
         });
         shared.peer_directory.expect(self.peers.iter().filter_map(|peer| peer.name.as_deref()));
-        let stats = StatsCollector::new(&self.name, shared.clone());
+        #[cfg(feature = "pages")]
+        let certificate = self.parts.web.in_use.clone();
+        #[cfg(not(feature = "pages"))]
+        let certificate = Default::default();
+        let stats = StatsCollector::new(&self.name, shared.clone(), certificate);
         let clocks = self.clocks();
         let asked = self.asked_deliveries().into_iter();
         let private = asked.filter(|it| it.guarantee() == Guarantee::BestEffort).max().unwrap_or(Delivery::BestEffort);

@@ -15,9 +15,9 @@ use crate::service::overview::{ClusterHistory, CopiesPage, HistorySpan, Overview
 use crate::settings::Wrong;
 use crate::tls::ServerCertificate;
 use std::io;
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
 
 /// The web servers in a node under construction. They are one part because they may share a port.
 #[derive(Default)]
@@ -26,6 +26,8 @@ pub(super) struct WebPart {
     pub(super) http: Option<Http>,
     pub(super) pages: Option<Pages>,
     pub(super) tls: Option<Tls>,
+    /// The certificate of all ports, once the node has bound them.
+    pub(super) in_use: Arc<OnceLock<ServerCertificate>>,
 }
 
 impl WebPart {
@@ -37,7 +39,7 @@ impl WebPart {
         self.pages.is_some()
     }
 
-    pub(super) fn certificate(&self) -> Result<Option<ServerCertificate>, Vec<WiringFault>> {
+    fn certificate(&self) -> Result<Option<ServerCertificate>, Vec<WiringFault>> {
         let Some(Tls { cert, key }) = &self.tls else { return Ok(None) };
         ServerCertificate::load(cert, key).map(Some).map_err(|error| {
             let fix = "a certificate and its private key, each in a PEM file".into();
@@ -127,6 +129,26 @@ impl Node {
         Some(address)
     }
 
+    /// Warns if the certificate lacks all addresses that the node knows of itself. That is no error: clients may use
+    /// a name or a translated address.
+    fn check_names(&self, certificate: &ServerCertificate) {
+        let web = &self.parts.web;
+        let mut addresses: Vec<&String> = self.advertise.iter().collect();
+        addresses.extend(web.pages.iter().flat_map(|pages| pages.hosts.iter().chain([&pages.listen])));
+        #[cfg(feature = "http")]
+        addresses.extend(web.http.iter().map(|http| &http.listen));
+        let host =
+            |it: &String| it.rsplit_once(':').map_or(&**it, |(host, _)| host).trim_matches(['[', ']']).to_owned();
+        let is_wildcard = |host: &String| host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+        let hosts: Vec<String> = addresses.into_iter().map(host).filter(|host| !is_wildcard(host)).collect();
+        if let Some(host) = hosts.first().filter(|_| !hosts.iter().any(|host| certificate.names(host))) {
+            log::warn!(
+                target: "nodewright::tls",
+                "the certificate does not name {host}: clients must use a name from its subjectAltName"
+            );
+        }
+    }
+
     fn bind_web_servers(&self) -> Result<BoundWebServers, Vec<WiringFault>> {
         let bind = |address| TcpListener::bind(address).map_err(|error| bad_address(address, &error));
         let listener = self.own_page_address().map(bind).transpose()?;
@@ -140,8 +162,13 @@ impl Node {
                 public_url: pages.public_url,
             }
         });
+        let certificate = self.parts.web.certificate()?;
+        if let Some(certificate) = &certificate {
+            self.check_names(certificate);
+            let _ = self.parts.web.in_use.set(certificate.clone()); // binding consumes the node
+        }
         Ok(BoundWebServers {
-            certificate: self.parts.web.certificate()?,
+            certificate,
             page,
             #[cfg(feature = "http")]
             rest: self.bind_http()?,

@@ -66,8 +66,7 @@ impl Node {
         let mut links = transport::Config::new(Incarnation::new(id, 0), &self.name, listen);
         #[cfg(feature = "tls")]
         if self.has_port_clients() {
-            let certificate =
-                self.parts.web.certificate().map_err(|faults| WiringReport { node: self.name.clone(), faults })?;
+            let certificate = self.parts.web.in_use.get().cloned();
             links.client_cipher = certificate.map(|it| Arc::new(crate::tls::PortCipher::new(it)) as _);
         }
         links.advertise = advertise;

@@ -5,6 +5,7 @@ use super::callback_host::NodeState;
 use crate::component::PeerRole;
 use crate::protocol::request::{HandlerReply, OutgoingRequest, Request, RequestTarget};
 use crate::runtime::{Handle, Pending};
+use crate::tls::ServerCertificate;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 use std::sync::{Arc, OnceLock};
@@ -42,11 +43,12 @@ pub(super) struct StatsCollector {
     name: Arc<str>,
     shared: Arc<NodeState>,
     handle: Arc<OnceLock<Handle>>,
+    certificate: Arc<OnceLock<ServerCertificate>>,
 }
 
 impl StatsCollector {
-    pub(super) fn new(name: &str, shared: Arc<NodeState>) -> Self {
-        StatsCollector { name: name.into(), shared, handle: Arc::default() }
+    pub(super) fn new(name: &str, shared: Arc<NodeState>, certificate: Arc<OnceLock<ServerCertificate>>) -> Self {
+        StatsCollector { name: name.into(), shared, handle: Arc::default(), certificate }
     }
 
     /// Stores the handle once the node has started.
@@ -60,6 +62,11 @@ impl StatsCollector {
         self.handle.clone()
     }
 
+    /// Returns the place of the certificate, which stays empty without TLS.
+    pub(super) fn certificate(&self) -> Arc<OnceLock<ServerCertificate>> {
+        self.certificate.clone()
+    }
+
     /// Blocks until the components have answered. `timeout` is the time for which the caller waits.
     pub(super) fn collect(&self, scope: StatsScope, timeout: Duration) -> HandlerReply {
         let Some(handle) = self.handle.get() else {
@@ -68,7 +75,9 @@ impl StatsCollector {
         let mut stats = if scope == StatsScope::All { self.all(handle) } else { self.own(handle) };
         if scope == StatsScope::Health {
             // The reason must still reach the caller. Other callers share this answer, so the wait has a limit.
-            stats["obstacle"] = super::overview::health::obstacle(handle, (timeout * 2 / 3).min(PEER_TIMEOUT)).into();
+            let timeout = (timeout * 2 / 3).min(PEER_TIMEOUT);
+            let refusal = self.certificate.get().and_then(ServerCertificate::refusal);
+            stats["obstacle"] = refusal.or_else(|| super::overview::health::obstacle(handle, timeout)).into();
         }
         HandlerReply::Done(Bytes::from(stats.to_string()))
     }

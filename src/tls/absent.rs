@@ -12,6 +12,19 @@ impl ServerCertificate {
     pub fn load(_cert: impl AsRef<Path>, _key: impl AsRef<Path>) -> Result<Self, TlsError> {
         Err(TlsError::NotBuilt)
     }
+
+    pub(crate) fn refusal(&self) -> Option<String> {
+        match *self {}
+    }
+
+    pub(crate) fn warning(&self) -> Option<String> {
+        match *self {}
+    }
+
+    #[cfg(feature = "pages")]
+    pub(crate) fn names(&self, _host: &str) -> bool {
+        match *self {}
+    }
 }
 
 #[derive(Clone)]

@@ -2,7 +2,7 @@
 //!
 //! | file | what |
 //! |---|---|
-//! | `server` | a server's certificate, which follows its files |
+//! | `server` `key_pair` | a server's certificate, which follows its files; its dates and names |
 //! | `node_port` | sessions of the ring's and the image service's clients |
 //! | `client` | the authorities that a client trusts; its handshake, and why a handshake failed |
 //! | `endpoint` | an address, and whether it needs TLS |
@@ -17,6 +17,8 @@ mod absent;
 mod client;
 mod endpoint;
 mod error;
+#[cfg(feature = "tls")]
+mod key_pair;
 #[cfg(feature = "tls")]
 mod node_port;
 #[cfg(feature = "tls")]

@@ -1,7 +1,7 @@
 //! TLS for the clients of the ring and of image tasks, on the node's own port. Each connection has blocking threads.
 
 use super::FIRST_BYTE;
-use super::server::{Follower, READ_INTERVAL, ServerCertificate};
+use super::server::ServerCertificate;
 use crate::transport::{ClientCipher, ClientSession};
 use rustls::ServerConnection;
 use std::io::{self, ErrorKind, Read, Write};
@@ -14,7 +14,7 @@ const READ_BYTES: usize = 64 << 10;
 
 /// The certificate of the port, and when its files were read last.
 #[derive(Debug)]
-pub(crate) struct PortCipher(Mutex<(Follower, Instant)>);
+pub(crate) struct PortCipher(ServerCertificate);
 
 struct Session {
     connection: Mutex<ServerConnection>,
@@ -28,7 +28,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl PortCipher {
     pub(crate) fn new(certificate: ServerCertificate) -> Self {
-        PortCipher(Mutex::new((Follower::new(certificate), Instant::now())))
+        PortCipher(certificate)
     }
 }
 
@@ -38,15 +38,7 @@ impl ClientCipher for PortCipher {
     }
 
     fn accept(&self, mut socket: &TcpStream, deadline: Instant) -> io::Result<Box<dyn ClientSession>> {
-        let config = {
-            let (follower, read_at) = &mut *lock(&self.0);
-            if read_at.elapsed() >= READ_INTERVAL {
-                follower.read_files();
-                *read_at = Instant::now();
-            }
-            follower.config()
-        };
-        let mut connection = ServerConnection::new(config).map_err(io::Error::other)?;
+        let mut connection = ServerConnection::new(self.0.config()).map_err(io::Error::other)?;
         connection.set_buffer_limit(None); // the component's write credit is the limit
         while connection.is_handshaking() {
             // Each read gets the rest of the time, so that a client cannot stay by sending single bytes.

@@ -4,15 +4,12 @@
 //! stay. Files that cannot be used never replace a certificate in use; they cause one warning.
 
 use super::error::TlsError;
+use super::key_pair::KeyPair;
 use super::pem::PemFile;
-use super::provider::provider;
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, RootCertStore, ServerConfig};
+use rustls::ServerConfig;
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 use std::{fmt, io};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -20,17 +17,11 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 /// Time between two readings of the files. The content is compared, because copies and links may keep a file's time.
-pub(super) const READ_INTERVAL: Duration = Duration::from_secs(1);
+const READ_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A certificate chain with its private key, as read from two files.
+/// A certificate chain with its private key, which follows two files. Clones share the newest usable pair.
 #[derive(Clone)]
-pub struct ServerCertificate {
-    cert: PemFile,
-    key: PemFile,
-    /// The server's own certificate, the first of the chain.
-    leaf: CertificateDer<'static>,
-    config: Arc<ServerConfig>,
-}
+pub struct ServerCertificate(Arc<Mutex<Follower>>);
 
 impl ServerCertificate {
     /// Reads both PEM files. Accepts an expired certificate, because a node must be able to start and vote with it.
@@ -38,63 +29,47 @@ impl ServerCertificate {
     /// # Errors
     /// A file cannot be read or parsed, or the key does not belong to the certificate.
     pub fn load(cert: impl AsRef<Path>, key: impl AsRef<Path>) -> Result<Self, TlsError> {
-        Self::parse(PemFile::read(cert.as_ref())?, PemFile::read(key.as_ref())?)
+        let current = KeyPair::parse(PemFile::read(cert.as_ref())?, PemFile::read(key.as_ref())?)?;
+        Ok(ServerCertificate(Arc::new(Mutex::new(Follower { current, read_at: None, warnings: Vec::new() }))))
     }
 
-    fn parse(cert: PemFile, key: PemFile) -> Result<Self, TlsError> {
-        let chain = cert.certificates()?;
-        let leaf = chain[0].clone();
-        let builder = ServerConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .expect("the provider has ciphers for the default versions");
-        let config = builder.with_no_client_auth().with_single_cert(chain, key.private_key()?);
-        let config = config.map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => key.wrong(format!(
-                "is not the key of the first certificate in {}: name the key that was made with that certificate",
-                cert.path().display()
-            )),
-            rustls::Error::InvalidCertificate(why) => {
-                cert.wrong(format!("cannot be used ({why}): expected X.509 version 3, with a subjectAltName"))
-            }
-            _ => key.wrong("cannot be used: expected RSA with 2048 to 4096 bits, ECDSA P-256 or P-384, or Ed25519"),
-        })?;
-        Ok(ServerCertificate { cert, key, leaf, config: Arc::new(config) })
+    fn lock(&self) -> MutexGuard<'_, Follower> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Fails if the certificate has expired, or is not valid yet.
-    fn check_dates(&self) -> Result<(), TlsError> {
-        // Without roots the verification always fails, but it checks the dates before it looks for the issuer.
-        let (roots, algorithms) = (RootCertStore::empty(), provider().signature_verification_algorithms.all);
-        let verified = ParsedCertificate::try_from(&self.leaf).and_then(|leaf| {
-            verify_server_cert_signed_by_trust_anchor(&leaf, &roots, &[], UnixTime::now(), algorithms)
-        });
-        match verified {
-            Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { .. })) => {
-                Err(self.cert.wrong("has expired: replace it with a new certificate"))
-            }
-            Err(rustls::Error::InvalidCertificate(CertificateError::NotValidYetContext { .. })) => {
-                Err(self.cert.wrong("is not valid yet: check this machine's clock"))
-            }
-            _ => Ok(()),
+    /// Reads the files again if that is due. May block on the disk.
+    fn follow(&self) -> MutexGuard<'_, Follower> {
+        let mut follower = self.lock();
+        if follower.read_at.is_none_or(|at| at.elapsed() >= READ_INTERVAL) {
+            follower.read_files();
         }
+        follower
     }
 
-    /// Returns the certificate that the files contain now, if they have changed.
-    fn successor(&self) -> Result<Option<Self>, TlsError> {
-        let (cert, key) = (PemFile::read(self.cert.path())?, PemFile::read(self.key.path())?);
-        if cert == self.cert && key == self.key {
-            return Ok(None);
-        }
-        let successor = Self::parse(cert, key)?;
-        successor.check_dates()?;
-        Ok(Some(successor))
+    pub(super) fn config(&self) -> Arc<ServerConfig> {
+        self.follow().current.config()
+    }
+
+    /// Returns why all clients refuse the certificate in use.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        self.follow().refusal()
+    }
+
+    /// Returns the most urgent thing that an operator should know.
+    pub(crate) fn warning(&self) -> Option<String> {
+        self.follow().warnings.first().cloned()
+    }
+
+    /// Returns whether a client that asks for this name or IP address accepts the certificate.
+    pub(crate) fn names(&self, host: &str) -> bool {
+        self.lock().current.names(host)
     }
 }
 
 /// Hides the key.
 impl fmt::Debug for ServerCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ServerCertificate({})", self.cert.path().display())
+        write!(f, "ServerCertificate({})", self.lock().current.path().display())
     }
 }
 
@@ -105,8 +80,8 @@ pub(crate) struct Acceptor(watch::Receiver<Arc<ServerConfig>>);
 impl Acceptor {
     /// Starts a task that follows the files. The task ends with the runtime of the server thread.
     pub(crate) fn start(certificate: ServerCertificate) -> Self {
-        let (sender, receiver) = watch::channel(certificate.config.clone());
-        tokio::spawn(follow(Follower::new(certificate), sender));
+        let (sender, receiver) = watch::channel(certificate.config());
+        tokio::spawn(follow(certificate, sender));
         Acceptor(receiver)
     }
 
@@ -117,53 +92,44 @@ impl Acceptor {
     }
 }
 
-async fn follow(mut follower: Follower, in_use: watch::Sender<Arc<ServerConfig>>) {
+async fn follow(certificate: ServerCertificate, in_use: watch::Sender<Arc<ServerConfig>>) {
     loop {
+        // Another user of the certificate may have found new files. `health` must not be green long before this port.
+        tokio::time::sleep(READ_INTERVAL / 4).await;
         // A slow disk must not stop the thread that serves all connections.
-        let read = tokio::task::spawn_blocking(move || {
-            follower.read_files();
-            follower
-        });
-        let Ok(read) = read.await else { return };
-        follower = read;
-        in_use.send_replace(follower.config());
-        tokio::time::sleep(READ_INTERVAL).await;
+        let certificate = certificate.clone();
+        let Ok(config) = tokio::task::spawn_blocking(move || certificate.config()).await else { return };
+        in_use.send_replace(config);
     }
 }
 
 /// The newest usable certificate of two files.
-#[derive(Debug)]
-pub(super) struct Follower {
-    current: ServerCertificate,
-    warned: Vec<String>,
+struct Follower {
+    current: KeyPair,
+    read_at: Option<Instant>,
+    /// The problems at the last reading, the most urgent first.
+    warnings: Vec<String>,
 }
 
 impl Follower {
-    pub(super) fn new(current: ServerCertificate) -> Self {
-        Follower { current, warned: Vec::new() }
-    }
-
-    pub(super) fn config(&self) -> Arc<ServerConfig> {
-        self.current.config.clone()
+    fn refusal(&self) -> Option<String> {
+        let error = self.current.check_dates().err()?;
+        Some(format!("clients will refuse this server, because the certificate from {error}"))
     }
 
     /// Takes a new certificate from the files, and logs each problem once.
-    pub(super) fn read_files(&mut self) {
-        let mut warnings: Vec<String> = Vec::new();
-        match self.current.successor() {
-            Ok(None) => {}
-            Ok(Some(successor)) => {
-                log::info!(target: "nodewright::tls", "now using the new certificate in {}", successor.cert.path().display());
+    fn read_files(&mut self) {
+        let unusable = self.current.successor().map(|successor| {
+            if let Some(successor) = successor {
+                log::info!(target: "nodewright::tls", "now using the new certificate in {}", successor.path().display());
                 self.current = successor;
             }
-            Err(error) => warnings.push(format!("the previous certificate stays in use, because {error}")),
-        }
-        if let Err(error) = self.current.check_dates() {
-            warnings.push(format!("clients will refuse this server, because the certificate from {error}"));
-        }
-        for warning in warnings.iter().filter(|warning| !self.warned.contains(warning)) {
+        });
+        let unusable = unusable.err().map(|error| format!("the previous certificate stays in use, because {error}"));
+        let warnings: Vec<String> = self.refusal().into_iter().chain(unusable).chain(self.current.near_end()).collect();
+        for warning in warnings.iter().filter(|warning| !self.warnings.contains(warning)) {
             log::warn!(target: "nodewright::tls", "{warning}");
         }
-        self.warned = warnings;
+        (self.warnings, self.read_at) = (warnings, Some(Instant::now()));
     }
 }

@@ -114,6 +114,34 @@ fn a_ring_replaces_a_live_node_and_a_dead_one_at_the_same_address() {
 }
 
 #[test]
+fn status_names_the_way_out_of_lost_disks_and_is_green_after_it() {
+    let (nodes, servers) = Nodes::ring(2);
+    drop(servers);
+    let (first, status) = (nodes.founder(0), format!("status {}", nodes.at(0)));
+    nodes.site.until(&status, 2, "n1 and n2 are down");
+    nodes.remove("n1");
+    nodes.remove("n2");
+    let empty = [nodes.founder(1), nodes.founder(2)];
+    for node in 0..2 {
+        nodes.site.until(&format!("status {}", nodes.at(node)), 2, "nodewright cluster recover");
+    }
+    drop((first, empty));
+
+    nodes.expect("cluster recover --dir n0", 0, "");
+    let _servers = [nodes.start(0, ""), nodes.joiner(3, 0)];
+    nodes.site.until(&format!("cluster add n3 {}", nodes.at(0)), 0, "is a member");
+    for node in 1..3 {
+        nodes.expect(&format!("cluster remove n{node} --force {}", nodes.at(0)), 0, "is removed");
+    }
+    nodes.expect(&format!("ring pull f1 -o - {}", nodes.at(0)), 4, "no node that answers has this part");
+    for number in 0..2 {
+        nodes.expect(&format!("ring rm f{number} {}", nodes.at(0)), 0, "");
+    }
+    // Undo could restore the files, but their lost parts are no repair that makes progress.
+    nodes.site.until(&status, 0, "All is well");
+}
+
+#[test]
 fn a_sixth_member_is_well_without_a_vote() {
     let nodes = Nodes::new("docs");
     let _servers: Vec<Server> =

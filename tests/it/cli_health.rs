@@ -58,6 +58,39 @@ fn a_node_without_a_log_needs_its_peers() {
 }
 
 #[test]
+fn a_certificate_that_clients_refuse_is_not_green() {
+    let (site, port) = (Site::new(), Port::keep());
+    let authority = nodewright_lab::certificates::Authority::new(site.0.path(""), "ca").expect("is written");
+    authority.issue_for_years("own", &["127.0.0.1"], 2000, 2001).expect("is written");
+    let at = port.address;
+    // Without a web server, nobody else reads the files.
+    let _server = site.start(&format!("ring serve --dir data --listen {at} --tls-cert own.crt --tls-key own.key"));
+    let (health, status) = (format!("health --addr {at}"), format!("status --at {at}"));
+    site.until(&health, 1, "own.crt has expired");
+    site.until(&status, 1, "own.crt has expired");
+    authority.issue("own", &["127.0.0.1"]).expect("is written");
+    site.until(&status, 0, "");
+    // The node still serves, but would not start again.
+    site.write("own.key", "damaged");
+    site.until(&status, 1, "the previous certificate stays in use");
+    site.until(&health, 0, "is healthy");
+}
+
+#[test]
+fn a_store_at_its_budget_is_not_green() {
+    let (site, ports) = (Site::new(), [(); 2].map(|()| Port::keep()));
+    let [at, http] = ports.each_ref().map(|port| port.address);
+    let _server = site.start(&format!("docs serve --dir data --listen {at} --http {http} --collections c"));
+    site.write("large.jsonl", &format!("{{\"text\":\"{}\"}}", "x".repeat(1 << 20)));
+    site.until(&format!("status --at {at}"), 0, "");
+    site.until(&format!("docs import c large.jsonl --at {http}"), 0, "");
+    for (budget, status, text) in [("1MiB", 1, "of their budget of 1.0 MB"), ("2MiB", 0, "All is well")] {
+        site.until(&format!("limits --set documents.bytes_max={budget} --at {at}"), 0, "");
+        site.until(&format!("status --at {at}"), status, text);
+    }
+}
+
+#[test]
 fn the_limit_of_open_files_is_raised_and_watched() {
     let (site, port) = (Site::new(), Port::keep());
     let script = format!("ulimit -Sn 40; ulimit -Hn 200; exec \"$0\" ring serve --dir data --listen {}", port.address);

@@ -2,6 +2,7 @@
 
 use crate::runtime::Handle;
 use crate::service::overview::{ComponentOverview, Host, MachineUsage, Shortage};
+use crate::tls::ServerCertificate;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,6 +13,8 @@ pub(in crate::node) struct ThisMachine {
     pub delivered: Arc<AtomicU64>,
     /// Empty until the node has started.
     pub runtime: Arc<OnceLock<Handle>>,
+    /// Empty without TLS.
+    pub certificate: Arc<OnceLock<ServerCertificate>>,
 }
 
 impl Host for ThisMachine {
@@ -31,6 +34,10 @@ impl Host for ThisMachine {
 
     fn shortage(&self) -> Option<Shortage> {
         self.runtime.get().and_then(disk_shortage).or_else(descriptor_shortage)
+    }
+
+    fn certificate_warning(&self) -> Option<String> {
+        self.certificate.get()?.warning()
     }
 
     fn delivered(&self) -> u64 {

@@ -55,7 +55,12 @@ impl Part for OverviewPart {
         node.parts.iter().for_each(|part| part.add_sources(&mut has));
         let host = (assembly.driver() == Driver::Threads).then(|| {
             let (delivered, runtime) = (assembly.shared().delivered.clone(), assembly.stats().runtime());
-            Arc::new(ThisMachine { dir: node.dir.clone(), delivered, runtime }) as _
+            Arc::new(ThisMachine {
+                dir: node.dir.clone(),
+                delivered,
+                runtime,
+                certificate: assembly.stats().certificate(),
+            }) as _
         });
         let config =
             Config { sources: sources::of(&has), has, host, disk_warning_bytes: node.limits.disk_warning_bytes };

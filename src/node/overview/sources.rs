@@ -13,6 +13,8 @@ pub fn of(has: &Composition) -> Sources {
         (has.log, write_times),
         #[cfg(feature = "replicated_log")]
         (has.log, rules),
+        #[cfg(feature = "replicated_log")]
+        (has.log, names),
         #[cfg(feature = "documents")]
         (has.documents, collections),
         #[cfg(feature = "ring")]
@@ -55,6 +57,11 @@ fn rules(deadline: Time, cx: Cx<'_, '_>) {
 }
 
 #[cfg(feature = "replicated_log")]
+fn names(deadline: Time, cx: Cx<'_, '_>) {
+    probe(crate::protocol::replicated_log::ReadNames, deadline, cx, |names| Some(Fact::Names(names)));
+}
+
+#[cfg(feature = "replicated_log")]
 fn write_times(deadline: Time, cx: Cx<'_, '_>) {
     probe(crate::protocol::replicated_log::TakeWriteTimes, deadline, cx, |times| Some(Fact::WriteTimes(times)));
 }
@@ -63,13 +70,14 @@ fn write_times(deadline: Time, cx: Cx<'_, '_>) {
 fn collections(deadline: Time, cx: Cx<'_, '_>) {
     use crate::protocol::replicated_log::Consistency;
     use crate::service::documents::{CollectionStats, QueryAnswer, RunQuery, StoreQuery};
-    use crate::service::overview::CollectionOverview;
+    use crate::service::overview::{BudgetUse, CollectionOverview};
     probe(RunQuery { query: StoreQuery::Collections, level: Consistency::Stale }, deadline, cx, |answer| {
         let QueryAnswer::Collections(stats) = answer.value else { return None };
         let describe = |CollectionStats { name, documents, bytes, changed, .. }| {
             (CollectionOverview { name, documents, bytes, behind: String::new() }, changed)
         };
-        Some(Fact::Collections(stats.collections.into_iter().map(describe).collect()))
+        let budget = BudgetUse { bytes: stats.bytes, bytes_max: stats.budget };
+        Some(Fact::Collections(stats.collections.into_iter().map(describe).collect(), budget))
     });
 }
 

@@ -171,7 +171,7 @@ impl ClusterMonitor {
         };
         self.messages_sent += 1;
         let body = match &message.content {
-            Content::Report { report, .. } => report.shortage.and_then(|it| postcard::to_stdvec(&it).ok()),
+            Content::Report { report, .. } => postcard::to_stdvec(&(report.shortage, &report.certificate_warning)).ok(),
             _ => None,
         };
         cx.send_with(To::Incarnation(peer.incarnation), lane, message, &body.unwrap_or_default());

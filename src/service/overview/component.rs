@@ -52,6 +52,8 @@ pub trait Host: Send + Sync {
     fn wall_ms(&self) -> u64;
     fn machine(&self) -> MachineUsage;
     fn shortage(&self) -> Option<Shortage>;
+    /// Returns why the TLS certificate needs an operator.
+    fn certificate_warning(&self) -> Option<String>;
     /// Returns the number of broadcast messages that the user has received.
     fn delivered(&self) -> u64;
     fn components(&self) -> Vec<ComponentOverview>;
@@ -184,7 +186,10 @@ impl ClusterMonitor {
             Some(Fact::Rules { conflicts, doubt }) => (facts.conflicts, facts.doubt) = (conflicts, doubt),
             Some(Fact::Ring(ring)) => facts.ring = Some(ring),
             Some(Fact::Tasks(tasks)) => facts.tasks = Some(tasks),
-            Some(Fact::Collections(collections)) => facts.collections = Some(collections),
+            Some(Fact::Collections(collections, budget)) => {
+                (facts.collections, facts.budget) = (Some(collections), budget)
+            }
+            Some(Fact::Names(names)) => facts.names = names,
             Some(Fact::WriteTimes(_)) | None => {}
         }
         if *open == 0 {
@@ -214,6 +219,7 @@ impl ClusterMonitor {
         let shortage = self.config.host.as_ref().and_then(|host| host.shortage());
         NodeReport {
             shortage,
+            certificate_warning: self.config.host.as_ref().and_then(|host| host.certificate_warning()),
             up_for_ms: elapsed_ms(self.started, now),
             steady_ms: elapsed_ms(self.contacts.changed_at.max(self.started), now),
             contacts: self.contacts.report(),
@@ -314,7 +320,7 @@ impl NetComponent for ClusterMonitor {
             }
             Input::Message { from, mut head, body, .. } if !from.node.is_client() => {
                 if let Content::Report { report, .. } = &mut head.content {
-                    report.shortage = postcard::from_bytes(&body).ok();
+                    (report.shortage, report.certificate_warning) = postcard::from_bytes(&body).unwrap_or_default();
                 }
                 self.receive(from.node, head, cx);
             }

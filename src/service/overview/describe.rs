@@ -66,10 +66,13 @@ fn node_state<'a>(survey: &Survey<'a>, node: &SurveyedNode<'a>) -> (Health, &'st
         Standing::Gone | Standing::PartlyLinked => {
             return (Health::Look, "Suspected", format!("by {}", list(&deaf, "and")));
         }
-        _ if node.log().is_some_and(|log| log.disabled.is_some()) => (Health::Look, "Disabled"),
+        _ if node.is_disabled() => (Health::Look, "Disabled"),
         _ if node.is_unknown() => (Health::Unknown, "No answer yet"),
         _ if node.report().is_some_and(|report| report.shortage == Some(Shortage::DiskFull)) => (Health::Look, "Full"),
         _ if node.report().is_some_and(|report| report.disk_is_low) => (Health::Look, "Nearly full"),
+        _ if node.report().is_some_and(|it| it.certificate_warning.is_some()) => {
+            (Health::Look, "Check its certificate")
+        }
         _ if survey.is_catching_up(node) => (Health::Busy, "Catching up"),
         _ => (Health::Well, "Well"),
     };
@@ -121,6 +124,8 @@ fn documents(survey: &Survey<'_>) -> DocumentsOverview {
         (Health::Down, "They cannot be changed without a majority, and reads may be old.".into())
     } else if local.is_none() {
         (Health::Unknown, "The store has not answered yet.".into())
+    } else if survey.tight_budget().is_some() {
+        (Health::Look, "Their memory budget is nearly or wholly used up.".into())
     } else if !behind.is_empty() {
         (Health::Busy, format!("Changes are still missing on {}.", list(&behind, "and")))
     } else if !unknown.is_empty() {

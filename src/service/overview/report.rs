@@ -31,6 +31,9 @@ values! {
         /// Travels in the body of the message, because older versions decode this struct.
         #[serde(skip)]
         pub shortage: Option<Shortage>,
+        /// Travels in the body, too.
+        #[serde(skip)]
+        pub certificate_warning: Option<String>,
     }
 
     /// A node's view of one peer.
@@ -60,6 +63,18 @@ values! {
         /// Why the replica may lack old writes. Not sent either.
         #[serde(skip)]
         pub doubt: Option<String>,
+        /// Not sent either.
+        #[serde(skip)]
+        pub budget: BudgetUse,
+        /// The names that the replica remembers, also of members that are down. Not sent either.
+        #[serde(skip)]
+        pub names: BTreeMap<NodeId, String>,
+    }
+
+    /// How much of their memory budget the documents use.
+    pub struct BudgetUse {
+        pub bytes: u64,
+        pub bytes_max: u64,
     }
 
     /// The state of a replica.
@@ -106,7 +121,8 @@ pub enum Fact {
     },
     Ring(RingFacts),
     Tasks(TaskCounts),
-    Collections(Vec<(CollectionOverview, u64)>),
+    Collections(Vec<(CollectionOverview, u64)>, BudgetUse),
+    Names(BTreeMap<NodeId, String>),
 }
 
 /// The way to a node. A third node forwards messages if the direct link fails.

@@ -1,18 +1,20 @@
 //! Combines the reports of one round: which nodes exist, run, vote and reach each other.
 
 use super::NODES_MAX;
-use super::report::{Contact, LogFacts, NodeReport};
+use super::report::{BudgetUse, Contact, LogFacts, NodeReport};
 use super::round::{Received, Round};
 use super::values::RepairProgress;
 use crate::id::NodeId;
 #[cfg(feature = "replicated_log")]
-use crate::protocol::replicated_log::VOTERS_MAX;
+use crate::protocol::replicated_log::{REMOVED, VOTERS_MAX};
 use crate::time::Time;
 use std::collections::BTreeMap;
 
 /// Without the log, no joined node ever gets a vote.
 #[cfg(not(feature = "replicated_log"))]
 const VOTERS_MAX: usize = 0;
+#[cfg(not(feature = "replicated_log"))]
+const REMOVED: &str = "";
 
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub(super) enum Standing {
@@ -73,6 +75,10 @@ impl<'a> SurveyedNode<'a> {
 
     pub fn is_disabled(&self) -> bool {
         self.log().is_some_and(|log| log.disabled.is_some())
+    }
+
+    pub fn is_removed(&self) -> bool {
+        self.log().is_some_and(|log| log.disabled.as_deref() == Some(REMOVED))
     }
 }
 
@@ -138,7 +144,8 @@ impl<'a> Survey<'a> {
             }
         }
         for (id, _) in seats.unwrap_or_default() {
-            known.entry(*id).or_insert_with(|| (id.to_string(), false, false));
+            let name = round.reports.get(&self.me).and_then(|own| own.report.services.names.get(id));
+            known.entry(*id).or_insert_with(|| (name.cloned().unwrap_or(id.to_string()), false, false));
         }
         for (id, (name, is_configured, runs)) in known {
             let received = round.reports.get(&id);
@@ -244,6 +251,12 @@ impl<'a> Survey<'a> {
             false => node.report()?.has_won_election.then_some((0, node.id)),
         };
         self.all().filter_map(claim).max().map(|(_, id)| id).filter(|_| self.has_majority())
+    }
+
+    /// Returns the use of the documents' budget, if less than a twentieth is left.
+    pub fn tight_budget(&self) -> Option<&'a BudgetUse> {
+        let budget = &self.nodes.get(&self.me)?.report()?.services.budget;
+        (budget.bytes > budget.bytes_max - budget.bytes_max / 20).then_some(budget)
     }
 
     pub fn is_catching_up(&self, node: &SurveyedNode<'a>) -> bool {

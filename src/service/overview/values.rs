@@ -56,7 +56,7 @@ pub enum Situation {
     LogDisabled,
     /// The log has no leader.
     NobodyLeads,
-    /// A disk is full or nearly full, or a node is short of inodes or file descriptors.
+    /// Something runs out: a disk, inodes, file descriptors, the budget of the documents, or a certificate.
     NearlyFull,
     /// A node is copying file parts or log entries.
     CatchingUp,

@@ -23,6 +23,8 @@ pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[No
         Evidence::limits_in_doubt,
         Evidence::nobody_leads,
         Evidence::nearly_full,
+        Evidence::budget_used,
+        Evidence::certificate,
         Evidence::catching_up,
         Evidence::unanswered,
         Evidence::short_of_copies,
@@ -89,8 +91,11 @@ impl Evidence<'_> {
     fn majority_lost(&self) -> Option<ClusterVerdict> {
         let survey = Some(self.survey).filter(|survey| !survey.has_majority())?;
         let up = survey.running_voters();
-        let share = format!("{}{} of {}", if up > 0 { "only " } else { "" }, spelled(up), spelled(survey.voters));
-        let headline = format!("{} have stopped: {share} nodes {} up.", writes(survey), form(up, "is", "are"));
+        let share = match up {
+            0 => "no voter is up".into(),
+            _ => format!("only {} of {} nodes {} up", spelled(up), spelled(survey.voters), form(up, "is", "are")),
+        };
+        let headline = format!("{} have stopped: {share}.", writes(survey));
         let reason = match self.gone.is_empty() {
             true => "The others have not connected, or have lost their log.".into(),
             false => format!("{} down, or cut off from {}.", subject(&self.gone, "is", "are"), survey.name(survey.me)),
@@ -105,6 +110,10 @@ impl Evidence<'_> {
             Some(first) => {
                 let first = survey.names(&|node| first.iter().any(|other| other.id == node.id));
                 format!("Start {} first: that makes a majority.", list(&first, "and"))
+            }
+            None if survey.has.log => {
+                "Start the other nodes with their old directories. If these are lost, see `nodewright cluster recover`."
+                    .into()
             }
             None => "Start the other nodes, and check their addresses.".into(),
         };
@@ -177,9 +186,10 @@ impl Evidence<'_> {
     }
 
     fn log_disabled(&self) -> Option<ClusterVerdict> {
-        let (name, why) = self.survey.all().find_map(|node| Some((&node.name, node.log()?.disabled.as_ref()?)))?;
+        let (node, why) = self.survey.all().find_map(|node| Some((node, node.log()?.disabled.as_ref()?)))?;
+        let (name, action) = (&node.name, if node.is_removed() { "Switch it off." } else { "Repair or stop it." });
         let (headline, reason) = (format!("{name} no longer takes part in writes."), format!("It reports: {why}."));
-        let texts: [&str; 4] = [&headline, &reason, &self.writes_now(), &self.and_keep_running("Repair or stop it.")];
+        let texts: [&str; 4] = [&headline, &reason, &self.writes_now(), &self.and_keep_running(action)];
         Some(stated(Situation::LogDisabled, std::slice::from_ref(name), texts))
     }
 
@@ -221,6 +231,22 @@ impl Evidence<'_> {
             }
         };
         Some(stated(Situation::NearlyFull, std::slice::from_ref(name), [&headline, &reason, consequence, action]))
+    }
+
+    fn budget_used(&self) -> Option<ClusterVerdict> {
+        let budget = self.survey.tight_budget()?;
+        let headline =
+            format!("The documents use {} of their budget of {}.", size(budget.bytes), size(budget.bytes_max));
+        let consequence = "Writes that would exceed the budget are refused. Reads and deletions go on.";
+        let action = "Delete documents, or run `nodewright limits --set documents.bytes_max=SIZE`.";
+        Some(stated(Situation::NearlyFull, &[], [&headline, "", consequence, action]))
+    }
+
+    fn certificate(&self) -> Option<ClusterVerdict> {
+        let (name, why) =
+            self.survey.all().find_map(|it| Some((&it.name, it.report()?.certificate_warning.as_ref()?)))?;
+        let (headline, reason) = (format!("{name}'s certificate needs a look."), format!("It reports: {why}."));
+        Some(stated(Situation::NearlyFull, std::slice::from_ref(name), [&headline, &reason, "", ""]))
     }
 
     fn catching_up(&self) -> Option<ClusterVerdict> {

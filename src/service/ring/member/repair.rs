@@ -123,6 +123,13 @@ impl Repairs {
     pub(super) fn waiting(&self) -> usize {
         self.missing.len() + self.under_way.len()
     }
+
+    /// Counts the waiting parts, without those of old contents that no node could provide. These may be lost for good,
+    /// and go away at the end of their undo time.
+    pub(super) fn needed(&self, is_current: impl Fn(PushId) -> bool) -> usize {
+        let parts = self.missing.iter().chain(self.under_way.iter().map(|(id, repair)| (id, &repair.missing)));
+        parts.filter(|(id, missing)| missing.tries == 0 || is_current(id.push)).count()
+    }
 }
 
 impl RingMember {

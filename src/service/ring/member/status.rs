@@ -41,7 +41,7 @@ impl Answers<ReadMemberStatus> for RingMember {
                 .chain(self.topology.former())
                 .map(|it| (it.node, it.address.clone()))
                 .collect(),
-            missing: self.refills.waiting() as u64,
+            missing: self.refills.needed(|push| self.is_current(push)) as u64,
             repaired: self.refills.fetched - fetched_before,
             repairing_for: cx.now().since(idle_at),
         };
