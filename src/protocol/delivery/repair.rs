@@ -191,8 +191,8 @@ impl Broadcast {
         for (slot, _) in self.voters.holders() {
             let base = origin.base_of(slot);
             gives |= pulls && base <= have && origin.acked_by(slot) > have;
-            // Ignore a peer with a newer voter set: it released the batches without counting this node.
-            if base > have && !self.voters.is_ahead(slot) {
+            // A peer whose newer voter set lacks this node has released the batches without counting it.
+            if base > have && (!self.voters.is_ahead(slot) || self.stays_until(self.voters.slots[slot].under.list)) {
                 least = base.min(least);
             }
         }

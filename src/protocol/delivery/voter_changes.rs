@@ -135,6 +135,12 @@ impl Broadcast {
         !self.joining.joined && joined >= list.voters().count().div_ceil(2)
     }
 
+    /// Returns whether the pending sets show that this node keeps its entry up to the set `version`.
+    pub(super) fn stays_until(&self, version: u64) -> bool {
+        let has_entry = |list: &MemberSet| list.seat(self.me.node).is_some_and(|it| Some(it.since) == self.lists.seat);
+        self.lists.pending.iter().any(|list| list.version >= version && has_entry(list))
+    }
+
     /// Makes `list` the current voter set. `step` is true if this node had joined under the preceding set.
     fn install_voter_set(&mut self, list: MemberSet, step: bool, cx: Cx<'_, '_>) -> Result<(), Fault> {
         let seat = list.seat(self.me.node).map(|seat| seat.since);

@@ -53,7 +53,7 @@ impl Run {
     }
 
     fn start(&mut self, node: u64) {
-        self.cluster.reborn.remove(&NodeId(node));
+        self.has_lost_majority |= self.cluster.reborn.remove(&NodeId(node)) && !self.may_fail(node);
         let role = if node < CONFIGURED { PeerRole::Voter } else { PeerRole::Joiner };
         let incarnation = self.cluster.start_as(node, role);
         if node >= CONFIGURED || incarnation.number.0 > 1 {
@@ -72,10 +72,8 @@ impl Run {
     fn apply(&mut self, node: u64, upto: usize) {
         let list = self.cluster.lists[upto - 1].clone();
         self.applied.insert(node, upto);
-        let is_needed = !self.may_fail(node);
         self.cluster.applies(node, &list);
-        self.has_lost_majority |= is_needed && self.cluster.reborn.contains(&NodeId(node));
-        while let Some(node) = self.cluster.reborn.pop_first() {
+        while let Some(node) = self.cluster.reborn.first().copied() {
             self.start(node.0);
         }
     }
@@ -197,7 +195,7 @@ impl Run {
                 continue;
             }
             self.cluster.heal();
-            match self.cluster.reborn.pop_first() {
+            match self.cluster.reborn.first().copied() {
                 Some(node) => self.start(node.0),
                 None => break,
             }
@@ -293,10 +291,19 @@ fn planted_bugs_of_the_lists_are_caught() {
 
 #[test]
 fn a_restart_ends_a_switch_whose_old_majority_has_lost_its_memory() {
-    for (seed, has_learners) in [(2057, false), (1520, true)] {
+    for (seed, has_learners) in [(2057, false), (2746, false), (1520, true)] {
         let mut run = Run { has_learners, ..Run::new(Delivery::UniformCausal, None, seed) };
         run.chaos();
         assert!(run.has_waiting_voter() && run.has_lost_majority, "seed {seed} no longer shows the case");
         run.judge().unwrap_or_else(|fault| panic!("seed {seed}: {fault}"));
     }
+}
+
+/// The others have released batches without the learner, and are two sets ahead. One of them needs its state to join.
+#[test]
+fn a_learner_that_gets_a_vote_skips_what_a_later_set_has_released() {
+    let mut run = Run { has_learners: true, ..Run::new(Delivery::UniformCausal, None, 9028) };
+    run.chaos();
+    assert!(!run.has_lost_majority);
+    run.judge().unwrap_or_else(|fault| panic!("{fault}"));
 }
