@@ -4,7 +4,7 @@
 //! Failures are limited for the last voter set with a joined majority, and for all later sets:
 //! a majority of each set keeps its memory. An incarnation counts as failed until it has joined,
 //! and also if it skips a set. A node that is removed and added again restarts by itself, and that can exceed the
-//! limit. A voter may then wait in a switch until it is restarted, too.
+//! limit. Agreement need not hold then, and a voter may wait in a switch until it is restarted, too.
 
 use super::{Cluster, judge_by, seeds};
 use crate::component::PeerRole;
@@ -232,13 +232,16 @@ impl Run {
             }
         }
         if needs_restart {
-            return Ok(()); // the restarts have lost batches, as they may without a majority
+            return Ok(()); // the restarts have lost batches
         }
         let votes = |incarnation: Incarnation| newest.seat(incarnation.node).is_some();
         let late = |incarnation: Incarnation| {
             self.late.contains(&incarnation) || newest.seat(incarnation.node).is_none_or(|seat| seat.since > 1)
         };
-        judge_by(&self.cluster, &BTreeSet::new(), votes, late)
+        match judge_by(&self.cluster, &BTreeSet::new(), votes, late) {
+            Err(fault) if self.has_lost_majority && fault.starts_with("agreement") => Ok(()),
+            verdict => verdict,
+        }
     }
 }
 
@@ -252,13 +255,17 @@ fn run(delivery: Delivery, mutant: Option<Mutant>, seed: u64) -> Result<Run, Str
 #[test]
 fn every_rung_keeps_its_promise_while_the_voters_change() {
     for delivery in super::rungs().into_iter().filter(|it| it.guarantee() != Guarantee::BestEffort) {
-        let (mut lists, mut removed) = (0, 0);
+        let (mut lists, mut removed, mut excused) = (0, 0, 0);
         for seed in 0..seeds() {
             match run(delivery, None, seed) {
-                Ok(run) => (lists, removed) = (lists + run.cluster.lists.len(), removed + run.removed),
+                Ok(run) => {
+                    (lists, removed) = (lists + run.cluster.lists.len(), removed + run.removed);
+                    excused += u64::from(run.has_lost_majority);
+                }
                 Err(fault) => panic!("{fault}"),
             }
         }
+        assert!(5 * excused < seeds(), "{delivery}: {excused} schedules have lost a majority");
         assert!(lists as u64 > 2 * seeds() && removed > 0, "{delivery}: {lists} lists, {removed} removals");
     }
 }
