@@ -164,6 +164,11 @@ impl NodeClient {
             Ok((ReplyStatus::Done, answer)) => CallAttempt::Answered(Ok(answer)),
             Ok((ReplyStatus::NoHandler, _)) => CallAttempt::NotDone(format!("{node} has no {name}")),
             Ok((ReplyStatus::Busy, _)) => CallAttempt::NotDone(format!("{node} is busy")),
+            // A removed node still accepts connections.
+            #[cfg(feature = "replicated_log")]
+            Ok((ReplyStatus::Refused(why), _)) if why.contains(crate::protocol::replicated_log::DISABLED) => {
+                CallAttempt::NotDone(format!("{node} refused {name}: {why}"))
+            }
             Ok((ReplyStatus::Refused(why), _)) => {
                 CallAttempt::Answered(Err(CallError::Refused(format!("{node} refused {name}: {why}"))))
             }

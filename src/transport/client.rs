@@ -80,6 +80,10 @@ impl ClientLink {
         for address in address.to_socket_addrs().map_err(|error| not_done(&error))? {
             match Self::connect_to(address, security, deadline) {
                 Ok(client) => return Ok(client),
+                // A socket reports a read timeout as `WouldBlock`.
+                Err(HandshakeFailure::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => {
+                    last = not_done(&format!("{address}: it accepts the connection, but does not answer in time"))
+                }
                 Err(HandshakeFailure::Io(error)) => last = not_done(&format!("{address}: {error}")),
                 Err(HandshakeFailure::Refused(why) | HandshakeFailure::Refusing(why)) => {
                     last = not_done(&format!("{address}: {why}"))

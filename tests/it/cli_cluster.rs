@@ -103,6 +103,12 @@ fn a_ring_replaces_a_live_node_and_a_dead_one_at_the_same_address() {
     nodes.expect(&format!("cluster remove n2 {at}"), 0, "n2 is removed");
     let returned = nodes.founder(2);
     nodes.site.until(&format!("health --addr {}", nodes.ports[2][0].address), 1, "removed from the group");
+    let removed_first = format!("{},{}", nodes.at(2), nodes.ports[1][0].address);
+    nodes.expect(&format!("limits {removed_first}"), 0, "");
+    // A paused node accepts connections, as this listener does.
+    let paused = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let paused_first = format!("--at {},{}", paused.local_addr().expect("bound"), &removed_first[5..]);
+    nodes.expect(&format!("ring push f2 --timeout 1000s {paused_first}"), 0, "stored");
     drop(returned);
 
     // The new machine enters the ring by itself, although the ring knows that a node with its name has left.

@@ -214,7 +214,8 @@ fn spread(remote: &mut Remote, waiting: &Waiting<'_>) -> Result<(u64, u64), CliE
 
 pub(super) fn remove(args: &RemoveArgs, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let waiting = Waiting::new(args.timeout, terminal);
-    let (mut remote, members) = Remote::connect_within(&args.cluster.locate()?, true, args.timeout)?;
+    let nodes = args.cluster.locate()?;
+    let (mut remote, members) = Remote::connect_within(&nodes, true, args.timeout)?;
     let member = named(&members, &args.node).map_err(|why| CliError::failed(format!("{why} (nothing was done)")))?;
     if args.force && member.is_up && member.has_log {
         let why = format!("{} is up, so its files can be copied: leave out --force (nothing was done)", member.name);
@@ -225,7 +226,17 @@ pub(super) fn remove(args: &RemoveArgs, json: bool, terminal: &Terminal) -> Resu
     let request = ClusterRequest::Remove { id: member.id, skips_files: args.force };
     loop {
         remote = remote.within(waiting.left());
-        let Removal::Waiting(why) = remote.ask(&request)? else { break };
+        let why = match remote.ask(&request) {
+            Ok(Removal::Done) => break,
+            Ok(Removal::Waiting(why)) => why,
+            // The asked node may have failed. Any other node can continue the removal.
+            Err(unknown) if unknown.status == 3 && waiting.left() > PAUSE => {
+                let Ok((other, _)) = Remote::connect_within(&nodes, true, waiting.left()) else { return Err(unknown) };
+                remote = other;
+                unknown.message
+            }
+            Err(error) => return Err(error),
+        };
         waiting.pause(&format!("{why}{hint}"))?;
     }
     terminal.progress_done();

@@ -3,7 +3,7 @@
 use crate::error::Effect;
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::client_replies::{ReplyError, accepted};
-use crate::service::ring::text::reply::{ErrorCode, REMOVED};
+use crate::service::ring::text::reply::ErrorCode;
 use crate::tls::{BlockingStream, Endpoint};
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -161,11 +161,6 @@ impl RingConnection {
         let unknown = matches!(request, RingRequest::Delete(_) | RingRequest::Undo(_) | RingRequest::Drain(_))
             || matches!(request, RingRequest::Forget(_) | RingRequest::Rebuild);
         self.lines(last, |error| RingClientError::Broken { error, unknown })
-    }
-
-    /// Asks whether the node was removed from its ring.
-    pub(super) fn is_removed(&mut self) -> bool {
-        self.ask(&RingRequest::Ping, |_| true).is_err_and(|trouble| trouble.to_string().contains(REMOVED))
     }
 
     /// Reads the lines of a reply up to the last one. `broken` explains a connection that ends before.

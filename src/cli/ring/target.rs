@@ -7,9 +7,11 @@ use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
 use crate::cli::values::duration;
 use crate::service::ring::text::RingRequest;
+use crate::service::ring::text::reply::REMOVED;
 use crate::tls::Endpoint;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -82,8 +84,8 @@ pub(super) struct RingTarget<'t> {
     pub(super) terminal: &'t Terminal,
     /// Whether reads use the local state of one node instead of a majority.
     stale: bool,
-    /// Number of addresses at the front that are skipped.
-    removed: OnceLock<usize>,
+    /// The addresses in the order in which they are tried.
+    order: OnceLock<Vec<Endpoint>>,
 }
 
 impl RingArgs {
@@ -107,7 +109,7 @@ impl RingArgs {
             json: self.json,
             terminal,
             stale: false,
-            removed: OnceLock::new(),
+            order: OnceLock::new(),
         })
     }
 }
@@ -116,7 +118,7 @@ impl<'t> RingTarget<'t> {
     /// Returns a client without progress bars for a node in this process.
     pub(super) fn local(address: &str, timeout: Duration, terminal: &'t Terminal) -> Self {
         let addresses = vec![Endpoint::new(address, None)];
-        RingTarget { addresses, token: None, timeout, json: true, terminal, stale: false, removed: OnceLock::new() }
+        RingTarget { addresses, token: None, timeout, json: true, terminal, stale: false, order: OnceLock::new() }
     }
 
     /// Accepts answers that may be older than the newest files, and need no majority.
@@ -133,11 +135,12 @@ impl<'t> RingTarget<'t> {
     /// Connects to the first address that answers.
     pub(super) fn talk(&self) -> Result<RingConnection, RingClientError> {
         let (mut whys, mut may_pass) = (Vec::new(), false);
-        for address in &self.addresses[*self.removed.get_or_init(|| self.count_removed())..] {
+        for address in self.order.get_or_init(|| self.ordered()) {
             match RingConnection::open_at(address, self.token.as_deref(), self.timeout) {
                 Ok(talk) => return Ok(talk),
                 Err(why) => {
-                    may_pass |= why.kind() != std::io::ErrorKind::InvalidData;
+                    let is_denied = why.kind() == ErrorKind::PermissionDenied && why.to_string().starts_with("AUTH");
+                    may_pass |= why.kind() != ErrorKind::InvalidData && !is_denied;
                     whys.push(format!("{address}: {why}"));
                 }
             }
@@ -148,19 +151,21 @@ impl<'t> RingTarget<'t> {
         Err(RingClientError::Nobody(format!("nobody answers ({})", whys.join("; "))))
     }
 
-    /// Counts the addresses at the front whose nodes were removed or are down, up to the last removed node. A removed
-    /// node accepts connections but refuses all requests. The last address is always tried.
-    fn count_removed(&self) -> usize {
-        let mut count = 0;
-        for (at, address) in self.addresses.iter().enumerate().take(self.addresses.len().saturating_sub(1)) {
+    /// Puts the first node that answers in front, and the silent ones before it last. Leaves out nodes that were removed.
+    /// A paused or removed node accepts connections, so only a request shows its state. The last address always stays.
+    fn ordered(&self) -> Vec<Endpoint> {
+        let (mut rest, mut silent) = (&self.addresses[..], Vec::new());
+        while let [address, _, ..] = rest {
             // A connection of its own, because a gateway chooses the node by the first request.
-            let Ok(mut talk) = RingConnection::open_at(address, self.token.as_deref(), PING_TIMEOUT) else { continue };
-            if !talk.is_removed() {
-                break;
+            let talk = RingConnection::open_at(address, self.token.as_deref(), PING_TIMEOUT);
+            match talk.ok().map(|mut talk| talk.ask(&RingRequest::Ping, |_| true)) {
+                None | Some(Err(RingClientError::Broken { .. })) => silent.push(address.clone()),
+                Some(Err(refusal)) if refusal.to_string().contains(REMOVED) => {}
+                Some(_) => break,
             }
-            count = at + 1;
+            rest = &rest[1..];
         }
-        count
+        [rest, &silent].concat()
     }
 
     /// Sends an idempotent request. Retries after temporary errors until the timeout expires.

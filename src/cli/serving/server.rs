@@ -15,6 +15,10 @@ impl Server {
     pub(in crate::cli) fn new(config: &Config) -> Result<Self, CliError> {
         let mut node = config.clone().node().map_err(CliError::usage)?;
         node.has_overview();
+        let file = |key| config.get::<String>(key).and_then(|path| std::fs::canonicalize(path).ok());
+        if file("secret_file").is_some_and(|secret| file("token_file") == Some(secret)) {
+            log::warn!("the token is the cluster's secret, so each client could act as a node: use a file of its own");
+        }
         #[cfg(feature = "replicated_log")]
         node.keep_identity();
         Ok(Server { node, wording: config.wording() })
