@@ -40,11 +40,12 @@ limits! {
     /// memory sooner. At least 100 ms; default: 30 s.
     exclude_after: Duration = Duration::from_secs(30);
     /// Time after which a member of the log without a vote takes the vote of a voter that does not answer. At least 1 s.
-replace_after: Duration = Duration::from_secs(10);
-/// Time after which a member of the log that is down is removed, as long as three voters stay. Its directory cannot
-/// be used afterwards. The time starts again with each leader of the log. At least 1 s; default: 0, which means never.
-forget_after: Duration = Duration::ZERO;
-/// Maximum number of bytes that one delivery stores for a node that does not acknowledge. Above this limit, the
+    replace_after: Duration = Duration::from_secs(10);
+    /// Time after which a member of the log that is down is removed, as long as three voters stay and all files have
+    /// a copy elsewhere. Its directory cannot be used afterwards. The time starts again with each leader of the log.
+    /// At least 1 s; default: 0, which means never.
+    forget_after: Duration = Duration::ZERO;
+    /// Maximum number of bytes that one delivery stores for a node that does not acknowledge. Above this limit, the
     /// voters exclude that node.
     ///
     /// A larger limit tolerates longer pauses and costs memory. At least 64 KiB.

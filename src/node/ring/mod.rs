@@ -7,9 +7,10 @@ pub(super) use handle::checked;
 pub use handle::{RingError, RingHandle};
 
 use super::builder::Node;
-use super::part::{Assembly, Part, Tables};
+use super::part::{Assembly, Driver, Part, Tables};
 use crate::component::Factory;
 use crate::protocol::client_access::ClientAccess;
+use crate::protocol::replicated_log;
 use crate::service::overview::Composition;
 use crate::service::ring::member;
 use crate::service::ring::part_store::PartStore;
@@ -152,6 +153,10 @@ impl RingPart {
 }
 
 impl Part for RingPart {
+    fn add_machines(&self, _: &Node, _: Driver, log: replicated_log::Config) -> replicated_log::Config {
+        replicated_log::Config { asks_before_forgetting: self.added.is_some(), ..log }
+    }
+
     fn tables(tables: &mut impl Tables) {
         tables.table::<Ring>(Node::has_ring);
     }

@@ -5,6 +5,7 @@
 use super::VOTERS_MAX;
 use super::config::Config;
 use super::engine::Engine;
+use super::event::MembersOverdue;
 use super::reconfiguration::{self, ReconfigRequest};
 use super::signal::Host;
 use super::state::ReplicatedState;
@@ -30,7 +31,7 @@ impl Attendance {
         config: &Config,
         state: &ReplicatedState,
         engine: &mut Engine,
-        cx: &Context<'_, impl Host>,
+        cx: &mut Context<'_, impl Host>,
     ) {
         let is_silent = |id: &u64| engine.leads() && *id != me && !engine.is_active(*id);
         let since = |id: u64| (id, self.silent_since.get(&id).copied().unwrap_or(cx.now()));
@@ -48,10 +49,13 @@ impl Attendance {
             state.members.get(id).and_then(|node| cx.members().get(*node)).is_none_or(|peer| !peer.connected)
         };
         let is_spare = |id: &u64| !state.conf.votes(*id) || state.conf.voters.len() > VOTERS_KEPT;
-        if let Some(after) = config.forget_after
-            && let Some(dead) = self.silent_for(after, cx.now()).filter(is_away).find(is_spare)
-        {
-            reconfiguration::perform(&ReconfigRequest::Remove(dead), me, state, engine);
+        let Some(after) = config.forget_after else { return };
+        let overdue: Vec<u64> = self.silent_for(after, cx.now()).filter(is_away).filter(is_spare).collect();
+        let Some(first) = overdue.first() else { return };
+        if config.asks_before_forgetting {
+            cx.publish(MembersOverdue(overdue.iter().filter_map(|id| state.members.get(id).copied()).collect()));
+        } else {
+            reconfiguration::perform(&ReconfigRequest::Remove(*first), me, state, engine);
         }
     }
 

@@ -31,6 +31,9 @@ pub struct Config {
     pub replace_after: Duration,
     /// Time after which a member that is down is removed, as long as three voters stay. Default: never.
     pub forget_after: Option<Duration>,
+    /// Whether a service keeps data of its own on the members. The leader then only publishes
+    /// [`MembersOverdue`](super::MembersOverdue), and the service removes them.
+    pub asks_before_forgetting: bool,
     /// Makes the replica the only member of a new group, with the data in its directory.
     pub new_group: Option<NewGroup>,
     /// Whether nobody has chosen the limits of the machines, so that they never replace the limits of an existing group.
@@ -64,6 +67,7 @@ impl Default for Config {
             unhandled_bytes_max: 8 << 20,
             replace_after: Duration::from_secs(10),
             forget_after: None,
+            asks_before_forgetting: false,
             new_group: None,
             keeps_limits: false,
             level_max: LEVEL_MAX,

@@ -27,6 +27,15 @@ pub struct LogMembers {
     pub joined_at: Option<u64>,
 }
 
+/// The leader would forget these members, which are down, but a service must agree: see
+/// [`Config::asks_before_forgetting`](super::Config::asks_before_forgetting). Repeated in each round.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct MembersOverdue(pub BTreeSet<NodeId>);
+
+impl Event for MembersOverdue {
+    const NAME: &'static str = "members_overdue";
+}
+
 impl Event for LogMembers {
     const NAME: &'static str = "log_members";
     const RETAINED: bool = true;

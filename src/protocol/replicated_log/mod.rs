@@ -127,8 +127,8 @@ pub use config::Mutant;
 pub use config::{Config, Machines, NewGroup};
 pub use entry::{IdempotencyKey, RequestKey};
 pub use event::{
-    EntriesSkipped, GroupFounded, LogApplied, LogLeader, LogMembers, LogVote, ReplicaDisabled, SnapshotInstalled,
-    StateDiverged, TornTail,
+    EntriesSkipped, GroupFounded, LogApplied, LogLeader, LogMembers, LogVote, MembersOverdue, ReplicaDisabled,
+    SnapshotInstalled, StateDiverged, TornTail,
 };
 pub use fence::FencingToken;
 pub use folder_marks::LIMITS;

@@ -40,6 +40,8 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
     let tasks = node.report().and_then(|report| report.services.tasks.as_ref());
     let tasks_moved = tasks.map_or(0, |tasks| tasks.running.saturating_add(tasks.waiting));
     let lost = counted(dependence.files, "file");
+    let ring = survey.nodes.get(&survey.me).and_then(|me| me.report()?.services.ring.as_ref());
+    let has_left_ring = node.is_disabled() || ring.is_some_and(|ring| !ring.members.contains(&node.id));
     let unsteady = survey.names(&|other| other.id != node.id && other.standing == Standing::PartlyLinked);
     let (answer, note) = if !survey.has_majority() {
         (MayStop::No, "Writes need more nodes, not fewer.".into())
@@ -47,6 +49,9 @@ pub(super) fn advice<'a>(survey: &Survey<'a>, files: Option<&FileTally>, node: &
         (MayStop::No, format!("{} would stop.", stopped_services(survey)))
     } else if survey.has.files && files.is_none() {
         (MayStop::Unknown, "The copies are not counted yet.".into())
+    } else if has_left_ring && files.is_some_and(|files| files.counts.unreadable_files > 0) {
+        // The count ignores its copies, but a repair fetches them.
+        (MayStop::NotYet, "It may have the last copies of files that cannot be read.".into())
     } else if dependence.is_lasting {
         (MayStop::No, format!("{lost} would have no copy within reach."))
     } else if dependence.files > 0 {

@@ -3,7 +3,7 @@
 use super::census::FileTally;
 use super::report::Shortage;
 use super::stop::writes;
-use super::survey::{Standing, Survey};
+use super::survey::{Standing, Survey, SurveyedNode};
 use super::values::{ClusterVerdict, Health, MayStop, NodeOverview, Situation};
 use crate::words::{counted, duration, form, list, number, sentences, size, spelled};
 
@@ -124,7 +124,14 @@ impl Evidence<'_> {
         let files = self.files.filter(|files| files.counts.unreadable_files > 0 && self.unknown.is_empty())?;
         let holders = self.survey.names(&|node| files.missed.contains_key(&node.id));
         let (cause, action) = match holders.is_empty() {
-            true => ("no node has an intact copy".into(), "Find them with `nodewright status --copies`.".into()),
+            true => {
+                let removed =
+                    "If removed nodes had them, start these with their old directories until the files are back.";
+                (
+                    "no member has an intact copy".into(),
+                    format!("Find them with `nodewright status --copies`. {removed}"),
+                )
+            }
             false => (subject(&holders, "is down", "are down"), format!("Start {}.", list(&holders, "or"))),
         };
         let headline = format!("{} cannot be read: {cause}.", counted(files.counts.unreadable_files, "file"));
@@ -243,10 +250,15 @@ impl Evidence<'_> {
     }
 
     fn certificate(&self) -> Option<ClusterVerdict> {
-        let (name, why) =
-            self.survey.all().find_map(|it| Some((&it.name, it.report()?.certificate_warning.as_ref()?)))?;
-        let (headline, reason) = (format!("{name}'s certificate needs a look."), format!("It reports: {why}."));
-        Some(stated(Situation::NearlyFull, std::slice::from_ref(name), [&headline, &reason, "", ""]))
+        let report = |node: &SurveyedNode<'_>| {
+            Some(format!("{} reports: {}.", node.name, node.report()?.certificate_warning.as_ref()?))
+        };
+        let names = Some(self.survey.names(&|node| report(node).is_some())).filter(|names| !names.is_empty())?;
+        let (certificates, need) =
+            (form(names.len(), "certificate", "certificates"), form(names.len(), "needs", "need"));
+        let headline = format!("The {certificates} of {} {need} a look.", list(&names, "and"));
+        let reason = self.survey.all().filter_map(report).collect::<Vec<_>>().join(" ");
+        Some(stated(Situation::NearlyFull, &names, [&headline, &reason, "", ""]))
     }
 
     fn catching_up(&self) -> Option<ClusterVerdict> {

@@ -5,9 +5,10 @@ use super::cluster_commands::ClusterCommand;
 use super::commands::PendingCommand;
 use super::config::Config;
 use super::connections::ClientConnections;
+use super::forgetting::{Forgetting, Question};
 use super::meeting::Invited;
-use super::message::{Message, ReplyWithBytes};
-use super::metadata_client::{MetadataClient, MetadataReply, PendingMetadataRequest};
+use super::message::{Message, PartRequest, ReplyWithBytes};
+use super::metadata_client::{MetadataCaller, MetadataClient, MetadataReply, PendingMetadataRequest, TIMEOUT};
 use super::part_client::{PartClient, ReplyTarget, RequestSource};
 use super::pull_session::PullSession;
 use super::push::Push;
@@ -17,6 +18,7 @@ use super::repair::Repairs;
 use super::roster::Roster;
 use super::topology::{NodeHealth, Topology};
 use super::unknown::Unknown;
+
 use super::{ClientId, part_store};
 use crate::component::{
     Context, Input, Inspection, Manifest, NetComponent, PeerChange, RestartPolicy, StreamId, StreamInput,
@@ -26,7 +28,7 @@ use crate::event::EventType;
 use crate::id::NodeId;
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::VoterSet;
-use crate::protocol::replicated_log::{LogLeader, LogMembers, ReplicaDisabled, ReplicaStatus};
+use crate::protocol::replicated_log::{LogLeader, LogMembers, MembersOverdue, ReplicaDisabled, ReplicaStatus};
 use crate::service::ring::manifest::FileManifest;
 use crate::service::ring::part_log::PartId;
 use crate::service::ring::part_store::{PartCallError, StoredPartInfo};
@@ -66,6 +68,7 @@ pub struct RingMember {
     pub(super) health: NodeHealth,
     pub(super) topology: Topology,
     pub(super) roster: Roster,
+    pub(super) forgetting: Forgetting,
     pub(super) following: Reconciler,
     pub(super) expiry: Expiry,
     pub(super) refills: Repairs,
@@ -105,6 +108,7 @@ impl RingMember {
             health: NodeHealth::default(),
             topology: Topology::default(),
             roster: Roster::default(),
+            forgetting: Forgetting::default(),
             following: Reconciler::default(),
             expiry: Expiry::default(),
             refills: Repairs::default(),
@@ -143,6 +147,7 @@ impl RingMember {
             ReplyTarget::Move(asked) => self.move_heard(asked, node, got, cx),
             ReplyTarget::Scrub(client) => self.scrub_heard(client, node, got, cx),
             ReplyTarget::Drain(client, part) => self.drain_heard(client, part, got, cx),
+            ReplyTarget::Forgetting(part) => self.forgetting.answer(part, got),
             ReplyTarget::Sweep(client) => self.heal_heard(client, node, cx),
             ReplyTarget::Nothing => {}
         }
@@ -196,6 +201,15 @@ impl RingMember {
         self.hear_answers(cx);
         while self.serve_ready(cx) {
             self.hear_answers(cx);
+        }
+        while let Some(question) = self.forgetting.next(cx.now()) {
+            match question {
+                Question::Map(request) => self.send_metadata_request(MetadataCaller::Forgetting, request, TIMEOUT, cx),
+                Question::Has(node, part) => {
+                    let (request, target) = (PartRequest::Has(part), ReplyTarget::Forgetting(part));
+                    self.send_part_request(node, request, bytes::Bytes::new(), target, TIMEOUT, cx);
+                }
+            }
         }
     }
 
@@ -264,6 +278,7 @@ impl NetComponent for RingMember {
                 EventType::of::<LogLeader>(),
                 EventType::of::<VoterSet>(),
                 EventType::of::<LogMembers>(),
+                EventType::of::<MembersOverdue>(),
                 EventType::of::<ReplicaDisabled>(),
             ],
             restart_policy: RestartPolicy::RestartNode,
@@ -304,6 +319,9 @@ impl NetComponent for RingMember {
                 }
                 if let Some(members) = event.get::<LogMembers>() {
                     self.roster.follow(members);
+                }
+                if let Some(MembersOverdue(nodes)) = event.get() {
+                    self.forgetting.overdue(nodes, cx);
                 }
                 if let Some(disabled) = event.get::<ReplicaDisabled>() {
                     self.replica_disabled(disabled, cx);

@@ -38,6 +38,7 @@ pub(super) enum MetadataCaller {
     Expire,
     Sweep,
     Rebalance,
+    Forgetting,
 }
 
 /// The result of a request to the map.
@@ -175,6 +176,7 @@ impl RingMember {
         match whom {
             MetadataCaller::Client(client) => self.client_metadata_reply(client, told, cx),
             MetadataCaller::Topology => self.topology_told(told, cx),
+            MetadataCaller::Forgetting => self.forgetting.page(&told, &self.topology.members()),
             MetadataCaller::Follow => {
                 let followed = match told {
                     MetadataReply::Page(page) => MapUpdate::Page(page),

@@ -14,6 +14,7 @@
 //! | `meeting` | connects nodes that were started separately |
 //! | `drain` | a node leaves, and the client learns when it may be switched off |
 //! | `vote` | a node that has left also leaves the replicated log |
+//! | `forgetting` | members that stay down are forgotten only if their parts exist elsewhere |
 //! | `topology` | the ring's order, its members and their states |
 //! | `reconciler` | makes this node's disk match the map |
 //! | `unknown` | contents on this node's disk that the map does not know |
@@ -32,6 +33,7 @@ mod config;
 mod connections;
 mod drain;
 mod file_move;
+mod forgetting;
 mod meeting;
 mod memory;
 mod message;

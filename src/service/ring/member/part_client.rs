@@ -28,6 +28,7 @@ pub(super) enum ReplyTarget {
     Move(Reads),
     Scrub(ClientId),
     Drain(ClientId, PartId),
+    Forgetting(PartId),
     Sweep(ClientId),
     Nothing,
 }

@@ -28,8 +28,12 @@ pub(crate) struct RingWorld {
 }
 
 fn stack(config: Config) -> ComponentStack {
-    let log = || {
-        let small = LogConfig { segment_bytes: 1 << 20, snapshot_bytes: 1 << 20, ..LogConfig::default() };
+    stack_with(config, LogConfig::default)
+}
+
+fn stack_with(config: Config, log: fn() -> LogConfig) -> ComponentStack {
+    let log = move || {
+        let small = LogConfig { segment_bytes: 1 << 20, snapshot_bytes: 1 << 20, ..log() };
         ReplicatedLog::new(small.machine(CHANNEL, || Box::new(MapState::default())))
     };
     ComponentStack {

@@ -95,3 +95,39 @@ fn a_vote_that_the_majority_needs_stays_and_the_answer_is_not_ok() {
     assert!(answer.starts_with("ERR UNAVAILABLE") && answer.contains("whether it still votes"), "{answer}");
     assert_eq!(members(&mut ring, 0), 3);
 }
+
+#[test]
+fn dead_members_are_forgotten_only_while_each_part_has_another_copy() {
+    let log = || {
+        let forget_after = Some(Duration::from_secs(10));
+        super::LogConfig { forget_after, asks_before_forgetting: true, ..Default::default() }
+    };
+    let mut ring = RingWorld { world: super::World::new(7) };
+    super::NAMES[..5].iter().for_each(|name| _ = ring.world.add_node(name, super::stack_with(Config::default(), log)));
+    ring.until_alive(5);
+    // With one part on each node, two neighbours have both copies of a part. Two of any three nodes are neighbours.
+    let content = vec![7; 5000];
+    ring.store(0, "file", &content);
+    let is_whole = |answer: &str| answer.as_bytes().ends_with(&content);
+    let neighbours = [[2, 3], [2, 4], [3, 4]].into_iter().find(|pair| {
+        ring.crash(pair);
+        ring.world.run_for(Duration::from_secs(5));
+        let is_lost = ring.text(0, "FILE PULL file\n").starts_with("ERR UNAVAILABLE part");
+        ring.restart(pair);
+        ring.until_alive(5);
+        is_lost
+    });
+    let [one, other] = neighbours.expect("two nodes share a part");
+    ring.crash(&[one, other]);
+    ring.world.run_for(Duration::from_secs(60));
+    assert_eq!(members(&mut ring, 0), 5);
+
+    ring.restart(&[one]);
+    ring.until(0, "FILE PULL file\n", is_whole);
+    ring.world.run_for(Duration::from_secs(60));
+    assert_eq!(members(&mut ring, 0), 4);
+    ring.crash(&[one]);
+    ring.world.run_for(Duration::from_secs(60));
+    assert_eq!(members(&mut ring, 0), 3);
+    ring.until(0, "FILE PULL file\n", is_whole);
+}
