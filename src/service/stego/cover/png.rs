@@ -8,6 +8,9 @@ use png::{BitDepth, ColorType, DecodingError, Transformations};
 use std::borrow::Cow;
 use std::io::Cursor;
 
+/// Maximum size of a decompressed colour profile. Real profiles have up to 3 MB.
+const PROFILE_BYTES_MAX: usize = 16 << 20;
+
 /// A PNG whose rows are decoded on demand.
 pub(in super::super) struct PngRows<'a> {
     reader: png::Reader<Cursor<&'a [u8]>>,
@@ -36,7 +39,25 @@ fn decoder<'a>(bytes: &'a [u8], limits: &ImageLimits) -> Result<png::Decoder<Cur
     let mut decoder = png::Decoder::new_with_limits(Cursor::new(bytes), png::Limits { bytes: bytes_max });
     decoder.set_transformations(Transformations::EXPAND);
     decoder.set_ignore_text_chunk(true);
+    // A colour profile is compressed, and the decoder would let it grow to the limit for pixels.
+    decoder.set_ignore_iccp_chunk(true);
     Ok(decoder)
+}
+
+/// Reads the colour profile with a limit of its own. Adds a note if the profile is left out.
+fn colour_profile(bytes: &[u8], limits: &ImageLimits, notes: &mut Vec<&'static str>) -> Option<Vec<u8>> {
+    let mut chunks = bytes.get(8..)?;
+    while chunks.get(4..8)? != b"iCCP" {
+        chunks = chunks.get((u32::from_be_bytes(*chunks.first_chunk()?) as usize).checked_add(12)?..)?;
+    }
+    let bytes_max = PROFILE_BYTES_MAX.min(usize::try_from(limits.decoded_bytes_max).unwrap_or(usize::MAX));
+    let mut decoder = png::Decoder::new_with_limits(Cursor::new(bytes), png::Limits { bytes: bytes_max });
+    decoder.set_ignore_text_chunk(true);
+    let profile = decoder.read_info().ok().and_then(|reader| reader.info().icc_profile.as_deref().map(Vec::from));
+    if profile.is_none() {
+        notes.push("its colour profile is damaged or too large, and was left out");
+    }
+    profile
 }
 
 /// Returns the layout of the pixels that the decoder will produce.
@@ -51,10 +72,7 @@ fn layout(reader: &png::Reader<Cursor<&[u8]>>) -> Layout {
 
 /// Reads the size and the layout from the header, without decoding anything.
 pub(super) fn header(bytes: &[u8], limits: &ImageLimits) -> Result<(u32, u32, Layout), Error> {
-    let mut decoder = decoder(bytes, limits)?;
-    // A colour profile is compressed: reading it here could take much memory.
-    decoder.set_ignore_iccp_chunk(true);
-    let reader = decoder.read_info().map_err(fault)?;
+    let reader = decoder(bytes, limits)?.read_info().map_err(fault)?;
     Ok((reader.info().width, reader.info().height, layout(&reader)))
 }
 
@@ -108,6 +126,12 @@ impl<'a> PngRows<'a> {
 pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Result<(Cover, u8), Error> {
     let mut rows = PngRows::open(bytes, limits, first_frame)?;
     let pixels = rows.all()?;
+    Ok(describe(rows, pixels, bytes, limits))
+}
+
+/// Returns the image with these pixels, and its EXIF orientation.
+pub(super) fn describe(mut rows: PngRows<'_>, pixels: Vec<u8>, bytes: &[u8], limits: &ImageLimits) -> (Cover, u8) {
+    let mut notes = std::mem::take(&mut rows.notes);
     let info = rows.reader.info();
     let exif = info.exif_metadata.as_deref().and_then(Orientation::from_exif_chunk);
     let chromaticities = info.chrm_chunk.map(|chunk| {
@@ -121,16 +145,15 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
             flat
         }),
         srgb: info.srgb.map(|intent| intent as u8),
-        icc: info.icc_profile.as_ref().map(|icc| icc.to_vec()),
+        icc: colour_profile(bytes, limits, &mut notes),
         code_points: info.coding_independent_code_points.map(|points| {
             let full = u8::from(points.is_video_full_range_image);
             [points.color_primaries, points.transfer_function, points.matrix_coefficients, full]
         }),
     };
-    let mut notes = std::mem::take(&mut rows.notes);
     let colour = colour.fitting(rows.layout.colours, &mut notes);
     let cover = Cover { width: rows.width, height: rows.height, layout: rows.layout, pixels, colour, notes };
-    Ok((cover, exif.map_or(1, Orientation::to_exif)))
+    (cover, exif.map_or(1, Orientation::to_exif))
 }
 
 pub(super) fn write(cover: &Cover, output: Output) -> Result<Vec<u8>, Error> {
@@ -175,4 +198,21 @@ pub(super) fn write(cover: &Cover, output: Output) -> Result<Vec<u8>, Error> {
     writer.write_image_data(&cover.pixels).map_err(refused)?;
     writer.finish().map_err(refused)?;
     Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_colour_profile_has_a_limit_of_its_own() {
+        for (bytes, is_kept) in [(3 << 20, true), (PROFILE_BYTES_MAX + 1, false)] {
+            let (mut cover, mut profile) = (Cover::rgb8(1, 1, vec![9, 8, 7]), vec![0; bytes]);
+            profile[16..20].copy_from_slice(b"RGB ");
+            cover.colour.icc = Some(profile);
+            let read = Cover::read(&cover.write(Output::Fast).unwrap(), &ImageLimits::default(), false).unwrap();
+            assert_eq!((read.colour == cover.colour, read.notes.is_empty()), (is_kept, is_kept));
+            assert_eq!(read.pixels, cover.pixels);
+        }
+    }
 }
