@@ -7,7 +7,11 @@ if (document.body.dataset.live === "true") {
   // Closing starts a new turn. Late answers of an older turn are dropped.
   let turn = 0, lastButton, lastSection, searching;
   const pause = () => new Promise((done) => setTimeout(done, 300));
-  const fields = (form, button) => new URLSearchParams(new FormData(form, button));
+  const fields = (form, button) => {
+    const fields = new URLSearchParams(new FormData(form, button)), day = fields.get("last_day");
+    if (day) fields.set("minutes_behind_utc", new Date(`${day}T23:59`).getTimezoneOffset());
+    return fields;
+  };
   const post = (url, body) => fetch(url, { method: "POST", body, redirect: "manual" });
   const read = async (response) => {
     const text = await response.text();

@@ -1,5 +1,6 @@
 //! Sends a command to the running peer, and shows the results.
 
+use super::batch::HOW_TO_CONTINUE;
 use super::commands::PeerCommand;
 use super::lists::{count, relative, route};
 use super::screen::Screen;
@@ -16,6 +17,9 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+/// The exit status after Ctrl-C.
+const INTERRUPTED: u8 = 130;
 
 pub(super) fn run(
     command: PeerCommand,
@@ -39,6 +43,14 @@ pub(super) fn run(
         );
         CliError { status: 4, message }
     })?;
+    if command.is_batch() {
+        // The peer ends the present item, and then notices that this process is gone.
+        let interrupted = || {
+            Terminal::new().complain(&format!("interrupted. {HOW_TO_CONTINUE}"));
+            std::process::exit(INTERRUPTED.into());
+        };
+        ctrlc::set_handler(interrupted).map_err(CliError::failed)?;
+    }
     let request =
         ControlRequest { command, timeout: options.timeout, dir: std::env::current_dir().unwrap_or_default() };
     socket::send(&socket, &request).map_err(|error| CliError::failed(format!("cannot send the command: {error}")))?;
@@ -68,6 +80,10 @@ fn show_messages(mut peer: impl BufRead, out: Option<&Path>, json: bool, termina
                 bar = None;
                 terminal.report(json, &value, &text);
             }
+            ControlMessage::Problem(value, _) if json => terminal.json(&value),
+            ControlMessage::Problem(_, text) => terminal.complain(&text),
+            ControlMessage::Summary(_) if json => {}
+            ControlMessage::Summary(text) => terminal.line(&text),
             ControlMessage::Picture(bytes, value, text) => {
                 bar = None;
                 let mut picture = vec![0; bytes as usize];

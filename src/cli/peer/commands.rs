@@ -14,7 +14,7 @@ pub(super) enum PeerCommand {
         after_help = "Example:\n  nodewright peer publish harbour.jpg --title 'Harbour at dawn' --cover garden.png"
     )]
     Publish {
-        /// PNG, JPEG, WebP, GIF, BMP or TIFF files of at most 64 MiB
+        /// PNG, JPEG, WebP, GIF, BMP, TIFF, HEIC or AVIF files of at most 64 MiB; equal pictures are published once
         #[arg(required = true)]
         files: Vec<PathBuf>,
         /// The title; default: the name of the file
@@ -26,6 +26,10 @@ pub(super) enum PeerCommand {
         /// Store no encrypted copy in the cluster
         #[arg(long)]
         no_copy: bool,
+        /// Keep the position, the camera data and embedded previews, which are otherwise removed
+        #[arg(long)]
+        #[serde(default)]
+        keep_metadata: bool,
     },
     /// Withdraw own pictures; all their grants end
     Withdraw(Pictures),
@@ -45,18 +49,22 @@ pub(super) enum PeerCommand {
     /// Show the requests that wait for your answer
     Inbox,
     /// Give views to a person, in addition to the views that are left
-    #[command(after_help = "Example:\n  nodewright peer grant harbour.jpg beta --views 2 --valid-for 7d --no-save")]
+    #[command(after_help = "\
+Examples:
+  nodewright peer grant harbour.jpg beta --views 2 --valid-for 7d --no-save
+  nodewright peer grant --all --from beta --no-save
+      Grants all waiting requests of beta")]
     Grant {
         #[command(flatten)]
-        to: PictureAndPerson,
+        to: OneOrAll,
         /// Number of views; default: the requested number
         #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
         views: Option<u32>,
         #[command(flatten)]
         limits: GrantArgs,
     },
-    /// Deny a request
-    Deny(PictureAndPerson),
+    /// Deny a request, or all requests
+    Deny(OneOrAll),
     /// Change a grant
     #[command(
         after_help = "Example:\n  nodewright peer change harbour.jpg beta --views 4\n      After 2 used views, 2 views are left"
@@ -113,6 +121,17 @@ pub(super) enum PeerCommand {
     },
 }
 
+impl PeerCommand {
+    /// Returns whether the command can work on several items.
+    pub(super) fn is_batch(&self) -> bool {
+        use PeerCommand::{Deny, Grant, Publish, Request, TakeBack, Withdraw};
+        match self {
+            Grant { to, .. } | Deny(to) => to.all,
+            other => matches!(other, Publish { .. } | Withdraw(_) | Request { .. } | TakeBack(_)),
+        }
+    }
+}
+
 #[derive(clap::Args, Serialize, Deserialize)]
 pub(super) struct Pictures {
     /// Titles or ids
@@ -126,6 +145,30 @@ pub(super) struct PictureAndPerson {
     pub(super) picture: String,
     /// Name or id
     pub(super) person: String,
+}
+
+#[derive(clap::Args, Serialize, Deserialize)]
+pub(super) struct OneOrAll {
+    /// Title or id
+    #[arg(required_unless_present = "all")]
+    picture: Option<String>,
+    /// Name or id
+    #[arg(required_unless_present = "all")]
+    person: Option<String>,
+    /// Answer all waiting requests
+    #[arg(long, conflicts_with_all = ["picture", "person"])]
+    #[serde(default)]
+    all: bool,
+    /// With --all: answer only the requests of this person
+    #[arg(long, value_name = "PERSON", conflicts_with_all = ["picture", "person"])]
+    pub(super) from: Option<String>,
+}
+
+impl OneOrAll {
+    /// Returns `None` for `--all`.
+    pub(super) fn one(&self) -> Option<PictureAndPerson> {
+        Some(PictureAndPerson { picture: self.picture.clone()?, person: self.person.clone()? })
+    }
 }
 
 #[derive(clap::Args, Serialize, Deserialize)]

@@ -1,7 +1,9 @@
 //! Runs one command in the peer's process, and sends the results to the client.
 
-use super::commands::{PeerCommand, PictureAndPerson, Pictures};
+use super::batch;
+use super::commands::{OneOrAll, PeerCommand, PictureAndPerson, Pictures};
 use super::lists::{self, Lists, count};
+use super::names::Candidates;
 use super::socket::{self, ControlMessage};
 use crate::cli::CliError;
 use crate::cli::cloud::how_to_join;
@@ -9,6 +11,8 @@ use crate::node::sharing::{Peer, PublishOptions, read_picture_file};
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::peer::Catalog;
+use crate::service::sharing::titles::{name_order, printable};
+use bytes::Bytes;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::os::unix::net::UnixStream;
@@ -81,38 +85,56 @@ impl Execution {
             PeerCommand::Publish { files, title: Some(_), .. } if files.len() > 1 => {
                 Err(CliError::usage("--title is for one file"))
             }
-            PeerCommand::Publish { files, title, cover, no_copy } => {
-                files.iter().try_for_each(|file| self.publish(file, title.as_deref(), cover.as_deref(), no_copy))
+            PeerCommand::Publish { files, title, cover, no_copy, keep_metadata } => {
+                let cover = cover.map(|cover| read_picture_file(&self.dir.join(cover)).map(Bytes::from)).transpose()?;
+                let publish = |file: PathBuf| {
+                    let name = file.file_name().unwrap_or_default().to_string_lossy();
+                    let title = printable(title.as_deref().unwrap_or(&name));
+                    let mut options =
+                        cover.clone().into_iter().fold(PublishOptions::from(&title), PublishOptions::cover);
+                    options = if no_copy { options.copy(false) } else { options };
+                    self.publish(&file, &title, if keep_metadata { options.keep_metadata(true) } else { options })
+                };
+                let name = |file: &Path| file.to_string_lossy().replace(char::is_control, "\u{fffd}");
+                self.batch("file", files.into_iter().map(|file| (name(&file), file)).collect(), publish)
             }
             PeerCommand::Withdraw(pictures) => {
-                self.for_each(&pictures, "withdrawn", "Withdrew", &|id| peer.withdraw(id))
+                self.for_each(pictures, Candidates::Own, "withdrawn", "Withdrew", &|id| peer.withdraw(id))
             }
             PeerCommand::Request { pictures, views } => {
                 let text = format!("Asked for {} of", count(views as usize, "view"));
-                self.for_each(&pictures, "waiting", &text, &|id| peer.request(id, views))
+                self.for_each(pictures, Candidates::OfOthers, "waiting", &text, &|id| peer.request(id, views))
             }
             PeerCommand::TakeBack(pictures) => {
-                self.for_each(&pictures, "taken_back", "Took back the request for", &|id| peer.take_back(id))
+                let (requested, text) = (Candidates::RequestedBy(peer.id()), "Took back the request for");
+                self.for_each(pictures, requested, "taken_back", text, &|id| peer.take_back(id))
             }
-            PeerCommand::Grant { to, views, limits } => self.change_grant(&to, &|picture, viewer| {
-                peer.grant(picture, viewer, limits.options(views)).map_err(|error| match error {
-                    SharingError::Refused(Refusal::NoSuchRequest) => {
-                        SharingError::Invalid("this person has not asked: say how many views with --views".into())
-                    }
-                    other => other,
+            PeerCommand::Grant { to, views, limits } => {
+                let candidates =
+                    |viewer| if views.is_some() { Candidates::Own } else { Candidates::RequestedBy(viewer) };
+                self.answer_requests(&to, candidates, |(picture, viewer)| {
+                    peer.grant(picture, viewer, limits.options(views)).map_err(|error| match error {
+                        SharingError::Refused(Refusal::NoSuchRequest) => {
+                            SharingError::Invalid("this person has not asked: say how many views with --views".into())
+                        }
+                        other => other,
+                    })?;
+                    self.describe_grant(picture, viewer)
                 })
+            }
+            PeerCommand::Deny(to) => self.answer_requests(&to, Candidates::RequestedBy, |(picture, viewer)| {
+                peer.deny(picture, viewer)?;
+                Ok(Lists(&*peer.catalog()?).denial(picture, viewer))
             }),
             PeerCommand::Change { to, views, limits } => {
-                self.change_grant(&to, &|picture, viewer| peer.change(picture, viewer, limits.options(views)))
+                let (picture, viewer) = self.find(&to, Candidates::GrantedTo)?;
+                peer.change(picture, viewer, limits.options(views))?;
+                self.output(self.describe_grant(picture, viewer)?)
             }
-            PeerCommand::Revoke(to) => self.change_grant(&to, &|picture, viewer| peer.revoke(picture, viewer)),
-            PeerCommand::Deny(to) => {
-                let (picture, viewer) = self.find(&to)?;
-                peer.deny(picture, viewer)?;
-                self.output((
-                    json!({ "picture": picture, "viewer": viewer, "status": "denied" }),
-                    "Denied the request.".into(),
-                ))
+            PeerCommand::Revoke(to) => {
+                let (picture, viewer) = self.find(&to, Candidates::GrantedTo)?;
+                peer.revoke(picture, viewer)?;
+                self.output(self.describe_grant(picture, viewer)?)
             }
             PeerCommand::View { picture, out, cover } => self.view(&picture, out.is_some(), cover),
             PeerCommand::Invite(terms) => {
@@ -152,9 +174,14 @@ impl Execution {
         self.peer.refresh().and_then(|()| self.peer.catalog())
     }
 
-    fn find(&self, names: &PictureAndPerson) -> Result<(PictureId, PersonId), SharingError> {
+    fn find(
+        &self,
+        names: &PictureAndPerson,
+        candidates: impl Fn(PersonId) -> Candidates<'static>,
+    ) -> Result<(PictureId, PersonId), SharingError> {
         let catalog = self.fresh_catalog()?;
-        Ok((catalog.find_picture(&names.picture)?, catalog.find_person(&names.person)?))
+        let viewer = catalog.find_person(&names.person)?;
+        Ok((candidates(viewer).find(&catalog, &names.picture)?, viewer))
     }
 
     fn list(&self, render: fn(&Lists<'_>) -> (Value, String)) -> Result<(), CliError> {
@@ -170,33 +197,55 @@ impl Execution {
         self.output((json, text))
     }
 
-    /// Looks up all names first, so that a typing error changes nothing.
+    fn batch<T>(
+        &self,
+        noun: &str,
+        items: Vec<(String, T)>,
+        act: impl Fn(T) -> Result<(Value, String), CliError>,
+    ) -> Result<(), CliError> {
+        batch::run(noun, items, act, |message| self.send(&message, &[]))
+    }
+
     fn for_each(
         &self,
-        pictures: &Pictures,
+        pictures: Pictures,
+        candidates: Candidates<'_>,
         status: &str,
         text: &str,
         act: &dyn Fn(PictureId) -> Result<(), SharingError>,
     ) -> Result<(), CliError> {
         let catalog = self.fresh_catalog()?;
-        let find = |name: &String| catalog.find_picture(name).map_err(|error| about(name, error));
-        for id in pictures.names.iter().map(find).collect::<Result<Vec<_>, _>>()? {
+        let found = pictures.names.iter().map(|name| (printable(name), candidates.find(&catalog, name)));
+        self.batch("picture", found.collect(), |found| {
+            let id = found?;
             let title = Lists(&catalog).title(id);
-            act(id).map_err(|error| about(title, error))?;
-            self.output((json!({ "picture": id, "title": title, "status": status }), format!("{text} {title}.")))?;
-        }
-        Ok(())
+            act(id)?;
+            Ok((json!({ "picture": id, "title": title, "status": status }), format!("{text} {title}.")))
+        })
     }
 
-    fn change_grant(
+    /// Answers the named person, or else all waiting requests.
+    fn answer_requests(
         &self,
-        names: &PictureAndPerson,
-        change: &dyn Fn(PictureId, PersonId) -> Result<(), SharingError>,
+        to: &OneOrAll,
+        candidates: impl Fn(PersonId) -> Candidates<'static>,
+        answer: impl Fn((PictureId, PersonId)) -> Result<(Value, String), CliError>,
     ) -> Result<(), CliError> {
-        let (picture, viewer) = self.find(names)?;
-        change(picture, viewer)?;
+        if let Some(names) = to.one() {
+            return self.output(answer(self.find(&names, candidates)?)?);
+        }
+        let catalog = self.fresh_catalog()?;
+        let (lists, from) = (Lists(&catalog), to.from.as_deref().map(|name| catalog.find_person(name)).transpose()?);
+        let waiting = catalog.inbox().filter(|request| from.is_none_or(|person| person == request.viewer));
+        let name = |picture, viewer| format!("{} for {}", lists.title(picture), lists.name(viewer));
+        let mut requests: Vec<_> = waiting.map(|it| (name(it.picture, it.viewer), (it.picture, it.viewer))).collect();
+        requests.sort_by_cached_key(|(name, _)| name_order(name));
+        self.batch("request", requests, answer)
+    }
+
+    fn describe_grant(&self, picture: PictureId, viewer: PersonId) -> Result<(Value, String), CliError> {
         let _ = self.refresh_briefly(); // the change is done, even if the new numbers cannot be read
-        self.output(Lists(&*self.peer.catalog()?).grant(picture, viewer))
+        Ok(Lists(&*self.peer.catalog()?).grant(picture, viewer))
     }
 
     fn wait_for_transfer(&self, picture: PictureId) -> Result<(), SharingError> {
@@ -208,34 +257,33 @@ impl Execution {
         *self.transferred.lock().unwrap_or_else(PoisonError::into_inner) = Some(picture);
     }
 
-    fn publish(&self, file: &Path, title: Option<&str>, cover: Option<&Path>, no_copy: bool) -> Result<(), CliError> {
-        let name = file.file_name().unwrap_or_default().to_string_lossy();
-        let title = crate::service::sharing::titles::printable(title.unwrap_or(&name));
-        let mut options = PublishOptions::from(&title);
-        if let Some(cover) = cover {
-            options = options.cover(read_picture_file(&self.dir.join(cover))?);
-        }
-        let options = if no_copy { options.copy(false) } else { options };
-        let id = self
-            .peer
-            .publish(read_picture_file(&self.dir.join(file))?, options)
-            .map_err(|error| about(&title, error))?;
+    fn publish(&self, file: &Path, title: &str, options: PublishOptions) -> Result<(Value, String), CliError> {
+        let (id, is_new) = self.peer.publish_once(read_picture_file(&self.dir.join(file))?.into(), options)?;
         let is_uploading = self.wait_for_transfer(id).is_err();
         let note = if is_uploading { " The cluster's copy is not complete yet: keep the peer running." } else { "" };
-        self.output((
-            json!({ "picture": id, "title": title, "uploading": is_uploading }),
-            format!("Published {title} ({id:.8}).{note}"),
-        ))
+        let text = match is_new {
+            true => format!("Published {title} ({id:.8}).{note}"),
+            false => format!("{title} was published before ({id:.8}), and keeps its options.{note}"),
+        };
+        Ok((json!({ "picture": id, "title": title, "uploading": is_uploading, "new": is_new }), text))
     }
 
     fn view(&self, name: &str, saves: bool, only_cover: bool) -> Result<(), CliError> {
-        // An owner can look at an own picture without the cluster.
+        let kept = self.peer.status()?.kept_views;
+        let candidates = if only_cover { Candidates::WithCover } else { Candidates::Viewable(&kept) };
+        // An owner can look at an own picture without the cluster. With the cluster, a namesake may have been granted.
         let is_own = |catalog: &Catalog| {
-            catalog.find_picture(name).ok().and_then(|id| catalog.picture(id)).is_some_and(|it| it.owner == catalog.me)
+            let found = candidates.find(catalog, name).ok().and_then(|id| catalog.picture(id));
+            found.is_some_and(|picture| picture.owner == catalog.me)
         };
-        let known = self.peer.catalog()?;
-        let mut catalog = if is_own(&known) { known } else { self.fresh_catalog()? };
-        let id = catalog.find_picture(name)?;
+        let mut catalog = match is_own(&*self.peer.catalog()?) {
+            true => {
+                let _ = self.peer.status()?.connected_to.map(|_| self.refresh_briefly());
+                self.peer.catalog()?
+            }
+            false => self.fresh_catalog()?,
+        };
+        let id = candidates.find(&catalog, name)?;
         self.show_transfer(id);
         if !only_cover && catalog.grant(id, catalog.me).is_some_and(|grant| grant.left > 0) {
             self.wait_for_transfer(id)?;
@@ -276,9 +324,4 @@ impl Execution {
         }
         Err(CliError::failed("the picture was closed: its owner has taken it back, or its time is over"))
     }
-}
-
-/// Adds the name of a picture to an error.
-fn about(name: &str, error: SharingError) -> CliError {
-    CliError { message: format!("{name}: {error}"), ..error.into() }
 }

@@ -1,8 +1,11 @@
 //! The catalog as JSON and as text.
 
 use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::{Catalog, GrantInfo, PeerStatus, PictureInfo, RequestInfo, TransferRoute};
+use crate::service::sharing::peer::{
+    Catalog, FolderStatus, GrantInfo, PeerStatus, PictureInfo, RequestInfo, TransferRoute,
+};
 use crate::service::sharing::records::{CopyState, GrantStatus, RequestStatus};
+use crate::service::sharing::titles::name_order;
 use indicatif::{HumanBytes, HumanDuration};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -18,7 +21,7 @@ impl<'a> Lists<'a> {
     }
 
     /// Adds the id to a name that two people have.
-    fn name(&self, id: PersonId) -> String {
+    pub(super) fn name(&self, id: PersonId) -> String {
         let name = self.0.person(id).map_or("(unknown)", |person| &person.name);
         let is_shared = self.0.people.iter().any(|other| other.name == name && other.id != id);
         if is_shared { format!("{name} ({id:.12})") } else { name.into() }
@@ -37,7 +40,7 @@ impl<'a> Lists<'a> {
             notes.entry(picture).or_default().push(note);
         }
         let mut pictures: Vec<_> = self.0.pictures.iter().collect();
-        pictures.sort_by_key(|picture| &picture.title);
+        pictures.sort_by_cached_key(|picture| name_order(&picture.title));
         let mut sections = [("Your pictures", Vec::new()), ("Borrowed", Vec::new()), ("Other pictures", Vec::new())];
         for picture in pictures {
             let is_borrowed = self.0.grant(picture.id, self.0.me).is_some();
@@ -93,7 +96,16 @@ impl<'a> Lists<'a> {
         };
         let name = self.name(viewer);
         let warning = if self.runs_node(viewer) { format!("\n{name} {RUNS_NODE}.") } else { String::new() };
-        (json!(grant), format!("{} for {name}: {}.{warning}", self.title(picture), views(grant)))
+        let saving = match grant.may_save && grant.left > 0 {
+            true => format!(" {name} may save the picture and keep it; `change` with --no-save forbids that."),
+            false => String::new(),
+        };
+        (json!(grant), format!("{} for {name}: {}.{saving}{warning}", self.title(picture), views(grant)))
+    }
+
+    pub(super) fn denial(&self, picture: PictureId, viewer: PersonId) -> (Value, String) {
+        let text = format!("Denied the request of {} for {}.", self.name(viewer), self.title(picture));
+        (json!({ "picture": picture, "viewer": viewer, "status": "denied" }), text)
     }
 }
 
@@ -153,8 +165,26 @@ pub(super) fn status(catalog: &Catalog, status: &PeerStatus, is_current: bool) -
     text.extend(status.transfers.iter().map(|it| {
         format!("{}: {} of {} {}", lists.title(it.picture), HumanBytes(it.done), HumanBytes(it.size), route(it.route))
     }));
+    text.extend(folder(&lists, &status.folder));
     (json["id"], json["name"], json["connected"]) = (json!(catalog.me), name.into(), is_current.into());
     (json, text.join("\n"))
+}
+
+fn folder(lists: &Lists<'_>, FolderStatus { problem, skipped, further_skipped, absent }: &FolderStatus) -> Vec<String> {
+    let mut text = Vec::from_iter(problem.iter().map(|problem| format!("The watched folder waits: {problem}.")));
+    if !absent.is_empty() {
+        text.push(format!(
+            "The watched folder lacks the files of {}. They stay published, with their grants. Bring the files back, or \
+             use `withdraw`:",
+            count(absent.len(), "picture")
+        ));
+        text.extend(absent.iter().map(|id| format!("  {id:.8}  {}", lists.title(*id))));
+    }
+    text.extend(skipped.iter().map(|file| format!("{} is not published: {}.", file.name, file.reason)));
+    text.extend(
+        (*further_skipped > 0).then(|| format!("Not published, too: {}.", count(*further_skipped, "more file"))),
+    );
+    text
 }
 
 pub(super) fn route(route: TransferRoute) -> &'static str {

@@ -5,10 +5,12 @@
 //!        <-- progress, answer, picture -----   lists
 //! ```
 
+mod batch;
 mod client;
 mod commands;
 mod execute;
 mod lists;
+mod names;
 mod screen;
 mod server;
 mod socket;
@@ -48,7 +50,7 @@ pub(super) struct Args {
     /// Folder for the person's keys and for sealed pictures [default: profile]
     #[arg(long, value_name = "DIR", global = true, env = "NODEWRIGHT_PROFILE")]
     profile: Option<PathBuf>,
-    /// TOML file with the keys profile, name, invitation, folder, copy, http, tls_cert, tls_key,
+    /// TOML file with the keys profile, name, invitation, folder, copy, keep_metadata, http, tls_cert, tls_key,
     /// public_url, listen, advertise, servers, prefetch and timeout
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
@@ -70,6 +72,9 @@ pub(super) struct Args {
     /// Store no encrypted copies in the cluster: pictures then arrive only while this peer runs
     #[arg(long)]
     no_copy: bool,
+    /// Publish files as they are, with their position, camera data and embedded previews
+    #[arg(long)]
+    keep_metadata: bool,
     /// Serve the page Pictures on this address, such as 127.0.0.1:9100, and print a login
     #[arg(long, value_name = "HOST:PORT")]
     http: Option<String>,
@@ -104,6 +109,7 @@ impl Args {
             invitation: self.invitation.as_deref().map(str::parse).transpose()?.or(file.invitation),
             folder: self.folder.clone().or(file.folder),
             copy: file.copy && !self.no_copy,
+            keep_metadata: file.keep_metadata || self.keep_metadata,
             http: self.http.clone().or(file.http),
             tls_cert: self.tls.tls_cert.clone().or(file.tls_cert),
             tls_key: self.tls.tls_key.clone().or(file.tls_key),
@@ -119,7 +125,8 @@ impl Args {
     fn has_start_options(&self) -> bool {
         let has_text =
             [&self.name, &self.http, &self.public_url, &self.listen, &self.advertise].into_iter().any(Option::is_some);
-        has_text || self.no_copy || self.folder.is_some() || self.servers.is_some() || self.tls.tls_cert.is_some()
+        let has_switch = self.no_copy || self.keep_metadata;
+        has_text || has_switch || self.folder.is_some() || self.servers.is_some() || self.tls.tls_cert.is_some()
     }
 }
 

@@ -7,6 +7,9 @@ use std::io::{self, Write};
 const ENTER: &str = "\x1b[?1049h\x1b[2J\x1b[H";
 const LEAVE: &str = "\x1b[0m\x1b[2J\x1b[?1049l";
 
+/// More pixels than any terminal has columns.
+const SIDE_MAX: u16 = 2000;
+
 /// A displayed picture. Dropping it restores the terminal.
 pub(super) struct Screen {
     closed: flume::Receiver<()>,
@@ -14,7 +17,7 @@ pub(super) struct Screen {
 
 impl Screen {
     pub(super) fn show(picture: &[u8], caption: &str) -> Result<Self, CliError> {
-        let picture = Cover::read(picture, &ImageLimits::default(), true).map_err(CliError::failed)?.into_rgb8();
+        let picture = Cover::read_reduced(picture, &ImageLimits::PHOTOS, SIDE_MAX).map_err(CliError::failed)?;
         let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 2);
         let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col.into(), usize::from(size.ws_row)));
         let (close, closed) = flume::bounded(1);

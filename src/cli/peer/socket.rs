@@ -25,6 +25,10 @@ pub(super) enum ControlMessage {
     Progress(Option<Transfer>),
     /// A result, as JSON and as text.
     Output(Value, String),
+    /// The failure of one item among several, as JSON and as text.
+    Problem(Value, String),
+    /// The last line of text after several items.
+    Summary(String),
     /// This number of bytes follows the line. The JSON and the text describe the view.
     Picture(u64, Value, String),
     /// The exit status and the error message.

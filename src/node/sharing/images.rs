@@ -1,10 +1,13 @@
 //! Image files for picture sharing, with the decoders and the limits of the steganography library.
 
+use super::converters::{Converters, ForeignFormat};
 use crate::lsb::Bits;
 use crate::service::sharing::error::SharingError;
+use crate::service::sharing::metadata;
 use crate::service::sharing::peer::PictureCodec;
 use crate::service::sharing::records::PICTURE_BYTES_MAX;
 use crate::service::stego::{self, Cover, EmbedOptions, ExtractOptions, Format, ImageLimits, Output, Payload};
+use bytes::Bytes;
 use std::fs::OpenOptions;
 use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt;
@@ -15,19 +18,19 @@ pub(super) struct ImageFiles;
 impl PictureCodec for ImageFiles {
     fn check_header(&self, picture: &[u8]) -> Result<(), String> {
         // With a limit of no pixels, the decoder stops after the header and reports the size.
-        let limits = ImageLimits::default();
+        let limits = ImageLimits::PHOTOS;
         match Cover::read(picture, &ImageLimits { pixels_max: 0, ..limits }, true) {
             Err(stego::Error::TooManyPixels { width, height })
                 if u64::from(width) * u64::from(height) <= limits.pixels_max =>
             {
                 Ok(())
             }
-            other => other.map(drop).map_err(|error| error.to_string()),
+            other => other.map(drop).map_err(explain),
         }
     }
 
     fn check_pixels(&self, picture: &[u8]) -> Result<(), String> {
-        Cover::read(picture, &ImageLimits::default(), true).map(drop).map_err(|error| error.to_string())
+        Cover::read_reduced(picture, &ImageLimits::PHOTOS, 64).map(drop).map_err(explain)
     }
 
     fn hide(&self, cover: &[u8], hidden: Vec<u8>) -> Result<Vec<u8>, String> {
@@ -47,6 +50,44 @@ impl PictureCodec for ImageFiles {
         let limits = ImageLimits { payload_bytes_max: 2 * PICTURE_BYTES_MAX, ..ImageLimits::default() };
         let found = stego::extract(cover, &ExtractOptions { format: Some(Format::Boxed), limits }, None);
         found.map(|found| found.payload.bytes().to_vec()).map_err(|error| error.to_string())
+    }
+}
+
+fn explain(error: stego::Error) -> String {
+    match error {
+        stego::Error::TooManyPixels { width, height } => {
+            format!("it has {width} x {height} pixels, and the limit is 200 megapixels: export a smaller version")
+        }
+        stego::Error::TooManyBytes => format!(
+            "decoding it takes more than {} MiB: export a smaller version, or a JPEG file that is not progressive",
+            ImageLimits::PHOTOS.decoded_bytes_max >> 20
+        ),
+        other => other.to_string(),
+    }
+}
+
+/// Returns the file that the viewers get: complete, in a format that each peer reads, and perhaps without metadata.
+pub(super) fn for_viewers(file: Bytes, keeps_metadata: bool, converters: &Converters) -> Result<Bytes, SharingError> {
+    let unusable = |fault: metadata::FileFault| SharingError::BadPicture(fault.to_string());
+    let is_rare_tiff = || {
+        let is_tiff = image::guess_format(&file).is_ok_and(|format| format == image::ImageFormat::Tiff);
+        // Some kinds are refused only when their pixels are read.
+        let read = || Cover::read_reduced(&file, &ImageLimits::PHOTOS, 64);
+        is_tiff
+            && metadata::remove(&file) != Err(metadata::FileFault::EndsEarly)
+            && matches!(read(), Err(stego::Error::Unusable(_) | stego::Error::BadImage(_)))
+    };
+    let (file, bare) = match ForeignFormat::of(&file).or_else(|| is_rare_tiff().then_some(ForeignFormat::Tiff)) {
+        Some(format) => {
+            let converted = converters.convert(&file, format).map_err(SharingError::BadPicture)?;
+            let bare = metadata::remove_with_orientation(&converted);
+            (converted.into(), bare)
+        }
+        None => (file.clone(), metadata::remove(&file)),
+    };
+    match bare {
+        Ok(_) | Err(metadata::FileFault::Malformed) if keeps_metadata => Ok(file),
+        bare => Ok(bare.map_err(unusable)?.bytes.into()),
     }
 }
 

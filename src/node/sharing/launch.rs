@@ -1,5 +1,7 @@
 //! Starts a peer: its profile, its node, and for the first person without an invitation also a cluster.
 
+use super::converters::Converters;
+use super::folder_memory::FolderMemory;
 use super::images::ImageFiles;
 use super::options::PeerOptions;
 use super::peer::{Peer, PeerNodes};
@@ -41,16 +43,16 @@ impl Peer {
         let prepare = || {
             let profile = current_profile(&options, saved, has_joined, cluster.as_ref())?;
             folder.write(&profile)?;
-            let watched = watched.map(|dir| WatchedFolder::new(dir, &profile));
+            let watched = watched.map(|dir| WatchedFolder::new(dir, &profile, FolderMemory::load(&options.profile)));
             Ok((start_node(&options, profile.clone(), has_own_cluster)?, profile, watched))
         };
         let (node, profile, watched) =
             prepare().inspect_err(|_: &SharingError| cluster.iter().for_each(Running::stop))?;
-        let watched_folder = watched.as_ref().map(WatchedFolder::id);
-        let peer = Peer::new(
-            PeerNodes { node, cluster, folder, profile, watched_folder, copy: options.copy },
-            options.timeout,
-        );
+        let watched_folder = watched.as_ref().map(WatchedFolder::report).unwrap_or_default();
+        let converters = Converters::new(folder.converter_dir());
+        let PeerOptions { copy, keep_metadata, .. } = options;
+        let nodes = PeerNodes { node, cluster, folder, profile, watched_folder, converters, copy, keep_metadata };
+        let peer = Peer::new(nodes, options.timeout);
         let joined = if has_joined { Ok(()) } else { peer.refresh() };
         joined
             .and_then(|()| watched.map_or(Ok(()), |watched| watched.watch(peer.clone())))

@@ -6,11 +6,14 @@
 //! | `circles` | adds the directory to a node, and creates circles |
 //! | `options` `profile_folder` `launch` | starts a peer |
 //! | `peer` `page` | the peer's handle; its web page |
-//! | `watched_folder` | publishes the files of a folder |
-//! | `images` | checks pictures, and hides them in covers |
+//! | `watched_folder` `folder_plan` `folder_memory` | scans a folder; decides what to publish and withdraw; remembers moves |
+//! | `images` `converters` | checks and prepares pictures, and hides them in covers; runs programs for further formats |
 
 mod circles;
+mod converters;
 mod directory_part;
+mod folder_memory;
+mod folder_plan;
 mod images;
 mod launch;
 mod options;

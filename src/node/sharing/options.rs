@@ -18,10 +18,13 @@ settings! {
         name: Option<String> = None, from |name: impl Into<String>| Some(name.into());
         /// Joins a circle at the first start. Without an invitation, a new profile runs its own cluster of one node.
         invitation: Option<Invitation> = None, from |invitation: Invitation| Some(invitation);
-        /// Publishes the pictures in this folder, and withdraws a picture when its file is removed or changed.
+        /// Publishes the pictures in this folder, and withdraws a picture when its file is removed or changed. A folder that
+        /// is moved, or whose disk is away, keeps its grants.
         folder: Option<PathBuf> = None, from |dir: impl Into<PathBuf>| Some(dir.into());
         /// Whether the cluster stores encrypted copies of published pictures. Default: true.
         copy: bool = true;
+        /// Whether published pictures keep their position, camera data and embedded previews. Default: false.
+        keep_metadata: bool = false;
         /// The address on which other peers can fetch pictures. Default: a free port on loopback.
         listen: String = "127.0.0.1:0".into(), from |address: impl Into<String>| address.into();
         /// The address that other peers use, if it differs from the address to listen on.
@@ -91,12 +94,13 @@ pub struct PublishOptions {
     pub(super) title: String,
     pub(super) cover: Option<Bytes>,
     pub(super) copy: Option<bool>,
+    pub(super) keep_metadata: Option<bool>,
     pub(super) source: Option<SourceFile>,
 }
 
 impl<T: Into<String>> From<T> for PublishOptions {
     fn from(title: T) -> Self {
-        PublishOptions { title: title.into(), cover: None, copy: None, source: None }
+        PublishOptions { title: title.into(), cover: None, copy: None, keep_metadata: None, source: None }
     }
 }
 
@@ -110,5 +114,11 @@ impl PublishOptions {
     /// Selects whether the cluster stores an encrypted copy. Default: [`PeerOptions::copy`].
     pub fn copy(self, copy: bool) -> Self {
         PublishOptions { copy: Some(copy), ..self }
+    }
+
+    /// Selects whether viewers get the file as it is, with its position, camera data and embedded previews. Default:
+    /// [`PeerOptions::keep_metadata`].
+    pub fn keep_metadata(self, keep: bool) -> Self {
+        PublishOptions { keep_metadata: Some(keep), ..self }
     }
 }

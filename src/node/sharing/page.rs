@@ -65,8 +65,8 @@ impl PeerBackend for Peer {
         }
     }
 
-    fn publish(&self, picture: Bytes, title: &str) -> Result<PictureId, SharingError> {
-        Peer::publish(self, picture, title)
+    fn publish_once(&self, picture: Bytes, title: &str) -> Result<bool, SharingError> {
+        Peer::publish_once(self, picture, title.into()).map(|(_, is_new)| is_new)
     }
 
     fn wait_for_transfer(&self, picture: PictureId) -> Result<(), SharingError> {

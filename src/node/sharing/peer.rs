@@ -1,7 +1,10 @@
 //! The handle of a running peer.
 
+use super::converters::Converters;
+use super::images;
 use super::options::PublishOptions;
 use super::profile_folder::ProfileFolder;
+use super::watched_folder::FolderReport;
 #[cfg(feature = "pages")]
 use crate::http::pages::PageServer;
 use crate::node::Running;
@@ -12,11 +15,12 @@ use crate::service::sharing::peer::{
     AwaitChange, AwaitTransfer, Catalog, GrantOptions, Invite, Look, LookMode, OpenPicture, PeerOperation, PeerStatus,
     Profile, Publish, ReadCatalog, ReadPeerStatus,
 };
-use crate::service::sharing::records::Label;
+use crate::service::sharing::records::{Label, PICTURE_BYTES_MAX};
 use crate::service::sharing::secret::encode;
 use crate::service::sharing::titles::printable;
 use bytes::Bytes;
 use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,8 +31,10 @@ pub(super) struct PeerNodes {
     pub(super) cluster: Option<Running>,
     pub(super) folder: ProfileFolder,
     pub(super) profile: Profile,
-    pub(super) watched_folder: Option<u64>,
+    pub(super) watched_folder: FolderReport,
+    pub(super) converters: Converters,
     pub(super) copy: bool,
+    pub(super) keep_metadata: bool,
 }
 
 /// One device of a person in a circle. Clones belong to the same peer, which runs until [`Peer::stop`].
@@ -98,9 +104,10 @@ impl Peer {
         self.nodes.node.call(ReadCatalog, self.timeout)
     }
 
-    /// Returns the state of the connection and of the transfers.
+    /// Returns the state of the connection, of the transfers and of the watched folder.
     pub fn status(&self) -> Result<PeerStatus, SharingError> {
-        self.nodes.node.call(ReadPeerStatus, self.timeout)
+        let status = self.nodes.node.call(ReadPeerStatus, self.timeout)?;
+        Ok(PeerStatus { folder: self.nodes.watched_folder.status(), ..status })
     }
 
     /// Blocks until the catalog differs from `seen`, or until the timeout. Returns the current catalog in both cases.
@@ -118,15 +125,47 @@ impl Peer {
         }
     }
 
-    /// Publishes an image file of at most 64 MiB and 100 megapixels: PNG, JPEG, WebP, GIF, BMP or TIFF.
+    /// Publishes an image file of at most 64 MiB and 200 megapixels: PNG, JPEG, WebP, GIF, BMP or TIFF. HEIC and AVIF need
+    /// `heif-convert` or ImageMagick, and reach the viewers as JPEG.
     ///
-    /// The peer uploads the cluster's copy in the background; see [`Peer::wait_for_transfer`].
+    /// Viewers get the pixels, the orientation and the colour profile, but no other metadata; see
+    /// [`PublishOptions::keep_metadata`]. The peer uploads the cluster's copy in the background; see
+    /// [`Peer::wait_for_transfer`].
     pub fn publish(
         &self,
         picture: impl Into<Bytes>,
         options: impl Into<PublishOptions>,
     ) -> Result<PictureId, SharingError> {
-        let (picture, PublishOptions { title, cover, copy, source }) = (picture.into(), options.into());
+        let options = options.into();
+        self.publish_prepared(self.prepare(picture.into(), &options)?, options)
+    }
+
+    /// Publishes a picture, unless an own picture has the same title and content. So the call is safe to repeat. Also
+    /// returns whether the picture is new.
+    #[cfg(feature = "pages")]
+    pub(crate) fn publish_once(&self, file: Bytes, options: PublishOptions) -> Result<(PictureId, bool), SharingError> {
+        let (picture, title) = (self.prepare(file, &options)?, printable(&options.title));
+        // An earlier attempt with an unknown outcome may be missing in the catalog.
+        self.refresh()?;
+        let catalog = self.catalog()?;
+        let own = catalog.pictures.iter().filter(|it| it.owner == self.id && it.has_cover == options.cover.is_some());
+        match own.filter(|it| it.title == title).find(|it| self.look(it.id).is_ok_and(|open| open.bytes == picture)) {
+            Some(earlier) => Ok((earlier.id, false)),
+            None => self.publish_prepared(picture, options).map(|id| (id, true)),
+        }
+    }
+
+    fn prepare(&self, file: Bytes, options: &PublishOptions) -> Result<Bytes, SharingError> {
+        if file.len() as u64 > PICTURE_BYTES_MAX {
+            return Err(SharingError::Invalid(format!("a picture has at most {} MiB", PICTURE_BYTES_MAX >> 20)));
+        }
+        let keeps_metadata = options.keep_metadata.unwrap_or(self.nodes.keep_metadata);
+        let prepare = AssertUnwindSafe(|| images::for_viewers(file, keeps_metadata, &self.nodes.converters));
+        catch_unwind(prepare).unwrap_or_else(|_| Err(SharingError::BadPicture("the decoder has failed".into())))
+    }
+
+    fn publish_prepared(&self, picture: Bytes, options: PublishOptions) -> Result<PictureId, SharingError> {
+        let PublishOptions { title, cover, copy, source, .. } = options;
         let (label, copy) = (Label { title: printable(&title), source }, copy.unwrap_or(self.nodes.copy));
         if label.title.is_empty() {
             return Err(SharingError::Invalid("a picture needs a title".into()));
@@ -140,9 +179,8 @@ impl Peer {
 
     /// Removes an own picture from the directory. All its grants end, and all its sealed files are deleted.
     pub fn withdraw(&self, picture: PictureId) -> Result<(), SharingError> {
-        if let Some(folder) = self.nodes.watched_folder
-            && self.catalog()?.picture(picture).and_then(|info| info.source).is_some_and(|file| file.folder == folder)
-        {
+        let source = self.catalog()?.picture(picture).and_then(|info| info.source);
+        if source.is_some_and(|source| self.nodes.watched_folder.has_file(source)) {
             let problem = "the watched folder would publish this picture again: remove its file from the folder";
             return Err(SharingError::Invalid(problem.into()));
         }

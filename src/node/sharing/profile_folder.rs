@@ -39,6 +39,11 @@ impl ProfileFolder {
         self.dir.join("cluster")
     }
 
+    /// Returns the directory for the files of a running conversion.
+    pub(super) fn converter_dir(&self) -> PathBuf {
+        self.dir.join("converting")
+    }
+
     pub(super) fn has_joined(&self) -> bool {
         self.dir.join(MIRROR).exists()
     }
@@ -56,18 +61,22 @@ impl ProfileFolder {
         profile.map(Some).ok_or_else(|| problem(&path, "the file is damaged: restore it from any older copy"))
     }
 
-    /// Replaces the keys atomically and durably.
     pub(super) fn write(&self, profile: &Profile) -> Result<(), SharingError> {
-        let (path, new) = (self.dir.join(KEYS), self.dir.join("identity.new"));
-        let write = || {
-            let mut file = private::file_options().create(true).write(true).truncate(true).open(&new)?;
-            file.write_all(&[FORMAT, &with_checksum(encode(profile))].concat())?;
-            file.sync_all()?;
-            fs::rename(&new, &path)?;
-            File::open(&self.dir)?.sync_all()
-        };
-        write().map_err(|error| problem(&path, error))
+        replace(&self.dir, KEYS, &[FORMAT, &with_checksum(encode(profile))].concat())
     }
+}
+
+/// Replaces a file of a profile atomically and durably.
+pub(super) fn replace(dir: &Path, name: &str, content: &[u8]) -> Result<(), SharingError> {
+    let (path, new) = (dir.join(name), dir.join(format!("{name}.new")));
+    let write = || {
+        let mut file = private::file_options().create(true).write(true).truncate(true).open(&new)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        fs::rename(&new, &path)?;
+        File::open(dir)?.sync_all()
+    };
+    write().map_err(|error| problem(&path, error))
 }
 
 fn problem(path: &Path, problem: impl std::fmt::Display) -> SharingError {

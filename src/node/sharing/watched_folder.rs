@@ -1,21 +1,25 @@
 //! Publishes the pictures in a folder, and withdraws a picture when its file is gone.
 //!
-//! The encrypted label of a picture names its source file, so the watcher needs no file of its own. The watcher polls:
-//! polling works on network drives, and two equal scans show that nobody writes to a file any longer.
+//! The encrypted label of a picture names its source file. The watcher polls: polling works on network drives, and two
+//! equal scans show that nobody writes to a file at the moment. `folder_plan` has the rules.
 
+use super::folder_memory::FolderMemory;
+use super::folder_plan::{FileContent, FolderPlan, FolderScan};
 use super::images::read_picture_file;
 use super::local;
 use super::options::PublishOptions;
 use super::peer::Peer;
 use crate::service::sharing::error::{Refusal, SharingError};
-use crate::service::sharing::identity::PictureId;
-use crate::service::sharing::peer::{Catalog, PeerOperation, Profile};
+
+use crate::service::sharing::peer::{Catalog, FolderStatus, PeerOperation, Profile, SkippedFile};
 use crate::service::sharing::records::SourceFile;
 use crate::service::sharing::secret::Secret;
+use crate::service::sharing::titles::{name_order, printable};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
@@ -23,133 +27,235 @@ const SCAN_PAUSE: Duration = Duration::from_millis(250);
 /// The pause before a file is tried again after the cluster had no room for it.
 const FULL_PAUSE: Duration = Duration::from_secs(60);
 
+/// The pause before a skipped file is tried again. A converter may have been installed since.
+const SKIPPED_PAUSE: Duration = Duration::from_secs(600);
+const SKIPPED_LISTED_MAX: usize = 100;
+/// Browsers, editors and copying programs give these endings to unfinished files and to backups.
+const TEMPORARY_ENDINGS: [&str; 12] = [
+    "~",
+    "_original",
+    ".bak",
+    ".crdownload",
+    ".download",
+    ".filepart",
+    ".opdownload",
+    ".part",
+    ".partial",
+    ".swp",
+    ".temp",
+    ".tmp",
+];
+
 /// The size of a file, and the time of its last change in seconds and nanoseconds.
 type FileStamp = (u64, i64, i64);
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// The entries of a directory at one moment.
+struct Listing {
+    /// The device and the inode. Mounting or replacing the directory changes them.
+    directory: (u64, u64),
+    /// The stamp of each regular file, or the reason why an entry is not read.
+    entries: Vec<(OsString, Result<FileStamp, &'static str>)>,
+}
+
+#[derive(Clone)]
 enum WatchedFile {
     /// The last scan found a new stamp.
     Changing,
-    Unreadable,
     /// The hash of the content.
     Read(u64),
-    NoPicture,
+    /// The reason, and the time of the attempt.
+    Skipped(String, Instant),
+}
+
+/// What the watcher tells the peer's other threads.
+#[derive(Clone, Default, Debug)]
+pub(super) struct FolderReport(Arc<Mutex<ReportedFolder>>);
+
+#[derive(Default, Debug)]
+struct ReportedFolder {
+    status: FolderStatus,
+    files: BTreeMap<u64, FileContent>,
+}
+
+impl FolderReport {
+    pub(super) fn status(&self) -> FolderStatus {
+        self.lock().status.clone()
+    }
+
+    /// Returns whether the folder has a file with this name and content.
+    pub(super) fn has_file(&self, source: SourceFile) -> bool {
+        self.lock().files.get(&source.name) == Some(&FileContent::Read(source.content))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ReportedFolder> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 pub(super) struct WatchedFolder {
     dir: PathBuf,
     key: Secret,
-    files: BTreeMap<OsString, (FileStamp, WatchedFile)>,
-    /// Names in the scan before the last scan. Editors remove a file for a moment while they save it.
-    earlier_names: BTreeSet<u64>,
+    files: BTreeMap<OsString, (Option<FileStamp>, WatchedFile)>,
+    directory: (u64, u64),
+    /// See [`FolderScan::seen`].
+    seen: BTreeSet<u64>,
     publish_after: Instant,
+    memory: FolderMemory,
+    report: FolderReport,
 }
 
 impl WatchedFolder {
     /// Returns the full path of a readable folder.
     pub(super) fn find(dir: &Path) -> Result<PathBuf, SharingError> {
-        // A missing folder is not created: an empty folder in place of an unplugged disk would withdraw all pictures.
+        // A missing folder is not created: its name may have a typing error, or its disk may be unplugged.
         fs::read_dir(dir).and_then(|_| dir.canonicalize()).map_err(|error| {
             SharingError::Invalid(format!("cannot watch the folder {dir:?}: {error}; create the folder first"))
         })
     }
 
-    pub(super) fn new(dir: PathBuf, profile: &Profile) -> Self {
+    pub(super) fn new(dir: PathBuf, profile: &Profile, memory: FolderMemory) -> Self {
         let key = profile.seed.derive("watched folder", &profile.device.to_le_bytes());
-        WatchedFolder {
-            dir,
-            key,
-            files: BTreeMap::new(),
-            earlier_names: BTreeSet::new(),
-            publish_after: Instant::now(),
-        }
+        let (files, directory, seen, report) = Default::default();
+        WatchedFolder { dir, key, files, directory, seen, publish_after: Instant::now(), memory, report }
     }
 
-    /// Distinguishes this folder from the person's other folders and devices.
-    pub(super) fn id(&self) -> u64 {
-        self.hash(self.dir.as_os_str().as_encoded_bytes())
+    pub(super) fn report(&self) -> FolderReport {
+        self.report.clone()
     }
 
     /// Watches the folder on a new thread until the peer stops.
     pub(super) fn watch(mut self, peer: Peer) -> Result<(), SharingError> {
         let watch = move || {
-            let mut last_problem = None;
             while !peer.has_stopped() {
                 let began = Instant::now();
                 let listed = self.list();
                 // A large folder is scanned less often, so that scans use at most 2 % of a core.
                 let pause = (began.elapsed() * 50).clamp(SCAN_PAUSE, 20 * SCAN_PAUSE);
-                let problem = listed.map_err(local).and_then(|listed| self.update(listed, &peer)).err();
-                if let Some(problem) = problem.as_ref().filter(|_| problem != last_problem && !peer.has_stopped()) {
-                    log::warn!(target: "nodewright::sharing", "the folder {:?} waits: {problem}", self.dir);
+                let listed =
+                    listed.map_err(|error| format!("it cannot be read, so its pictures stay published: {error}"));
+                let updated = listed.and_then(|listed| self.update(listed, &peer).map_err(|error| error.to_string()));
+                if !peer.has_stopped() {
+                    self.report_problem(updated.err());
                 }
-                last_problem = problem;
                 thread::sleep(pause);
             }
         };
         thread::Builder::new().name("nw-peer-folder".into()).spawn(watch).map(drop).map_err(local)
     }
 
-    /// Lists regular files. Hidden files, subfolders and symbolic links are left out.
-    fn list(&self) -> io::Result<Vec<(OsString, FileStamp)>> {
-        let mut files = Vec::new();
+    /// Hidden files are left out.
+    fn list(&self) -> io::Result<Listing> {
+        let identity = || fs::metadata(&self.dir).map(|metadata| (metadata.dev(), metadata.ino()));
+        let (directory, mut entries) = (identity()?, Vec::new());
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
-            if entry.file_type()?.is_file() && !entry.file_name().as_encoded_bytes().starts_with(b".") {
-                let metadata = entry.metadata()?;
-                files.push((entry.file_name(), (metadata.len(), metadata.ctime(), metadata.ctime_nsec())));
-            }
+            let (name, metadata) = match entry.metadata() {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                metadata => (entry.file_name(), metadata?),
+            };
+            let lower_case = name.to_string_lossy().to_lowercase();
+            let stamp = match metadata.file_type() {
+                _ if lower_case.starts_with('.') => continue,
+                kind if kind.is_dir() => Err("subfolders are not watched"),
+                kind if !kind.is_file() => Err("this is a symbolic link or a special file"),
+                _ if TEMPORARY_ENDINGS.iter().any(|ending| lower_case.ends_with(ending)) => {
+                    Err("the ending of the name marks an unfinished file or a backup")
+                }
+                _ => Ok((metadata.len(), metadata.ctime(), metadata.ctime_nsec())),
+            };
+            entries.push((name, stamp));
         }
-        Ok(files)
+        // Otherwise an empty mount point could pass for the directory that was there a moment ago.
+        if identity()? != directory {
+            return Err(io::Error::other("it was replaced during the scan"));
+        }
+        Ok(Listing { directory, entries })
     }
 
-    fn update(&mut self, listed: Vec<(OsString, FileStamp)>, peer: &Peer) -> Result<(), SharingError> {
-        let earlier = std::mem::take(&mut self.files);
-        self.earlier_names = earlier.keys().map(|name| self.hash(name.as_encoded_bytes())).collect();
-        for (name, stamp) in listed {
-            let state = match earlier.get(&name).filter(|(earlier_stamp, _)| *earlier_stamp == stamp) {
-                None => WatchedFile::Changing,
-                Some((_, WatchedFile::Changing)) => match read_picture_file(&self.dir.join(&name)) {
-                    Ok(bytes) => WatchedFile::Read(self.hash(&bytes)),
-                    Err(error) => skipped(&name, &error, WatchedFile::Unreadable),
-                },
-                Some((_, state)) => *state,
-            };
-            self.files.insert(name, (stamp, state));
+    fn update(&mut self, listing: Listing, peer: &Peer) -> Result<(), SharingError> {
+        let contents = self.read_files(listing);
+        self.report.lock().files = contents.clone();
+        self.report_skipped();
+        let mut plan = self.plan(&contents, &*peer.catalog()?);
+        if !plan.withdraw.is_empty() || !plan.publish.is_empty() || plan.history != *self.memory.history() {
+            // With an old catalog, a file would be published twice, and the history would forget pictures.
+            peer.refresh()?;
+            plan = self.plan(&contents, &*peer.catalog()?);
         }
-        if self.differences(&*peer.catalog()?) == Default::default() {
-            return Ok(());
+        self.memory.store(plan.history)?;
+        let earlier = std::mem::replace(&mut self.report.lock().status.absent, plan.without_file.clone());
+        if plan.without_file.len() > earlier.len() {
+            let (dir, pictures) = (&self.dir, plan.without_file.len());
+            log::warn!(target: "nodewright::sharing", "{dir:?} lacks the files of {pictures} pictures, which stay published");
         }
-        // With an old catalog, a file would be published twice.
-        peer.refresh()?;
-        let (obsolete, new) = self.differences(&*peer.catalog()?);
-        obsolete.into_iter().try_for_each(|picture| peer.run(PeerOperation::Withdraw(picture)))?;
+        plan.withdraw.into_iter().try_for_each(|picture| peer.run(PeerOperation::Withdraw(picture)))?;
+        let source = |name: &OsString| Some((name.clone(), *plan.publish.get(&self.hash(name.as_encoded_bytes()))?));
+        let mut new: Vec<_> = self.files.keys().filter(|_| !plan.publish.is_empty()).filter_map(source).collect();
+        new.sort_by_cached_key(|(name, _)| name_order(&name.to_string_lossy()));
         new.into_iter().try_for_each(|(name, source)| self.publish(name, source, peer))
     }
 
-    /// Returns the pictures to withdraw and the files to publish.
-    fn differences(&self, catalog: &Catalog) -> (Vec<PictureId>, Vec<(OsString, SourceFile)>) {
-        let folder = self.id();
-        let files: BTreeMap<_, _> =
-            self.files.iter().map(|(name, (_, state))| (self.hash(name.as_encoded_bytes()), (name, *state))).collect();
-        let (mut obsolete, mut published) = (Vec::new(), BTreeSet::new());
-        for picture in &catalog.pictures {
-            let Some(source) = picture.source.filter(|source| source.folder == folder) else { continue };
-            // A withdrawal ends all grants, so a picture stays while there is any doubt.
-            let stays = match files.get(&source.name) {
-                Some((_, WatchedFile::Read(content))) => *content == source.content,
-                Some((_, state)) => *state != WatchedFile::NoPicture,
-                None => self.earlier_names.contains(&source.name),
+    /// Reads the files that have stopped changing. Returns all contents by the hash of their name.
+    fn read_files(&mut self, Listing { directory, entries }: Listing) -> BTreeMap<u64, FileContent> {
+        let earlier = std::mem::take(&mut self.files);
+        for (name, stamp) in entries {
+            let state = match (stamp, earlier.get(&name).filter(|(known, _)| *known == stamp.ok())) {
+                (Err(_), Some((_, state))) => state.clone(),
+                (Err(reason), None) => skipped(&name, reason),
+                (_, None) => WatchedFile::Changing,
+                (_, Some((_, WatchedFile::Skipped(_, at)))) if at.elapsed() > SKIPPED_PAUSE => WatchedFile::Changing,
+                (_, Some((_, WatchedFile::Changing))) => match read_picture_file(&self.dir.join(&name)) {
+                    Ok(bytes) => WatchedFile::Read(self.hash(&bytes)),
+                    Err(error) => skipped(&name, &cause(error)),
+                },
+                (_, Some((_, state))) => state.clone(),
             };
-            if stays { _ = published.insert(source) } else { obsolete.push(picture.id) }
+            self.files.insert(name, (stamp.ok(), state));
         }
-        let may_publish = self.publish_after <= Instant::now();
-        let new = files.into_iter().filter_map(|(name, (file_name, state))| {
-            let WatchedFile::Read(content) = state else { return None };
-            let source = SourceFile { folder, name, content };
-            (may_publish && !published.contains(&source)).then(|| (file_name.clone(), source))
+        let content = |state: &WatchedFile| match state {
+            WatchedFile::Changing => FileContent::Changing,
+            WatchedFile::Read(content) => FileContent::Read(*content),
+            WatchedFile::Skipped(..) => FileContent::Skipped,
+        };
+        let present = self.files.iter().map(|(name, (_, state))| (self.hash(name.as_encoded_bytes()), content(state)));
+        let mut contents: BTreeMap<_, _> = present.collect();
+        if std::mem::replace(&mut self.directory, directory) != directory {
+            self.seen.clear();
+        }
+        self.seen.extend(contents.iter().filter(|(_, it)| matches!(it, FileContent::Read(_))).map(|(name, _)| *name));
+        let vanished = earlier.keys().filter(|name| !self.files.contains_key(*name));
+        contents.extend(vanished.map(|name| (self.hash(name.as_encoded_bytes()), FileContent::Changing)));
+        contents
+    }
+
+    fn plan(&self, files: &BTreeMap<u64, FileContent>, catalog: &Catalog) -> FolderPlan {
+        let pictures: Vec<_> = catalog.pictures.iter().filter_map(|it| Some((it.id, it.source?))).collect();
+        // The key of the hash distinguishes the person's devices.
+        let folder = self.hash(self.dir.as_os_str().as_encoded_bytes());
+        let scan = FolderScan { folder, files, seen: &self.seen, is_full: Instant::now() < self.publish_after };
+        scan.plan(&pictures, self.memory.history())
+    }
+
+    fn report_skipped(&self) {
+        let mut skipped = self.files.iter().filter_map(|(name, (_, state))| {
+            let WatchedFile::Skipped(reason, _) = state else { return None };
+            Some(SkippedFile { name: printable(&name.to_string_lossy()), reason: reason.clone() })
         });
-        (obsolete, new.collect())
+        let listed = skipped.by_ref().take(SKIPPED_LISTED_MAX).collect();
+        let status = &mut self.report.lock().status;
+        (status.skipped, status.further_skipped) = (listed, skipped.count());
+    }
+
+    fn report_problem(&self, problem: Option<String>) {
+        let reported = &mut self.report.lock().status.problem;
+        // During the pause, nothing is tried. So the lack of room stays the last known problem.
+        if problem == *reported || problem.is_none() && Instant::now() < self.publish_after {
+            return;
+        }
+        if let Some(problem) = &problem {
+            log::warn!(target: "nodewright::sharing", "the folder {:?} waits: {problem}", self.dir);
+        }
+        *reported = problem;
     }
 
     fn publish(&mut self, name: OsString, source: SourceFile, peer: &Peer) -> Result<(), SharingError> {
@@ -158,7 +264,7 @@ impl WatchedFolder {
         let Some(bytes) = bytes else { return Ok(()) };
         match peer.publish(bytes, PublishOptions { source: Some(source), ..name.to_string_lossy().into() }) {
             Err(error @ (SharingError::BadPicture(_) | SharingError::Invalid(_))) => {
-                let state = skipped(&name, &error, WatchedFile::NoPicture);
+                let state = skipped(&name, &cause(error));
                 self.files.entry(name).and_modify(|file| file.1 = state);
                 Ok(())
             }
@@ -176,7 +282,15 @@ impl WatchedFolder {
     }
 }
 
-fn skipped(name: &OsStr, why: &SharingError, state: WatchedFile) -> WatchedFile {
-    log::warn!(target: "nodewright::sharing", "{name:?} is not published: {why}");
-    state
+fn skipped(name: &OsStr, reason: &str) -> WatchedFile {
+    log::warn!(target: "nodewright::sharing", "{name:?} is not published: {reason}");
+    WatchedFile::Skipped(reason.into(), Instant::now())
+}
+
+/// Returns the cause of an error, without its effect.
+fn cause(error: SharingError) -> String {
+    match error {
+        SharingError::BadPicture(cause) | SharingError::Invalid(cause) => cause,
+        other => other.to_string(),
+    }
 }

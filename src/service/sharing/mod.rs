@@ -19,6 +19,7 @@
 //! | `secret` `identity` `titles` | keys, signatures and encryption |
 //! | `invitation` `sealed_file` | the two formats that people see |
 //! | `records` `wire` `error` | the directory's content, and the protocol |
+//! | `metadata` | removes from an image file what its owner does not see |
 //! | `channel` `listener` | encrypted connections |
 //! | `directory` | the component on the cluster's nodes |
 //! | `peer` | the component on a person's machine |
@@ -29,6 +30,7 @@ pub mod error;
 pub mod identity;
 pub mod invitation;
 mod listener;
+pub mod metadata;
 pub mod peer;
 pub mod records;
 pub mod sealed_file;

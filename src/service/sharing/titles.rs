@@ -7,6 +7,7 @@ use super::secret::{Entropy, Secret, encode};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
+use unicode_normalization::UnicodeNormalization;
 
 /// Maximum length of a name or a title, in characters.
 const CHARACTERS_MAX: usize = 100;
@@ -88,11 +89,28 @@ impl TitleKeys {
 }
 
 /// Shortens a name or a title, and replaces characters that are invisible, control a terminal, or reverse the text.
+///
+/// The result has the Unicode form NFC. So a name from a Mac, where `é` is two characters, equals the typed name.
 pub fn printable(text: &str) -> String {
     let is_invisible = |c| matches!(c, '\u{ad}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{2060}' | '\u{feff}');
     let is_hostile =
         |c: char| c.is_control() || is_invisible(c) || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text.trim().chars().take(CHARACTERS_MAX).map(|c| if is_hostile(c) { '\u{fffd}' } else { c }).collect()
+    text.trim().nfc().take(CHARACTERS_MAX).map(|c| if is_hostile(c) { '\u{fffd}' } else { c }).collect()
+}
+
+/// Returns a key that sorts names as file managers do: without regard to case and accents, and `9` before `10`.
+pub fn name_order(name: &str) -> (Vec<u32>, String) {
+    let is_letter = |c: &char| !unicode_normalization::char::is_combining_mark(*c);
+    let letters: Vec<u32> = name.nfd().filter(is_letter).flat_map(char::to_lowercase).map(u32::from).collect();
+    let (is_digit, mut key) = (|code: &u32| (0x30..=0x39).contains(code), Vec::new());
+    for mut run in letters.chunk_by(|first, second| is_digit(first) == is_digit(second)) {
+        if is_digit(&run[0]) {
+            run = &run[run.iter().take_while(|digit| **digit == 0x30).count()..];
+            key.extend([0x30, run.len() as u32]);
+        }
+        key.extend(run);
+    }
+    (key, name.into())
 }
 
 #[cfg(test)]
@@ -112,6 +130,12 @@ mod tests {
         let invited = second.for_invitation().after(&renewal, &newcomer).unwrap();
         assert_eq!(invited.decrypt::<String>(&old, &1).unwrap(), "old");
         assert_eq!(invited.decrypt::<String>(&old, &2), None, "the title of another picture");
+    }
+
+    #[test]
+    fn names_are_ordered_as_people_count() {
+        let sorted = ["a.png", "Éclair", "egg", "IMG_2.jpg", "img_009.jpg", "IMG_10.jpg", "IMG_10b.jpg", "Zoo"];
+        assert!(sorted.is_sorted_by_key(|name| name_order(name)));
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod bad_input;
 mod browser;
 mod cloud;
 mod journeys;
+mod ordinary_use;
 mod strangers;
 
 use crate::process::DEADLINE;
@@ -70,8 +71,12 @@ impl Scene {
     }
 
     fn start(&self, line: &str) -> Server {
+        self.spawn(self.command(line))
+    }
+
+    fn spawn(&self, mut command: Command) -> Server {
         let log = File::options().create(true).append(true).open(self.0.join("log")).expect("a file");
-        let mut child = self.command(line).arg("--json").stdout(Stdio::piped()).stderr(log).spawn().expect("it starts");
+        let mut child = command.arg("--json").stdout(Stdio::piped()).stderr(log).spawn().expect("it starts");
         let (lines, (sender, events)) = (BufReader::new(child.stdout.take().expect("piped")).lines(), channel());
         std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(json(&line))));
         Server { child, events }

@@ -1,7 +1,8 @@
 //! The changes that forms ask for.
 
 use super::backend::PeerBackend;
-use super::parts::{name, title};
+use super::parts::{name, now, title};
+use super::terms::ChosenTerms;
 use crate::http::pages::Fields;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
@@ -16,6 +17,7 @@ pub(super) struct FormAction {
     operation: PeerOperation,
     /// The version of the grant that the form showed; 0 if there was no grant. So a repeated POST adds no views.
     version: u32,
+    terms: ChosenTerms,
 }
 
 impl FormAction {
@@ -25,13 +27,18 @@ impl FormAction {
         let person = || PersonId::parse(form.get("person")?);
         let number = |field| form.get(field)?.parse::<u32>().ok();
         let views = || number("views").filter(|views| *views > 0);
+        let terms = ChosenTerms::parse(form)?;
         let (operation, version) = match verb {
             "ask" => {
                 let request = |id| Some(PeerOperation::Request(PictureId::parse(id)?, views()?));
-                let action = |id| Some(FormAction { operation: request(id)?, version: 0 });
+                let action = |id| Some(FormAction { operation: request(id)?, version: 0, terms });
                 return form.all("picture").into_iter().map(action).collect();
             }
-            "share" => return Self::parse_grants(picture()?, form),
+            "share" => return Self::parse_grants(picture()?, form, terms),
+            "grant-all" | "deny-all" => {
+                let answer = |request| Self::parse_answer(verb == "grant-all", request, terms);
+                return form.all("request").into_iter().map(answer).collect();
+            }
             "grant" => (PeerOperation::Grant(picture()?, person()?, views()?.into()), number("version")?),
             "change" => (PeerOperation::Change(picture()?, person()?, number("views")?.into()), number("version")?),
             "deny" => (PeerOperation::Deny(picture()?, person()?), 0),
@@ -40,17 +47,28 @@ impl FormAction {
             "withdraw" => (PeerOperation::Withdraw(picture()?), 0),
             _ => return None,
         };
-        Some(vec![FormAction { operation, version }])
+        Some(vec![FormAction { operation, version, terms }])
+    }
+
+    /// Reads `picture.person.views.version`. The form names each request, so a later request is never answered unseen.
+    fn parse_answer(grants: bool, request: &str, terms: ChosenTerms) -> Option<Self> {
+        let [picture, person, views, version] = request.split('.').collect::<Vec<_>>()[..] else { return None };
+        let (picture, person) = (PictureId::parse(picture)?, PersonId::parse(person)?);
+        let operation = match grants {
+            true => PeerOperation::Grant(picture, person, views.parse::<u32>().ok().filter(|views| *views > 0)?.into()),
+            false => PeerOperation::Deny(picture, person),
+        };
+        Some(FormAction { operation, version: version.parse().ok()?, terms })
     }
 
     /// Reads one group of fields for each person. People with 0 views get no grant.
-    fn parse_grants(picture: PictureId, form: &Fields) -> Option<Vec<Self>> {
+    fn parse_grants(picture: PictureId, form: &Fields, terms: ChosenTerms) -> Option<Vec<Self>> {
         let (views, versions, mut actions) = (form.all("views"), form.all("version"), Vec::new());
         for (at, person) in form.all("person").into_iter().enumerate() {
             let views: u32 = views.get(at)?.parse().ok()?;
             if views > 0 {
                 let operation = PeerOperation::Grant(picture, PersonId::parse(person)?, views.into());
-                actions.push(FormAction { operation, version: versions.get(at)?.parse().ok()? });
+                actions.push(FormAction { operation, version: versions.get(at)?.parse().ok()?, terms });
             }
         }
         Some(actions)
@@ -61,7 +79,12 @@ impl FormAction {
         if queued_at.elapsed() > WAIT_FOR_CLUSTER && peer.status()?.connected_to.is_none() {
             return Err(SharingError::Unreachable);
         }
-        if let PeerOperation::Grant(picture, viewer, _) | PeerOperation::Change(picture, viewer, _) = self.operation {
+        let mut operation = self.operation;
+        if let PeerOperation::Grant(picture, viewer, ref mut options)
+        | PeerOperation::Change(picture, viewer, ref mut options) = operation
+        {
+            let is_over = || SharingError::Invalid("the last day is over: choose a later day".into());
+            *options = self.terms.apply(*options, now()).ok_or_else(is_over)?;
             // An earlier attempt with an unknown outcome may be missing in the catalog.
             peer.run(PeerOperation::Refresh)?;
             if peer.catalog()?.grant(picture, viewer).map_or(0, |grant| grant.version) != self.version {
@@ -69,7 +92,7 @@ impl FormAction {
                 return Err(SharingError::Invalid(problem.into()));
             }
         }
-        peer.run(self.operation)
+        peer.run(operation)
     }
 
     /// Returns the name of the attempt, and the sentence for its success.

@@ -11,7 +11,8 @@ pub(crate) trait PeerBackend: Send + Sync {
     fn catalog(&self) -> Result<Arc<Catalog>, SharingError>;
     fn status(&self) -> Result<PeerStatus, SharingError>;
     fn run(&self, operation: PeerOperation) -> Result<(), SharingError>;
-    fn publish(&self, picture: Bytes, title: &str) -> Result<PictureId, SharingError>;
+    /// Returns whether the picture is new.
+    fn publish_once(&self, picture: Bytes, title: &str) -> Result<bool, SharingError>;
     fn wait_for_transfer(&self, picture: PictureId) -> Result<(), SharingError>;
     fn look(&self, picture: PictureId) -> Result<OpenPicture, SharingError>;
     fn code(&self, person: PersonId) -> Result<String, SharingError>;

@@ -1,14 +1,20 @@
 //! The questions before an action, and the stages of a look. Without scripts, each dialog is a page of its own.
 
 use super::looks::{LookStage, why_ended};
-use super::parts::{hidden, name, node_warning, seal, title, viewer_fields, views_input, when};
+use super::parts::{hidden, name, node_warning, now, seal, title, viewer_fields, views, views_input, when};
+use super::terms;
 use crate::http::pages::{Html, html};
 use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::{Catalog, PeerStatus, PersonInfo, PictureInfo};
+use crate::service::sharing::peer::{Catalog, PeerStatus, PersonInfo, PictureInfo, RequestInfo};
 use crate::service::sharing::records::CopyState;
+use crate::words::counted;
+use std::collections::BTreeMap;
 
 /// Only the script learns of a revocation. Without scripts, the picture closes after this time.
 const SECONDS_WITHOUT_SCRIPT: u32 = 60;
+
+/// Maximum number of requests that one form answers.
+const ANSWERS_MAX: usize = 1000;
 
 /// The script reads `stage`.
 fn dialog(stage: &str, top: &Html, heading: &str, content: &Html) -> Html {
@@ -37,8 +43,8 @@ pub(super) fn message(heading: &str, text: &str) -> Html {
 pub(super) fn add() -> Html {
     let content = html!(
         r#"<p>Everybody in the circle sees the name of the file. Nobody sees the picture until you grant views.</p>
-<input type="file" name="file" accept="image/*" multiple required aria-label="Pictures">
-<small>PNG, JPEG, WebP, GIF, BMP or TIFF, up to 64 MiB.</small>
+<input type="file" name="file" accept="image/*,.heic,.heif,.avif" multiple required aria-label="Pictures">
+<small>PNG, JPEG, WebP, GIF, BMP, TIFF, HEIC or AVIF, up to 64 MiB.</small>
 <button class="main" formaction="/pictures/add" formenctype="multipart/form-data">Put up</button>{}"#,
         close("Cancel")
     );
@@ -64,9 +70,11 @@ pub(super) fn question(verb: &str, catalog: &Catalog, picture: &PictureInfo, per
             let content = html!("<label>{} views</label>", views_input("Views", 1, 2));
             (format!("Ask {} for {title}", name(catalog, picture.owner)), content, "Ask")
         }
-        ("share", _) => (format!("Share {title}"), viewers(catalog, id), "Share"),
+        ("share", _) => {
+            (format!("Share {title}"), html!("{}{}", viewers(catalog, id), terms::fields("", None, now())), "Share")
+        }
         ("withdraw", _) => {
-            let hint = html!("<small>While its folder is watched, remove the file from the folder instead.</small>");
+            let hint = html!("<small>While its file is in the watched folder, remove that file instead.</small>");
             let content = html!(
                 "<p>All its views end, and all its sealed copies are deleted, yours too.</p>{}",
                 when(picture.source.is_some(), hint)
@@ -75,11 +83,12 @@ pub(super) fn question(verb: &str, catalog: &Catalog, picture: &PictureInfo, per
         }
         ("change", Some(grant)) => {
             let content = html!(
-                r#"{0}<label>May look {1} times in all</label><p id="left" data-used="{2}">{2} used so far.</p>{3}"#,
+                r#"{0}<label>May look {1} times in all</label><p id="left" data-used="{2}">{2} used so far.</p>{4}{3}"#,
                 viewer_fields(catalog, id, grant.viewer),
                 views_input("Views in all", 0, grant.views),
                 grant.used,
-                node_warning(catalog, grant.viewer)
+                node_warning(catalog, grant.viewer),
+                terms::fields("", Some(grant), now())
             );
             (format!("{} and {title}", name(catalog, grant.viewer)), content, "Save")
         }
@@ -100,6 +109,34 @@ pub(super) fn question(verb: &str, catalog: &Catalog, picture: &PictureInfo, per
         &heading,
         &Html::from_iter([content, confirm(verb, label), close("Cancel")]),
     ))
+}
+
+/// Returns the question that grants or denies all `requests`.
+pub(super) fn answer_all(catalog: &Catalog, requests: &[&RequestInfo]) -> Option<Html> {
+    let requests = requests.chunks(ANSWERS_MAX).next()?;
+    let (mut fields, mut people) = (Html::default(), BTreeMap::<PersonId, (u64, u32)>::new());
+    for &&RequestInfo { picture, viewer, views, .. } in requests {
+        let version = catalog.grant(picture, viewer).map_or(0, |grant| grant.version);
+        fields += hidden("request", &format!("{picture}.{viewer}.{views}.{version}"));
+        let (pictures, views_max) = people.entry(viewer).or_default();
+        (*pictures, *views_max) = (*pictures + 1, views.max(*views_max));
+    }
+    let row = |(id, (pictures, views_max))| {
+        let is_new = catalog.grants.iter().all(|grant| grant.viewer != id);
+        html!(
+            "<p><b>{}</b> asks for {}, with up to {} of each.</p>{}{}",
+            name(catalog, id),
+            counted(pictures, "picture"),
+            views(views_max),
+            when(is_new, html!("<small>New to you: compare your codes first, under People.</small>")),
+            node_warning(catalog, id)
+        )
+    };
+    let deny = html!(r#"<button formaction="/pictures/deny-all" formnovalidate>Deny all</button>"#);
+    let rows = people.into_iter().map(row).collect();
+    let content = [rows, terms::fields("", None, now()), confirm("grant-all", "Grant all"), deny, close("Cancel")];
+    let heading = format!("Answer {}", counted(requests.len() as u64, "request"));
+    Some(dialog("", &fields, &heading, &Html::from_iter(content)))
 }
 
 fn viewers(catalog: &Catalog, picture: PictureId) -> Html {

@@ -10,12 +10,14 @@
 //! | `actions` `upload` `notices` | changes from forms; files from forms; their outcomes |
 //! | `looks` | the only place that spends a view |
 //! | `previews` `images` | thumbnails and safety codes; conversions for the browser |
-//! | `view` `sections` `history` `dialogs` | the markup |
+//! | `view` `sections` `history` `folder` `dialogs` | the markup |
+//! | `terms` | the fields for saving and for the end of a grant |
 //! | `paging` `parts` | search and pages of long lists; small pieces of markup |
 
 mod actions;
 mod backend;
 mod dialogs;
+mod folder;
 mod history;
 mod images;
 mod looks;
@@ -25,6 +27,7 @@ mod parts;
 mod previews;
 mod routes;
 mod sections;
+mod terms;
 #[cfg(test)]
 mod tests;
 mod upload;

@@ -38,6 +38,8 @@ pub(super) struct Paging(BTreeMap<PagedList, (String, usize)>);
 pub(super) struct ListPage {
     /// Positions in the whole list.
     pub(super) rows: Vec<usize>,
+    /// Number of rows that match the search, on all pages.
+    pub(super) found: usize,
     pub(super) search: Html,
     pub(super) buttons: Html,
 }
@@ -55,15 +57,19 @@ impl Paging {
         Some(list.id)
     }
 
-    pub(super) fn page(&self, list: PagedList, catalog: &Catalog, keys: &[RowKey]) -> ListPage {
-        let (text, page) = self.0.get(&list).cloned().unwrap_or_default();
-        let wanted = text.to_lowercase();
+    /// Returns the positions of the rows that match the list's search text.
+    pub(super) fn found(&self, list: PagedList, catalog: &Catalog, keys: &[RowKey]) -> Vec<usize> {
+        let wanted = self.0.get(&list).map(|(text, _)| text.to_lowercase()).unwrap_or_default();
         let matches = |(picture, person): RowKey| {
             let title = picture.and_then(|id| catalog.picture(id)).map(|picture| &picture.title);
             let name = catalog.person(person).map(|person| &person.name);
             title.into_iter().chain(name).any(|text| text.to_lowercase().contains(&wanted))
         };
-        let found: Vec<_> = (0..keys.len()).filter(|at| wanted.is_empty() || matches(keys[*at])).collect();
+        (0..keys.len()).filter(|at| wanted.is_empty() || matches(keys[*at])).collect()
+    }
+
+    pub(super) fn page(&self, list: PagedList, catalog: &Catalog, keys: &[RowKey]) -> ListPage {
+        let ((text, page), found) = (self.0.get(&list).cloned().unwrap_or_default(), self.found(list, catalog, keys));
         // The list may have become shorter.
         let last_page = found.len().saturating_sub(1) / list.rows_max;
         let page = page.min(last_page);
@@ -103,6 +109,7 @@ placeholder="Title or person" aria-label="Find in: {}">"#,
         let is_partial = keys.len() > list.rows_max || !text.is_empty();
         ListPage {
             rows: found[start..end].to_vec(),
+            found: found.len(),
             search: when(is_partial || list == OTHERS, form("search", field)),
             buttons: when(is_partial, form("pages", buttons)),
         }

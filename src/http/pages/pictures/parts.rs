@@ -47,6 +47,11 @@ pub(super) fn span(seconds: u64) -> String {
     }
 }
 
+/// Returns the seconds since 1970.
+pub(super) fn now() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
 pub(super) fn ago(now: u64, time: u64) -> String {
     match now.saturating_sub(time) {
         0..60 => "just now".into(),

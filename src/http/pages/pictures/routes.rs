@@ -6,7 +6,7 @@ use super::dialogs::{self, LookDialog};
 use super::looks::{LookStage, Looks};
 use super::notices::Notices;
 use super::paging::Paging;
-use super::parts::{name, sentence};
+use super::parts::{name, now, sentence};
 use super::previews::Previews;
 use super::sections::Sections;
 use super::upload;
@@ -15,12 +15,12 @@ use super::worker::{TaskQueue, lock};
 use crate::http::pages::{Asset, Fields, Html, Page, PageReply, PageRequest, PageView, html};
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::{Catalog, PeerStatus};
+use crate::service::sharing::peer::{Catalog, FolderStatus, PeerStatus};
 use crate::service::sharing::records::PICTURE_BYTES_MAX;
 use serde_json::json;
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 const QUEUED_FORMS_MAX: usize = 256;
 const QUEUED_UPLOADS_MAX: usize = 2;
@@ -38,6 +38,7 @@ struct ViewInputs {
     contact: ClusterContact,
     paging: Paging,
     kept: Vec<PictureId>,
+    folder: FolderStatus,
 }
 
 /// See [the module](super).
@@ -81,7 +82,7 @@ impl PicturesPage {
     }
 
     fn lists(&self, catalog: &Catalog, status: PeerStatus) -> PageView {
-        let (now, paging) = (UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(), lock(&self.paging).clone());
+        let (now, paging) = (now(), lock(&self.paging).clone());
         let inputs = ViewInputs {
             catalog_version: catalog.version,
             previews_version: self.previews.version(),
@@ -89,13 +90,14 @@ impl PicturesPage {
             contact: ClusterContact::of(&status),
             paging,
             kept: status.kept_views,
+            folder: status.folder,
         };
         let mut rendered = lock(&self.rendered);
         if let Some((_, view)) = rendered.as_ref().filter(|(earlier, _)| *earlier == inputs) {
             return view.clone();
         }
         let sections = Sections { catalog, paging: &inputs.paging, previews: &self.previews, kept: &inputs.kept, now };
-        let view = view::render(&sections, inputs.contact, self.watched_folder.as_deref());
+        let view = view::render(&sections, inputs.contact, self.watched_folder.as_deref(), &inputs.folder);
         rendered.insert((inputs, view)).1.clone()
     }
 
@@ -174,7 +176,7 @@ impl PicturesPage {
                 Some(page_of(self.looks.stage(pass, &catalog).map_or_else(closed, dialog)))
             }
             "add" => Some(page_of(dialogs::add())),
-            "look" | "ask" | "share" | "withdraw" | "change" | "revoke" | "code" => {
+            "answer" | "look" | "ask" | "share" | "withdraw" | "change" | "revoke" | "code" => {
                 let question =
                     self.question(verb, picture, query.get("person").and_then(PersonId::parse), &catalog, &status);
                 Some(page_of(
@@ -195,6 +197,11 @@ impl PicturesPage {
     ) -> Option<Html> {
         match verb {
             "code" => Some(dialogs::code(&name(catalog, person?), &self.previews.code(catalog.person(person?)?.id)?)),
+            "answer" => {
+                let paging = &lock(&self.paging).clone();
+                let sections = Sections { catalog, paging, previews: &self.previews, kept: &[], now: now() };
+                dialogs::answer_all(catalog, &sections.found_requests())
+            }
             "look" => {
                 let pass = &self.looks.offer(picture?)?;
                 Some(LookDialog { catalog, status, picture: picture?, pass }.render(&LookStage::Offered))
@@ -242,8 +249,8 @@ impl Page for PicturesPage {
     fn upload_bytes_max(&self, path: &str) -> Option<usize> {
         match path {
             "/pictures/add" => Some(PICTURE_BYTES_MAX as usize + 4096),
-            // The form has about 100 bytes for each person of the circle.
-            "/pictures/share" => Some(128 << 10),
+            // These forms have about 120 bytes for each person or request.
+            "/pictures/share" | "/pictures/grant-all" | "/pictures/deny-all" => Some(160 << 10),
             _ => None,
         }
     }

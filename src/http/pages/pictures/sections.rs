@@ -5,12 +5,13 @@ use super::parts::{
     ago, button, hidden, name, node_warning, seal, span, title, viewer_fields, views, views_input, when,
 };
 use super::previews::Previews;
+use super::terms;
 use crate::http::pages::{Html, html};
 use crate::service::sharing::identity::PictureId;
 use crate::service::sharing::peer::{Catalog, GrantInfo, PictureInfo, RequestInfo};
 use crate::service::sharing::records::{CopyState, GrantStatus, RequestStatus};
+use crate::service::sharing::titles::name_order;
 use crate::words::{counted, size};
-use std::cmp::Reverse;
 
 /// A grant with more views is shown without dots.
 const DOTS_MAX: u32 = 8;
@@ -30,12 +31,14 @@ impl Sections<'_> {
     fn section(&self, list: PagedList, keys: &[RowKey], row: &dyn Fn(usize) -> Html, frame: fn(Html) -> Html) -> Html {
         let page = self.paging.page(list, self.catalog, keys);
         let add = html!(r#"<form action="/pictures/add"><button class="quiet">Add pictures</button></form>"#);
+        let answer_all = html!(r#"<form action="/pictures/answer"><button>Answer all {}</button></form>"#, page.found);
         let section = html!(
-            r#"<section id="{}"><div class="head"><h2 tabindex="-1">{}</h2>{}{}</div>{}{}</section>"#,
+            r#"<section id="{}"><div class="head"><h2 tabindex="-1">{}</h2>{}{}{}</div>{}{}</section>"#,
             list.id,
             list.heading,
             page.search,
             when(list == paging::YOURS, add),
+            when(list == paging::INBOX && page.found > 1, answer_all),
             frame(page.rows.into_iter().map(row).collect()),
             page.buttons
         );
@@ -49,11 +52,11 @@ impl Sections<'_> {
         }
     }
 
-    /// Returns the own pictures or the pictures of others, the newest first.
+    /// Returns the own pictures or the pictures of others, by title.
     fn pictures(&self, own: bool) -> (Vec<&PictureInfo>, Vec<RowKey>) {
         let Catalog { pictures, me, .. } = self.catalog;
         let mut pictures: Vec<_> = pictures.iter().filter(|picture| (picture.owner == *me) == own).collect();
-        pictures.sort_by_key(|picture| (Reverse(picture.published), &picture.title));
+        pictures.sort_by_cached_key(|picture| name_order(&picture.title));
         let keys = pictures.iter().map(|picture| (Some(picture.id), picture.owner)).collect();
         (pictures, keys)
     }
@@ -63,21 +66,27 @@ impl Sections<'_> {
         let Catalog { grants, me, .. } = self.catalog;
         let is_listed = |grant: &&GrantInfo| (grant.owner == *me) == given && grant.status != GrantStatus::Withdrawn;
         let mut grants: Vec<_> = grants.iter().filter(is_listed).collect();
-        grants.sort_by_cached_key(|grant| title(self.catalog, grant.picture));
+        grants.sort_by_cached_key(|grant| name_order(title(self.catalog, grant.picture)));
         let key = |grant: &&GrantInfo| (Some(grant.picture), if given { grant.viewer } else { grant.owner });
         let keys = grants.iter().map(key).collect();
         (grants, keys)
     }
 
-    /// Returns the waiting requests to or from this person, the oldest first.
+    /// Returns the waiting requests to or from this person, by title.
     fn requests(&self, received: bool) -> (Vec<&RequestInfo>, Vec<RowKey>) {
         let waiting = self.catalog.requests.iter().filter(|request| request.status == RequestStatus::Waiting);
         let mut requests: Vec<_> = waiting.filter(|request| (request.owner == self.catalog.me) == received).collect();
-        requests.sort_by_key(|request| request.since);
+        requests.sort_by_cached_key(|request| name_order(title(self.catalog, request.picture)));
         let key =
             |request: &&RequestInfo| (Some(request.picture), if received { request.viewer } else { request.owner });
         let keys = requests.iter().map(key).collect();
         (requests, keys)
+    }
+
+    /// Returns the received requests that match the search of the inbox.
+    pub(super) fn found_requests(&self) -> Vec<&RequestInfo> {
+        let (requests, keys) = self.requests(true);
+        self.paging.found(paging::INBOX, self.catalog, &keys).into_iter().map(|at| requests[at]).collect()
     }
 
     pub(super) fn inbox(&self) -> Html {
@@ -95,7 +104,8 @@ impl Sections<'_> {
         }
         html!(
             r#"<li id="asked-{0}-{1}">{2}<p><b>{3}</b> would like to see <b>{4}</b> <small>{5}</small>{6}</p>
-<form method="post">{7}{8}<label>{9} views</label>{10}
+<form method="post">{7}{8}<label>{9} views</label>{11}{10}
+
 <button formaction="/pictures/deny" formnovalidate aria-label="Deny {3}: {4}">Deny</button></form></li>"#,
             picture,
             viewer,
@@ -107,7 +117,8 @@ impl Sections<'_> {
             hidden("picture", &picture),
             viewer_fields(self.catalog, picture, viewer),
             views_input(&format!("Views for {name} of {title}"), 1, asked),
-            button("main", "grant", "Grant", &format!("{name}: {title}"))
+            button("main", "grant", "Grant", &format!("{name}: {title}")),
+            terms::fields(&format!("{name}, {title}"), None, self.now)
         )
     }
 
@@ -234,7 +245,7 @@ impl Sections<'_> {
         };
         let deleted = html!("<small>deleted on {} of {} devices</small>", grant.deleted_on, grant.devices);
         html!(
-            r#"<tr id="grant-{}-{}"><th scope="row">{}</th><td>{}</td><td>{}{}{}</td><td class="less">{}</td>
+            r#"<tr id="grant-{}-{}"><th scope="row">{}</th><td>{}</td><td>{}{}{}{}</td><td class="less">{}</td>
 <td class="acts"><form>{}{}{}</form></td></tr>"#,
             grant.picture,
             grant.viewer,
@@ -242,6 +253,7 @@ impl Sections<'_> {
             title,
             count,
             self.end(grant),
+            when(grant.left > 0 && grant.may_save, html!("<small>may save a copy</small>")),
             when(grant.left == 0 && grant.devices > 0, deleted),
             grant.last_look.map_or("never".into(), |time| ago(self.now, time)),
             hidden("picture", &grant.picture),

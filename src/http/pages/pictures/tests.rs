@@ -35,7 +35,7 @@ impl PeerBackend for SteppedPeer {
     fn run(&self, _: PeerOperation) -> Result<(), SharingError> {
         self.step("run")
     }
-    fn publish(&self, _: Bytes, _: &str) -> Result<PictureId, SharingError> {
+    fn publish_once(&self, _: Bytes, _: &str) -> Result<bool, SharingError> {
         Err(SharingError::Unreachable)
     }
     fn wait_for_transfer(&self, _: PictureId) -> Result<(), SharingError> {

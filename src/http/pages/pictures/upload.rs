@@ -31,10 +31,6 @@ fn split<'a>(bytes: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> 
 
 /// Publishes a file, unless an own picture has the same title and content. So a repeated POST adds nothing.
 pub(super) fn publish(peer: &dyn PeerBackend, title: &str, content: Bytes) -> Result<String, SharingError> {
-    let catalog = peer.catalog()?;
-    let mut namesakes = catalog.pictures.iter().filter(|picture| picture.owner == catalog.me && picture.title == title);
-    if namesakes.any(|picture| peer.look(picture.id).is_ok_and(|open| open.bytes == content)) {
-        return Ok(format!("You have put up {title} before."));
-    }
-    peer.publish(content, title).map(|_| format!("You put up {title}."))
+    let is_new = peer.publish_once(content, title)?;
+    Ok(if is_new { format!("You put up {title}.") } else { format!("You have put up {title} before.") })
 }

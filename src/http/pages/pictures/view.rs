@@ -1,11 +1,11 @@
 //! The whole page: the headline, and the places of the lists.
 
-use super::history;
 use super::parts::{name, span, when};
 use super::sections::Sections;
+use super::{folder, history};
 use crate::http::pages::{Html, PageView, Sky, html};
 use crate::service::sharing::error::Refusal;
-use crate::service::sharing::peer::{Catalog, PeerStatus};
+use crate::service::sharing::peer::{Catalog, FolderStatus, PeerStatus};
 use crate::words::list;
 use std::collections::BTreeSet;
 
@@ -33,8 +33,13 @@ pub(super) fn plain(main: Html) -> PageView {
     PageView { title: "Pictures".into(), source: "Your peer".into(), main, ..PageView::default() }
 }
 
-/// `folder` is the watched folder.
-pub(super) fn render(sections: &Sections<'_>, contact: ClusterContact, folder: Option<&str>) -> PageView {
+/// `watched` is the path of the watched folder.
+pub(super) fn render(
+    sections: &Sections<'_>,
+    contact: ClusterContact,
+    watched: Option<&str>,
+    folder: &FolderStatus,
+) -> PageView {
     let (catalog, is_connected) = (sections.catalog, contact == ClusterContact::Connected);
     let is_new = catalog.grants.is_empty() && catalog.pictures.iter().all(|picture| picture.owner != catalog.me);
     let (sky, headline, advice) = match (contact, askers(catalog)) {
@@ -45,7 +50,10 @@ pub(super) fn render(sections: &Sections<'_>, contact: ClusterContact, folder: O
             (Sky::Unknown, "The cluster does not answer.".into(), outdated(sections.now, as_of))
         }
         (_, Some(names)) => (Sky::Busy, format!("{names} would like to see pictures of yours."), Html::default()),
-        _ if is_new => (Sky::Well, "Put up your first picture.".into(), welcome(folder)),
+        _ if folder.problem.is_some() || !folder.absent.is_empty() => {
+            (Sky::Look, "Your folder needs a look.".into(), Html::default())
+        }
+        _ if is_new => (Sky::Well, "Put up your first picture.".into(), welcome(watched)),
         _ => (Sky::Well, "Nobody waits for you.".into(), Html::default()),
     };
     let alone = html!(
@@ -54,7 +62,8 @@ pub(super) fn render(sections: &Sections<'_>, contact: ClusterContact, folder: O
     );
     let main = html!(
         r#"<section class="verdict sky"><div><h1 tabindex="-1" aria-live="polite">{0}</h1>{1}{2}</div>
-<aside><h2>What a view is</h2><p>One look, on whichever device, until the picture is closed. Your own looks never count.</p>
+<aside><h2>What a view is</h2><p>One look, on whichever device, until the picture is closed. Your own looks never count.
+Who may save a copy can keep the picture.</p>
 <p>Nobody can be kept from photographing a screen. This is for people who play fair.</p></aside></section>
 <div class="{3}">{4}</div><div class="{3}">{5}<section><h2>Who sees what</h2><p>The nodes that pass pictures on see who
 shares with whom, how large and when. They never see a picture or its title.</p></section></div>"#,
@@ -64,6 +73,7 @@ shares with whom, how large and when. They never see a picture or its title.</p>
         if is_connected { "stack" } else { "stack old" },
         Html::from_iter([sections.borrowed(), when(!is_new, sections.yours()), sections.others(), sections.given()]),
         Html::from_iter([
+            folder::section(catalog, folder),
             sections.waiting(),
             history::section(catalog, sections.now),
             sections.people(),

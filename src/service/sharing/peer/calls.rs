@@ -100,7 +100,7 @@ impl From<u32> for GrantOptions {
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OpenPicture {
-    /// The image file, exactly as its owner has published it.
+    /// The image file as its owner has published it, usually without metadata.
     pub bytes: Bytes,
     /// The number of this view and the number of granted views. `None` if the look was free.
     pub view: Option<(u32, u32)>,

@@ -3,6 +3,7 @@
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PersonKeys, PictureId};
 use crate::service::sharing::records::{CopyState, GrantStatus, Loan, RequestStatus, SourceFile};
+use crate::service::sharing::titles::printable;
 use serde::{Deserialize, Serialize};
 
 /// Everything that a person may see in a circle, as the peer last knew it.
@@ -160,6 +161,33 @@ pub struct PeerStatus {
     pub bytes_from_owners: u64,
     /// Bytes of pictures that came from the cluster's copies since the start.
     pub bytes_from_cluster: u64,
+    /// What needs attention in the watched folder.
+    #[serde(default)]
+    pub folder: FolderStatus,
+}
+
+/// What needs attention in the watched folder. All fields are empty if no folder is watched.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FolderStatus {
+    /// The reason why nothing is published or withdrawn at present.
+    pub problem: Option<String>,
+    /// The first 100 files that are not published.
+    pub skipped: Vec<SkippedFile>,
+    /// Number of skipped files that are not listed.
+    pub further_skipped: usize,
+    /// Pictures whose files are missing, perhaps because their disk is away. They stay published, with their grants.
+    pub absent: Vec<PictureId>,
+}
+
+/// A file in the watched folder that is not published.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SkippedFile {
+    /// At most 100 printable characters of the file's name.
+    pub name: String,
+    /// The cause, in words for the owner.
+    pub reason: String,
 }
 
 /// The progress of a download or an upload.
@@ -222,8 +250,21 @@ impl Catalog {
     /// # Errors
     /// No picture matches, or several pictures match.
     pub fn find_picture(&self, text: &str) -> Result<PictureId, SharingError> {
-        let all = self.pictures.iter().map(|picture| (picture.id, picture.title.as_str()));
-        find(text, all, Refusal::NoSuchPicture)
+        self.find_picture_among(text, |_| true)
+    }
+
+    /// Finds a picture as [`Catalog::find_picture`] does, but only among the pictures for which `fits` is true.
+    ///
+    /// # Errors
+    /// No such picture matches, or several match.
+    pub fn find_picture_among(
+        &self,
+        text: &str,
+        fits: impl Fn(&PictureInfo) -> bool,
+    ) -> Result<PictureId, SharingError> {
+        let all = self.pictures.iter().filter(|picture| fits(picture)).map(|it| (it.id, it.title.as_str()));
+        let owner = |id| Some(format!(" (from {})", self.person(self.picture(id)?.owner)?.name));
+        find(text, all, Refusal::NoSuchPicture, |id| owner(id).unwrap_or_default())
     }
 
     /// Finds a member by name, or by at least four digits of the id.
@@ -232,7 +273,7 @@ impl Catalog {
     /// No person matches, or several people match.
     pub fn find_person(&self, text: &str) -> Result<PersonId, SharingError> {
         let members = self.people.iter().filter(|person| !person.removed);
-        find(text, members.map(|person| (person.id, person.name.as_str())), Refusal::NoSuchPerson)
+        find(text, members.map(|person| (person.id, person.name.as_str())), Refusal::NoSuchPerson, |_| String::new())
     }
 }
 
@@ -241,14 +282,15 @@ fn find<'a, Id: Copy + std::fmt::Display>(
     text: &str,
     all: impl Iterator<Item = (Id, &'a str)>,
     missing: Refusal,
+    describe: impl Fn(Id) -> String,
 ) -> Result<Id, SharingError> {
-    let mut matches = Vec::new();
+    let (wanted, mut matches) = (printable(text), Vec::new());
     for (id, name) in all {
         let digits = id.to_string();
         if digits == text {
             return Ok(id);
         }
-        if name == text || text.len() >= 4 && digits.starts_with(text) {
+        if name == wanted || text.len() >= 4 && digits.starts_with(text) {
             matches.push(id);
         }
     }
@@ -256,7 +298,7 @@ fn find<'a, Id: Copy + std::fmt::Display>(
         [] => Err(missing.into()),
         [id] => Ok(id),
         _ => {
-            let ids: Vec<_> = matches.iter().take(10).map(|id| format!("{id:.12}")).collect();
+            let ids: Vec<_> = matches.iter().take(10).map(|id| format!("{id:.12}{}", describe(*id))).collect();
             Err(SharingError::Invalid(format!("'{text}' is ambiguous: use one of the ids {}", ids.join(", "))))
         }
     }

@@ -3,7 +3,7 @@
 use super::calls::{
     AwaitChange, AwaitTransfer, Invite, Look, OpenPicture, PeerOperation, Publish, ReadCatalog, ReadPeerStatus,
 };
-use super::catalog::{Catalog, PeerStatus};
+use super::catalog::{Catalog, FolderStatus, PeerStatus};
 use super::cluster::{ClusterConnection, Topic};
 use super::connection::Dialer;
 use super::files::{self, DiskOutput, DiskSequences, FileKind, MIRROR};
@@ -420,6 +420,7 @@ impl Answers<ReadPeerStatus> for SharingPeer {
             kept_views: self.viewings.kept().collect(),
             bytes_from_owners: self.transfers.bytes_from_owners,
             bytes_from_cluster: self.transfers.bytes_from_cluster,
+            folder: FolderStatus::default(), // the watcher runs outside the component
         };
         reply.send(Ok(status), cx);
     }

@@ -34,7 +34,10 @@ pub use calls::{
     AwaitChange, AwaitTransfer, GrantOptions, Invite, Look, LookMode, OpenPicture, PeerOperation, Publish, ReadCatalog,
     ReadPeerStatus,
 };
-pub use catalog::{Catalog, GrantInfo, PeerStatus, PersonInfo, PictureInfo, RequestInfo, Transfer, TransferRoute};
+pub use catalog::{
+    Catalog, FolderStatus, GrantInfo, PeerStatus, PersonInfo, PictureInfo, RequestInfo, SkippedFile, Transfer,
+    TransferRoute,
+};
 pub use component::{NAME, SharingPeer};
 pub use files::MIRROR;
 pub use profile::{Config, PictureCodec, Profile};

@@ -4,6 +4,8 @@ mod colour;
 mod orient;
 mod other;
 mod png;
+#[cfg(feature = "sharing")]
+mod reduced;
 
 pub(super) use self::png::PngRows;
 pub use colour::ColourChunks;

@@ -11,6 +11,7 @@
 //! | `history` | any file is read as a history or a trace, or is rejected |
 //! | `query` | filters agree with a naive filter, indexes miss no document, encoded keys sort like their values |
 //! | `images` | any file is rejected, or is an image within the limits whose samples survive being written |
+//! | `metadata` | any file is refused, or gives a file of bounded size from which nothing more can be removed |
 //! | `stego` | in every format, any low bits give a payload or an error; a payload that fits can be extracted |
 //! | `ring` | lines, records and values parse or fail regardless of how the input is split, and survive printing |
 //! | `simulation` | no choice of scenario, seed, size and faults breaks a property |
@@ -33,6 +34,7 @@ pub const BODIES: &[(&str, FuzzTarget)] = &[
     ("history", files::history),
     ("query", nodewright::service::documents::query::reference::fuzzed),
     ("images", nodewright::service::stego::fuzzing::images),
+    ("metadata", nodewright::service::sharing::metadata::fuzzing::metadata),
     ("stego", nodewright::service::stego::fuzzing::hidden),
     ("ring", ring),
     ("simulation", simulation::simulation),

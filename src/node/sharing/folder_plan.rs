@@ -1,0 +1,171 @@
+//! Compares the files of the watched folder with the published pictures.
+//!
+//! A withdrawal ends all grants for good, so a picture stays while there is any doubt:
+//!
+//! | the file of a picture | the picture |
+//! |---|---|
+//! | is in another folder than before, with the same name and content | belongs to that folder from now on |
+//! | has new content | is withdrawn when the new content is published |
+//! | is gone, and files of other pictures are still there | is withdrawn |
+//! | is gone, and was the last such file in this very directory | is withdrawn |
+//! | is gone together with all others, or its directory was replaced | is *absent*: it stays until the owner withdraws it |
+
+use crate::service::sharing::identity::PictureId;
+use crate::service::sharing::records::SourceFile;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What the labels of the pictures cannot tell, because a label never changes.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct FolderHistory {
+    /// The present folder of each picture whose file has moved.
+    moved: BTreeMap<PictureId, u64>,
+    /// These pictures stay absent also when other files appear, for example in the empty mount point.
+    absent: BTreeSet<PictureId>,
+}
+
+/// The knowledge about one file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum FileContent {
+    /// The file is being written, or has just vanished. Editors remove a file for a moment while they save it.
+    Changing,
+    /// The file cannot be published.
+    Skipped,
+    /// The hash of the content.
+    Read(u64),
+}
+
+/// One look at the folder. Folders and names are hashes, as in [`SourceFile`].
+pub(super) struct FolderScan<'a> {
+    pub(super) folder: u64,
+    pub(super) files: &'a BTreeMap<u64, FileContent>,
+    /// Names that this run has seen since the directory was last replaced or mounted.
+    pub(super) seen: &'a BTreeSet<u64>,
+    /// Whether the cluster lacks room. Then an outdated picture must go before its successor can come.
+    pub(super) is_full: bool,
+}
+
+#[derive(Default, PartialEq, Eq, Debug)]
+pub(super) struct FolderPlan {
+    pub(super) withdraw: Vec<PictureId>,
+    /// By name.
+    pub(super) publish: BTreeMap<u64, SourceFile>,
+    /// Absent pictures, and pictures whose files did not move along with their folder.
+    pub(super) without_file: Vec<PictureId>,
+    pub(super) history: FolderHistory,
+}
+
+impl FolderScan<'_> {
+    pub(super) fn plan(&self, pictures: &[(PictureId, SourceFile)], before: &FolderHistory) -> FolderPlan {
+        let has_file = |source: &SourceFile| self.files.get(&source.name) == Some(&FileContent::Read(source.content));
+        let matched = || pictures.iter().map(|(_, source)| source).filter(|source| has_file(source));
+        let published: BTreeSet<_> = matched().map(|source| source.name).collect();
+        let origins: BTreeSet<_> = matched().map(|source| source.folder).collect();
+        let (mut plan, mut gone, mut is_settled) = (FolderPlan::default(), Vec::new(), true);
+        for &(id, source) in pictures {
+            let earlier_home = before.moved.get(&id).copied().unwrap_or(source.folder);
+            let home = if has_file(&source) { self.folder } else { earlier_home };
+            plan.history.moved.extend((home != source.folder).then_some((id, home)));
+            let is_absent = before.absent.contains(&id) && !has_file(&source);
+            plan.history.absent.extend(is_absent.then_some(id));
+            match self.files.get(&source.name) {
+                _ if has_file(&source) => {}
+                Some(FileContent::Changing) => is_settled &= home != self.folder,
+                _ if home != self.folder => plan.without_file.extend(origins.contains(&source.folder).then_some(id)),
+                Some(FileContent::Read(_)) if self.is_full || published.contains(&source.name) => {
+                    plan.withdraw.push(id)
+                }
+                Some(_) => {}
+                None if is_absent => plan.without_file.push(id),
+                None => gone.push((id, source.name)),
+            }
+        }
+        let is_last_file = matches!(gone[..], [(_, name)] if is_settled && self.seen.contains(&name));
+        let gone = gone.into_iter().map(|(id, _)| id);
+        if !published.is_empty() || is_last_file {
+            plan.withdraw.extend(gone);
+        } else if is_settled {
+            plan.history.absent.extend(gone.clone());
+            plan.without_file.extend(gone);
+        }
+        let new = self.files.iter().filter(|(name, _)| !self.is_full && !published.contains(name));
+        plan.publish.extend(new.filter_map(|(&name, content)| {
+            let FileContent::Read(content) = *content else { return None };
+            Some((name, SourceFile { folder: self.folder, name, content }))
+        }));
+        plan
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::FileContent::{Changing, Read, Skipped};
+    use super::*;
+
+    /// Picture `n` comes from the file `n` with the content `n`, in folder 0.
+    struct TestFolder {
+        pictures: Vec<(PictureId, SourceFile)>,
+        history: FolderHistory,
+        folder: u64,
+        seen: BTreeSet<u64>,
+    }
+
+    impl TestFolder {
+        fn new(pictures: u8) -> Self {
+            let picture = |n: u8| (PictureId([n; 16]), SourceFile { folder: 0, name: n.into(), content: n.into() });
+            let (pictures, seen) = ((1..=pictures).map(picture).collect(), (1..=pictures.into()).collect());
+            TestFolder { pictures, history: FolderHistory::default(), folder: 0, seen }
+        }
+
+        /// Carries out the plan. Returns the withdrawn pictures, the published names and the pictures without a file.
+        fn scan(&mut self, files: &[(u64, FileContent)]) -> String {
+            let files = &files.iter().copied().collect();
+            let scan = FolderScan { folder: self.folder, files, seen: &self.seen, is_full: false };
+            let plan = scan.plan(&self.pictures, &self.history);
+            self.pictures.retain(|(id, _)| !plan.withdraw.contains(id));
+            self.pictures.extend(plan.publish.values().map(|source| (PictureId([source.content as u8; 16]), *source)));
+            self.history = plan.history;
+            let numbers = |ids: &[PictureId]| ids.iter().map(|id| id.0[0]).collect::<Vec<_>>();
+            format!("-{:?} +{:?} ?{:?}", numbers(&plan.withdraw), plan.publish.keys(), numbers(&plan.without_file))
+        }
+    }
+
+    #[test]
+    fn removing_files_one_by_one_withdraws_each_picture() {
+        let mut folder = TestFolder::new(2);
+        assert_eq!(folder.scan(&[(1, Read(1)), (2, Changing)]), "-[] +[] ?[]");
+        assert_eq!(folder.scan(&[(1, Read(1))]), "-[2] +[] ?[]");
+        assert_eq!(folder.scan(&[]), "-[1] +[] ?[]");
+    }
+
+    #[test]
+    fn an_unmounted_disk_withdraws_nothing_even_if_a_file_lands_in_its_place() {
+        let mut folder = TestFolder::new(2);
+        assert_eq!(folder.scan(&[]), "-[] +[] ?[1, 2]");
+        assert_eq!(folder.scan(&[(7, Read(7))]), "-[] +[7] ?[1, 2]");
+        assert_eq!(folder.scan(&[(7, Read(7))]), "-[] +[] ?[1, 2]");
+        assert_eq!(folder.scan(&[(1, Read(1)), (2, Read(2)), (7, Read(7))]), "-[] +[] ?[]");
+        assert_eq!(folder.scan(&[(1, Read(1)), (7, Read(7))]), "-[2] +[] ?[]");
+
+        let mut single = TestFolder { seen: BTreeSet::new(), ..TestFolder::new(1) };
+        assert_eq!(single.scan(&[]), "-[] +[] ?[1]");
+    }
+
+    #[test]
+    fn a_moved_folder_keeps_its_pictures_and_another_folder_leaves_them_alone() {
+        let mut folder = TestFolder { folder: 5, ..TestFolder::new(3) };
+        assert_eq!(folder.scan(&[(1, Read(1)), (2, Read(2))]), "-[] +[] ?[3]");
+        assert_eq!(folder.scan(&[(1, Read(1))]), "-[2] +[] ?[3]");
+        folder.folder = 6;
+        assert_eq!(folder.scan(&[(1, Read(9))]), "-[] +[1] ?[]");
+        assert_eq!(folder.scan(&[(1, Read(9))]), "-[] +[] ?[]");
+    }
+
+    #[test]
+    fn only_a_complete_new_version_replaces_a_picture() {
+        let mut folder = TestFolder::new(1);
+        assert_eq!(folder.scan(&[(1, Skipped)]), "-[] +[] ?[]");
+        assert_eq!(folder.scan(&[(1, Read(9))]), "-[] +[1] ?[]");
+        assert_eq!(folder.scan(&[(1, Read(9))]), "-[1] +[] ?[]");
+    }
+}

@@ -1,0 +1,36 @@
+//! BMP has no metadata. Only the bytes behind the pixels and the colour profile are removed.
+
+use super::{FileFault, Reader};
+
+const FILE_HEADER_BYTES: u64 = 14;
+/// The lengths of the oldest header, and of the header that can name a colour profile.
+const CORE_HEADER: u64 = 12;
+const V5_HEADER: u64 = 124;
+
+pub(super) fn copy(file: &[u8]) -> Result<Vec<u8>, FileFault> {
+    let short = |at| Reader::at(file, at)?.array().map(|bytes| u64::from(u16::from_le_bytes(bytes)));
+    let long = |at| Reader::at(file, at)?.array().map(|bytes| u64::from(u32::from_le_bytes(bytes)));
+    let (pixels_at, header) = (long(10)?, long(14)?);
+    let (width, height, bits, compression) = match header {
+        CORE_HEADER => (short(18)?, short(20)?, short(24)?, 0),
+        // A negative height means that the top row comes first.
+        _ => (long(18)?, (long(22)? as i32).unsigned_abs().into(), short(28)?, long(30)?),
+    };
+    let pixel_bytes = match compression {
+        0 | 3 | 6 => ((width * bits).div_ceil(32) * 4).saturating_mul(height),
+        // Compressed pixels of an unknown length may reach to the end.
+        _ if long(34)? == 0 => (file.len() as u64).saturating_sub(pixels_at),
+        _ => long(34)?,
+    };
+    let has_profile = header >= V5_HEADER && Reader::at(file, 70)?.take(4)? == b"DEBM";
+    let profile_end = if has_profile { FILE_HEADER_BYTES + long(126)? + long(130)? } else { 0 };
+    if header != CORE_HEADER && header < 40 || pixels_at < FILE_HEADER_BYTES + header {
+        return Err(FileFault::Malformed);
+    }
+    let end = pixels_at.saturating_add(pixel_bytes).max(profile_end);
+    let mut out = Reader(file).take(usize::try_from(end).unwrap_or(usize::MAX))?.to_vec();
+    if out.len() < file.len() {
+        out[2..6].copy_from_slice(&(end as u32).to_le_bytes());
+    }
+    Ok(out)
+}

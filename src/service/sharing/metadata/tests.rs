@@ -1,0 +1,152 @@
+use super::fuzzing::metadata;
+use super::*;
+use image::{DynamicImage, ImageDecoder, ImageReader};
+use std::io::Cursor;
+
+const SECRET: &[u8] = b"48.8584N 2.2945E";
+const FORMATS: [ImageFormat; 6] =
+    [ImageFormat::Jpeg, ImageFormat::Png, ImageFormat::WebP, ImageFormat::Gif, ImageFormat::Bmp, ImageFormat::Tiff];
+
+/// Returns a file of random pixels. Formats that can have a colour profile get one.
+fn plain(format: ImageFormat, rng: &mut fastrand::Rng) -> Vec<u8> {
+    use image::ImageEncoder;
+    use image::codecs::{jpeg::JpegEncoder, tiff::TiffEncoder, webp::WebPEncoder};
+    fn with_profile(mut encoder: impl ImageEncoder, image: &DynamicImage) {
+        encoder.set_icc_profile(vec![7; 131]).unwrap();
+        image.write_with_encoder(encoder).unwrap();
+    }
+    let image = image::RgbImage::from_fn(rng.u32(1..14), rng.u32(1..14), |_, _| [(); 3].map(|()| rng.u8(..)).into());
+    let (image, mut file) = (DynamicImage::from(image), Cursor::new(Vec::new()));
+    match format {
+        ImageFormat::Jpeg => with_profile(JpegEncoder::new(&mut file), &image),
+        ImageFormat::WebP => with_profile(WebPEncoder::new_lossless(&mut file), &image),
+        ImageFormat::Tiff => with_profile(TiffEncoder::new(&mut file), &image),
+        ImageFormat::Png => {
+            let mut info = ::png::Info::with_size(image.width(), image.height());
+            (info.color_type, info.icc_profile) = (::png::ColorType::Rgb, Some(vec![7; 131].into()));
+            let mut writer = ::png::Encoder::with_info(&mut file, info).unwrap().write_header().unwrap();
+            writer.write_image_data(image.as_bytes()).unwrap();
+        }
+        _ => image.write_to(&mut file, format).unwrap(),
+    }
+    file.into_inner()
+}
+
+/// Returns an EXIF block with an orientation, and with the secret as its description.
+fn exif(orientation: u8) -> Vec<u8> {
+    let description = b"\x0e\x01\x02\0\x10\0\0\0\x26\0\0\0";
+    [b"II*\0\x08\0\0\0\x02\0", &description[..], b"\x12\x01\x03\0\x01\0\0\0", &[orientation], &[0; 7], SECRET].concat()
+}
+
+/// Puts the secret into each place that the format has for it, and behind the end.
+fn with_secrets(format: ImageFormat, mut file: Vec<u8>, orientation: u8) -> Vec<u8> {
+    let segment = |marker: u8, head: &[u8], body: &[u8]| {
+        [&[0xff, marker], &((2 + head.len() + body.len()) as u16).to_be_bytes(), head, body].concat()
+    };
+    let mut insert = |at: usize, parts: &[Vec<u8>]| drop(file.splice(at..at, parts.concat()));
+    match format {
+        ImageFormat::Jpeg => insert(
+            2,
+            &[
+                segment(0xe0, b"JFIF\0\x01\x02\0\0\x01\0\x01\x02\x02", SECRET),
+                segment(0xe1, Exif::MARK, &exif(orientation)),
+                segment(0xe1, b"http://ns.adobe.com/xap/1.0/\0", SECRET),
+                segment(0xe2, b"MPF\0", SECRET),
+                // A preview has an end marker of its own.
+                segment(0xed, b"Photoshop 3.0\0\xff\xd8\xff\xd9", SECRET),
+                segment(0xfe, b"", SECRET),
+            ],
+        ),
+        ImageFormat::Png => {
+            insert(33, &[b"tEXt", b"iTXt", b"prVw"].map(|name| png::chunk(name, &[b"a\0\0\0\0\0", SECRET].concat())));
+            insert(33, &[png::chunk(b"eXIf", &exif(orientation))]);
+        }
+        ImageFormat::WebP => {
+            file[20] |= 0x0c;
+            let chunks = [webp::chunk(b"EXIF", &exif(orientation)), webp::chunk(b"XMP ", SECRET)].concat();
+            file = webp::chunk(b"RIFF", &[&file[8..], &chunks].concat());
+        }
+        ImageFormat::Gif => {
+            file.pop();
+            file.extend([b"!\xfe\x10", SECRET, b"\0!\xff\x0bXMP DataXMP\x10", SECRET, b"\0;"].concat());
+        }
+        ImageFormat::Tiff => {
+            // A new first directory has two more entries, and names the old directory as a second page.
+            let old = u32::from_le_bytes(file[4..8].try_into().unwrap());
+            let (count, end) = (file[old as usize], file.len() as u32);
+            let entries = file[old as usize + 2..][..12 * usize::from(count)].to_vec();
+            file[4..8].copy_from_slice(&(end + 16).to_le_bytes());
+            file.extend([SECRET, &[count + 2, 0], &entries, b"\x0e\x01\x02\0\x10\0\0\0", &end.to_le_bytes()].concat());
+            file.extend([&b"\x12\x01\x03\0\x01\0\0\0"[..], &[orientation, 0, 0, 0], &old.to_le_bytes()].concat());
+        }
+        _ => {}
+    }
+    [&file, SECRET].concat()
+}
+
+/// Returns what a viewer sees: the colour profile, the orientation and the pixels.
+fn appearance(file: &[u8]) -> (Option<Vec<u8>>, u8, DynamicImage) {
+    if file.starts_with(b"\x89PNG") {
+        let mut reader = ::png::Decoder::new(Cursor::new(file)).read_info().unwrap();
+        let mut pixels = vec![0; reader.output_buffer_size().unwrap()];
+        reader.next_frame(&mut pixels).unwrap();
+        let info = reader.info();
+        let orientation = info.exif_metadata.as_deref().and_then(Orientation::from_exif_chunk);
+        let image = image::RgbImage::from_raw(info.width, info.height, pixels).unwrap();
+        return (info.icc_profile.as_deref().map(Vec::from), orientation.map_or(1, Orientation::to_exif), image.into());
+    }
+    let mut decoder = ImageReader::new(Cursor::new(file)).with_guessed_format().unwrap().into_decoder().unwrap();
+    let (profile, orientation) = (decoder.icc_profile().unwrap(), decoder.orientation().unwrap().to_exif());
+    (profile, orientation, DynamicImage::from_decoder(decoder).unwrap())
+}
+
+fn has_secret(file: &[u8]) -> bool {
+    file.windows(SECRET.len()).any(|window| window == SECRET)
+}
+
+#[test]
+fn secrets_go_and_pixels_profile_and_orientation_stay() {
+    for (seed, format) in (0..48).zip(FORMATS.into_iter().cycle()) {
+        let (plain, orientation) = (plain(format, &mut fastrand::Rng::with_seed(seed)), 1 + (seed / 6) as u8);
+        let bare = remove(&with_secrets(format, plain.clone(), orientation)).unwrap().bytes;
+        assert!(!has_secret(&bare), "{format:?}, seed {seed}");
+        let (profile, _, pixels) = appearance(&plain);
+        let orientation = if matches!(format, ImageFormat::Gif | ImageFormat::Bmp) { 1 } else { orientation };
+        assert_eq!(appearance(&bare), (profile, orientation, pixels), "{format:?}, seed {seed}");
+        assert!(format == ImageFormat::Tiff || remove(&plain).unwrap().bytes == plain, "{format:?}, seed {seed}");
+    }
+}
+
+#[test]
+fn converted_pixels_lose_their_orientation() {
+    let plain = plain(ImageFormat::Jpeg, &mut fastrand::Rng::with_seed(1));
+    let turned = with_secrets(ImageFormat::Jpeg, plain, 6);
+    assert!(remove(&turned).unwrap().is_turned);
+    assert_eq!(appearance(&remove_with_orientation(&turned).unwrap().bytes).1, 1);
+}
+
+#[test]
+fn each_beginning_of_a_file_is_refused() {
+    for format in FORMATS {
+        let file = remove(&plain(format, &mut fastrand::Rng::with_seed(2))).unwrap().bytes;
+        // The last four bytes of a TIFF file only say that no page follows.
+        for length in 16..file.len() - if format == ImageFormat::Tiff { 4 } else { 0 } {
+            assert_eq!(remove(&file[..length]), Err(FileFault::EndsEarly), "{format:?}, {length} bytes");
+        }
+    }
+}
+
+#[test]
+fn damaged_files_are_refused_or_cleaned() {
+    for (seed, format) in (0..24).zip(FORMATS.into_iter().cycle()) {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let file = with_secrets(format, plain(format, &mut rng), 6);
+        for _ in 0..400 {
+            let mut damaged = file.clone();
+            for _ in 0..rng.usize(1..4) {
+                damaged[rng.usize(..file.len())] = [0, 0xff, rng.u8(..)][rng.usize(..3)];
+            }
+            metadata(&damaged);
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! WebP (RFC 9649): chunks with a name and a length, in one RIFF chunk.
+
+use super::{Exif, FileFault, Reader};
+
+/// Flags in the first byte of the chunk `VP8X`.
+const HAS_EXIF: u8 = 0x08;
+const HAS_XMP: u8 = 0x04;
+/// The position, the size and the duration of a frame. The frame's own chunks follow.
+const FRAME_HEADER_BYTES: usize = 16;
+
+pub(super) fn copy(mut file: Reader<'_>, exif: &mut Exif) -> Result<Vec<u8>, FileFault> {
+    let mut chunks = Reader(next_chunk(&mut file)?.1);
+    let (mut out, mut flags_at) = (chunks.take(4)?.to_vec(), None);
+    while !chunks.0.is_empty() {
+        let (name, body) = next_chunk(&mut chunks)?;
+        match &name {
+            b"VP8X" if !body.is_empty() => {
+                flags_at = Some(out.len() + 8);
+                out.extend(chunk(&name, body));
+            }
+            b"VP8 " | b"VP8L" | b"ALPH" | b"ICCP" | b"ANIM" => out.extend(chunk(&name, body)),
+            b"ANMF" => out.extend(chunk(&name, &copy_frame(Reader(body))?)),
+            // Without the chunk `VP8X`, decoders read no orientation.
+            b"EXIF" if flags_at.is_some() => out.extend(exif.reduce(body).iter().flat_map(|block| chunk(&name, block))),
+            _ => {}
+        }
+    }
+    if let Some(at) = flags_at {
+        out[at] &= !(HAS_XMP | if exif.is_turned { 0 } else { HAS_EXIF });
+    }
+    Ok(chunk(b"RIFF", &out))
+}
+
+fn copy_frame(mut frame: Reader<'_>) -> Result<Vec<u8>, FileFault> {
+    let mut out = frame.take(FRAME_HEADER_BYTES)?.to_vec();
+    while !frame.0.is_empty() {
+        let (name, body) = next_chunk(&mut frame)?;
+        if matches!(&name, b"VP8 " | b"VP8L" | b"ALPH") {
+            out.extend(chunk(&name, body));
+        }
+    }
+    Ok(out)
+}
+
+fn next_chunk<'a>(file: &mut Reader<'a>) -> Result<([u8; 4], &'a [u8]), FileFault> {
+    let (name, length) = (file.array()?, u32::from_le_bytes(file.array()?) as usize);
+    let body = file.take(length)?;
+    let _ = file.take(length % 2); // some programs leave out the last padding
+    Ok((name, body))
+}
+
+pub(super) fn chunk(name: &[u8; 4], body: &[u8]) -> Vec<u8> {
+    [name, &(body.len() as u32).to_le_bytes(), body, &[0][..body.len() % 2]].concat()
+}
