@@ -4,7 +4,8 @@ const SHAPES = { look: "M0-8 8 6H-8z", down: "M-7-4.5-4.5-7 0-2.5 4.5-7 7-4.5 2.
 const dot = (state, x, y, size = 1) => draw("path", { class: `dot ${state}`, d: SHAPES[state] ?? DISC, transform: `translate(${x} ${y}) scale(${size})` });
 const path = (style, d) => draw("path", { class: style, d });
 const label = (text, x, y, anchor = "start", style = "") => draw("text", { class: style, x, y, "text-anchor": anchor }, text);
-const short = (name) => name.length > 8 ? `…${name.slice(-6)}` : name;
+let labels;
+const short = (name) => labels.get(name) ?? name.slice(-9);
 
 function drawMesh(nodes) {
   const places = nodes.map((_, index) => {
@@ -61,6 +62,7 @@ function drawAll(event) {
   const data = pageData(), before = drawn;
   drawn = $("data")?.textContent;
   if (!data || (event?.type === "patched" && drawn === before)) return;
+  labels = new Map(data.nodes.map(({ name, label }) => [name, label]));
   drawMesh(data.nodes);
   const row = (lane) => data.nodes.findIndex(({ name }) => name === lane.name);
   data.past.lanes.sort((first, second) => row(first) - row(second));

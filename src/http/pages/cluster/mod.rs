@@ -2,6 +2,7 @@
 
 mod cells;
 mod copies;
+mod labels;
 mod metrics;
 mod nodes;
 mod past;

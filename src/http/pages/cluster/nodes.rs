@@ -1,6 +1,7 @@
 //! The sections *Nodes* and *Who hears whom*.
 
 use super::cells::{self, or_unknown};
+use super::labels;
 use crate::http::pages::{Html, html};
 use crate::service::overview::{Hearing, MayStop, NodeOverview, Overview};
 use crate::words::{ago, duration, size};
@@ -59,8 +60,8 @@ pub(super) fn hearing(overview: &Overview) -> Html {
         html!(r#"<tr><th scope="row">{}</th>{}</tr>"#, node.name, cells)
     };
     let rows = nodes.iter().filter(|node| shows_all || node.hears.iter().any(is_silent)).map(row).collect();
-    let mut titles = vec!["hears"];
-    titles.extend(columns.iter().map(|column| nodes[*column].name.as_str()));
+    let (labels, mut titles) = (labels::of(nodes.iter().map(|node| &node.name)), vec!["hears"]);
+    titles.extend(columns.iter().map(|column| labels[*column].as_str()));
     html!(
         r#"<section><h2>Who hears whom</h2>{}
 <small>Milliseconds until an answer, or for how long nothing was heard{}</small></section>"#,
@@ -84,9 +85,10 @@ fn hearing_cell(hearing: &Hearing) -> Html {
 
 /// Returns the data for the picture of the mesh.
 pub(super) fn drawing(overview: &Overview) -> Value {
-    let node = |node: &NodeOverview| {
+    let node = |(node, label): (&NodeOverview, String)| {
         let hears = node.hears.iter().map(|hearing| (*hearing != Hearing::Unknown).then(|| !is_silent(hearing)));
-        json!({ "name": node.name, "state": node.health, "leads": node.leads, "hears": hears.collect::<Value>() })
+        let hears: Value = hears.collect();
+        json!({ "name": node.name, "label": label, "state": node.health, "leads": node.leads, "hears": hears })
     };
-    overview.nodes.iter().map(node).collect()
+    overview.nodes.iter().zip(labels::of(overview.nodes.iter().map(|node| &node.name))).map(node).collect()
 }

@@ -40,7 +40,7 @@ fn documents(documents: &DocumentsOverview) -> Html {
 fn files(files: &FilesOverview, now_ms: u64) -> Html {
     let mut rows = Vec::new();
     if let Some(counts) = &files.counts {
-        rows.push(("Files", format!("{}, {}", number(counts.files), size(counts.bytes))));
+        rows.push(("Files", format!("{}, together {}", number(counts.files), size(counts.bytes))));
         rows.push(("Parts", format!("{}, of which {} lack a copy", number(counts.parts), number(counts.short_parts))));
         rows.push(("Copies not checked yet", number(counts.unchecked_copies)));
         rows.extend(counts.oldest_check_at_ms.map(|at| ("Oldest check of a copy", ago(now_ms.saturating_sub(at)))));
