@@ -266,8 +266,8 @@ pub mod sharing {
     pub use crate::inside::service::sharing::identity::{PersonId, PictureId};
     pub use crate::inside::service::sharing::invitation::Invitation;
     pub use crate::inside::service::sharing::peer::{
-        Catalog, FolderStatus, GrantInfo, GrantOptions, OpenPicture, PeerStatus, PersonInfo, PictureInfo, RequestInfo,
-        SkippedFile, Transfer, TransferRoute,
+        Catalog, FolderStatus, GrantInfo, GrantOptions, KeyTrust, OpenPicture, PeerStatus, PersonInfo, PictureInfo,
+        RequestInfo, SkippedFile, Transfer, TransferRoute,
     };
     pub use crate::inside::service::sharing::records::{CopyState, GrantStatus, PICTURE_BYTES_MAX, RequestStatus};
 }

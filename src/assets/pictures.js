@@ -2,6 +2,8 @@
 // Sends forms in the background, and shows the server's questions in a dialog.
 if (document.body.dataset.live === "true") {
   const dialog = document.body.appendChild(document.createElement("dialog"));
+  // A dialog cannot fill the screen, and the form changes with each picture.
+  const frame = dialog.appendChild(document.createElement("div"));
   dialog.setAttribute("aria-labelledby", "heading");
   dialog.setAttribute("aria-describedby", "price");
   // Closing starts a new turn. Late answers of an older turn are dropped.
@@ -20,23 +22,28 @@ if (document.body.dataset.live === "true") {
   };
 
   function show(form) {
-    if (form.isEqualNode(dialog.firstChild)) return;
-    dialog.replaceChildren(form);
+    if (form.isEqualNode(frame.firstChild)) return;
+    frame.replaceChildren(form);
     dialog.showModal();
     $("close").focus({ preventScroll: true });
   }
 
-  function close() {
+  function endLook() {
     const pass = $("question")?.pass?.value;
     if (pass) navigator.sendBeacon("/pictures/close", `pass=${pass}`);
     turn++;
+  }
+
+  function close() {
+    endLook();
+    if (document.fullscreenElement) document.exitFullscreen();
     dialog.close();
-    dialog.replaceChildren();
+    frame.replaceChildren();
   }
 
   function fail(reason) {
     close();
-    dialog.innerHTML = '<form id="question"><div><p id="heading"></p><button id="close">Close</button></div></form>';
+    frame.innerHTML = '<form id="question"><div><p id="heading"></p><button id="close">Close</button></div></form>';
     $("heading").textContent = reason.message ? "Your peer does not answer. The outcome is unknown: check the lists when it is back." : reason;
     dialog.showModal();
   }
@@ -47,16 +54,58 @@ if (document.body.dataset.live === "true") {
     fail(reason);
   }
 
+  // Each request of a look is safe to repeat, so a short gap in the network ends nothing.
+  async function persist(url, options) {
+    for (const end = Date.now() + 5000; ; await pause()) {
+      try {
+        const response = await fetch(url, options);
+        return [response, await response.arrayBuffer()];
+      } catch {
+        if (Date.now() > end) throw `Your peer does not answer. ${dialog.querySelector("img") ? "So the picture was closed." : "While it runs, you keep your view."}`;
+      }
+    }
+  }
+
+  // Browsers decrypt only on loopback and with TLS. Elsewhere the page loads the plain file.
+  const confirmLook = (pass, step) => ["/pictures/look", { method: "POST", body: new URLSearchParams(crypto.subtle ? { pass, step } : { pass }) }];
+
+  async function unseal(pass, sealed) {
+    const [response, bytes] = await persist("/pictures/key", { method: "POST", body: `pass=${pass}` });
+    if (!response.ok) return;
+    const key = await crypto.subtle.importKey("raw", bytes, "AES-GCM", false, ["decrypt"]);
+    const file = await crypto.subtle.decrypt({ name: "AES-GCM", iv: new Uint8Array(12) }, key, sealed);
+    return new Blob([file], { type: response.headers.get("content-type") });
+  }
+
   // Follows a look to its end. A revocation replaces the picture.
-  async function follow(url, options) {
+  async function follow(url, options, skipsFreeQuestion) {
     const ownTurn = ++turn;
-    while (ownTurn === turn) {
-      const response = await fetch(url, options), form = await read(response), stage = form.className;
-      if (ownTurn !== turn) return;
-      if (!stage || !dialog.querySelector("img")) show(form);
-      if (!stage) return;
-      [url, options] = [response.url];
-      if (stage !== "waiting") await pause();
+    let sealed, isOpen;
+    try {
+      while (ownTurn === turn) {
+        const [response, bytes] = await persist(url, options);
+        const form = await read(new Response(bytes, response)), stage = form.className, pass = form.pass?.value;
+        if (ownTurn !== turn) return;
+        [url, options] = [response.url];
+        if (stage === "open" && sealed) {
+          const file = await unseal(pass, sealed), image = form.querySelector("img");
+          if (!file || ownTurn !== turn) continue;
+          // The address would open the picture again.
+          image.onload = () => URL.revokeObjectURL(image.src);
+          [image.src, sealed] = [URL.createObjectURL(file)];
+        }
+        if (!stage || !isOpen) show(form);
+        isOpen ||= stage === "open";
+        if (!stage && skipsFreeQuestion && form.free) [url, options] = confirmLook(pass, "sealed");
+        else if (!stage) return;
+        else if (stage === "sealed") {
+          const [download, file] = await persist(`/pictures/sealed?pass=${pass}`);
+          if (!download.ok) throw "The picture has not arrived. You keep your view.";
+          [sealed, [url, options]] = [file, confirmLook(pass, "received")];
+        } else if (stage !== "waiting") await pause();
+      }
+    } catch (reason) {
+      if (ownTurn === turn) throw reason;
     }
   }
 
@@ -75,8 +124,9 @@ if (document.body.dataset.live === "true") {
     const url = button?.getAttribute("formaction") ?? form.action, body = fields(form, button);
     if (button?.id === "close") return close();
     if (form.id !== "question") [lastButton, lastSection] = [button, form.closest("section")?.id];
-    if ((button?.formMethod || form.method) === "get") return follow(`${url}?${body}`);
-    if (form.pass) return follow(url, { method: "POST", body });
+    if (button?.name === "go") endLook();
+    if ((button?.formMethod || form.method) === "get") return follow(`${url}?${body}`, {}, button?.name === "go");
+    if (form.pass) return follow(...confirmLook(form.pass.value, "sealed"));
     close();
     if (form.file) return upload(form.file.files).catch(failLater);
     await read(await post(url, body));
@@ -114,8 +164,10 @@ if (document.body.dataset.live === "true") {
   addEventListener("patched", update);
   addEventListener("pagehide", close);
   dialog.oncancel = close;
-  dialog.onclose = () => dialog.open || !dialog.firstChild || close();
+  dialog.onclose = () => dialog.open || !frame.firstChild || close();
   dialog.addEventListener("error", () => fail("The browser could not show this picture."), true);
+  dialog.addEventListener("click", ({ target }) => target.id === "full" && (document.fullscreenElement ? document.exitFullscreen() : frame.requestFullscreen()));
+  dialog.addEventListener("keydown", ({ key }) => $({ ArrowLeft: "previous", ArrowRight: "next" }[key])?.click());
   // A double click or a held key must not press the button that appears next.
   addEventListener("click", (event) => event.detail > 1 && event.target.matches("button:not([name])") && event.preventDefault());
   addEventListener("keydown", (event) => event.repeat && event.key === "Enter" && event.preventDefault());

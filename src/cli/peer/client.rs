@@ -2,9 +2,10 @@
 
 use super::batch::HOW_TO_CONTINUE;
 use super::commands::PeerCommand;
+use super::delivery::{Delivery, INTERRUPTED};
 use super::lists::{count, relative, route};
-use super::screen::Screen;
-use super::socket::{self, ControlMessage, ControlRequest};
+
+use super::socket::{self, ControlMessage, ControlRequest, Ready};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::node::sharing::PeerOptions;
@@ -13,13 +14,10 @@ use crate::service::sharing::sealed_file::read_terms;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
-
-/// The exit status after Ctrl-C.
-const INTERRUPTED: u8 = 130;
 
 pub(super) fn run(
     command: PeerCommand,
@@ -28,12 +26,13 @@ pub(super) fn run(
     terminal: &Terminal,
 ) -> Result<(), CliError> {
     // A wrong destination must be found before a view is used.
-    let out = match &command {
+    let delivery = match &command {
         PeerCommand::Inspect { file } => return inspect(file, json, terminal),
-        PeerCommand::View { out: Some(path), .. } => Some(check_new_file(path)?),
+        PeerCommand::View { out: Some(path), .. } => Some(Delivery::open(Some(path))?),
         PeerCommand::View { .. } if json || !io::stdout().is_terminal() || !io::stdin().is_terminal() => {
             return Err(CliError::usage("there is no terminal for the picture: use --out FILE (nothing was counted)"));
         }
+        PeerCommand::View { .. } => Some(Delivery::open(None)?),
         _ => None,
     };
     let socket = socket::with_path(&options.profile, |path| UnixStream::connect(path)).map_err(|error| {
@@ -55,16 +54,21 @@ pub(super) fn run(
         ControlRequest { command, timeout: options.timeout, dir: std::env::current_dir().unwrap_or_default() };
     socket::send(&socket, &request).map_err(|error| CliError::failed(format!("cannot send the command: {error}")))?;
     socket.set_read_timeout(Some(options.timeout + Duration::from_secs(2))).map_err(lost)?;
-    show_messages(BufReader::new(socket), out.as_deref(), json, terminal)
+    show_messages(BufReader::new(socket), delivery, json, terminal)
 }
 
-fn show_messages(mut peer: impl BufRead, out: Option<&Path>, json: bool, terminal: &Terminal) -> Result<(), CliError> {
-    // Dropping the bar or the screen clears it.
-    let (mut bar, mut screen) = (None, None::<(Screen, String)>);
+fn show_messages(
+    mut peer: BufReader<UnixStream>,
+    mut delivery: Option<Delivery>,
+    json: bool,
+    terminal: &Terminal,
+) -> Result<(), CliError> {
+    // Dropping the bar or the delivery clears the terminal.
+    let (mut bar, mut view) = (None, <(serde_json::Value, String)>::default());
+    let unexpected = || lost(io::Error::from(io::ErrorKind::InvalidData));
     loop {
-        if let Some((closed, text)) = screen.take_if(|(screen, _)| screen.is_closed()) {
-            drop(closed);
-            terminal.line(&text);
+        if delivery.as_mut().is_some_and(Delivery::close_on_request) {
+            terminal.line(&view.1);
             return Ok(());
         }
         let mut line = String::new();
@@ -84,20 +88,22 @@ fn show_messages(mut peer: impl BufRead, out: Option<&Path>, json: bool, termina
             ControlMessage::Problem(_, text) => terminal.complain(&text),
             ControlMessage::Summary(_) if json => {}
             ControlMessage::Summary(text) => terminal.line(&text),
+            ControlMessage::Offer(bytes) => {
+                delivery.as_mut().ok_or_else(unexpected)?.make_room(bytes)?;
+                socket::send(peer.get_ref(), &Ready).map_err(lost)?;
+            }
             ControlMessage::Picture(bytes, value, text) => {
-                bar = None;
+                (bar, view) = (None, (value, text));
                 let mut picture = vec![0; bytes as usize];
                 peer.read_exact(&mut picture).map_err(lost)?;
-                let Some(path) = out else {
-                    screen = Some((Screen::show(&picture, &text)?, text));
-                    continue;
-                };
-                let written = File::create_new(path).and_then(|mut file| file.write_all(&picture));
-                written.map_err(|error| {
-                    CliError::failed(format!("cannot write {path:?}: {error} (the view was counted)"))
-                })?;
-                terminal.report(json, &value, &format!("Wrote {}. {text}", path.display()));
-                return Ok(());
+                delivery.as_mut().ok_or_else(unexpected)?.prepare(picture)?;
+                socket::send(peer.get_ref(), &Ready).map_err(lost)?;
+            }
+            ControlMessage::Taken => {
+                if let Some(path) = delivery.as_mut().ok_or_else(unexpected)?.show(&view.1)? {
+                    terminal.report(json, &view.0, &format!("Wrote {}. {}", path.display(), view.1));
+                    return Ok(());
+                }
             }
             ControlMessage::End(0, _) => return Ok(()),
             ControlMessage::End(status, message) => return Err(CliError { status, message }),
@@ -108,11 +114,6 @@ fn show_messages(mut peer: impl BufRead, out: Option<&Path>, json: bool, termina
 fn progress_bar(bytes: u64) -> ProgressBar {
     let style = ProgressStyle::with_template("{bar:30} {bytes}/{total_bytes} {msg}, {eta} left");
     ProgressBar::new(bytes).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
-}
-
-fn check_new_file(path: &Path) -> Result<PathBuf, CliError> {
-    let unusable = |error| CliError::usage(format!("cannot create {path:?}: {error} (nothing was counted)"));
-    File::create_new(path).and_then(|_| std::fs::remove_file(path)).map(|()| path.into()).map_err(unusable)
 }
 
 fn lost(_: impl std::error::Error) -> CliError {

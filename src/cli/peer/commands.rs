@@ -84,6 +84,8 @@ Examples:
     #[command(
         after_help = "Examples:\n  nodewright peer view harbour.jpg\n  nodewright peer view harbour.jpg --out copy.jpg"
     )]
+    // A peer of an older version must refuse the command, because it would count the view without the steps of `delivery`.
+    #[serde(rename = "ViewInSteps")]
     View {
         /// Title or id
         picture: String,
@@ -100,14 +102,19 @@ Examples:
     People,
     /// Print an invitation for new people
     Invite(InvitationArgs),
-    /// Remove a person from the circle, if you joined first; all open invitations end
+    /// Remove a person from the circle, if you joined first or were handed that role; all open invitations end
     Remove {
+        /// Name or id
+        person: String,
+    },
+    /// Give your right to remove people to another person
+    HandOver {
         /// Name or id
         person: String,
     },
     /// Print an invitation for another device of yours
     AddDevice,
-    /// Show 12 digits to compare with a person before the first grant
+    /// Show 40 digits to compare with a person before the first grant
     Code {
         /// Name or id
         person: String,

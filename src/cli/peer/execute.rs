@@ -4,17 +4,17 @@ use super::batch;
 use super::commands::{OneOrAll, PeerCommand, PictureAndPerson, Pictures};
 use super::lists::{self, Lists, count};
 use super::names::Candidates;
-use super::socket::{self, ControlMessage};
+use super::socket::{self, ControlMessage, Ready};
 use crate::cli::CliError;
 use crate::cli::cloud::how_to_join;
 use crate::node::sharing::{Peer, PublishOptions, read_picture_file};
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::Catalog;
+use crate::service::sharing::peer::{Catalog, Handover, LookMode};
 use crate::service::sharing::titles::{name_order, printable};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use std::io::Write;
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,6 +22,9 @@ use std::time::Duration;
 
 /// Lists wait this long for the cluster. Then they show the last known state.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A client may need this long for a slow disk, or to decode a picture.
+const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(super) struct Execution {
     peer: Peer,
@@ -61,6 +64,17 @@ impl Execution {
     fn send(&self, message: &ControlMessage, bytes: &[u8]) -> Result<(), CliError> {
         let mut client = self.client.lock().unwrap_or_else(PoisonError::into_inner);
         socket::send(&client, message).and_then(|()| client.write_all(bytes)).map_err(CliError::failed)
+    }
+
+    /// Sends a step of a look, and waits until the client is ready for the next step.
+    fn send_step(&self, message: &ControlMessage, bytes: &[u8]) -> Result<(), CliError> {
+        self.send(message, bytes)?;
+        let client =
+            self.client.lock().unwrap_or_else(PoisonError::into_inner).try_clone().map_err(CliError::failed)?;
+        client.set_read_timeout(Some(STEP_TIMEOUT)).map_err(CliError::failed)?;
+        let mut line = String::new();
+        BufReader::new(client.take(64)).read_line(&mut line).map_err(CliError::failed)?;
+        serde_json::from_str(&line).map(|Ready| ()).map_err(CliError::failed)
     }
 
     fn output(&self, (json, text): (Value, String)) -> Result<(), CliError> {
@@ -157,9 +171,17 @@ impl Execution {
             PeerCommand::Code { person } => {
                 let _ = self.refresh_briefly(); // keys never change, so an old catalog is good enough
                 let id = peer.catalog()?.find_person(&person)?;
-                let code = peer.code(id)?;
-                let text = format!("{code}\nAsk {person} for the code. If the codes differ, do not grant anything.");
-                self.output((json!({ "person": id, "code": code }), text))
+                let (number, code) = (peer.safety_number(id)?, peer.code(id)?);
+                let text = format!(
+                    "{number}\nAsk {person} for these 40 digits. If they differ, do not grant anything.\n\
+                     An older program shows only {code}, which is easier to forge."
+                );
+                self.output((json!({ "person": id, "safety_number": number, "code": code }), text))
+            }
+            PeerCommand::HandOver { person } => {
+                let id = self.fresh_catalog()?.find_person(&person)?;
+                peer.hand_over(id)?;
+                self.output((json!({ "handed_over": id }), format!("From now on, only {person} can remove people.")))
             }
             PeerCommand::Inspect { .. } => Err(CliError::usage("this command needs no running peer")),
         }
@@ -289,15 +311,13 @@ impl Execution {
             self.wait_for_transfer(id)?;
         }
         // No view is used for a client that has given up during the transfer.
-        self.send_progress()?;
-        let look = if only_cover {
-            Peer::cover
-        } else if saves {
-            Peer::look_to_save
-        } else {
-            Peer::look
+        self.send_step(&ControlMessage::Offer(catalog.picture(id).map_or(0, |picture| picture.size)), &[])?;
+        let mode = match (only_cover, saves) {
+            (true, _) => LookMode::Cover,
+            (false, true) => LookMode::Save,
+            (false, false) => LookMode::Display,
         };
-        let open = look(&self.peer, id).map_err(|error| {
+        let open = self.peer.open(id, mode, Handover::Hold).map_err(|error| {
             let mut error = CliError::from(error);
             if !only_cover && catalog.picture(id).is_some_and(|picture| picture.has_cover) {
                 error.message += "; `view --cover` shows the cover";
@@ -311,7 +331,14 @@ impl Execution {
         };
         let (view, views) = open.view.unzip();
         let json = json!({ "picture": id, "bytes": open.bytes.len(), "view": view, "views": views, "left": left });
-        self.send(&ControlMessage::Picture(open.bytes.len() as u64, json, text), &open.bytes)?;
+        self.send_step(&ControlMessage::Picture(open.bytes.len() as u64, json, text), &open.bytes)?;
+        self.peer.take_view(id, open.view).map_err(|error| match error {
+            SharingError::Refused(Refusal::Conflict) => {
+                CliError::failed("another command or a tab has shown this view: try again (nothing more was counted)")
+            }
+            other => other.into(),
+        })?;
+        self.send(&ControlMessage::Taken, &[])?;
         drop(open);
         if saves {
             return Ok(());

@@ -2,7 +2,7 @@
 
 use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::peer::{
-    Catalog, FolderStatus, GrantInfo, PeerStatus, PictureInfo, RequestInfo, TransferRoute,
+    Catalog, FolderStatus, GrantInfo, KeyTrust, PeerStatus, PictureInfo, RequestInfo, TransferRoute,
 };
 use crate::service::sharing::records::{CopyState, GrantStatus, RequestStatus};
 use crate::service::sharing::titles::name_order;
@@ -83,7 +83,13 @@ impl<'a> Lists<'a> {
 
     pub(super) fn people(&self) -> (Value, String) {
         let rows = self.0.people.iter().map(|person| {
-            let notes = [(person.id == self.0.me, "you"), (person.removed, "removed"), (person.runs_node, RUNS_NODE)];
+            let notes = [
+                (person.id == self.0.me, "you"),
+                (person.removed, "removed"),
+                (person.key_trust == KeyTrust::Unconfirmed, "the cluster names keys that nothing confirms"),
+                (person.runs_node, RUNS_NODE),
+                (person.key_trust == KeyTrust::Pinned, "keys are not signed: compare the digits of `code`"),
+            ];
             let note = notes.into_iter().find(|(applies, _)| *applies).map_or("", |(_, note)| note);
             [format!("{:.12}", person.id), person.name.clone(), count(person.devices, "device"), note.into()]
         });
@@ -165,6 +171,8 @@ pub(super) fn status(catalog: &Catalog, status: &PeerStatus, is_current: bool) -
     text.extend(status.transfers.iter().map(|it| {
         format!("{}: {} of {} {}", lists.title(it.picture), HumanBytes(it.done), HumanBytes(it.size), route(it.route))
     }));
+    let kept = |id: &PictureId| format!("{}: a counted view waits until this peer stops.", lists.title(*id));
+    text.extend(status.kept_views.iter().map(kept));
     text.extend(folder(&lists, &status.folder));
     (json["id"], json["name"], json["connected"]) = (json!(catalog.me), name.into(), is_current.into());
     (json, text.join("\n"))

@@ -8,6 +8,7 @@
 mod batch;
 mod client;
 mod commands;
+mod delivery;
 mod execute;
 mod lists;
 mod names;
@@ -51,7 +52,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "DIR", global = true, env = "NODEWRIGHT_PROFILE")]
     profile: Option<PathBuf>,
     /// TOML file with the keys profile, name, invitation, folder, copy, keep_metadata, http, tls_cert, tls_key,
-    /// public_url, listen, advertise, servers, prefetch and timeout
+    /// public_url, listen, advertise, cluster_listen, cluster_advertise, servers, prefetch and timeout
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
     /// Time limit of an operation; a transfer may take longer while it makes progress [default: 15s]
@@ -83,12 +84,18 @@ pub(super) struct Args {
     /// Address under which browsers reach the page, such as `https://alpha.example` behind a proxy
     #[arg(long, value_name = "URL")]
     public_url: Option<String>,
-    /// Address on which other peers fetch pictures [default: a free port on loopback]
+    /// Address on which other peers fetch pictures [default: as at the last start, or a free port on loopback]
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<String>,
     /// Address that other peers use, if it differs from --listen
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<String>,
+    /// For the first person: address of the peer's own cluster [default: 100 ports above --listen]
+    #[arg(long, value_name = "HOST:PORT")]
+    cluster_listen: Option<String>,
+    /// For the first person: address of that cluster in invitations [default: 100 ports above --advertise]
+    #[arg(long, value_name = "HOST:PORT")]
+    cluster_advertise: Option<String>,
     /// Addresses of the cluster's nodes, if they have moved
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     servers: Option<Vec<String>>,
@@ -114,7 +121,9 @@ impl Args {
             tls_cert: self.tls.tls_cert.clone().or(file.tls_cert),
             tls_key: self.tls.tls_key.clone().or(file.tls_key),
             public_url: self.public_url.clone().or(file.public_url),
-            listen: self.listen.clone().unwrap_or(file.listen),
+            listen: self.listen.clone().or(file.listen),
+            cluster_listen: self.cluster_listen.clone().or(file.cluster_listen),
+            cluster_advertise: self.cluster_advertise.clone().or(file.cluster_advertise),
             advertise: self.advertise.clone().or(file.advertise),
             servers: self.servers.clone().unwrap_or(file.servers),
             prefetch: file.prefetch,
@@ -123,8 +132,8 @@ impl Args {
     }
 
     fn has_start_options(&self) -> bool {
-        let has_text =
-            [&self.name, &self.http, &self.public_url, &self.listen, &self.advertise].into_iter().any(Option::is_some);
+        let addresses = [&self.listen, &self.advertise, &self.cluster_listen, &self.cluster_advertise];
+        let has_text = [&self.name, &self.http, &self.public_url].into_iter().chain(addresses).any(Option::is_some);
         let has_switch = self.no_copy || self.keep_metadata;
         has_text || has_switch || self.folder.is_some() || self.servers.is_some() || self.tls.tls_cert.is_some()
     }

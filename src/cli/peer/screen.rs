@@ -1,7 +1,6 @@
 //! Shows a picture in the terminal. The terminal's alternate screen keeps the picture out of the scroll buffer.
 
-use crate::cli::CliError;
-use crate::service::stego::{Cover, ImageLimits};
+use crate::service::stego::{Cover, Error, ImageLimits};
 use std::io::{self, Write};
 
 const ENTER: &str = "\x1b[?1049h\x1b[2J\x1b[H";
@@ -10,28 +9,35 @@ const LEAVE: &str = "\x1b[0m\x1b[2J\x1b[?1049l";
 /// More pixels than any terminal has columns.
 const SIDE_MAX: u16 = 2000;
 
+/// A picture as characters that fit the terminal.
+pub(super) struct Drawing(String);
+
+impl Drawing {
+    pub(super) fn of(picture: &[u8]) -> Result<Self, Error> {
+        let picture = Cover::read_reduced(picture, &ImageLimits::PHOTOS, SIDE_MAX)?;
+        let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 2);
+        let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col.into(), usize::from(size.ws_row)));
+        Ok(Drawing(draw(&picture, columns, rows - 2)))
+    }
+}
+
 /// A displayed picture. Dropping it restores the terminal.
 pub(super) struct Screen {
     closed: flume::Receiver<()>,
 }
 
 impl Screen {
-    pub(super) fn show(picture: &[u8], caption: &str) -> Result<Self, CliError> {
-        let picture = Cover::read_reduced(picture, &ImageLimits::PHOTOS, SIDE_MAX).map_err(CliError::failed)?;
-        let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 2);
-        let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col.into(), usize::from(size.ws_row)));
+    pub(super) fn show(Drawing(picture): &Drawing, caption: &str) -> Self {
         let (close, closed) = flume::bounded(1);
-        let close = move || _ = close.try_send(());
-        ctrlc::set_handler(close.clone()).map_err(CliError::failed)?;
         std::thread::spawn(move || {
             let _ = io::stdin().read_line(&mut String::new()); // the end of the input also closes the picture
-            close();
+            let _ = close.send(());
         });
-        write(&format!("{ENTER}{}{caption} Enter closes the picture.\n", draw(&picture, columns, rows - 2)));
-        Ok(Screen { closed })
+        write(&format!("{ENTER}{picture}{caption} Enter closes the picture.\n"));
+        Screen { closed }
     }
 
-    /// Returns whether the user has pressed Enter or Ctrl-C.
+    /// Returns whether the user has pressed Enter.
     pub(super) fn is_closed(&self) -> bool {
         !self.closed.is_empty()
     }

@@ -29,11 +29,19 @@ pub(super) enum ControlMessage {
     Problem(Value, String),
     /// The last line of text after several items.
     Summary(String),
-    /// This number of bytes follows the line. The JSON and the text describe the view.
+    /// A picture of at most this number of bytes can be counted. The client makes room, and answers [`Ready`].
+    Offer(u64),
+    /// This number of bytes follows the line. The JSON and the text describe the view. The client answers [`Ready`].
     Picture(u64, Value, String),
+    /// The view now belongs to the client, which may display the picture.
+    Taken,
     /// The exit status and the error message.
     End(u8, String),
 }
+
+/// The answer of a client that can take the next step of a look.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Ready;
 
 /// Calls `act` with the path of a profile's socket.
 pub(super) fn with_path<T>(profile: &Path, act: impl FnOnce(&str) -> io::Result<T>) -> io::Result<T> {

@@ -32,7 +32,10 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Headers of every response.
 const HEADERS: [(&str, &str); 5] = [
-    ("content-security-policy", "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"),
+    (
+        "content-security-policy",
+        "default-src 'self'; img-src 'self' blob:; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
+    ),
     ("cache-control", "no-store"),
     ("x-content-type-options", "nosniff"),
     ("cross-origin-resource-policy", "same-origin"),

@@ -1,5 +1,6 @@
 //! Starts a peer: its profile, its node, and for the first person without an invitation also a cluster.
 
+use super::addresses::{Addresses, from_inside};
 use super::converters::Converters;
 use super::folder_memory::FolderMemory;
 use super::images::ImageFiles;
@@ -15,7 +16,7 @@ use crate::service::sharing::peer::{Config, Profile, SharingPeer};
 use crate::service::sharing::records::PIECE_BYTES;
 use crate::service::sharing::titles::printable;
 use crate::transport::keys::ClusterSecret;
-use std::net::SocketAddr;
+
 use std::time::Duration;
 
 impl Peer {
@@ -26,11 +27,6 @@ impl Peer {
     /// rejects the invitation.
     pub fn start(options: impl Into<PeerOptions>) -> Result<Peer, SharingError> {
         let options = options.into();
-        let listens_everywhere = options.listen.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified());
-        if listens_everywhere && options.advertise.is_none() {
-            let problem = "other peers need an address of this machine: listen on that address, or set 'advertise'";
-            return Err(SharingError::Invalid(problem.into()));
-        }
         let watched = options.folder.as_deref().map(WatchedFolder::find).transpose()?;
         if options.http.is_some() && !cfg!(feature = "pages") {
             return Err(SharingError::Invalid("'http' needs the feature `pages`".into()));
@@ -39,12 +35,23 @@ impl Peer {
         let (saved, has_joined) = (folder.read()?, folder.has_joined());
         let has_own_cluster =
             if saved.is_some() { folder.cluster_dir().exists() } else { options.invitation.is_none() };
-        let cluster = has_own_cluster.then(|| start_cluster(&options, &folder, saved.as_ref())).transpose()?;
+        if !has_own_cluster && (options.cluster_listen.is_some() || options.cluster_advertise.is_some()) {
+            let problem =
+                "this peer runs no cluster: leave out 'cluster_listen' and 'cluster_advertise', or use 'servers'";
+            return Err(SharingError::Invalid(problem.into()));
+        }
+        let own_server = saved.as_ref().filter(|_| has_own_cluster).and_then(|it| it.invitation.servers.first());
+        let addresses = Addresses::choose(&options, own_server.map(String::as_str))?;
+        let cluster = has_own_cluster.then(|| start_cluster(&addresses, &folder)).transpose()?;
+        let cluster_socket = cluster.as_ref().and_then(Running::local_addr);
         let prepare = || {
-            let profile = current_profile(&options, saved, has_joined, cluster.as_ref())?;
+            let own_server = cluster_socket.map(|socket| addresses.cluster_advertise(socket.port()));
+            let profile = current_profile(&options, saved, has_joined, cluster.as_ref(), own_server)?;
             folder.write(&profile)?;
             let watched = watched.map(|dir| WatchedFolder::new(dir, &profile, FolderMemory::load(&options.profile)));
-            Ok((start_node(&options, profile.clone(), has_own_cluster)?, profile, watched))
+            let node = start_node(&options, &addresses, profile.clone(), cluster_socket.map(from_inside))?;
+            addresses.remember(&options.profile, cluster_socket).inspect_err(|_| node.stop())?;
+            Ok((node, profile, watched))
         };
         let (node, profile, watched) =
             prepare().inspect_err(|_: &SharingError| cluster.iter().for_each(Running::stop))?;
@@ -69,9 +76,8 @@ fn current_profile(
     saved: Option<Profile>,
     has_joined: bool,
     cluster: Option<&Running>,
+    own_server: Option<String>,
 ) -> Result<Profile, SharingError> {
-    let public_host = host_and_port(options.advertise.as_ref().unwrap_or(&options.listen)).0;
-    let own_server = cluster.and_then(Running::local_addr).map(|address| format!("{public_host}:{}", address.port()));
     let mut profile = match (saved, options.invitation.clone(), cluster) {
         (Some(saved), Some(invitation), _) => with_new_invitation(saved, invitation, has_joined || cluster.is_some())?,
         (Some(saved), None, _) => saved,
@@ -107,21 +113,25 @@ fn with_new_invitation(saved: Profile, invitation: Invitation, has_circle: bool)
     Ok(Profile { invitation, ..saved })
 }
 
-fn start_cluster(
-    options: &PeerOptions,
-    folder: &ProfileFolder,
-    saved: Option<&Profile>,
-) -> Result<Running, SharingError> {
-    // The port is in the invitations of other people, so it must stay the same.
-    let port = saved.and_then(|saved| saved.invitation.servers.first()).map_or("0", |server| host_and_port(server).1);
-    let mut node = closed_node("cluster", &format!("{}:{port}", host_and_port(&options.listen).0))?;
+fn start_cluster(addresses: &Addresses, folder: &ProfileFolder) -> Result<Running, SharingError> {
+    let listen = addresses.cluster_listen();
+    let mut node = closed_node("cluster", &listen)?;
     node.has_ring(Ring::from(folder.cluster_dir()).copies(1).token_on_loopback(true));
-    node.has_sharing_directory(folder.cluster_dir()).start().map_err(local)
+    node.has_sharing_directory(folder.cluster_dir()).start().map_err(|error| {
+        local(format!(
+            "the peer's own cluster cannot start on {listen}; 'listen' and 'cluster_listen' move it: {error}"
+        ))
+    })
 }
 
-fn start_node(options: &PeerOptions, profile: Profile, runs_node: bool) -> Result<Running, SharingError> {
-    let mut node = closed_node("peer", &options.listen)?;
-    if let Some(address) = &options.advertise {
+fn start_node(
+    options: &PeerOptions,
+    addresses: &Addresses,
+    profile: Profile,
+    own_server: Option<String>,
+) -> Result<Running, SharingError> {
+    let mut node = closed_node("peer", addresses.listen())?;
+    if let Some(address) = addresses.advertise() {
         node.advertise(address);
     }
     let config = Config {
@@ -129,7 +139,8 @@ fn start_node(options: &PeerOptions, profile: Profile, runs_node: bool) -> Resul
         entropy: system_entropy()?,
         codec: &ImageFiles,
         address: node.reached_at.clone(),
-        runs_node,
+        runs_node: own_server.is_some(),
+        own_server,
         piece_bytes: PIECE_BYTES,
         prefetch_bytes_max: options.prefetch,
         #[cfg(feature = "lab")]
@@ -141,8 +152,4 @@ fn start_node(options: &PeerOptions, profile: Profile, runs_node: bool) -> Resul
 /// Returns a node with a secret that nobody knows. So its port accepts no links, only the channels of picture sharing.
 fn closed_node(name: &str, listen: &str) -> Result<Node, SharingError> {
     Ok(Node::new(name, 0, 1).listen(listen).secret(ClusterSecret::generate().map_err(local)?).take())
-}
-
-fn host_and_port(address: &str) -> (&str, &str) {
-    address.rsplit_once(':').unwrap_or((address, "0"))
 }

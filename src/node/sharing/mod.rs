@@ -4,16 +4,19 @@
 //! |---|---|
 //! | `directory_part` | the directory's settings, and its connection to the file ring |
 //! | `circles` | adds the directory to a node, and creates circles |
-//! | `options` `profile_folder` `launch` | starts a peer |
+//! | `options` `addresses` `profile_folder` `launch` | starts a peer |
 //! | `peer` `page` | the peer's handle; its web page |
-//! | `watched_folder` `folder_plan` `folder_memory` | scans a folder; decides what to publish and withdraw; remembers moves |
+//! | `watched_folder` `folder_plan` | scans a folder; decides what to publish and withdraw |
+//! | `folder_memory` `folder_report` | what the watcher remembers; what it tells the user |
 //! | `images` `converters` | checks and prepares pictures, and hides them in covers; runs programs for further formats |
 
+mod addresses;
 mod circles;
 mod converters;
 mod directory_part;
 mod folder_memory;
 mod folder_plan;
+mod folder_report;
 mod images;
 mod launch;
 mod options;

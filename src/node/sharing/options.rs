@@ -25,10 +25,14 @@ settings! {
         copy: bool = true;
         /// Whether published pictures keep their position, camera data and embedded previews. Default: false.
         keep_metadata: bool = false;
-        /// The address on which other peers can fetch pictures. Default: a free port on loopback.
-        listen: String = "127.0.0.1:0".into(), from |address: impl Into<String>| address.into();
-        /// The address that other peers use, if it differs from the address to listen on.
+        /// The address on which other peers can fetch pictures. Default: as at the last start, or a free port on loopback.
+        listen: Option<String> = None, from |address: impl Into<String>| Some(address.into());
+        /// The address that other peers use, if it differs from the address to listen on. Default: as at the last start.
         advertise: Option<String> = None, from |address: impl Into<String>| Some(address.into());
+        /// The address of the peer's own cluster. Default: as at the last start, or 100 ports above `listen`.
+        cluster_listen: Option<String> = None, from |address: impl Into<String>| Some(address.into());
+        /// The address of that cluster in invitations. Default: as at the last start, or 100 ports above `advertise`.
+        cluster_advertise: Option<String> = None, from |address: impl Into<String>| Some(address.into());
         /// Serves the page *Pictures* on this address, such as `127.0.0.1:9100`. Needs the feature `pages`. Default: no page.
         http: Option<String> = None, from |address: impl Into<String>| Some(address.into());
         /// The address under which browsers reach the page, for example through a proxy. Login addresses begin with it.

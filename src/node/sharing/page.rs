@@ -8,7 +8,7 @@ use crate::http::pages::{PageServer, Site, TOKEN_FILE, page_token};
 use crate::http::server::origins::WebOrigin;
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::{Catalog, OpenPicture, PeerOperation, PeerStatus};
+use crate::service::sharing::peer::{Catalog, Handover, LookMode, OpenPicture, PeerOperation, PeerStatus};
 use crate::tls::ServerCertificate;
 use bytes::Bytes;
 use std::net::TcpListener;
@@ -73,11 +73,15 @@ impl PeerBackend for Peer {
         Peer::wait_for_transfer(self, picture)
     }
 
-    fn look(&self, picture: PictureId) -> Result<OpenPicture, SharingError> {
-        Peer::look(self, picture)
+    fn look(&self, picture: PictureId, handover: Handover) -> Result<OpenPicture, SharingError> {
+        self.open(picture, LookMode::Display, handover)
     }
 
-    fn code(&self, person: PersonId) -> Result<String, SharingError> {
-        Peer::code(self, person)
+    fn take_view(&self, picture: PictureId, view: Option<(u32, u32)>) -> Result<(), SharingError> {
+        Peer::take_view(self, picture, view)
+    }
+
+    fn safety_number(&self, person: PersonId) -> Result<String, SharingError> {
+        Peer::safety_number(self, person)
     }
 }

@@ -1,19 +1,19 @@
 //! The handle of a running peer.
 
 use super::converters::Converters;
+use super::folder_report::FolderReport;
 use super::images;
 use super::options::PublishOptions;
 use super::profile_folder::ProfileFolder;
-use super::watched_folder::FolderReport;
 #[cfg(feature = "pages")]
 use crate::http::pages::PageServer;
 use crate::node::Running;
 use crate::service::sharing::error::{Refusal, SharingError};
-use crate::service::sharing::identity::{PersonId, PictureId};
+use crate::service::sharing::identity::{PersonId, PersonKeys, PictureId};
 use crate::service::sharing::invitation::Invitation;
 use crate::service::sharing::peer::{
-    AwaitChange, AwaitTransfer, Catalog, GrantOptions, Invite, Look, LookMode, OpenPicture, PeerOperation, PeerStatus,
-    Profile, Publish, ReadCatalog, ReadPeerStatus,
+    AwaitChange, AwaitTransfer, Catalog, GrantOptions, Handover, Invite, KeyTrust, Look, LookMode, OpenPicture,
+    PeerOperation, PeerStatus, Profile, Publish, ReadCatalog, ReadPeerStatus, StagedLook,
 };
 use crate::service::sharing::records::{Label, PICTURE_BYTES_MAX};
 use crate::service::sharing::secret::encode;
@@ -239,17 +239,17 @@ impl Peer {
     /// Only [`SharingError::Unknown`] can follow a counted view. The next look at the picture then gets that view, unless
     /// the peer stops before.
     pub fn look(&self, picture: PictureId) -> Result<OpenPicture, SharingError> {
-        self.open(picture, LookMode::Display)
+        self.open(picture, LookMode::Display, Handover::Final)
     }
 
     /// Uses one view as [`Peer::look`] does, but only if the owner allows writing the picture to a file.
     pub fn look_to_save(&self, picture: PictureId) -> Result<OpenPicture, SharingError> {
-        self.open(picture, LookMode::Save)
+        self.open(picture, LookMode::Save, Handover::Final)
     }
 
     /// Returns the cover of a hidden picture, as a PNG file. A cover needs no grant and costs no view.
     pub fn cover(&self, picture: PictureId) -> Result<OpenPicture, SharingError> {
-        self.open(picture, LookMode::Cover)
+        self.open(picture, LookMode::Cover, Handover::Final)
     }
 
     /// Blocks until a granted picture is on this device, or until the cluster has the copy of an own picture. Costs no view.
@@ -270,18 +270,43 @@ impl Peer {
     /// Removes a person from the circle. The person's pictures and grants end, and so do all open invitations. New titles
     /// get a key that the person does not know.
     ///
-    /// Only the person who joined the circle first can remove people.
+    /// Only the person who joined the circle first can remove people, until [`Peer::hand_over`].
     pub fn remove(&self, person: PersonId) -> Result<(), SharingError> {
         self.run(PeerOperation::Remove(person))
     }
 
-    /// Returns 12 digits to compare with the other person, for example by telephone. Equal digits show that both people
+    /// Gives the right to remove people to another member. This person loses the right, and can then be removed.
+    ///
+    /// Needs cluster level 2. A peer that runs its own cluster raises the level; older programs then refuse that profile.
+    pub fn hand_over(&self, person: PersonId) -> Result<(), SharingError> {
+        match (self.run(PeerOperation::HandOver(person)), &self.nodes.cluster) {
+            (Err(SharingError::Refused(Refusal::NeedsUpgrade)), Some(cluster)) => {
+                cluster.upgrade(self.timeout)?;
+                self.run(PeerOperation::HandOver(person))
+            }
+            (outcome, _) => outcome,
+        }
+    }
+
+    /// Returns 40 digits to compare with the other person, for example by telephone. Equal digits show that both people
     /// have the true keys of each other.
+    pub fn safety_number(&self, person: PersonId) -> Result<String, SharingError> {
+        self.digits(person, PersonKeys::safety_number)
+    }
+
+    /// Returns the 12 digits that older programs show. They notice a mistake, but a member who computes for a day can
+    /// forge them. Prefer [`Peer::safety_number`].
     pub fn code(&self, person: PersonId) -> Result<String, SharingError> {
-        let other =
-            self.with_fresh_catalog(|| Ok(self.catalog()?.person(person).ok_or(Refusal::NoSuchPerson)?.keys))?;
+        self.digits(person, PersonKeys::safety_code)
+    }
+
+    fn digits(&self, id: PersonId, of: fn(&PersonKeys, &PersonKeys, &[u8]) -> String) -> Result<String, SharingError> {
+        let other = self.with_fresh_catalog(|| match self.catalog()?.person(id).ok_or(Refusal::NoSuchPerson)? {
+            person if person.key_trust == KeyTrust::Unconfirmed => Err(Refusal::UnconfirmedKeys.into()),
+            person => Ok(person.keys),
+        })?;
         let Invitation { cluster, circle, .. } = self.nodes.profile.invitation;
-        Ok(self.nodes.profile.identity().public_keys().safety_code(&other, &encode(&(cluster, circle))))
+        Ok(of(&self.nodes.profile.identity().public_keys(), &other, &encode(&(cluster, circle))))
     }
 
     /// Stops the peer, and blocks until it has stopped.
@@ -302,8 +327,15 @@ impl Peer {
         self.with_fresh_catalog(|| self.nodes.node.call(operation, self.timeout))
     }
 
-    fn open(&self, picture: PictureId, mode: LookMode) -> Result<OpenPicture, SharingError> {
-        self.while_transferring(picture, || self.nodes.node.call(Look(picture, mode), self.timeout))
+    pub(crate) fn open(&self, id: PictureId, mode: LookMode, handover: Handover) -> Result<OpenPicture, SharingError> {
+        self.while_transferring(id, || self.nodes.node.call(StagedLook(Look(id, mode), handover), self.timeout))
+    }
+
+    /// Takes a view that was opened with [`Handover::Hold`]. The picture may be displayed only after a success.
+    #[cfg(feature = "pages")]
+    pub(crate) fn take_view(&self, picture: PictureId, view: Option<(u32, u32)>) -> Result<(), SharingError> {
+        use crate::service::sharing::peer::TakeView;
+        view.map_or(Ok(()), |(number, _)| self.nodes.node.call(TakeView(picture, number), self.timeout))
     }
 
     /// Repeats a refused operation after a refresh, because an old catalog may have caused the refusal.

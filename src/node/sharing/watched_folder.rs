@@ -5,13 +5,14 @@
 
 use super::folder_memory::FolderMemory;
 use super::folder_plan::{FileContent, FolderPlan, FolderScan};
+use super::folder_report::FolderReport;
 use super::images::read_picture_file;
 use super::local;
 use super::options::PublishOptions;
 use super::peer::Peer;
 use crate::service::sharing::error::{Refusal, SharingError};
 
-use crate::service::sharing::peer::{Catalog, FolderStatus, PeerOperation, Profile, SkippedFile};
+use crate::service::sharing::peer::{Catalog, PeerOperation, Profile, SkippedFile};
 use crate::service::sharing::records::SourceFile;
 use crate::service::sharing::secret::Secret;
 use crate::service::sharing::titles::{name_order, printable};
@@ -19,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
@@ -65,31 +66,6 @@ enum WatchedFile {
     Read(u64),
     /// The reason, and the time of the attempt.
     Skipped(String, Instant),
-}
-
-/// What the watcher tells the peer's other threads.
-#[derive(Clone, Default, Debug)]
-pub(super) struct FolderReport(Arc<Mutex<ReportedFolder>>);
-
-#[derive(Default, Debug)]
-struct ReportedFolder {
-    status: FolderStatus,
-    files: BTreeMap<u64, FileContent>,
-}
-
-impl FolderReport {
-    pub(super) fn status(&self) -> FolderStatus {
-        self.lock().status.clone()
-    }
-
-    /// Returns whether the folder has a file with this name and content.
-    pub(super) fn has_file(&self, source: SourceFile) -> bool {
-        self.lock().files.get(&source.name) == Some(&FileContent::Read(source.content))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, ReportedFolder> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 pub(super) struct WatchedFolder {
@@ -174,7 +150,7 @@ impl WatchedFolder {
 
     fn update(&mut self, listing: Listing, peer: &Peer) -> Result<(), SharingError> {
         let contents = self.read_files(listing);
-        self.report.lock().files = contents.clone();
+        self.report.set_files(contents.clone());
         self.report_skipped();
         let mut plan = self.plan(&contents, &*peer.catalog()?);
         if !plan.withdraw.is_empty() || !plan.publish.is_empty() || plan.history != *self.memory.history() {
@@ -183,7 +159,8 @@ impl WatchedFolder {
             plan = self.plan(&contents, &*peer.catalog()?);
         }
         self.memory.store(plan.history)?;
-        let earlier = std::mem::replace(&mut self.report.lock().status.absent, plan.without_file.clone());
+        let earlier =
+            self.report.change_status(|status| std::mem::replace(&mut status.absent, plan.without_file.clone()));
         if plan.without_file.len() > earlier.len() {
             let (dir, pictures) = (&self.dir, plan.without_file.len());
             log::warn!(target: "nodewright::sharing", "{dir:?} lacks the files of {pictures} pictures, which stay published");
@@ -242,20 +219,19 @@ impl WatchedFolder {
             Some(SkippedFile { name: printable(&name.to_string_lossy()), reason: reason.clone() })
         });
         let listed = skipped.by_ref().take(SKIPPED_LISTED_MAX).collect();
-        let status = &mut self.report.lock().status;
-        (status.skipped, status.further_skipped) = (listed, skipped.count());
+        let further = skipped.count();
+        self.report.change_status(|status| (status.skipped, status.further_skipped) = (listed, further));
     }
 
     fn report_problem(&self, problem: Option<String>) {
-        let reported = &mut self.report.lock().status.problem;
         // During the pause, nothing is tried. So the lack of room stays the last known problem.
-        if problem == *reported || problem.is_none() && Instant::now() < self.publish_after {
+        if problem.is_none() && Instant::now() < self.publish_after {
             return;
         }
-        if let Some(problem) = &problem {
+        let earlier = self.report.change_status(|status| std::mem::replace(&mut status.problem, problem.clone()));
+        if let Some(problem) = problem.filter(|problem| Some(problem) != earlier.as_ref()) {
             log::warn!(target: "nodewright::sharing", "the folder {:?} waits: {problem}", self.dir);
         }
-        *reported = problem;
     }
 
     fn publish(&mut self, name: OsString, source: SourceFile, peer: &Peer) -> Result<(), SharingError> {

@@ -32,7 +32,9 @@ pub enum Refusal {
     NotOwner,
     #[error("the owner of a picture needs no views")]
     OwnPicture,
-    #[error("only the person who joined the circle first can remove other people")]
+    #[error(
+        "only the person who joined the circle first, or who was handed that role, can do this, and only to others"
+    )]
     MayNotRemove,
     #[error("no views of this picture were granted")]
     NoGrant,
@@ -54,6 +56,12 @@ pub enum Refusal {
     Limit,
     #[error("the peer is busy with this picture or with too many others: try again")]
     Busy,
+    #[error("too many counted views wait to be displayed: look at these pictures first; `status` lists them")]
+    KeptViews,
+    #[error("the cluster names keys for this person that nothing confirms, so a node may lie: tell its operator")]
+    UnconfirmedKeys,
+    #[error("this needs cluster level 2: ask the cluster's operator to run `nodewright upgrade`")]
+    NeedsUpgrade,
 }
 
 /// The reason why an operation of a peer failed. [`SharingError::effect`] returns whether the operation took effect.

@@ -97,19 +97,45 @@ pub struct PersonKeys {
     pub link: ExchangeKey,
 }
 
+impl Signable for PersonKeys {
+    const PURPOSE: &'static str = "nodewright keys";
+}
+
 impl PersonKeys {
-    /// Returns 12 digits that are equal for two people if both have the true keys of each other. The hash is slow on
-    /// purpose: an attacker would need many attempts to find a key with the same digits.
+    /// Returns 40 digits that are equal for two people if both have the true keys of each other.
+    ///
+    /// Each half depends on one person only. So a person in the middle must match a given half, and gains nothing from
+    /// choosing two false identities together.
+    pub fn safety_number(&self, other: &PersonKeys, circle: &[u8]) -> String {
+        let pair = if self.id < other.id { [self, other] } else { [other, self] };
+        pair.map(|keys| keys.fingerprint(circle)).join(" ")
+    }
+
+    /// Returns 20 digits. The hash is slow, so that each attempt to match them is expensive.
+    fn fingerprint(&self, circle: &[u8]) -> String {
+        let number = u128::from_le_bytes(slow_hash(self, circle));
+        [3, 2, 1, 0].map(|group| format!("{:05}", number / 100_000u128.pow(group) % 100_000)).join(" ")
+    }
+
+    /// Returns the 12 digits that older programs show. One hash covers both people, so a birthday search finds two false
+    /// identities with equal digits in about a million attempts for each.
     pub fn safety_code(&self, other: &PersonKeys, circle: &[u8]) -> String {
         let pair = if self.id < other.id { [self, other] } else { [other, self] };
-        let mut hash = [0; 8];
-        argon2::Argon2::default()
-            .hash_password_into(&encode(&pair), blake3::hash(circle).as_bytes(), &mut hash)
-            .expect("the salt and the hash have valid lengths");
-        let number = u64::from_le_bytes(hash);
+        let number = u64::from_le_bytes(slow_hash(&pair, circle));
         [3, 2, 1, 0].map(|group| format!("{:03}", number / 1000u64.pow(group) % 1000)).join(" ")
     }
 }
+
+fn slow_hash<const BYTES: usize>(keys: &impl Serialize, circle: &[u8]) -> [u8; BYTES] {
+    let mut hash = [0; BYTES];
+    argon2::Argon2::default()
+        .hash_password_into(&encode(keys), blake3::hash(circle).as_bytes(), &mut hash)
+        .expect("the salt and the hash have valid lengths");
+    hash
+}
+
+/// An Ed25519 signature.
+pub type Signature = [[u8; 32]; 2];
 
 /// A value that can be signed.
 pub trait Signable: Serialize {
@@ -121,10 +147,19 @@ pub trait Signable: Serialize {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Signed<T> {
     pub value: T,
-    signature: [[u8; 32]; 2],
+    signature: Signature,
 }
 
 impl<T: Signable> Signed<T> {
+    /// Joins a value with a signature that has travelled without it.
+    pub fn new(value: T, signature: Signature) -> Self {
+        Signed { value, signature }
+    }
+
+    pub fn signature(&self) -> Signature {
+        self.signature
+    }
+
     pub fn is_from(&self, signer: PersonId) -> bool {
         let signature = ed25519_dalek::Signature::from_components(self.signature[0], self.signature[1]);
         let signed = encode(&(T::PURPOSE, &self.value));
@@ -196,6 +231,17 @@ mod tests {
         assert_eq!(viewer.unseal(&sealed, b"grant 2"), None);
         assert_eq!(other.unseal(&sealed, b"grant 1"), None);
         assert_eq!(ExchangeKey([0; 32]).seal(&share, b"", &mut entropy), None, "everybody could open this secret");
+    }
+
+    #[test]
+    fn each_half_of_a_safety_number_belongs_to_one_person() {
+        let mut people = [1, 2].map(|seed| Identity::new(Secret([seed; 32])).public_keys());
+        people.sort_by_key(|keys| keys.id);
+        let [first, second] = people;
+        let number = first.safety_number(&second, b"circle");
+        assert_eq!(number.chars().filter(char::is_ascii_digit).count(), 40);
+        let forged = PersonKeys { sealing: first.sealing, ..second }.safety_number(&first, b"circle");
+        assert!(forged[..23] == number[..23] && forged[24..] != number[24..], "{number} and {forged}");
     }
 
     #[test]

@@ -162,6 +162,8 @@ pub enum Action {
         renewal: KeyRenewal,
         people: u32,
     },
+    /// Gives the right to remove people to another member. Needs cluster level 2.
+    HandOver(PersonId),
 }
 
 /// A position in the changes of a circle.

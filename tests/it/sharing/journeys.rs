@@ -12,7 +12,8 @@ fn a_picture_from_the_folder_is_requested_granted_and_viewed_twice() {
     scene.expect("viewer view a.png --out 0.png", 1, "no views of this picture were granted");
     scene.ok("viewer request a.png --views 3");
     scene.shows("owner inbox", "for 3 views of a.png");
-    assert_eq!(scene.ok("owner code viewer")["code"], scene.ok("viewer code owner")["code"]);
+    let codes = ["owner code viewer", "viewer code owner"].map(|command| scene.ok(command));
+    assert!(["code", "safety_number"].iter().all(|key| text(&codes[0][key]) == text(&codes[1][key])));
     scene.ok("owner grant a.png viewer --views 2");
     for view in 1..=2 {
         scene.expect(&format!("viewer view a.png --out {view}.png"), 0, &format!("View {view} of 2"));
@@ -94,7 +95,7 @@ fn kills_during_a_look_never_give_an_additional_view() {
 #[test]
 fn only_a_display_costs_a_view() {
     let scene = Scene::new("free");
-    let (_cloud, invitation, _) = scene.cloud(1);
+    let (_cloud, invitation, nodes) = scene.cloud(1);
     let _peers = ["owner", "viewer"].map(|name| scene.peer(name, &invitation));
     scene.share("--views 1 --no-save");
     scene.borrowed_file();
@@ -106,6 +107,19 @@ fn only_a_display_costs_a_view() {
     for destination in ["", "--out missing/b.png", "--out own.png"] {
         scene.expect(&format!("viewer view a.png {destination}"), 2, "nothing was counted");
     }
+    // The first write fails: for a limit on the size of files, and then for a pipe whose reader is gone.
+    let view = format!("'{PROGRAM}' peer --profile viewer --timeout 60s view a.png --out");
+    scene.shell(&format!("trap '' XFSZ; ulimit -f 0; {view} b.png 2>&1 | grep 'nothing was counted'"));
+    assert_eq!(scene.ok("owner list")["grants"][0]["used"], 0);
+    scene.shell("mkfifo pipe");
+    signal(&nodes[0], Signal::STOP);
+    std::thread::scope(|scope| {
+        let look = scope.spawn(|| scene.expect("viewer view a.png --out pipe", 1, "keeps the view for the next look"));
+        drop(File::open(scene.0.join("pipe")));
+        signal(&nodes[0], Signal::CONT);
+        look.join().expect("no panic");
+    });
+    scene.shows("viewer status", "a.png: a counted view waits");
     assert_eq!(scene.ok("viewer view a.png --out b.png")["view"], 1);
 }
 
@@ -219,4 +233,10 @@ fn the_first_person_runs_the_cluster_and_removes_a_member() {
         scene.shows("third list", title);
         scene.shows("newcomer list", title);
     }
+
+    assert_eq!(scene.ok("third people")["people"][0]["key_trust"], "signed");
+    scene.expect("third hand-over newcomer", 1, "only the person who joined the circle first");
+    scene.ok("owner hand-over third");
+    scene.expect("owner remove newcomer", 1, "or who was handed that role");
+    scene.ok("third remove owner");
 }

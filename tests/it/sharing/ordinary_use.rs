@@ -1,6 +1,7 @@
 //! Photos, albums and mistakes of ordinary people. Each test shares one cluster among its cases.
 
 use super::*;
+use std::net::{Shutdown, TcpListener, TcpStream};
 
 /// The text in the metadata of [`photo`].
 pub(super) const POSITION: &[u8] = b"48.8584N 2.2945E";
@@ -118,4 +119,39 @@ fn a_phone_photo_goes_through_an_installed_converter_or_the_message_names_the_pa
     scene.ok("owner publish phone.heic");
     scene.ok("owner view phone.heic --out seen.jpg");
     assert!(scene.read("seen.jpg") == bare && !scene.0.join("owner/converting").exists());
+}
+
+/// Forwards one port, as a router does.
+fn forward(outside: &str, inside: String) {
+    let listener = TcpListener::bind(outside).expect("a free port");
+    let copy = |from: &TcpStream, to: &TcpStream| {
+        let (mut from, mut to) = (from.try_clone()?, to.try_clone()?);
+        std::thread::Builder::new().spawn(move || (std::io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)))
+    };
+    std::thread::spawn(move || {
+        for guest in listener.incoming().flatten() {
+            let _ = TcpStream::connect(&inside).and_then(|host| copy(&guest, &host).and(copy(&host, &guest)));
+        }
+    });
+}
+
+#[test]
+fn the_first_person_is_reached_through_forwarded_ports_also_after_a_plain_restart() {
+    let scene = Scene::new("forward");
+    // Each test process has its own addresses on loopback.
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let [inside, outside] = [75, 85].map(|network| format!("127.{network}.{high}.{low}"));
+    let owner = scene.start(&format!("peer --profile owner --listen {inside}:7500 --advertise {outside}:8500"));
+    // The first person needs no forward.
+    let invitation = format!("--invitation {}", text(&owner.wait_for("up")["invitation"]));
+    for (outer, inner) in [(8500, 7500), (8600, 7600)] {
+        forward(&format!("{outside}:{outer}"), format!("{inside}:{inner}"));
+    }
+    let _viewer = scene.peer("viewer", &invitation);
+    owner.stop();
+    let _owner = scene.peer("owner", "--no-copy");
+    let picture = scene.share("--views 1");
+    scene.ok("viewer view a.png --out b.png");
+    assert!(scene.read("b.png") == picture);
+    assert_eq!(scene.ok("viewer status")["connected_to"], format!("{outside}:8600"));
 }

@@ -165,6 +165,22 @@ fn used_views_never_fall_and_a_denial_blocks_no_grant() -> Result<(), Refusal> {
 }
 
 #[test]
+fn the_right_to_remove_is_handed_over_at_level_2() -> Result<(), Refusal> {
+    let mut circle = TestCircle::new();
+    let [first, second] = [OWNER, VIEWER].map(|run| Action::HandOver(circle.runs[run].0));
+    let level = |action| {
+        let entry = DirectoryEntry { now: 0, copy_quota: None, change: circle.command(OWNER, 1, action) };
+        circle.state.level_of(&encode(&entry))
+    };
+    assert_eq!([level(second.clone()), level(circle.revocation())], [2, 1]);
+    assert_eq!(circle.act(OTHER, second.clone()), Err(Refusal::MayNotRemove));
+    assert_eq!(circle.act(OWNER, Action::HandOver(PersonId([7; 32]))), Err(Refusal::NoSuchPerson));
+    circle.act(OWNER, second.clone())?;
+    assert_eq!(circle.act(OWNER, second), Err(Refusal::MayNotRemove));
+    circle.act(VIEWER, first).map(drop)
+}
+
+#[test]
 fn replayed_commands_and_grants_do_not_undo_a_revocation() -> Result<(), Refusal> {
     let mut circle = TestCircle::new();
     let grant = circle.grant(circle.terms(1, 5));

@@ -4,9 +4,10 @@ use nodewright::component::Call;
 use nodewright::id::Kind;
 use nodewright::service::ring::member::Talk;
 use nodewright::service::sharing::peer::{
-    self, AwaitTransfer, Look, LookMode, PeerOperation, Profile, ReadCatalog, ReadPeerStatus,
+    self, AwaitTransfer, Handover, Look, LookMode, PeerOperation, Profile, ReadCatalog, ReadPeerStatus, StagedLook,
+    TakeView,
 };
-use nodewright::sharing::{GrantOptions, PersonId, PictureId, RequestStatus, SharingError};
+use nodewright::sharing::{GrantOptions, PersonId, PictureId, Refusal, RequestStatus, SharingError};
 use nodewright::sim::{NodeIndex, Setup, World, seeds};
 use nodewright_lab::scenario::changes::Changes;
 use nodewright_lab::scenario::find;
@@ -98,6 +99,27 @@ fn wrong_bytes_from_the_owner_are_replaced_and_a_withdrawal_deletes_the_copy() -
     circle.world.run_for(3 * DAY);
     assert!(!has_copy(&mut circle.world));
     assert_eq!(circle.call(VIEWER, ReadPeerStatus)?.borrowed_files, 0);
+    Ok(())
+}
+
+#[test]
+fn undelivered_views_are_kept_block_nothing_and_are_taken_once() -> Result<(), SharingError> {
+    let mut circle = SimulatedCircle::new(2);
+    let pictures: Vec<_> = (0..18).map(|_| circle.share("x", false)).collect::<Result<_, _>>()?;
+    let (first, staged) = (pictures[0], |id, handover| StagedLook(Look(id, LookMode::Display), handover));
+    circle.start(VIEWER)?;
+    assert_eq!(circle.call(VIEWER, staged(first, Handover::Peek))?.view, None);
+    assert_eq!(circle.call(VIEWER, TakeView(first, 1)), Err(Refusal::Conflict.into()));
+    assert!(circle.call(VIEWER, ReadCatalog)?.grants.iter().all(|grant| grant.left == 2));
+    for picture in pictures.iter().chain([&first]) {
+        assert_eq!(circle.call(VIEWER, staged(*picture, Handover::Hold))?.view, Some((1, 2)));
+    }
+    assert_eq!([(); 2].map(|()| circle.call(VIEWER, TakeView(first, 1))), [Ok(()), Err(Refusal::Conflict.into())]);
+    assert_eq!(circle.call(VIEWER, Look(pictures[1], LookMode::Display))?.view, Some((1, 2)));
+    circle.call(OWNER, PeerOperation::Revoke(pictures[2], circle.people[VIEWER].1))?;
+    circle.call(VIEWER, PeerOperation::Refresh)?;
+    assert_eq!(circle.call(VIEWER, TakeView(pictures[2], 1)), Err(Refusal::Revoked.into()));
+    assert_eq!(circle.call(VIEWER, ReadPeerStatus)?.kept_views.len(), 15);
     Ok(())
 }
 

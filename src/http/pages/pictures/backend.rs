@@ -2,7 +2,7 @@
 
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::{Catalog, OpenPicture, PeerOperation, PeerStatus};
+use crate::service::sharing::peer::{Catalog, Handover, OpenPicture, PeerOperation, PeerStatus};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -14,6 +14,7 @@ pub(crate) trait PeerBackend: Send + Sync {
     /// Returns whether the picture is new.
     fn publish_once(&self, picture: Bytes, title: &str) -> Result<bool, SharingError>;
     fn wait_for_transfer(&self, picture: PictureId) -> Result<(), SharingError>;
-    fn look(&self, picture: PictureId) -> Result<OpenPicture, SharingError>;
-    fn code(&self, person: PersonId) -> Result<String, SharingError>;
+    fn look(&self, picture: PictureId, handover: Handover) -> Result<OpenPicture, SharingError>;
+    fn take_view(&self, picture: PictureId, view: Option<(u32, u32)>) -> Result<(), SharingError>;
+    fn safety_number(&self, person: PersonId) -> Result<String, SharingError>;
 }

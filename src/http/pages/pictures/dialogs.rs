@@ -7,6 +7,7 @@ use crate::http::pages::{Html, html};
 use crate::service::sharing::identity::{PersonId, PictureId};
 use crate::service::sharing::peer::{Catalog, PeerStatus, PersonInfo, PictureInfo, RequestInfo};
 use crate::service::sharing::records::CopyState;
+use crate::service::sharing::titles::name_order;
 use crate::words::counted;
 use std::collections::BTreeMap;
 
@@ -176,7 +177,8 @@ impl LookDialog<'_> {
             LookStage::Waiting => {
                 html!("{}{}", self.sealed("waiting", &self.progress(), &close("Cancel")), reload_after(1))
             }
-            LookStage::Ready(view) => {
+            LookStage::Sealed => self.sealed("sealed", &self.progress(), &close("Cancel")),
+            LookStage::Ready { view, is_sealed } => {
                 let text = match *view {
                     Some((view, views)) if view < views => {
                         format!("View {view} of {views}. {} left after this one.", views - view)
@@ -184,8 +186,11 @@ impl LookDialog<'_> {
                     Some((view, views)) => format!("View {view} of {views}. This was the last one."),
                     None => "Your own looks never count.".into(),
                 };
-                let image = html!(r#"<img src="/pictures/picture?pass={}" alt="{}">"#, pass, title(catalog, picture));
-                html!("{}{}", self.frame("open", &image, &text, &close("Close")), reload_after(SECONDS_WITHOUT_SCRIPT))
+                let source = when(!is_sealed, html!(r#" src="/pictures/picture?pass={}""#, pass));
+                let image = html!(r#"<img{} alt="{}">"#, source, title(catalog, picture));
+                let full_screen = html!(r#"<button type="button" id="full" class="quiet">Full screen</button>"#);
+                let buttons = Html::from_iter([close("Close"), self.neighbours(), full_screen]);
+                html!("{}{}", self.frame("open", &image, &text, &buttons), reload_after(SECONDS_WITHOUT_SCRIPT))
             }
             LookStage::Shown => self.sealed("shown", "This view was shown. Nothing more was counted.", &close("Close")),
             LookStage::Ended(why) => {
@@ -210,7 +215,36 @@ impl LookDialog<'_> {
             r#"<small class="no-script">Without scripts, the picture closes after {} s.</small>"#,
             SECONDS_WITHOUT_SCRIPT
         );
-        self.sealed("", &price, &Html::from_iter([limit, confirm("look", "Look now"), close("Not now")]))
+        // The script skips this question on its way through own pictures.
+        let free = when(catalog.picture(picture).is_some_and(|it| it.owner == catalog.me), hidden("free", &"yes"));
+        let buttons = [limit, free, confirm("look", "Look now"), close("Not now"), self.neighbours()];
+        self.sealed("", &price, &Html::from_iter(buttons))
+    }
+
+    /// Returns buttons to the same owner's pictures before and after this title. They lead to a question, never to a count.
+    fn neighbours(&self) -> Html {
+        let LookDialog { catalog, status, .. } = *self;
+        let Some(present) = catalog.picture(self.picture) else { return Html::default() };
+        let has_views =
+            |id| catalog.grant(id, catalog.me).is_some_and(|it| it.left > 0) || status.kept_views.contains(&id);
+        let album = catalog.pictures.iter().filter(|it| it.owner == present.owner);
+        let place = |picture: &PictureInfo| (name_order(&picture.title), picture.id);
+        let album: Vec<_> = album.filter(|it| it.owner == catalog.me || has_views(it.id)).map(place).collect();
+        let here = place(present);
+        let (before, after) =
+            (album.iter().filter(|it| **it < here).max(), album.iter().filter(|it| **it > here).min());
+        let button = |label: &str, id: PictureId| {
+            html!(
+                r#"<button id="{}" class="quiet" formaction="/pictures/look" formmethod="get" name="go" value="{}">{} picture</button>"#,
+                label.to_lowercase(),
+                id,
+                label
+            )
+        };
+        [("Previous", before), ("Next", after)]
+            .into_iter()
+            .filter_map(|(label, to)| Some(button(label, to?.1)))
+            .collect()
     }
 
     fn progress(&self) -> String {

@@ -3,8 +3,8 @@
 use super::backend::PeerBackend;
 use super::images;
 use super::worker::{TaskQueue, lock};
-use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::Catalog;
+use crate::service::sharing::identity::{PersonId, PersonKeys, PictureId};
+use crate::service::sharing::peer::{Catalog, Handover, KeyTrust};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -31,7 +31,7 @@ pub(super) struct Previews {
     peer: Arc<dyn PeerBackend>,
     thumbnails: Arc<Mutex<ThumbnailCache>>,
     /// At most one code for each person of the circle.
-    codes: Mutex<BTreeMap<PersonId, String>>,
+    codes: Mutex<BTreeMap<PersonId, (PersonKeys, String)>>,
     tasks: TaskQueue,
 }
 
@@ -62,7 +62,7 @@ impl Previews {
     fn request(&self, picture: PictureId) -> Option<Thumbnail> {
         let (peer, cache) = (self.peer.clone(), self.thumbnails.clone());
         let compute = move || {
-            let png = peer.look(picture).ok().and_then(|open| images::thumbnail(&open.bytes).ok());
+            let png = peer.look(picture, Handover::Final).ok().and_then(|open| images::thumbnail(&open.bytes).ok());
             let mut cache = lock(&cache);
             cache.version += 1;
             if let Some(entry) = cache.entries.iter_mut().find(|entry| entry.picture == picture) {
@@ -73,10 +73,12 @@ impl Previews {
     }
 
     /// Returns the digits that this person and the other person compare.
-    pub(super) fn code(&self, person: PersonId) -> Option<String> {
+    pub(super) fn code(&self, catalog: &Catalog, person: PersonId) -> Option<String> {
+        let keys = catalog.person(person).filter(|person| person.key_trust != KeyTrust::Unconfirmed)?.keys;
         let mut codes = lock(&self.codes);
-        let code = codes.get(&person).cloned().or_else(|| self.peer.code(person).ok())?;
-        codes.insert(person, code.clone());
+        let known = codes.get(&person).filter(|(known, _)| *known == keys).map(|(_, code)| code.clone());
+        let code = known.or_else(|| self.peer.safety_number(person).ok())?;
+        codes.insert(person, (keys, code.clone()));
         Some(code)
     }
 }

@@ -3,7 +3,7 @@
 use super::actions::FormAction;
 use super::backend::PeerBackend;
 use super::dialogs::{self, LookDialog};
-use super::looks::{LookStage, Looks};
+use super::looks::{Confirmation, LookStage, Looks};
 use super::notices::Notices;
 use super::paging::Paging;
 use super::parts::{name, now, sentence};
@@ -76,8 +76,8 @@ impl PicturesPage {
     }
 
     fn state(&self) -> Result<(Arc<Catalog>, PeerStatus), SharingError> {
-        let (catalog, mut status) = (self.peer.catalog()?, self.peer.status()?);
-        status.kept_views.extend(self.looks.kept(&catalog));
+        let (catalog, status) = (self.peer.catalog()?, self.peer.status()?);
+        self.looks.tidy(&catalog);
         Ok((catalog, status))
     }
 
@@ -110,13 +110,25 @@ impl PicturesPage {
         Ok(PageReply::json(200, &all))
     }
 
-    /// Never calls the peer, so the answer comes at once. Returns `None` for a malformed form.
+    /// Never waits for the cluster, so the answer comes at once. Returns `None` for a malformed form.
     fn post(&self, verb: &str, form: &Fields) -> Option<PageReply> {
         let pass = form.get("pass").filter(|pass| pass.bytes().all(|digit| digit.is_ascii_hexdigit()));
         match verb {
             "look" => {
-                self.looks.confirm(pass?);
+                let confirmation = match form.get("step") {
+                    None => Confirmation::Plain,
+                    Some("sealed") => Confirmation::Sealed,
+                    Some("received") => Confirmation::Received,
+                    Some(_) => return None,
+                };
+                self.looks.confirm(pass?, confirmation);
                 return Some(PageReply::SeeOther(format!("/pictures/viewing?pass={}", pass?)));
+            }
+            "key" => {
+                let refused = || PageReply::text(409, "This look has ended.");
+                return Some(
+                    self.looks.key(pass?).map_or_else(refused, |(kind, key)| PageReply::Content(200, kind, key)),
+                );
             }
             "find" => return Some(PageReply::SeeOther(format!("/#{}", lock(&self.paging).set(form)?))),
             "close" => self.looks.close(pass.unwrap_or_default()),
@@ -155,10 +167,12 @@ impl PicturesPage {
 
     fn get(&self, verb: &str, query: &Fields) -> Result<Option<PageReply>, SharingError> {
         let pass = query.get("pass").unwrap_or_default();
-        let picture = query.get("picture").and_then(PictureId::parse);
+        // The buttons for the previous and the next picture stand in the form of the present picture.
+        let picture = query.get("go").or(query.get("picture")).and_then(PictureId::parse);
         let (catalog, status) = self.state()?;
         Ok(match verb {
-            "picture" => self.looks.take(pass, &catalog).map(|(kind, bytes)| PageReply::Content(200, kind, bytes)),
+            "picture" => self.looks.picture(pass).map(|(kind, bytes)| PageReply::Content(200, kind, bytes)),
+            "sealed" => self.looks.sealed(pass).map(|(kind, bytes)| PageReply::Content(200, kind, bytes)),
             "thumbnail" => {
                 let png = picture.and_then(|id| self.previews.thumbnail(&catalog, id));
                 png.map(|png| PageReply::Content(200, "image/png", png))
@@ -196,7 +210,7 @@ impl PicturesPage {
         status: &PeerStatus,
     ) -> Option<Html> {
         match verb {
-            "code" => Some(dialogs::code(&name(catalog, person?), &self.previews.code(catalog.person(person?)?.id)?)),
+            "code" => Some(dialogs::code(&name(catalog, person?), &self.previews.code(catalog, person?)?)),
             "answer" => {
                 let paging = &lock(&self.paging).clone();
                 let sections = Sections { catalog, paging, previews: &self.previews, kept: &[], now: now() };

@@ -8,7 +8,7 @@ use super::previews::Previews;
 use super::terms;
 use crate::http::pages::{Html, html};
 use crate::service::sharing::identity::PictureId;
-use crate::service::sharing::peer::{Catalog, GrantInfo, PictureInfo, RequestInfo};
+use crate::service::sharing::peer::{Catalog, GrantInfo, KeyTrust, PictureInfo, RequestInfo};
 use crate::service::sharing::records::{CopyState, GrantStatus, RequestStatus};
 use crate::service::sharing::titles::name_order;
 use crate::words::{counted, size};
@@ -98,7 +98,7 @@ impl Sections<'_> {
         let (name, title) = (name(self.catalog, viewer), title(self.catalog, picture));
         let mut note = html!("asked {} for {}", ago(self.now, since), views(asked));
         if self.catalog.grants.iter().all(|grant| grant.viewer != viewer)
-            && let Some(code) = self.previews.code(viewer)
+            && let Some(code) = self.previews.code(self.catalog, viewer)
         {
             note += html!(r#". New to you: ask for the code, it has to be <b class="code">{}</b>"#, code);
         }
@@ -289,10 +289,15 @@ impl Sections<'_> {
         let row = |at: usize| {
             let (id, name) = (people[at].id, name(self.catalog, people[at].id));
             html!(
-                r#"<li id="person-{}"><div><b>{}</b>{}</div><form>{}{}</form></li>"#,
+                r#"<li id="person-{}"><div><b>{}</b>{}{}</div><form>{}{}</form></li>"#,
                 id,
                 name,
                 when(people[at].runs_node, html!("<small>runs a node of the cluster</small>")),
+                match people[at].key_trust {
+                    KeyTrust::Signed => Html::default(),
+                    KeyTrust::Pinned => html!("<small>keys are not signed: compare your codes</small>"),
+                    KeyTrust::Unconfirmed => html!(r#"<small class="is down">nothing confirms these keys</small>"#),
+                },
                 hidden("person", &id),
                 button("quiet", "code", "Compare codes", &format!("with {name}"))
             )

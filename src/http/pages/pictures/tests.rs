@@ -2,20 +2,24 @@
 
 use super::{PeerBackend, PicturesPage, images, upload};
 use crate::http::pages::{Fields, Page, PageReply, PageRequest};
-use crate::service::sharing::error::SharingError;
+use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PictureId};
-use crate::service::sharing::peer::{Catalog, GrantInfo, OpenPicture, PeerOperation, PeerStatus, PictureInfo};
+use crate::service::sharing::peer::{
+    Catalog, GrantInfo, Handover, OpenPicture, PeerOperation, PeerStatus, PictureInfo,
+};
 use crate::service::sharing::records::{CopyState, GrantStatus};
 use crate::service::stego::{Cover, ImageLimits, Output};
 use bytes::Bytes;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const BORROWED: PictureId = PictureId([0; 16]);
 
-/// Each blocking operation reports its start, and then its end. Both reports wait for the test.
-struct SteppedPeer(Arc<Catalog>, flume::Sender<&'static str>);
+/// Each blocking operation reports its start, and then its end. Both reports wait for the test. The flag says whether
+/// the only view was taken.
+struct SteppedPeer(Arc<Catalog>, flume::Sender<&'static str>, AtomicBool);
 
 impl SteppedPeer {
     fn step(&self, name: &'static str) -> Result<(), SharingError> {
@@ -41,10 +45,14 @@ impl PeerBackend for SteppedPeer {
     fn wait_for_transfer(&self, _: PictureId) -> Result<(), SharingError> {
         self.step("transfer")
     }
-    fn look(&self, _: PictureId) -> Result<OpenPicture, SharingError> {
-        self.step("look").map(|()| OpenPicture { bytes: sample("a-png"), view: Some((1, 2)) })
+    fn look(&self, _: PictureId, handover: Handover) -> Result<OpenPicture, SharingError> {
+        let view = (handover != Handover::Peek).then_some((1, 2));
+        self.step(if view.is_some() { "count" } else { "peek" }).map(|()| OpenPicture { bytes: sample("a-png"), view })
     }
-    fn code(&self, _: PersonId) -> Result<String, SharingError> {
+    fn take_view(&self, _: PictureId, _: Option<(u32, u32)>) -> Result<(), SharingError> {
+        if self.2.swap(true, Ordering::SeqCst) { Err(Refusal::Conflict.into()) } else { Ok(()) }
+    }
+    fn safety_number(&self, _: PersonId) -> Result<String, SharingError> {
         Err(SharingError::Unreachable)
     }
 }
@@ -84,7 +92,10 @@ impl SteppedPage {
         let pictures = (0..pictures).map(picture).collect();
         let catalog = Catalog { version: 1, me, people: vec![], pictures, requests: vec![], grants: vec![grant] };
         let (report, steps) = flume::bounded(0);
-        SteppedPage(PicturesPage::start(Arc::new(SteppedPeer(catalog.into(), report)), None).unwrap(), steps)
+        SteppedPage(
+            PicturesPage::start(Arc::new(SteppedPeer(catalog.into(), report, false.into())), None).unwrap(),
+            steps,
+        )
     }
 
     fn send(&self, is_post: bool, verb: &str, fields: &str) -> Option<PageReply> {
@@ -94,11 +105,24 @@ impl SteppedPage {
     }
 
     /// Presses *Look* and *Look now*, and returns the field with the pass.
-    fn look(&self) -> String {
+    fn look(&self, step: &str) -> String {
         let Some(PageReply::View(_, view)) = self.send(false, "look", &format!("picture={BORROWED}")) else { panic!() };
         let pass = format!("pass={}", &view.main.as_str().split_once(r#"name="pass" value=""#).unwrap().1[..32]);
-        self.send(true, "look", &pass);
+        self.send(true, "look", &format!("{pass}{step}"));
         pass
+    }
+
+    /// Waits until the dialog of the pass has this stage.
+    fn wait_for(&self, pass: &str, stage: &str) {
+        let (began, class) = (Instant::now(), format!(r#"class="{stage}""#));
+        while !matches!(self.send(false, "viewing", pass), Some(PageReply::View(_, it)) if it.main.as_str().contains(&class))
+        {
+            assert!(began.elapsed() < DEADLINE, "{stage}");
+        }
+    }
+
+    fn content(&self, is_post: bool, verb: &str, pass: &str) -> Option<Bytes> {
+        if let Some(PageReply::Content(200, _, bytes)) = self.send(is_post, verb, pass) { Some(bytes) } else { None }
     }
 
     #[track_caller]
@@ -121,7 +145,7 @@ fn sample(name: &str) -> Bytes {
 #[test]
 fn a_dialog_that_closes_during_the_transfer_spends_nothing() {
     let page = SteppedPage::new(1);
-    let pass = page.look();
+    let pass = page.look("");
     page.expect(&["transfer"]);
     page.send(true, "close", &pass);
     page.expect(&["done"]);
@@ -130,22 +154,46 @@ fn a_dialog_that_closes_during_the_transfer_spends_nothing() {
 }
 
 #[test]
-fn a_view_that_is_counted_after_the_dialog_has_closed_is_shown_once_by_the_next_look() {
-    let (page, began) = (SteppedPage::new(1), Instant::now());
-    let closed = page.look();
-    page.expect(&["transfer", "done", "look"]);
-    page.send(true, "close", &closed);
-    page.expect(&["done"]);
-    while !page.0.view().main.as_str().contains("a counted view waits") {
-        assert!(began.elapsed() < DEADLINE);
-    }
-    let (first, second) = (page.look(), page.look());
-    let shown = [&closed, &first, &first, &second].map(|pass| {
-        page.send(true, "look", pass);
-        page.send(false, "picture", pass).is_some()
+fn two_tabs_that_hold_the_same_view_show_it_once() {
+    let page = SteppedPage::new(1);
+    let [first, second] = [(); 2].map(|()| {
+        let pass = page.look("");
+        page.expect(&["transfer", "done", "count", "done"]);
+        page.wait_for(&pass, "open");
+        pass
     });
-    assert_eq!(shown, [false, true, false, false]);
+    let shown = [&first, &first, &second].map(|pass| {
+        page.send(true, "look", pass);
+        page.content(false, "picture", pass)
+    });
+    assert_eq!(shown, [Some(sample("a-png")), None, None]);
     page.expect_no_further_step();
+}
+
+#[test]
+fn a_download_shows_nothing_and_counts_nothing_until_the_script_has_all_of_it() {
+    let page = SteppedPage::new(1);
+    let pass = page.look("&step=sealed");
+    page.expect(&["transfer", "done", "peek", "done"]);
+    page.wait_for(&pass, "sealed");
+    let downloads = [(); 2].map(|()| page.content(false, "sealed", &pass).unwrap());
+    assert!(downloads[0] == downloads[1] && !downloads[0].starts_with(b"\x89PNG"));
+    assert_eq!((page.content(true, "key", &pass), page.content(false, "picture", &pass)), (None, None));
+
+    page.send(true, "look", &format!("{pass}&step=received"));
+    page.expect(&["transfer", "done", "count", "done"]);
+    page.wait_for(&pass, "open");
+    assert_eq!([(); 2].map(|()| page.content(true, "key", &pass).map(|key| key.len())), [Some(32); 2]);
+    assert_eq!((page.content(false, "sealed", &pass), page.content(false, "picture", &pass)), (None, None));
+    page.expect_no_further_step();
+}
+
+#[test]
+fn a_webp_file_with_an_orientation_reaches_the_browser_upright() {
+    let file = std::fs::read(format!("{}/tests/corpus/metadata/a-webp-with-metadata", env!("CARGO_MANIFEST_DIR")));
+    let (kind, upright) = images::for_browser(file.unwrap().into()).unwrap();
+    let upright = Cover::read(&upright, &ImageLimits::default(), false).unwrap();
+    assert_eq!((kind, upright.width, upright.height, upright.notes.len()), ("image/png", 4, 6, 0));
 }
 
 #[test]

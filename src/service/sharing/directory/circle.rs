@@ -48,6 +48,7 @@ pub(super) struct Circle {
     sessions: BTreeMap<PersonId, PeerSessions>,
     /// By admission key.
     invitations: BTreeMap<PersonId, OpenInvitation>,
+    /// The member who may remove people: the person who joined first, until a hand-over.
     first_person: Option<PersonId>,
 }
 
@@ -156,6 +157,11 @@ impl Circle {
                 self.invite(Some(from), terms, entry.now)?;
             }
             Action::Remove { person, renewal, people } => self.remove(from, person, renewal, people, entry)?,
+            Action::HandOver(person) => {
+                self.records().member(person)?;
+                require(person != from && self.first_person == Some(from), Refusal::MayNotRemove)?;
+                self.first_person = Some(person);
+            }
         }
         Ok(None)
     }

@@ -198,6 +198,11 @@ impl Directory {
                 let changes = DirectoryQuery::Changes { circle: to.circle, person: to.person, cursor, wait: false };
                 query(&changes, Consistency::Linearizable, AfterLog::Respond(to), cx);
             }
+            // The peer would repeat the command forever after `Unavailable`.
+            AfterLog::Respond(to) if matches!(&answer, Err(CallError::Refused(why)) if why.contains("needs cluster level")) =>
+            {
+                self.respond(to, PeerResponse::Outcome { outcome: Err(Refusal::NeedsUpgrade), position: 0 }, cx);
+            }
             AfterLog::Respond(to) | AfterLog::SendChanges(to, _) => {
                 self.respond(to, decode(answer).unwrap_or(PeerResponse::Unavailable), cx);
             }

@@ -7,12 +7,14 @@ use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
 use crate::service::sharing::records::{CircleId, CopyState};
 use crate::service::sharing::secret::{Secret, encode};
-use crate::service::sharing::wire::{Command, FeedCursor, Introduction, InvitationTerms, PeerResponse};
+use crate::service::sharing::wire::{Action, Command, FeedCursor, Introduction, InvitationTerms, PeerResponse};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const CIRCLES_MAX: usize = 64;
+/// The cluster level that [`Action::HandOver`] needs.
+const HAND_OVER_LEVEL: u8 = 2;
 /// The first byte of a snapshot.
 const SNAPSHOT_VERSION: u8 = 1;
 
@@ -235,6 +237,13 @@ impl StateMachine for DirectoryState {
 
     fn is_first_release(&self, _: &[u8]) -> Option<bool> {
         Some(false) // that release had no directory
+    }
+
+    fn level_of(&self, command: &[u8]) -> u8 {
+        match postcard::from_bytes(command).map(|entry: DirectoryEntry| entry.change) {
+            Ok(DirectoryChange::Command(.., Command { action: Action::HandOver(_), .. })) => HAND_OVER_LEVEL,
+            _ => 1,
+        }
     }
 
     fn can_decode(&self, command: &[u8]) -> bool {

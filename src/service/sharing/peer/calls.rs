@@ -30,6 +30,22 @@ pub enum LookMode {
     Cover,
 }
 
+/// A look for a caller who must first carry the picture to its screen. That delivery can fail.
+pub struct StagedLook(pub Look, pub Handover);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Handover {
+    /// Counts nothing. The caller prepares the delivery, but must not display the picture.
+    Peek,
+    /// Counts the view, and keeps it. The caller may display the picture only after [`TakeView`].
+    Hold,
+    /// Counts the view, and gives it to the caller.
+    Final,
+}
+
+/// Takes the kept view with this number. Succeeds once; further calls get [`Refusal::Conflict`].
+pub struct TakeView(pub PictureId, pub u32);
+
 /// Waits until this device has the body. For an own picture, waits until the cluster has its copy.
 pub struct AwaitTransfer(pub PictureId);
 
@@ -60,6 +76,7 @@ pub enum PeerOperation {
     Change(PictureId, PersonId, GrantOptions),
     Revoke(PictureId, PersonId),
     Remove(PersonId),
+    HandOver(PersonId),
 }
 
 /// The permissions in a grant. A number converts into options with this number of views.
@@ -156,6 +173,7 @@ impl PeerOperation {
                 let (grant, cluster_share) = issued.ok_or(Refusal::NoSuchPerson)?;
                 Action::Grant { grant: Box::new(grant), cluster_share }
             }
+            PeerOperation::HandOver(person) => Action::HandOver(person),
             PeerOperation::Remove(person) => {
                 let others = records.people().map(|other| other.keys.id).filter(|other| *other != person);
                 let remaining: Vec<_> = others.filter_map(|other| mirror.genuine_keys(other).ok()).collect();

@@ -38,8 +38,24 @@ pub struct PersonInfo {
     pub runs_node: bool,
     /// Whether the person was removed from the circle.
     pub removed: bool,
+    /// How far this peer can trust the keys of the person.
+    pub key_trust: KeyTrust,
     #[serde(skip)]
     pub(crate) keys: PersonKeys,
+}
+
+/// How a peer knows that the keys of a person belong to the person's id.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum KeyTrust {
+    /// The person has signed the keys. No node can replace them.
+    Signed,
+    /// The person has joined with an older program. This peer accepts only the keys that it saw first. Equal safety
+    /// numbers show that these keys are true.
+    Pinned,
+    /// The cluster names keys that nothing confirms. The person gets no grant.
+    Unconfirmed,
 }
 
 /// A published picture.
@@ -155,7 +171,7 @@ pub struct PeerStatus {
     pub transfers: Vec<Transfer>,
     /// Number of files in the folder `borrowed`.
     pub borrowed_files: usize,
-    /// Pictures with a view that was counted after its caller had given up. The next look gets that view.
+    /// Pictures with a view that was counted, but not delivered. The next look gets that view.
     pub kept_views: Vec<PictureId>,
     /// Bytes of pictures that came directly from other peers since the start.
     pub bytes_from_owners: u64,

@@ -1,7 +1,8 @@
 //! The peer's component: passes each input to the part that waits for it, and serves own pictures to other peers.
 
 use super::calls::{
-    AwaitChange, AwaitTransfer, Invite, Look, OpenPicture, PeerOperation, Publish, ReadCatalog, ReadPeerStatus,
+    AwaitChange, AwaitTransfer, Handover, Invite, Look, OpenPicture, PeerOperation, Publish, ReadCatalog,
+    ReadPeerStatus, StagedLook, TakeView,
 };
 use super::catalog::{Catalog, FolderStatus, PeerStatus};
 use super::cluster::{ClusterConnection, Topic};
@@ -60,12 +61,13 @@ impl SharingPeer {
         let (identity, invitation) = (Arc::new(config.profile.identity()), config.profile.invitation.clone());
         let introduction = config.profile.introduction(&mut config.entropy);
         let [first_node] = config.entropy.bytes();
+        let servers = config.own_server.clone().map_or(invitation.servers, |server| vec![server]);
         SharingPeer {
             listener: Listener::new(Some(identity.link_key()), CHANNELS_MAX, config.entropy.clone()),
             resources: PeerResources {
                 dialer: Dialer { identity: identity.clone(), introduction, entropy: config.entropy.clone() },
                 mirror: Mirror::new(identity, invitation.titles),
-                cluster: ClusterConnection::new(invitation.servers, invitation.cluster, first_node.into()),
+                cluster: ClusterConnection::new(servers, invitation.cluster, first_node.into()),
                 outbox: CommandOutbox::new(),
                 disk: DiskSequences::new(),
                 config,
@@ -345,6 +347,8 @@ calls! {
     PeerOperation => (),
     Publish => PictureId,
     Look => OpenPicture,
+    StagedLook => OpenPicture,
+    TakeView => (),
     Invite => Invitation,
     AwaitTransfer => (),
     AwaitChange => (),
@@ -370,9 +374,21 @@ impl Answers<Publish> for SharingPeer {
 
 impl Answers<Look> for SharingPeer {
     fn answer(&mut self, look: Look, reply: Reply<Look>, cx: Cx<'_, '_>) {
-        if let Err(refusal) = self.viewings.begin(look, reply.clone(), &self.resources.mirror) {
+        self.answer(StagedLook(look, Handover::Final), reply.cast(), cx);
+    }
+}
+
+impl Answers<StagedLook> for SharingPeer {
+    fn answer(&mut self, look: StagedLook, reply: Reply<StagedLook>, cx: Cx<'_, '_>) {
+        if let Err(refusal) = self.viewings.begin(look, reply.clone().cast(), &self.resources.mirror) {
             reply.send(Err(refusal.into()), cx);
         }
+    }
+}
+
+impl Answers<TakeView> for SharingPeer {
+    fn answer(&mut self, view: TakeView, reply: Reply<TakeView>, cx: Cx<'_, '_>) {
+        reply.send(self.viewings.take(view, &self.resources).map_err(SharingError::from), cx);
     }
 }
 
@@ -417,7 +433,7 @@ impl Answers<ReadPeerStatus> for SharingPeer {
             as_of: self.resources.mirror.as_of,
             transfers: self.transfers.progress(),
             borrowed_files: self.transfers.borrowed().count(),
-            kept_views: self.viewings.kept().collect(),
+            kept_views: self.viewings.kept().map(|(id, _)| id).collect(),
             bytes_from_owners: self.transfers.bytes_from_owners,
             bytes_from_cluster: self.transfers.bytes_from_cluster,
             folder: FolderStatus::default(), // the watcher runs outside the component

@@ -1,6 +1,7 @@
 //! The peer's copy of the records that its person may see. Names and titles stay encrypted, also in the saved copy.
 
-use super::catalog::{Catalog, GrantInfo, PersonInfo, PictureInfo, RequestInfo};
+use super::catalog::{Catalog, GrantInfo, KeyTrust, PersonInfo, PictureInfo, RequestInfo};
+use super::pinned_keys::PinnedKeys;
 use crate::service::sharing::error::Refusal;
 use crate::service::sharing::identity::{Identity, PersonId, PersonKeys, PictureId};
 use crate::service::sharing::invitation::{checked, with_checksum};
@@ -19,6 +20,8 @@ pub(super) struct Mirror {
     /// The keys of the profile, before any renewal.
     first_titles: TitleKeys,
     records: Records,
+    /// The pins outlive the records, which the directory can replace.
+    pins: PinnedKeys,
     cursor: FeedCursor,
     /// Pages that wait for the last page.
     incoming: Option<ChangePage>,
@@ -34,12 +37,13 @@ pub(super) struct Mirror {
 
 impl Mirror {
     pub(super) fn new(identity: Arc<Identity>, titles: TitleKeys) -> Self {
-        let (records, cursor) = Default::default();
+        let (records, pins, cursor) = Default::default();
         Mirror {
             identity,
             first_titles: titles.clone(),
             titles,
             records,
+            pins,
             cursor,
             incoming: None,
             as_of: None,
@@ -75,10 +79,12 @@ impl Mirror {
         self.records.loan(picture, self.me())
     }
 
-    /// Returns the keys of a member if the member's encrypted name confirms them. The cluster cannot forge such keys.
+    /// Returns the keys of a member, if this peer can trust them.
     pub(super) fn genuine_keys(&self, id: PersonId) -> Result<PersonKeys, Refusal> {
-        let person = self.records.member(id)?;
-        self.name(person).map(|_| person.keys).ok_or(Refusal::NoSuchPerson)
+        match self.pins.get(self.records.member(id)?.keys) {
+            (_, KeyTrust::Unconfirmed) => Err(Refusal::UnconfirmedKeys),
+            (keys, _) => Ok(keys),
+        }
     }
 
     /// Adds a page. After the last page, returns the pictures whose files may need attention, each with whether the
@@ -99,6 +105,7 @@ impl Mirror {
         let dropped = if page.restart { std::mem::take(&mut self.records) } else { Records::default() };
         let mut touched: Vec<_> = dropped.0.keys().filter_map(picture_in).map(|id| (id, false)).collect();
         let has_renewal = page.changes.iter().any(|(key, _)| *key == RecordKey::Renewal);
+        let has_person = page.changes.iter().any(|(key, _)| matches!(key, RecordKey::Person(_)));
         for (key, record) in page.changes {
             touched.extend(picture_in(&key).map(|id| (id, key == RecordKey::Picture(id) && record.is_none())));
             match record.filter(|record| record.key() == key) {
@@ -114,6 +121,9 @@ impl Mirror {
             self.renew_titles();
             self.pictures.clear();
         }
+        if has_renewal || has_person {
+            self.pin_keys();
+        }
         for (id, _) in &touched {
             self.pictures.remove(id);
         }
@@ -127,16 +137,23 @@ impl Mirror {
         }
     }
 
+    fn pin_keys(&mut self) {
+        self.records.people().for_each(|person| self.pins.learn(person, &self.titles));
+    }
+
+    /// Older programs ignore the pins at the end.
     pub(super) fn save(&self) -> Vec<u8> {
-        with_checksum(encode(&(self.me(), self.cursor, self.as_of, &self.records)))
+        with_checksum(encode(&(self.me(), self.cursor, self.as_of, &self.records, &self.pins)))
     }
 
     /// Loads a saved copy, and returns its pictures. A damaged copy is ignored: the directory sends all records again.
     pub(super) fn load(&mut self, saved: &[u8]) -> Vec<PictureId> {
-        let saved: Option<(PersonId, _, _, _)> = checked(saved).and_then(|bytes| postcard::from_bytes(bytes).ok());
-        if let Some(saved) = saved.filter(|(person, ..)| *person == self.me()) {
+        let saved = checked(saved).and_then(|bytes| postcard::take_from_bytes::<(PersonId, _, _, _)>(bytes).ok());
+        if let Some((saved, pins)) = saved.filter(|((person, ..), _)| *person == self.me()) {
             (_, self.cursor, self.as_of, self.records) = saved;
+            self.pins = postcard::from_bytes(pins).unwrap_or_default();
             self.renew_titles();
+            self.pin_keys();
         }
         self.records.0.keys().filter_map(picture_in).collect()
     }
@@ -173,9 +190,17 @@ impl Mirror {
     }
 
     fn person_info(&self, person: &Person) -> PersonInfo {
-        let Person { keys, runs_node, removed, .. } = *person;
+        let (Person { runs_node, removed, .. }, (keys, key_trust)) = (person, self.pins.get(person.keys));
         let name = printable(self.name(person).as_deref().unwrap_or(UNREADABLE));
-        PersonInfo { id: keys.id, name, devices: person.devices.len(), runs_node, removed, keys }
+        PersonInfo {
+            id: keys.id,
+            name,
+            devices: person.devices.len(),
+            runs_node: *runs_node,
+            removed: *removed,
+            key_trust,
+            keys,
+        }
     }
 
     fn picture_info(&self, picture: &Picture) -> PictureInfo {
@@ -189,4 +214,46 @@ impl Mirror {
 
 fn picture_in(key: &RecordKey) -> Option<PictureId> {
     if let RecordKey::Picture(id) | RecordKey::Loan(id, _) = key { Some(*id) } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::pinned_keys::signed_name;
+    use super::*;
+    use crate::service::sharing::secret::{Entropy, Secret};
+    use crate::service::sharing::titles::CircleText;
+
+    #[test]
+    fn a_node_that_knows_the_title_key_cannot_swap_a_key() {
+        let (titles, mut entropy) = (TitleKeys::first(Secret([1; 32])), Entropy::new([2; 32]));
+        let [me, viewer, node] = [3, 4, 5].map(|seed| Arc::new(Identity::new(Secret([seed; 32]))));
+        let (real, false_key) = (viewer.public_keys(), node.public_keys().sealing);
+        let swapped = PersonKeys { sealing: false_key, ..real };
+        let long_name = "\u{1f600}".repeat(100);
+        let signed = (real, signed_name(&long_name, &viewer, &titles, &mut entropy));
+        assert!(signed.1.encrypted.len() <= 512 && titles.decrypt::<String>(&signed.1, &real).is_some());
+        let unsigned = (real, titles.encrypt(&"viewer", &real, &mut entropy));
+        let forged = (swapped, titles.encrypt(&"viewer", &swapped, &mut entropy));
+        let copied = ("viewer", Some(viewer.sign(real).signature()));
+        let with_copied_signature = (swapped, titles.encrypt(&copied, &swapped, &mut entropy));
+
+        // The peer restarts after each record.
+        let keys_after = |records: &[&(PersonKeys, CircleText)]| {
+            let mut mirror = Mirror::new(me.clone(), titles.clone());
+            for (keys, name) in records.iter().copied().cloned() {
+                let record = Record::Person(Person { keys, name, devices: vec![], runs_node: false, removed: false });
+                let changes = vec![(record.key(), Some(record))];
+                mirror.receive(ChangePage { restart: true, changes, ..ChangePage::default() }, 0);
+                let saved = mirror.save();
+                mirror = Mirror::new(me.clone(), titles.clone());
+                mirror.load(&saved);
+            }
+            mirror.genuine_keys(real.id).map(|keys| (keys, mirror.catalog().people[0].key_trust))
+        };
+        assert_eq!(keys_after(&[&signed, &forged]), Ok((real, KeyTrust::Signed)));
+        assert_eq!(keys_after(&[&forged, &signed]), Ok((real, KeyTrust::Signed)));
+        assert_eq!(keys_after(&[&with_copied_signature]), Err(Refusal::UnconfirmedKeys));
+        assert_eq!(keys_after(&[&unsigned]), Ok((real, KeyTrust::Pinned)));
+        assert_eq!(keys_after(&[&unsigned, &forged]), Err(Refusal::UnconfirmedKeys));
+    }
 }

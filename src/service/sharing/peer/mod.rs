@@ -9,7 +9,7 @@
 //! | `component` | passes inputs to the parts below |
 //! | `profile` `calls` `catalog` | settings, operations and lists |
 //! | `connection` `cluster` `outbox` | one channel; the channel to the cluster; the commands that wait for it |
-//! | `mirror` | the local copy of the directory's records |
+//! | `mirror` `pinned_keys` | the local copy of the directory's records; the keys that this peer trusts |
 //! | `files` | names of files, and sequences of disk operations |
 //! | `transfers` `download` | makes the disk match the mirror |
 //! | `publishing` `viewing` | a picture's way into the directory, and onto the screen |
@@ -24,6 +24,7 @@ mod download;
 mod files;
 mod mirror;
 mod outbox;
+mod pinned_keys;
 mod profile;
 mod publishing;
 mod steps;
@@ -31,12 +32,12 @@ mod transfers;
 mod viewing;
 
 pub use calls::{
-    AwaitChange, AwaitTransfer, GrantOptions, Invite, Look, LookMode, OpenPicture, PeerOperation, Publish, ReadCatalog,
-    ReadPeerStatus,
+    AwaitChange, AwaitTransfer, GrantOptions, Handover, Invite, Look, LookMode, OpenPicture, PeerOperation, Publish,
+    ReadCatalog, ReadPeerStatus, StagedLook, TakeView,
 };
 pub use catalog::{
-    Catalog, FolderStatus, GrantInfo, PeerStatus, PersonInfo, PictureInfo, RequestInfo, SkippedFile, Transfer,
-    TransferRoute,
+    Catalog, FolderStatus, GrantInfo, KeyTrust, PeerStatus, PersonInfo, PictureInfo, RequestInfo, SkippedFile,
+    Transfer, TransferRoute,
 };
 pub use component::{NAME, SharingPeer};
 pub use files::MIRROR;
@@ -50,6 +51,9 @@ pub enum Mutant {
     RefusalIgnored,
     /// A view that opens after its caller's deadline is dropped.
     LateViewDropped,
+    /// A kept view stays after it was taken.
+    ViewTakenTwice,
+
     /// The owner's mirror ignores loans with used views.
     StaleCounts,
 }

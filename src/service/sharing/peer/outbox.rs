@@ -94,6 +94,12 @@ impl<T> CommandOutbox<T> {
         if let Some(at) = self.queued.iter().position(|queued| queued.deadline <= now) {
             return Some((self.queued.remove(at)?.then, Err(SharingError::Unreachable)));
         }
+        // A node of an older version closes the connection at this command, which would then block all others.
+        let is_stuck =
+            |sent: &QueuedCommand<T>| matches!(sent.action, Some(Action::HandOver(_))) && sent.deadline <= now;
+        if let Some((sent, _)) = self.sent.take_if(|(sent, _)| is_stuck(sent)) {
+            return Some((sent.then, Err(SharingError::Unknown)));
+        }
         let at =
             self.answered.iter().position(|answered| answered.position <= mirrored || answered.release_at <= now)?;
         let AnsweredCommand { then, outcome, position, is_refresh, .. } = self.answered.remove(at);
@@ -126,6 +132,16 @@ mod tests {
         assert_eq!(send(&mut outbox, 7), Some(1));
         assert_eq!(outbox.next_ended(0, Time(11)), Some(("second", Err(SharingError::Unreachable))));
         assert_eq!((outbox.next_ended(0, Time(11)), send(&mut outbox, 7)), (None, Some(1)));
+    }
+
+    #[test]
+    fn a_hand_over_that_no_node_answers_blocks_no_later_command() {
+        let mut outbox = CommandOutbox::new();
+        outbox.push(Some(Action::HandOver(Identity::new(Secret([2; 32])).id())), Time(10), "hand-over");
+        outbox.push(Some(Action::Withdraw(PictureId([0; 16]))), Time(20), "later");
+        assert_eq!(send(&mut outbox, 7), Some(1));
+        assert_eq!(outbox.next_ended(0, Time(11)), Some(("hand-over", Err(SharingError::Unknown))));
+        assert_eq!(send(&mut outbox, 7), Some(2));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The keys and the settings of a peer.
 
+use super::pinned_keys::signed_name;
 use crate::service::sharing::identity::Identity;
 use crate::service::sharing::invitation::{Invitation, Invited};
 use crate::service::sharing::records::DeviceId;
@@ -41,8 +42,8 @@ impl Profile {
         let admission = match &self.invitation.invited {
             Invited::Device(_) => None,
             Invited::Person(seed) => {
-                let (signer, name) =
-                    (Identity::new(seed.clone()), self.invitation.titles.encrypt(&self.name, &keys, entropy));
+                let name = signed_name(&self.name, &self.identity(), &self.invitation.titles, entropy);
+                let signer = Identity::new(seed.clone());
                 Some(signer.sign(Admission { admission_key: signer.id(), keys, name }))
             }
         };
@@ -71,6 +72,8 @@ pub struct Config {
     /// The address at which other peers reach this peer. The address is set before the component starts.
     pub address: Arc<OnceLock<String>>,
     pub runs_node: bool,
+    /// Replaces the invitation's addresses for a peer that runs its cluster. A router may not forward from the inside.
+    pub own_server: Option<String>,
     pub piece_bytes: u32,
     /// Above this size of the folder `borrowed`, a granted picture is fetched only for a look.
     pub prefetch_bytes_max: u64,

@@ -7,8 +7,9 @@
 //! ```
 //!
 //! Only `Opening` costs a view. If the caller has given up by then, the picture stays in memory for the next look.
+//! So does a view that its caller holds, but never takes. A peek ends after `Decrypting`.
 
-use super::calls::{Look, LookMode, OpenPicture};
+use super::calls::{Handover, Look, LookMode, OpenPicture, StagedLook, TakeView};
 use super::files::{self, DiskOutput, FileKind};
 use super::mirror::Mirror;
 use super::outbox::CommandEnd;
@@ -25,8 +26,10 @@ use crate::service::sharing::wire::{Action, Reservation};
 use std::collections::BTreeMap;
 use std::io;
 
-/// Maximum number of pictures in memory.
+/// Maximum number of looks in progress.
 const VIEWINGS_MAX: usize = 16;
+/// With this number of bytes in kept views, no further view is counted.
+const KEPT_BYTES_MAX: usize = 256 << 20;
 
 enum ViewStage {
     Fetching,
@@ -34,6 +37,7 @@ enum ViewStage {
     Reserving(Vec<u8>),
     /// The owner needs no reservation.
     Decrypting(Option<Box<Reservation>>),
+    Peeked(OpenPicture),
     Opening(OpenPicture),
     Opened(OpenPicture),
 }
@@ -49,6 +53,7 @@ pub(super) enum ViewInput {
 struct Viewing {
     picture: Picture,
     mode: LookMode,
+    handover: Handover,
     /// `None` after the caller's deadline.
     caller: Option<Reply<Look>>,
     stage: ViewStage,
@@ -63,21 +68,41 @@ impl Viewings {
     }
 
     /// Returns the pictures whose counted view waits for the next look.
-    pub(super) fn kept(&self) -> impl Iterator<Item = PictureId> {
-        self.0.iter().filter(|(_, viewing)| matches!(viewing.stage, ViewStage::Opened(_))).map(|(id, _)| *id)
+    pub(super) fn kept(&self) -> impl Iterator<Item = (PictureId, &OpenPicture)> {
+        self.0.iter().filter_map(|(id, viewing)| match &viewing.stage {
+            ViewStage::Opened(open) => Some((*id, open)),
+            _ => None,
+        })
     }
 
-    pub(super) fn begin(&mut self, Look(id, mode): Look, reply: Reply<Look>, mirror: &Mirror) -> Result<(), Refusal> {
+    pub(super) fn begin(&mut self, look: StagedLook, reply: Reply<Look>, mirror: &Mirror) -> Result<(), Refusal> {
+        let StagedLook(Look(id, mode), handover) = look;
         if let Some(viewing) = self.0.get_mut(&id) {
             let wants_the_same = (mode == LookMode::Cover) == (viewing.mode == LookMode::Cover);
             require(viewing.caller.is_none() && wants_the_same, Refusal::Busy)?;
             check_saving(mirror, id, mode)?;
-            (viewing.caller, viewing.mode) = (Some(reply), mode);
+            (viewing.caller, viewing.mode, viewing.handover) = (Some(reply), mode, handover);
             return Ok(());
         }
-        require(self.0.len() < VIEWINGS_MAX, Refusal::Busy)?;
+        require(self.0.len() - self.kept().count() < VIEWINGS_MAX, Refusal::Busy)?;
         let picture = check_look(mirror, id, mode)?.clone();
-        self.0.insert(id, Viewing { picture, mode, caller: Some(reply), stage: ViewStage::Fetching });
+        let is_free = mode == LookMode::Cover || picture.owner == mirror.me();
+        let kept_bytes: usize = self.kept().map(|(_, open)| open.bytes.len()).sum();
+        require(is_free || kept_bytes < KEPT_BYTES_MAX, Refusal::KeptViews)?;
+        self.0.insert(id, Viewing { picture, mode, handover, caller: Some(reply), stage: ViewStage::Fetching });
+        Ok(())
+    }
+
+    pub(super) fn take(&mut self, TakeView(id, number): TakeView, peer: &PeerResources) -> Result<(), Refusal> {
+        check_display(&peer.mirror, id)?;
+        let is_kept = |viewing: &Viewing| match &viewing.stage {
+            ViewStage::Opened(open) => viewing.caller.is_none() && open.view.is_some_and(|(kept, _)| kept == number),
+            _ => false,
+        };
+        require(self.0.get(&id).is_some_and(is_kept), Refusal::Conflict)?;
+        if !planted!(peer.config.mutant, ViewTakenTwice) {
+            self.0.remove(&id);
+        }
         Ok(())
     }
 
@@ -147,15 +172,18 @@ impl Viewing {
                     self.stage = ViewStage::Verifying(kind);
                 }
             }
+            ViewStage::Peeked(open) if self.handover == Handover::Peek => return Ok(Some(open.clone())),
+            // Another caller has continued this viewing, and must not get an uncounted picture.
+            ViewStage::Peeked(_) => self.stage = ViewStage::Fetching,
             ViewStage::Opened(open) if open.view.is_none() => return Ok(Some(open.clone())),
             ViewStage::Opened(open) => {
-                let loan = peer.mirror.my_loan(id)?;
-                if !loan.allows_display() {
-                    loan.allows_view()?;
-                }
-                if self.caller.is_some() || planted!(peer.config.mutant, LateViewDropped) {
+                check_display(&peer.mirror, id)?;
+                if self.handover == Handover::Final
+                    && (self.caller.is_some() || planted!(peer.config.mutant, LateViewDropped))
+                {
                     return Ok(Some(open.clone()));
                 }
+                self.answer(Ok(open.clone()), cx);
             }
             _ => {}
         }
@@ -207,6 +235,9 @@ impl Viewing {
             (ViewStage::Decrypting(Some(reserved)), ViewInput::Decrypted(picture)) => {
                 let (bytes, terms) = (picture?.into(), &reserved.grant.value.terms);
                 require(self.mode != LookMode::Save || terms.may_save, Refusal::SavingForbidden)?;
+                if self.handover == Handover::Peek {
+                    return Ok(ViewStage::Peeked(OpenPicture { bytes, view: None }));
+                }
                 self.send(Action::Open { picture: id, ticket: reserved.ticket, version: terms.version }, peer)?;
                 #[cfg(feature = "lab")]
                 cx.publish(super::ViewOpening(id, true));
@@ -260,6 +291,12 @@ fn check_look(mirror: &Mirror, id: PictureId, mode: LookMode) -> Result<&Picture
         mirror.my_loan(id)?.allows_view()?;
     }
     check_saving(mirror, id, mode).map(|()| picture)
+}
+
+/// Checks that a counted view may still be displayed.
+fn check_display(mirror: &Mirror, id: PictureId) -> Result<(), Refusal> {
+    let loan = mirror.my_loan(id)?;
+    if loan.allows_display() { Ok(()) } else { loan.allows_view() }
 }
 
 fn check_saving(mirror: &Mirror, id: PictureId, mode: LookMode) -> Result<(), Refusal> {

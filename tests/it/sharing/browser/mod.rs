@@ -1,5 +1,6 @@
 //! The journeys on the page *Pictures*, with real processes and Chromium.
 
+mod albums;
 mod faults;
 mod journeys;
 

@@ -2,8 +2,8 @@
 //!
 //! The directory is the real state machine; the log is assumed to be linearizable. The devices are a model of the peer: they
 //! reserve, open and display. The network delays, repeats and loses commands and answers, also after their sender has crashed.
-//! The owner can renew the grant, and then revoke it. In the full scope, one device can crash once; two crashes have too
-//! many states.
+//! The owner can renew the grant, and then revoke it. The full scope adds one mishap of one device: it crashes, or its
+//! delivery breaks off after the reservation. Two mishaps have too many states.
 
 use crate::sharing_directory::{OWNER, PICTURE, TestCircle, VIEWER, apply, loan};
 use nodewright::service::sharing::directory::{DirectoryState, Mutant};
@@ -19,7 +19,7 @@ type Step = Option<(u32, u32)>;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Device {
     Waits(Step),
-    /// The directory has opened the view.
+    /// The directory has opened the view, and the peer keeps it until a delivery succeeds.
     Displays,
     Refused,
 }
@@ -35,6 +35,7 @@ struct Outside {
     applied: BTreeMap<usize, (u64, Option<Refusal>)>,
     owner_steps: usize,
     displays: u32,
+    has_broken_delivery: bool,
     /// Crashes after an `Open` was sent, and before its display.
     risky_crashes: u32,
 }
@@ -49,12 +50,18 @@ impl Outside {
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Mishap {
+    Crash,
+    BrokenDelivery,
+}
+
 struct SharingModel {
     circle: TestCircle,
     owner_actions: [Action; 2],
     /// The runs of each device before and after its crash.
     runs: [[usize; 2]; 2],
-    crashing_devices: usize,
+    mishap: Option<Mishap>,
 }
 
 impl SharingModel {
@@ -76,7 +83,7 @@ impl SharingModel {
                     Outside { displays: outside.displays + 1, ..outside.clone() }.send(device, None),
                 ));
             }
-            if run == self.runs[device][0] && device < self.crashing_devices {
+            if run == self.runs[device][0] && device == 0 && self.mishap == Some(Mishap::Crash) {
                 let mut crashed = outside.clone();
                 crashed.risky_crashes += u32::from(matches!(state, Device::Waits(Some(_)) | Device::Displays));
                 crashed.devices[device] = (self.runs[device][1], 0, state);
@@ -120,6 +127,10 @@ impl SharingModel {
         if let Some(device) = outside.devices.iter().position(|device| *device == (run, number, Device::Waits(step))) {
             match outcome {
                 Ok(Some(reserved)) => {
+                    if device == 0 && self.mishap == Some(Mishap::BrokenDelivery) && !outside.has_broken_delivery {
+                        let broken = Outside { has_broken_delivery: true, ..outside.clone() };
+                        next.push((directory.clone(), broken.send(device, None)));
+                    }
                     outside = outside.send(device, Some((reserved.ticket, reserved.grant.value.terms.version)))
                 }
                 Ok(None) => outside.devices[device].2 = Device::Displays,
@@ -138,13 +149,13 @@ impl SharingModel {
 }
 
 /// Returns the number of states, or the first violation.
-fn explore(mutant: Option<Mutant>, crashing_devices: usize) -> Result<usize, &'static str> {
+fn explore(mutant: Option<Mutant>, mishap: Option<Mishap>) -> Result<usize, &'static str> {
     let mut circle = TestCircle::new();
     circle.state.mutant = mutant;
     circle.give(1, VIEWS).expect("granted");
     let runs = [[(); 2]; 2].map(|device| device.map(|()| circle.attach(VIEWER).expect("a member")));
     let owner_actions = [circle.grant(circle.terms(2, VIEWS)), circle.revocation()];
-    let model = SharingModel { circle, owner_actions, runs, crashing_devices };
+    let model = SharingModel { circle, owner_actions, runs, mishap };
     let first = Outside { devices: runs.map(|[run, _]| (run, 0, Device::Refused)).into(), ..Outside::default() };
     let mut open = vec![(model.circle.state.clone(), first.send(0, None).send(1, None))];
     let (mut seen, mut final_displays) = (HashSet::new(), BTreeSet::new());
@@ -171,8 +182,10 @@ fn explore(mutant: Option<Mutant>, crashing_devices: usize) -> Result<usize, &'s
 
 #[test]
 fn two_devices_display_two_views() {
-    let crashing_devices = usize::from(super::is_full());
-    println!("sharing, {crashing_devices} crashes: {} states", explore(None, crashing_devices).expect("no violation"));
+    let mishaps = if super::is_full() { &[Some(Mishap::Crash), Some(Mishap::BrokenDelivery)][..] } else { &[None] };
+    for mishap in mishaps {
+        println!("sharing, {mishap:?}: {} states", explore(None, *mishap).expect("no violation"));
+    }
 }
 
 #[test]
@@ -184,6 +197,6 @@ fn the_model_finds_planted_bugs() {
         (Mutant::RevocationIgnored, "a share after the revocation"),
         (Mutant::RepetitionApplied, "a lost view"),
     ] {
-        assert_eq!(explore(Some(mutant), 0), Err(violation), "{mutant:?}");
+        assert_eq!(explore(Some(mutant), None), Err(violation), "{mutant:?}");
     }
 }

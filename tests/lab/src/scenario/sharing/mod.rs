@@ -1,7 +1,8 @@
 //! Picture sharing under all faults. One viewer looks on three machines, while the owner grants, changes and revokes.
 //!
 //! Besides the random faults, the scenario strikes at the worst moment: while a peer opens a view. Viewers also restart with
-//! an old or empty disk, and one node of the cluster may lose its disk. A virtual second is two days on the cluster's clock.
+//! an old or empty disk, and one node of the cluster may lose its disk. Some looks go in steps, as on the page and in
+//! the command, and half of these deliveries break off. A virtual second is two days on the cluster's clock.
 
 mod judge;
 pub mod stacks;
@@ -25,7 +26,8 @@ pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
 
 struct SharingScenario;
 
-const GOALS: [Goal; 8] = [
+const GOALS: [Goal; 9] = [
+    Goal { what: "deliveries broken", by: &[] },
     Goal { what: "displays during faults", by: &[] },
     Goal { what: "revocations", by: &[] },
     Goal { what: "looks unknown", by: &[FaultClass::Partition] },
@@ -63,6 +65,8 @@ mutants! {
         => (None, Some(peer::Mutant::RefusalIgnored));
     "late-view-dropped", NO_LOST_VIEW, "a peer drops a view that opens after the caller's deadline"
         => (None, Some(peer::Mutant::LateViewDropped));
+    "view-taken-twice", AT_MOST_N, "a peer gives a kept view to two callers"
+        => (None, Some(peer::Mutant::ViewTakenTwice));
     "stale-counts", SAME_COUNT, "the owner's mirror ignores used views"
         => (None, Some(peer::Mutant::StaleCounts));
 }
@@ -117,6 +121,7 @@ fn run(world: &mut World, setup: &Setup, mutants: Mutants, counts: &mut EventCou
     }
     users.collect(world);
     counts.insert("displays during faults", users.displays.len() as u64);
+    counts.insert("deliveries broken", users.broken_deliveries);
     counts.insert("looks unknown", users.unknown_looks);
     counts.insert("revocations", users.is_revoked.into());
     judge::judge(world, &mut users, counts)?;

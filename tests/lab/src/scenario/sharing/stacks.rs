@@ -95,6 +95,7 @@ pub fn add_peer(world: &mut World, machine: &str, profile: &Profile, mutant: Opt
         codec: &AnyBytes,
         address: Arc::new(machine.to_string().into()),
         runs_node: false,
+        own_server: None,
         piece_bytes: PIECE_BYTES,
         prefetch_bytes_max: 1 << 20,
         mutant,

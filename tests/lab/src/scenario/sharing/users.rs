@@ -3,7 +3,9 @@
 use super::stacks::{add_peer, entropy, publication};
 use crate::scenario::stacks::millis;
 use nodewright::id::Incarnation;
-use nodewright::service::sharing::peer::{Look, LookMode, Mutant, PeerOperation, Profile, Publish};
+use nodewright::service::sharing::peer::{
+    Handover, Look, LookMode, Mutant, PeerOperation, Profile, Publish, StagedLook, TakeView,
+};
 use nodewright::sharing::{GrantOptions, Invitation, OpenPicture, PersonId, PictureId, SharingError};
 use nodewright::sim::{CallTicket, NodeIndex, World};
 use std::time::Duration;
@@ -38,6 +40,10 @@ pub(super) struct SharingUsers {
     /// Acknowledged publications during the faults.
     pub(super) published: Vec<PictureId>,
     pub(super) unknown_looks: u64,
+    pub(super) broken_deliveries: u64,
+    /// Looks whose caller still has to take the view, or to give up.
+    held: Vec<(usize, NodeIndex, Incarnation, CallTicket<StagedLook>)>,
+    takes: Vec<(Display, CallTicket<TakeView>)>,
     looks: Vec<(usize, Incarnation, CallTicket<Look>)>,
     revocations: Vec<CallTicket<PeerOperation>>,
     publications: Vec<CallTicket<Publish>>,
@@ -80,6 +86,9 @@ impl SharingUsers {
             is_revoked: false,
             published,
             unknown_looks: 0,
+            broken_deliveries: 0,
+            held: Vec::new(),
+            takes: Vec::new(),
             looks,
             revocations,
             publications,
@@ -92,11 +101,33 @@ impl SharingUsers {
 
     /// Looks at one picture on one or more devices at the same moment.
     pub(super) fn look(&mut self, world: &mut World) {
+        self.deliver(world);
         let picture = world.rng().usize(..TITLES.len());
         for _ in 0..world.rng().usize(1..=3) {
             let (device, timeout) = (self.devices[world.rng().usize(..3)], millis(world.rng().u64(100..6000)));
-            let ticket = world.call_later(device, Look(self.pictures[picture], LookMode::Display), timeout);
-            self.looks.push((picture, world.incarnation(device), ticket));
+            let (look, run) = (Look(self.pictures[picture], LookMode::Display), world.incarnation(device));
+            match world.rng().u32(..8) {
+                0 => _ = world.call_later(device, StagedLook(look, Handover::Peek), timeout),
+                1..3 => {
+                    let ticket = world.call_later(device, StagedLook(look, Handover::Hold), timeout);
+                    self.held.push((picture, device, run, ticket));
+                }
+                _ => self.looks.push((picture, run, world.call_later(device, look, timeout))),
+            }
+        }
+    }
+
+    /// Takes the views that have arrived, or breaks their delivery off.
+    fn deliver(&mut self, world: &mut World) {
+        for (picture, device, on, ticket) in std::mem::take(&mut self.held) {
+            match world.outcome(&ticket) {
+                None => self.held.push((picture, device, on, ticket)),
+                Some(Ok(open)) if world.incarnation(device) == on && world.rng().bool() => {
+                    let take = TakeView(self.pictures[picture], open.view.expect("a borrowed picture").0);
+                    self.takes.push((Display { picture, on, open }, world.call_later(device, take, millis(5000))));
+                }
+                Some(outcome) => self.broken_deliveries += u64::from(outcome.is_ok()),
+            }
         }
     }
 
@@ -133,6 +164,8 @@ impl SharingUsers {
                 Err(error) => self.unknown_looks += u64::from(error == SharingError::Unknown),
             }
         }
+        let taken = self.takes.drain(..).filter(|(_, ticket)| world.outcome(ticket) == Some(Ok(())));
+        self.displays.extend(taken.map(|(display, _)| display));
         self.is_revoked = self.revocations.iter().any(|ticket| world.outcome(ticket) == Some(Ok(())));
         self.published = self.publications.iter().filter_map(|ticket| world.outcome(ticket)?.ok()).collect();
     }
