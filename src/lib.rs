@@ -297,6 +297,10 @@ pub mod id;
 pub mod lsb;
 mod settings;
 #[cfg(not(feature = "lab"))]
+mod text;
+#[cfg(feature = "lab")]
+pub mod text;
+#[cfg(not(feature = "lab"))]
 mod time;
 #[cfg(feature = "lab")]
 pub mod time;

@@ -9,6 +9,9 @@ use toml::Value;
 
 /// A type that can be the value of a setting.
 pub(crate) trait Setting: Sized {
+    /// Whether the value names a file or a folder.
+    const IS_PATH: bool = false;
+
     /// Describes the accepted values, for error messages.
     fn accepts() -> String;
 
@@ -40,6 +43,7 @@ pub(crate) struct Key<S> {
     pub(crate) about: &'static [&'static str],
     /// A value for the example file if the setting has no default; else empty.
     pub(crate) example: &'static str,
+    pub(crate) is_path: bool,
     pub(crate) accepts: fn() -> String,
     pub(crate) variable: fn(&str) -> Value,
     /// Stores a value; returns false if the value is not accepted.
@@ -133,6 +137,7 @@ macro_rules! key {
             name: stringify!($key),
             about: &[$($about),+],
             example: $example,
+            is_path: <$type as $crate::settings::Setting>::IS_PATH,
             accepts: <$type as $crate::settings::Setting>::accepts,
             variable: <$type as $crate::settings::Setting>::variable,
             set: |$section, value| {
@@ -198,26 +203,37 @@ numbers! {
     usize, "a whole number";
 }
 
+/// Reads a size such as `4096`, `1.5GiB` or `2 GB`, in bytes. `GB` is a power of 1,000. `GiB`, `Gi` and `G` are powers
+/// of 1,024. A fraction of a byte is dropped.
+pub(crate) fn size(text: &str) -> Option<u64> {
+    let text = text.trim().to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len()));
+    let factor = match unit.split_at_checked(1) {
+        None | Some(("b", "")) => 1,
+        Some((prefix, "b")) => 1000u128.pow(1 + "kmgt".find(prefix)? as u32),
+        Some((prefix, "" | "i" | "ib")) => 1024u128.pow(1 + "kmgt".find(prefix)? as u32),
+        Some(_) => return None,
+    };
+    let (whole, fraction) = number.trim().split_once('.').unwrap_or((number.trim(), ""));
+    // `1.000` could mean a thousand bytes.
+    if factor == 1 && number.contains('.') {
+        return None;
+    }
+    let scale = 10u128.checked_pow(fraction.len() as u32)?;
+    u64::try_from(format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(factor)? / scale).ok()
+}
+
 /// `u64` settings are sizes in bytes.
 impl Setting for u64 {
     fn accepts() -> String {
-        "bytes as a number, \"64KiB\" or \"4MiB\"".into()
+        "bytes as a number, \"64KiB\", \"1.5GiB\" or \"2GB\"".into()
     }
 
     fn read(value: &Value) -> Option<Self> {
         if let Some(number) = value.as_integer() {
             return u64::try_from(number).ok();
         }
-        let text = value.as_str()?;
-        let (number, unit) = text.split_at(text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len()));
-        let shift = match unit {
-            "" | "B" => 0,
-            "KiB" => 10,
-            "MiB" => 20,
-            "GiB" => 30,
-            _ => return None,
-        };
-        number.trim().parse::<u64>().ok()?.checked_mul(1 << shift)
+        size(value.as_str()?)
     }
 
     fn write(&self) -> Option<String> {
@@ -280,6 +296,8 @@ impl Setting for String {
 }
 
 impl Setting for PathBuf {
+    const IS_PATH: bool = true;
+
     fn accepts() -> String {
         String::accepts()
     }
@@ -299,6 +317,8 @@ impl Setting for PathBuf {
 
 /// A setting that can be left out.
 impl<T: Setting> Setting for Option<T> {
+    const IS_PATH: bool = T::IS_PATH;
+
     fn accepts() -> String {
         T::accepts()
     }
@@ -369,6 +389,22 @@ mod tests {
         let size = &Part::KEYS[1];
         assert!((size.set)(&mut part, &Value::from("64KiB")) && !(size.set)(&mut part, &Value::from(-1)));
         assert_eq!(part.size, 64 << 10);
+    }
+
+    #[test]
+    fn sizes_read_as_people_write_them() {
+        let sizes = [("2GB", 2_000_000_000), ("1.5GiB", 3 << 29), (" 512 m", 512 << 20), ("0.1kB", 100), ("7B", 7)];
+        for (text, bytes) in sizes.into_iter().chain([("1Ti", 1 << 40), ("18446744073709551615", u64::MAX)]) {
+            assert_eq!(size(text), Some(bytes), "{text}");
+        }
+        for text in ["", "GB", ".", "1.000", "1,5GB", "-1kB", "1e3", "1.2.3MB", "2 Gbit", "16777216TiB", "1é", "1kä"]
+        {
+            assert_eq!(size(text), None, "{text}");
+        }
+        let mut random = fastrand::Rng::with_seed(1);
+        for bytes in std::iter::repeat_with(|| random.u64(..1 << 20) << random.u32(..40)).take(1000) {
+            assert_eq!(bytes.write().and_then(|text| u64::read(&toml_value(&text))), Some(bytes));
+        }
     }
 
     #[test]

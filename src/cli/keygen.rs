@@ -1,8 +1,10 @@
 //! `nodewright keygen`: the cluster's secret and a node's key pair.
 
 use super::CliError;
+use super::output_file::{Destination, unwritten};
 use super::terminal::Terminal;
 use crate::transport::keys::{ClusterSecret, KeyPair};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 
 /// Generate a cluster secret and a node's key pair, in files that only you can read
@@ -21,10 +23,10 @@ Examples:
 
 Exit status: 0 done, 2 a file already exists or cannot be written")]
 pub(crate) struct Args {
-    /// Output file for the cluster secret
+    /// Output file for the cluster secret; '-' is standard output
     #[arg(long, value_name = "FILE")]
     secret: Option<PathBuf>,
-    /// Output file for the private key
+    /// Output file for the private key; '-' is standard output
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
     /// Print one JSON object per line
@@ -38,20 +40,31 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let named = |given: &Option<PathBuf>, usual: &str| given.clone().or_else(|| both.then(|| PathBuf::from(usual)));
     let (secret, key) = (named(&args.secret, "cluster.secret"), named(&args.key, "node.key"));
     // Check both paths first, so that no file is created if either exists.
-    for path in [&secret, &key].into_iter().flatten() {
-        if path.symlink_metadata().is_ok() {
-            let path = path.display();
-            return Err(CliError::usage(format!(
-                "{path} exists and is not overwritten: name another file or move it away"
-            )));
+    let open = |path: PathBuf| match Destination::open(&path) {
+        Ok(Destination::File(file)) if file.exists() => Err(CliError::usage(format!(
+            "{} exists and is not overwritten: name another file or move it away",
+            path.display()
+        ))),
+        Ok(destination) => Ok((path, destination)),
+        Err(error) => Err(CliError::usage(format!("{}: {error}", path.display()))),
+    };
+    let (secret, key) = (secret.map(open).transpose()?, key.map(open).transpose()?);
+    if let Some((path, destination)) = secret {
+        let secret = ClusterSecret::generate().map_err(CliError::usage)?;
+        match destination {
+            Destination::File(file) => secret.create(&file).map_err(CliError::usage)?,
+            Destination::Stream(mut out) => writeln!(out, "{secret}").map_err(|error| unwritten(&path, &error))?,
         }
-    }
-    if let Some(path) = secret {
-        ClusterSecret::generate().and_then(|secret| secret.create(&path)).map_err(CliError::usage)?;
         tell(terminal, args.json, "secret", &path, None);
     }
-    if let Some(path) = key {
-        let pair = KeyPair::generate().and_then(|pair| pair.create(&path).map(|()| pair)).map_err(CliError::usage)?;
+    if let Some((path, destination)) = key {
+        let pair = KeyPair::generate().map_err(CliError::usage)?;
+        match destination {
+            Destination::File(file) => pair.create(&file).map_err(CliError::usage)?,
+            Destination::Stream(mut out) => {
+                writeln!(out, "{}", pair.private_line()).map_err(|error| unwritten(&path, &error))?;
+            }
+        }
         tell(terminal, args.json, "key", &path, Some(pair.public().to_string()));
     }
     Ok(())

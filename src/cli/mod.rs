@@ -5,6 +5,10 @@
 //! 2 the usage or the configuration is wrong (nothing was started).
 
 mod absent;
+mod arguments;
+mod escape;
+#[cfg(any(feature = "http", feature = "ring"))]
+mod input_file;
 #[cfg(feature = "http")]
 mod origins;
 mod output_file;
@@ -13,7 +17,10 @@ pub mod payload;
 pub mod process;
 pub mod records;
 mod report;
+mod scratch_file;
 mod serving;
+#[cfg(feature = "ring")]
+mod several;
 #[cfg_attr(not(feature = "cloud"), allow(dead_code, unused_imports, reason = "each command needs some of the calls"))]
 pub mod supervise;
 pub mod terminal;
@@ -138,7 +145,7 @@ pub fn main() -> ExitCode {
         if let Some(answer) = absent::explain(&name) {
             return Err(CliError::usage(answer));
         }
-        match Cli::parse().command {
+        match arguments::parse::<Cli>()?.command {
             CliCommand::Mesh(args) => mesh::run(args, terminal),
             CliCommand::Node(args) => node::run(args, terminal),
             CliCommand::Plan(args) => plan::run(&args, terminal),
@@ -181,10 +188,17 @@ pub fn main() -> ExitCode {
 pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode {
     // All files of all commands hold data or secrets: other users of the machine cannot read them.
     rustix::process::umask(rustix::fs::Mode::RWXG | rustix::fs::Mode::RWXO);
-    env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("warn")).init();
+    let logger = env_logger::Builder::from_env(env_logger::Env::default().default_filter_or("warn")).build();
+    log::set_max_level(logger.filter());
+    let _ = log::set_boxed_logger(Box::new(escape::EscapedLog(logger))); // a caller's own logger stays
     process::raise_file_limit();
     let terminal = Terminal::new();
-    match command(&terminal) {
+    let unwritten = |error| {
+        CliError::failed(format!(
+            "cannot write standard output: {error}. The output is incomplete; changes were made as usual"
+        ))
+    };
+    match command(&terminal).and_then(|()| terminal.error().map(unwritten).map_or(Ok(()), Err)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             terminal.complain(&failure.message);
@@ -192,6 +206,9 @@ pub fn run(command: impl FnOnce(&Terminal) -> Result<(), CliError>) -> ExitCode 
         }
     }
 }
+
+/// The usual exit status after Ctrl-C.
+const INTERRUPTED: u8 = 130;
 
 /// Why the command ends with a status other than 0.
 #[derive(Debug)]
@@ -210,6 +227,11 @@ impl CliError {
     /// The command ran and failed.
     pub fn failed(message: impl fmt::Display) -> Self {
         CliError { status: 1, message: message.to_string() }
+    }
+
+    /// Ctrl-C has stopped the command. The message says how to continue.
+    pub fn interrupted(message: impl fmt::Display) -> Self {
+        CliError { status: INTERRUPTED, message: message.to_string() }
     }
 
     /// The command failed and has already printed the reason.

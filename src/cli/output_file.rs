@@ -1,32 +1,69 @@
 //! The file into which a command writes its result.
 
+use super::{CliError, escape, scratch_file, terminal};
 use std::fs::{self, File, Metadata, OpenOptions};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+/// The longest chain of symbolic links, as in Linux.
+const LINKS_MAX: usize = 40;
+/// The exit status that a shell reports for a program whose pipe was closed.
+const CLOSED_PIPE: u8 = 141;
+
 /// What stands behind the path that the user has named.
 pub(super) enum Destination {
-    /// A device, a pipe or an open descriptor such as `/dev/fd/3`. A rename would destroy it.
+    /// Standard output, a device, a pipe or an open descriptor such as `/dev/fd/3`. A rename would destroy it.
     Stream(File),
     /// A regular file or a free name, with symbolic links followed.
     File(PathBuf),
 }
 
 impl Destination {
+    /// `-` is standard output. If the result goes there, the command's report goes to standard error.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
-        let Ok(target) = fs::metadata(path) else { return Ok(Destination::File(path.into())) };
-        let is_same = |out: Metadata| (out.dev(), out.ino()) == (target.dev(), target.ino());
-        if !target.file_type().is_char_device() && fs::metadata("/dev/stdout").is_ok_and(is_same) {
-            return Err(io::Error::other("this is the standard output, where the report goes: see --help"));
+        let target = fs::metadata(path).ok();
+        if path.as_os_str() == "-" || target.as_ref().is_some_and(is_stdout) {
+            return terminal::take_stdout().map(Destination::Stream);
         }
-        // Even if a descriptor leads to a regular file, its owner may have written there already.
-        let is_descriptor = path.is_symlink() && ["/dev", "/proc"].iter().any(|root| path.starts_with(root));
-        match target.is_file() && !is_descriptor {
-            true => fs::canonicalize(path).map(Destination::File),
-            false => OpenOptions::new().append(true).open(path).map(Destination::Stream),
+        if target.as_ref().is_some_and(Metadata::is_dir) || path.as_os_str().as_bytes().ends_with(b"/") {
+            return Err(io::Error::new(ErrorKind::IsADirectory, "this names a folder: name a file"));
+        }
+        match followed(path)? {
+            Some(path) if target.is_none_or(|target| target.is_file()) => Ok(Destination::File(path)),
+            // Even if a descriptor leads to a regular file, its owner may have written there already.
+            _ => OpenOptions::new().append(true).open(path).map(Destination::Stream),
         }
     }
+}
+
+/// A device does not count: with a result and a report in the null device, nobody wants the report elsewhere.
+fn is_stdout(target: &Metadata) -> bool {
+    let out = io::stdout().as_fd().try_clone_to_owned().and_then(|out| File::from(out).metadata());
+    !target.file_type().is_char_device() && out.is_ok_and(|out| (out.dev(), out.ino()) == (target.dev(), target.ino()))
+}
+
+/// Follows symbolic links, also to a name that is still free. Returns `None` if they lead to an open descriptor.
+fn followed(path: &Path) -> io::Result<Option<PathBuf>> {
+    let mut path = path.to_path_buf();
+    for _ in 0..LINKS_MAX {
+        let folder = folder_of(&path);
+        if rustix::fs::statfs(folder)?.f_type == rustix::fs::PROC_SUPER_MAGIC {
+            return Ok(None);
+        }
+        match fs::read_link(&path) {
+            Ok(next) => path = folder.join(next),
+            Err(error) if error.kind() == ErrorKind::InvalidFilename => return Err(error),
+            Err(_) => return Ok(Some(path)),
+        }
+    }
+    Err(rustix::io::Errno::LOOP.into())
+}
+
+pub(super) fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Syncs `file`, which is open at `partial`, and moves it to `path`. It inherits the permissions of a file there.
@@ -35,47 +72,132 @@ pub(super) fn publish(file: &File, partial: &Path, path: &Path) -> io::Result<()
         let _ = file.set_permissions(replaced.permissions()); // some file systems have none
     }
     file.sync_all()?;
-    fs::rename(partial, path)
+    match fs::rename(partial, path) {
+        // A single file that is mounted into a container can be overwritten, but not replaced.
+        Err(error) if error.kind() == ErrorKind::ResourceBusy => {
+            let mut mounted = File::create(path)?;
+            io::copy(&mut File::open(partial)?, &mut mounted)?;
+            mounted.sync_all().and_then(|()| fs::remove_file(partial))
+        }
+        // The user may lack the right to read the folder.
+        renamed => renamed.map(|()| _ = File::open(folder_of(path)).and_then(|folder| folder.sync_all())),
+    }
+}
+
+/// Returns the error for a result that was not written to `path`. A closed pipe ends the command without a message.
+pub(super) fn unwritten(path: &Path, error: &io::Error) -> CliError {
+    let name = if path.as_os_str() == "-" { "standard output".into() } else { path.to_string_lossy() };
+    match error.kind() {
+        ErrorKind::BrokenPipe => CliError { status: CLOSED_PIPE, message: String::new() },
+        _ => CliError::failed(format!("cannot write {name}: {error}")),
+    }
 }
 
 /// A result that gets its name only when it is complete and synced. A stream gets the bytes directly.
+///
+/// As a [`Write`], it escapes control codes if the stream is a terminal.
 pub(super) struct OutputFile {
     out: BufWriter<File>,
-    /// The present and the final name of an unfinished file.
-    names: Option<(PathBuf, PathBuf)>,
+    is_terminal: bool,
+    /// `None` for a stream, and for a finished file.
+    unfinished: Option<Unfinished>,
+}
+
+struct Unfinished {
+    path: PathBuf,
+    partial: PathBuf,
+    /// Whether the file exists at `partial`. Otherwise it has no name yet.
+    is_named: bool,
 }
 
 impl OutputFile {
-    /// `partial` derives the temporary name from the final one.
+    /// `partial` derives the temporary name from the final one. A file that has this name already is left alone.
     pub(super) fn create(path: &Path, partial: impl FnOnce(&Path) -> PathBuf) -> io::Result<Self> {
-        let (file, names) = match Destination::open(path)? {
-            Destination::Stream(file) => (file, None),
-            Destination::File(path) => {
-                let partial = partial(&path);
-                (File::create(&partial)?, Some((partial, path)))
-            }
+        let path = match Destination::open(path)? {
+            Destination::Stream(stream) => return Ok(OutputFile::stream(stream)),
+            Destination::File(path) => path,
         };
-        Ok(OutputFile { out: BufWriter::new(file), names })
+        let (file, partial, is_named) = match scratch_file::nameless(folder_of(&path)) {
+            Some(file) => (file, partial(&path), false),
+            None => scratch_file::create(&partial(&path)).map(|(file, partial)| (file, partial, true))?,
+        };
+        let unfinished = Some(Unfinished { path, partial, is_named });
+        Ok(OutputFile { out: BufWriter::new(file), is_terminal: false, unfinished })
     }
 
+    /// Wraps a [`Destination::Stream`].
+    pub(super) fn stream(stream: File) -> Self {
+        OutputFile { is_terminal: stream.is_terminal(), out: BufWriter::new(stream), unfinished: None }
+    }
+
+    /// Returns the output without any escaping.
+    #[cfg(feature = "stego")]
     pub(super) fn writer(&mut self) -> &mut BufWriter<File> {
         &mut self.out
     }
 
+    /// Returns a file for intermediate data, on the same disk as the result if that is a file.
+    #[cfg(feature = "http")]
+    pub(super) fn scratch(&self) -> io::Result<File> {
+        self.unfinished.as_ref().map_or_else(scratch_file::temporary, |it| scratch_file::unlinked(folder_of(&it.path)))
+    }
+
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.out.flush()?;
-        if let Some((partial, path)) = &self.names {
+        if let Some(Unfinished { path, partial, is_named }) = &mut self.unfinished {
+            if !*is_named {
+                // A crash during the slow first sync then leaves nothing behind.
+                self.out.get_ref().sync_data()?;
+                (*partial, *is_named) = (scratch_file::name(self.out.get_ref(), partial)?, true);
+            }
             publish(self.out.get_ref(), partial, path)?;
         }
-        self.names = None;
+        self.unfinished = None;
         Ok(())
+    }
+}
+
+impl Write for OutputFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if !self.is_terminal {
+            return self.out.write(bytes);
+        }
+        self.out.write_all(escape::for_terminal(&String::from_utf8_lossy(bytes)).as_bytes()).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
     }
 }
 
 impl Drop for OutputFile {
     fn drop(&mut self) {
-        if let Some((partial, _)) = &self.names {
+        if let Some(Unfinished { partial, is_named: true, .. }) = &self.unfinished {
             let _ = fs::remove_file(partial); // the failure that led here is reported
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::fd::AsRawFd;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn links_are_followed_to_free_names_but_not_through_descriptors() {
+        let folder = std::env::temp_dir().join(format!("nodewright-output-{}", std::process::id()));
+        fs::create_dir_all(&folder).expect("a folder");
+        let open = File::create(folder.join("open")).expect("a file");
+        let descriptor = format!("/dev/fd/{}", open.as_raw_fd());
+        for (name, target) in [("first", "second"), ("second", "free"), ("circle", "circle"), ("fd", &descriptor)] {
+            symlink(target, folder.join(name)).expect("a link");
+        }
+        assert_eq!(followed(&folder.join("first")).ok(), Some(Some(folder.join("free"))));
+        assert!(followed(&folder.join("circle")).is_err() && followed(&folder.join("no/folder")).is_err());
+        for path in [folder.join("fd"), descriptor.into(), "/dev/stdout".into(), "/proc/self/fd/2".into()] {
+            assert_eq!(followed(&path).ok(), Some(None), "{path:?}");
+        }
+        fs::remove_dir_all(folder).expect("a folder");
     }
 }

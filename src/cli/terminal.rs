@@ -1,8 +1,23 @@
 //! Output of the command. Results go to standard output, everything else to standard error. Colours and progress are
-//! shown only on a terminal.
+//! shown only on a terminal. Text never steers the terminal: its control codes are shown as escapes.
 
+use super::escape;
 use serde::Serialize;
-use std::io::{IsTerminal, Write};
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Whether a file is written to standard output. The process has only one standard output, so this is global.
+static CARRIES_FILE: AtomicBool = AtomicBool::new(false);
+
+/// Returns standard output for the content of a file. From now on, reports go to standard error.
+pub(super) fn take_stdout() -> io::Result<File> {
+    CARRIES_FILE.store(true, Ordering::Relaxed);
+    Ok(io::stdout().as_fd().try_clone_to_owned()?.into())
+}
 
 /// A colour of a word in human output.
 #[derive(Copy, Clone)]
@@ -21,6 +36,11 @@ pub enum Colour {
 pub struct Terminal {
     out_is_terminal: bool,
     err_is_terminal: bool,
+    has_colours: bool,
+    /// Stands before each colour code of [`Terminal::paint`]. It is random, so that foreign text cannot contain it.
+    colour_mark: String,
+    /// The first error of standard output.
+    failure: OnceLock<io::Error>,
 }
 
 impl Default for Terminal {
@@ -33,16 +53,86 @@ impl Terminal {
     /// Detects whether the outputs are terminals. Respects `NO_COLOR`.
     pub fn new() -> Self {
         let plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        // Variation selectors are invisible.
+        let random = RandomState::new().hash_one(()).to_le_bytes();
+        let colour_mark = random.iter().filter_map(|byte| char::from_u32(0xe0100 + u32::from(byte % 240))).collect();
+        let out_is_terminal = io::stdout().is_terminal();
         Terminal {
-            out_is_terminal: std::io::stdout().is_terminal() && !plain,
-            err_is_terminal: std::io::stderr().is_terminal(),
+            out_is_terminal,
+            err_is_terminal: io::stderr().is_terminal(),
+            has_colours: out_is_terminal && !plain,
+            colour_mark,
+            failure: OnceLock::new(),
         }
     }
 
-    /// Prints one line to standard output. Ignores a closed pipe, so that the run continues to its verdict.
+    /// Prints one line to standard output. After an error, [`Terminal::has_failed`] is true, and the command's exit
+    /// status reports the error. A server or a write is not cut off in the middle.
     pub fn line(&self, text: &str) {
-        let mut out = std::io::stdout().lock();
-        let _ = writeln!(out, "{text}").and_then(|()| out.flush());
+        if CARRIES_FILE.load(Ordering::Relaxed) {
+            self.note(text);
+        } else if self.out_is_terminal {
+            self.write(&[self.shown(text).as_bytes(), b"\n"]);
+        } else {
+            self.write(&[text.as_bytes(), b"\n"]);
+        }
+    }
+
+    /// Replaces the content of a terminal by `text`. Other outputs get a line.
+    pub fn screen(&self, text: &str) {
+        if self.out_is_terminal {
+            self.write(&[b"\x1b[H\x1b[J"]);
+        }
+        self.line(text);
+    }
+
+    /// Prints bytes to standard output: unchanged into a file or a pipe, and as harmless text to a terminal.
+    pub fn bytes(&self, bytes: &[u8]) {
+        match self.out_is_terminal {
+            true => self.write(&[escape::for_terminal(&String::from_utf8_lossy(bytes)).as_bytes()]),
+            false => self.write(&[bytes]),
+        }
+    }
+
+    fn write(&self, parts: &[&[u8]]) {
+        let mut out = io::stdout().lock();
+        if let Err(error) = parts.iter().try_for_each(|part| out.write_all(part)).and_then(|()| out.flush()) {
+            let _ = self.failure.set(error); // the first error is the cause
+        }
+    }
+
+    /// Escapes all control codes except the colours of [`Terminal::paint`].
+    fn shown(&self, text: &str) -> String {
+        let mut parts = text.split(&self.colour_mark);
+        let mut shown = escape::for_terminal(parts.next().unwrap_or_default()).into_owned();
+        for (code, text) in parts.filter_map(|part| part.split_once('m')) {
+            shown.extend([code, "m", &escape::for_terminal(text)]);
+        }
+        shown
+    }
+
+    /// Returns whether output was lost. A command that only prints should then return at once.
+    pub fn has_failed(&self) -> bool {
+        self.failure.get().is_some()
+    }
+
+    /// Returns the error that has lost output. A closed pipe is none: its reader has seen enough.
+    pub(super) fn error(&self) -> Option<&io::Error> {
+        self.failure.get().filter(|error| error.kind() != io::ErrorKind::BrokenPipe)
+    }
+
+    /// Ends the process as soon as the reader of standard output has gone. For commands that change nothing, and may
+    /// wait for hours before their next line.
+    pub fn exit_with_reader(&self) {
+        use rustix::event::{PollFd, PollFlags, poll};
+        std::thread::spawn(|| {
+            let out = io::stdout();
+            // Without requested events, only an error or a hang-up ends the wait.
+            let mut watched = [PollFd::new(&out, PollFlags::empty())];
+            if rustix::io::retry_on_intr(|| poll(&mut watched, None)).is_ok() {
+                std::process::exit(0);
+            }
+        });
     }
 
     /// One JSON object on a line of standard output.
@@ -59,24 +149,23 @@ impl Terminal {
         if as_json { self.json(value) } else { self.line(text) }
     }
 
-    #[cfg(any(feature = "http", feature = "ring"))]
     /// Prints a note to standard error, so that standard output stays readable for programs such as `jq`.
     pub fn note(&self, text: &str) {
-        let _ = writeln!(std::io::stderr().lock(), "{text}"); // nobody may read it
+        let _ = writeln!(io::stderr().lock(), "{}", self.shown(text)); // nobody may read it
     }
 
     /// Prints an error message to standard error.
     pub fn complain(&self, text: &str) {
         if !text.is_empty() {
-            let _ = writeln!(std::io::stderr().lock(), "nodewright: {text}");
+            self.note(&format!("nodewright: {text}"));
         }
     }
 
     /// Replaces the progress line, if standard error is a terminal.
     pub fn progress(&self, text: &str) {
         if self.err_is_terminal {
-            let mut err = std::io::stderr().lock();
-            let _ = write!(err, "\r\x1b[K{text}").and_then(|()| err.flush());
+            let mut err = io::stderr().lock();
+            let _ = write!(err, "\r\x1b[K{}", self.shown(text)).and_then(|()| err.flush());
         }
     }
 
@@ -87,7 +176,7 @@ impl Terminal {
 
     /// Returns `text`, coloured if standard output is a terminal.
     pub fn paint(&self, paint: Colour, text: &str) -> String {
-        if !self.out_is_terminal {
+        if !self.has_colours {
             return text.to_string();
         }
         let code = match paint {
@@ -96,6 +185,18 @@ impl Terminal {
             Colour::Yellow => 33,
             Colour::Dim => 2,
         };
-        format!("\x1b[{code}m{text}\x1b[0m")
+        format!("{0}\x1b[{code}m{text}{0}\x1b[0m", self.colour_mark)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_our_own_colours_reach_a_terminal() {
+        let terminal = Terminal { has_colours: true, ..Terminal::new() };
+        let text = format!("\x1b[31m{} more", terminal.paint(Colour::Red, "name\x1b[2J"));
+        assert_eq!(terminal.shown(&text), "\\u001b[31m\x1b[31mname\\u001b[2J\x1b[0m more");
     }
 }

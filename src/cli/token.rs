@@ -6,7 +6,7 @@ use std::path::PathBuf;
 /// Reads the token from its file, if one is given.
 pub(super) fn token(path: Option<&PathBuf>) -> Result<Option<String>, CliError> {
     let read = |path: &PathBuf| {
-        let text = std::fs::read_to_string(path);
+        let text = std::fs::read(path).and_then(crate::text::decode);
         let text = text.map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
         match text.trim() {
             "" => Err(CliError::usage(format!("{} holds no token: write one line into it", path.display()))),

@@ -3,7 +3,7 @@
 use super::terminal::Terminal;
 use super::{CliError, traces};
 use crate::trace::Replay;
-use std::io::Write;
+
 use std::path::PathBuf;
 
 /// Replay recorded runs on a web page, or merge them

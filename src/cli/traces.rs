@@ -1,10 +1,11 @@
 //! Saves, finds and merges trace files.
 
 use super::CliError;
-use super::output_file::OutputFile;
+use super::output_file::{OutputFile, unwritten};
+use crate::text::Decoder;
 use crate::trace::{Trace, merge};
 use std::fs::File;
-use std::io::{BufReader, BufWriter};
+use std::io::{BufReader, Write};
 use std::path::{Path, PathBuf};
 
 /// Extension of traces in a directory.
@@ -16,12 +17,12 @@ pub fn save(trace: &Trace, path: &Path) -> Result<(), CliError> {
 }
 
 /// Atomically replaces `path` with the output of `write`.
-pub fn replace(path: &Path, write: impl FnOnce(&mut BufWriter<File>) -> std::io::Result<()>) -> Result<(), CliError> {
+pub fn replace(path: &Path, write: impl FnOnce(&mut dyn Write) -> std::io::Result<()>) -> Result<(), CliError> {
     let written = OutputFile::create(path, |path| path.with_added_extension("part")).and_then(|mut out| {
-        write(out.writer())?;
+        write(&mut out)?;
         out.finish()
     });
-    written.map_err(|error| CliError::failed(format!("cannot write {}: {error}", path.display())))
+    written.map_err(|error| unwritten(path, &error))
 }
 
 /// Loads the traces at `paths` (a directory stands for all `*.trace` in it)
@@ -52,5 +53,6 @@ pub fn load(paths: &[PathBuf]) -> Result<Trace, CliError> {
 
 fn read(path: &Path) -> Result<Trace, CliError> {
     let file = File::open(path).map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
-    Trace::load(BufReader::new(file)).map_err(|error| CliError::usage(format!("{}, {error}", path.display())))
+    Trace::load(BufReader::new(Decoder::new(file)))
+        .map_err(|error| CliError::usage(format!("{}, {error}", path.display())))
 }

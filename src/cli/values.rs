@@ -1,4 +1,4 @@
-//! Values that people write on the command line: durations, faults.
+//! Values that people write on the command line: durations, sizes, faults.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -19,6 +19,17 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     };
     let number: f64 = number.parse().map_err(|_| wrong())?;
     Duration::try_from_secs_f64(number * factor).map_err(|_| wrong())
+}
+
+/// Reads a size in bytes: `4096`, `64KiB`, `1.5GiB`, `2GB`.
+pub fn size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let bytes = crate::settings::size(text).and_then(|bytes| T::try_from(bytes).ok());
+    bytes.ok_or_else(|| format!("'{text}' is not a size: write 4096, 64KiB, 1.5GiB or 2GB"))
+}
+
+/// Reads a [`size`] other than 0.
+pub fn positive_size(text: &str) -> Result<u64, String> {
+    size(text).and_then(|bytes| if bytes > 0 { Ok(bytes) } else { Err("the size must be at least 1".into()) })
 }
 
 /// Parses a rate per second, such as `100` or `0.25`.

@@ -9,9 +9,11 @@
 //! defaults as further values, so every value knows its [`Origin`].
 
 mod given;
+mod home;
 #[cfg(feature = "cli")]
 mod wording;
 
+pub(crate) use home::with_home;
 #[cfg(feature = "cli")]
 pub(crate) use wording::Wording;
 
@@ -94,6 +96,8 @@ pub struct Config {
     /// The command's flag for each key that has one.
     flags: BTreeMap<KeyName, &'static str>,
     problems: Vec<String>,
+    /// Whether the file is not TOML. Then nobody knows which keys it lacks.
+    is_unreadable: bool,
 }
 
 impl Config {
@@ -103,7 +107,7 @@ impl Config {
     /// The file cannot be read.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let place = path.display().to_string();
-        match std::fs::read_to_string(path) {
+        match std::fs::read(path).and_then(crate::text::decode) {
             Ok(text) => Ok(Config::parse(&text, &place)),
             Err(error) => Err(ConfigError { problems: vec![format!("{place}: {error}")] }),
         }
@@ -113,7 +117,10 @@ impl Config {
     pub fn parse(text: &str, place: &str) -> Self {
         let mut config = Config::default();
         match text.parse::<toml::Table>() {
-            Err(error) => config.problems.push(format!("{place}: {}", error.to_string().trim_end())),
+            Err(error) => {
+                config.problems.push(format!("{place}: {}", error.to_string().trim_end()));
+                config.is_unreadable = true;
+            }
             Ok(table) => {
                 let known = known();
                 for (name, value) in table {
@@ -165,7 +172,15 @@ impl Config {
     ) {
         match known.iter().find(|key| key.is(name)) {
             Some(key) => {
-                self.values.insert(key.id(), Given { value: value(key), origin, place: place.into(), key: key.id() });
+                let mut value = value(key);
+                // The command has dealt with the paths in its flags.
+                if let (Value::String(text), true) = (&mut value, key.is_path && origin != Origin::Flag) {
+                    match with_home(text.as_str().into()) {
+                        Ok(path) => *text = path.to_string_lossy().into(),
+                        Err(why) => self.problems.push(format!("{place}: {name}: {why}")),
+                    }
+                }
+                self.values.insert(key.id(), Given { value, origin, place: place.into(), key: key.id() });
                 if ACCEPTED_ALONE.contains(&name) {
                     self.accepted_alone.insert(key.id());
                 }
@@ -193,7 +208,7 @@ impl Config {
         let mut node = Node::new(name, 0, listed.max(MOST_PEERS));
         self.apply("", keys::keys(), &mut node, &mut problems);
         Parts::tables(&mut AddParts { config: &self, node: &mut node, problems: &mut problems });
-        if !self.values.contains_key(&("", "name")) {
+        if !self.values.contains_key(&("", "name")) && !self.is_unreadable {
             problems.push(format!("the key 'name' is missing: write name = \"alpha\", or set {PREFIX}NAME"));
         }
         if let Some(token) = self.values.get(&("", "token_file"))
@@ -432,7 +447,7 @@ pub fn config_example() -> String {
     let mut text = String::from(
         "# A node of Nodewright. The environment variable NODEWRIGHT_<KEY> takes precedence over a key of this file,\n\
          # NODEWRIGHT_<TABLE>_<KEY> over a key of a table. Durations are \"500ms\", \"5s\", \"2m\" or \"1h\"; bytes are\n\
-         # numbers, \"64KiB\" or \"4MiB\". Commas separate the items of a list in the environment.\n",
+         # numbers, \"64KiB\" or \"2GB\". Commas separate the items of a list in the environment.\n",
     );
     let node = Node::new("alpha", 0, MOST_PEERS);
     for key in keys::keys() {

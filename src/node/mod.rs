@@ -120,9 +120,9 @@ pub use cloud::Cloud;
 pub use cluster::ClusterMember;
 #[cfg(feature = "documents")]
 pub use collection_stream::{CollectionEvent, CollectionStream};
-#[cfg(feature = "cli")]
-pub(crate) use config::Wording;
 pub use config::{Config, ConfigError, config_example};
+#[cfg(feature = "cli")]
+pub(crate) use config::{Wording, with_home};
 #[cfg(feature = "documents")]
 pub use document_iter::{DocumentIter, WriteProgress};
 #[cfg(feature = "documents")]

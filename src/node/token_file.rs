@@ -10,7 +10,7 @@ pub(super) fn client_access(section: &str, token_file: Option<&Path>) -> Result<
     let wrong = |problem: String| {
         Wrong::new(format!("{section}::token_file({path:?})"), problem, "a file with one line, the token")
     };
-    match std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?.trim() {
+    match std::fs::read(path).and_then(crate::text::decode).map_err(|error| wrong(error.to_string()))?.trim() {
         "" => Err(wrong("the file is empty".into())),
         token => Ok(ClientAccess::with_token(token)),
     }

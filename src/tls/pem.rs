@@ -15,6 +15,8 @@ pub(super) struct PemFile {
 impl PemFile {
     pub(super) fn read(path: &Path) -> Result<Self, TlsError> {
         let content = std::fs::read(path).map_err(|error| TlsError::File { path: path.into(), error })?;
+        // A file that is no text stays as it is: the parser says what it lacks.
+        let content = crate::text::decode(content.clone()).map_or(content, String::into_bytes);
         Ok(PemFile { path: path.into(), content })
     }
 

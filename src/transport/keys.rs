@@ -143,7 +143,12 @@ impl KeyPair {
     /// # Errors
     /// [`KeyError::File`].
     pub fn create(&self, path: &Path) -> Result<(), KeyError> {
-        create(path, &text(PRIVATE, &self.private))
+        create(path, &self.private_line())
+    }
+
+    /// Returns the content of the key's file.
+    pub(crate) fn private_line(&self) -> String {
+        text(PRIVATE, &self.private)
     }
 }
 
@@ -241,7 +246,7 @@ fn parse(place: &str, line: &str, prefix: &str) -> Result<[u8; 32], KeyError> {
 
 fn load(path: &Path, prefix: &str) -> Result<[u8; 32], KeyError> {
     let file = |error| KeyError::File { path: path.to_path_buf(), error };
-    let line = std::fs::read_to_string(path).map_err(file)?;
+    let line = std::fs::read(path).and_then(crate::text::decode).map_err(file)?;
     parse(&path.display().to_string(), &line, prefix)
 }
 

@@ -17,6 +17,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("trace", 0),
     ("lsb", 0),
     ("settings", 0),
+    ("text", 0),
     ("words", 0),
     ("lab", 0),
     ("connection_limit", 0),

@@ -8,13 +8,13 @@ mod cli_commands;
 #[cfg(all(feature = "cli", feature = "http"))]
 mod cli_docs;
 #[cfg(all(feature = "cli", feature = "cloud"))]
+mod cli_files;
+#[cfg(all(feature = "cli", feature = "cloud"))]
 mod cli_health;
 #[cfg(all(feature = "cli", feature = "cloud"))]
 mod cli_levels;
 #[cfg(feature = "cli")]
 mod cli_mesh;
-#[cfg(all(feature = "cli", feature = "cloud"))]
-mod cli_output;
 #[cfg(all(feature = "cli", feature = "http", feature = "ring"))]
 mod cli_ring;
 #[cfg(feature = "cli")]

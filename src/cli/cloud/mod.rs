@@ -14,7 +14,7 @@ use crate::node::sharing::Sharing;
 use crate::node::{Cloud, Documents, NodeClient};
 use crate::service::sharing::invitation::Invitation;
 use serde_json::json;
-use std::io::{Read, Write};
+use std::io::Read;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -156,7 +156,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     match &args.command {
         CloudCommand::Up(up_args) => up(up_args, args.json, terminal),
         CloudCommand::Serve(serve_args) => serve_node(serve_args, args.json, terminal),
-        CloudCommand::Call(call_args) => call(call_args),
+        CloudCommand::Call(call_args) => call(call_args, terminal),
         CloudCommand::Circle { target, invitation } => {
             let created = target.connect()?.create_circle(invitation.people, invitation.valid_for)?;
             terminal.report(
@@ -216,7 +216,7 @@ fn serve_node(args: &ServeArgs, json: bool, terminal: &Terminal) -> Result<(), C
     })
 }
 
-fn call(args: &CallArgs) -> Result<(), CliError> {
+fn call(args: &CallArgs, terminal: &Terminal) -> Result<(), CliError> {
     let params: Option<Vec<_>> = args.params.iter().map(|param| param.split_once('=')).collect();
     let params =
         params.ok_or_else(|| CliError::usage("write each parameter as NAME=VALUE, and the data after --data"))?;
@@ -232,6 +232,6 @@ fn call(args: &CallArgs) -> Result<(), CliError> {
     };
     let answer = args.target.connect()?.send_data_with_params(&data, &args.service, &params).map_err(failed)?;
     let end = if str::from_utf8(&answer).is_ok() { "\n" } else { "" };
-    let mut out = std::io::stdout().lock();
-    out.write_all(&answer).and_then(|()| write!(out, "{end}")).and_then(|()| out.flush()).map_err(CliError::failed)
+    terminal.bytes(&[&answer, end.as_bytes()].concat());
+    Ok(())
 }

@@ -16,7 +16,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::path::Path;
 
 const MAGIC: &[u8; 11] = b"NWCLUSTER1\n";
 /// The longest record.
@@ -116,8 +115,10 @@ fn damaged(why: impl Into<String>) -> io::Error {
 }
 
 impl Reader {
-    pub(super) fn open(path: &Path) -> io::Result<(Self, Head)> {
-        let (mut input, mut magic) = (BufReader::new(File::open(path)?), Vec::new());
+    /// Starts at the beginning of `file`.
+    pub(super) fn open(file: &File) -> io::Result<(Self, Head)> {
+        let (mut input, mut magic) = (BufReader::new(file.try_clone()?), Vec::new());
+        input.rewind()?;
         (&mut input).take(MAGIC.len() as u64).read_to_end(&mut magic)?;
         match &magic[..] {
             magic if magic == MAGIC => {}
@@ -204,8 +205,8 @@ pub(super) struct Verified {
 }
 
 /// Reads a whole backup, and compares all checksums, hashes and totals. `progress` gets the position.
-pub(super) fn verify(path: &Path, progress: impl Fn(u64)) -> io::Result<Verified> {
-    let (mut reader, head) = Reader::open(path)?;
+pub(super) fn verify(file: &File, progress: impl Fn(u64)) -> io::Result<Verified> {
+    let (mut reader, head) = Reader::open(file)?;
     let (mut found, mut copies) = (Totals::default(), 0);
     found.state_bytes = io::copy(&mut reader.state(), &mut io::sink())?;
     while let Some((file, mut content)) = reader.next_file()? {
@@ -236,6 +237,7 @@ pub(super) fn progress_bar(what: &'static str, total: u64, json: bool) -> indica
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::path::Path;
 
     fn write(path: &Path) {
         let image = ImageHead { index: 7, level: 2, limits: Default::default() };
@@ -257,13 +259,20 @@ mod tests {
         let path = std::env::temp_dir().join(format!("nodewright-archive-{}", std::process::id()));
         write(&path);
         let whole = std::fs::read(&path).expect("a file");
-        assert_eq!(verify(&path, drop).map(|it| (it.totals.files, it.copies)).ok(), Some((2, 2)));
+        assert_eq!(
+            verify(&File::open(&path).expect("a file"), drop).map(|it| (it.totals.files, it.copies)).ok(),
+            Some((2, 2))
+        );
         for at in 0..whole.len() {
             let mut flipped = whole.clone();
             flipped[at] ^= 1 << (at % 8);
             for bytes in [&flipped[..], &whole[..at]] {
                 std::fs::write(&path, bytes).expect("room");
-                assert_eq!(verify(&path, drop).err().map(|error| error.kind()), Some(ErrorKind::InvalidData), "{at}");
+                assert_eq!(
+                    verify(&File::open(&path).expect("a file"), drop).err().map(|error| error.kind()),
+                    Some(ErrorKind::InvalidData),
+                    "{at}"
+                );
             }
         }
         std::fs::remove_file(path).expect("a file");

@@ -5,6 +5,8 @@ use super::folder::OpenFolder;
 use super::remote::Remote;
 use crate::cli::CliError;
 use crate::cli::cluster_args::ClusterArgs;
+use crate::cli::output_file::{Destination, OutputFile, publish, unwritten};
+use crate::cli::scratch_file;
 use crate::cli::terminal::Terminal;
 use crate::node::cluster::messages::{ClusterRequest, FileAnswer, FileRequest, OpenImage};
 use crate::protocol::replicated_log as log;
@@ -15,8 +17,8 @@ use indicatif::ProgressBar;
 use serde_json::json;
 
 use std::fs::{self, File};
-use std::io;
-use std::path::{Path, PathBuf};
+use std::io::{self, Seek};
+use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 /// How often a file is read before it counts as missing.
@@ -35,7 +37,7 @@ Examples:
   nodewright cluster backup monday.nwc --at 10.0.0.1:7400 --secret-file cluster.secret
   nodewright cluster backup survivor.nwc --dir data")]
 pub(super) struct Args {
-    /// The file to write; it must not exist
+    /// The file to write, which must not exist; or a pipe, or '-' for standard output
     file: PathBuf,
     #[command(flatten)]
     cluster: ClusterArgs,
@@ -71,11 +73,12 @@ enum Stop {
 
 pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), CliError> {
     let path = args.file.display();
-    if args.file.symlink_metadata().is_ok() || args.file.as_os_str() == "-" {
-        return Err(CliError::usage(format!(
-            "{path} exists, or is no file (nothing was done): choose a new file name"
-        )));
-    }
+    let destination = match Destination::open(&args.file) {
+        Ok(Destination::File(file)) if file.exists() => {
+            return Err(CliError::usage(format!("{path} exists (nothing was done): choose a new file name")));
+        }
+        opened => opened.map_err(|error| CliError::usage(format!("{path}: {error} (nothing was done)")))?,
+    };
     let folder =
         args.cluster.dir().filter(|dir| dir.join(log::NAME).is_dir()).map(OpenFolder::unchanged).transpose()?;
     let nodes = match &folder {
@@ -83,15 +86,26 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
         None => args.cluster.locate()?,
     };
     let (remote, _) = Remote::connect(&nodes, true)?;
-    let partial = args.file.with_added_extension(format!("partial-{}", std::process::id()));
-    remove_on_signal(partial.clone());
-    let (totals, missing) = write(remote, &partial, &args.file, json).map_err(|stop| {
-        let _ = fs::remove_file(&partial); // it may not exist
-        match stop {
-            Stop::Disk(error) => CliError::failed(format!("{path}: {error} (no backup was written)")),
-            Stop::Cluster(error) => CliError::failed(format!("no backup was written: {}", error.message)),
+    let failed = |stop| match stop {
+        Stop::Disk(error) => CliError::failed(format!("{path}: {error} (no backup was written)")),
+        Stop::Cluster(error) => CliError::failed(format!("no backup was written: {}", error.message)),
+    };
+    let (totals, missing) = match destination {
+        Destination::File(path) => {
+            let partial = path.with_added_extension(format!("partial-{}", std::process::id()));
+            let (file, partial) = scratch_file::create(&partial).map_err(|error| failed(error.into()))?;
+            remove_on_signal(partial.clone());
+            let written = write(remote, &file, json).and_then(|it| Ok(publish(&file, &partial, &path).map(|()| it)?));
+            written.inspect_err(|_| _ = fs::remove_file(&partial)).map_err(failed)?
         }
-    })?;
+        // A stream cannot take back a file that changed while it was read, and cannot be checked.
+        Destination::Stream(stream) => {
+            let mut file = scratch_file::temporary().map_err(|error| failed(error.into()))?;
+            let (written, mut out) = (write(remote, &file, json).map_err(failed)?, OutputFile::stream(stream));
+            let copied = file.rewind().and_then(|()| io::copy(&mut file, &mut out)).and_then(|_| out.finish());
+            copied.map(|()| written).map_err(|error| unwritten(&args.file, &error))?
+        }
+    };
 
     let (state, files) = (size(totals.state_bytes), counted(totals.files, "file"));
     let mut text =
@@ -118,12 +132,13 @@ fn remove_on_signal(partial: PathBuf) {
     });
 }
 
-fn write(mut remote: Remote, partial: &Path, path: &Path, json: bool) -> Result<(Totals, Vec<(String, String)>), Stop> {
-    let file = File::create(partial)?;
+/// Writes the backup into `file`, and checks it.
+fn write(mut remote: Remote, file: &File, json: bool) -> Result<(Totals, Vec<(String, String)>), Stop> {
     let made_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     // The state comes first, so every picture that it lists has its file by the time the files are read.
     let OpenImage { number, head, bytes } = remote.ask(&ClusterRequest::OpenImage)?;
-    let (writer, bar) = (Writer::begin(file, &Head { made_ms, image: head })?, progress_bar("backing up", bytes, json));
+    let (writer, bar) =
+        (Writer::begin(file.try_clone()?, &Head { made_ms, image: head })?, progress_bar("backing up", bytes, json));
     let mut backup = Backup { remote, writer, totals: Totals::default(), missing: Vec::new(), bar };
     backup.copy_state(number)?;
     backup.copy_files()?;
@@ -132,10 +147,8 @@ fn write(mut remote: Remote, partial: &Path, path: &Path, json: bool) -> Result<
     writer.finish(&totals)?;
     drop(bar);
 
-    let bar = progress_bar("checking", fs::metadata(partial)?.len(), json);
-    archive::verify(partial, |position| bar.set_position(position))?;
-    fs::rename(partial, path)?;
-    File::open(std::path::absolute(path)?.parent().unwrap_or(path))?.sync_all()?;
+    let bar = progress_bar("checking", file.metadata()?.len(), json);
+    archive::verify(file, |position| bar.set_position(position))?;
     Ok((totals, missing))
 }
 

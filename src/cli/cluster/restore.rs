@@ -3,6 +3,7 @@
 use super::archive::{self, Reader, Verified, progress_bar};
 use super::folder::{OpenFolder, TIMEOUT, folder_failed, new_group};
 use crate::cli::CliError;
+use crate::cli::input_file::InputFile;
 use crate::cli::ring::Uploader;
 use crate::cli::terminal::Terminal;
 use crate::error::CallError;
@@ -33,7 +34,7 @@ Examples:
   nodewright cluster restore monday.nwc --dry-run
       Only check the backup")]
 pub(super) struct Args {
-    /// A file of `cluster backup`
+    /// A file of `cluster backup`; '-' is standard input
     file: PathBuf,
     /// The node's directory; it must be empty or new
     #[arg(long, required_unless_present = "dry_run")]
@@ -50,8 +51,12 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     let target = args.dir.as_deref().zip(args.name.as_deref()).filter(|_| !args.dry_run);
     target.map(|(dir, _)| check_empty(dir)).transpose()?;
     let unreadable = |error| CliError::failed(format!("{}: {error} (nothing was done)", args.file.display()));
-    let bar = progress_bar("checking", fs::metadata(&args.file).map_err(unreadable)?.len(), json);
-    let backup = archive::verify(&args.file, |position| bar.set_position(position)).map_err(unreadable)?;
+    let file = InputFile::open(&args.file)
+        .map_err(|error| CliError::failed(error.message))?
+        .into_file()
+        .map_err(unreadable)?;
+    let bar = progress_bar("checking", file.metadata().map_err(unreadable)?.len(), json);
+    let backup = archive::verify(&file, |position| bar.set_position(position)).map_err(unreadable)?;
     drop(bar);
 
     let Verified { head, totals, .. } = &backup;
@@ -66,10 +71,9 @@ pub(super) fn run(args: &Args, json: bool, terminal: &Terminal) -> Result<(), Cl
     }
     if let Some((dir, name)) = target {
         let unfinished = dir.join(UNFINISHED_RESTORE);
-        let restored =
-            build(&args.file, &backup, &unfinished, NodeId::from_name(name), json, terminal).and_then(|()| {
-                publish(&unfinished, dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))
-            });
+        let restored = build(&file, &backup, &unfinished, NodeId::from_name(name), json, terminal).and_then(|()| {
+            publish(&unfinished, dir).map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))
+        });
         restored.map_err(|error| {
             // The empty folder stays, so that no node starts here without the data.
             let _ = fs::remove_dir_all(&unfinished).and_then(|()| fs::create_dir(&unfinished));
@@ -107,15 +111,15 @@ fn check_empty(dir: &Path) -> Result<(), CliError> {
 }
 
 fn build(
-    path: &Path,
+    file: &File,
     backup: &Verified,
     dir: &Path,
     node: NodeId,
     json: bool,
     terminal: &Terminal,
 ) -> Result<(), CliError> {
-    let unreadable = |error| CliError::failed(format!("{}: {error}", path.display()));
-    let (mut reader, head) = Reader::open(path).map_err(unreadable)?;
+    let unreadable = |error| CliError::failed(format!("the backup cannot be read: {error}"));
+    let (mut reader, head) = Reader::open(file).map_err(unreadable)?;
     terminal.progress("loading the state");
     write_log(&mut reader, &head.image, dir, node)
         .map_err(|error| CliError::failed(format!("{}: {error}", dir.display())))?;

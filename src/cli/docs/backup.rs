@@ -15,15 +15,13 @@
 
 use super::read::has_duplicates;
 use super::target::{StoreArgs, StoreTarget};
-use super::transfer::{LineOutput, progress};
+use super::transfer::{HeldLines, LineOutput, document_text, progress};
 use super::write::of;
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::http::client::{HttpClientRequest, HttpResponse};
 use serde_json::{Value, json};
-use std::fs::File;
-use std::io::{BufRead, BufReader, BufWriter, Seek, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Version of the file format.
 pub(super) const VERSION: u64 = 2;
@@ -38,7 +36,7 @@ The file contains the state at one log index. Writes continue during the backup.
 Example:
   nodewright docs backup monday.backup --at 127.0.0.1:8080")]
 pub(super) struct BackupArgs {
-    /// Output file; appears only when the backup is complete
+    /// Output file, or '-' for standard output; a file appears only when the backup is complete
     file: PathBuf,
     #[command(flatten)]
     at: StoreArgs,
@@ -47,8 +45,8 @@ pub(super) struct BackupArgs {
 pub(super) fn backup(args: &BackupArgs, terminal: &Terminal) -> Result<(), CliError> {
     let mut target = args.at.open_to_read(terminal)?;
     let (start, names) = listed(&mut target)?;
-    let out = LineOutput::create(Some(&args.file))?;
-    let changes = BackupChanges::create(&args.file, start)?;
+    let out = LineOutput::create(&args.file)?;
+    let changes = BackupChanges { lines: out.hold()?, through: start, count: 0 };
     let mut backup = Backup { target: &mut target, out, checksum: 0, changes };
     let bar = progress(None, "backup", args.at.json);
     backup.line(&json!({ "backup": VERSION }).to_string())?;
@@ -104,7 +102,7 @@ impl Backup<'_, '_> {
         let (mut query, mut last) = (first.clone(), Value::Null);
         loop {
             let request = HttpClientRequest::new("POST", of(name, "/find")).json(&query).idempotent();
-            let page = match self.target.client.call(request).and_then(|reply| reply.value()) {
+            let page = match self.target.client.call(request).and_then(|reply| reply.page("documents")) {
                 Ok(page) => page,
                 // The recorded changes will show that the collection was dropped.
                 Err(problem) if problem.code == "no_collection" => return Ok(()),
@@ -118,7 +116,7 @@ impl Backup<'_, '_> {
             };
             let documents = page["documents"].as_array().map_or(&[][..], Vec::as_slice);
             for found in documents {
-                self.line(&json!({ "c": name, "d": found["document"] }).to_string())?;
+                self.line(&format!(r#"{{"c":{},"d":{}}}"#, json!(name), document_text(found)))?;
             }
             progress(documents.len() as u64);
             self.changes.read(self.target, None)?;
@@ -133,9 +131,9 @@ impl Backup<'_, '_> {
     /// Appends the changes up to `index`, at which the store had these `collections`.
     fn finish(mut self, index: u64, collections: &[Value]) -> Result<Value, CliError> {
         self.changes.read(self.target, Some(index))?;
-        let (lines, changes) = (self.changes.lines()?, self.changes.count);
+        let (lines, changes) = (self.changes.lines.read()?, self.changes.count);
         for line in lines {
-            self.line(&line.map_err(output)?)?;
+            self.line(&line?)?;
         }
         for collection in collections {
             self.line(&json!({ "collection": collection }).to_string())?;
@@ -155,51 +153,32 @@ pub(super) fn documents(collections: &[Value]) -> u64 {
 
 /// Buffers the changes since the start of the backup in an unlinked file. They are written after all documents.
 struct BackupChanges {
-    file: BufWriter<File>,
+    lines: HeldLines,
     /// All changes up to this index are in the file.
     through: u64,
     count: u64,
 }
 
 impl BackupChanges {
-    fn create(beside: &Path, start: u64) -> Result<Self, CliError> {
-        let mut path = beside.as_os_str().to_owned();
-        path.push(".changes");
-        let file = File::options().read(true).write(true).create(true).truncate(true).open(&path);
-        let file = file.and_then(|file| std::fs::remove_file(&path).map(|()| file)).map_err(output)?;
-        Ok(BackupChanges { file: BufWriter::new(file), through: start, count: 0 })
-    }
-
     /// Reads the changes up to the index `end`, or up to the newest index if `end` is `None`.
     fn read(&mut self, target: &mut StoreTarget<'_>, mut end: Option<u64>) -> Result<(), CliError> {
         while end.is_none_or(|end| self.through < end) {
             let request = HttpClientRequest::new("GET", "/v1/changes").query("after", &self.through.to_string());
-            let reply = target.client.call(request).and_then(|reply: HttpResponse| reply.value());
+            let reply = target.client.call(request).and_then(|reply: HttpResponse| reply.page("changes"));
             let page = target.well(reply)?;
             let number = |value: &Value| value.as_u64().unwrap_or(0);
             let end = *end.get_or_insert(number(&page["index"]));
             for change in page["changes"].as_array().into_iter().flatten().filter(|it| number(&it["index"]) <= end) {
                 let line = match change["type"].as_str() {
-                    Some("put") => json!({ "c": change["collection"], "put": change["document"] }),
-                    Some("deleted") => json!({ "c": change["collection"], "deleted": change["id"] }),
-                    _ => json!({ "dropped": change["collection"] }),
+                    Some("put") => format!(r#"{{"c":{},"put":{}}}"#, change["collection"], document_text(change)),
+                    Some("deleted") => json!({ "c": change["collection"], "deleted": change["id"] }).to_string(),
+                    _ => json!({ "dropped": change["collection"] }).to_string(),
                 };
-                writeln!(self.file, "{line}").map_err(output)?;
+                self.lines.add(&line)?;
                 self.count += 1;
             }
             self.through = number(&page["through"]).min(end);
         }
         Ok(())
     }
-
-    fn lines(&mut self) -> Result<impl Iterator<Item = std::io::Result<String>> + use<>, CliError> {
-        self.file.flush().map_err(output)?;
-        let mut file = self.file.get_ref().try_clone().map_err(output)?;
-        file.rewind().map_err(output)?;
-        Ok(BufReader::new(file).lines())
-    }
-}
-
-fn output(error: std::io::Error) -> CliError {
-    CliError::failed(format!("cannot write the output: {error} (no file was written)"))
 }

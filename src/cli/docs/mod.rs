@@ -4,7 +4,8 @@
 //! |---|---|
 //! | `target` | finds the store: by address, by a cluster directory, or by opening it in this process |
 //! | `write` `read` | commands that write and read documents |
-//! | `import` `transfer` | import and export of JSON files |
+//! | `import` `export` | read and write files of JSON or CSV |
+//! | `transfer` | what the commands for whole files share |
 //! | `backup` `restore` | copies a whole store to a file and back |
 //! | `write_first` `write_many` | writes by filter: the first document; many documents in batches |
 //! | `aggregate` | distinct values and groups of documents |
@@ -17,8 +18,12 @@
 mod aggregate;
 mod backup;
 mod batch;
+mod export;
 mod group;
+#[cfg(not(feature = "lab"))]
 mod import;
+#[cfg(feature = "lab")]
+pub mod import;
 mod read;
 mod restore;
 mod serve;
@@ -33,7 +38,9 @@ use super::CliError;
 use super::terminal::Terminal;
 use crate::error::Effect;
 use crate::http::Problem;
+use crate::service::documents::compact::compact;
 use crate::service::documents::json;
+use crate::text::Decoder;
 use clap::Subcommand;
 use serde_json::{Value, json};
 use std::io::Read;
@@ -75,7 +82,7 @@ enum DocsCommand {
     FindAndDelete(write_first::FirstArgs),
     Watch(read::WatchArgs),
     Import(import::ImportArgs),
-    Export(transfer::ExportArgs),
+    Export(export::ExportArgs),
     Backup(backup::BackupArgs),
     Restore(restore::RestoreArgs),
     Status(group::StatusArgs),
@@ -105,7 +112,7 @@ pub fn run(args: Args, terminal: &Terminal) -> Result<(), CliError> {
         DocsCommand::FindAndDelete(args) => write_first::delete(&args, terminal),
         DocsCommand::Watch(args) => read::watch(&args, terminal),
         DocsCommand::Import(args) => import::import(&args, terminal),
-        DocsCommand::Export(args) => transfer::export(&args, terminal),
+        DocsCommand::Export(args) => export::export(&args, terminal),
         DocsCommand::Backup(args) => backup::backup(&args, terminal),
         DocsCommand::Restore(args) => restore::restore(&args, terminal),
         DocsCommand::Status(args) => group::status(&args, terminal),
@@ -136,16 +143,30 @@ fn failed(problem: &Problem, json: bool, terminal: &Terminal) -> CliError {
     CliError { status, message: problem.to_string() }
 }
 
+/// Maximum bytes of JSON from standard input: the limit of a request.
+const INPUT_BYTES_MAX: usize = 64 << 20;
+
 /// Parses JSON from an argument, or from standard input if the argument is `-`.
-fn read_json(what: &str, text: &str) -> Result<Value, CliError> {
-    let read = if text == "-" {
-        let mut all = String::new();
-        std::io::stdin()
-            .read_to_string(&mut all)
-            .map_err(|error| CliError::failed(format!("standard input: {error}")))?;
-        json::parse(all.as_bytes())
-    } else {
-        json::parse(text.as_bytes())
-    };
-    read.map_err(|error| CliError::usage(format!("{what} is not valid JSON: {error} (nothing was done)")))
+fn read_json(what: &str, argument: &str) -> Result<Value, CliError> {
+    let text = compact_json(what, &read_argument(argument)?)?;
+    json::parse(&text).map_err(|error| CliError::usage(format!("{what} is not valid JSON: {error} (nothing was done)")))
+}
+
+/// Returns the text of an argument, or of standard input if the argument is `-`.
+fn read_argument(argument: &str) -> Result<Vec<u8>, CliError> {
+    if argument != "-" {
+        return Ok(argument.into());
+    }
+    let mut text = Vec::new();
+    match Decoder::new(std::io::stdin()).take(INPUT_BYTES_MAX as u64 + 1).read_to_end(&mut text) {
+        Ok(0..=INPUT_BYTES_MAX) => Ok(text),
+        Ok(_) => Err(CliError::failed(format!(
+            "standard input has more than {INPUT_BYTES_MAX} bytes (nothing was done): `docs import` reads large files"
+        ))),
+        Err(error) => Err(CliError::failed(format!("standard input: {error}"))),
+    }
+}
+
+fn compact_json(what: &str, text: &[u8]) -> Result<Vec<u8>, CliError> {
+    compact(text, INPUT_BYTES_MAX).map_err(|fault| CliError::usage(format!("{what} {fault} (nothing was done)")))
 }

@@ -2,6 +2,7 @@
 
 use super::read_json;
 use super::target::StoreArgs;
+use super::transfer::document_text;
 use super::write::of;
 use crate::cli::CliError;
 use crate::cli::terminal::{Colour, Terminal};
@@ -211,13 +212,17 @@ pub(super) fn find(args: &FindArgs, terminal: &Terminal) -> Result<(), CliError>
     let mut target = args.at.open_to_read(terminal)?;
     loop {
         let reply = target.client.call(args.query.request(&args.collection, "/find", &body));
-        let page = target.well(reply.and_then(|reply| reply.value()))?;
+        let page = target.well(reply.and_then(|reply| reply.page("documents")))?;
         for found in page["documents"].as_array().into_iter().flatten() {
+            let (document, id, revision) = (document_text(found), &found["id"], &found["revision"]);
             if args.at.json {
-                terminal.json(found);
+                terminal.line(&format!(r#"{{"document":{document},"id":{id},"revision":{revision}}}"#));
             } else {
-                terminal.line(&found["document"].to_string());
+                terminal.line(document);
             }
+        }
+        if terminal.has_failed() {
+            return Ok(());
         }
         body["cursor"] = page["cursor"].clone();
         if args.all && !body["cursor"].is_null() {
@@ -337,7 +342,8 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliErro
     let until = args.time.map(|time| Instant::now() + time);
     let json = args.at.json;
     let mut events = target.client.watch(args.collection.as_deref(), after, filter.as_deref());
-    loop {
+    terminal.exit_with_reader();
+    while !terminal.has_failed() {
         let left = until.map_or(Duration::from_secs(3600), |until| until.saturating_duration_since(Instant::now()));
         let event = match events.next_timeout(left) {
             Ok(Some(event)) => event,
@@ -364,4 +370,5 @@ pub(super) fn watch(args: &WatchArgs, terminal: &Terminal) -> Result<(), CliErro
             _ => {}
         }
     }
+    Ok(())
 }

@@ -8,11 +8,13 @@ use super::target::{StoreArgs, StoreTarget};
 use super::transfer::progress;
 use super::write::of;
 use crate::cli::CliError;
+use crate::cli::input_file::InputFile;
 use crate::cli::terminal::Terminal;
 use crate::error::Effect;
 use crate::http::client::{HttpClientRequest, segment};
 use crate::service::documents::DOCUMENT_BYTES_MAX;
-use crate::service::documents::json::parse;
+use crate::service::documents::compact::{JsonFault, compact, outline};
+use crate::text::Decoder;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -37,7 +39,7 @@ restored, and a warning names the index that was not created.
 Example:
   nodewright docs restore monday.backup --dir new-store")]
 pub(super) struct RestoreArgs {
-    /// Backup file
+    /// Backup file; '-' reads standard input
     file: PathBuf,
     #[command(flatten)]
     at: StoreArgs,
@@ -45,10 +47,10 @@ pub(super) struct RestoreArgs {
 
 pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), CliError> {
     let refused = |why: String| CliError::usage(format!("{}: {why} (nothing was done)", args.file.display()));
-    let mut file = File::open(&args.file).map_err(|error| refused(error.to_string()))?;
+    let mut file = InputFile::open(&args.file)?.into_file().map_err(|error| refused(error.to_string()))?;
     let plan = RestorePlan::read(&file).map_err(refused)?;
     file.rewind().map_err(|error| refused(error.to_string()))?;
-    let mut target = args.at.open(terminal)?;
+    let mut target = args.at.open_or_create(terminal)?;
     let stats = target.client.collections();
     let stats = target.well(stats)?;
     let there = stats["collections"].as_array().into_iter().flatten().filter_map(|it| it["name"].as_str());
@@ -108,14 +110,15 @@ struct RefusedIndex<'a> {
 impl RestorePlan {
     /// Verifies the whole file. The error describes the first defect.
     fn read(file: &File) -> Result<Self, String> {
-        let mut lines = Lines::new(BufReader::new(file));
+        let mut lines = Lines::new(BufReader::new(Decoder::new(file)));
         let (mut checksum, mut number, mut end) = (0, 0, None);
         let (mut collections, mut dropped) = (Vec::new(), BTreeMap::new());
         let mut first_version = None;
         while let Some(line) = lines.next()? {
             number += 1;
-            let text = line.strip_suffix(b"\n").unwrap_or(line);
-            let mut value = parse(text).map_err(|error| format!("line {number} is damaged: {error}"))?;
+            // A copy through Windows may have changed the line breaks.
+            let text = line.trim_ascii_end();
+            let mut value = parse(text).map_err(|error| format!("line {number} is damaged: it {error}"))?;
             if end.is_some() {
                 return Err(format!("line {number} follows the end marker"));
             }
@@ -199,7 +202,7 @@ impl<'a> Restoring<'a, '_> {
         for (name, collection) in &plan.collections {
             self.create(name, &collection.options)?;
         }
-        let (mut lines, mut number) = (Lines::new(BufReader::new(file)), 0);
+        let (mut lines, mut number) = (Lines::new(BufReader::new(Decoder::new(file))), 0);
         while let Some(line) = lines.next().map_err(CliError::failed)? {
             progress(line.len() as u64);
             number += 1;
@@ -250,7 +253,7 @@ impl<'a> Restoring<'a, '_> {
             return Ok(());
         }
         let (op, field, value) = match (value.get("d").or(value.get("put")), value.get("deleted")) {
-            (Some(document), _) => ("upsert", "document", document.to_string()),
+            (Some(Value::String(document)), _) => ("upsert", "document", document.clone()),
             (_, Some(id)) => ("delete", "id", id.to_string()),
             _ => return Ok(()),
         };
@@ -282,6 +285,11 @@ impl<'a> Restoring<'a, '_> {
         let message = if failure.message.is_empty() { outcome } else { format!("{}\n{outcome}", failure.message) };
         CliError { message, ..failure }
     }
+}
+
+/// Parses a line. Its document stays JSON text, in a string.
+fn parse(line: &[u8]) -> Result<Value, JsonFault> {
+    compact(line, usize::MAX).map(|text| outline(&text, &["d", "put"], ""))
 }
 
 /// Lines of a bounded length.

@@ -112,15 +112,48 @@ impl StoreArgs {
         addresses.map_err(|why| CliError::usage(format!("NODEWRIGHT_AT={text}: {why}")))
     }
 
-    /// Finds the nodes, or opens the store.
+    /// Finds the nodes, or opens the store, which must exist.
     pub(super) fn open<'t>(&self, terminal: &'t Terminal) -> Result<StoreTarget<'t>, CliError> {
+        self.check_exists().and_then(|()| self.find(terminal, false))
+    }
+
+    /// Like [`StoreArgs::open`], but a new directory gets an empty store.
+    pub(super) fn open_or_create<'t>(&self, terminal: &'t Terminal) -> Result<StoreTarget<'t>, CliError> {
         self.find(terminal, false)
+    }
+
+    /// Opens the store for writing into `collection`. With `create`, the store and the collection may be new.
+    pub(super) fn open_collection<'t>(
+        &self,
+        collection: &str,
+        create: bool,
+        terminal: &'t Terminal,
+    ) -> Result<StoreTarget<'t>, CliError> {
+        if !create {
+            return self.open(terminal);
+        }
+        let mut target = self.open_or_create(terminal)?;
+        let created = target.client.create_collection(collection);
+        target.well(created).map(|_| target)
+    }
+
+    /// A mistyped directory must not pass for an empty store.
+    fn check_exists(&self) -> Result<(), CliError> {
+        let is_missing = |dir: &&PathBuf| {
+            [CLUSTER_FILE, crate::protocol::replicated_log::NAME]
+                .iter()
+                .all(|name| matches!(dir.join(name).try_exists(), Ok(false)))
+        };
+        self.dir.as_ref().filter(is_missing).map_or(Ok(()), |dir| {
+            let why = format!("there is no store in {} (nothing was done)", dir.display());
+            Err(CliError::failed(format!("{why}: check the path; `docs create`, or --create, makes a new store")))
+        })
     }
 
     /// Finds the nodes, or opens the store for a command that only reads: no file of the
     /// store is changed.
     pub(super) fn open_to_read<'t>(&self, terminal: &'t Terminal) -> Result<StoreTarget<'t>, CliError> {
-        self.find(terminal, true)
+        self.check_exists().and_then(|()| self.find(terminal, true))
     }
 
     fn find<'t>(&self, terminal: &'t Terminal, only_reads: bool) -> Result<StoreTarget<'t>, CliError> {

@@ -1,15 +1,11 @@
-//! Export as NDJSON; the progress bar and the output file of long commands.
+//! The progress bar and the output file of long commands.
 
-use super::target::StoreArgs;
-use super::write::of;
-use super::{failed, read_json};
 use crate::cli::CliError;
-use crate::cli::output_file::OutputFile;
-use crate::cli::terminal::Terminal;
-use crate::http::client::HttpClientRequest;
+use crate::cli::output_file::{OutputFile, unwritten};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-use serde_json::json;
-use std::io::{self, BufWriter, Stdout, Write};
+use serde_json::Value;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
 use std::path::{Path, PathBuf};
 
 /// Creates a progress bar on standard error. The bar is shown only on a terminal, and never with `json`.
@@ -28,96 +24,56 @@ pub(super) fn progress(total: Option<u64>, what: &'static str, json: bool) -> Pr
     if let Ok(style) = ProgressStyle::with_template(template) {
         bar.set_style(style);
     }
-    bar.with_prefix(what)
+    bar.with_prefix(what).with_finish(indicatif::ProgressFinish::AndClear)
 }
 
-/// Export documents as NDJSON, one per line
-#[derive(clap::Args)]
-#[command(after_help = "\
-All lines come from one consistent state, however long the export takes. The file appears only when it is complete.
-
-Examples:
-  nodewright docs export people people.ndjson --dir store
-  nodewright docs export people --where '{\"born\":{\"$lt\":1900}}' --at 127.0.0.1:8080 | gzip > old.ndjson.gz")]
-pub(super) struct ExportArgs {
-    /// Collection to export
-    collection: String,
-    /// Output file; default: standard output
-    file: Option<PathBuf>,
-    /// Only export documents that match this filter
-    #[arg(long = "where", value_name = "FILTER", default_value = "{}")]
-    filter: String,
-    #[command(flatten)]
-    at: StoreArgs,
-}
-
-pub(super) fn export(args: &ExportArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let filter = read_json("the filter", &args.filter)?;
-    let mut target = args.at.open_to_read(terminal)?;
-    let mut out = LineOutput::create(args.file.as_deref())?;
-    let bar = progress(None, "export", args.at.json || args.file.is_none());
-    // An export may scan the whole collection, so use the highest limit.
-    let mut body = json!({ "filter": filter, "limit": 1000, "max_examined": crate::service::documents::EXAMINED_MAX });
-    let (mut count, mut at) = (0u64, 0);
-    loop {
-        let reply =
-            target.client.call(HttpClientRequest::new("POST", of(&args.collection, "/find")).json(&body).idempotent());
-        let page = match reply.and_then(|reply| reply.value()) {
-            Ok(page) => page,
-            Err(problem) => return Err(failed(&problem, args.at.json, terminal)),
-        };
-        for found in page["documents"].as_array().into_iter().flatten() {
-            out.line(&found["document"].to_string())?;
-            count += 1;
-        }
-        at = page["at"].as_u64().unwrap_or(at);
-        bar.set_position(count);
-        if page["cursor"].is_null() {
-            break;
-        }
-        body["cursor"] = page["cursor"].clone();
-    }
-    out.finish()?;
-    bar.finish_and_clear();
-    if args.file.is_some() {
-        if args.at.json {
-            terminal.json(&json!({ "exported": count, "at": at }));
-        } else {
-            terminal.line(&format!("{count} documents exported, the state at index {at}"));
-        }
-    }
-    Ok(())
+/// Returns the JSON text of the document in an element of a page; see [`HttpResponse::page`](crate::http::client::HttpResponse::page).
+pub(super) fn document_text(element: &Value) -> &str {
+    element["document"].as_str().unwrap_or("null")
 }
 
 /// Writes lines to a file or to standard output.
-pub(super) enum LineOutput {
-    Standard(BufWriter<Stdout>),
-    File(OutputFile),
+pub(super) struct LineOutput {
+    file: OutputFile,
+    path: PathBuf,
 }
 
 impl LineOutput {
-    pub(super) fn create(path: Option<&Path>) -> Result<Self, CliError> {
-        let Some(path) = path else { return Ok(LineOutput::Standard(BufWriter::new(io::stdout()))) };
+    pub(super) fn create(path: &Path) -> Result<Self, CliError> {
         let file = OutputFile::create(path, |path| path.with_added_extension("part"));
-        file.map(LineOutput::File).map_err(|error| CliError::usage(format!("{}: {error}", path.display())))
+        let file = file.map_err(|error| CliError::usage(format!("{}: {error}", path.display())))?;
+        Ok(LineOutput { file, path: path.into() })
     }
 
     pub(super) fn line(&mut self, text: &str) -> Result<(), CliError> {
-        let out: &mut dyn Write = match self {
-            LineOutput::Standard(out) => out,
-            LineOutput::File(file) => file.writer(),
-        };
-        writeln!(out, "{text}").map_err(unwritten)
+        writeln!(self.file, "{text}").map_err(|error| unwritten(&self.path, &error))
+    }
+
+    /// Returns a place for lines that this output gets later.
+    pub(super) fn hold(&self) -> Result<HeldLines, CliError> {
+        self.file.scratch().map(|file| HeldLines(BufWriter::new(file))).map_err(not_held)
     }
 
     pub(super) fn finish(self) -> Result<(), CliError> {
-        match self {
-            LineOutput::Standard(mut out) => out.flush().map_err(unwritten),
-            LineOutput::File(file) => file.finish().map_err(unwritten),
-        }
+        self.file.finish().map_err(|error| unwritten(&self.path, &error))
     }
 }
 
-fn unwritten(error: io::Error) -> CliError {
-    CliError::failed(format!("cannot write the output: {error}"))
+/// Lines that wait in a temporary file.
+pub(super) struct HeldLines(BufWriter<File>);
+
+impl HeldLines {
+    pub(super) fn add(&mut self, text: &str) -> Result<(), CliError> {
+        writeln!(self.0, "{text}").map_err(not_held)
+    }
+
+    /// Returns all lines. No line may be added afterwards.
+    pub(super) fn read(&mut self) -> Result<impl Iterator<Item = Result<String, CliError>> + use<>, CliError> {
+        let file = self.0.rewind().and_then(|()| self.0.get_ref().try_clone()).map_err(not_held)?;
+        Ok(BufReader::new(file).lines().map(|line| line.map_err(not_held)))
+    }
+}
+
+fn not_held(error: io::Error) -> CliError {
+    CliError::failed(format!("cannot use a temporary file: {error} (the output is not complete)"))
 }

@@ -1,13 +1,15 @@
 //! Commands that modify the store.
 
-use super::read_json;
+use super::import::Conversions;
 use super::target::{StoreArgs, StoreTarget};
 use super::write_many::BatchArgs;
+use super::{compact_json, read_argument, read_json};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::values::duration;
 use crate::http::client::{HttpClientRequest, HttpResponse, segment};
 use crate::protocol::replicated_log::IdempotencyKey;
+use crate::service::documents::query::check_spelling;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -84,7 +86,7 @@ pub(super) struct CreateArgs {
 }
 
 pub(super) fn create(args: &CreateArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let mut target = args.at.open(terminal)?;
+    let mut target = args.at.open_or_create(terminal)?;
     let options = match args.expire_after {
         Some(time) => json!({ "expire_after_ms": time.as_millis() as u64 }),
         None => json!({}),
@@ -149,7 +151,7 @@ fn indexed(text: &str) -> Result<String, String> {
         Some(path) if path.starts_with('-') => Err("this is an option: write the paths first".into()),
         Some(path) => Ok(path.into()),
         None if text.starts_with(['{', '[']) => Err("this is JSON: write paths with commas, such as city,born".into()),
-        None => Ok(text.into()),
+        None => check_spelling(text).map(|()| text.into()).map_err(|mistake| mistake.to_string()),
     }
 }
 
@@ -188,6 +190,9 @@ pub(super) struct AddArgs {
     /// Create the collection if it does not exist
     #[arg(long)]
     create: bool,
+    /// Store MongoDB's types, such as {"$date":..}, as they are; default: convert them as `docs import` does
+    #[arg(long)]
+    no_convert: bool,
     #[command(flatten)]
     once: IdempotencyArgs,
     #[command(flatten)]
@@ -195,18 +200,20 @@ pub(super) struct AddArgs {
 }
 
 pub(super) fn add(args: &AddArgs, terminal: &Terminal) -> Result<(), CliError> {
-    let documents = args.documents.iter().map(|text| read_json("a document", text)).collect::<Result<Vec<_>, _>>()?;
-    let mut target = args.at.open(terminal)?;
-    if args.create {
-        let created = target.client.create_collection(&args.collection);
-        target.well(created)?;
-    }
-    let body = match <[Value; 1]>::try_from(documents) {
+    let mut conversions = Conversions::default();
+    let mut read = |argument: &String| {
+        let text = compact_json("a document", &read_argument(argument)?)?;
+        Ok(if args.no_convert { text } else { conversions.convert(&text) })
+    };
+    let documents = args.documents.iter().map(&mut read).collect::<Result<Vec<_>, CliError>>()?;
+    let mut target = args.at.open_collection(&args.collection, args.create, terminal)?;
+    let body = match <[Vec<u8>; 1]>::try_from(documents) {
         Ok([one]) => one,
-        Err(several) => Value::Array(several),
+        Err(several) => [b"[", &several.join(&b',')[..], b"]"].concat(),
     };
     let reply =
-        target.write(HttpClientRequest::new("POST", of(&args.collection, "/documents")).json(&body), &args.once)?;
+        target.write(HttpClientRequest::new("POST", of(&args.collection, "/documents")).body(body), &args.once)?;
+    conversions.lines().for_each(|line| terminal.note(&line));
     target.show(&reply, |it| match it["results"].as_array() {
         Some(results) => {
             let ids: Vec<_> = results.iter().filter_map(|one| one["id"].as_str()).collect();

@@ -2,8 +2,8 @@
 
 use super::target::StoreTarget;
 use super::{failed, status_of};
-use crate::cli::CliError;
 use crate::cli::serving::stop_requests;
+use crate::cli::{CliError, INTERRUPTED};
 use crate::error::Effect;
 use crate::http::Problem;
 use crate::http::client::{HttpClientRequest, new_key};
@@ -14,8 +14,6 @@ use serde_json::{Value, json};
 
 /// The exit status of a rejected request.
 const REJECTED: u8 = 1;
-/// The usual exit status after Ctrl-C.
-const INTERRUPTED: u8 = 130;
 
 /// Options of a write by filter
 #[derive(clap::Args)]

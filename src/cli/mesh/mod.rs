@@ -66,7 +66,7 @@ pub struct Args {
     #[arg(long)]
     show_messages: bool,
     /// Size of a message in bytes, at least 28
-    #[arg(long, default_value_t = 64)]
+    #[arg(long, default_value_t = 64, value_parser = super::values::size::<usize>)]
     size: usize,
     /// Folder for records, logs and the secret (default: a temporary folder, kept if the verdict failed)
     #[arg(long)]

@@ -205,6 +205,8 @@ impl MeshRun<'_> {
             let act = script.peek().map(|(when, _)| self.started + *when);
             let next = [act, cut, Some(show), Some(end)].into_iter().flatten().min().unwrap_or(end);
             self.listen_until(next, |run| run.interrupted);
+            // Nobody sees the run any more, so it ends as after Ctrl-C.
+            self.interrupted |= self.terminal.has_failed();
             let now = Instant::now();
             if let Some((_, action)) = script.next_if(|(when, _)| self.started + *when <= now) {
                 self.perform(*action)?;

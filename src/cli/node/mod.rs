@@ -65,7 +65,7 @@ struct DemoArgs {
     #[arg(long, env = "NODEWRIGHT_SHOW_MESSAGES")]
     show_messages: bool,
     /// Size of a message in bytes, at least 28
-    #[arg(long, env = "NODEWRIGHT_SIZE", value_name = "BYTES", default_value_t = 64)]
+    #[arg(long, env = "NODEWRIGHT_SIZE", value_name = "BYTES", default_value_t = 64, value_parser = super::values::size::<usize>)]
     size: usize,
     /// Record broadcasts and deliveries in this directory, one file per incarnation
     #[arg(long, env = "NODEWRIGHT_RECORD", value_name = "DIR")]

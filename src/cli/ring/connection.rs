@@ -35,6 +35,9 @@ pub(super) enum RingClientError {
     /// A local error, such as an unreadable file.
     #[error("{0}")]
     Here(String),
+    /// A stream did not take the downloaded bytes.
+    #[error("cannot write the output: {0}")]
+    Output(io::Error),
 }
 
 impl RingClientError {
@@ -70,7 +73,7 @@ impl RingClientError {
             (RingClientError::Nobody(_), _) => "unreachable",
             (RingClientError::Broken { .. }, _) => "broken",
             (RingClientError::Wrong(_), _) => "damaged",
-            (RingClientError::Here(_), _) => "here",
+            (RingClientError::Here(_) | RingClientError::Output(_), _) => "here",
             (_, Some(ErrorCode::Unavailable)) => "unavailable",
             (_, Some(ErrorCode::Conflict)) => "conflict",
             (_, Some(ErrorCode::Busy)) => "busy",

@@ -3,6 +3,8 @@
 use super::push::name;
 use super::target::{RingArgs, RingTarget};
 use crate::cli::CliError;
+use crate::cli::escape::for_spreadsheet;
+use crate::cli::several::Outcomes;
 use crate::cli::terminal::{Colour, Terminal};
 use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine, version};
 use crate::service::ring::text::{ListRequest, RingRequest};
@@ -17,6 +19,7 @@ const PAGE: u32 = 500;
 Examples:
   nodewright ring list
   nodewright ring list photos/ --json
+  nodewright ring list --csv > files.csv
   nodewright ring list --after photos/z --limit 100")]
 pub(super) struct ListArgs {
     /// Only list names with this prefix
@@ -28,6 +31,9 @@ pub(super) struct ListArgs {
     /// Maximum number of files to list
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
+    /// Print CSV for spreadsheets; a name that looks like a formula gets an apostrophe
+    #[arg(long, conflicts_with = "json")]
+    csv: bool,
     #[command(flatten)]
     at: RingArgs,
 }
@@ -66,11 +72,18 @@ pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError>
     let target = args.at.find(terminal)?;
     let mut left = args.limit.unwrap_or(u64::MAX);
     let mut first = true;
+    if args.csv {
+        // Without the byte order mark, Excel misreads all names outside of ASCII.
+        terminal.line("\u{feff}name,start,size,version,parts,copies,mtime_ms,root");
+    }
     pages(&target, &args.prefix, &args.after, |row| {
         let FileRow { name, start, size, version, parts, copies, mtime_ms, root } = row;
         if args.at.json {
             terminal.json(&json!({ "name": name, "start": start, "size": size, "version": version, "parts": parts,
                 "copies": copies, "mtime_ms": mtime_ms, "root": root }));
+        } else if args.csv {
+            let [name, start] = [name, start].map(|text| for_spreadsheet(&text));
+            terminal.line(&format!("{name},{start},{size},{version},{parts},{copies},{mtime_ms},{root}"));
         } else {
             if first {
                 let head =
@@ -81,7 +94,7 @@ pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError>
         }
         first = false;
         left -= 1;
-        left > 0
+        left > 0 && !terminal.has_failed()
     })
 }
 
@@ -101,12 +114,15 @@ pub(super) struct RmArgs {
 
 pub(super) fn rm(args: &RmArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    for text in &args.names {
-        let name = name(text)?;
-        let line = target.change(&RingRequest::Delete(name.clone()))?;
-        changed(&target, name.as_str(), "deleted", target.well(version(&line))?);
+    let names = args.names.iter().map(|text| name(text)).collect::<Result<Vec<_>, _>>()?;
+    let mut outcomes = Outcomes::new(names.len(), terminal);
+    for name in names {
+        let deleted = target.change(&RingRequest::Delete(name.clone())).and_then(|line| target.well(version(&line)));
+        if !outcomes.add(name.as_str(), deleted.map(|version| changed(&target, name.as_str(), "deleted", version))) {
+            break;
+        }
     }
-    Ok(())
+    outcomes.finish("deleted", "`nodewright ring list` shows what is left")
 }
 
 fn changed(target: &RingTarget<'_>, name: &str, what: &str, version: u64) {

@@ -4,7 +4,8 @@ use super::connection::{BLOCK_BYTES, RingClientError};
 use super::push::{name, progress};
 use super::target::{RingArgs, RingTarget};
 use crate::cli::CliError;
-use crate::cli::output_file::{Destination, publish};
+use crate::cli::output_file::{Destination, OutputFile, publish, unwritten};
+use crate::cli::scratch_file;
 use crate::cli::terminal::Terminal;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::RingRequest;
@@ -13,6 +14,7 @@ use indicatif::ProgressBar;
 use serde_json::json;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -32,7 +34,7 @@ Examples:
 pub(super) struct Args {
     /// The file's name in the ring
     name: String,
-    /// Output file, or '-' for standard output; default: the last segment of the name, in the current directory
+    /// Output file, a folder, or '-' for standard output; default: the last segment of the name, in the current directory
     #[arg(long, short)]
     output: Option<PathBuf>,
     /// Read even without a majority of the nodes; the file may then be outdated or reported as missing
@@ -45,30 +47,46 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let name = name(&args.name)?;
     let own = || PathBuf::from(args.name.rsplit('/').find(|part| !part.is_empty()).unwrap_or("file"));
-    let output = args.output.clone().unwrap_or_else(own);
+    let output = match &args.output {
+        Some(folder) if folder.is_dir() && folder.as_os_str() != "-" => in_folder(folder, &own())?,
+        Some(path) => path.clone(),
+        // A file in the ring may have the name `-`.
+        None if own().as_os_str() == "-" => "./-".into(),
+        None => own(),
+    };
     let target = args.at.find(terminal)?;
     let target = if args.stale { target.accepting_older() } else { target };
     let mut pull = Download { target: &target, name: &name, until: Instant::now() + target.timeout };
-    let stat = if output.as_os_str() == "-" {
-        pull.fill_stream(io::stdout().lock(), "standard output")
-    } else {
-        let unusable = |error| CliError::failed(format!("{}: {error} (nothing was done)", output.display()));
-        match Destination::open(&output).map_err(unusable)? {
-            Destination::Stream(stream) => pull.fill_stream(stream, &output.to_string_lossy()),
-            Destination::File(path) => pull.fill_file(&path),
-        }
+    let unusable = |error| CliError::failed(format!("{}: {error} (nothing was done)", output.display()));
+    let stat = match Destination::open(&output).map_err(unusable)? {
+        Destination::Stream(stream) => match pull.fill_stream(OutputFile::stream(stream)) {
+            Err(RingClientError::Output(error)) => return Err(unwritten(&output, &error)),
+            stat => stat,
+        },
+        Destination::File(path) => pull.fill_file(&path),
     };
     let FileStat { size, root, version, .. } = target.well(stat)?;
     if output.as_os_str() == "-" {
         return Ok(());
     }
     if args.at.json {
-        let told = json!({ "name": name.as_str(), "file": output, "size": size, "root": root, "version": version });
+        let told = json!({ "name": name.as_str(), "file": output.to_string_lossy(), "size": size, "root": root, "version": version });
         terminal.json(&told);
     } else {
         terminal.line(&format!("{} fetched: {size} bytes, version {version}, {root}", output.display()));
     }
     Ok(())
+}
+
+/// Returns the path for a download into `folder`. The user has not named a file there, so none is replaced.
+fn in_folder(folder: &Path, name: &Path) -> Result<PathBuf, CliError> {
+    let path = folder.join(name);
+    match path.symlink_metadata() {
+        Ok(_) => {
+            Err(CliError::failed(format!("{0} exists (nothing was done): --output {0} replaces it", path.display())))
+        }
+        Err(_) => Ok(path),
+    }
 }
 
 struct Download<'a> {
@@ -131,10 +149,10 @@ impl Download<'_> {
         let here = |path: &Path, error: io::Error| {
             PullError::Trouble(RingClientError::Here(format!("{}: {error}", path.display())))
         };
-        let mut partial = output.as_os_str().to_owned();
-        partial.push(format!(".{}.partial", stat.root.get(..16).unwrap_or(&stat.root)));
-        let partial = PathBuf::from(partial);
-        let opened = OpenOptions::new().read(true).append(true).create(true).open(&partial);
+        let ending = format!(".{}.partial", stat.root.get(..16).unwrap_or(&stat.root));
+        let (partial, no_link) =
+            (scratch_file::with_ending(output, &ending), rustix::fs::OFlags::NOFOLLOW.bits() as i32);
+        let opened = OpenOptions::new().read(true).append(true).create(true).custom_flags(no_link).open(&partial);
         let mut file = opened.map_err(|error| here(&partial, error))?;
         let bar = progress(stat.size, self.name, self.target.json);
         let mut hash = blake3::Hasher::new();
@@ -156,8 +174,7 @@ impl Download<'_> {
         publish(&file, &partial, output).map_err(|error| here(output, error))
     }
 
-    fn fill_stream(&mut self, mut out: impl Write, label: &str) -> Result<FileStat, RingClientError> {
-        let here = |error: io::Error| RingClientError::Here(format!("{label}: {error}"));
+    fn fill_stream(&mut self, mut out: impl Write) -> Result<FileStat, RingClientError> {
         let mut hash = blake3::Hasher::new();
         let mut stat = self.stat();
         while let Err(trouble) = stat {
@@ -169,7 +186,7 @@ impl Download<'_> {
         let mut had = 0;
         while had < stat.size {
             let mut write = |bytes: &[u8]| {
-                let written = out.write_all(bytes).map_err(here);
+                let written = out.write_all(bytes).map_err(RingClientError::Output);
                 had += bytes.len() as u64;
                 written.map_err(PullError::Trouble)
             };
@@ -184,7 +201,7 @@ impl Download<'_> {
             }
         }
         bar.finish_and_clear();
-        out.flush().map_err(here)?;
+        out.flush().map_err(RingClientError::Output)?;
         if hash.finalize().to_hex().as_str() != stat.root {
             return Err(RingClientError::Wrong(format!("{}: the download does not match its hash", self.name)));
         }

@@ -24,7 +24,7 @@ Examples:
   nodewright ring rebalance --stop")]
 pub(super) struct Args {
     /// Maximum bytes to move per second (default: 32 MiB); also changes the rate of a running rebalance
-    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "BYTES", value_parser = crate::cli::values::positive_size)]
     rate: Option<u64>,
     /// Stop a running rebalance; the file that is being moved stays on its old nodes
     #[arg(long, conflicts_with_all = ["rate", "status", "background"])]

@@ -41,7 +41,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "LEVEL")]
     durability: Option<Durability>,
     /// Reject files larger than this
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = crate::cli::values::size::<u64>)]
     max_file_size: Option<u64>,
     /// How long deleted and overwritten files can be restored; default: 10m
     #[arg(long, value_parser = duration)]

@@ -91,7 +91,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
     pub(super) allow_origin: Vec<crate::ring_gateway::WebOrigin>,
     /// Reject files larger than this
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = crate::cli::values::size::<u64>)]
     pub(super) max_file_size: Option<u64>,
     /// Delete the directory first.
     #[arg(skip)]
@@ -317,7 +317,8 @@ impl RingProcesses<'_> {
 
     /// Returns whether every running node of the ring answers, and sees all these nodes as alive.
     fn is_ready(&mut self, nodes: &Supervisor) -> bool {
-        let token = self.args.token_file.as_ref().and_then(|path| std::fs::read_to_string(path).ok());
+        let token =
+            self.args.token_file.as_ref().and_then(|path| std::fs::read(path).and_then(crate::text::decode).ok());
         let running: Vec<_> = (0..self.members.len()).filter(|number| nodes.is_running(*number)).collect();
         for &number in &running {
             let member = &self.members[number];

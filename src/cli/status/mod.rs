@@ -10,7 +10,7 @@ use crate::node::NodeClient;
 use crate::service::overview::{Health, Overview, Situation};
 use crate::transport::Security;
 use serde_json::json;
-use std::io::{IsTerminal, Write};
+
 use std::time::Duration;
 
 /// Exit status if no majority is known to run.
@@ -62,15 +62,16 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
 
 /// Prints overviews until standard output is closed.
 fn watch(cluster: &mut Cluster, json: bool, terminal: &Terminal) {
-    let clear_screen = if !json && std::io::stdout().is_terminal() { "\x1b[H\x1b[J" } else { "" };
-    loop {
+    while !terminal.has_failed() {
         let text = match cluster.overview() {
             Ok(overview) => cluster.show(&overview, json, terminal),
             Err(error) if json => json!({ "unreachable": error.to_string() }).to_string(),
             Err(error) => unanswered(&error),
         };
-        if writeln!(std::io::stdout(), "{clear_screen}{text}").is_err() {
-            return;
+        if json {
+            terminal.line(&text)
+        } else {
+            terminal.screen(&text)
         }
         std::thread::sleep(Duration::from_secs(1));
     }

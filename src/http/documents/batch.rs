@@ -23,21 +23,21 @@ struct BatchBody {
 enum BatchOperation {
     Insert {
         collection: String,
-        document: Plain,
+        document: String,
     },
     Replace {
         collection: String,
-        document: Plain,
+        document: String,
         revision: Option<u64>,
     },
     Upsert {
         collection: String,
-        document: Plain,
+        document: String,
     },
     Patch {
         collection: String,
         id: String,
-        patch: Plain,
+        patch: String,
         revision: Option<u64>,
         #[serde(default)]
         upsert: bool,
@@ -45,14 +45,14 @@ enum BatchOperation {
     PatchWhere {
         collection: String,
         filter: Plain,
-        patch: Plain,
+        patch: String,
         #[serde(default)]
         upsert: bool,
     },
     PatchOne {
         collection: String,
         filter: Plain,
-        patch: Plain,
+        patch: String,
         #[serde(default)]
         sort: Plain,
         #[serde(default)]
@@ -78,20 +78,25 @@ enum BatchOperation {
 impl BatchOperation {
     fn step(self) -> Result<BatchWrite, StoreError> {
         let (collection, write) = match self {
-            BatchOperation::Insert { collection, document } => (collection, Write::Insert(Document::new(&document)?)),
-            BatchOperation::Replace { collection, document, revision } => {
-                (collection, Write::Replace(Document::new(&document)?, revision))
+            BatchOperation::Insert { collection, document } => {
+                (collection, Write::Insert(Document::from_compact(document.as_bytes())?))
             }
-            BatchOperation::Upsert { collection, document } => (collection, Write::Upsert(Document::new(&document)?)),
+            BatchOperation::Replace { collection, document, revision } => {
+                (collection, Write::Replace(Document::from_compact(document.as_bytes())?, revision))
+            }
+            BatchOperation::Upsert { collection, document } => {
+                (collection, Write::Upsert(Document::from_compact(document.as_bytes())?))
+            }
             BatchOperation::Patch { collection, id, patch, revision, upsert } => {
-                (collection, Write::Patch { id, patch: Patch::parse(&patch)?, revision, upsert })
+                let patch = Patch::from_request(patch, Some(&id))?;
+                (collection, Write::Patch { id, patch, revision, upsert })
             }
             BatchOperation::PatchWhere { collection, filter, patch, upsert } => {
                 let write = if upsert { Write::UpsertWhere } else { Write::PatchWhere };
-                (collection, write(Filter::parse(&filter)?, Patch::parse(&patch)?))
+                (collection, write(Filter::parse(&filter)?, Patch::from_request(patch, None)?))
             }
             BatchOperation::PatchOne { collection, filter, patch, sort, upsert } => {
-                let update = FindAndUpdate::patch(Filter::parse(&filter)?, Patch::parse(&patch)?);
+                let update = FindAndUpdate::patch(Filter::parse(&filter)?, Patch::from_request(patch, None)?);
                 (collection, first(update.upsert(upsert), &sort)?)
             }
             BatchOperation::DeleteOne { collection, filter, sort } => {

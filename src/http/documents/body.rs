@@ -15,8 +15,7 @@ use tokio::time::timeout;
 
 /// The slowest transfer that timeouts allow for: about 1 Mbit/s.
 const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
-/// Maximum bytes of a body besides whitespace and the content of strings. The largest valid batch has less.
-const STRUCTURE_BYTES_MAX: usize = 20 << 20;
+
 /// Responses and events up to this size need no reservation. So pages of small documents never wait for large documents.
 pub(super) const UNCOUNTED_BYTES_MAX: usize = 2 << 20;
 
@@ -111,28 +110,6 @@ impl Upload<'_> {
     }
 }
 
-/// Refuses JSON with more values than any valid request has, before parsing multiplies its size.
-/// The limit of a body is higher only to leave room for whitespace and escapes.
-pub(super) fn check_structure(json: &[u8]) -> Result<(), Problem> {
-    if json.len() > STRUCTURE_BYTES_MAX && structure_bytes(json) > STRUCTURE_BYTES_MAX {
-        return Err(too_long(STRUCTURE_BYTES_MAX));
-    }
-    Ok(())
-}
-
-fn structure_bytes(json: &[u8]) -> usize {
-    let (mut count, mut in_string, mut bytes) = (0, false, json.iter());
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'"' => (count, in_string) = (count + 1, !in_string),
-            b'\\' => _ = bytes.next(),
-            _ if in_string || byte.is_ascii_whitespace() => {}
-            _ => count += 1,
-        }
-    }
-    count
-}
-
 /// Counts a large response in `budget` until the response is sent. A read fails if the budget is full, because waiting
 /// would keep the memory. The result of a write is always sent.
 pub(super) async fn count_response(response: Response, budget: &Budget, is_write: bool) -> Result<Response, Problem> {
@@ -144,12 +121,4 @@ pub(super) async fn count_response(response: Response, budget: &Budget, is_write
     let (head, body) = response.into_parts();
     let content = body.collect().await.map_err(|error| DocumentError::Done(error.to_string()))?.to_bytes();
     Ok(Response::from_parts(head, reservation.attach(content).into()))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn whitespace_and_the_content_of_strings_are_not_structure() {
-        assert_eq!(super::structure_bytes(br#"{ "a\"[": [1, "\u00e9\\", {}] }"#), r#"{"":[1,"",{}]}"#.len());
-    }
 }

@@ -99,7 +99,11 @@ fn of_refusal(why: &StoreError) -> (StatusCode, &'static str) {
         StoreError::Memory { .. } | StoreError::IndexEntries { .. } | StoreError::IndexRefused(_) => {
             (StatusCode::UNPROCESSABLE_ENTITY, "nothing was changed")
         }
-        StoreError::Scan { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "create an index, or raise 'max_examined'"),
+        StoreError::Scan { fix, .. } if fix.ends_with("raise the bound") => (
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "the bound of a query is 'max_examined', or --max-examined in the command",
+        ),
+        StoreError::Scan { .. } => (StatusCode::UNPROCESSABLE_ENTITY, "`nodewright docs index` creates an index"),
         StoreError::CursorExpired { .. } => (StatusCode::GONE, "start again without a cursor"),
         StoreError::CursorForeign(_) => (StatusCode::BAD_REQUEST, "start again without a cursor"),
         StoreError::KeyReused => (StatusCode::UNPROCESSABLE_ENTITY, "send the request again with a new key"),
@@ -122,6 +126,11 @@ impl From<DocumentError> for Problem {
                 "ask another node; `nodewright status` shows them",
                 None,
             ),
+            DocumentError::NotDone(why) if why.contains("no answer within") => {
+                let hint = "a slow query needs an index, or more time (--timeout, or 'within'); in a cluster, also check \
+                            that a majority of the nodes is up and connected";
+                (StatusCode::SERVICE_UNAVAILABLE, "unavailable", hint, None)
+            }
             DocumentError::NotDone(_) => {
                 let hint = "ask again, here or at another node: a majority of the nodes must be up and connected";
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", hint, None)

@@ -140,7 +140,7 @@ pub(super) async fn find_and_update(front: Arc<AppState>, asked: HttpRequest) ->
     #[serde(deny_unknown_fields)]
     struct Body {
         filter: Plain,
-        patch: Plain,
+        patch: String,
         #[serde(default)]
         sort: Plain,
         #[serde(default)]
@@ -151,7 +151,7 @@ pub(super) async fn find_and_update(front: Arc<AppState>, asked: HttpRequest) ->
         returns: Returned,
     }
     let body: Body = asked.json()?;
-    let update = FindAndUpdate::patch(Filter::parse(&body.filter)?, Patch::parse(&body.patch)?)
+    let update = FindAndUpdate::patch(Filter::parse(&body.filter)?, Patch::from_request(body.patch, None)?)
         .sorted(Sort::parse(&body.sort)?)
         .projected(Projection::parse(&body.projection)?)
         .upsert(body.upsert)
@@ -187,7 +187,7 @@ pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Re
     #[serde(deny_unknown_fields)]
     struct Body {
         filter: Plain,
-        patch: Plain,
+        patch: String,
         #[serde(default)]
         upsert: bool,
         #[serde(default)]
@@ -196,7 +196,7 @@ pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Re
         limit: Option<u64>,
     }
     let Body { filter, patch, upsert, batches, after, limit } = asked.json()?;
-    let (filter, patch) = (Filter::parse(&filter)?, Patch::parse(&patch)?);
+    let (filter, patch) = (Filter::parse(&filter)?, Patch::from_request(patch, None)?);
     let write = match one_batch(WriteMany::patch(filter.clone(), patch.clone()), batches, after, limit) {
         Some(_) if upsert => {
             let why = "an upsert is one atomic write: leave out 'limit', 'after' and 'batches', or use find_and_update";

@@ -3,12 +3,14 @@
 use super::IDEMPOTENCY_KEY;
 use super::problem::Problem;
 use crate::protocol::replicated_log::{Consistency, IdempotencyKey};
-use crate::service::documents::json;
-use crate::service::documents::query::DEPTH_MAX;
+use crate::service::documents::compact::{JsonFault, compact, outline};
+use crate::service::documents::query::text::{count_values, elements, is_object, members};
+use crate::service::documents::query::{DEPTH_MAX, Patch};
+use crate::service::documents::{STEPS_MAX, StoreError};
 use axum::http::{HeaderMap, StatusCode, header};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -17,6 +19,15 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 /// Maximum number of revisions in `If-Match`.
 const REVISIONS_MAX: usize = 16;
+/// Maximum bytes of a body without whitespace and needless escapes. The largest valid batch has less.
+const COMPACT_BYTES_MAX: usize = 20 << 20;
+/// Maximum number of values outside of documents, and of objects among them. These are parsed, and so need at most about
+/// 100 MB for each copy.
+const PARSED_MAX: (usize, usize) = (1_000_000, 150_000);
+/// Members of a request that stay text.
+const KEPT_AS_TEXT: [&str; 2] = ["document", "patch"];
+/// The member with the writes of a batch.
+const WRITES: &str = "writes";
 
 /// A request to one route.
 pub(super) struct HttpRequest {
@@ -38,29 +49,54 @@ impl HttpRequest {
         self.body.iter().all(u8::is_ascii_whitespace)
     }
 
-    /// The body as JSON. Documents, filters and patches check their own depth; the parser stops at 128 levels.
-    pub(super) fn value(&self) -> Result<Value, Problem> {
-        json::parse(&self.body).map_err(|error| {
-            if error.to_string().starts_with("recursion limit") {
-                deep()
-            } else {
-                let hint = "NaN, infinities and numbers beyond 1.8e308 are not supported";
-                Problem::new(StatusCode::BAD_REQUEST, "json", format!("the body is not valid JSON: {error}"), hint)
+    /// The body as compact JSON text. Documents, filters and patches check their own depth; the parser stops at 128 levels.
+    pub(super) fn text(&self) -> Result<Vec<u8>, Problem> {
+        let text = match crate::text::is_plain(&self.body) {
+            true => compact(&self.body, COMPACT_BYTES_MAX),
+            false => {
+                let text = crate::text::decode(self.body.to_vec());
+                compact(
+                    text.map_err(|why| Problem::bad("json", format!("the body: {why}")))?.as_bytes(),
+                    COMPACT_BYTES_MAX,
+                )
             }
+        };
+        text.map_err(|fault| match &fault {
+            JsonFault::Invalid(error, _) if error.to_string().starts_with("recursion limit") => deep(),
+            JsonFault::TooLong(_) => too_large(
+                format!("the body {fault}"),
+                "a document has at most 16 MiB; send many documents in several batches",
+            ),
+            _ => Problem::new(
+                StatusCode::BAD_REQUEST,
+                "json",
+                format!("the body {fault}"),
+                "correct it; nothing was changed",
+            ),
         })
     }
 
-    /// Reads the body, a JSON object, as the type that a route takes.
+    /// The body as a patch of the document `id`.
+    pub(super) fn patch(&self, id: &str) -> Result<Patch, Problem> {
+        let text = self.text()?;
+        check_parsed(parsed_in_patch(&text))?;
+        Ok(Patch::from_request(String::from_utf8_lossy(&text).into_owned(), Some(id))?)
+    }
+
+    /// Reads the body, a JSON object, as the type that a route takes. The members `document` and `patch` arrive as
+    /// strings with their compact text.
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, Problem> {
         let refused = |why: &dyn std::fmt::Display| {
             let hint = "see /v1/openapi.json for the request format; nothing was done";
             Problem::new(StatusCode::BAD_REQUEST, "request", format!("invalid request body: {why}"), hint)
         };
-        match self.value()? {
-            value @ Value::Object(_) => T::deserialize(value).map_err(|error| refused(&error)),
-            // Without this check, serde would read a list as the fields of the type, in their order.
-            _ => Err(refused(&"it has to be an object")),
+        let text = self.text()?;
+        // Without this check, serde would read a list as the fields of the type, in their order.
+        if !is_object(&text) {
+            return Err(refused(&"it has to be an object"));
         }
+        check_parsed(parsed_in_request(&text)?)?;
+        T::deserialize(outline(&text, &KEPT_AS_TEXT, WRITES)).map_err(|error| refused(&error))
     }
 
     /// Like [`HttpRequest::json`], but returns the default value for an empty body.
@@ -126,6 +162,14 @@ impl HttpRequest {
             _ => {
                 Err(Problem::bad("revision", "several preconditions: send one of If-Match, If-None-Match and revision"))
             }
+        }
+    }
+
+    /// For writes that have no precondition. Ignoring one would do what the client wanted to prevent.
+    pub(super) fn refuse_conditions(&self) -> Result<(), Problem> {
+        match [header::IF_MATCH, header::IF_NONE_MATCH].iter().find(|name| self.headers.contains_key(*name)) {
+            Some(name) => Err(Problem::bad("revision", format!("{name} is only for the route of one document"))),
+            None => Ok(()),
         }
     }
 
@@ -203,6 +247,57 @@ pub(super) fn read_key(text: &str) -> Result<IdempotencyKey, Problem> {
             "an idempotency key is 32 hexadecimal digits, or a UUID; a new random one for each write",
         )
     })
+}
+
+/// Refuses a list with more writes than a batch may have, before any of them is read.
+pub(super) fn check_writes(list: &[u8]) -> Result<(), Problem> {
+    let (asked, max) = (elements(list).count() as u64, STEPS_MAX as u64);
+    let refused = || Problem {
+        write: Some(STEPS_MAX),
+        ..StoreError::TooMany { what: "writes in a batch".into(), asked, max }.into()
+    };
+    if asked > max { Err(refused()) } else { Ok(()) }
+}
+
+fn sum(a: (usize, usize), b: (usize, usize)) -> (usize, usize) {
+    (a.0 + b.0, a.1 + b.1)
+}
+
+/// Counts the values of a request that will be parsed, and the objects among them.
+fn parsed_in_request(text: &[u8]) -> Result<(usize, usize), Problem> {
+    if !is_object(text) {
+        return Ok(count_values(text));
+    }
+    members(text).try_fold((1, 1), |all, (name, value)| match &*name {
+        "document" => Ok(all),
+        "patch" => Ok(sum(all, parsed_in_patch(value))),
+        WRITES if value.starts_with(b"[") => {
+            check_writes(value)?;
+            elements(value).try_fold(all, |all, write| Ok(sum(all, parsed_in_request(write)?)))
+        }
+        // A name takes about as much memory as two more values.
+        _ => Ok(sum(all, sum((2, 0), count_values(value)))),
+    })
+}
+
+/// Values that a patch only stores stay text.
+fn parsed_in_patch(text: &[u8]) -> (usize, usize) {
+    let is_parsed = |name: &str| name.starts_with('$') && !["$set", "$setOnInsert", "$push"].contains(&name);
+    members(text).filter(|(name, _)| is_parsed(name)).map(|(_, operands)| count_values(operands)).fold((0, 0), sum)
+}
+
+fn check_parsed((values, objects): (usize, usize)) -> Result<(), Problem> {
+    let (values_max, objects_max) = PARSED_MAX;
+    if values > values_max || objects > objects_max {
+        let why =
+            format!("filters and operands have more than {values_max} values, or more than {objects_max} objects");
+        return Err(too_large(why, "split the request"));
+    }
+    Ok(())
+}
+
+fn too_large(why: String, hint: &str) -> Problem {
+    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body", why, hint)
 }
 
 fn deep() -> Problem {

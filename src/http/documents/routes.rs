@@ -210,7 +210,9 @@ async fn handle(front: Arc<AppState>, route: &'static HttpRoute, asked: HttpRequ
     if route.takes == NOTHING && !asked.is_empty() {
         return Err(Problem::bad("body", "this route does not accept a body"));
     }
-    body::check_structure(&asked.body)?;
+    if route.kind == RouteKind::Writes && !route.path.ends_with("{id}") {
+        asked.refuse_conditions()?;
+    }
     (route.does)(front, asked).await
 }
 

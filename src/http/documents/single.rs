@@ -4,9 +4,10 @@ use super::problem::Problem;
 use super::replies::{
     BatchReply, WriteReply, answer, append_found, index_headers, insert, json, receipt_headers, strange,
 };
-use super::request::{HttpRequest, Precondition};
+use super::request::{HttpRequest, Precondition, check_writes};
 use super::state::AppState;
 use crate::protocol::replicated_log::Consistency;
+use crate::service::documents::query::text::elements;
 use crate::service::documents::query::{ID, Patch, Projection};
 use crate::service::documents::{BatchWrite, Document, DocumentError, QueryAnswer, StoreError, StoreQuery, Write};
 use axum::http::header;
@@ -16,15 +17,16 @@ use std::sync::Arc;
 
 pub(super) async fn add(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let collection = asked.param("collection");
-    let documents = match asked.value()? {
-        Value::Array(documents) => documents,
-        document => return front.write_one(Write::Insert(Document::new(&document)?), &asked, 201).await,
-    };
-    let insert = |(at, document): (usize, Value)| match Document::new(&document) {
+    let text = asked.text()?;
+    if !text.starts_with(b"[") {
+        return front.write_one(Write::Insert(Document::from_compact(&text)?), &asked, 201).await;
+    }
+    check_writes(&text)?;
+    let insert = |(at, document)| match Document::from_compact(document) {
         Ok(document) => Ok(BatchWrite { collection: collection.clone(), write: Write::Insert(document) }),
         Err(why) => Err(Problem::from(DocumentError::Refused { at: 0, step: at, why })),
     };
-    let steps = documents.into_iter().enumerate().map(insert).collect::<Result<Vec<_>, _>>()?;
+    let steps = elements(&text).enumerate().map(insert).collect::<Result<Vec<_>, _>>()?;
     let (receipt, written) = front.write(steps, &asked).await?;
     answer(201, receipt_headers(receipt), &BatchReply { results: written, receipt })
 }
@@ -57,16 +59,15 @@ pub(super) async fn get(front: Arc<AppState>, asked: HttpRequest) -> Result<Resp
 
 pub(super) async fn put(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
     let id = asked.param("id");
-    let mut value = asked.value()?;
-    if let Value::Object(fields) = &mut value {
-        match fields.get(ID) {
-            Some(other) if other.as_str() != Some(&id) => {
-                return Err(Problem::bad("id", format!("the path names '{id}', the document's '{ID}' is {other}")));
-            }
-            _ => _ = fields.insert(ID.into(), Value::from(id)),
-        }
+    let document = Document::from_compact(&asked.text()?)?.with_id(|| id.clone())?;
+    if let Some(other) = document.id().filter(|other| *other != id) {
+        return Err(Problem::bad(
+            "id",
+            format!("the path names '{id}', the document's '{ID}' is {}", Value::from(other)),
+        ));
     }
-    let document = Document::new(&value)?;
+    // An id from the path is not checked yet.
+    let document = Document::from_compact(document.as_bytes())?;
     conditionally(&front, &asked, |condition| put_if(&front, &asked, document.clone(), condition)).await
 }
 
@@ -92,7 +93,7 @@ async fn put_if(
 }
 
 pub(super) async fn patch(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let patch = Patch::parse(&asked.value()?).map_err(StoreError::from)?;
+    let patch = asked.patch(&asked.param("id"))?;
     conditionally(&front, &asked, |condition| patch_if(&front, &asked, patch.clone(), condition)).await
 }
 

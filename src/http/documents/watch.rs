@@ -146,6 +146,7 @@ async fn open(front: Arc<AppState>, asked: HttpRequest, collection: Option<Strin
         Some(text) => text.parse::<Filter>().map_err(StoreError::from)?,
         None => Filter::default(),
     };
+    filter.check_meaning()?;
     let (state, level) = (asked.flag("state")?, Consistency::Linearizable);
     // Run the first query before the response starts, so that a failure gets an HTTP error status.
     let got = front.ask(StoreQuery::Collections, level, &asked).await?;

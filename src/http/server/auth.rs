@@ -67,7 +67,9 @@ impl BearerToken {
     /// The file cannot be read, or does not contain a valid token.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, TokenError> {
         let path = path.as_ref();
-        let text = std::fs::read_to_string(path).map_err(|error| TokenError::File { path: path.into(), error })?;
+        let text = std::fs::read(path)
+            .and_then(crate::text::decode)
+            .map_err(|error| TokenError::File { path: path.into(), error })?;
         BearerToken::new(text.trim()).map_err(|_| TokenError::Malformed(path.display().to_string()))
     }
 

@@ -19,6 +19,7 @@ macro_rules! calls {
             name: stringify!($key),
             about: &[$($about),+],
             example: concat!("" $(, $example)?),
+            is_path: <$type as Setting>::IS_PATH,
             accepts: <$type as Setting>::accepts,
             variable: <$type as Setting>::variable,
             set: |$node, value| {

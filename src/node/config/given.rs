@@ -52,6 +52,7 @@ pub(super) struct KnownKey {
     pub(super) table: &'static str,
     pub(super) name: &'static str,
     pub(super) variable: fn(&str) -> Value,
+    pub(super) is_path: bool,
     #[cfg(feature = "cli")]
     pub(super) example: &'static str,
 }
@@ -62,6 +63,7 @@ impl KnownKey {
             table,
             name: key.name,
             variable: key.variable,
+            is_path: key.is_path,
             #[cfg(feature = "cli")]
             example: key.example,
         }

@@ -9,7 +9,7 @@ use super::replies::{ResponseBody, json, whole};
 use crate::service::ring::name::{FileName, percent_decode};
 use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine, ReplyError, version};
 use crate::service::ring::text::reply::ErrorCode;
-use crate::service::ring::text::{ListRequest, RingRequest as Line};
+use crate::service::ring::text::{ExpectedVersion, ListRequest, RingRequest as Line};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use http_body_util::channel::{Channel, Sender};
@@ -39,10 +39,42 @@ pub(super) fn tag(root: &str) -> String {
     format!("\"{root}\"")
 }
 
-/// Whether a header names this tag.
-pub(super) fn names(header: Option<&HeaderValue>, tag: &str) -> bool {
-    let Some(given) = header.and_then(|value| value.to_str().ok()) else { return false };
-    given.split(',').map(str::trim).any(|one| one == "*" || one.trim_start_matches("W/") == tag)
+/// Whether a line of the header `name` names this tag.
+fn names(headers: &HeaderMap, name: header::HeaderName, tag: &str) -> bool {
+    let mut given = headers.get_all(name).into_iter().flat_map(|line| line.to_str().unwrap_or_default().split(','));
+    given.any(|one| one.trim() == "*" || one.trim().trim_start_matches("W/") == tag)
+}
+
+fn check_match(headers: &HeaderMap, tag: &str) -> Result<(), GatewayProblem> {
+    match headers.contains_key(header::IF_MATCH) && !names(headers, header::IF_MATCH, tag) {
+        true => Err(conflict("the file has different content")),
+        false => Ok(()),
+    }
+}
+
+fn conflict(why: &str) -> GatewayProblem {
+    GatewayProblem::new(StatusCode::PRECONDITION_FAILED, "conflict", why)
+}
+
+/// Checks `If-Match` and `If-None-Match` of a write. Returns the version for which they hold, if there is a condition.
+pub(super) async fn expected(
+    shared: &GatewayState,
+    name: &FileName,
+    headers: &HeaderMap,
+) -> Result<Option<ExpectedVersion>, GatewayProblem> {
+    let needs_file = headers.contains_key(header::IF_MATCH);
+    if !needs_file && !headers.contains_key(header::IF_NONE_MATCH) {
+        return Ok(None);
+    }
+    match stat(shared, name).await {
+        Ok(stat) if names(headers, header::IF_NONE_MATCH, &tag(&stat.root)) => {
+            Err(conflict("the file exists, and If-None-Match names it"))
+        }
+        Ok(stat) => check_match(headers, &tag(&stat.root)).map(|()| Some(ExpectedVersion::Version(stat.version))),
+        Err(trouble) if trouble.code() != Some(ErrorCode::NotFound) => Err(trouble.into()),
+        Err(_) if needs_file => Err(conflict("the file does not exist")),
+        Err(_) => Ok(Some(ExpectedVersion::Nothing)),
+    }
 }
 
 pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Parts) -> HttpResult {
@@ -50,7 +82,8 @@ pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Pa
     for _ in 0..TRIES_MAX {
         let stat = stat(shared, &name).await?;
         let tag = tag(&stat.root);
-        if names(headers.get(header::IF_NONE_MATCH), &tag) {
+        check_match(headers, &tag)?;
+        if names(headers, header::IF_NONE_MATCH, &tag) {
             return Ok(headed(StatusCode::NOT_MODIFIED, &stat, None, whole(Bytes::new())));
         }
         let same = headers.get(header::IF_RANGE).is_none_or(|given| given.as_bytes() == tag.as_bytes());
@@ -122,7 +155,9 @@ fn headed(
     response
 }
 
-pub(super) async fn delete(shared: &Arc<GatewayState>, name: FileName) -> HttpResult {
+/// The text protocol has no conditional delete. So a push between the check and the delete is deleted, too.
+pub(super) async fn delete(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap) -> HttpResult {
+    expected(shared, &name, headers).await?;
     match ask_line(&shared.nodes, &Line::Delete(name)).await {
         Ok(line) => Ok(json(StatusCode::OK, &json!({ "version": version(&line)? }))),
         Err(trouble @ GatewayError::Broken { .. }) => Err(GatewayProblem::unknown(&trouble)),

@@ -23,7 +23,7 @@ pub(super) async fn answer(request: Request<Body>, shared: &Arc<GatewayState>) -
         return match method {
             Method::GET | Method::HEAD => files::get(shared, name, &request.into_parts().0).await,
             Method::PUT | Method::POST => upload::put(shared, name, request).await,
-            Method::DELETE => files::delete(shared, name).await,
+            Method::DELETE => files::delete(shared, name, &request.into_parts().0.headers).await,
             _ => Err(not_allowed("GET, HEAD, PUT, POST, DELETE")),
         };
     }

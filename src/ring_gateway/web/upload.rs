@@ -3,7 +3,7 @@
 use super::super::node_connection::NodeConnection;
 use super::super::node_request::GatewayError;
 use super::super::state::GatewayState;
-use super::files::{names, stat, tag};
+use super::files::{expected, stat, tag};
 use super::problem::{GatewayProblem, HttpResult};
 use super::replies::json;
 use crate::service::ring::name::FileName;
@@ -41,6 +41,7 @@ pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Req
 }
 
 async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, body: &mut Body) -> HttpResult {
+    check_plain(headers)?;
     let expected = expected(shared, &name, headers).await?;
     let stall = shared.limits.stall_timeout;
     let (size, early) = match declared(headers, body)? {
@@ -82,23 +83,27 @@ async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, 
     Ok(response)
 }
 
-/// Returns the version that `If-Match` or `If-None-Match` requires.
-async fn expected(
-    shared: &GatewayState,
-    name: &FileName,
-    headers: &HeaderMap,
-) -> Result<Option<ExpectedVersion>, GatewayProblem> {
-    if headers.get(header::IF_NONE_MATCH).is_some_and(|value| value == "*") {
-        return Ok(Some(ExpectedVersion::Nothing));
+/// Refuses a body that is not the whole, plain content of the file.
+fn check_plain(headers: &HeaderMap) -> Result<(), GatewayProblem> {
+    let text = |name| headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).to_ascii_lowercase());
+    let wrapped = |why: &str| Err(GatewayProblem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "content", why));
+    if text(header::CONTENT_RANGE).is_some_and(|range| !is_whole(&range, text(header::CONTENT_LENGTH))) {
+        let why = "an upload cannot be continued or sent in parts: send the whole file, without Content-Range";
+        return Err(GatewayProblem::new(StatusCode::BAD_REQUEST, "range", why));
     }
-    let Some(wanted) = headers.get(header::IF_MATCH) else { return Ok(None) };
-    let failed = |why: &str| GatewayProblem::new(StatusCode::PRECONDITION_FAILED, "conflict", why);
-    match stat(shared, name).await {
-        Ok(stat) if names(Some(wanted), &tag(&stat.root)) => Ok(Some(ExpectedVersion::Version(stat.version))),
-        Ok(_) => Err(failed("the file has different content")),
-        Err(trouble) if trouble.code() == Some(ErrorCode::NotFound) => Err(failed("the file does not exist")),
-        Err(trouble) => Err(trouble.into()),
+    if text(header::CONTENT_TYPE).is_some_and(|kind| kind.starts_with("multipart/form-data")) {
+        return wrapped("a form is not unpacked: send the file itself as the body, as `curl -T FILE` does");
     }
+    if text(header::CONTENT_ENCODING).is_some_and(|coding| coding != "identity") {
+        return wrapped("a compressed body is not unpacked: leave out Content-Encoding to store these very bytes");
+    }
+    Ok(())
+}
+
+/// Whether a `Content-Range` covers a whole file of this `Content-Length`. Some clients always send such a range.
+fn is_whole(range: &str, length: Option<String>) -> bool {
+    let length = length.and_then(|text| text.parse::<u64>().ok()).filter(|length| *length > 0);
+    length.is_some_and(|length| range == format!("bytes 0-{}/{length}", length - 1))
 }
 
 /// Returns the body length, if the client declared it.

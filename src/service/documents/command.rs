@@ -246,6 +246,14 @@ impl Serialize for Written {
 }
 
 impl StoreCommand {
+    /// Returns whether a filter or a patch exceeds the limits of cluster level 1.
+    pub(super) fn has_large_condition(&self) -> bool {
+        let StoreCommand::Write(steps) = self else { return false };
+        steps.iter().any(|BatchWrite { write, .. }| {
+            write.filter().is_some_and(|it| it.cost().is_large) || write.patch().is_some_and(|it| it.cost().is_large)
+        })
+    }
+
     /// Runs the checks that are independent of the store's contents.
     ///
     /// # Errors

@@ -9,6 +9,7 @@ use super::encoding::encoded;
 use super::entry::{PreparedCommand, StoreEntry, UploadId};
 use super::error::{DocumentError, StoreError};
 use super::lifetime::{Measured, Stopwatch};
+use super::mistakes;
 use super::named::{HeldCall, Named, NextStep};
 use super::replies::{
     StoreRead, StoreReadResult, WriteReceipt, answer, built, committed, indexed, not_proposed, remembered,
@@ -361,6 +362,9 @@ impl Answers<RunCommand> for DocumentStore {
         let Some((call, reply)) = self.named.hold_command(call, reply) else { return };
         self.asked += 1;
         let RunCommand { command, key, fence } = call;
+        if let Err((step, why)) = mistakes::check_command(&command) {
+            return reply.send(Err(DocumentError::Refused { at: 0, step, why }), cx);
+        }
         // The key belongs to the command as the user sent it: each attempt gives new ids.
         let checks = EntryChecks { key: key.map(|key| RequestKey::new(key, &encoded(&command))), fence };
         let prepared =
@@ -395,6 +399,9 @@ impl Answers<RunQuery> for DocumentStore {
         let Some((call, reply)) = self.named.hold_query(call, reply) else { return };
         self.asked += 1;
         let RunQuery { query, level } = call;
+        if let Err(why) = mistakes::check_query(&query) {
+            return reply.send(Err(why.into()), cx);
+        }
         let of_log = match &query {
             // All replicas report the same changes, so a majority is not needed.
             StoreQuery::Watch(watch) => Consistency::AtLeast(watch.after),

@@ -1,11 +1,12 @@
 //! A document: an immutable, shared JSON object, stored as text.
 
+use super::compact::compact;
 use super::error::StoreError;
 use super::json;
 use super::query::draft::Draft;
 use super::query::patch::is_patch_operator;
-use super::query::text::{WantedFields, members};
-use super::query::{ID, Path, Projection, too_deep};
+use super::query::text::{WantedFields, depth, is_object, members};
+use super::query::{DEPTH_MAX, ID, Path, Projection, too_deep};
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -32,24 +33,37 @@ impl Document {
     /// Fails if the value is not an object, is nested too deeply, is longer than 16 MiB, has an invalid `_id`, or is
     /// a patch.
     pub fn new(value: &Value) -> Result<Self, StoreError> {
-        let Value::Object(fields) = value else {
+        // Writing the text of a deeper value could overflow the stack.
+        if value.is_object() && too_deep(value) {
+            return Err(nested_too_deeply());
+        }
+        let text = json::normalized(if value.is_object() { value } else { &Value::Null });
+        let text = text.and_then(|value| serde_json::to_vec(&value));
+        Document::from_compact(&text.map_err(|error| StoreError::Document(error.to_string()))?)
+    }
+
+    /// Like [`Document::new`], for [compact text](super::compact).
+    pub(crate) fn from_compact(text: &[u8]) -> Result<Self, StoreError> {
+        if !is_object(text) {
             return Err(StoreError::Document("it is not an object: write {\"field\": value, ..}".into()));
-        };
-        if too_deep(value) {
-            return Err(StoreError::Document(format!("it is nested deeper than {}", super::query::DEPTH_MAX)));
         }
-        if let Some(id) = fields.get(ID) {
-            check_id(id)?;
+        if depth(text) > DEPTH_MAX {
+            return Err(nested_too_deeply());
         }
-        if let Some(name) = fields.keys().filter(|name| is_patch_operator(name)).min() {
-            return Err(StoreError::Document(format!("'{name}' is an operator: send it as a patch")));
+        // The fields are sorted, and operators come before the id.
+        for (name, value) in members(text).take_while(|(name, _)| **name <= *ID) {
+            if name == ID {
+                check_id(value)?;
+            } else if is_patch_operator(&name) {
+                return Err(StoreError::Document(format!("'{name}' is an operator: send it as a patch")));
+            }
         }
-        let text = json::normalized(value).and_then(|value| serde_json::to_vec(&value));
-        Document::from_text(text.map_err(|error| StoreError::Document(error.to_string()))?)
+        Document::from_text(text)
     }
 
     /// Checks only the length of compact text.
-    pub(super) fn from_text(text: Vec<u8>) -> Result<Self, StoreError> {
+    pub(super) fn from_text(text: impl AsRef<[u8]>) -> Result<Self, StoreError> {
+        let text = text.as_ref();
         if text.len() > DOCUMENT_BYTES_MAX {
             let length = text.len();
             return Err(StoreError::Document(format!("it has {length} bytes, the limit is {DOCUMENT_BYTES_MAX}")));
@@ -84,10 +98,11 @@ impl Document {
     /// Parses a document from JSON text.
     ///
     /// # Errors
-    /// As [`Document::new`], and if the text is invalid JSON. `NaN` and infinities are invalid.
+    /// As [`Document::new`], and if the text is invalid JSON. `NaN` and infinities are invalid, and so is an
+    /// integer beyond 64 bits that would be rounded.
     pub fn parse(json: &[u8]) -> Result<Self, StoreError> {
-        let value = json::parse(json);
-        Document::new(&value.map_err(|error| StoreError::Document(format!("it is not valid JSON: {error}")))?)
+        let text = compact(json, usize::MAX).map_err(|fault| StoreError::Document(format!("it {fault}")))?;
+        Document::from_compact(&text)
     }
 
     /// Wraps document text from the log without validation.
@@ -110,15 +125,15 @@ impl Document {
     }
 
     /// Returns the document with a valid id. Calls `id` to generate a missing id.
-    pub(super) fn with_id(&self, id: impl FnOnce() -> String) -> Result<Self, StoreError> {
+    pub(crate) fn with_id(&self, id: impl FnOnce() -> String) -> Result<Self, StoreError> {
         if let Some(text) = self.id_text() {
-            return check_id(&json::parse(text).unwrap_or_default()).map(|()| self.clone());
+            return check_id(text).map(|()| self.clone());
         }
         let mut draft = Draft::new(&self.0);
         if let Draft::Object(fields) = draft.open() {
             fields.insert(ID.into(), Draft::scalar(id()));
         }
-        Document::from_text(draft.text().into_owned())
+        Document::from_text(draft.text())
     }
 
     /// Returns an object with only these fields. Skipping the other fields is much faster than parsing them.
@@ -154,10 +169,14 @@ impl Document {
     }
 }
 
-/// Checks that a value is a valid id.
-fn check_id(id: &Value) -> Result<(), StoreError> {
-    match id {
-        Value::String(id) => id_fault(id).map_or(Ok(()), |why| Err(StoreError::Document(format!("its '{ID}' {why}")))),
+fn nested_too_deeply() -> StoreError {
+    StoreError::Document(format!("it is nested deeper than {DEPTH_MAX}"))
+}
+
+/// Checks that the text of a value is a valid id.
+fn check_id(text: &[u8]) -> Result<(), StoreError> {
+    match serde_json::from_slice::<String>(text) {
+        Ok(id) => id_fault(&id).map_or(Ok(()), |why| Err(StoreError::Document(format!("its '{ID}' {why}")))),
         _ => Err(StoreError::Document(format!("its '{ID}' is not a string: write it in quotes, or leave it out"))),
     }
 }

@@ -32,6 +32,13 @@ pub(super) enum StoreEntry {
     },
     /// Deletes the upload's parts.
     Discard(UploadId),
+    /// A command with longer lists or larger patterns than [`StoreEntry::Command`] allows. From cluster level 2 on.
+    LargeCondition(PreparedCommand),
+    /// Like [`StoreEntry::Assemble`], for a [`StoreEntry::LargeCondition`]. From cluster level 2 on.
+    AssembleLargeCondition {
+        upload: UploadId,
+        length: u64,
+    },
 }
 
 /// Identifies the parts of one large entry.
@@ -63,18 +70,34 @@ impl StoreEntry {
     /// Decoding each proposal would copy its documents and compile its patterns once more. That is not needed: only
     /// [`StoreEntry::encode`] makes proposals, and each part of a command exists only if its encoded form is valid.
     pub(super) fn is_marked(bytes: &[u8]) -> bool {
-        matches!(bytes, [FORMAT, 0..=3, _, ..])
+        matches!(bytes, [FORMAT, 0..=5, _, ..])
+    }
+
+    /// Returns the cluster level that an encoded entry needs.
+    pub(super) fn level_of(bytes: &[u8]) -> u8 {
+        if matches!(bytes, [FORMAT, 4 | 5, ..]) { 2 } else { 1 }
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()
+        let entry = postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok();
+        // The parsers of level 1 fail at a large condition.
+        entry.filter(|entry| !matches!(entry, StoreEntry::Command(it) if it.command.has_large_condition()))
     }
 }
 
 impl StoreCommand {
     /// Returns the log entry of a command that has no filters and needs no new ids.
     pub fn into_entry(self) -> Bytes {
-        StoreEntry::Command(self.into()).encode()
+        StoreEntry::from(PreparedCommand::from(self)).encode()
+    }
+}
+
+impl From<PreparedCommand> for StoreEntry {
+    fn from(prepared: PreparedCommand) -> Self {
+        match prepared.command.has_large_condition() {
+            true => StoreEntry::LargeCondition(prepared),
+            false => StoreEntry::Command(prepared),
+        }
     }
 }
 
@@ -120,10 +143,10 @@ impl PreparedCommand {
     /// # Errors
     /// The command exceeds a limit on its size.
     pub(super) fn into_entry(self) -> Result<Bytes, StoreError> {
-        let entry = StoreEntry::Command(self);
+        let entry = StoreEntry::from(self);
         let bytes = entry.encode();
         if bytes.len() > BATCH_BYTES_MAX
-            && let StoreEntry::Command(prepared) = &entry
+            && let StoreEntry::Command(prepared) | StoreEntry::LargeCondition(prepared) = &entry
         {
             let largest = match &prepared.command {
                 StoreCommand::Write(steps) => steps.iter().map(encoded_size).max().unwrap_or(0),

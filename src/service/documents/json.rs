@@ -119,7 +119,13 @@ struct ValueReader<'a> {
 /// The name of a field, borrowed from the input if possible.
 #[derive(Deserialize)]
 #[serde(transparent)]
-struct FieldName<'a>(#[serde(borrow)] Cow<'a, str>);
+pub(super) struct FieldName<'a>(#[serde(borrow)] pub(super) Cow<'a, str>);
+
+/// Returns whether a map with this first key may only stand for a number.
+#[expect(clippy::ptr_arg, reason = "only a borrowed key comes from the parser itself")]
+pub(super) fn may_be_number(name: &Cow<'_, str>) -> bool {
+    matches!(name, Cow::Borrowed(NUMBER_KEY)) && *KEEPS_DIGITS
+}
 
 impl<'de> DeserializeSeed<'de> for ValueReader<'_> {
     type Value = Value;
@@ -195,7 +201,7 @@ impl<'de> Visitor<'de> for ValueReader<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut input: A) -> Result<Value, A::Error> {
         let (mut fields, mut is_number) = (Map::new(), false);
         while let Some(FieldName(name)) = input.next_key()? {
-            let may_be_number = matches!(name, Cow::Borrowed(NUMBER_KEY)) && *KEEPS_DIGITS && fields.is_empty();
+            let may_be_number = may_be_number(&name) && fields.is_empty();
             let value = input.next_value_seed(ValueReader { is_number: may_be_number.then_some(&mut is_number) })?;
             if is_number {
                 return Ok(value);

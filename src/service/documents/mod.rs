@@ -74,6 +74,7 @@ mod calls;
 mod change_log;
 mod collection;
 mod command;
+pub(crate) mod compact;
 mod component;
 mod cursor;
 mod document;
@@ -88,6 +89,7 @@ mod index_scan;
 pub(crate) mod json;
 mod lifetime;
 mod limits;
+mod mistakes;
 mod named;
 pub mod query;
 mod query_answer;
@@ -121,8 +123,8 @@ pub use replies::{StoreReadResult, WriteReceipt};
 pub use store::DocumentState;
 pub use store_query::{
     ANSWER_MAX, Access, ChangeKind, CollectionStats, DocumentChange, DocumentChanges, DocumentPage, EXAMINED_DEFAULT,
-    EXAMINED_MAX, Find, FoundDocument, IndexState, IndexStats, LIMIT_DEFAULT, MaintenanceNeeded, Matched, QueryAnswer,
-    QueryPlan, SKIP_MAX, Selector, StoreQuery, StoreStats, WatchQuery,
+    Find, FoundDocument, IndexState, IndexStats, LIMIT_DEFAULT, MaintenanceNeeded, Matched, QueryAnswer, QueryPlan,
+    SKIP_MAX, Selector, StoreQuery, StoreStats, WatchQuery,
 };
 pub use work::QUERY_BYTES_MAX;
 

@@ -11,8 +11,8 @@ use super::results::{self, PageStart};
 use super::search::Search;
 use super::store::DocumentState;
 use super::store_query::{
-    ANSWER_BYTES, ANSWER_MAX, DocumentChanges, EXAMINED_DEFAULT, EXAMINED_MAX, Find, FoundDocument, IndexState,
-    MaintenanceNeeded, QueryAnswer, StoreQuery, StoreStats,
+    ANSWER_BYTES, ANSWER_MAX, DocumentChanges, EXAMINED_DEFAULT, Find, FoundDocument, IndexState, MaintenanceNeeded,
+    QueryAnswer, StoreQuery, StoreStats,
 };
 use super::work::{IN_PLACE_BYTES, QUERY_BYTES_MAX, Work};
 use crate::protocol::replicated_log::QueryOutcome;
@@ -77,7 +77,7 @@ impl DocumentState {
         pages_at: Option<u64>,
         build: AnswerBuilder,
     ) -> Result<QueryOutcome, StoreError> {
-        let examined_max = find.max_examined.unwrap_or(EXAMINED_DEFAULT).min(EXAMINED_MAX);
+        let examined_max = find.max_examined.unwrap_or(EXAMINED_DEFAULT);
         let run = move |state: &Collection, examined_max, bytes_max| {
             let search = Search::new(state, &find.filter, &find.sort, examined_max);
             if find.require_index {

@@ -8,15 +8,13 @@ use super::error::StoreError;
 use super::index::{BuildProgress, Index};
 use super::index_scan::IndexScan;
 use super::query::order::{encode_text, encoded_len};
-use super::query::{Direction, Filter, KeyRanges, Path, Range, Sort, TERMS_MAX};
+use super::query::{Direction, Filter, KeyRanges, LISTED_MAX, Path, Range, Sort, TERMS_MAX};
 use super::store_query::Access;
 use super::work::Work;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-/// Maximum number of key ranges in a plan: one range for each test of a filter.
-const RANGES_MAX: usize = TERMS_MAX;
 /// The work to skip a further index entry of a document, in bytes.
 const REPEATED_ENTRY_WORK: u64 = 32;
 
@@ -49,7 +47,7 @@ pub(super) fn choose<'a>(collection: &'a Collection, filter: &Filter, sort: &'a 
     const NO_BETTER: &str = "another access path is at least as selective";
     let (mut best, mut passed_over) = (ChosenPlan::by_id(collection, filter, sort), Vec::new());
     for index in &collection.indexes {
-        let keys = filter.key_ranges(&index.paths, |field| index.has_many_values(field), RANGES_MAX);
+        let keys = filter.key_ranges(&index.paths, |field| index.has_many_values(field), ranges_max(filter));
         let presorted = presorted(index, &keys, sort);
         let plan = ChosenPlan { collection, sort, index: Some(index), keys, presorted, passed_over: Vec::new() };
         let (rejected, why) = match &index.progress {
@@ -66,6 +64,12 @@ pub(super) fn choose<'a>(collection: &'a Collection, filter: &Filter, sort: &'a 
         passed_over.extend(rejected.index.map(|index| (index.spec.name.clone(), why.to_string())));
     }
     ChosenPlan { passed_over, ..best }
+}
+
+/// Returns the maximum number of key ranges in a plan: one for each test and each listed value. The plan decides the work
+/// of a write, so filters that old log entries can contain keep their limit.
+fn ranges_max(filter: &Filter) -> usize {
+    if filter.cost().is_large { TERMS_MAX + LISTED_MAX } else { TERMS_MAX }
 }
 
 /// Returns the longest run of index fields that starts the sort. The run may begin after fields with a fixed value.
@@ -95,7 +99,7 @@ pub(super) fn id_key(id: &str) -> Vec<u8> {
 impl<'a> ChosenPlan<'a> {
     /// Returns the plan that uses no index.
     pub(super) fn by_id(collection: &'a Collection, filter: &Filter, sort: &'a Sort) -> Self {
-        let keys = filter.key_ranges(&[Path::id()], |_| false, RANGES_MAX);
+        let keys = filter.key_ranges(&[Path::id()], |_| false, ranges_max(filter));
         let presorted = 0..usize::from(sort.fields().len() == 1);
         ChosenPlan { collection, sort, index: None, keys, presorted, passed_over: Vec::new() }
     }

@@ -89,10 +89,14 @@ impl DocumentState {
     fn apply_entry(&mut self, at: u64, entry: &[u8]) -> CommandOutcome {
         let (refused, mut work) = (|why| CommandOutcome::Refused { step: 0, why }, Work::new(WRITE_BYTES_MAX));
         match self.decode(entry) {
-            Some(StoreEntry::Command(prepared)) => return self.commit(at, prepared, &mut work),
-            Some(StoreEntry::Assemble { upload, length }) => {
+            Some(StoreEntry::Command(prepared) | StoreEntry::LargeCondition(prepared)) => {
+                return self.commit(at, prepared, &mut work);
+            }
+            Some(StoreEntry::Assemble { upload, length } | StoreEntry::AssembleLargeCondition { upload, length }) => {
                 match self.uploads.assemble(upload, length).and_then(|entry| self.decode(&entry)) {
-                    Some(StoreEntry::Command(prepared)) => return self.commit(at, prepared, &mut work),
+                    Some(StoreEntry::Command(prepared) | StoreEntry::LargeCondition(prepared)) => {
+                        return self.commit(at, prepared, &mut work);
+                    }
                     _ => return refused(StoreError::Interrupted),
                 }
             }
@@ -295,6 +299,10 @@ impl StateMachine for DocumentState {
 
     fn can_decode(&self, command: &[u8]) -> bool {
         StoreEntry::is_marked(command)
+    }
+
+    fn level_of(&self, command: &[u8]) -> u8 {
+        StoreEntry::level_of(command)
     }
 
     fn undecodable(&self) -> u64 {

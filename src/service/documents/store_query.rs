@@ -15,12 +15,9 @@ pub const SKIP_MAX: u32 = 10_000;
 pub const ANSWER_MAX: usize = 1000;
 pub(super) const ANSWER_BYTES: usize = 1 << 20;
 /// Documents that a query or an atomic write by filter examines at most, unless a query
-/// asks for more.
+/// asks for more. A query may also read at most 1 GiB of documents; `$contains`, `$regex` and comparisons with arrays or
+/// objects read each document again.
 pub const EXAMINED_DEFAULT: u64 = 100_000;
-/// The highest limit that a query may ask for. A query may also read at most 1 GiB of
-/// documents; `$contains`, `$regex` and comparisons with arrays or objects read each
-/// document again.
-pub const EXAMINED_MAX: u64 = 1_000_000;
 
 /// A query, answered from the state at one log index.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Debug)]
@@ -100,7 +97,7 @@ pub struct Find {
     /// Rejects the query unless an index (or the id) narrows the search.
     pub require_index: bool,
     /// Rejects the query once it has examined more documents than this;
-    /// 100,000 if not given, at most 1,000,000.
+    /// 100,000 if not given.
     pub max_examined: Option<u64>,
 }
 

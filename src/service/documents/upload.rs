@@ -57,10 +57,13 @@ impl<T> UploadQueue<T> {
         let OutgoingUpload { id, entry, sent, caller, .. } = self.0.front_mut()?;
         let bytes = entry.slice(*sent..entry.len().min(*sent + PART_BYTES));
         *sent += bytes.len();
-        match bytes.is_empty() {
-            true => Some((StoreEntry::Assemble { upload: *id, length: entry.len() as u64 }, caller)),
-            false => Some((StoreEntry::Part { upload: *id, bytes }, caller)),
-        }
+        let (upload, length) = (*id, entry.len() as u64);
+        let next = match (bytes.is_empty(), StoreEntry::level_of(entry)) {
+            (false, _) => StoreEntry::Part { upload, bytes },
+            (true, 1) => StoreEntry::Assemble { upload, length },
+            (true, _) => StoreEntry::AssembleLargeCondition { upload, length },
+        };
+        Some((next, caller))
     }
 
     /// Returns the pause after a part that was applied at `index`. Other writers get three quarters of the log's time.

@@ -1,10 +1,14 @@
 //! Converts MongoDB's Extended JSON to plain JSON. A value without an exact plain form stays as it is.
 
+use crate::service::documents::compact::long_integers;
+use crate::service::documents::json;
 use crate::service::documents::query::ID;
+use crate::service::documents::query::text::{elements, members, names};
 use jiff::civil::{DateTime, datetime};
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Map, Number, Value};
+use serde_json::{Number, Value};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// Returns the plain form of the content of a type wrapper, such as `"7"` in `{"$numberInt": "7"}`.
@@ -31,47 +35,88 @@ const TYPES: &[(&str, Converter)] = &[
     ("$undefined", |_| None),
 ];
 
+/// The name under which integers beyond 64 bits are counted.
+const LONG_INTEGER: &str = "long integer";
+/// No wrapper with a plain form has a longer text, in bytes. Longer ones are not parsed.
+const WRAPPER_BYTES_MAX: usize = 64 << 10;
+
 /// Counts the values of each type that an import has converted or kept.
 #[derive(Default)]
-pub(super) struct Conversions {
+pub(in crate::cli::docs) struct Conversions {
     /// The entry `_id` counts ids that became strings.
     pub(super) converted: BTreeMap<&'static str, u64>,
     pub(super) kept: BTreeMap<&'static str, u64>,
 }
 
 impl Conversions {
-    /// Converts all values of `document`, and makes its id a string.
-    pub(super) fn apply(document: &mut Map<String, Value>) -> Self {
-        let mut conversions = Conversions::default();
-        document.values_mut().for_each(|value| conversions.convert(value));
-        if let Some(id) = document.get_mut(ID).filter(|id| !id.is_string()) {
-            // For MongoDB, 7.0 and 7 are the same id.
-            let text = id.to_string();
-            *id = text.strip_suffix(".0").unwrap_or(&text).into();
-            conversions.converted.insert(ID, 1);
+    /// Puts the integers beyond 64 bits in JSON text into quotes. As numbers, they would be rounded.
+    pub(super) fn quote_long_integers<'t>(&mut self, text: &'t [u8]) -> Cow<'t, [u8]> {
+        let (mut quoted, mut copied) = (Vec::new(), 0);
+        for place in long_integers(text) {
+            [&text[copied..place.start], b"\"", &text[place.clone()], b"\""]
+                .iter()
+                .for_each(|part| quoted.extend(*part));
+            copied = place.end;
+            *self.converted.entry(LONG_INTEGER).or_default() += 1;
         }
-        conversions
+        if quoted.is_empty() { text.into() } else { [&quoted, &text[copied..]].concat().into() }
     }
 
-    /// The parser limits the depth of `value`, and so the depth of this recursion.
-    fn convert(&mut self, value: &mut Value) {
-        let fields = match value {
-            Value::Object(fields) => fields,
-            Value::Array(elements) => return elements.iter_mut().for_each(|element| self.convert(element)),
-            _ => return,
-        };
-        let mut names = fields.keys().filter(|name| name.starts_with('$'));
-        let Some(&(name, converter)) = names.find_map(|name| TYPES.iter().find(|(known, _)| known == name)) else {
-            return fields.values_mut().for_each(|field| self.convert(field));
-        };
-        // A conversion would lose any further fields.
-        match fields.get(name).filter(|_| fields.len() == 1).and_then(converter) {
-            Some(plain) => {
-                *value = plain;
-                *self.converted.entry(name).or_default() += 1;
+    /// Makes the id in the compact text of a document a string.
+    pub(super) fn quote_id(&mut self, document: Vec<u8>) -> Vec<u8> {
+        let id = members(&document).take_while(|(name, _)| **name <= *ID).find(|(name, _)| name == ID);
+        let Some((_, id)) = id.filter(|(_, id)| !id.starts_with(b"\"")) else { return document };
+        *self.converted.entry(ID).or_default() += 1;
+        // For MongoDB, 7.0 and 7 are the same id.
+        let quoted = Value::from(String::from_utf8_lossy(id.strip_suffix(b".0").unwrap_or(id))).to_string();
+        let start = id.as_ptr().addr() - document.as_ptr().addr();
+        [&document[..start], quoted.as_bytes(), &document[start + id.len()..]].concat()
+    }
+
+    /// Converts the values in the compact text of a document, or of a list of documents.
+    pub(in crate::cli::docs) fn convert(&mut self, text: &[u8]) -> Vec<u8> {
+        let mut out = Vec::with_capacity(text.len());
+        self.append_parts(text, &mut out, if text.starts_with(b"[") { Self::append_document } else { Self::append });
+        out
+    }
+
+    fn append_document(&mut self, text: &[u8], out: &mut Vec<u8>) {
+        self.append_parts(text, out, Self::append);
+    }
+
+    /// Appends a value, and lets `part` append its elements, or its names and values.
+    fn append_parts(&mut self, text: &[u8], out: &mut Vec<u8>, part: fn(&mut Self, &[u8], &mut Vec<u8>)) {
+        let mut at = 0;
+        if matches!(text, [b'[' | b'{', ..]) && names(text).any(|name| name.starts_with(b"$")) {
+            // Compact text has exactly one character before each part.
+            for element in elements(text) {
+                out.push(text[at]);
+                part(self, element, out);
+                at += 1 + element.len();
             }
-            None => *self.kept.entry(name).or_default() += 1,
         }
+        out.extend_from_slice(&text[at..]);
+    }
+
+    /// The parser limits the depth of `text`, and so the depth of this recursion.
+    fn append(&mut self, text: &[u8], out: &mut Vec<u8>) {
+        let mut names = members(text).map(|(name, _)| name).take_while(|name| **name < *"%");
+        let Some(&(name, converter)) = names.find_map(|name| TYPES.iter().find(|(known, _)| *known == name)) else {
+            return self.append_parts(text, out, Self::append);
+        };
+        let wrapper = if text.len() <= WRAPPER_BYTES_MAX { json::parse(text).unwrap_or_default() } else { Value::Null };
+        let plain = match wrapper.as_object().map(|fields| fields.len()) {
+            Some(1) => converter(&wrapper[name]),
+            // The form of `mongoexport` before version 4.2.
+            Some(2) if name == "$binary" => {
+                uuid(&serde_json::json!({ "base64": wrapper[name], "subType": wrapper["$type"] }))
+            }
+            // A conversion would lose the further fields.
+            _ => None,
+        };
+        let counts = if plain.is_some() { &mut self.converted } else { &mut self.kept };
+        *counts.entry(name).or_default() += 1;
+        out.extend_from_slice(plain.map(|plain| plain.to_string()).as_ref().map_or(text, String::as_bytes));
     }
 
     pub(super) fn add(&mut self, other: Conversions) {
@@ -83,7 +128,7 @@ impl Conversions {
     }
 
     /// Returns the report for people. Plain JSON gives no lines.
-    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+    pub(in crate::cli::docs) fn lines(&self) -> impl Iterator<Item = String> {
         let parts = [
             ("converted to strings and numbers", &self.converted),
             ("kept as objects, because JSON has no exact form", &self.kept),
@@ -136,7 +181,7 @@ fn date(content: &Value) -> Option<Value> {
 
 /// Converts only subtype 4. The byte order of the older subtype 3 depends on the driver that wrote the value.
 fn uuid(content: &Value) -> Option<Value> {
-    if content["subType"] != "04" || content.as_object()?.len() != 2 {
+    if !matches!(content["subType"].as_str(), Some("04" | "4")) || content.as_object()?.len() != 2 {
         return None;
     }
     let bytes = data_encoding::BASE64.decode(content["base64"].as_str()?.as_bytes()).ok()?;
@@ -149,17 +194,36 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    /// Converts a value inside a document, and returns the result and the number of kept values.
+    fn converted(value: &Value) -> (Value, usize) {
+        let mut conversions = Conversions::default();
+        let text = conversions.convert(json!({ "a": [1, { "b": value, "c": "$" }] }).to_string().as_bytes());
+        (json::parse(&text).expect("valid")["a"][1]["b"].take(), conversions.kept.len())
+    }
+
+    #[test]
+    fn long_integers_and_ids_become_strings() {
+        let mut conversions = Conversions::default();
+        let text = br#"{"A":"100000000000000000001","_id":7.0,"n":[-100000000000000000001,18446744073709551615]}"#;
+        let text = conversions.quote_long_integers(text).into_owned();
+        let expected = r#"{"A":"100000000000000000001","_id":"7","n":["-100000000000000000001",18446744073709551615]}"#;
+        assert_eq!(String::from_utf8_lossy(&conversions.quote_id(text)), expected);
+        assert_eq!(conversions.converted, [(ID, 1), (LONG_INTEGER, 1)].into());
+    }
+
     #[test]
     fn rare_forms_are_converted() {
-        for (mut value, plain) in [
+        let (base64, uuid) = ("Ej5FZ+ibEtOkVkJmFBdAAA==", json!("123e4567-e89b-12d3-a456-426614174000"));
+        for (value, plain) in [
+            (json!({"$binary": {"base64": base64, "subType": "4"}}), uuid.clone()),
+            (json!({"$binary": base64, "$type": "04"}), uuid),
             (json!({"$date": "2024-03-01T01:00:00.5+0200"}), json!("2024-02-29T23:00:00.500Z")),
             (json!({"$date": -1}), json!("1969-12-31T23:59:59.999Z")),
             (json!({"$numberDecimal": "9223372036854775807"}), json!(i64::MAX)),
             (json!({"$numberDecimal": "-1.50E-7"}), json!(-1.5e-7)),
             (json!({"$numberDecimal": "0.00"}), json!(0.0)),
         ] {
-            Conversions::default().convert(&mut value);
-            assert_eq!(value, plain);
+            assert_eq!(converted(&value), (plain, 0));
         }
     }
 
@@ -177,10 +241,9 @@ mod tests {
             json!({"$numberDecimal": "9007199254740993.0"}),
             json!({"$binary": {"base64": "YWJj", "subType": "04"}}),
             json!({"$binary": 4}),
+            json!({"$binary": "Ej5FZ+ibEtOkVkJmFBdAAA==", "$type": "03"}),
         ] {
-            let (mut value, mut conversions) = (original.clone(), Conversions::default());
-            conversions.convert(&mut value);
-            assert_eq!((value, conversions.kept.len()), (original, 1));
+            assert_eq!(converted(&original), (original, 1));
         }
     }
 }

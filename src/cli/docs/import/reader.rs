@@ -1,8 +1,10 @@
 //! Reads the documents of a JSON file, one at a time.
 
-use crate::service::documents::{DOCUMENT_BYTES_MAX, json};
+use super::extended_json::Conversions;
+use crate::service::documents::compact::{JsonFault, advice, compact};
+use crate::service::documents::{DOCUMENT_BYTES_MAX, Document};
 use serde::de::IgnoredAny;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::fmt;
 use std::io::{ErrorKind, Read};
 use std::num::NonZeroU64;
@@ -14,8 +16,12 @@ const TEXT_BYTES_MAX: usize = 4 * DOCUMENT_BYTES_MAX;
 /// Size of a read from the input, in bytes.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The fields of a document.
-type Fields = Map<String, Value>;
+/// A document of the input.
+pub(super) struct ReadDocument {
+    pub(super) start: Position,
+    pub(super) document: Document,
+    pub(super) conversions: Conversions,
+}
 
 /// A place in the input, counted from 1. The column counts bytes. A line alone is not enough, because `mongoexport`
 /// writes a whole array into one line.
@@ -72,11 +78,21 @@ pub(super) struct DocumentReader<R> {
     /// Documents before this position are skipped.
     from: Position,
     in_array: bool,
+    /// Whether MongoDB's types, ids and long integers are converted.
+    converts: bool,
 }
 
 impl<R: Read> DocumentReader<R> {
-    pub(super) fn new(input: R, from: Position) -> Self {
-        DocumentReader { input, buffer: Vec::new(), consumed: 0, position: Position::START, from, in_array: false }
+    pub(super) fn new(input: R, from: Position, converts: bool) -> Self {
+        DocumentReader {
+            input,
+            buffer: Vec::new(),
+            consumed: 0,
+            position: Position::START,
+            from,
+            in_array: false,
+            converts,
+        }
     }
 
     /// Returns the position of the first unread byte. After an error, the faulty document starts there.
@@ -84,8 +100,8 @@ impl<R: Read> DocumentReader<R> {
         self.position
     }
 
-    /// Returns the next document and its start; `None` at the end of the input.
-    pub(super) fn next(&mut self) -> Result<Option<(Position, Fields)>, String> {
+    /// Returns the next document; `None` at the end of the input.
+    pub(super) fn next(&mut self) -> Result<Option<ReadDocument>, String> {
         while let Some(byte) = self.peek()? {
             match byte {
                 b' ' | b'\t' | b'\r' | b'\n' => {}
@@ -96,10 +112,14 @@ impl<R: Read> DocumentReader<R> {
                 }
                 b',' if self.in_array => {}
                 b']' if self.in_array => self.in_array = false,
-                b'{' => return Ok(Some((self.position, self.document()?))),
+                b'{' => return self.document().map(Some),
+                // Files that were joined have the byte order marks of their parts.
+                0xef if self.skip_mark()? => continue,
                 _ => {
                     let found = byte.escape_ascii();
-                    return Err(format!("a document starts with '{{', not with '{found}': the file must be JSON"));
+                    return Err(format!(
+                        "a document starts with '{{', not with '{found}': the file must be JSON; for a table, add --format csv"
+                    ));
                 }
             }
             self.consume(1);
@@ -119,11 +139,30 @@ impl<R: Read> DocumentReader<R> {
         Ok(())
     }
 
-    fn document(&mut self) -> Result<Fields, String> {
-        let length = self.document_length()?;
-        let document = serde_json::from_slice(&self.unread()[..length]).map_err(|error| self.invalid(&error))?;
+    fn skip_mark(&mut self) -> Result<bool, String> {
+        const MARK: &[u8] = "\u{feff}".as_bytes();
+        while self.unread().len() < MARK.len() && self.fill()? {}
+        let is_mark = self.unread().starts_with(MARK);
+        self.consume(if is_mark { MARK.len() } else { 0 });
+        Ok(is_mark)
+    }
+
+    fn document(&mut self) -> Result<ReadDocument, String> {
+        let (start, length, mut conversions) = (self.position, self.document_length()?, Conversions::default());
+        let text = &self.unread()[..length];
+        let text = if self.converts { conversions.quote_long_integers(text) } else { text.into() };
+        let mut text = compact(&text, TEXT_BYTES_MAX).map_err(|fault| match fault {
+            JsonFault::Invalid(error, _) => self.invalid(&error),
+            fault => format!("the document {fault}"),
+        })?;
+        if self.converts {
+            text = conversions.convert(&text);
+            text = conversions.quote_id(text);
+        }
+        // The server refuses an oversized request as a whole, and cannot name the document.
+        let document = Document::from_compact(&text).map_err(|error| error.to_string())?;
         self.consume(length);
-        Ok(json::object(document))
+        Ok(ReadDocument { start, document, conversions })
     }
 
     /// Reads until the buffer holds a whole document. Builds no values, because values need much more memory than text.
@@ -160,7 +199,8 @@ impl<R: Read> DocumentReader<R> {
     fn invalid(&self, error: &serde_json::Error) -> String {
         let (text, Position { line, column }) = (error.to_string(), self.position_of(error));
         let why = text.split(" at line ").next().unwrap_or_default();
-        format!("not JSON: {why} at line {line} column {column}")
+        let advice = advice(self.unread(), error);
+        format!("not JSON: {why} at line {line} column {column}{}{advice}", if advice.is_empty() { "" } else { "; " })
     }
 
     fn unread(&self) -> &[u8] {
@@ -200,15 +240,15 @@ impl<R: Read> DocumentReader<R> {
 mod tests {
     use super::*;
 
-    fn all(input: impl Read, from: Position) -> Result<Vec<(Position, Fields)>, String> {
-        let mut reader = DocumentReader::new(input, from);
-        std::iter::from_fn(|| reader.next().transpose()).collect()
+    fn all(input: impl Read, from: Position) -> Result<Vec<(Position, Document)>, String> {
+        let mut reader = DocumentReader::new(input, from, true);
+        std::iter::from_fn(|| reader.next().transpose()).map(|read| read.map(|it| (it.start, it.document))).collect()
     }
 
     #[test]
     fn a_read_may_end_at_any_byte_and_an_import_may_continue_at_any_document() {
         let one = "{\"a\": [-1.5e+3, true, null, {}],\r\n \"b\": \"ä\\\"}]\\ud83d\\ude00\", \"c\": -0.1}";
-        for text in [format!("{one}\n\n{one}{one}"), format!(" [{one},{one},\n  {one}\n]\n")] {
+        for text in [format!("{one}\n\n\u{feff}{one}{one}"), format!(" [{one},{one},\n  {one}\n]\n")] {
             let documents = all(text.as_bytes(), Position::START).expect("valid");
             assert_eq!(documents.len(), 3);
             for cut in 0..text.len() {
@@ -231,6 +271,7 @@ mod tests {
             ("[[{}]]", "not with '['"),
             ("{}\n{} {\"a\":x}", "at line 2 column 9"),
             (&deep, "recursion limit"),
+            ("{}\n{\"a\":NaN}", "no NaN"),
         ] {
             let error = all(text.as_bytes(), Position::START).expect_err(text);
             assert!(error.contains(why), "{error}");
@@ -243,7 +284,7 @@ mod tests {
         let endless = b"{\"a\":\"".chain(std::io::repeat(b'x'));
         assert!(all(endless, Position::START).expect_err("too long").contains("longer than"));
         let array = format!("[{}{{}}]", "{\"name\":\"Ada Lovelace\"},".repeat(20_000));
-        let mut reader = DocumentReader::new(array.as_bytes(), Position::START);
+        let mut reader = DocumentReader::new(array.as_bytes(), Position::START, true);
         while reader.next().expect("valid").is_some() {
             assert!(reader.buffer.len() < 2 * CHUNK_BYTES);
         }

@@ -150,6 +150,15 @@ impl HttpResponse {
         json::parse(&self.body).map_err(|error| foreign(&error.to_string()))
     }
 
+    /// Like [`HttpResponse::value`], but each `document` in the member `list` stays JSON text, in a string. Parsing a large
+    /// document would take many times its size.
+    #[cfg(feature = "cli")]
+    pub(crate) fn page(&self, list: &str) -> Result<Value, Problem> {
+        use crate::service::documents::compact::{compact, outline};
+        let text = compact(&self.body, usize::MAX).map_err(|fault| foreign(&fault.to_string()))?;
+        Ok(outline(&text, &["document"], list))
+    }
+
     /// Returns the receipt header of a write.
     pub fn receipt(&self) -> Option<&str> {
         self.headers.get(RECEIPT)?.to_str().ok()

@@ -4,7 +4,7 @@ use super::condition::{Condition, Test};
 use super::order::{ValueType, compare, equal};
 use super::path::Path;
 use super::pattern::Pattern;
-use super::{QueryError, TERMS_MAX, flag, is_operator, literal};
+use super::{LISTED_MAX, QueryError, TERMS_MAX, flag, is_operator, literal};
 use serde_json::{Map, Value};
 use std::cmp::Ordering;
 
@@ -22,6 +22,8 @@ pub(crate) struct FilterCost {
     /// How often the tests may read a whole document.
     passes: u64,
     pub(crate) patterns: u64,
+    /// Whether a list or a pattern exceeds the limits of cluster level 1. Replicas of that level cannot read it.
+    pub(crate) is_large: bool,
 }
 
 impl FilterCost {
@@ -51,10 +53,14 @@ impl FilterCost {
     }
 }
 
-/// Reads conditions and counts their terms: each test, and each value of a list.
+/// Reads conditions, and counts their parts.
 #[derive(Default)]
 pub(super) struct FilterParser {
     terms: usize,
+    /// Number of values in the lists of `$in` and `$nin`.
+    listed: usize,
+    /// The values after the first of each list. At cluster level 1, they count as terms.
+    further_values: usize,
     cost: FilterCost,
 }
 
@@ -69,7 +75,7 @@ fn expects(operator: &str, wants: &'static str) -> QueryError {
 
 impl FilterParser {
     pub(super) fn cost(&self) -> FilterCost {
-        self.cost
+        FilterCost { is_large: self.cost.is_large || self.terms + self.further_values > TERMS_MAX, ..self.cost }
     }
 
     fn count(&mut self, terms: usize) -> Result<(), QueryError> {
@@ -134,7 +140,11 @@ impl FilterParser {
             "$gt" | "$gte" => comparison(Ordering::Greater, operator == "$gte")?,
             "$lt" | "$lte" => comparison(Ordering::Less, operator == "$lte")?,
             "$in" | "$nin" => {
-                self.count(list()?.len().saturating_sub(1))?;
+                self.listed += list()?.len();
+                self.further_values += list()?.len().saturating_sub(1);
+                if self.listed > LISTED_MAX {
+                    return Err(QueryError::TooManyValues);
+                }
                 Test::In(sorted_literals(list()?)?)
             }
             "$exists" if flag(operand).is_some() => Test::Exists,
@@ -184,6 +194,7 @@ impl FilterParser {
         let pattern = pattern.as_str().ok_or_else(|| expects("$regex", "a string"))?;
         let options = options.map_or(Some(""), Value::as_str).ok_or_else(|| expects("$options", "a string"))?;
         let pattern = Pattern::new(pattern, options, &mut self.cost.patterns)?;
+        self.cost.is_large |= pattern.is_large();
         self.leaf(path, Test::Regex(pattern))
     }
 

@@ -12,6 +12,7 @@
 //! | [`patch`] | what changes: `{"$set": {"a.b": 1}}`, or an RFC 7396 merge patch |
 //! | `field_update` | the effect of each patch operator |
 //! | `text` `draft` | read and change JSON text without parsing all of it |
+//! | `mistakes` | valid filters, patches and paths that nobody means |
 //! | [`grouping`] `number` | counts, sums and averages of groups of documents |
 //!
 //! A document is an object that holds its id as the string field [`ID`], so that
@@ -30,6 +31,7 @@ mod field_update;
 pub mod filter;
 mod filter_parser;
 pub mod grouping;
+mod mistakes;
 pub(super) mod number;
 pub mod order;
 pub mod patch;
@@ -40,13 +42,14 @@ pub mod ranges;
 #[cfg(any(test, feature = "lab"))]
 pub mod reference;
 pub mod sort;
-pub(super) mod text;
+pub(crate) mod text;
 
 #[cfg(test)]
 mod tests;
 
 pub use filter::Filter;
 pub use grouping::Grouping;
+pub(crate) use mistakes::check_spelling;
 pub use order::{compare, encode, equal};
 pub use patch::{Patch, PatchContext, PatchError};
 pub use path::Path;
@@ -65,8 +68,10 @@ pub const ID: &str = "_id";
 /// each array or object around it adds one.
 pub const DEPTH_MAX: usize = 64;
 /// Maximum number of tests in a filter, changes in a patch, and fields in a sort or a
-/// projection. `$in` and `$nin` count as one test for each of their values.
+/// projection. A list of `$in` or `$nin` is one test.
 pub const TERMS_MAX: usize = 1_000;
+/// Maximum number of values in all lists of `$in` and `$nin` of one filter.
+pub const LISTED_MAX: usize = 100_000;
 
 /// Whether `value` is nested deeper than [`DEPTH_MAX`]. Looks no deeper than that.
 pub fn too_deep(value: &Value) -> bool {
@@ -203,6 +208,12 @@ pub enum QueryError {
         /// The kind of input, for example "the filter".
         what: &'static str,
     },
+    /// The lists of `$in` and `$nin` have too many values.
+    #[error("'$in' and '$nin' have more than {LISTED_MAX} values in all: split the request")]
+    TooManyValues,
+    /// The input is valid, but almost certainly not what its author meant.
+    #[error("{0}")]
+    Mistake(String),
     /// The input has the wrong JSON type.
     #[error("{what} must be {wants}")]
     Shape {

@@ -7,7 +7,7 @@ use super::field_update::{FieldUpdate, set};
 use super::filter::Filter;
 use super::filter_parser::{FilterCost, FilterParser, sorted_literals};
 use super::path::Path;
-use super::text::{depth, elements, is_object, members, parsed};
+use super::text::{depth, elements, is_object, members, names, parsed};
 use super::{DEPTH_MAX, ID, QueryError, TERMS_MAX, as_json, checked, is_operator, literal};
 use crate::service::documents::json::RAW_KEY;
 use bytes::Bytes;
@@ -68,10 +68,21 @@ impl Patch {
     /// # Errors
     /// Fails if the patch is malformed, exceeds a limit, changes the id, or changes a field twice.
     pub fn parse(value: &Value) -> Result<Self, QueryError> {
-        let text = checked(value, "the patch")?.to_string();
+        Self::from_request(checked(value, "the patch")?.to_string(), None)
+    }
+
+    /// Reads the compact text of a new patch. A patch of the document `id` may repeat that id, as clients do that send
+    /// a whole document back.
+    pub(crate) fn from_request(mut text: String, id: Option<&str>) -> Result<Self, QueryError> {
+        if depth(text.as_bytes()) > DEPTH_MAX {
+            return Err(QueryError::TooDeep { what: "the patch" });
+        }
         // Like each name with `$`, this name is no data in a patch. `operand` would hide it from that check.
         if has_raw_key(text.as_bytes()) {
             return Err(QueryError::Misplaced { operator: RAW_KEY.into() });
+        }
+        if let Some(id) = id.filter(|_| text.contains(ID)) {
+            text = without_id(text.as_bytes(), id);
         }
         Self::from_compact(text)
     }
@@ -92,7 +103,7 @@ impl Patch {
         Ok(Self(Arc::new(ParsedPatch { source, updates, cost: conditions.cost() })))
     }
 
-    fn compact(&self) -> &str {
+    pub(super) fn compact(&self) -> &str {
         str::from_utf8(&self.0.source).unwrap_or_default()
     }
 
@@ -137,6 +148,21 @@ impl Patch {
     pub fn to_json(&self) -> Value {
         parsed(&self.0.source)
     }
+}
+
+/// Removes the change of the id to `id` from a merge patch, or from `$set`.
+fn without_id(text: &[u8], id: &str) -> String {
+    let (mut patch, id) = (Draft::new(text), Draft::scalar(id));
+    let remove = |draft: &mut Draft<'_>| {
+        if let Draft::Object(fields) = draft.open() {
+            fields.retain(|name, value| name != ID || value.text() != id.text());
+        }
+    };
+    remove(&mut patch);
+    if let Draft::Object(operators) = &mut patch {
+        operators.get_mut("$set").map(remove);
+    }
+    String::from_utf8_lossy(&patch.text()).into_owned()
 }
 
 fn changed_paths(updates: &[(Path, FieldUpdate)]) -> impl Iterator<Item = &Path> {
@@ -243,12 +269,14 @@ fn has_raw_key(text: &[u8]) -> bool {
     memchr::memchr_iter(b'$', text).any(|at| text[..at].ends_with(b"{\"") && is_first_key(at))
 }
 
-/// Like [`literal`], for text. Only text with a string that starts with `$` is parsed.
+/// Like [`literal`], for text. As in [`operand`], text with [`RAW_KEY`] passes.
 fn literal_text(text: Bytes) -> Result<Bytes, QueryError> {
-    if memchr::memmem::find(&text, b"\"$").is_some() {
-        literal(&operand(&text))?;
+    let operator =
+        names(&text).filter(|name| name.starts_with(b"$")).map(String::from_utf8_lossy).find(|it| is_operator(it));
+    match operator.filter(|_| !has_raw_key(&text)) {
+        Some(operator) => Err(QueryError::Misplaced { operator: operator.chars().take(80).collect() }),
+        None => Ok(text.clone()),
     }
-    Ok(text)
 }
 
 /// Reads `{"$each": [..], "$slice": 3}`, or a single value. Returns the text of an array, and the slice.

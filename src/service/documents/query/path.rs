@@ -100,6 +100,12 @@ impl Path {
         Self(vec![PathSegment::new(ID.into())])
     }
 
+    /// Returns the names of the path, without escapes.
+    #[cfg(all(feature = "cli", feature = "http"))]
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|step| step.name.as_str())
+    }
+
     /// Returns the name of the document's field in which the path starts.
     pub(crate) fn root(&self) -> &str {
         &self.0[0].name

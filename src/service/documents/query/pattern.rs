@@ -11,6 +11,9 @@ pub(crate) const PATTERNS_MAX: u64 = 16;
 const PATTERN_BYTES_MAX: usize = 1024;
 /// Memory limit of a compiled pattern, and of its cache, in bytes.
 const COMPILED_BYTES_MAX: usize = 2 << 20;
+/// A pattern beyond that limit may take the memory of this many patterns, and then counts as so many. `\p{L}{1,255}`
+/// needs that.
+const LARGE_PATTERN_SHARES: u64 = 8;
 
 /// A compiled operand of `$regex`.
 #[derive(Clone, Debug)]
@@ -18,6 +21,7 @@ pub(super) struct Pattern {
     regex: Regex,
     prefix: String,
     states: u64,
+    is_large: bool,
 }
 
 impl Pattern {
@@ -46,10 +50,30 @@ impl Pattern {
             return Err(QueryError::Pattern(format!("at most {PATTERNS_MAX} patterns are allowed; {why}")));
         }
         let syntax = regex_syntax::parse(&source).map_err(|error| invalid(error.to_string()))?;
-        let regex =
-            RegexBuilder::new(&source).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(COMPILED_BYTES_MAX).build();
-        let regex = regex.map_err(|error| invalid(error.to_string()))?;
-        Ok(Pattern { regex, prefix: prefix(&syntax).unwrap_or_default(), states: states(&syntax) })
+        let build =
+            |bytes_max| RegexBuilder::new(&source).size_limit(bytes_max).dfa_size_limit(COMPILED_BYTES_MAX).build();
+        let mut regex = build(COMPILED_BYTES_MAX);
+        let is_large = matches!(regex, Err(regex::Error::CompiledTooBig(_)));
+        if is_large {
+            *count += LARGE_PATTERN_SHARES - 1;
+            if *count > PATTERNS_MAX {
+                let why = format!("one with long repetitions of large classes counts as {LARGE_PATTERN_SHARES}");
+                return Err(QueryError::Pattern(format!("at most {PATTERNS_MAX} patterns are allowed; {why}")));
+            }
+            regex = build(LARGE_PATTERN_SHARES as usize * COMPILED_BYTES_MAX);
+        }
+        let regex = regex.map_err(|error| match error {
+            regex::Error::CompiledTooBig(max) => QueryError::Pattern(format!(
+                "compiled, it exceeds the size limit of {max} bytes: write + or * for long repetitions"
+            )),
+            error => invalid(error.to_string()),
+        })?;
+        Ok(Pattern { regex, prefix: prefix(&syntax).unwrap_or_default(), states: states(&syntax), is_large })
+    }
+
+    /// Returns whether the pattern exceeds the memory limit of cluster level 1.
+    pub(super) fn is_large(&self) -> bool {
+        self.is_large
     }
 
     pub(super) fn matches(&self, text: &str) -> bool {

@@ -26,7 +26,11 @@ impl Projection {
         let shape = QueryError::Shape { what: "a projection", wants };
         let names: Vec<&str> = match value {
             Value::Null => Vec::new(),
-            Value::String(names) => names.split(',').map(str::trim).collect(),
+            Value::String(names) => names
+                .split(',')
+                .map(str::trim)
+                .map(|name| super::check_spelling(name).map(|()| name))
+                .collect::<Result<_, _>>()?,
             Value::Array(list) => list.iter().map(Value::as_str).collect::<Option<_>>().ok_or(shape)?,
             Value::Object(fields) => {
                 let fields = sorted(fields);

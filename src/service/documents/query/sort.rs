@@ -73,6 +73,7 @@ impl Sort {
             return Err(QueryError::TooLong { what: "the sort" });
         }
         let field = |name: &&str| {
+            super::check_spelling(name)?;
             let (name, direction) = match name.strip_prefix('-') {
                 Some(name) => (name, Direction::Descending),
                 None => (name.strip_prefix('+').unwrap_or(name), Direction::Ascending),

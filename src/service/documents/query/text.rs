@@ -15,7 +15,7 @@ pub(super) fn parsed(text: &[u8]) -> Value {
 }
 
 /// Returns the position after the string whose content starts at `at`.
-fn string_end(text: &[u8], mut at: usize) -> usize {
+pub(crate) fn string_end(text: &[u8], mut at: usize) -> usize {
     while let Some(found) = text.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
         if text[at + found] == b'"' {
             return at + found + 1;
@@ -46,12 +46,12 @@ fn measure(text: &[u8]) -> (usize, usize) {
     (text.len(), deepest + 1)
 }
 
-pub(super) fn depth(text: &[u8]) -> usize {
+pub(crate) fn depth(text: &[u8]) -> usize {
     measure(text).1
 }
 
 /// Iterates over the elements of an array. For an object, names and values alternate.
-pub(super) fn elements(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn elements(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         // Compact text has exactly one character before each element.
         let (element, rest) = text.get(1..).map(|rest| rest.split_at(measure(rest).0))?;
@@ -60,7 +60,7 @@ pub(super) fn elements(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-pub(super) fn is_object(text: &[u8]) -> bool {
+pub(crate) fn is_object(text: &[u8]) -> bool {
     text.starts_with(b"{")
 }
 
@@ -75,6 +75,36 @@ pub(crate) fn members(text: &[u8]) -> impl Iterator<Item = (Cow<'_, str>, &[u8])
         };
         Some((name, parts.next()?))
     })
+}
+
+/// Iterates over the names of the fields at all depths, with their escapes.
+pub(crate) fn names(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        loop {
+            let start = at + memchr::memchr(b'"', &text[at..])? + 1;
+            at = string_end(text, start);
+            if text.get(at) == Some(&b':') {
+                return Some(&text[start..at - 1]);
+            }
+        }
+    })
+}
+
+/// Counts the values at all depths, and the objects among them. Empty lists and objects count as two values.
+#[cfg(feature = "http")]
+pub(crate) fn count_values(text: &[u8]) -> (usize, usize) {
+    let (mut at, mut values, mut objects) = (0, 1, 0);
+    while let Some(byte) = text.get(at) {
+        at += 1;
+        match byte {
+            b'"' => at = string_end(text, at),
+            b',' | b'[' => values += 1,
+            b'{' => (values, objects) = (values + 1, objects + 1),
+            _ => {}
+        }
+    }
+    (values, objects)
 }
 
 /// The fields of an object that some paths need.

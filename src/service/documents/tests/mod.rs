@@ -3,6 +3,7 @@
 mod bad_input;
 mod filtered_writes;
 mod large;
+mod large_conditions;
 mod measure;
 mod model;
 mod older_stores;
@@ -34,7 +35,7 @@ impl Machinery {
     }
 
     pub(super) fn commit(&mut self, command: impl Into<PreparedCommand>) -> CommandOutcome {
-        self.apply(&StoreEntry::Command(command.into()).encode())
+        self.apply(&StoreEntry::from(command.into()).encode())
     }
 
     pub(super) fn apply(&mut self, entry: &[u8]) -> CommandOutcome {

@@ -1,0 +1,187 @@
+//! Numbers, dates and truth values, as spreadsheets write them.
+
+use jiff::civil::{Date, Time};
+use serde_json::Number;
+
+/// The most digits of an integer that spreadsheets and JavaScript keep. A longer one is usually an identifier.
+const DIGITS_MAX: usize = 15;
+const MONTHS: [&str; 12] = [
+    "january",
+    "february",
+    "march",
+    "april",
+    "may",
+    "june",
+    "july",
+    "august",
+    "september",
+    "october",
+    "november",
+    "december",
+];
+
+/// The mark before the fraction of a number. The other mark may separate thousands.
+#[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Decimal {
+    #[value(alias = ".")]
+    Point,
+    #[value(alias = ",")]
+    Comma,
+}
+
+/// The order in a date such as `01/02/2024`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum DateOrder {
+    DayFirst,
+    MonthFirst,
+}
+
+/// A cell that is a number.
+#[derive(PartialEq, Debug)]
+pub(super) struct Numeral {
+    /// `None` for an integer beyond 64 bits, and beyond the range of doubles.
+    pub(super) value: Option<Number>,
+    pub(super) has_fraction: bool,
+    /// Why the cell may be more than a number. Continues a sentence about the cell.
+    pub(super) doubt: Option<&'static str>,
+}
+
+/// Returns whether a cell could be a number, a date or a truth value.
+pub(super) fn is_value(cell: &str) -> bool {
+    [Decimal::Point, Decimal::Comma].iter().any(|decimal| number(cell, *decimal).is_some())
+        || [DateOrder::DayFirst, DateOrder::MonthFirst].iter().any(|order| date(cell, *order).is_some())
+        || boolean(cell).is_some()
+}
+
+pub(super) fn boolean(cell: &str) -> Option<bool> {
+    [("true", true), ("false", false)].into_iter().find(|(word, _)| cell.eq_ignore_ascii_case(word)).map(|it| it.1)
+}
+
+fn is_digits(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Reads `-1234.5`, `1,234.50`, `1 234,5` or `1.5E+3`. A whole number becomes an integer, however it is written.
+pub(super) fn number(cell: &str, decimal: Decimal) -> Option<Numeral> {
+    let (mark, other) = if decimal == Decimal::Point { ('.', ',') } else { (',', '.') };
+    let unsigned = cell.strip_prefix(['-', '−', '+']).unwrap_or(cell);
+    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).map_or((unsigned, None), |it| (it.0, Some(it.1)));
+    let (whole, fraction) = mantissa.split_once(mark).map_or((mantissa, None), |it| (it.0, Some(it.1)));
+    let (digits, after) = (ungrouped(whole, other)?, fraction.unwrap_or_default());
+    if !is_digits(after) || fraction == Some("") || digits.is_empty() && after.is_empty() {
+        return None;
+    }
+    let sign = if cell.starts_with(['-', '−']) { "-" } else { "" };
+    let is_integer = exponent.is_none() && after.bytes().all(|byte| byte == b'0');
+    let value = if is_integer {
+        let integer = format!("{sign}0{digits}").parse::<i128>().ok();
+        integer.and_then(|it| i64::try_from(it).map(Number::from).or(u64::try_from(it).map(Number::from)).ok())
+    } else {
+        let double: f64 = format!("{sign}0{digits}.{after}0e{}", exponent.unwrap_or("0")).parse().ok()?;
+        if double.fract() == 0.0 && double.abs() < 1e15 {
+            Some((double as i64).into())
+        } else {
+            Number::from_f64(double)
+        }
+    };
+    // Doubles keep any 15 digits.
+    let is_exact = |value: &Number| {
+        let significant = |text: &str| {
+            text.split('e').next().unwrap_or_default().replace(['-', '.'], "").trim_matches('0').to_owned()
+        };
+        exponent.is_none() && digits.len() + after.len() <= DIGITS_MAX
+            || significant(&value.to_string()) == significant(&format!("{digits}{after}"))
+    };
+    let doubts = [
+        (digits.len() > 1 && digits.starts_with('0'), "has a leading zero"),
+        (cell.starts_with('+'), "has a plus sign"),
+        (is_integer && digits.len() > DIGITS_MAX || !value.as_ref().is_some_and(is_exact), "has too many digits"),
+        // Telephone numbers have such spaces, and `12E3` is a part number.
+        (fraction.is_none() && (whole.contains(' ') || exponent.is_some_and(is_digits)), "may be a code"),
+    ];
+    let doubt = doubts.into_iter().find(|(holds, _)| *holds).map(|(_, doubt)| doubt);
+    Some(Numeral { value, has_fraction: fraction.is_some(), doubt })
+}
+
+/// Returns the digits of a whole number without the separators between its thousands.
+fn ungrouped(text: &str, mark: char) -> Option<String> {
+    let Some(separator) = text.chars().find(|c| !c.is_ascii_digit()) else { return Some(text.into()) };
+    let (first, rest) = text.split_once(separator)?;
+    let is_grouped = [mark, ' ', '\u{a0}', '\u{202f}', '\'', '’'].contains(&separator)
+        && (1..=3).contains(&first.len())
+        && !first.starts_with('0')
+        && rest.split(separator).all(|group| group.len() == 3 && is_digits(group));
+    is_grouped.then(|| text.replace(separator, ""))
+}
+
+/// Returns a date as `2024-02-29`, and one with a time as `2024-02-29T13:45:00`. These sort by time.
+///
+/// `order` matters only if the year is last, and slashes or dashes separate two numbers.
+pub(super) fn date(cell: &str, order: DateOrder) -> Option<String> {
+    let (day, time) = match cell.find(':') {
+        Some(colon) => cell[..colon]
+            .rfind([' ', 'T'])
+            .map(|at| (cell[..at].trim_end_matches([' ', ',']), Some(&cell[at + 1..])))?,
+        None => (cell, None),
+    };
+    let [first, second, third] = three_parts(day)?;
+    let month_number = |name: &str| {
+        let is_it = |month: &&str| {
+            month.get(..name.len()).is_some_and(|start| name.len() >= 3 && start.eq_ignore_ascii_case(name))
+        };
+        MONTHS.iter().position(is_it).map(|at| at as i8 + 1)
+    };
+    let (year, month, day) = match order {
+        _ if first.len() == 4 && is_digits(first) => (first, second, third),
+        _ if month_number(first).is_some() => (third, first, second),
+        _ if month_number(second).is_some() || day.contains('.') => (third, second, first),
+        DateOrder::DayFirst => (third, second, first),
+        DateOrder::MonthFirst => (third, first, second),
+    };
+    let year = year.parse().ok().filter(|_| year.len() == 4 && is_digits(year))?;
+    let date = Date::new(year, month_number(month).or_else(|| small(month))?, small(day)?).ok()?;
+    Some(match time {
+        Some(time) => date.to_datetime(time_of_day(time)?).to_string(),
+        None => date.to_string(),
+    })
+}
+
+/// Returns whether a cell looks like a date whose year has two digits.
+pub(super) fn has_short_year(cell: &str) -> bool {
+    let day = cell.split(' ').next().unwrap_or_default();
+    three_parts(day).is_some_and(|[first, second, year]| {
+        small(first).is_some() && second.len() <= 3 && year.len() == 2 && is_digits(year)
+    })
+}
+
+fn three_parts(day: &str) -> Option<[&str; 3]> {
+    if day.len() > 20 {
+        return None;
+    }
+    let has_name = day.bytes().any(|byte| byte.is_ascii_alphabetic());
+    let separator = day.chars().find(|c| "/-.".contains(*c));
+    let parts: Vec<&str> = match has_name {
+        true => day.split(['/', '-', '.', ' ', ',']).filter(|part| !part.is_empty()).collect(),
+        false => day.split(separator?).collect(),
+    };
+    parts.try_into().ok()
+}
+
+/// Reads one or two digits.
+fn small(text: &str) -> Option<i8> {
+    text.parse().ok().filter(|_| text.len() <= 2 && is_digits(text))
+}
+
+/// Reads `13:45`, `13:45:10` or `1:45 PM`.
+fn time_of_day(text: &str) -> Option<Time> {
+    let clock = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let parts = clock.trim_end().split(':').map(small).collect::<Option<Vec<i8>>>()?;
+    let (&[hour, minute], second) = (parts.first_chunk::<2>()?, parts.get(2).copied().unwrap_or(0));
+    let hour = match text[clock.len()..].to_ascii_lowercase().as_str() {
+        "" => hour,
+        "am" if (1..=12).contains(&hour) => hour % 12,
+        "pm" if (1..=12).contains(&hour) => hour % 12 + 12,
+        _ => return None,
+    };
+    Time::new(hour, minute, second, 0).ok().filter(|_| parts.len() <= 3)
+}

@@ -1,0 +1,268 @@
+//! Reads CSV and TSV as spreadsheets save them.
+//!
+//! | step | reads | files |
+//! |---|---|---|
+//! | [`Layout::find`] | the first rows, for the delimiter and the header | `layout`, `rows` |
+//! | [`Table::survey`] | all rows, for the type of each column and for mistakes | `column`, `cell` |
+//! | [`TableReader`] | all rows again, as documents | |
+//!
+//! The types depend on the whole table. So an import that continues in a later line gets the same types.
+
+mod cell;
+mod column;
+mod layout;
+mod options;
+mod rows;
+#[cfg(test)]
+mod tests;
+
+pub(super) use layout::{Layout, sample};
+pub(super) use options::TableArgs;
+
+use crate::service::documents::Document;
+use crate::service::documents::query::{ID, Path};
+use crate::words::counted;
+use column::{ColumnSurvey, ColumnType, GivenType};
+use options::Options;
+use rows::Rows;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+use std::io::Read;
+
+/// A table that was read once, and has no mistakes.
+pub(super) struct Table {
+    layout: Layout,
+    options: Options,
+    columns: Vec<Column>,
+    /// The position of the column for `--id`.
+    id: Option<usize>,
+    /// What the user may not expect.
+    notes: Vec<String>,
+}
+
+struct Column {
+    name: String,
+    /// The place of the value in a document: `address.city` is a field of `address`.
+    steps: Vec<String>,
+    kind: ColumnType,
+    /// False for the padding to the right of a table.
+    is_shown: bool,
+}
+
+impl Table {
+    /// Reads all rows, and decides the types.
+    pub(super) fn survey(input: impl Read, layout: Layout, options: Options) -> Result<Self, String> {
+        let names = named(&layout.names)?;
+        let place = |name: &String| {
+            let known = || format!("there is no column '{name}', only {}", names.join(", "));
+            names.iter().position(|it| it == name).ok_or_else(known)
+        };
+        options.types.iter().try_for_each(|(name, _)| place(name).map(drop))?;
+        let id = options.id.as_ref().map(place).transpose()?.filter(|at| names[*at] != ID);
+        if id.is_some() && names.iter().any(|name| name == ID) {
+            return Err(format!("the table has a column '{ID}': leave out --id"));
+        }
+        let given =
+            |name: &String| options.types.iter().rfind(|it| it.0 == *name).map(|it| it.1).or(options.other_type);
+        let mut surveys: Vec<_> = names
+            .iter()
+            .map(|name| ColumnSurvey::new(if name == ID { Some(GivenType::Text) } else { given(name) }))
+            .collect();
+
+        let (mut rows, mut short_rows, mut first_short) = (Rows::new(input, layout.dialect), 0, 0);
+        let mut sum_line = None;
+        let named_width = layout.names.iter().rposition(|name| !name.is_empty()).map_or(0, |at| at + 1);
+        if layout.has_header {
+            rows.next()?;
+        }
+        while let Some((line, cells)) = rows.next()? {
+            if let Some(cell) = cells.iter().skip(names.len()).find(|cell| !cell.trim().is_empty()) {
+                let start: String = cell.chars().take(60).collect();
+                return Err(format!(
+                    "line {line} has more cells than the {} of the header, such as '{start}': put a text with a \
+                     delimiter in quotes, or correct --delimiter or --header-line",
+                    names.len()
+                ));
+            }
+            if let Some(at) = id.filter(|at| !cells.get(*at).is_some_and(|cell| options.is_filled(cell))) {
+                return Err(format!("line {line} has no value in '{}', the column of --id", names[at]));
+            }
+            sum_line = cells.iter().find(|cell| !cell.is_empty()).filter(|first| is_sum_label(first)).map(|_| line);
+            if cells.len() < named_width {
+                (short_rows, first_short) = (short_rows + 1, if short_rows == 0 { line } else { first_short });
+            }
+            surveys
+                .iter_mut()
+                .zip(cells)
+                .filter(|(_, cell)| options.is_filled(cell))
+                .for_each(|(it, cell)| it.add(cell, line));
+        }
+
+        let mut table = Table { layout, options, columns: Vec::new(), id, notes: Vec::new() };
+        table.add_columns(names, &surveys)?;
+        if short_rows > 0 {
+            table.notes.push(format!("too few cells in {}, first in line {first_short}", counted(short_rows, "row")));
+        }
+        table.notes.extend(
+            sum_line.map(|line| format!("the last row, in line {line}, looks like a sum; it is a document too")),
+        );
+        Ok(table)
+    }
+
+    fn add_columns(&mut self, names: Vec<String>, surveys: &[ColumnSurvey]) -> Result<(), String> {
+        let proven = || surveys.iter().filter_map(ColumnSurvey::notation);
+        let usual =
+            proven().max_by_key(|it| it.has_groups).filter(|usual| proven().all(|it| it.decimal == usual.decimal));
+        let all: BTreeSet<Vec<String>> = names.iter().map(|name| steps(name)).collect();
+        for ((name, survey), written) in names.into_iter().zip(surveys).zip(&self.layout.names) {
+            let (kind, objection) =
+                survey.decide(self.options.decimal, usual).map_err(|why| format!("column '{name}': {why}"))?;
+            self.notes.extend(objection.map(|why| format!("column '{name}' stays text: {why}")));
+            let mut steps = steps(&name);
+            // `size` cannot be a value and also the object around `size.unit`.
+            if (1..steps.len()).any(|length| all.contains(&steps[..length])) {
+                steps = vec![name.clone()];
+            }
+            self.columns.push(Column { name, steps, kind, is_shown: !written.is_empty() || !survey.is_empty() });
+        }
+        Ok(())
+    }
+
+    fn document(&self, cells: &csv::StringRecord) -> Result<Document, String> {
+        let mut document = Value::Object(Map::new());
+        for (column, cell) in self.columns.iter().zip(cells).filter(|(_, cell)| self.options.is_filled(cell)) {
+            let place = column.steps.iter().try_fold(&mut document, |object, step| {
+                (object.is_object() || object.is_null()).then(|| &mut object[step])
+            });
+            let place = place.filter(|place| place.is_null());
+            let place = place.ok_or_else(|| format!("the column '{}' overlaps another: rename it", column.name))?;
+            *place = column.kind.read(cell).ok_or("the file has changed during the import")?;
+        }
+        if let Some(id) = self.id.and_then(|at| ColumnType::Text.read(cells.get(at)?)) {
+            document[ID] = id;
+        }
+        Document::new(&document).map_err(|error| error.to_string())
+    }
+
+    fn shown(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter().filter(|column| column.is_shown)
+    }
+
+    /// Returns the report for people.
+    pub(super) fn lines(&self) -> impl Iterator<Item = String> {
+        let Layout { dialect, title_rows, .. } = &self.layout;
+        let title = format!(
+            "the header is line {}; skipped above it: {}",
+            dialect.first_line,
+            counted(*title_rows as u64, "row")
+        );
+        let columns: Vec<String> =
+            self.shown().map(|column| format!("{} ({})", column.name, column.kind.name())).collect();
+        let title = Some(title).filter(|_| *title_rows > 0);
+        title.into_iter().chain([format!("columns: {}", columns.join(", "))]).chain(self.notes.clone())
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        let Layout { dialect, has_header, .. } = &self.layout;
+        let columns: Value =
+            self.shown().map(|column| json!({ "name": column.name, "type": column.kind.name() })).collect();
+        let (delimiter, header_line) = (char::from(dialect.delimiter), has_header.then_some(dialect.first_line));
+        json!({ "delimiter": delimiter, "header_line": header_line, "columns": columns, "notes": self.notes })
+    }
+}
+
+fn is_sum_label(cell: &str) -> bool {
+    ["total", "totals", "grand total", "sum"].iter().any(|label| cell.trim_end_matches(':').eq_ignore_ascii_case(label))
+}
+
+/// Gives each column a name of its own.
+fn named(written: &[String]) -> Result<Vec<String>, String> {
+    let name =
+        |(name, number): (&String, usize)| if name.is_empty() { format!("column{number}") } else { name.clone() };
+    let (names, mut seen): (Vec<String>, _) = (written.iter().zip(1..).map(name).collect(), BTreeSet::new());
+    match names.iter().find(|name| !seen.insert(*name)) {
+        Some(name) => {
+            Err(format!("two columns have the name '{name}': rename one, or use --columns with --header-line"))
+        }
+        None => Ok(names.clone()),
+    }
+}
+
+/// Splits a name such as `address.city`. `No.` and `approx. size` are no paths.
+fn steps(name: &str) -> Vec<String> {
+    let steps = name.parse::<Path>().map(|path| path.names().map(String::from).collect::<Vec<_>>()).unwrap_or_default();
+    let is_name = |step: &String| step.trim() == step && !step.starts_with(|c: char| c.is_ascii_digit());
+    // A backslash is plain text, unless it stands before a dot as in an export.
+    let is_path = name.contains('.') && !steps.is_empty() && (steps.len() == 1 || steps.iter().all(is_name));
+    if is_path { steps } else { vec![name.into()] }
+}
+
+/// Returns the rows of a [`Table`] as documents.
+pub(super) struct TableReader<R> {
+    rows: Rows<R>,
+    table: Table,
+    /// Rows that start before this line are skipped.
+    from: u64,
+    is_before_header: bool,
+    /// The line of the first row that was not returned.
+    line: u64,
+}
+
+impl<R: Read> TableReader<R> {
+    pub(super) fn new(input: R, table: Table, from: u64) -> Self {
+        let (rows, is_before_header) = (Rows::new(input, table.layout.dialect), table.layout.has_header);
+        TableReader { rows, table, from, is_before_header, line: from }
+    }
+
+    /// Returns the next document, and the line in which it starts.
+    pub(super) fn next(&mut self) -> Result<Option<(u64, Document)>, String> {
+        while let Some((line, cells)) = self.rows.next()? {
+            if !std::mem::take(&mut self.is_before_header) && line >= self.from {
+                self.line = line;
+                let document = self.table.document(cells)?;
+                self.line = self.rows.next_line();
+                return Ok(Some((line, document)));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn line(&self) -> u64 {
+        self.line
+    }
+
+    pub(super) fn table(&self) -> &Table {
+        &self.table
+    }
+}
+
+/// Runs all steps on a table in memory. Returns the documents with their lines, and the report.
+#[cfg(any(test, feature = "lab"))]
+fn read_all(bytes: &[u8], options: Options) -> Result<(Vec<(u64, Document)>, String), String> {
+    let text = || crate::text::Decoder::new(bytes);
+    let layout = Layout::find(&sample(text()).map_err(|error| error.to_string())?, &options)?;
+    let mut reader = TableReader::new(text(), Table::survey(text(), layout, options)?, 1);
+    let documents = std::iter::from_fn(|| reader.next().transpose()).collect::<Result<_, _>>()?;
+    Ok((documents, Vec::from_iter(reader.table().lines()).join("\n")))
+}
+
+/// Reads any bytes as a table and as JSON, as an import does.
+///
+/// # Panics
+/// A property of the readers does not hold.
+#[cfg(any(test, feature = "lab"))]
+pub fn read_for_fuzzing(bytes: &[u8]) {
+    use super::reader::{DocumentReader, Position};
+    use crate::service::documents::{compact::compact, json};
+    match read_all(bytes, TableArgs::default().options(false, false)) {
+        Ok((documents, _)) => assert!(documents.is_sorted_by(|a, b| a.0 < b.0), "lines rise"),
+        Err(why) => assert!(!why.contains("has changed during"), "the survey accepts only cells that can be read"),
+    }
+    if let Ok(text) = compact(bytes, usize::MAX) {
+        assert_eq!(json::parse(bytes).ok().map(|value| value.to_string().into_bytes()), Some(text));
+    }
+    let mut reader = DocumentReader::new(crate::text::Decoder::new(bytes), Position { line: 1, column: 1 }, true);
+    while let Ok(Some(read)) = reader.next() {
+        assert_eq!(read.document.value().to_string(), read.document.to_string(), "conversions keep the text compact");
+    }
+}

@@ -1,0 +1,181 @@
+use super::*;
+use clap::Parser;
+use fastrand::Rng;
+
+#[derive(Parser)]
+struct Command {
+    #[command(flatten)]
+    table: TableArgs,
+}
+
+fn read(bytes: impl AsRef<[u8]>, flags: &str) -> Result<(Vec<Value>, String), String> {
+    let args = Command::parse_from(["import"].into_iter().chain(flags.split_whitespace())).table;
+    let (documents, report) = read_all(bytes.as_ref(), args.options(false, false))?;
+    Ok((documents.iter().map(|(_, document)| document.value()).collect(), report))
+}
+
+/// Returns the values of the column `a` with these cells, and the report.
+fn column(cells: &[&str], flags: &str) -> Result<(Value, String), String> {
+    let rows: String = cells.iter().map(|cell| format!("x\t{cell}\n")).collect();
+    let (documents, report) = read(format!("name\ta\n{rows}"), flags)?;
+    Ok((documents.iter().map(|document| document["a"].clone()).collect(), report))
+}
+
+/// Writes 20 random rows in one of many ways. Returns the file, and the documents that it stands for.
+fn random_table(random: &mut Rng) -> (Vec<u8>, Vec<Value>) {
+    const TEXTS: [&str; 8] = ["lamp", "a, b", "a;b", "tab\there", "12\" \"nail\"", "two\nlines", "Köln 🙂", "a|b"];
+    let (delimiter, end) = ([",", ";", "\t"][random.usize(..3)], ["\n", "\r\n", "\r"][random.usize(..3)]);
+    let (has_comma, quotes_all, date_form, padding) =
+        (random.bool(), random.bool(), random.usize(..4), random.usize(..3));
+    let line = |cells: &[String]| {
+        let cell = |text: &String| match quotes_all || text.contains(['"', '\n']) || text.contains(delimiter) {
+            true => format!("\"{}\"", text.replace('"', "\"\"").replace('\n', end)),
+            false => text.clone(),
+        };
+        Vec::from_iter(cells.iter().map(cell)).join(delimiter) + &delimiter.repeat(padding) + end
+    };
+    let (empty, mut text, mut documents) = (line(&vec![String::new(); 7]), String::new(), Vec::new());
+    let titles =
+        [String::new(), format!("Stock, March 2024{end}{end}"), format!("Stock{}{end}{empty}", delimiter.repeat(6))];
+    text += &titles[random.usize(..3)];
+    text += &line(&["_id", "name", "zip", "card", "price.net", "sold", "new"].map(String::from));
+    for row in 0..20 {
+        let (name, zip, card) =
+            (TEXTS[random.usize(..8)], format!("{:05}", row * 999), random.u64(1 << 60..).to_string());
+        let (cents, day, month, is_new) = (random.u32(100_000..900_000), 28 - row, random.u8(1..=12), random.bool());
+        let price = format!("{},{:03}.{:02}", cents / 100_000, cents / 100 % 1000, cents % 100);
+        let price = if has_comma { price.replace(',', " ").replace('.', ",").replace(' ', ".") } else { price };
+        let iso = format!("2024-{month:02}-{day:02}");
+        let dates = [
+            iso.clone(),
+            format!("{day}.{month}.2024"),
+            format!("{month}/{day}/2024"),
+            format!("{day:02}/{month:02}/2024"),
+        ];
+        let new = if has_comma { is_new.to_string().to_uppercase() } else { is_new.to_string() };
+        text += &line(&[row.to_string(), name.into(), zip.clone(), card.clone(), price, dates[date_form].clone(), new]);
+        text += ["", "", "", end, &empty][random.usize(..5)];
+        let net = if cents % 100 == 0 { json!(cents / 100) } else { json!(f64::from(cents) / 100.0) };
+        documents.push(json!({ "_id": row.to_string(), "name": name, "zip": zip, "card": card, "price": { "net": net }, "sold": iso, "new": is_new }));
+    }
+    let text = if random.bool() { text.trim_end_matches(end) } else { &text };
+    let marked = format!("\u{feff}{text}");
+    let forms = [text.into(), marked.encode_utf16().flat_map(u16::to_le_bytes).collect(), marked.into_bytes()];
+    (forms[random.usize(..3)].clone(), documents)
+}
+
+#[test]
+fn the_same_rows_give_the_same_documents_however_they_are_saved() {
+    for seed in 0..200 {
+        let (bytes, documents) = random_table(&mut Rng::with_seed(seed));
+        assert_eq!(read(&bytes, "").map(|it| it.0), Ok(documents), "seed {seed}:\n{}", String::from_utf8_lossy(&bytes));
+    }
+}
+
+#[test]
+fn damaged_input_breaks_no_property() {
+    let json =
+        br#"[{"_id":{"a":1e3},"b":[{"$numberLong":"7"},{"$date":1,"$x":[]}],"c":100000000000000000001},{"$":{}}]"#;
+    for seed in 0..400 {
+        let mut random = Rng::with_seed(seed);
+        let mut bytes = if seed % 2 == 0 { json.to_vec() } else { random_table(&mut random).0 };
+        bytes.truncate(400);
+        for _ in 0..random.usize(..4) {
+            let at = random.usize(..bytes.len());
+            bytes[at] = *random.choice(b"\",;\t\r\n .:/-e0{}[\\\xff").expect("not empty");
+        }
+        read_for_fuzzing(&bytes);
+    }
+}
+
+#[test]
+fn a_column_gets_one_type_and_stays_text_in_doubt() {
+    for (cells, flags, values) in [
+        (&["12", "-0", "1.50", ".5", "1.5E+3", "−2"][..], "", json!([12, 0, 1.5, 0.5, 1500, -2])),
+        (&["1.234", "2,5", "1\u{a0}000"], "", json!([1234, 2.5, 1000])),
+        (&["0.30000000000000004", "1e-7", ""], "", json!([0.30000000000000004, 1e-7, null])),
+        (&["1.234"], "--decimal comma", json!([1234])),
+        (&["007", "9007199254740993", "NA"], "--types a=number --missing NA", json!([7, 9007199254740993u64, null])),
+        (&["1", "=\"02\"", "'=1+1", "\" x \""], "--types a=text", json!(["1", "02", "=1+1", " x "])),
+        (&["01/02/2024 1:05 PM"], "--types a=date-mdy", json!(["2024-01-02T13:05:00"])),
+        (
+            &["29-Feb-2024", "March 1, 2024", "2024/3/2 08:00:05"],
+            "",
+            json!(["2024-02-29", "2024-03-01", "2024-03-02T08:00:05"]),
+        ),
+        (&["2024-03-01T10:00:00Z"], "", json!(["2024-03-01T10:00:00Z"])),
+        (&["[1, {}]"], "--types a=json", json!([[1, {}]])),
+        (&["\"Al\" Y"], "--no-quotes", json!(["\"Al\" Y"])),
+    ] {
+        let (found, report) = column(cells, flags).expect("a table");
+        assert_eq!((found, report.contains("stays text")), (values, false), "{report}");
+    }
+    for (cells, why) in [
+        (&["7", "007"][..], "'007' in line 3 has a leading zero"),
+        (&["+4930123"], "plus sign"),
+        (&["4111111111111111"], "too many digits"),
+        (&["0.10000000000000001"], "too many digits"),
+        (&["1e-999"], "too many digits"),
+        (&["12E3"], "may be a code"),
+        (&["555 123 456"], "may be a code"),
+        (&["1.234", "12"], "--decimal"),
+        (&["192.168.100.200"], "--decimal"),
+        (&["1.5", "2,5"], "is no number"),
+        (&["1", "2", "n/a"], "'n/a' in line 4"),
+        (&["01/02/2024", "03/04/2024"], "date-dmy"),
+        (&["13/02/2024", "02/13/2024"], "is no date"),
+        (&["13/02/24"], "four digits"),
+    ] {
+        let (found, report) = column(cells, "").expect("a table");
+        assert!(found == json!(cells) && report.contains(why), "{found}: {report}");
+    }
+}
+
+#[test]
+fn headers_and_short_rows_are_understood() {
+    for (text, flags, first, told) in [
+        ("sep=;\na,b;c\nx,y;z", "", json!({"a,b": "x,y", "c": "z"}), "a,b (text)"),
+        (",a,b\n0,x,y\n1,x,y", "", json!({"column1": 0, "a": "x", "b": "y"}), "column1 (number)"),
+        ("a,,b\nx,y,z\nx,y,z", "", json!({"a": "x", "column2": "y", "b": "z"}), "column2"),
+        (
+            "Stock\nDate:,2024-01-01\na,b,c\n1,2,3\n4,5,6",
+            "",
+            json!({"a": 1, "b": 2, "c": 3}),
+            "line 3; skipped above it: 2 rows",
+        ),
+        ("land, 2020 , \"No.\"\nAT, 1, \"a, b\"", "", json!({"land": "AT", "2020": 1, "No.": "a, b"}), "2020 (number)"),
+        ("a,a.b,c\\.d\n1,2,3", "", json!({"a": 1, "a.b": 2, "c.d": 3}), "a.b"),
+        ("a;b\n1,234;2,5", "", json!({"a": 1.234, "b": 2.5}), "a (number)"),
+        ("a;b\n1.234;2,5", "", json!({"a": "1.234", "b": 2.5}), "ambiguous"),
+        ("a;b\n1.234;1.002,5", "", json!({"a": 1234, "b": 1002.5}), "a (number)"),
+        ("a;b\nx;2\nTotal;2", "", json!({"a": "x", "b": 2}), "line 3, looks like a sum"),
+        ("07,x", "--columns a,b --id a", json!({"_id": "07", "a": "07", "b": "x"}), "leading zero"),
+        ("a,b,c\n\n\"1\n\",2,3\n\n4,5", "", json!({"a": 1, "b": 2, "c": 3}), "1 row, first in line 6"),
+        ("mail\na@b\nc;d\ne\nf", "", json!({"mail": "a@b"}), "mail (text)"),
+    ] {
+        let (documents, report) = read(text, flags).expect(text);
+        assert!(documents[0] == first && report.contains(told), "{text}: {documents:?}: {report}");
+    }
+}
+
+#[test]
+fn a_mistake_is_refused_with_its_line_and_its_fix() {
+    let endless = [b"a,b\n\"", &[b'x'; 1 << 10][..], b"\"", &[b','; 1 << 15]].concat();
+    for (text, flags, why) in [
+        (&b"a,b\r\n\r\n1,\"x\r\n2,y\r\n"[..], "", "line 3 has a cell that starts with a quote"),
+        (b"a\tb\n1\t\"Al\" Y\n", "", "--no-quotes"),
+        (b"a,b\n1,2\n1,2\n1,2,3\n", "", "line 4 has more cells"),
+        (b"a,b\n1,K\xf6ln\n", "", "line 2 is not UTF-8"),
+        (b"1,Ada\n2,Bo\n", "", "--columns"),
+        (b"a,a\nx,y\n", "", "two columns"),
+        (b"a,b\nx,y\n", "--types c=text", "no column 'c'"),
+        (b"a,b\nx,y\n", "--types a=number", "'x' in line 2"),
+        (b"a,b\n100000000000000000001,y\n", "--types a=number", "too large"),
+        (b"a,b\n01/02/2024,y\n", "--types a=date", "ambiguous"),
+        (b"a,b\n,y\n", "--id a", "line 2 has no value"),
+        (&endless, "", "16384 cells"),
+    ] {
+        let found = read(text, flags).expect_err(why);
+        assert!(found.contains(why), "{found}");
+    }
+}

@@ -1,0 +1,74 @@
+//! Filters, patches and paths that are valid, but that nobody means.
+//!
+//! Old log entries may contain them, and keep their meaning. So the parsers accept them, and a node checks new requests.
+
+use super::condition::{Condition, Test};
+use super::text::members;
+use super::{Filter, ID, Patch, Path, QueryError};
+use serde_json::Value;
+
+/// A shell replaces `$set` inside double quotes by nothing.
+const EATEN: &str = "has a field with an empty name, so a shell has probably removed an operator such as '$set': \
+                     put the JSON in single quotes";
+
+impl Filter {
+    /// Refuses a test that compares the id with something that no id can be, and an operator that a shell has removed.
+    pub(crate) fn check_meaning(&self) -> Result<(), QueryError> {
+        check(self.condition())
+    }
+}
+
+fn check(condition: &Condition) -> Result<(), QueryError> {
+    let (path, test) = match condition {
+        Condition::And(all) | Condition::Or(all) => return all.iter().try_for_each(check),
+        Condition::Not(inner) => return check(inner),
+        Condition::Field(path, test) => (path, test),
+        Condition::Itself(_) => return Ok(()),
+    };
+    let operands = match test {
+        Test::In(values) if values.iter().any(|value| value.get("").is_some()) => {
+            return Err(QueryError::Mistake(format!("the filter {EATEN}, or use '$exact' for such a field")));
+        }
+        Test::In(values) => &values[..],
+        Test::Compare { operand, .. } | Test::Exact(operand) | Test::Contains(operand) => std::slice::from_ref(operand),
+        _ => &[],
+    };
+    // `{"$ne": null}` is a usual way to say "all".
+    match operands.iter().find(|value| !value.is_string() && !value.is_null()).filter(|_| *path == Path::id()) {
+        Some(value) => {
+            let text: String = value.to_string().chars().take(80).collect();
+            let quoted = Value::from(text.as_str());
+            Err(QueryError::Mistake(format!("each '{ID}' is a string, and never equal to {text}: write {quoted}")))
+        }
+        None => Ok(()),
+    }
+}
+
+impl Patch {
+    /// Refuses an operator that a shell has removed.
+    pub(crate) fn check_meaning(&self) -> Result<(), QueryError> {
+        let first = members(self.compact().as_bytes()).next();
+        match first.is_some_and(|(name, value)| name.is_empty() && matches!(value, [b'{' | b'[', ..])) {
+            true => Err(QueryError::Mistake(format!("the patch {EATEN}"))),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Refuses a path with a direction in the notation of MongoDB or SQL, such as `age:-1`. A path with a sign before it is
+/// taken as it is. The log has only such paths in its sorts.
+pub(crate) fn check_spelling(path: &str) -> Result<(), QueryError> {
+    let Some((name, word)) = path.rsplit_once([':', '=', ' ']).filter(|_| !path.starts_with(['+', '-'])) else {
+        return Ok(());
+    };
+    // `Phase 1` is a usual name of a column.
+    let (name, is_word_only) = (name.trim_end(), path[name.len()..].starts_with(' ') && !name.ends_with(':'));
+    let sign = match word.to_ascii_lowercase().as_str() {
+        "1" | "0" if is_word_only => return Ok(()),
+        "-1" | "0" | "desc" => "-",
+        "1" | "asc" => "",
+        _ => return Ok(()),
+    };
+    let name = name.trim_end_matches(':');
+    Err(QueryError::Mistake(format!("write '{sign}{name}' for '{path}', or '+{path}' if a field really has that name")))
+}

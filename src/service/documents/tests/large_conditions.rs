@@ -1,0 +1,58 @@
+//! Lists and patterns beyond the limits of cluster level 1.
+
+use super::query::{LISTED_MAX, QueryError, TERMS_MAX};
+use super::*;
+use crate::id::NodeId;
+
+fn listing(values: usize) -> Result<Filter, QueryError> {
+    Filter::parse(&json!({"_id": {"$in": Vec::from_iter((0..values).map(|n| n.to_string()))}}))
+}
+
+fn deletion(filter: Filter) -> StoreCommand {
+    StoreCommand::Write(vec![step(Write::DeleteWhere(filter))])
+}
+
+#[test]
+fn only_what_old_replicas_cannot_read_needs_level_2() {
+    let pattern = |pattern: &str| Filter::parse(&json!({"name": {"$regex": pattern}})).expect("a filter");
+    let pull = Patch::parse(&json!({"$pull": {"a": {"$in": Vec::from_iter(0..=TERMS_MAX)}}})).expect("a patch");
+    let name = pattern(r"^[\p{L} ]{1,60}$");
+    assert!(name.matches(&json!({"name": "Zoë Ünal"})) && !name.matches(&json!({"name": "R2"})));
+    for (command, level) in [
+        (deletion(listing(TERMS_MAX).expect("a filter")), 1),
+        (deletion(listing(TERMS_MAX + 1).expect("a filter")), 2),
+        (deletion(pattern(r"^[\p{L} ]+$")), 1),
+        (deletion(name), 2),
+        (StoreCommand::Write(vec![step(Write::PatchWhere(Filter::default(), pull))]), 2),
+    ] {
+        let (store, entry) = (DocumentState::default(), command.clone().into_entry());
+        assert!(store.can_decode(&entry) && StoreEntry::decode(&entry).is_some());
+        assert_eq!(store.level_of(&entry), level);
+        // In the old form, a large condition stays as unreadable as it was.
+        assert_eq!(StoreEntry::decode(&StoreEntry::Command(command.into()).encode()).is_some(), level == 1);
+
+        let mut uploads = upload::UploadQueue::new();
+        uploads.push(entry::UploadId { node: NodeId(1), random: 1 }, entry, ());
+        let levels = [(); 2].map(|()| store.level_of(&uploads.next_entry().expect("an upload").0.encode()));
+        assert_eq!(levels, [1, level], "the part, and the entry that applies it");
+    }
+}
+
+#[test]
+fn the_longest_list_looks_up_its_ids() {
+    assert_eq!(listing(LISTED_MAX + 1), Err(QueryError::TooManyValues));
+    let (mut it, filter) = (Machinery::with_people(), listing(LISTED_MAX).expect("a filter"));
+    it.load(["0", "99999", "100000"].map(|id| json!({"_id": id})));
+    let find = Find { filter: filter.clone(), require_index: true, ..Find::default() };
+    assert_eq!(it.ask(StoreQuery::Count("people".into(), find)), Some(QueryAnswer::Count(2)));
+    assert_eq!(it.write(Write::DeleteWhere(filter)).map(|written| written.deleted), Ok(2));
+}
+
+/// New requests with such a filter are refused, but an old entry keeps its meaning.
+#[test]
+fn an_entry_that_compares_the_id_with_a_number_is_replayed_as_before() {
+    let (mut it, filter) = (Machinery::with_people(), Filter::parse(&json!({"_id": {"$ne": 1}})).expect("a filter"));
+    it.load(["1", "2"].map(|id| json!({"_id": id})));
+    assert!(mistakes::check_command(&deletion(filter.clone())).is_err());
+    assert_eq!(it.write(Write::DeleteWhere(filter)).map(|written| written.deleted), Ok(2));
+}

@@ -1,0 +1,28 @@
+//! Requests at the limits of the store.
+
+use super::{Desk, check_http};
+use serde_json::json;
+
+/// As parsed values, each of these bodies once took ninety times its size.
+#[test]
+fn many_tiny_objects_need_little_memory_and_long_lists_work() {
+    let desk = Desk::new();
+    let tiny = format!("[{}{{}}]", r#"{"a":1},"#.repeat(200_000));
+    let notes = "/v1/collections/notes";
+    let ids = json!({ "filter": { "_id": { "$in": Vec::from_iter((0..1500).map(|n| format!("{n:0>999}")).chain(["big".into()])) } } });
+    for (head, body, status, text) in [
+        (format!("POST {notes}/documents"), tiny.clone(), 413, "writes in a batch"),
+        ("POST /v1/batch".into(), format!(r#"{{"writes":{tiny}}}"#), 413, "writes in a batch"),
+        (format!("POST {notes}/find"), format!(r#"{{"filter":{{"a":{tiny}}}}}"#), 413, "150000 objects"),
+        (format!("PUT {notes}/documents/big?within=90"), format!(r#"{{"list":{tiny}}}"#), 201, ""),
+        (format!("PATCH {notes}/documents/big?within=90"), format!(r#"{{"$set":{{"a":["$",{tiny}]}}}}"#), 200, ""),
+        (format!("POST {notes}/count"), r#"{"filter":{"a":1},"max_examined":1}"#.into(), 422, "--max-examined"),
+        // This list passes through the log in parts.
+        (format!("POST {notes}/delete?within=90"), ids.to_string(), 200, r#""deleted":1"#),
+    ] {
+        check_http(desk.docs, &head, body, status, text);
+    }
+    let status = std::fs::read_to_string(format!("/proc/{}/status", desk.servers[1].0.id())).expect("it runs");
+    let peak = status.split_once("VmHWM:").and_then(|(_, rest)| rest.split_whitespace().next()?.parse::<u64>().ok());
+    assert!(peak.is_some_and(|kib| kib < 130 << 10), "{peak:?} KiB");
+}
