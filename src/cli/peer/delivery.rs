@@ -25,7 +25,18 @@ const KEPT: &str = "the running peer keeps the view for the next look";
 #[derive(Default)]
 struct Shared {
     file: Option<OutputFile>,
+    /// Whether the file was filled with zeros.
+    is_filled: bool,
     step: Step,
+}
+
+impl Shared {
+    /// Removes an unfinished file. A redirected standard output can only be emptied.
+    fn discard(&mut self) {
+        if let Some(mut file) = self.file.take().filter(|_| self.is_filled) {
+            let _ = file.writer().get_ref().set_len(0); // the failure that led here is reported
+        }
+    }
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -53,7 +64,7 @@ impl Delivery {
     pub(super) fn open(path: Option<&Path>) -> Result<Self, CliError> {
         let unusable = |path, error| CliError::usage(format!("cannot create {path:?}: {error} ({NOT_COUNTED})"));
         let file = path.map(|path| create(path).map_err(|error| unusable(path, error))).transpose()?;
-        let shared = Arc::new(Mutex::new(Shared { file, step: Step::Waiting }));
+        let shared = Arc::new(Mutex::new(Shared { file, ..Shared::default() }));
         let interrupted = shared.clone();
         ctrlc::set_handler(move || interrupt(&interrupted)).map_err(CliError::failed)?;
         Ok(Delivery { path: path.map(PathBuf::from), shared, rest: Vec::new(), drawing: None, screen: None })
@@ -61,9 +72,10 @@ impl Delivery {
 
     /// Fills the file with zeros, so that a full disk shows now.
     pub(super) fn make_room(&mut self, bytes: u64) -> Result<(), CliError> {
-        self.write(NOT_COUNTED, |file| match is_new_file(file)? {
-            true => io::copy(&mut io::repeat(0).take(bytes), file).and_then(|_| file.rewind()),
-            false => Ok(()),
+        self.write(NOT_COUNTED, |file| {
+            let is_new = is_new_file(file)?;
+            lock(&self.shared).is_filled = is_new;
+            if is_new { io::copy(&mut io::repeat(0).take(bytes), file).and_then(|_| file.rewind()) } else { Ok(()) }
         })?;
         lock(&self.shared).step = Step::Counting;
         Ok(())
@@ -113,9 +125,9 @@ impl Delivery {
 }
 
 impl Drop for Delivery {
-    /// Removes an unfinished file. The handler of Ctrl-C keeps the shared state alive.
+    /// The handler of Ctrl-C keeps the shared state alive, so the file does not go by itself.
     fn drop(&mut self) {
-        lock(&self.shared).file = None;
+        lock(&self.shared).discard();
     }
 }
 
@@ -150,7 +162,7 @@ fn interrupt(shared: &Mutex<Shared>) {
             Step::Shown | Step::Closed => return,
         };
         if began.elapsed().as_secs() >= seconds {
-            shared.file = None;
+            shared.discard();
             Terminal::new().complain(&format!("interrupted ({effect})"));
             std::process::exit(INTERRUPTED.into());
         }

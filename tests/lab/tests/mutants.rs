@@ -173,6 +173,7 @@ const SIMULATED: &[(&str, &str, &str)] = &[
     ("sharing: at most the granted views", "sharing", "ticket-opens-twice"),
     ("sharing: at most the granted views", "sharing", "grant-resets-count"),
     ("sharing: at most the granted views", "sharing", "refusal-ignored"),
+    ("sharing: at most the granted views", "sharing", "view-taken-twice"),
     ("sharing: only a crash loses a view", "sharing", "repetition-applied"),
     ("sharing: only a crash loses a view", "sharing", "late-view-dropped"),
     ("sharing: every share is counted", "sharing", "share-without-count"),

@@ -31,7 +31,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 const PASSES_MAX: usize = 256;
-const LOOK_THREADS: usize = 4;
+/// A cancelled look keeps its thread until its transfer ends or fails.
+const LOOK_THREADS: usize = 12;
 /// Maximum number of files that wait for a browser. A further file displaces the oldest file.
 const FILES_MAX: usize = 8;
 /// A waiting tab asks about once a second. After this silence, the tab counts as closed.
@@ -229,6 +230,7 @@ impl LookStep {
         let catalog = self.peer.catalog().map_err(explain)?;
         // A transfer can take minutes. The view is spent only if somebody still waits afterwards.
         if catalog.grant(id, catalog.me).is_some_and(|grant| grant.left > 0)
+            && lock(&self.table).is_awaited(&self.pass)
             && !self.peer.status().map_err(explain)?.kept_views.contains(&id)
         {
             self.peer.wait_for_transfer(id).map_err(explain)?;
