@@ -19,7 +19,7 @@ pub mod records;
 mod report;
 mod scratch_file;
 mod serving;
-#[cfg(feature = "ring")]
+#[cfg(any(feature = "ring", feature = "stego"))]
 mod several;
 #[cfg_attr(not(feature = "cloud"), allow(dead_code, unused_imports, reason = "each command needs some of the calls"))]
 pub mod supervise;

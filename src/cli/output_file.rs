@@ -131,7 +131,7 @@ impl OutputFile {
     }
 
     /// Returns the output without any escaping.
-    #[cfg(feature = "stego")]
+    #[cfg(feature = "cloud")]
     pub(super) fn writer(&mut self) -> &mut BufWriter<File> {
         &mut self.out
     }

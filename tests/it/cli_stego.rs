@@ -144,6 +144,78 @@ fn a_batch_goes_on_after_a_failure_and_one_payload_lies_over_many() {
     assert_eq!(std::fs::read(folder.path("found/a.png")).ok(), std::fs::read(folder.path("in/a.png")).ok());
 }
 
+#[test]
+fn a_file_whose_name_was_not_typed_is_replaced_only_by_force() {
+    let folder = Folder::new("kept");
+    let (cover, hidden, out) = (folder.cover("x.png", 40, 40), folder.path("hidden.png"), folder.path("out/"));
+    std::fs::write(folder.path("notes.txt"), "theirs").unwrap();
+    check(&["embed", &cover, "--file", &folder.path("notes.txt"), "--out", &hidden], 0, "");
+    std::fs::copy(&hidden, folder.path("hidden2.png")).unwrap();
+    let (one, two) = (folder.path("x.pn?"), folder.path("hidden*.png"));
+    for (command, result) in [
+        (&["embed", &one, "--text", "t"][..], "x.png"),
+        (&["embed", &two, "--text", "t"], "hidden.png"),
+        (&["embed", &two, "--text", "over two", "--over"], "hidden2.png"),
+        (&["extract", &hidden], "notes.txt"),
+        (&["extract", &two], "hidden-notes.txt"),
+    ] {
+        let (command, result) = ([command, &["--out", &out]].concat(), format!("{out}{result}"));
+        check(&command, 0, "");
+        check(&command, 0, "");
+        let first = std::fs::read(&result).unwrap();
+        std::fs::write(&result, "mine").unwrap();
+        check(&command, 1, "exists, and was not replaced");
+        assert_eq!(std::fs::read(&result).unwrap(), b"mine");
+        check(&[&command[..], &["--force"]].concat(), 0, "");
+        assert_eq!(std::fs::read(&result).unwrap(), first);
+        std::fs::remove_dir_all(&out).unwrap();
+    }
+}
+
+#[test]
+fn a_result_is_what_its_name_says_and_a_guess_is_named() {
+    use nodewright::service::stego::{Cover, Output};
+    let folder = Folder::new("names");
+    let (cover, [jpg, webp, png]) =
+        (folder.cover("cover.png", 40, 40), ["r.JPG", "r.webp", "r.png"].map(|it| folder.path(it)));
+    check(&["embed", &cover, "--text", "x", "--out", &jpg], 2, "end the name in .png");
+    check(&["embed", &cover, "--text", "x", "--out", &png, "--output", "webp"], 2, "another format");
+    check(&["embed", &cover, "--text", "x", "--out", &webp], 0, "");
+    assert!(std::fs::read(&webp).unwrap().starts_with(b"RIFF"));
+
+    check(&["embed", &cover, "--text", "hi", "--format", "raw", "--out", &png], 0, "");
+    check(&["extract", &png], 0, "guessed as raw");
+    // Black, but for one sample: the first 32 bits are the length 2.
+    let pixels = (0..40 * 40 * 3).map(|at| u8::from(at == 30)).collect();
+    std::fs::write(&png, Cover::rgb8(40, 40, pixels).write(Output::Fast).unwrap()).unwrap();
+    check(&["extract", &png], 3, "only a pattern");
+    assert_eq!(stego(&["extract", &png, "--format", "raw"], b"").stdout, [0, 0]);
+
+    let mut veiled = Cover::rgb8(40, 40, vec![254; 40 * 40 * 3]);
+    (veiled.layout.alpha, veiled.pixels) = (true, vec![254; 40 * 40 * 4]);
+    std::fs::write(&png, veiled.write(Output::Fast).unwrap()).unwrap();
+    check(&["embed", &png, "--text", "x", "--out", &webp], 2, "without transparency");
+}
+
+#[test]
+fn a_password_file_may_come_from_any_editor() {
+    use nodewright::service::stego::{Cost, EmbedOptions, Format, PasswordSession, Payload, embed};
+    let folder = Folder::new("forms");
+    let (cover, hidden, file) = (folder.cover("cover.png", 40, 40), folder.path("hidden.png"), folder.path("pw"));
+    let wide: Vec<u8> = "\u{feff}caf\u{e9}\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let marked = "\u{feff}caf\u{e9}".as_bytes();
+    for (sealed_with, saved) in [("caf\u{e9}".as_bytes(), &wide[..]), (b"cafe\xcc\x81", marked), (marked, marked)] {
+        let mut session = PasswordSession::new(sealed_with).unwrap().with_cost(Cost::LOW);
+        let (options, payload) =
+            (EmbedOptions { format: Format::Sealed, ..Default::default() }, Payload::Text("found".into()));
+        let image =
+            embed(&std::fs::read(&cover).unwrap(), &payload, &options, Some(&mut session), &mut |it| it.fill(7));
+        std::fs::write(&hidden, image.unwrap().image).unwrap();
+        std::fs::write(&file, saved).unwrap();
+        check(&["extract", &hidden, "--password-file", &file], 0, "found");
+    }
+}
+
 /// Checks the raw format in both directions against an independent implementation with Pillow and numpy.
 #[test]
 fn other_programs_read_and_write_raw() {

@@ -4,10 +4,17 @@ use super::{FormatArg, LimitArgs, files, for_each, refused, session};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::lsb::{Bits, Channels};
-use crate::service::stego::{EmbedOptions, Format, Output, Payload, StegoImage, embed, embed_over};
+use crate::service::stego::{
+    EmbedOptions, Error, Format, Output, Payload, StegoImage, embed, embed_over, is_mostly_transparent,
+};
 use clap::ValueEnum;
 use serde_json::json;
 use std::path::{Path, PathBuf};
+
+/// Why a large cover may have little room.
+pub(super) const TRANSPARENT: &str = "only opaque pixels carry a payload, and most pixels here are partly transparent";
+/// Endings of image formats that the command does not write.
+const OTHER_ENDINGS: [&str; 9] = ["jpg", "jpeg", "bmp", "gif", "tif", "tiff", "heic", "avif", "jxl"];
 
 /// Hide a payload in one or more cover images
 #[derive(clap::Args)]
@@ -30,6 +37,9 @@ pub(super) struct Args {
     /// Output file, or `-` for standard output; a folder for several covers
     #[arg(long)]
     out: Option<PathBuf>,
+    /// Replace files in the output folder
+    #[arg(long)]
+    force: bool,
     /// Payload format; default: sealed with a password, otherwise boxed
     #[arg(long)]
     format: Option<FormatArg>,
@@ -48,9 +58,9 @@ pub(super) struct Args {
     /// Split one payload across all covers; extraction needs all images
     #[arg(long)]
     over: bool,
-    /// Image format of the result
-    #[arg(long, value_enum, default_value_t = OutputArg::Fast)]
-    output: OutputArg,
+    /// Image format of the result [default: webp if --out ends in .webp, otherwise fast]
+    #[arg(long, value_enum)]
+    output: Option<OutputArg>,
     /// Take the first frame of an animation
     #[arg(long)]
     first_frame: bool,
@@ -78,14 +88,28 @@ pub(super) fn channels(text: &str) -> Result<Channels, String> {
 }
 
 impl Args {
-    fn options(&self) -> EmbedOptions {
+    /// Returns the format of the result. It must agree with the name of the result, if the user has typed one.
+    fn output(&self, typed: Option<&PathBuf>) -> Result<OutputArg, CliError> {
+        let ending = typed.and_then(|it| it.extension()).unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+        let why = match (ending.as_str(), self.output) {
+            ("webp", None | Some(OutputArg::Webp)) => return Ok(OutputArg::Webp),
+            ("webp", Some(_)) | ("png", Some(OutputArg::Webp)) => "--output names another format: leave it out",
+            (ending, _) if OTHER_ENDINGS.contains(&ending) => {
+                "a result is PNG or lossless WebP, because a lossy format destroys the payload: end the name in .png"
+            }
+            (_, output) => return Ok(output.unwrap_or(OutputArg::Fast)),
+        };
+        Err(CliError::usage(format!("--out ends in .{ending}, but {why} (nothing was written)")))
+    }
+
+    fn options(&self, output: OutputArg) -> EmbedOptions {
         let sealed = if self.password_file.is_some() { Format::Sealed } else { Format::Boxed };
         EmbedOptions {
             format: self.format.map_or(sealed, Format::from),
             bits: Bits::new(self.bits).unwrap_or_default(),
             channels: self.channels,
             matching: self.matching,
-            output: match self.output {
+            output: match output {
                 OutputArg::Fast => Output::Fast,
                 OutputArg::Small => Output::Small,
                 OutputArg::Store => Output::Store,
@@ -115,65 +139,79 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if pipes.filter(|path| files::is_pipe(path)).count() > 1 {
         return Err(CliError::usage("standard input can be read once: name a file for the others"));
     }
+    let folder = match &args.out {
+        Some(out) if files::is_folder(out) || covers.len() > 1 && !files::is_pipe(out) => Some(out),
+        _ if covers.len() > 1 => return Err(CliError::usage("several covers need --out FOLDER")),
+        // A pattern must not give a file or a folder depending on the number of its matches.
+        Some(out) if files::may_be_several(&args.covers, &covers) && !files::is_pipe(out) => {
+            Some(out).filter(|out| out.extension().is_none() && !out.exists())
+        }
+        _ => None,
+    };
+    let output = args.output(args.out.as_ref().filter(|_| folder.is_none()))?;
+    let places = match folder {
+        Some(folder) => files::places(&covers, folder, if output == OutputArg::Webp { "webp" } else { "png" })?,
+        None if !files::to_stdout(args.out.as_ref(), false)? => args.out.iter().cloned().collect(),
+        None if args.json => {
+            return Err(CliError::usage("--json and the image cannot both go to standard output: add --out FILE"));
+        }
+        None => vec!["-".into()],
+    };
     let mut session = session(args.password_file.as_ref())?;
-    let (options, payload, mut random) = (args.options(), args.payload()?, files::random()?);
-    let ending = if args.output == OutputArg::Webp { "webp" } else { "png" };
-    if let [cover] = &covers[..] {
-        let is_folder = args.out.as_ref().is_some_and(|out| out.is_dir());
-        let place = match &args.out {
-            Some(out) if is_folder => Some(files::places(&covers, out, ending)?.remove(0)),
-            out => out.clone(),
-        };
-        return for_each(std::slice::from_ref(cover), args.json, terminal, &mut |cover| {
-            let to_stdout = files::to_stdout(place.as_ref(), false)?;
-            if to_stdout && args.json {
-                return Err(CliError::usage("--json and the image cannot both go to standard output: add --out FILE"));
-            }
-            let hidden = embed(&files::read(cover)?, &payload, &options, session.as_mut(), &mut random);
-            let hidden = hidden.map_err(|error| refused(&error))?;
-            match &place {
-                Some(place) if !to_stdout => finish(cover, place, &hidden, args.json, terminal),
-                _ => files::write_stdout(&hidden.image),
-            }
-        });
-    }
-    let folder = args.out.as_ref().filter(|out| !files::is_pipe(out));
-    let folder = folder.ok_or_else(|| CliError::usage("several covers need --out FOLDER"))?;
-    let places = files::places(&covers, folder, ending)?;
-    if !args.over {
-        files::folder(folder)?;
+    let (options, payload, mut random) = (args.options(output), args.payload()?, files::random()?);
+    let check = |place: &Path, hidden: &StegoImage| match folder {
+        Some(folder) if args.force => files::folder(folder),
+        Some(folder) => files::folder(folder).and_then(|()| files::check_free(place, &hidden.image)),
+        None => Ok(()),
+    };
+    if !args.over || covers.len() == 1 {
         let mut places = places.iter();
         return for_each(&covers, args.json, terminal, &mut |cover| {
-            let place = places.next().map_or_else(|| folder.clone(), PathBuf::clone);
-            let hidden = embed(&files::read(cover)?, &payload, &options, session.as_mut(), &mut random);
-            finish(cover, &place, &hidden.map_err(|error| refused(&error))?, args.json, terminal)
+            let (place, image) = (places.next().cloned().unwrap_or_default(), files::read(cover)?);
+            let hidden = embed(&image, &payload, &options, session.as_mut(), &mut random);
+            let hidden = hidden.map_err(|error| explained(&error, &[&image], &options))?;
+            check(&place, &hidden).and_then(|()| finish(cover, &place, &hidden, args.json))
         });
     }
     let images = covers.iter().map(|cover| files::read(cover)).collect::<Result<Vec<_>, _>>()?;
     let images: Vec<&[u8]> = images.iter().map(Vec::as_slice).collect();
     let hidden = embed_over(&images, &payload, &options, session.as_mut(), &mut random);
-    let hidden = hidden.map_err(|error| refused(&error))?;
-    files::folder(folder)?;
-    covers
-        .iter()
-        .zip(&places)
-        .zip(&hidden)
-        .try_for_each(|((cover, place), hidden)| finish(cover, place, hidden, args.json, terminal))
+    let hidden = hidden.map_err(|error| explained(&error, &images, &options))?;
+    // Only all parts together are of use.
+    places.iter().zip(&hidden).try_for_each(|(place, hidden)| check(place, hidden))?;
+    for ((cover, place), hidden) in covers.iter().zip(&places).zip(&hidden) {
+        terminal.line(&finish(cover, place, hidden, args.json)?);
+    }
+    Ok(())
 }
 
-/// Writes a result image and prints a summary.
-fn finish(cover: &Path, place: &Path, hidden: &StegoImage, json: bool, terminal: &Terminal) -> Result<(), CliError> {
+/// Names transparency if it is the reason for a lack of room.
+fn explained(error: &Error, covers: &[&[u8]], options: &EmbedOptions) -> CliError {
+    match error {
+        Error::TooLarge { needed, available } if covers.iter().any(|it| is_mostly_transparent(it, options)) => {
+            CliError::usage(format!(
+                "the payload takes {needed} bytes and there is room for {available}: {TRANSPARENT}. Nothing was \
+                 written: take a cover without transparency"
+            ))
+        }
+        error => refused(error),
+    }
+}
+
+/// Writes a result image, and returns the summary.
+fn finish(cover: &Path, place: &Path, hidden: &StegoImage, json: bool) -> Result<String, CliError> {
     files::write(place, &hidden.image)?;
     let (name, out) = (files::shown(cover), place.display().to_string());
     if json {
-        terminal.json(&json!({
+        let object = json!({
             "image": name, "status": "done", "out": out, "notes": hidden.notes,
             "stored_bytes": hidden.stored_bytes, "capacity_bytes": hidden.capacity, "file_bytes": hidden.image.len(),
-        }));
-        return Ok(());
+        });
+        return Ok(object.to_string());
     }
-    let (stored, capacity) = (hidden.stored_bytes, hidden.capacity);
-    terminal.line(&format!("{out}: {stored} of {capacity} bytes used"));
-    hidden.notes.iter().for_each(|note| terminal.line(&format!("  {name}: {note}")));
-    Ok(())
+    if files::is_pipe(place) {
+        return Ok(String::new());
+    }
+    let notes: String = hidden.notes.iter().map(|note| format!("\n  {name}: {note}")).collect();
+    Ok(format!("{out}: {} of {} bytes used{notes}", hidden.stored_bytes, hidden.capacity))
 }

@@ -23,6 +23,9 @@ pub(super) struct Args {
     /// Output file, `-` for standard output (the default), or a folder; in a folder, a hidden file keeps its name
     #[arg(long)]
     out: Option<PathBuf>,
+    /// Replace files in the output folder
+    #[arg(long)]
+    force: bool,
     /// Fail unless the payload is UTF-8 text
     #[arg(long)]
     text: bool,
@@ -53,9 +56,14 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         let whole = images.iter().map(|image| files::read(image)).collect::<Result<Vec<_>, _>>()?;
         let whole: Vec<&[u8]> = whole.iter().map(Vec::as_slice).collect();
         let found = extract_over(&whole, &reading, session.as_mut()).map_err(|error| refused(&error))?;
-        return finish(args, &images[0], found, None, terminal);
+        let summary = finish(args, &images[0], found, None)?;
+        summary.lines().for_each(|line| terminal.line(line));
+        return Ok(());
     }
     let mut places = match &args.out {
+        Some(out) if images.len() > 1 && files::is_pipe(out) => {
+            return Err(CliError::usage("several payloads cannot go to standard output: use --out FOLDER, or --json"));
+        }
         Some(folder) if images.len() > 1 => {
             let places = files::places(&images, folder, "txt")?;
             files::folder(folder)?;
@@ -69,18 +77,16 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     for_each(&images, args.json, terminal, &mut |image| {
         let place = places.next();
         let found = extract(&files::read(image)?, &reading, session.as_mut()).map_err(|error| refused(&error))?;
-        finish(args, image, found, place, terminal)
+        if found.format == Format::Raw && args.format.is_none() && !args.json {
+            let (name, why) = (files::shown(image), "it has no check, so an untouched image can give bytes, too");
+            terminal.note(&format!("{name}: the format was guessed as raw: {why}"));
+        }
+        finish(args, image, found, place)
     })
 }
 
-/// Writes or prints the payload. `place` is its output path if several images are processed.
-fn finish(
-    args: &Args,
-    image: &Path,
-    found: Extracted,
-    place: Option<PathBuf>,
-    terminal: &Terminal,
-) -> Result<(), CliError> {
+/// Writes the payload, and returns the summary. `place` is its output path if several images are processed.
+fn finish(args: &Args, image: &Path, found: Extracted, place: Option<PathBuf>) -> Result<String, CliError> {
     let Extracted { payload, format, rows_read } = found;
     let name = payload.safe_name();
     let payload =
@@ -95,7 +101,7 @@ fn finish(
                 None => place.with_extension("bin"),
             })
         }
-        (Some(folder), None) if folder.is_dir() || folder.as_os_str().to_string_lossy().ends_with('/') => {
+        (Some(folder), None) if files::is_folder(folder) => {
             files::folder(folder)?;
             Some(
                 folder.join(name.clone().unwrap_or_else(|| if is_text { "payload.txt" } else { "payload.bin" }.into())),
@@ -105,18 +111,24 @@ fn finish(
     };
     let bytes = payload.bytes().len();
     match place.as_ref().filter(|place| !files::is_pipe(place)) {
-        Some(place) => files::write(place, payload.bytes())?,
+        Some(place) => {
+            // The sender has chosen the name.
+            if !args.force && args.out.as_ref() != Some(place) {
+                files::check_free(place, payload.bytes())?;
+            }
+            files::write(place, payload.bytes())?;
+        }
         None if args.json => {}
         None => {
             files::to_stdout(place.as_ref(), is_text)?;
-            return files::write_stdout(payload.bytes());
+            return files::write(Path::new("-"), payload.bytes()).map(|()| String::new());
         }
     }
-    let out = place.map(|place| place.display().to_string());
+    let out = place.filter(|place| !files::is_pipe(place)).map(|place| place.display().to_string());
     if args.json {
         let mut object = json!({
             "image": files::shown(image), "status": "done", "format": format, "bytes": bytes,
-            "rows_read": rows_read, "name": name, "out": out,
+            "rows_read": rows_read, "name": name, "out": out, "guessed": format == Format::Raw && args.format.is_none(),
         });
         if out.is_none() {
             match std::str::from_utf8(payload.bytes()) {
@@ -124,9 +136,7 @@ fn finish(
                 Err(_) => object["base64"] = base64(payload.bytes()).into(),
             }
         }
-        terminal.json(&object);
-    } else if let Some(out) = out {
-        terminal.line(&format!("{out}: {bytes} bytes"));
+        return Ok(object.to_string());
     }
-    Ok(())
+    Ok(out.map(|out| format!("{out}: {bytes} bytes")).unwrap_or_default())
 }

@@ -1,7 +1,7 @@
 //! Files, folders, patterns and pipes.
 
 use crate::cli::CliError;
-use crate::cli::output_file::OutputFile;
+use crate::cli::output_file::{OutputFile, unwritten};
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -25,7 +25,8 @@ pub(super) fn expand(arguments: &[PathBuf]) -> Result<Vec<PathBuf>, CliError> {
     let mut found = Vec::new();
     for argument in arguments {
         let name = argument.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        if is_pipe(argument) || argument.is_file() {
+        // A named pipe or `<(..)` is no regular file, but can be read once.
+        if is_pipe(argument) || argument.exists() && !argument.is_dir() {
             found.push(argument.clone());
         } else if argument.is_dir() {
             let is_image = |name: &str| {
@@ -102,20 +103,40 @@ pub(super) fn to_stdout(out: Option<&PathBuf>, is_text: bool) -> Result<bool, Cl
     }
 }
 
-pub(super) fn write_stdout(bytes: &[u8]) -> Result<(), CliError> {
-    let mut out = io::stdout().lock();
-    out.write_all(bytes)
-        .and_then(|()| out.flush())
-        .map_err(|error| CliError::failed(format!("standard output: {error}")))
+/// Writes to a path that the user has typed. A regular file is replaced atomically.
+pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
+    let partial = |path: &Path| path.with_file_name(format!(".nodewright-{}.partial", std::process::id()));
+    let written =
+        OutputFile::create(path, partial).and_then(|mut out| out.write_all(bytes).and_then(|()| out.finish()));
+    written.map_err(|error| unwritten(path, &error))
 }
 
-/// Writes a file atomically: writes a temporary file, syncs it and renames it.
-pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
-    let fault = |error: io::Error| CliError::failed(format!("{}: {error}; nothing was written there", path.display()));
-    let name = path.file_name().ok_or_else(|| CliError::usage(format!("{} names no file", path.display())))?;
-    let hidden = format!(".{}.{}.partial", name.to_string_lossy(), std::process::id());
-    let mut out = OutputFile::create(path, |path| path.with_file_name(hidden)).map_err(fault)?;
-    out.writer().write_all(bytes).and_then(|()| out.finish()).map_err(fault)
+/// Fails if a path that the user has not typed holds anything but `bytes`. Equal bytes make a command safe to repeat.
+pub(super) fn check_free(path: &Path, bytes: &[u8]) -> Result<(), CliError> {
+    let Ok(there) = fs::symlink_metadata(path) else { return Ok(()) };
+    if there.is_file() && there.len() == bytes.len() as u64 && fs::read(path).is_ok_and(|it| it == bytes) {
+        return Ok(());
+    }
+    let advice = "name another folder, or add --force to replace it";
+    Err(CliError::failed(format!("{} exists, and was not replaced: {advice}", path.display())))
+}
+
+/// Returns `path`, or a free name such as `a.2.png` beside it.
+#[cfg(feature = "stego_service")]
+pub(super) fn free_name(path: &Path) -> PathBuf {
+    let ending = path.extension().unwrap_or_default();
+    let others = (2_u64..).map(|number| path.with_extension(number.to_string()).with_added_extension(ending));
+    [path.into()].into_iter().chain(others).find(|it: &PathBuf| fs::symlink_metadata(it).is_err()).unwrap_or_default()
+}
+
+/// Returns whether `path` is a folder, or is written like one.
+pub(super) fn is_folder(path: &Path) -> bool {
+    path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/")
+}
+
+/// Returns whether the arguments may stand for several images, so that their result is a folder.
+pub(super) fn may_be_several(arguments: &[PathBuf], images: &[PathBuf]) -> bool {
+    images.len() > 1 || arguments != images
 }
 
 /// Creates a folder if it does not exist.
@@ -131,7 +152,7 @@ pub(super) fn places(inputs: &[PathBuf], folder: &Path, ending: &str) -> Result<
         let stem = if is_pipe(input) { "stdin".into() } else { input.file_stem().unwrap_or_default().to_os_string() };
         let place = folder.join(stem).with_added_extension(ending);
         if places.contains(&place) {
-            let why = format!("two results would be called {}: embed them in two runs", place.display());
+            let why = format!("two results would be called {}: use two runs, with different folders", place.display());
             return Err(CliError::usage(why));
         }
         places.push(place);

@@ -1,6 +1,6 @@
 //! `nodewright stego capacity`, `probe` and `report`: analyse images.
 
-use super::embed::channels;
+use super::embed::{TRANSPARENT, channels};
 use super::page::page;
 use super::{FormatArg, LimitArgs, files, for_each, refused};
 use crate::cli::CliError;
@@ -88,15 +88,15 @@ pub(super) fn capacity(args: &CapacityArgs, terminal: &Terminal) -> Result<(), C
         ..EmbedOptions::default()
     };
     for_each(&files::expand(&args.covers)?, args.json, terminal, &mut |cover| {
-        let bytes = stego::capacity(&files::read(cover)?, &options).map_err(|error| refused(&error))?;
+        let image = files::read(cover)?;
+        let bytes = stego::capacity(&image, &options).map_err(|error| refused(&error))?;
         let name = files::shown(cover);
-        if args.json {
-            terminal
-                .json(&json!({ "image": name, "status": "done", "format": options.format, "capacity_bytes": bytes }));
-        } else {
-            terminal.line(&format!("{name}: {bytes} bytes"));
-        }
-        Ok(())
+        Ok(match args.json {
+            true => json!({ "image": name, "status": "done", "format": options.format, "capacity_bytes": bytes })
+                .to_string(),
+            false if stego::is_mostly_transparent(&image, &options) => format!("{name}: {bytes} bytes; {TRANSPARENT}"),
+            false => format!("{name}: {bytes} bytes"),
+        })
     })
 }
 
@@ -105,8 +105,7 @@ pub(super) fn probe(args: &ProbeArgs, terminal: &Terminal) -> Result<(), CliErro
         let found = stego::probe(&files::read(image)?, &args.limits.limits()).map_err(|error| refused(&error))?;
         let name = files::shown(image);
         if args.json {
-            terminal.json(&json!({ "image": name, "status": "done", "found": found }));
-            return Ok(());
+            return Ok(json!({ "image": name, "status": "done", "found": found }).to_string());
         }
         let (bytes, (part, of)) = (found.bytes, found.part);
         let what = match found.format {
@@ -116,8 +115,7 @@ pub(super) fn probe(args: &ProbeArgs, terminal: &Terminal) -> Result<(), CliErro
                 found.bits, found.channels
             ),
         };
-        terminal.line(&format!("{name}: {what}"));
-        Ok(())
+        Ok(format!("{name}: {what}"))
     })
 }
 

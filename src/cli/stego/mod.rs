@@ -10,6 +10,7 @@
 //! | 2 | wrong usage: payload too large, conflicting options, not an image |
 //! | 3 | nothing found |
 //! | 4 | the payload is damaged, or the password is wrong |
+//! | 130 | interrupted between two images |
 //!
 //! With several images, all are processed, and the first failure determines the status.
 
@@ -35,8 +36,9 @@ mod stats;
 #[cfg(feature = "stego_service")]
 pub mod up;
 
-use super::CliError;
+use super::several::Outcomes;
 use super::terminal::Terminal;
+use super::{CliError, INTERRUPTED};
 use crate::service::stego::{Error, ErrorKind, Format, ImageLimits, PasswordSession};
 use clap::ValueEnum;
 use std::path::PathBuf;
@@ -134,14 +136,17 @@ impl LimitArgs {
 /// Creates a session from the password file, if given. Ignores one trailing line break.
 fn session(path: Option<&PathBuf>) -> Result<Option<PasswordSession>, CliError> {
     let Some(path) = path else { return Ok(None) };
-    let mut password = files::read(path)?;
-    if password.ends_with(b"\n") {
-        password.pop();
-        if password.ends_with(b"\r") {
-            password.pop();
-        }
-    }
-    PasswordSession::new(password).map(Some).map_err(|error| refused(&error))
+    let without_break = |text: &[u8]| {
+        let line = text.strip_suffix(b"\n").map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+        line.unwrap_or(text).to_vec()
+    };
+    let bytes = files::read(path)?;
+    // A file that is no text is a key of random bytes.
+    let text = crate::text::decode(bytes.clone()).map_or_else(|_| bytes.clone(), String::into_bytes);
+    let mut session = PasswordSession::new(without_break(&text)).map_err(|error| refused(&error))?;
+    // Version 0.1 took a byte order mark for a part of the password.
+    session.also_open_with(without_break(&bytes));
+    Ok(Some(session))
 }
 
 /// Converts a library error to a command error with the matching exit status.
@@ -165,33 +170,50 @@ fn word(status: u8) -> &'static str {
     }
 }
 
-/// Calls `each` for every image, even after a failure, and returns the first failure. Shows a progress bar on a
-/// terminal if there are several images.
+/// Calls `each` for every image, even after a failure, and prints the text that it returns. The first failure
+/// determines the status. Shows a progress bar on a terminal if there are several images.
 fn for_each(
     images: &[PathBuf],
     json: bool,
     terminal: &Terminal,
-    each: &mut dyn FnMut(&PathBuf) -> Result<(), CliError>,
+    each: &mut dyn FnMut(&PathBuf) -> Result<String, CliError>,
 ) -> Result<(), CliError> {
-    let bar = if images.len() > 1 {
-        indicatif::ProgressBar::new(images.len() as u64)
-    } else {
-        indicatif::ProgressBar::hidden()
-    };
-    let mut first = None;
-    for image in images {
-        if let Err(failure) = each(image) {
-            let name = files::shown(image);
-            if json {
-                let (status, why) = (word(failure.status), &failure.message);
-                terminal.json(&serde_json::json!({ "image": name, "status": status, "error": why }));
-            } else {
-                bar.suspend(|| terminal.complain(&format!("{name}: {}", failure.message)));
-            }
-            first.get_or_insert(failure.status);
-        }
+    let (interrupt, interrupts) = flume::bounded(1);
+    let mut bar = indicatif::ProgressBar::hidden();
+    if images.len() > 1 {
+        bar = indicatif::ProgressBar::new(images.len() as u64);
+        // A second Ctrl-C does not wait for the end of the image.
+        let stop = move || interrupt.try_send(()).unwrap_or_else(|_| std::process::exit(INTERRUPTED.into()));
+        ctrlc::set_handler(stop).map_err(CliError::failed)?;
+    }
+    let (mut outcomes, mut first) = (Outcomes::new(images.len(), terminal), None);
+    for image in images.iter().take_while(|_| interrupts.is_empty() && !terminal.has_failed()) {
+        let (name, outcome) = (files::shown(image), each(image));
+        first = first.or(outcome.as_ref().err().map(|failure| failure.status));
+        bar.suspend(|| {
+            let outcome = match outcome {
+                Ok(text) if text.is_empty() => Ok(()),
+                Ok(text) => {
+                    terminal.line(&text);
+                    Ok(())
+                }
+                Err(CliError { status, message }) if json => {
+                    terminal.json(&serde_json::json!({ "image": name, "status": word(status), "error": message }));
+                    Err(CliError::told())
+                }
+                Err(CliError { message, .. }) if message.is_empty() => Err(CliError::told()),
+                // The statuses of these commands have another meaning than those of a cluster's clients.
+                Err(CliError { message, .. }) => Err(CliError::failed(format!("{name}: {message}"))),
+            };
+            outcomes.add(&name, outcome);
+        });
         bar.inc(1);
     }
     bar.finish_and_clear();
-    first.map_or(Ok(()), |status| Err(CliError { status, message: String::new() }))
+    if !interrupts.is_empty() {
+        let message = format!("interrupted, {}: repeat the command for the others", outcomes.sum("done"));
+        return Err(CliError::interrupted(message));
+    }
+    let failure = outcomes.finish("done", "the command is safe to repeat").err();
+    first.zip(failure).map_or(Ok(()), |(status, failure)| Err(CliError { status, ..failure }))
 }

@@ -4,9 +4,9 @@ use crate::service::stego::{Cover, Detection, Error, ImageLimits, ImageReport, O
 
 const STYLE: &str = "\
 :root{color-scheme:light dark}body{font:15px/1.5 system-ui,sans-serif;margin:2rem auto;max-width:110rem;padding:0 1rem}\
-main{display:flex;gap:1rem;flex-wrap:wrap}figure{flex:1 1 20rem;margin:0}\
-img{width:100%;image-rendering:pixelated;border:1px solid #8886}figcaption{padding:.3rem 0}\
-table{border-collapse:collapse;margin:1rem 0}td,th{padding:.2rem .8rem;text-align:right;border-bottom:1px solid #8884}\
+main{display:flex;gap:1rem;flex-wrap:wrap}figure{flex:1 1 20rem;min-width:0;margin:0}\
+img{width:100%;box-sizing:border-box;image-rendering:pixelated;border:1px solid #8886}figcaption{padding:.3rem 0}\
+table{border-collapse:collapse;margin:1rem 0}h1{overflow-wrap:anywhere}td,th{padding:.2rem min(.8rem,1.5vw);text-align:right;border-bottom:1px solid #8884}\
 th:first-child,td:first-child{text-align:left}";
 
 /// Renders the report as HTML.

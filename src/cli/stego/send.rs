@@ -52,7 +52,7 @@ pub(super) struct Args {
     /// Text to hide; default: the client name, request number and image name
     #[arg(long)]
     text: Option<String>,
-    /// Folder for the results, named <client>-<request>.png
+    /// Folder for the results, named <client>-<request>.png; a name that is taken gets a further number
     #[arg(long, value_name = "DIR", default_value = "user-data/outputs")]
     out: PathBuf,
     /// Payload format
@@ -207,7 +207,7 @@ impl SendPlan<'_> {
     }
 
     fn keep(&self, number: u64, embedded: crate::node::TaskImage) -> super::send_report::SentRequest {
-        let place = self.args.out.join(super::serve::file_name(&self.name, number));
+        let place = files::free_name(&self.args.out.join(super::serve::file_name(&self.name, number)));
         match files::write(&place, &embedded.image) {
             Ok(()) => Ok(embedded),
             Err(failure) => Err(TaskError::Failed(failure.message)),

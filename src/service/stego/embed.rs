@@ -120,6 +120,15 @@ pub fn capacity(cover: &[u8], options: &EmbedOptions) -> Result<u64, Error> {
     Ok(prepare(cover, options)?.capacity(options) as u64)
 }
 
+/// Returns whether transparency takes more than half of a cover's room: only opaque pixels carry a payload.
+#[cfg(feature = "cli")]
+pub(crate) fn is_mostly_transparent(cover: &[u8], options: &EmbedOptions) -> bool {
+    prepare(cover, options).is_ok_and(|it| {
+        let layout = it.cover.layout;
+        layout.alpha && 2 * it.count() < it.cover.pixels.len() / layout.pixel_bytes() * layout.colours
+    })
+}
+
 /// Embeds a payload into a cover.
 ///
 /// # Errors

@@ -10,7 +10,7 @@ use serde::Serialize;
 #[derive(Copy, Clone, PartialEq, Eq, Debug, Default)]
 pub struct ExtractOptions {
     /// The expected format. `None` means sealed if there is a password. Otherwise boxed is tried first, then raw
-    /// if its length fits and is not zero.
+    /// if its length fits and the bytes are text, or more than a pattern of two values.
     pub format: Option<Format>,
     /// Size limits for the image and the payload.
     pub limits: ImageLimits,
@@ -103,7 +103,10 @@ fn either(image: &[u8], reading: &ExtractOptions) -> Result<Extracted, Error> {
     let as_format = |format| extract(image, &ExtractOptions { format: Some(format), ..*reading }, None);
     match as_format(Format::Boxed) {
         Err(Error::NothingFound(_)) => match as_format(Format::Raw) {
-            Ok(found) if !found.payload.bytes().is_empty() => Ok(found),
+            Ok(found) if is_plausible(found.payload.bytes()) => Ok(found),
+            Ok(found) if !found.payload.bytes().is_empty() => Err(Error::NothingFound(
+                "the image has no boxed header, and its low bits are only a pattern: name the raw format to read them",
+            )),
             Err(error @ Error::NothingFound(_)) if matches!(CoverFormat::of(image), Ok(CoverFormat::Lossy(_))) => {
                 Err(error)
             }
@@ -114,6 +117,15 @@ fn either(image: &[u8], reading: &ExtractOptions) -> Result<Extracted, Error> {
         },
         other => other,
     }
+}
+
+/// Flat areas of an untouched image often begin with a length that fits, followed by a pattern.
+fn is_plausible(raw: &[u8]) -> bool {
+    let Some(first) = raw.first() else { return false };
+    let second = raw.iter().find(|byte| *byte != first).unwrap_or(first);
+    let is_text =
+        || std::str::from_utf8(raw).is_ok_and(|text| text.chars().all(|it| !it.is_control() || it.is_whitespace()));
+    raw.iter().any(|byte| byte != first && byte != second) || is_text()
 }
 
 /// Describes the payload of an image from its first rows.

@@ -61,6 +61,8 @@ mod tests;
 
 pub use cover::{ColourChunks, Cover, ImageLimits, Output};
 pub use detect::Detection;
+#[cfg(feature = "cli")]
+pub(crate) use embed::is_mostly_transparent;
 pub use embed::{EmbedOptions, StegoImage, capacity, embed, embed_over};
 pub use error::{Error, ErrorKind};
 pub use extract::{ExtractOptions, Extracted, ProbeResult, extract, extract_over, probe};

@@ -101,10 +101,15 @@ pub(super) fn read(source: &mut Source<'_>, session: &mut PasswordSession) -> Re
     if carriers.len() < OPENING + HEAD {
         return Err(Error::Sealed);
     }
+    let mut parts = (0..session.form_count()).map(|form| read_with(carriers, session, form));
+    parts.find(Result::is_ok).unwrap_or(Err(Error::Sealed))
+}
+
+fn read_with(carriers: &[u8], session: &mut PasswordSession, form: usize) -> Result<PayloadPart, Error> {
     let (start, behind) = carriers.split_at(OPENING);
     let mut opening = [0; OPENING_BYTES];
     lsb::extract(start, &mut opening, Bits::ONE);
-    let ImageKeys { head: head_key, body: body_key, nonces, positions } = session.keys(&opening)?;
+    let ImageKeys { head: head_key, body: body_key, nonces, positions } = session.keys(&opening, form)?;
     let positions = Positions::new(behind.len(), &positions);
     let gather = |from: usize, length: usize, bits: Bits| {
         let places = from..from + lsb::carriers_for(length, bits);

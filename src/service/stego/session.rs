@@ -8,6 +8,7 @@ use super::{Error, RandomSource};
 use argon2::{Algorithm, Argon2, Params, Version};
 use hkdf::Hkdf;
 use sha2::Sha256;
+use unicode_normalization::UnicodeNormalization;
 use zeroize::Zeroizing;
 
 /// Maximum number of cached keys per session; the oldest key is evicted first.
@@ -52,6 +53,8 @@ pub(super) const OPENING_BYTES: usize = 34;
 
 /// A derived key with its derivation parameters.
 struct CachedKey {
+    /// The index in [`PasswordSession::forms`].
+    form: usize,
     salt: [u8; 16],
     memory_mib: u32,
     passes: u32,
@@ -60,7 +63,8 @@ struct CachedKey {
 
 /// A password in use. Wiped when dropped.
 pub struct PasswordSession {
-    password: Zeroizing<Vec<u8>>,
+    /// The byte sequences that stand for the password. The first one seals; all are tried for opening.
+    forms: Vec<Zeroizing<Vec<u8>>>,
     cost: Cost,
     writes_under: Option<[u8; 16]>,
     kept: Vec<CachedKey>,
@@ -81,7 +85,8 @@ pub(super) struct ImageKeys {
 }
 
 impl PasswordSession {
-    /// Creates a session for a password.
+    /// Creates a session for a password. If the password is UTF-8, its composed and decomposed forms are equal, so
+    /// `é` works whichever way a keyboard writes it.
     ///
     /// # Errors
     /// [`Error::Options`] if the password is empty.
@@ -90,7 +95,27 @@ impl PasswordSession {
         if password.is_empty() {
             return Err(Error::Options("the password is empty"));
         }
-        Ok(PasswordSession { password, cost: Cost::DEFAULT, writes_under: None, kept: Vec::new() })
+        let mut session =
+            PasswordSession { forms: Vec::new(), cost: Cost::DEFAULT, writes_under: None, kept: Vec::new() };
+        if let Ok(text) = std::str::from_utf8(&password) {
+            session.also_open_with(text.nfc().collect::<String>().into());
+            session.also_open_with(text.nfd().collect::<String>().into());
+        }
+        // Version 0.1 has sealed images with the bytes as they were.
+        session.also_open_with(password.to_vec());
+        Ok(session)
+    }
+
+    /// Adds a byte sequence with which images of this password may have been sealed.
+    pub(crate) fn also_open_with(&mut self, form: Vec<u8>) {
+        let form = Zeroizing::new(form);
+        if !self.forms.contains(&form) {
+            self.forms.push(form);
+        }
+    }
+
+    pub(super) fn form_count(&self) -> usize {
+        self.forms.len()
     }
 
     /// Sets the key derivation cost for embedding. Extraction uses the cost stored in the image,
@@ -108,22 +133,23 @@ impl PasswordSession {
         let salt = *self.writes_under.get_or_insert(fresh);
         opening[..16].copy_from_slice(&salt);
         opening[32..].copy_from_slice(&self.cost.bytes(random));
-        let keys = self.keys(&opening)?;
+        let keys = self.keys(&opening, 0)?;
         Ok((opening, keys))
     }
 
-    /// Derives the keys of an image from its opening bytes.
+    /// Derives the keys of an image from its opening bytes and one form of the password.
     ///
     /// # Errors
     /// [`Error::Sealed`] if the cost exceeds the limit; this is checked before the derivation.
-    pub(super) fn keys(&mut self, opening: &[u8; OPENING_BYTES]) -> Result<ImageKeys, Error> {
+    pub(super) fn keys(&mut self, opening: &[u8; OPENING_BYTES], form: usize) -> Result<ImageKeys, Error> {
         let salt = opening.first_chunk::<16>().copied().unwrap_or_default();
         let cost = Cost { memory: opening[32], passes: opening[33] };
         let (memory, passes) = (cost.memory_mib(), cost.passes());
         if memory > Cost::MEMORY_MIB_MAX || passes > Cost::PASSES_MAX {
             return Err(Error::Sealed);
         }
-        let same = |kept: &CachedKey| (kept.salt, kept.memory_mib, kept.passes) == (salt, memory, passes);
+        let same =
+            |kept: &CachedKey| (kept.form, kept.salt, kept.memory_mib, kept.passes) == (form, salt, memory, passes);
         let known = self.kept.iter().position(same);
         let at = match known {
             Some(at) => at,
@@ -131,11 +157,11 @@ impl PasswordSession {
                 let params = Params::new(memory << 10, passes, 1, Some(32)).map_err(|_| Error::Sealed)?;
                 let mut master = Zeroizing::new([0; 32]);
                 let argon = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
-                argon.hash_password_into(&self.password, &salt, &mut *master).map_err(|_| Error::Sealed)?;
+                argon.hash_password_into(&self.forms[form], &salt, &mut *master).map_err(|_| Error::Sealed)?;
                 if self.kept.len() == KEPT_MAX {
                     self.kept.remove(0);
                 }
-                self.kept.push(CachedKey { salt, memory_mib: memory, passes, master });
+                self.kept.push(CachedKey { form, salt, memory_mib: memory, passes, master });
                 self.kept.len() - 1
             }
         };
@@ -155,5 +181,31 @@ impl PasswordSession {
         expand("nonces", keys.nonces.as_flattened_mut())?;
         expand("positions", &mut *keys.positions)?;
         Ok(keys)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{random, rgb};
+    use super::super::{EmbedOptions, ExtractOptions, Format, Payload, embed, extract};
+    use super::*;
+
+    #[test]
+    fn a_password_opens_what_any_of_its_unicode_forms_has_sealed() {
+        let [composed, decomposed, mixed] = ["\u{e9}\u{fc}", "e\u{301}u\u{308}", "\u{e9}u\u{308}"];
+        let session = |password: &str| PasswordSession::new(password).expect("a password").with_cost(Cost::LOW);
+        let of_first_version = |it: &str| PasswordSession { forms: vec![Zeroizing::new(it.into())], ..session(it) };
+        let (options, payload) =
+            (EmbedOptions { format: Format::Sealed, ..Default::default() }, Payload::Text("x".into()));
+        for (mut writer, opens) in [
+            (session(mixed), [true, true, true, false]),
+            (of_first_version(composed), [true, true, true, false]),
+            (of_first_version(decomposed), [true, true, true, false]),
+            (of_first_version(mixed), [false, false, true, false]),
+        ] {
+            let image = embed(&rgb(30, 30), &payload, &options, Some(&mut writer), &mut random(1)).expect("fits").image;
+            let open = |it| extract(&image, &ExtractOptions::default(), Some(&mut session(it))).is_ok();
+            assert_eq!([composed, decomposed, mixed, "eu"].map(open), opens);
+        }
     }
 }
