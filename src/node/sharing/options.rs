@@ -63,7 +63,7 @@ impl PeerOptions {
     /// The file cannot be read, or has an unknown key or a wrong value.
     pub fn read(path: &Path) -> Result<Self, SharingError> {
         let invalid = |problem: String| SharingError::Invalid(format!("{}: {problem}", path.display()));
-        let text = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
+        let text = std::fs::read(path).and_then(crate::text::decode).map_err(|error| invalid(error.to_string()))?;
         let mut options = PeerOptions::default();
         for (name, value) in text.parse::<toml::Table>().map_err(|error| invalid(error.to_string()))? {
             let key = PeerOptions::KEYS.iter().find(|key| key.name == name);

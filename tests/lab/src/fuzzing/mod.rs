@@ -10,6 +10,7 @@
 //! | `config` | any text gives a configuration or a list of problems |
 //! | `history` | any file is read as a history or a trace, or is rejected |
 //! | `query` | filters agree with a naive filter, indexes miss no document, encoded keys sort like their values |
+//! | `imports` | any file gives documents or an error, as a table and as JSON; compact text equals the parsed value |
 //! | `images` | any file is rejected, or is an image within the limits whose samples survive being written |
 //! | `metadata` | any file is refused, or gives a file of bounded size from which nothing more can be removed |
 //! | `stego` | in every format, any low bits give a payload or an error; a payload that fits can be extracted |
@@ -33,6 +34,7 @@ pub const BODIES: &[(&str, FuzzTarget)] = &[
     ("config", files::config),
     ("history", files::history),
     ("query", nodewright::service::documents::query::reference::fuzzed),
+    ("imports", nodewright::cli::docs::import::read_for_fuzzing),
     ("images", nodewright::service::stego::fuzzing::images),
     ("metadata", nodewright::service::sharing::metadata::fuzzing::metadata),
     ("stego", nodewright::service::stego::fuzzing::hidden),
