@@ -208,14 +208,14 @@ const FROM: &[(&str, &str, u64)] = &[
     ("documents", "unique-blind", 14),
     ("documents", "snapshot-unsynced", 25),
     ("ring", "todays-ring", 14),
-    ("sharing", "late-view-dropped", 14),
+    ("sharing", "late-view-dropped", 6),
     ("election.textbook", "epoch-not-persisted", 16),
     ("stego", "no-fence", 55),
     ("stego", "recorded-twice", 1683),
     ("voters", "first-copy", 124),
     ("bank", "lease-read", 23),
     ("locks", "valid-from-reply", 41),
-    ("sharing", "grant-resets-count", 12),
+    ("sharing", "grant-resets-count", 9),
 ];
 
 fn simulated() -> Vec<Row> {
