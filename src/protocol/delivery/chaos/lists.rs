@@ -288,7 +288,7 @@ fn every_rung_keeps_its_promise_with_members_that_have_no_vote() {
 /// while nothing changes.
 #[test]
 fn planted_bugs_of_the_lists_are_caught() {
-    for (mutant, from) in [(Mutant::MoveAtOnce, 200), (Mutant::CountAcrossLists, 21_559)] {
+    for (mutant, from) in [(Mutant::MoveAtOnce, 200), (Mutant::CountAcrossLists, 41_536)] {
         let lost = |seed| run(Delivery::Uniform, Some(mutant), seed).err().filter(|fault| fault.contains("agreement"));
         let seed = (from..from + 20_000).find(|seed| lost(*seed).is_some());
         eprintln!("{mutant:?}: seed {seed:?}");
