@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind, Read, Seek};
 use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::time::SystemTime;
 
 /// Interval between two looks for Ctrl-C while a pipe is silent.
 const LOOK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
@@ -16,6 +17,8 @@ pub(super) struct InputFile {
     file: File,
     /// In bytes; `None` for a stream.
     length: Option<u64>,
+    /// The time of the last change of a regular file, when it was opened.
+    modified: Option<SystemTime>,
     stops: Option<flume::Receiver<()>>,
     /// Bytes that were only looked at. They are the next to be read.
     peeked: Vec<u8>,
@@ -39,7 +42,8 @@ impl InputFile {
             }
             // The files of /proc claim to be empty, and a script may have read the start of standard input.
             let is_whole = about.is_file() && about.len() > 0 && file.stream_position()? == 0;
-            Ok(InputFile { file, length: is_whole.then_some(about.len()), stops: None, peeked: Vec::new() })
+            let modified = about.modified().ok().filter(|_| is_whole);
+            Ok(InputFile { file, length: is_whole.then_some(about.len()), modified, stops: None, peeked: Vec::new() })
         };
         open().map_err(|error| CliError::usage(format!("{}: {error}", path.display())))
     }
@@ -110,7 +114,18 @@ impl InputFile {
             // Ctrl-C also ends the writer of a pipe. The handler needs a moment, and the end must not count as complete.
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
+        self.check_unchanged()?;
         self.check().map(|()| length)
+    }
+
+    /// Fails if the bytes read so far may mix two versions. A file that grows, as a log does, keeps its start.
+    fn check_unchanged(&self) -> io::Result<()> {
+        let Some((modified, length)) = self.modified.zip(self.length) else { return Ok(()) };
+        let now = self.file.metadata()?;
+        match now.len() <= length && now.modified()? != modified {
+            true => Err(io::Error::other("the file has changed while it was read: wait for its writer, or use a copy")),
+            false => Ok(()),
+        }
     }
 }
 
@@ -122,5 +137,25 @@ impl Read for InputFile {
         let length = self.peeked.as_slice().read(buffer)?;
         self.peeked.drain(..length);
         Ok(length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+
+    #[test]
+    fn a_file_may_grow_but_not_change_while_it_is_read() {
+        let path = std::env::temp_dir().join(format!("nodewright-input-{}", std::process::id()));
+        for (new, is_read) in [("old and more", true), ("new", false)] {
+            let mut file = File::create(&path).expect("a file");
+            file.write_all(b"old").and_then(|()| file.set_modified(SystemTime::UNIX_EPOCH)).expect("is written");
+            let mut input = InputFile::open(&path).map_err(|error| error.message).expect("is opened");
+            input.read_exact(&mut [0]).expect("is read");
+            std::fs::write(&path, new).expect("is written");
+            assert_eq!(input.read_exact(&mut [0; 2]).is_ok(), is_read, "{new}");
+        }
+        std::fs::remove_file(path).expect("a file");
     }
 }

@@ -185,6 +185,8 @@ fn a_result_is_what_its_name_says_and_a_guess_is_named() {
 
     check(&["embed", &cover, "--text", "hi", "--format", "raw", "--out", &png], 0, "");
     check(&["extract", &png], 0, "guessed as raw");
+    check(&["extract", &png, "--out", &png], 2, "would replace the input");
+    check(&["embed", &cover, "--file", &png, "--out", &png], 2, "would replace the input");
     // Black, but for one sample: the first 32 bits are the length 2.
     let pixels = (0..40 * 40 * 3).map(|at| u8::from(at == 30)).collect();
     std::fs::write(&png, Cover::rgb8(40, 40, pixels).write(Output::Fast).unwrap()).unwrap();

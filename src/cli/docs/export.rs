@@ -18,6 +18,9 @@ use std::path::{Path, PathBuf};
 /// The most columns that a spreadsheet shows.
 pub(super) const COLUMNS_MAX: usize = 16_384;
 
+/// Endings of formats that an export does not write.
+const OTHER_ENDINGS: [&str; 10] = ["xlsx", "xls", "ods", "parquet", "bson", "gz", "zip", "xz", "zst", "bz2"];
+
 /// Export documents as NDJSON, one per line, or as CSV
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -71,6 +74,11 @@ pub(super) fn export(args: &ExportArgs, terminal: &Terminal) -> Result<(), CliEr
     let filter = read_json("the filter", &args.filter)?;
     let mut target = args.at.open_to_read(terminal)?;
     let path = args.file.as_deref().unwrap_or(Path::new("-"));
+    let ending = path.extension().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+    if args.format.is_none() && OTHER_ENDINGS.contains(&ending.as_str()) {
+        let advice = "end the name in .csv or .ndjson; to compress, use a pipe";
+        return Err(CliError::usage(format!("an export is no .{ending} file (nothing was done): {advice}")));
+    }
     let mut out = LineOutput::create(path)?;
     // An export may scan the whole collection.
     let query = json!({ "filter": filter, "projection": args.fields, "limit": 1000, "max_examined": u64::MAX });
@@ -164,7 +172,7 @@ fn write_table(
 
 fn cell(value: &[u8]) -> String {
     match value {
-        b"null" => String::new(),
+        b"null" | b"{}" => String::new(),
         [b'"', ..] => for_spreadsheet(&serde_json::from_slice::<String>(value).unwrap_or_default()),
         [b'[' | b'{', ..] => for_spreadsheet(&String::from_utf8_lossy(value)),
         // A negative number is no formula.

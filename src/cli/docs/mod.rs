@@ -38,7 +38,7 @@ use super::CliError;
 use super::terminal::Terminal;
 use crate::error::Effect;
 use crate::http::Problem;
-use crate::service::documents::compact::compact;
+use crate::service::documents::compact::compact_request;
 use crate::service::documents::json;
 use crate::text::Decoder;
 use clap::Subcommand;
@@ -168,5 +168,6 @@ fn read_argument(argument: &str) -> Result<Vec<u8>, CliError> {
 }
 
 fn compact_json(what: &str, text: &[u8]) -> Result<Vec<u8>, CliError> {
-    compact(text, INPUT_BYTES_MAX).map_err(|fault| CliError::usage(format!("{what} {fault} (nothing was done)")))
+    compact_request(text, INPUT_BYTES_MAX)
+        .map_err(|fault| CliError::usage(format!("{what} {fault} (nothing was done)")))
 }

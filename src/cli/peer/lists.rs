@@ -192,6 +192,10 @@ fn folder(lists: &Lists<'_>, FolderStatus { problem, skipped, further_skipped, a
     text.extend(
         (*further_skipped > 0).then(|| format!("Not published, too: {}.", count(*further_skipped, "more file"))),
     );
+    text.extend(
+        (!skipped.is_empty())
+            .then(|| "If such a file was published before, that version stays, with its grants.".into()),
+    );
     text
 }
 

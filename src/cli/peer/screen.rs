@@ -9,6 +9,9 @@ const LEAVE: &str = "\x1b[0m\x1b[2J\x1b[?1049l";
 /// More pixels than any terminal has columns.
 const SIDE_MAX: u16 = 2000;
 
+/// The gray behind transparent pixels. Both black and white stand out against it.
+const BACKGROUND: usize = 150;
+
 /// A picture as characters that fit the terminal.
 pub(super) struct Drawing(String);
 
@@ -28,6 +31,8 @@ pub(super) struct Screen {
 
 impl Screen {
     pub(super) fn show(Drawing(picture): &Drawing, caption: &str) -> Self {
+        // An Enter from before would close the picture at once, and the view would be spent. A pipe has no such queue.
+        let _ = rustix::termios::tcflush(io::stdin(), rustix::termios::QueueSelector::IFlush);
         let (close, closed) = flume::bounded(1);
         std::thread::spawn(move || {
             let _ = io::stdin().read_line(&mut String::new()); // the end of the input also closes the picture
@@ -61,7 +66,11 @@ fn draw(picture: &Cover, columns: usize, rows: usize) -> String {
     let average = |left: usize, top: usize| {
         let (xs, ys) = (left..width.min(left + side), top..height.min(top + side));
         let pixels = || ys.clone().flat_map(|y| xs.clone().map(move |x| pixel_bytes * (y * width + x)));
-        let sum = |colour| pixels().map(|at| usize::from(picture.pixels[at + colour])).sum::<usize>();
+        let shown = |at: usize, colour: usize| {
+            let alpha = if pixel_bytes == 4 { usize::from(picture.pixels[at + 3]) } else { 255 };
+            (usize::from(picture.pixels[at + colour]) * alpha + BACKGROUND * (255 - alpha)) / 255
+        };
+        let sum = |colour| pixels().map(|at| shown(at, colour)).sum::<usize>();
         [0, 1, 2].map(|colour: usize| (sum(colour) / (xs.len() * ys.len()).max(1)).to_string()).join(";")
     };
     let mut text = String::new();
@@ -79,7 +88,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn transparency_does_not_shift_the_colours() {
+    fn transparency_hides_colours_and_does_not_shift_them() {
+        let erased = Cover { pixels: [9, 8, 7, 0].repeat(4), ..Cover::rgb8(2, 2, vec![0; 12]) };
+        assert_eq!(draw(&erased, 80, 22).matches("2;150;150;150m").count(), 4);
         let picture = Cover { pixels: [9, 8, 7, 255].repeat(4), ..Cover::rgb8(2, 2, vec![0; 12]) };
         assert_eq!(draw(&picture, 80, 22).matches("2;9;8;7m").count(), 4);
     }

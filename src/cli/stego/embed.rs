@@ -139,6 +139,8 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if pipes.filter(|path| files::is_pipe(path)).count() > 1 {
         return Err(CliError::usage("standard input can be read once: name a file for the others"));
     }
+    // A cover may become its own result: it looks the same afterwards.
+    files::check_apart(args.out.as_ref(), args.file.iter().chain(&args.password_file))?;
     let folder = match &args.out {
         Some(out) if files::is_folder(out) || covers.len() > 1 && !files::is_pipe(out) => Some(out),
         _ if covers.len() > 1 => return Err(CliError::usage("several covers need --out FOLDER")),

@@ -51,6 +51,7 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     if args.password_file.iter().chain(&images).filter(|path| files::is_pipe(path)).count() > 1 {
         return Err(CliError::usage("standard input can be read once: name a file for the others"));
     }
+    files::check_apart(args.out.as_ref(), args.password_file.iter().chain(&images))?;
     let mut session = session(args.password_file.as_ref())?;
     if args.over {
         let whole = images.iter().map(|image| files::read(image)).collect::<Result<Vec<_>, _>>()?;
@@ -76,7 +77,10 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     };
     for_each(&images, args.json, terminal, &mut |image| {
         let place = places.next();
-        let found = extract(&files::read(image)?, &reading, session.as_mut()).map_err(|error| refused(&error))?;
+        let found = extract(&files::read(image)?, &reading, session.as_mut()).map_err(|error| {
+            let CliError { status, message } = refused(&error);
+            CliError { status, message: message.replace("in one call", "in one call, with --over") }
+        })?;
         if found.format == Format::Raw && args.format.is_none() && !args.json {
             let (name, why) = (files::shown(image), "it has no check, so an untouched image can give bytes, too");
             terminal.note(&format!("{name}: the format was guessed as raw: {why}"));

@@ -129,6 +129,20 @@ pub(super) fn free_name(path: &Path) -> PathBuf {
     [path.into()].into_iter().chain(others).find(|it: &PathBuf| fs::symlink_metadata(it).is_err()).unwrap_or_default()
 }
 
+/// Refuses an output that is one of the inputs.
+pub(super) fn check_apart<'a>(
+    out: Option<&PathBuf>,
+    inputs: impl IntoIterator<Item = &'a PathBuf>,
+) -> Result<(), CliError> {
+    let Some(out) = out.and_then(|out| fs::canonicalize(out).ok()).filter(|out| out.is_file()) else { return Ok(()) };
+    match inputs.into_iter().find(|input| fs::canonicalize(input).is_ok_and(|input| input == out)) {
+        Some(input) => {
+            Err(CliError::usage(format!("--out would replace the input {}: name another file", input.display())))
+        }
+        None => Ok(()),
+    }
+}
+
 /// Returns whether `path` is a folder, or is written like one.
 pub(super) fn is_folder(path: &Path) -> bool {
     path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/")

@@ -21,6 +21,9 @@ pub(crate) enum JsonFault {
     TooLong(usize),
     /// This integer has more than 64 bits, and no double has its digits.
     Rounded(String),
+    /// An object has this name twice.
+    #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only requests are checked"))]
+    Repeated(String),
 }
 
 impl fmt::Display for JsonFault {
@@ -29,6 +32,11 @@ impl fmt::Display for JsonFault {
             JsonFault::Invalid(error, "") => write!(f, "is not valid JSON: {error}"),
             JsonFault::Invalid(error, advice) => write!(f, "is not valid JSON: {error}; {advice}"),
             JsonFault::TooLong(max) => write!(f, "has more than {max} bytes, even without whitespace and escapes"),
+            JsonFault::Repeated(name) => write!(
+                f,
+                "names '{name}' twice in one object, so one would be lost: join both values, as in \
+                 {{\"$gte\": 18, \"$lt\": 65}}, or use '$and'"
+            ),
             JsonFault::Rounded(digits) => {
                 write!(f, "has the integer {digits}, which would be rounded beyond 64 bits: write it in quotes")
             }
@@ -38,7 +46,18 @@ impl fmt::Display for JsonFault {
 
 /// Returns the compact text of one JSON value. Stops as soon as the result exceeds `bytes_max`.
 pub(crate) fn compact(text: &[u8], bytes_max: usize) -> Result<Vec<u8>, JsonFault> {
-    let mut out = Output { text: Vec::with_capacity(text.len().min(bytes_max)), bytes_max, has_huge_number: false };
+    written(text, bytes_max).map(|out| out.text)
+}
+
+/// Like [`compact`], for text with filters or patches. A lost condition would change other documents.
+#[cfg(feature = "http")]
+pub(crate) fn compact_request(text: &[u8], bytes_max: usize) -> Result<Vec<u8>, JsonFault> {
+    written(text, bytes_max).and_then(|out| out.repeated.map_or(Ok(out.text), |name| Err(JsonFault::Repeated(name))))
+}
+
+fn written(text: &[u8], bytes_max: usize) -> Result<Output, JsonFault> {
+    let room = Vec::with_capacity(text.len().min(bytes_max));
+    let mut out = Output { text: room, bytes_max, has_huge_number: false, repeated: None };
     let mut input = serde_json::Deserializer::from_slice(text);
     let written = Writer { out: &mut out, is_number: None }.deserialize(&mut input).and_then(|()| input.end());
     if out.text.len() > bytes_max {
@@ -55,7 +74,7 @@ pub(crate) fn compact(text: &[u8], bytes_max: usize) -> Result<Vec<u8>, JsonFaul
     let mut suspects = suspects.map(|place| String::from_utf8_lossy(&text[place]));
     match suspects.find(|digits| !is_double(digits)) {
         Some(digits) => Err(JsonFault::Rounded(digits.chars().take(80).collect())),
-        None => Ok(out.text),
+        None => Ok(out),
     }
 }
 
@@ -129,6 +148,8 @@ struct Output {
     bytes_max: usize,
     /// Whether a double is so large that it may come from an integer beyond 64 bits.
     has_huge_number: bool,
+    /// A name that one object has twice, with different values.
+    repeated: Option<String>,
 }
 
 impl Output {
@@ -140,7 +161,12 @@ impl Output {
     fn sort(&mut self, start: usize, mut members: Vec<(Cow<'_, str>, Range<usize>)>) {
         // Of equal names, the last member comes first, and so survives.
         members.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(b.1.start.cmp(&a.1.start)));
-        members.dedup_by(|a, b| a.0 == b.0);
+        members.dedup_by(|a, b| {
+            if a.0 == b.0 && self.text[a.1.clone()] != self.text[b.1.clone()] {
+                self.repeated = Some(a.0.chars().take(80).collect());
+            }
+            a.0 == b.0
+        });
         let unsorted = self.text.split_off(start);
         for (_, place) in members {
             self.text.extend_from_slice(&unsorted[place.start - start..place.end - start]);
@@ -282,6 +308,15 @@ mod tests {
                 found => assert_eq!(found.ok(), expected, "seed {seed}"),
             }
         }
+    }
+
+    #[cfg(feature = "http")]
+    #[test]
+    fn a_request_may_repeat_a_name_only_with_the_same_value() {
+        let found = |text: &str| compact_request(text.as_bytes(), 100).map_err(|fault| fault.to_string());
+        assert!(found(r#"{"age":{"$gte":18},"b":1,"age":{"$lt":65}}"#).is_err_and(|why| why.contains("'age' twice")));
+        assert!(found(r#"{"filter":{"s":{"$ne":"x","$ne":"y"}}}"#).is_err_and(|why| why.contains("'$ne' twice")));
+        assert_eq!(found(r#"{"a":1, "a": 1}"#), Ok(br#"{"a":1}"#.to_vec()));
     }
 
     #[test]

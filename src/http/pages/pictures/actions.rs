@@ -27,7 +27,10 @@ impl FormAction {
         let person = || PersonId::parse(form.get("person")?);
         let number = |field| form.get(field)?.parse::<u32>().ok();
         let views = || number("views").filter(|views| *views > 0);
-        let terms = ChosenTerms::parse(form)?;
+        // These are the words of the command. Ignoring them would allow more than the owner wants.
+        let is_misspelled =
+            ["no_save", "no-save", "valid_for", "valid-for"].iter().any(|name| form.get(name).is_some());
+        let terms = ChosenTerms::parse(form).filter(|_| !is_misspelled)?;
         let (operation, version) = match verb {
             "ask" => {
                 let request = |id| Some(PeerOperation::Request(PictureId::parse(id)?, views()?));

@@ -113,7 +113,8 @@ impl Table {
         let proven = || surveys.iter().filter_map(ColumnSurvey::notation);
         let usual =
             proven().max_by_key(|it| it.has_groups).filter(|usual| proven().all(|it| it.decimal == usual.decimal));
-        let all: BTreeSet<Vec<String>> = names.iter().map(|name| steps(name)).collect();
+        let filled = names.iter().zip(surveys).filter(|(_, survey)| !survey.is_empty());
+        let all: BTreeSet<Vec<String>> = filled.map(|(name, _)| steps(name)).collect();
         for ((name, survey), written) in names.into_iter().zip(surveys).zip(&self.layout.names) {
             let (kind, objection) =
                 survey.decide(self.options.decimal, usual).map_err(|why| format!("column '{name}': {why}"))?;
@@ -121,6 +122,9 @@ impl Table {
             let mut steps = steps(&name);
             // `size` cannot be a value and also the object around `size.unit`.
             if (1..steps.len()).any(|length| all.contains(&steps[..length])) {
+                self.notes.push(format!(
+                    "column '{name}' is a field with that very name, because the field around it has values"
+                ));
                 steps = vec![name.clone()];
             }
             self.columns.push(Column { name, steps, kind, is_shown: !written.is_empty() || !survey.is_empty() });
