@@ -107,7 +107,9 @@ class Generator(random.Random):
 
     def operand(self, path):
         present = reachable(self.documents, path)
-        return self.choice(present) if present and self.chance(0.9) else self.value(1)
+        value = self.choice(present) if present and self.chance(0.9) else self.value(1)
+        # The store refuses to compare an id with anything but a string or null.
+        return str(value) if path == "_id" and value is not None else value
 
     def operators(self, path, depth=2):
         first = self.operator(path, depth)
