@@ -165,7 +165,7 @@ impl Node {
         let certificate = self.parts.web.certificate()?;
         if let Some(certificate) = &certificate {
             self.check_names(certificate);
-            let _ = self.parts.web.in_use.set(certificate.clone()); // binding consumes the node
+            self.parts.web.in_use.get_or_init(|| certificate.clone());
         }
         Ok(BoundWebServers {
             certificate,

@@ -8,7 +8,9 @@ use super::connections::ClientConnections;
 use super::forgetting::{Forgetting, Question};
 use super::meeting::Invited;
 use super::message::{Message, PartRequest, ReplyWithBytes};
-use super::metadata_client::{MetadataCaller, MetadataClient, MetadataReply, PendingMetadataRequest, TIMEOUT};
+use super::metadata_client::{
+    MetadataCaller, MetadataClient, MetadataReply, MetadataRequest, PendingMetadataRequest, TIMEOUT,
+};
 use super::part_client::{PartClient, ReplyTarget, RequestSource};
 use super::pull_session::PullSession;
 use super::push::Push;
@@ -28,7 +30,10 @@ use crate::event::EventType;
 use crate::id::NodeId;
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::VoterSet;
-use crate::protocol::replicated_log::{LogLeader, LogMembers, MembersOverdue, ReplicaDisabled, ReplicaStatus};
+use crate::protocol::replicated_log::{
+    LogLeader, LogMembers, MembersOverdue, RemoveMember, ReplicaDisabled, ReplicaStatus,
+};
+use crate::protocol::replicated_map::List;
 use crate::service::ring::manifest::FileManifest;
 use crate::service::ring::part_log::PartId;
 use crate::service::ring::part_store::{PartCallError, StoredPartInfo};
@@ -147,7 +152,7 @@ impl RingMember {
             ReplyTarget::Move(asked) => self.move_heard(asked, node, got, cx),
             ReplyTarget::Scrub(client) => self.scrub_heard(client, node, got, cx),
             ReplyTarget::Drain(client, part) => self.drain_heard(client, part, got, cx),
-            ReplyTarget::Forgetting(part) => self.forgetting.answer(part, got),
+            ReplyTarget::Forgetting(part) => self.forgetting.answer(part, got.is_some_and(|got| got.has_copy())),
             ReplyTarget::Sweep(client) => self.heal_heard(client, node, cx),
             ReplyTarget::Nothing => {}
         }
@@ -204,7 +209,10 @@ impl RingMember {
         }
         while let Some(question) = self.forgetting.next(cx.now()) {
             match question {
-                Question::Map(request) => self.send_metadata_request(MetadataCaller::Forgetting, request, TIMEOUT, cx),
+                Question::Map(List { prefix, after, limit, level }) => {
+                    let request = MetadataRequest::List { prefix, after, limit, level };
+                    self.send_metadata_request(MetadataCaller::Forgetting, request, TIMEOUT, cx);
+                }
                 Question::Has(node, part) => {
                     let (request, target) = (PartRequest::Has(part), ReplyTarget::Forgetting(part));
                     self.send_part_request(node, request, bytes::Bytes::new(), target, TIMEOUT, cx);
@@ -320,8 +328,10 @@ impl NetComponent for RingMember {
                 if let Some(members) = event.get::<LogMembers>() {
                     self.roster.follow(members);
                 }
-                if let Some(MembersOverdue(nodes)) = event.get() {
-                    self.forgetting.overdue(nodes, cx);
+                if let Some(MembersOverdue(nodes)) = event.get()
+                    && let Some(node) = self.forgetting.overdue(nodes, cx.now())
+                {
+                    cx.call_and_forget(RemoveMember { node }, cx.now() + TIMEOUT);
                 }
                 if let Some(disabled) = event.get::<ReplicaDisabled>() {
                     self.replica_disabled(disabled, cx);

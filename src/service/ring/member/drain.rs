@@ -10,17 +10,17 @@
 //!   no parts remain: the vote goes, OK          some remain: check again, for at most ANSWERED_WITHIN
 //! ```
 
+use super::ClientId;
 use super::cluster_commands::ClusterCommand;
 use super::component::{Cx, RingMember};
-use super::message::{PartReply, PartRequest, ReplyWithBytes};
+use super::message::{PartRequest, ReplyWithBytes};
 use super::metadata_client::{MetadataCaller, MetadataReply, MetadataRequest, TIMEOUT};
 use super::part_client::ReplyTarget;
-use super::{ClientId, part_store};
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
 use crate::protocol::replicated_map::KeyValue;
 use crate::service::ring::manifest::ManifestState;
-use crate::service::ring::part_log::{PartId, PartLocation};
+use crate::service::ring::part_log::PartId;
 use crate::service::ring::text::reply::{self, RequestError};
 use crate::service::ring::transactions::Known;
 use crate::time::Time;
@@ -120,8 +120,7 @@ impl RingMember {
     pub(super) fn drain_heard(&mut self, id: ClientId, part: PartId, got: Option<ReplyWithBytes>, cx: Cx<'_, '_>) {
         let Some(ClusterCommand::Drain(drain)) = self.chores.get_mut(&id) else { return };
         drain.open -= 1;
-        let has = |held: &part_store::PartInfo| held.place != PartLocation::Quarantine;
-        if !matches!(got, Some(ReplyWithBytes { answer: PartReply::Held(Ok(held)), .. }) if has(&held)) {
+        if !got.is_some_and(|got| got.has_copy()) {
             drain.left.insert(part);
         }
         self.drain_on(id, cx);

@@ -3,12 +3,10 @@
 //! **Guarantee.** A member is forgotten only after each part that it may store was found on another node. Otherwise it
 //! stays a member, so that its return makes the files readable again.
 
-use super::component::Cx;
-use super::message::{PartReply, ReplyWithBytes};
-use super::metadata_client::{MetadataReply, MetadataRequest, TIMEOUT};
 use crate::id::NodeId;
-use crate::protocol::replicated_log::{Consistency, RemoveMember};
-use crate::service::ring::part_log::{PartId, PartLocation};
+use crate::protocol::replicated_log::Consistency;
+use crate::protocol::replicated_map::{KeyPage, List};
+use crate::service::ring::part_log::PartId;
 use crate::service::ring::transactions::Known;
 use crate::time::Time;
 use bytes::Bytes;
@@ -24,7 +22,7 @@ const VALID_FOR: Duration = Duration::from_secs(5);
 
 /// The next request of a check.
 pub(super) enum Question {
-    Map(MetadataRequest),
+    Map(List),
     Has(NodeId, PartId),
 }
 
@@ -52,15 +50,15 @@ struct Check {
 }
 
 impl Forgetting {
-    /// Removes one of the members that the log has named, or starts the check that must come first.
-    pub(super) fn overdue(&mut self, nodes: &BTreeSet<NodeId>, cx: Cx<'_, '_>) {
-        let is_known = nodes.is_subset(&self.overdue) && self.ended.is_some_and(|at| cx.now().since(at) < VALID_FOR);
+    /// Returns one of the members that the log has named, if it may be removed now. Otherwise starts the check that must come first.
+    pub(super) fn overdue(&mut self, nodes: &BTreeSet<NodeId>, now: Time) -> Option<NodeId> {
+        let is_known = nodes.is_subset(&self.overdue) && self.ended.is_some_and(|at| now.since(at) < VALID_FOR);
         match nodes.first() {
             _ if self.check.is_some() => {}
-            // The next event names the member again if this call fails.
+            // The next event names the member again if the removal fails.
             Some(&node) if is_known && self.found_all => {
                 self.ended = None;
-                cx.call_and_forget(RemoveMember { node }, cx.now() + TIMEOUT);
+                return Some(node);
             }
             _ if is_known => {}
             _ => {
@@ -69,6 +67,7 @@ impl Forgetting {
                 self.check = Some(Check { next_page: Some(None), ..Check::default() });
             }
         }
+        None
     }
 
     /// Returns the next question. Ends the check if all questions are answered.
@@ -81,7 +80,7 @@ impl Forgetting {
         let found_all = check.unconfirmed.is_empty() && !check.has_failed;
         if let Some(after) = check.next_page.take_if(|_| check.open == 1 && found_all) {
             let (prefix, level) = (Bytes::from_static(b"ring/"), Consistency::Linearizable);
-            return Some(Question::Map(MetadataRequest::List { prefix, after, limit: PAGE, level }));
+            return Some(Question::Map(List { prefix, after, limit: PAGE, level }));
         }
         check.open -= 1;
         if check.open == 0 {
@@ -94,13 +93,13 @@ impl Forgetting {
         None
     }
 
-    /// Takes a page of the map. `members` are the nodes of the ring.
-    pub(super) fn page(&mut self, reply: &MetadataReply, members: &BTreeSet<NodeId>) {
+    /// Takes a page of the map, or its failure. `members` are the nodes of the ring.
+    pub(super) fn page(&mut self, page: Option<&KeyPage>, members: &BTreeSet<NodeId>) {
         let Some(check) = &mut self.check else { return };
         check.open -= 1;
-        let MetadataReply::Page(page) = reply else { return check.has_failed = true };
-        check.next_page = page.value.entries.last().filter(|_| page.value.more).map(|it| Some(it.key.clone()));
-        for entry in &page.value.entries {
+        let Some(page) = page else { return check.has_failed = true };
+        check.next_page = page.entries.last().filter(|_| page.more).map(|it| Some(it.key.clone()));
+        for entry in &page.entries {
             let content = match Known::read(entry) {
                 Ok(Some(Known::Content(it))) if it.placement.iter().any(|node| self.overdue.contains(node)) => it,
                 Ok(_) => continue,
@@ -114,12 +113,11 @@ impl Forgetting {
         }
     }
 
-    /// Takes the answer of a node, or its timeout.
-    pub(super) fn answer(&mut self, part: PartId, got: Option<ReplyWithBytes>) {
+    /// Takes the answer to [`Question::Has`].
+    pub(super) fn answer(&mut self, part: PartId, is_stored: bool) {
         let Some(check) = &mut self.check else { return };
         check.open -= 1;
-        if matches!(got.map(|it| it.answer), Some(PartReply::Held(Ok(held))) if held.place != PartLocation::Quarantine)
-        {
+        if is_stored {
             check.unconfirmed.remove(&part);
         }
     }

@@ -83,6 +83,13 @@ pub struct ReplyWithBytes {
     pub(super) bytes: Bytes,
 }
 
+impl ReplyWithBytes {
+    /// Returns whether this answer to [`PartRequest::Has`] confirms an intact copy.
+    pub(super) fn has_copy(&self) -> bool {
+        matches!(&self.answer, PartReply::Held(Ok(held)) if held.place != PartLocation::Quarantine)
+    }
+}
+
 impl From<PartReply> for ReplyWithBytes {
     fn from(answer: PartReply) -> Self {
         ReplyWithBytes { answer, bytes: Bytes::new() }

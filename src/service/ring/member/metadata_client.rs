@@ -176,7 +176,10 @@ impl RingMember {
         match whom {
             MetadataCaller::Client(client) => self.client_metadata_reply(client, told, cx),
             MetadataCaller::Topology => self.topology_told(told, cx),
-            MetadataCaller::Forgetting => self.forgetting.page(&told, &self.topology.members()),
+            MetadataCaller::Forgetting => {
+                let page = if let MetadataReply::Page(page) = &told { Some(&page.value) } else { None };
+                self.forgetting.page(page, &self.topology.members());
+            }
             MetadataCaller::Follow => {
                 let followed = match told {
                     MetadataReply::Page(page) => MapUpdate::Page(page),
