@@ -2,12 +2,12 @@
 
 use super::batch::HOW_TO_CONTINUE;
 use super::commands::PeerCommand;
-use super::delivery::{Delivery, INTERRUPTED};
+use super::delivery::Delivery;
 use super::lists::{count, relative, route};
 
 use super::socket::{self, ControlMessage, ControlRequest, Ready};
-use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
+use crate::cli::{CliError, INTERRUPTED};
 use crate::node::sharing::PeerOptions;
 use crate::service::sharing::records::{PIECE_BYTES, PIECES_MAX, Terms};
 use crate::service::sharing::sealed_file::read_terms;

@@ -7,17 +7,15 @@
 //! | gives up the view | shows the picture | the view is spent |
 
 use super::screen::{Drawing, Screen};
-use crate::cli::CliError;
 use crate::cli::output_file::OutputFile;
 use crate::cli::terminal::Terminal;
+use crate::cli::{CliError, INTERRUPTED};
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Seek, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The exit status after Ctrl-C.
-pub(super) const INTERRUPTED: u8 = 130;
 const NOT_COUNTED: &str = "nothing was counted";
 const KEPT: &str = "the running peer keeps the view for the next look";
 
