@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 /// The longest name of a file on the file systems of Linux, in bytes.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Returns a file in the folder for temporary files (`TMPDIR`). It disappears when it is closed.
+/// Returns a file in the folder for temporary files (`TMPDIR`). Closing the file deletes its content.
 #[cfg(any(feature = "http", feature = "ring"))]
 pub(super) fn temporary() -> io::Result<File> {
     let folder = std::env::temp_dir();

@@ -10,7 +10,7 @@ use crate::service::sharing::records::RequestStatus;
 pub(super) enum Candidates<'a> {
     Own,
     OfOthers,
-    /// Pictures for which this viewer's request waits.
+    /// Pictures with an unanswered request from the given viewer.
     RequestedBy(PersonId),
     GrantedTo(PersonId),
     /// Own pictures, pictures with views left, and these pictures with a kept view.

@@ -15,7 +15,7 @@ use crate::service::sharing::records::SourceFile;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the labels of the pictures cannot tell, because a label never changes.
+/// The pictures whose files have moved or are absent. A picture's label is fixed, so the peer records these changes here.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct FolderHistory {
     /// The present folder of each picture whose file has moved.

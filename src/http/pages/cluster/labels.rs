@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 const CHARACTERS_MAX: usize = 9;
 
-/// Returns a different label for each name. Addresses lose what they have in common: `10.0.0.1:7400` and `10.0.0.2:7400`
+/// Returns a different label for each name. Labels omit the common part of addresses: `10.0.0.1:7400` and `10.0.0.2:7400`
 /// become `10.0.0.1` and `10.0.0.2`.
 pub(super) fn of<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
     let names: Vec<&str> = names.map(String::as_str).collect();

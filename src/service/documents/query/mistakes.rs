@@ -55,8 +55,8 @@ impl Patch {
     }
 }
 
-/// Refuses a path with a direction in the notation of MongoDB or SQL, such as `age:-1`. A path with a sign before it is
-/// taken as it is. The log has only such paths in its sorts.
+/// Refuses a path with a direction in the notation of MongoDB or SQL, such as `age:-1`. A leading `+` or `-` skips
+/// this check. Each sort path in the log has such a sign.
 pub(crate) fn check_spelling(path: &str) -> Result<(), QueryError> {
     let Some((name, word)) = path.rsplit_once([':', '=', ' ']).filter(|_| !path.starts_with(['+', '-'])) else {
         return Ok(());

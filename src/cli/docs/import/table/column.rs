@@ -74,7 +74,7 @@ impl Example {
     }
 }
 
-/// What is known about reading a column in one way.
+/// Evidence for one interpretation of a column, such as numbers with a decimal comma.
 #[derive(Default)]
 struct Reading {
     fitting: u64,

@@ -115,7 +115,7 @@ fn usual_width(rows: &[Row]) -> Option<(usize, usize)> {
     counts.into_iter().map(|(width, count)| (count, width)).max()
 }
 
-/// Rates the delimiter that has given these rows. `None` if it only occurs in a few values.
+/// Rates how well a delimiter has split the rows. `None` if the delimiter occurs in only a few values.
 fn fit(rows: &[Row]) -> Option<(usize, usize)> {
     let first = rows.iter().take(TITLE_ROWS_MAX + 1).position(|row| row.cells.len() > 1)?;
     let split = rows.iter().filter(|row| row.cells.len() > 1).count();

@@ -36,7 +36,7 @@ pub(super) struct Table {
     columns: Vec<Column>,
     /// The position of the column for `--id`.
     id: Option<usize>,
-    /// What the user may not expect.
+    /// Warnings for the report, such as a column that stays text.
     notes: Vec<String>,
 }
 
@@ -205,7 +205,7 @@ fn steps(name: &str) -> Vec<String> {
 pub(super) struct TableReader<R> {
     rows: Rows<R>,
     table: Table,
-    /// Rows that start before this line are skipped.
+    /// The line at which the import starts.
     from: u64,
     is_before_header: bool,
     /// The line of the first row that was not returned.

@@ -1,4 +1,4 @@
-//! What the user may say about a table.
+//! The options of `docs import` for CSV and TSV.
 
 use super::cell::Decimal;
 use super::column::GivenType;

@@ -13,7 +13,7 @@ use std::io::{self, BufRead, BufReader, Read};
 pub(super) struct Dialect {
     pub(super) delimiter: u8,
     pub(super) quotes: Quotes,
-    /// Earlier lines are skipped, whatever they contain. Lines count from 1.
+    /// The first line to read, counted from 1.
     pub(super) first_line: u64,
 }
 
