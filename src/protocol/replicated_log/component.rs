@@ -23,7 +23,7 @@ use super::signal::{Halt, Host, Signal, Timer};
 use super::state_machine::StateMachine;
 use super::upgrade::Upgrade;
 use super::visit::Visit;
-use super::{DISABLED, NAME, NO_MACHINE, REMOVED};
+use super::{DISABLED, NAME, NEEDS_LEVEL, NO_MACHINE, REMOVED};
 use crate::component::{
     Answers, AnyCall, Call, Context, Input, Inspection, Manifest, NetComponent, PeerChange, Reply, RequestNumber,
     RequestState, RestartPolicy, RunMode, StreamInput, StreamOp, Token,
@@ -247,6 +247,11 @@ impl ReplicatedLog {
             (message, Phase::Running(replica)) => {
                 self.junk += u64::from(!replica.receive(from, message, body, &self.peers, &self.callers.reads, cx));
             }
+            // A replica that is removed while it joins may be added again, by a request that it has sent before it knew.
+            // The leader would then count on a replica that never answers.
+            (LogMessage::Engine(_, message), Phase::Disabled(why)) if why == REMOVED => {
+                self.peers.request(ReconfigRequest::Remove(message.to), cx);
+            }
             _ => {}
         }
         Ok(())
@@ -302,7 +307,7 @@ impl ReplicatedLog {
                 }
                 format!("busy: {} proposals wait", self.callers.proposals.len())
             }
-            Ok(needed) if has_caught_up => format!("this needs cluster level {needed}: run `nodewright upgrade` first"),
+            Ok(needed) if has_caught_up => format!("{NEEDS_LEVEL} {needed}: run `nodewright upgrade` first"),
             // Any linearizable read brings the level up to date.
             Ok(_) => {
                 let deadline = reply.deadline();

@@ -153,6 +153,8 @@ const MOVE_ASIDE: &str = "Keep this directory. If a majority of the other nodes 
                           directory aside, and start this node again: it then copies their data";
 /// Precedes the reason in each error of a disabled replica.
 pub const DISABLED: &str = "this replica is disabled";
+/// The start of the reason why a command is refused until the cluster is upgraded.
+pub const NEEDS_LEVEL: &str = "this needs cluster level";
 /// The reason for which the replica of a former member is disabled.
 pub const REMOVED: &str = "it was removed from the group: to rejoin, move its directory aside and start it again";
 const NO_MACHINE: &str = "no state machine of this log has that channel";

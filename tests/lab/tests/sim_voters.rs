@@ -1,6 +1,6 @@
 //! The voters of a delivery change as entries of the log, in virtual time.
 
-use nodewright::sim::seeds;
+use nodewright::sim::{Setup, seeds};
 use nodewright_lab::scenario;
 
 #[test]
@@ -15,4 +15,14 @@ fn what_anyone_delivered_all_deliver_while_the_voters_change() {
         scenario.run(&setup, None)
     });
     explored.unwrap_or_else(|failure| panic!("voters: {failure}"));
+}
+
+/// In this world, beta is removed before it has its first snapshot, and its request to join adds it again.
+#[test]
+fn a_replica_that_is_removed_while_it_joins_does_not_stay_a_member() {
+    let scenario = scenario::find("voters").expect("a shipped scenario");
+    let mut setup = Setup::default();
+    setup.seed = 34_000_574_325_492;
+    let run = scenario.run(&setup, None);
+    assert_eq!((run.result, run.counts["removed"], run.counts["taken in again"]), (Ok(()), 3, 3));
 }
