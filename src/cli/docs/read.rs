@@ -8,6 +8,7 @@ use crate::cli::CliError;
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::duration;
 use crate::http::client::{HttpClientRequest, segment};
+use crate::service::documents::query::lean::Lean;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -112,12 +113,14 @@ pub(super) fn get(args: &GetArgs, terminal: &Terminal) -> Result<(), CliError> {
         request = request.query("projection", fields);
     }
     let reply = target.client.call(request);
-    let value = target.well(reply.and_then(|reply| reply.value()))?;
+    let text = target.well(reply.and_then(|reply| reply.compact()))?;
+    let answer = Lean::parse(&text);
+    let field = |name| answer.field(name).unwrap_or(&Lean::Null);
     if args.at.json {
-        terminal.json(&value);
+        terminal.json(&answer);
     } else {
-        terminal.line(&format!("{:#}", value["document"]));
-        terminal.note(&format!("revision {}, read at index {}", value["revision"], value["index"]));
+        terminal.line(&format!("{:#}", field("document")));
+        terminal.note(&format!("revision {}, read at index {}", field("revision"), field("index")));
     }
     Ok(())
 }

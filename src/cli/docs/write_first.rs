@@ -7,6 +7,7 @@ use super::write::{IdempotencyArgs, of};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::http::client::HttpClientRequest;
+use crate::service::documents::query::lean::Lean;
 use serde_json::{Value, json};
 
 /// Delete the first matching document atomically, and show it
@@ -68,10 +69,13 @@ fn send(args: &FirstArgs, route: &str, mut body: Value, terminal: &Terminal) -> 
     (body["sort"], body["projection"]) = (json!(args.sort), json!(args.fields));
     let mut target = args.at.open(terminal)?;
     let reply = target.write(HttpClientRequest::new("POST", of(&args.collection, route)).json(&body), &args.once)?;
-    let result = target.well(reply.value())?;
-    let is_found = !result["id"].is_null();
-    if is_found || args.at.json {
-        terminal.report(args.at.json, &result, &result["document"].to_string());
+    let text = target.well(reply.compact())?;
+    let result = Lean::parse(&text);
+    let is_found = result.field("id").is_some_and(|id| !id.is_null());
+    if args.at.json {
+        terminal.json(&result);
+    } else if let Some(document) = result.field("document").filter(|_| is_found) {
+        terminal.line(&document.to_string());
     }
     let message = if args.at.json { "" } else { "no document matches (nothing was changed)" };
     if is_found { Ok(()) } else { Err(CliError { status: 5, message: message.into() }) }

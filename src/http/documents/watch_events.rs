@@ -27,7 +27,9 @@ pub(super) fn change_events(changes: &[DocumentChange], through: u64, filter: &F
 pub(super) fn append_change(out: &mut Vec<u8>, change: &DocumentChange, filter: &Filter) {
     out.extend_from_slice(format!(r#"{{"collection":{}"#, json!(change.collection)).as_bytes());
     let (kind, id) = match &change.what {
-        ChangeKind::Put(id, document) if filter.is_all() || filter.matches(&document.value()) => {
+        ChangeKind::Put(id, document)
+            if filter.is_all() || filter.selects(&document.fields(&filter.paths().into_iter().collect())) =>
+        {
             out.extend_from_slice(br#","document":"#);
             out.extend_from_slice(document.as_bytes());
             ("put", Some(id))

@@ -6,11 +6,12 @@ use super::document::Document;
 use super::error::StoreError;
 use super::index::{BuildProgress, Index, IndexKeys};
 use super::lifetime::MARGIN;
+use super::query::lean::Lean;
 use super::query::text::WantedFields;
 use super::store_query::CollectionStats;
 use super::tree::SharedTree;
 use super::work::BUILD_BYTES;
-use serde_json::Value;
+
 use std::sync::Arc;
 
 /// Memory overhead of a document, in bytes: the tree slot, two counters and handles, and allocator padding.
@@ -117,7 +118,7 @@ impl Collection {
             let new = document.as_ref().map(|document| document.fields(&names));
             for (at, index) in self.indexes.iter().enumerate().filter(|(_, index)| index.covers(id)) {
                 let keys =
-                    |value: &Option<Value>| value.as_ref().map_or(Ok(IndexKeys::default()), |it| index.keys(id, it));
+                    |value: &Option<Lean<'_>>| value.as_ref().map_or(Ok(IndexKeys::default()), |it| index.keys(id, it));
                 let (old_keys, new_keys) = (keys(&old)?, keys(&new)?);
                 prepared.takes += new_keys.size();
                 prepared.gives += old_keys.size();

@@ -4,9 +4,10 @@ use super::compact::compact;
 use super::error::StoreError;
 use super::json;
 use super::query::draft::Draft;
+use super::query::lean::Lean;
 use super::query::patch::is_patch_operator;
 use super::query::text::{WantedFields, depth, is_object, members};
-use super::query::{DEPTH_MAX, ID, Path, Projection, too_deep};
+use super::query::{DEPTH_MAX, ID, Projection, too_deep};
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
@@ -137,7 +138,7 @@ impl Document {
     }
 
     /// Returns an object with only these fields. Skipping the other fields is much faster than parsing them.
-    pub(super) fn fields(&self, wanted: &WantedFields<'_>) -> Value {
+    pub(crate) fn fields<'d>(&'d self, wanted: &WantedFields<'d>) -> Lean<'d> {
         wanted.parse(&self.0)
     }
 
@@ -146,11 +147,7 @@ impl Document {
         if projection.is_all() {
             return Ok(self.clone());
         }
-        let value = match projection.included() {
-            [] => self.value(),
-            paths => self.fields(&paths.iter().chain([&Path::id()]).collect()),
-        };
-        Document::new(&projection.apply(&value))
+        Document::from_compact(&projection.apply_to_text(&self.0))
     }
 
     /// Returns the JSON text.
@@ -222,7 +219,7 @@ impl TryFrom<&Value> for Document {
 impl Serialize for Document {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match serializer.is_human_readable() {
-            true => self.value().serialize(serializer),
+            true => Lean::parse(&self.0).serialize(serializer),
             false => serializer.serialize_bytes(&self.0),
         }
     }

@@ -12,10 +12,11 @@ use super::command::{INDEX_FIELDS_MAX, IndexSpec};
 use super::document::Document;
 use super::error::StoreError;
 use super::query::Path;
+use super::query::lean::Lean;
 use super::query::order::encode_text;
 use super::store_query::{IndexState, IndexStats};
 use super::tree::SharedTree;
-use serde_json::Value;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -140,7 +141,7 @@ impl Index {
     }
 
     /// Returns one key for each combination of the fields' values. A sparse index may have no key for a document.
-    pub(super) fn keys(&self, id: &str, document: &Value) -> Result<IndexKeys, StoreError> {
+    pub(super) fn keys(&self, id: &str, document: &Lean<'_>) -> Result<IndexKeys, StoreError> {
         let mut found = IndexKeys::default();
         if self.spec.sparse && self.paths.first().is_some_and(|path| !path.exists(document)) {
             return Ok(found);
@@ -182,18 +183,18 @@ impl Index {
         self.entries.from(|it| **it < *values).take_while(move |(it, _)| it.starts_with(values)).map(|(_, id)| id)
     }
 
-    pub(super) fn violation(&self, holder: &str, document: &Value) -> StoreError {
+    pub(super) fn violation(&self, holder: &str, document: &Lean<'_>) -> StoreError {
         let (index, holder) = (self.spec.name.clone(), holder.to_string());
         StoreError::Unique { index, holder, values: self.values(document) }
     }
 
     /// Formats a document's indexed values for an error message.
-    fn values(&self, document: &Value) -> String {
-        let value = |path: &Path| match path.get(document) {
-            None if path.exists(document) => path.values(document).into_iter().cloned().collect(),
-            value => value.cloned().unwrap_or_default(),
+    fn values(&self, document: &Lean<'_>) -> String {
+        let text = |path: &Path| match path.get_lean(document) {
+            None if path.exists(document) => serde_json::to_string(&path.values(document)).unwrap_or_default(),
+            value => value.unwrap_or(&Lean::Null).to_string(),
         };
-        shown_values(self.paths.iter().map(value))
+        shown_values(self.paths.iter().map(text))
     }
 
     /// Replaces the keys of a document. Only the keys that differ change the tree.
@@ -213,7 +214,8 @@ impl Index {
     /// Adds the next document during the build, and returns the size of its entries in bytes. The build fails if the
     /// entries need more than `room` bytes.
     pub(super) fn take(&mut self, id: &Arc<str>, document: &Document, room: u64) -> u64 {
-        let document = document.fields(&self.paths.iter().collect());
+        let paths = self.paths.clone();
+        let document = document.fields(&paths.iter().collect());
         let mut bytes = 0;
         self.progress = match self.keys(id, &document) {
             Err(why) => BuildProgress::Refused(why.to_string()),
@@ -273,9 +275,9 @@ impl IndexKeys {
     }
 }
 
-/// Formats values as a JSON list, cut after 200 characters.
-pub(super) fn shown_values(values: impl Iterator<Item = Value>) -> String {
-    let text = values.collect::<Value>().to_string();
+/// Joins the JSON texts of values to a list, cut after 200 characters.
+pub(super) fn shown_values(values: impl Iterator<Item = String>) -> String {
+    let text = format!("[{}]", values.collect::<Vec<_>>().join(","));
     match text.char_indices().nth(200) {
         Some((at, _)) => format!("{}..", &text[..at]),
         None => text,

@@ -4,6 +4,7 @@ use super::cursor::Cursor;
 use super::document::Document;
 use super::error::StoreError;
 use super::query::grouping::Groups;
+use super::query::lean::Lean;
 use super::query::order::encoded;
 use super::query::{Grouping, Path, Projection, visiting_cost};
 use super::search::{Search, sort_key};
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 
 /// Memory limit for the groups or the distinct values of one query, in bytes.
 const MEMORY_MAX: usize = 32 << 20;
+const OUT_OF_MEMORY: StoreError = StoreError::Memory { max: MEMORY_MAX as u64 };
 
 /// The place in a collection at which a page starts.
 pub(super) struct PageStart {
@@ -79,20 +81,19 @@ pub(super) fn distinct(search: &Search<'_>, path: &Path, work: &mut Work) -> Res
 }
 
 pub(super) fn groups(search: &Search<'_>, grouping: &Grouping, work: &mut Work) -> Result<QueryAnswer, StoreError> {
-    let (mut groups, paths) = (Groups::new(grouping), grouping.paths().collect::<Vec<_>>());
+    let (mut groups, paths) = (Groups::new(grouping, MEMORY_MAX), grouping.paths().collect::<Vec<_>>());
     search.for_each(&paths, work, &mut |_, fields, work| {
         grouping.unwind(fields, |row| {
             // `unwind` repeats the other fields for each element, so the document's length is no bound for the work.
-            work.add(paths.iter().map(|path| visiting_cost(&row[path.root()])).sum())?;
-            groups.add(row);
-            check_memory(groups.bytes())
+            work.add(paths.iter().map(|path| visiting_cost(row.field(path.root()).unwrap_or(&Lean::Null))).sum())?;
+            if groups.add(row) { Ok(()) } else { Err(OUT_OF_MEMORY) }
         })
     })?;
     Ok(rows(groups.finish()))
 }
 
 fn check_memory(bytes: usize) -> Result<(), StoreError> {
-    if bytes > MEMORY_MAX { Err(StoreError::Memory { max: MEMORY_MAX as u64 }) } else { Ok(()) }
+    if bytes > MEMORY_MAX { Err(OUT_OF_MEMORY) } else { Ok(()) }
 }
 
 fn rows(rows: Vec<String>) -> QueryAnswer {

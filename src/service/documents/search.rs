@@ -3,12 +3,13 @@
 use super::collection::Collection;
 use super::document::Document;
 use super::error::StoreError;
+use super::query::lean::Lean;
 use super::query::text::WantedFields;
 use super::query::{Filter, Path, Sort};
 use super::query_plan::{Candidate, CandidateVisitor, ChosenPlan, choose};
 use super::store_query::QueryPlan;
 use super::work::Work;
-use serde_json::Value;
+
 use std::collections::BTreeMap;
 
 /// Tests documents against a filter. Parses only the fields that the filter and the caller need.
@@ -23,12 +24,12 @@ impl<'a> Matcher<'a> {
     }
 
     /// Returns the parsed fields if the document matches.
-    pub(super) fn test(&self, document: &Document, work: &mut Work) -> Result<Option<Value>, StoreError> {
+    pub(super) fn test<'d>(&'d self, document: &'d Document, work: &mut Work) -> Result<Option<Lean<'d>>, StoreError> {
         let cost = self.filter.cost();
         work.add(if self.names.is_empty() { 0 } else { cost.of_text(document.len()) })?;
         let fields = document.fields(&self.names);
         work.add(cost.of_elements(&fields))?;
-        Ok(self.filter.matches(&fields).then_some(fields))
+        Ok(self.filter.selects(&fields).then_some(fields))
     }
 }
 
@@ -42,7 +43,7 @@ pub(super) struct Search<'a> {
 }
 
 /// Receives the id and the parsed fields of a matching document.
-type MatchVisitor<'v> = &'v mut dyn FnMut(&str, Value, &mut Work) -> Result<(), StoreError>;
+type MatchVisitor<'v> = &'v mut dyn FnMut(&str, Lean<'_>, &mut Work) -> Result<(), StoreError>;
 
 impl<'a> Search<'a> {
     pub(super) fn new(collection: &'a Collection, filter: &'a Filter, sort: &'a Sort, examined_max: u64) -> Self {
@@ -167,7 +168,7 @@ impl<'a> Search<'a> {
 }
 
 /// Returns a document's sort key, and counts the work.
-pub(super) fn sort_key(sort: &Sort, fields: &Value, work: &mut Work) -> Result<Vec<u8>, StoreError> {
+pub(super) fn sort_key(sort: &Sort, fields: &Lean<'_>, work: &mut Work) -> Result<Vec<u8>, StoreError> {
     work.add(sort.cost().of_elements(fields))?;
     let key = sort.key(fields);
     work.add(key.len() as u64)?;

@@ -17,6 +17,9 @@ fn many_tiny_objects_need_little_memory_and_long_lists_work() {
         (format!("PUT {notes}/documents/big?within=90"), format!(r#"{{"list":{tiny}}}"#), 201, ""),
         (format!("PATCH {notes}/documents/big?within=90"), format!(r#"{{"$set":{{"a":["$",{tiny}]}}}}"#), 200, ""),
         (format!("POST {notes}/count"), r#"{"filter":{"a":1},"max_examined":1}"#.into(), 422, "--max-examined"),
+        (format!("POST {notes}/count?within=90"), r#"{"filter":{"list.a":1,"a.1.5.a":1}}"#.into(), 200, r#""count":1"#),
+        (format!("GET {notes}/documents/big?within=90&projection=list.b"), String::new(), 200, r#""list":[{},{},"#),
+        (format!("POST {notes}/group?within=90"), r#"{"by":["list","a"]}"#.into(), 422, "memory"),
         // This list passes through the log in parts.
         (format!("POST {notes}/delete?within=90"), ids.to_string(), 200, r#""deleted":1"#),
     ] {

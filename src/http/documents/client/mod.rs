@@ -154,9 +154,14 @@ impl HttpResponse {
     /// document would take many times its size.
     #[cfg(feature = "cli")]
     pub(crate) fn page(&self, list: &str) -> Result<Value, Problem> {
-        use crate::service::documents::compact::{compact, outline};
-        let text = compact(&self.body, usize::MAX).map_err(|fault| foreign(&fault.to_string()))?;
-        Ok(outline(&text, &["document"], list))
+        Ok(crate::service::documents::compact::outline(&self.compact()?, &["document"], list))
+    }
+
+    /// Returns the body as checked, compact text.
+    #[cfg(feature = "cli")]
+    pub(crate) fn compact(&self) -> Result<Vec<u8>, Problem> {
+        let text = crate::service::documents::compact::compact(&self.body, usize::MAX);
+        text.map_err(|fault| foreign(&fault.to_string()))
     }
 
     /// Returns the receipt header of a write.

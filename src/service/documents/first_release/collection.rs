@@ -208,7 +208,7 @@ impl FirstIndex {
         let mut same = self.entries.from(|key| **key < *values).take_while(|(key, _)| key.starts_with(&values));
         let (_, holder) = same.find(|(_, holder)| &***holder != id)?;
         let values = self.paths.iter().map(|path| path.get(document).cloned().unwrap_or_default());
-        Some((holder.to_string(), shown_values(values)))
+        Some((holder.to_string(), shown_values(values.map(|value| value.to_string()))))
     }
 
     fn replace(&mut self, id: &Arc<str>, old: Option<Vec<u8>>, new: Option<Vec<u8>>) {

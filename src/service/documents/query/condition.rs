@@ -1,9 +1,10 @@
 //! The parsed form of a filter, and its evaluation.
 
-use super::order::{ValueType, compare, equal};
+use super::lean::Lean;
+use super::order::{ValueType, order};
 use super::path::{Path, Reached};
 use super::pattern::Pattern;
-use serde_json::Value;
+
 use std::cmp::Ordering;
 
 /// A condition on a document, or on an element of an array.
@@ -22,9 +23,9 @@ pub(super) enum Condition {
 #[derive(Clone, Debug)]
 pub(super) enum Test {
     /// `$eq` and `$in`. The values are sorted and have no duplicates.
-    In(Vec<Value>),
+    In(Vec<Lean<'static>>),
     Compare {
-        operand: Value,
+        operand: Lean<'static>,
         order: Ordering,
         or_equal: bool,
     },
@@ -32,8 +33,8 @@ pub(super) enum Test {
     Regex(Pattern),
     Type(ValueType),
     Exists,
-    Exact(Value),
-    Contains(Value),
+    Exact(Lean<'static>),
+    Contains(Lean<'static>),
     /// A condition on the length of an array.
     Size(Box<Condition>),
     /// `$elemMatch`
@@ -45,7 +46,7 @@ impl Condition {
         Self::Not(Box::new(self))
     }
 
-    pub(super) fn matches(&self, value: &Value) -> bool {
+    pub(super) fn matches(&self, value: &Lean<'_>) -> bool {
         self.holds(Reached::Element(value))
     }
 
@@ -83,11 +84,11 @@ impl Condition {
 impl Test {
     fn holds(&self, end: Reached<'_>) -> bool {
         match end {
-            Reached::Field(array @ Value::Array(items)) if self.applies_to_elements() => {
+            Reached::Field(array @ Lean::Array(items)) if self.applies_to_elements() => {
                 self.accepts(array) || items.iter().any(|item| self.accepts(item))
             }
             Reached::Field(value) | Reached::Element(value) => self.accepts(value),
-            Reached::Missing => matches!(self, Self::In(_) | Self::Compare { .. }) && self.accepts(&Value::Null),
+            Reached::Missing => matches!(self, Self::In(_) | Self::Compare { .. }) && self.accepts(&Lean::Null),
             Reached::DeadEnd => false,
         }
     }
@@ -96,22 +97,24 @@ impl Test {
         matches!(self, Self::In(_) | Self::Compare { .. } | Self::Prefix(_) | Self::Regex(_) | Self::Type(_))
     }
 
-    fn accepts(&self, value: &Value) -> bool {
+    fn accepts(&self, value: &Lean<'_>) -> bool {
         match (self, value) {
-            (Self::In(list), _) => list.binary_search_by(|item| compare(item, value)).is_ok(),
-            (Self::Compare { operand, order, or_equal }, _) if ValueType::of(operand) == ValueType::of(value) => {
-                let found = compare(value, operand);
-                found == *order || *or_equal && found.is_eq()
+            (Self::In(list), _) => list.binary_search_by(|item| order(item, value)).is_ok(),
+            (Self::Compare { operand, order: wanted, or_equal }, _)
+                if ValueType::of_lean(operand) == ValueType::of_lean(value) =>
+            {
+                let found = order(value, operand);
+                found == *wanted || *or_equal && found.is_eq()
             }
-            (Self::Prefix(start), Value::String(text)) => text.starts_with(start.as_str()),
-            (Self::Regex(pattern), Value::String(text)) => pattern.matches(text),
-            (Self::Type(wanted), _) => ValueType::of(value) == *wanted,
+            (Self::Prefix(start), Lean::String(text)) => text.starts_with(start.as_str()),
+            (Self::Regex(pattern), Lean::String(text)) => pattern.matches(text),
+            (Self::Type(wanted), _) => ValueType::of_lean(value) == *wanted,
             (Self::Exists, _) => true,
-            (Self::Exact(operand), _) => equal(value, operand),
-            (Self::Contains(part), Value::Array(items)) => items.iter().any(|item| equal(item, part)),
-            (Self::Contains(Value::String(part)), Value::String(text)) => text.contains(part.as_str()),
-            (Self::Size(condition), Value::Array(items)) => condition.matches(&items.len().into()),
-            (Self::Element(condition), Value::Array(items)) => items.iter().any(|item| condition.matches(item)),
+            (Self::Exact(operand), _) => order(value, operand).is_eq(),
+            (Self::Contains(part), Lean::Array(items)) => items.iter().any(|item| order(item, part).is_eq()),
+            (Self::Contains(Lean::String(part)), Lean::String(text)) => text.contains(part.as_ref()),
+            (Self::Size(condition), Lean::Array(items)) => condition.matches(&Lean::Number(items.len().into())),
+            (Self::Element(condition), Lean::Array(items)) => items.iter().any(|item| condition.matches(item)),
             _ => false,
         }
     }

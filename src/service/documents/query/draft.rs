@@ -1,7 +1,7 @@
 //! A JSON value that is being changed. Parts that no change has entered stay text, and are copied as text.
 
 use super::path::PathSegment;
-use super::text::{elements, members, parsed};
+use super::text::{elements, members, write_list, write_name};
 use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -62,10 +62,6 @@ impl<'t> Draft<'t> {
         }
     }
 
-    pub(super) fn value(&self) -> Value {
-        parsed(&self.text())
-    }
-
     pub(crate) fn text(&self) -> Cow<'_, [u8]> {
         let Draft::Text(text) = self else {
             let mut text = Vec::new();
@@ -79,27 +75,10 @@ impl<'t> Draft<'t> {
         match self {
             Draft::Text(text) => out.extend_from_slice(text),
             Draft::Object(fields) => write_list(*b"{}", fields, out, |(name, value), out| {
-                let _ = serde_json::to_writer(&mut *out, name); // writing to memory cannot fail
-                out.push(b':');
+                write_name(name, out);
                 value.write(out);
             }),
             Draft::Array(items) => write_list(*b"[]", items, out, Draft::write),
         }
     }
-}
-
-fn write_list<T>(
-    brackets: [u8; 2],
-    items: impl IntoIterator<Item = T>,
-    out: &mut Vec<u8>,
-    write: impl Fn(T, &mut Vec<u8>),
-) {
-    out.push(brackets[0]);
-    for (position, item) in items.into_iter().enumerate() {
-        if position > 0 {
-            out.push(b',');
-        }
-        write(item, out);
-    }
-    out.push(brackets[1]);
 }

@@ -3,13 +3,14 @@
 use super::DEPTH_MAX;
 use super::condition::Condition;
 use super::draft::Draft;
+use super::lean::Lean;
 use super::number::{product, sum};
-use super::order::{compare, encoded};
+use super::order::{self, encoded};
 use super::path::{Path, PathSegment, Reached};
-use super::text::{depth, elements, parsed};
+use super::text::{depth, elements};
 use crate::error::Effect;
 use bytes::Bytes;
-use serde_json::{Number, Value};
+use serde_json::Number;
 use std::collections::BTreeSet;
 
 /// Maximum number of nulls that one change appends to an array.
@@ -42,7 +43,7 @@ pub(super) enum FieldUpdate {
     PopLast,
     Pull(Condition),
     /// The values are sorted.
-    PullAll(Vec<Value>),
+    PullAll(Vec<Lean<'static>>),
 }
 
 /// The reason why a patch cannot be applied. The document is unchanged.
@@ -99,7 +100,7 @@ impl FieldUpdate {
         context: PatchContext,
     ) -> Result<(), PatchError> {
         let old = document.at(path.steps()).map(|old| &*old);
-        let order = |operand| old.map(|old| compare(&parsed(operand), &old.value()));
+        let order = |operand| old.map(|old| order::order(&Lean::parse(operand), &Lean::parse(&old.text())));
         match self {
             Self::SetOnInsert(_) if !context.inserts => {}
             Self::SetOnInsert(id) if *path == Path::id() && order(id).is_some_and(|order| order.is_ne()) => {
@@ -136,11 +137,11 @@ impl FieldUpdate {
             }
             Self::PopLast => _ = array(path, document)?.pop(),
             Self::Pull(condition) => {
-                array(path, document)?.retain(|item| !condition.holds(Reached::Field(&item.value())))
+                array(path, document)?.retain(|item| !condition.holds(Reached::Field(&Lean::parse(&item.text()))))
             }
             Self::PullAll(values) => {
-                let is_kept = |item: Value| values.binary_search_by(|value| compare(value, &item)).is_err();
-                array(path, document)?.retain(|item| is_kept(item.value()));
+                let is_kept = |item: &Lean<'_>| values.binary_search_by(|value| order::order(value, item)).is_err();
+                array(path, document)?.retain(|item| is_kept(&Lean::parse(&item.text())));
             }
         }
         Ok(())
@@ -163,7 +164,7 @@ fn push<'t>(items: &mut Vec<Draft<'t>>, values: &'t [u8], slice: Option<i64>) {
 
 fn add_absent<'t>(items: &mut Vec<Draft<'t>>, values: &'t [u8]) {
     // Equal values have equal encodings. Comparing every pair of values would take minutes for long arrays.
-    let key = |text: &[u8]| encoded(&parsed(text));
+    let key = |text: &[u8]| encoded(&Lean::parse(text));
     let mut absent: BTreeSet<Vec<u8>> = elements(values).map(key).collect();
     items.iter().for_each(|item| _ = absent.remove(&key(&item.text())));
     items.extend(elements(values).filter(|value| absent.remove(&key(value))).map(Draft::new));
@@ -219,7 +220,7 @@ fn calculate<'t>(
 ) -> Result<(), PatchError> {
     let field = field(path, document, b"0")?;
     let is_number = matches!(field.text().first(), Some(b'-' | b'0'..=b'9'));
-    let Some(Value::Number(old)) = is_number.then(|| field.value()) else {
+    let Some(Lean::Number(old)) = is_number.then(|| Lean::parse(&field.text()).detached()) else {
         return Err(wrong_type(path, field, "a number"));
     };
     *field = Draft::scalar(result(&old).ok_or_else(|| PatchError::Overflow { path: path.to_string() })?);

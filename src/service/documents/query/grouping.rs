@@ -1,11 +1,12 @@
 //! Groups of documents, with counts, sums, minima, maxima and averages.
 
+use super::lean::Lean;
 use super::number::Total;
-use super::order::{compare, encoded};
+use super::order::{encoded, order};
 use super::path::{Path, PathSegment};
 use super::sort::Sort;
 use super::{ID, QueryError, VALUE_BYTES, as_json, checked, memory};
-use serde_json::{Map, Number, Value, json};
+use serde_json::{Number, Value, json};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -140,13 +141,13 @@ impl Grouping {
     /// Calls `visit` with the document or, with `unwind`, once for each element of the array.
     pub(crate) fn unwind<E>(
         &self,
-        mut document: Value,
-        mut visit: impl FnMut(&Value) -> Result<(), E>,
+        mut document: Lean<'_>,
+        mut visit: impl FnMut(&Lean<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let Some(path) = &self.unwind else { return visit(&document) };
-        let items = match path.get_mut(&mut document).map(Value::take) {
-            None | Some(Value::Null) => Vec::new(),
-            Some(Value::Array(items)) => items,
+        let items = match path.get_mut(&mut document).map(std::mem::take) {
+            None | Some(Lean::Null) => Vec::new(),
+            Some(Lean::Array(items)) => items.into_vec(),
             Some(value) => vec![value],
         };
         for item in items {
@@ -158,25 +159,31 @@ impl Grouping {
         Ok(())
     }
 
-    fn id_of(&self, document: &Value) -> Value {
-        let value = |path: &Path| gather(path.steps(), document).map_or(Value::Null, Cow::into_owned);
-        match self.source["by"].is_array() {
-            true => self.by.iter().map(|path| (path.to_string(), value(path))).collect(),
-            false => self.by.first().map_or(Value::Null, value),
+    /// Returns the id of a document's group; `None` if it would take more than `room` bytes.
+    fn id_of<'v>(&self, document: &'v Lean<'v>, mut room: usize) -> Option<Lean<'v>> {
+        let mut value = |path: &Path| {
+            let value = gather(path.steps(), document).unwrap_or_default();
+            room = room.checked_sub(memory(&value))?;
+            Some(value.into_owned())
+        };
+        if !self.source["by"].is_array() {
+            return self.by.first().map_or(Some(Lean::Null), value);
         }
+        let fields = self.by.iter().map(|path| Some((path.to_string().into(), value(path)?)));
+        fields.collect::<Option<BTreeMap<_, _>>>().map(Lean::object)
     }
 }
 
 /// Returns the value at `steps`. A path through an array gives an array of the values.
-fn gather<'v>(steps: &[PathSegment], value: &'v Value) -> Option<Cow<'v, Value>> {
+fn gather<'v>(steps: &[PathSegment], value: &'v Lean<'v>) -> Option<Cow<'v, Lean<'v>>> {
     let Some((step, rest)) = steps.split_first() else { return Some(Cow::Borrowed(value)) };
     match (value, step.index) {
-        (Value::Array(items), Some(at)) => gather(rest, items.get(at)?),
-        (Value::Array(items), None) => {
-            let objects = items.iter().filter(|item| item.is_object());
-            Some(Cow::Owned(objects.filter_map(|item| gather(steps, item)).map(Cow::into_owned).collect()))
+        (Lean::Array(items), Some(at)) => gather(rest, items.get(at)?),
+        (Lean::Array(items), None) => {
+            let values = items.iter().filter(|item| item.is_object()).filter_map(|item| gather(steps, item));
+            Some(Cow::Owned(Lean::Array(values.map(Cow::into_owned).collect())))
         }
-        _ => gather(rest, value.get(&step.name)?),
+        _ => gather(rest, value.field(&step.name)?),
     }
 }
 
@@ -184,65 +191,68 @@ fn gather<'v>(steps: &[PathSegment], value: &'v Value) -> Option<Cow<'v, Value>>
 #[derive(Default, Clone)]
 struct Accumulated {
     total: Total,
-    extreme: Value,
+    extreme: Lean<'static>,
 }
 
 /// The groups of the documents that were added so far.
 pub(crate) struct Groups<'g> {
     grouping: &'g Grouping,
     /// The id and the fields of each group, by the encoded id.
-    groups: BTreeMap<Vec<u8>, (Value, Vec<Accumulated>)>,
+    groups: BTreeMap<Vec<u8>, (Lean<'static>, Vec<Accumulated>)>,
+    /// The estimated memory of all groups.
     bytes: usize,
+    bytes_max: usize,
 }
 
 impl<'g> Groups<'g> {
-    pub(crate) fn new(grouping: &'g Grouping) -> Self {
-        Groups { grouping, groups: BTreeMap::new(), bytes: 0 }
+    pub(crate) fn new(grouping: &'g Grouping, bytes_max: usize) -> Self {
+        Groups { grouping, groups: BTreeMap::new(), bytes: 0, bytes_max }
     }
 
-    /// Returns the estimated memory of all groups, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    pub(crate) fn add(&mut self, document: &Value) {
-        let (id, fields) = (self.grouping.id_of(document), &self.grouping.fields);
+    /// Adds a document. Returns false if the groups need more than their memory; they are then incomplete.
+    #[must_use]
+    pub(crate) fn add(&mut self, document: &Lean<'_>) -> bool {
+        let Some(id) = self.grouping.id_of(document, self.bytes_max) else { return false };
+        let fields = &self.grouping.fields;
         let (_, states) = self.groups.entry(encoded(&id)).or_insert_with_key(|key| {
             let of_fields: usize = fields.iter().map(|(name, _)| name.len() + size_of::<Total>() + VALUE_BYTES).sum();
             self.bytes += key.len() + memory(&id) + of_fields + 2 * size_of::<Vec<u8>>();
-            (id, vec![Accumulated::default(); fields.len()])
+            (id.detached(), vec![Accumulated::default(); fields.len()])
         });
         for ((_, accumulator), Accumulated { total, extreme }) in fields.iter().zip(states) {
             let value = accumulator.path().and_then(|path| gather(path.steps(), document));
             match (accumulator, value.as_deref()) {
                 (Accumulator::Count(number), _)
-                | (Accumulator::Sum(_) | Accumulator::Average(_), Some(Value::Number(number))) => total.add(number),
-                (Accumulator::Min(_), Some(value)) if !extreme.is_null() && compare(value, extreme).is_ge() => {}
-                (Accumulator::Max(_), Some(value)) if compare(value, extreme).is_le() => {}
+                | (Accumulator::Sum(_) | Accumulator::Average(_), Some(Lean::Number(number))) => total.add(number),
+                (Accumulator::Min(_), Some(value)) if !extreme.is_null() && order(value, extreme).is_ge() => {}
+                (Accumulator::Max(_), Some(value)) if order(value, extreme).is_le() => {}
                 (Accumulator::Min(_) | Accumulator::Max(_), Some(value)) if !value.is_null() => {
                     self.bytes = self.bytes + memory(value) - memory(extreme);
-                    *extreme = value.clone();
+                    if self.bytes > self.bytes_max {
+                        return false;
+                    }
+                    *extreme = value.detached();
                 }
                 _ => {}
             }
         }
+        self.bytes <= self.bytes_max
     }
 
     /// Returns one JSON object for each group. Text needs much less memory than values.
     pub(crate) fn finish(self) -> Vec<String> {
         let Grouping { fields, sort, limit, .. } = self.grouping;
         let rows = self.groups.into_values().map(|(id, states)| {
-            let mut row = Map::from_iter([(ID.to_string(), id)]);
-            for ((name, accumulator), state) in fields.iter().zip(states) {
+            let number = |number: Option<Number>| number.map_or(Lean::Null, Lean::Number);
+            let computed = fields.iter().zip(states).map(|((name, accumulator), state)| {
                 let value = match accumulator {
-                    Accumulator::Count(_) | Accumulator::Sum(_) => state.total.sum().into(),
-                    Accumulator::Average(_) => state.total.average().into(),
+                    Accumulator::Count(_) | Accumulator::Sum(_) => number(state.total.sum()),
+                    Accumulator::Average(_) => number(state.total.average()),
                     Accumulator::Min(_) | Accumulator::Max(_) => state.extreme,
                 };
-                row.insert(name.clone(), value);
-            }
-            let mut row = Value::Object(row);
-            row.sort_all_objects();
+                (name.into(), value)
+            });
+            let row = Lean::object(computed.chain([(ID.into(), id)]));
             (sort.as_ref().map(|sort| sort.key(&row)), row.to_string())
         });
         let mut rows: Vec<_> = rows.collect();

@@ -12,6 +12,7 @@
 //! | [`patch`] | what changes: `{"$set": {"a.b": 1}}`, or an RFC 7396 merge patch |
 //! | `field_update` | the effect of each patch operator |
 //! | `text` `draft` | read and change JSON text without parsing all of it |
+//! | `lean` | the parsed parts of a document, in little memory |
 //! | `mistakes` | valid filters, patches and paths that nobody means |
 //! | [`grouping`] `number` | counts, sums and averages of groups of documents |
 //!
@@ -31,6 +32,7 @@ mod field_update;
 pub mod filter;
 mod filter_parser;
 pub mod grouping;
+pub(crate) mod lean;
 mod mistakes;
 pub(super) mod number;
 pub mod order;
@@ -59,6 +61,7 @@ pub use ranges::{KeyRanges, Range};
 pub use sort::{Direction, Sort};
 
 use crate::error::Effect;
+use lean::Lean;
 use serde_json::Value;
 use std::borrow::Cow;
 
@@ -94,24 +97,24 @@ fn checked<'v>(value: &'v Value, what: &'static str) -> Result<Cow<'v, Value>, Q
     super::json::normalized(value).map_err(|error| QueryError::NoJson { what, why: error.to_string() })
 }
 
-/// The size of a [`Value`]. `size_of` would depend on the features of `serde_json`.
+/// The least that a value counts. `size_of` would depend on the features of `serde_json`.
 const VALUE_BYTES: usize = 32;
 
-/// Estimates the memory of a value, in bytes.
-fn memory(value: &Value) -> usize {
-    /// The smallest allocation of a map.
+/// Returns the memory that the limits count for a value, in bytes.
+fn memory(value: &Lean<'_>) -> usize {
+    /// The least that an object counts.
     const MAP_BYTES: usize = 640;
     VALUE_BYTES
         + match value {
-            Value::String(text) => text.len(),
-            Value::Array(items) => items.iter().map(memory).sum(),
-            Value::Object(fields) => MAP_BYTES + fields.iter().map(|(name, it)| name.len() + memory(it)).sum::<usize>(),
+            Lean::String(text) => text.len(),
+            Lean::Array(items) => items.iter().map(memory).sum(),
+            Lean::Object(fields) => MAP_BYTES + fields.iter().map(|(name, it)| name.len() + memory(it)).sum::<usize>(),
             _ => 0,
         }
 }
 
 /// Estimates the work to visit or copy a value, in bytes of text that could be parsed in the same time.
-pub(crate) fn visiting_cost(value: &Value) -> u64 {
+pub(crate) fn visiting_cost(value: &Lean<'_>) -> u64 {
     memory(value) as u64 / 8
 }
 
@@ -126,7 +129,7 @@ fn flag(value: &Value) -> Option<bool> {
 }
 
 /// Returns a copy of a value that stands for itself. An operator inside such a value is almost always a mistake.
-fn literal(value: &Value) -> Result<Value, QueryError> {
+fn literal(value: &Value) -> Result<Lean<'static>, QueryError> {
     fn operator(value: &Value) -> Option<&String> {
         match value {
             Value::Array(items) => items.iter().find_map(operator),
@@ -138,7 +141,7 @@ fn literal(value: &Value) -> Result<Value, QueryError> {
     }
     match operator(value) {
         Some(operator) => Err(QueryError::Misplaced { operator: operator.chars().take(80).collect() }),
-        None => Ok(value.clone()),
+        None => Ok(Lean::from(value).detached()),
     }
 }
 
@@ -183,7 +186,9 @@ pub enum QueryError {
         wants: &'static str,
     },
     /// Operators and plain fields in one object.
-    #[error("'{field}' is mixed with operators: separate them, or use '$eq' to match a literal object")]
+    #[error(
+        "'{field}' is mixed with operators: in a patch, move it into '$set'; in a filter, separate them, or use '$eq' to match a literal object"
+    )]
     Mixed {
         /// Name of the plain field.
         field: String,

@@ -16,7 +16,7 @@
 //! bytes. No encoding is a prefix of another, so encodings can be concatenated into the key of a compound index.
 //! An integer that exceeds 64 bits is a float, as in `serde_json`.
 
-use crate::service::documents::json::sorted;
+use super::lean::Lean;
 use serde_json::{Number, Value};
 use std::cmp::Ordering;
 
@@ -66,6 +66,17 @@ impl ValueType {
             Value::String(_) => Self::String,
             Value::Array(_) => Self::Array,
             Value::Object(_) => Self::Object,
+        }
+    }
+
+    pub(super) fn of_lean(value: &Lean<'_>) -> Self {
+        match value {
+            Lean::Null => Self::Null,
+            Lean::Bool(_) => Self::Bool,
+            Lean::Number(_) => Self::Number,
+            Lean::String(_) => Self::String,
+            Lean::Array(_) => Self::Array,
+            Lean::Object(_) => Self::Object,
         }
     }
 
@@ -142,25 +153,29 @@ impl Exact {
 
 /// Compares two values. See [the module](self) for the order.
 pub fn compare(a: &Value, b: &Value) -> Ordering {
+    order(&a.into(), &b.into())
+}
+
+/// See [`compare`].
+pub(super) fn order(a: &Lean<'_>, b: &Lean<'_>) -> Ordering {
     match (a, b) {
-        (Value::Bool(a), Value::Bool(b)) => a.cmp(b),
-        (Value::Number(a), Value::Number(b)) => match (a.as_i64(), b.as_i64()) {
+        (Lean::Bool(a), Lean::Bool(b)) => a.cmp(b),
+        (Lean::Number(a), Lean::Number(b)) => match (a.as_i64(), b.as_i64()) {
             (Some(a), Some(b)) => a.cmp(&b),
             _ => Exact::of(a).compare(Exact::of(b)),
         },
-        (Value::String(a), Value::String(b)) => a.as_bytes().cmp(b.as_bytes()),
-        (Value::Array(a), Value::Array(b)) => {
-            let differs = a.iter().zip(b).map(|(a, b)| compare(a, b)).find(|order| order.is_ne());
+        (Lean::String(a), Lean::String(b)) => a.as_bytes().cmp(b.as_bytes()),
+        (Lean::Array(a), Lean::Array(b)) => {
+            let differs = a.iter().zip(b).map(|(a, b)| order(a, b)).find(|order| order.is_ne());
             differs.unwrap_or_else(|| a.len().cmp(&b.len()))
         }
-        (Value::Object(a), Value::Object(b)) => {
-            let pair = |((name, a), (other, b)): ((&String, &Value), (&String, &Value))| {
-                (ValueType::of(a), name).cmp(&(ValueType::of(b), other)).then_with(|| compare(a, b))
-            };
-            let differs = sorted(a).iter().zip(sorted(b).iter()).map(pair).find(|order| order.is_ne());
-            differs.unwrap_or_else(|| a.len().cmp(&b.len()))
+        (Lean::Object(a), Lean::Object(b)) => {
+            let mut orders = a.iter().zip(b).map(|((name, a), (other, b))| {
+                (ValueType::of_lean(a), name).cmp(&(ValueType::of_lean(b), other)).then_with(|| order(a, b))
+            });
+            orders.find(|order| order.is_ne()).unwrap_or_else(|| a.len().cmp(&b.len()))
         }
-        _ => ValueType::of(a).cmp(&ValueType::of(b)),
+        _ => ValueType::of_lean(a).cmp(&ValueType::of_lean(b)),
     }
 }
 
@@ -199,31 +214,35 @@ pub(crate) fn encoded_len(key: &[u8]) -> usize {
 }
 
 /// Returns the bytes that [`encode`] appends.
-pub(crate) fn encoded(value: &Value) -> Vec<u8> {
+pub(crate) fn encoded(value: &Lean<'_>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(24);
-    encode(value, &mut bytes);
+    append(value, &mut bytes);
     bytes
 }
 
 /// Appends the encoding of a value. Encodings sort in the order of [`compare`].
 pub fn encode(value: &Value, out: &mut Vec<u8>) {
+    append(&value.into(), out);
+}
+
+fn append(value: &Lean<'_>, out: &mut Vec<u8>) {
     match value {
-        Value::Null => out.push(NULL),
-        Value::Bool(false) => out.push(FALSE),
-        Value::Bool(true) => out.push(TRUE),
-        Value::Number(number) => Exact::of(number).encode(out),
-        Value::String(text) => encode_text(text, out),
-        Value::Array(items) => {
+        Lean::Null => out.push(NULL),
+        Lean::Bool(false) => out.push(FALSE),
+        Lean::Bool(true) => out.push(TRUE),
+        Lean::Number(number) => Exact::of(number).encode(out),
+        Lean::String(text) => encode_text(text, out),
+        Lean::Array(items) => {
             out.push(ARRAY);
-            items.iter().for_each(|item| encode(item, out));
+            items.iter().for_each(|item| append(item, out));
             out.push(END);
         }
-        Value::Object(fields) => {
+        Lean::Object(fields) => {
             out.push(OBJECT);
-            for (name, value) in sorted(fields).iter() {
-                out.push(ValueType::of(value).bytes().0);
+            for (name, value) in fields {
+                out.push(ValueType::of_lean(value).bytes().0);
                 encode_text(name, out);
-                encode(value, out);
+                append(value, out);
             }
             out.push(END);
         }

@@ -7,6 +7,7 @@
 //! In filters, sorts and indexes, a path also looks into arrays: `items.sku` reaches the field `sku` of each object in
 //! the array `items`.
 
+use super::lean::Lean;
 use super::order::{NO_ELEMENTS, NULL, encoded};
 use super::{ID, QueryError, is_operator};
 use serde_json::Value;
@@ -40,11 +41,10 @@ impl PathSegment {
         Self { index, name }
     }
 
-    fn get<'v>(&self, value: &'v Value) -> Option<&'v Value> {
+    fn get<'v>(&self, value: &'v Lean<'v>) -> Option<&'v Lean<'v>> {
         match value {
-            Value::Object(fields) => fields.get(&self.name),
-            Value::Array(items) => items.get(self.index?),
-            _ => None,
+            Lean::Array(items) => items.get(self.index?),
+            _ => value.field(&self.name),
         }
     }
 }
@@ -53,9 +53,9 @@ impl PathSegment {
 #[derive(Clone, Copy)]
 pub(super) enum Reached<'v> {
     /// The value of a field. If the value is an array, tests also apply to its elements.
-    Field(&'v Value),
+    Field(&'v Lean<'v>),
     /// An element of an array, tested as a whole.
-    Element(&'v Value),
+    Element(&'v Lean<'v>),
     /// The field is missing, which counts as null.
     Missing,
     /// The path cannot continue inside an array. As in MongoDB, this end sorts like null but does not match null.
@@ -63,7 +63,7 @@ pub(super) enum Reached<'v> {
 }
 
 impl<'v> Reached<'v> {
-    pub(super) fn value(self) -> Option<&'v Value> {
+    pub(super) fn value(self) -> Option<&'v Lean<'v>> {
         match self {
             Self::Field(value) | Self::Element(value) => Some(value),
             Self::Missing | Self::DeadEnd => None,
@@ -71,23 +71,23 @@ impl<'v> Reached<'v> {
     }
 
     /// Returns the elements of an array field, or else the single value.
-    fn values(self) -> &'v [Value] {
+    fn values(self) -> &'v [Lean<'v>] {
         match self {
-            Self::Field(Value::Array(items)) => items,
+            Self::Field(Lean::Array(items)) => items,
             _ => self.value().map_or(&[], std::slice::from_ref),
         }
     }
 }
 
 /// Calls `test` for each end of `steps` below `value`, until `test` returns true.
-fn any_end<'v>(steps: &[PathSegment], value: &'v Value, test: &mut dyn FnMut(Reached<'v>) -> bool) -> bool {
+fn any_end<'v>(steps: &[PathSegment], value: &'v Lean<'v>, test: &mut dyn FnMut(Reached<'v>) -> bool) -> bool {
     let Some((step, rest)) = steps.split_first() else { return test(Reached::Field(value)) };
     match (value, step.get(value)) {
-        (Value::Array(_), Some(item)) if rest.is_empty() => test(Reached::Element(item)),
-        (Value::Array(_), Some(item)) if !item.is_object() && !item.is_array() => test(Reached::DeadEnd),
+        (Lean::Array(_), Some(item)) if rest.is_empty() => test(Reached::Element(item)),
+        (Lean::Array(_), Some(item)) if !item.is_object() && !item.is_array() => test(Reached::DeadEnd),
         (_, Some(inner)) => any_end(rest, inner, test),
-        (Value::Array(items), None) if items.is_empty() => test(Reached::DeadEnd),
-        (Value::Array(items), None) => {
+        (Lean::Array(items), None) if items.is_empty() => test(Reached::DeadEnd),
+        (Lean::Array(items), None) => {
             items.iter().any(|item| if item.is_object() { any_end(steps, item, test) } else { test(Reached::DeadEnd) })
         }
         (_, None) => test(Reached::Missing),
@@ -112,17 +112,17 @@ impl Path {
     }
 
     /// Returns whether `test` holds for an end of this path.
-    pub(super) fn any<'v>(&self, document: &'v Value, mut test: impl FnMut(Reached<'v>) -> bool) -> bool {
+    pub(super) fn any<'v>(&self, document: &'v Lean<'v>, mut test: impl FnMut(Reached<'v>) -> bool) -> bool {
         any_end(&self.0, document, &mut test)
     }
 
     /// Returns whether the path reaches a value.
-    pub(crate) fn exists(&self, document: &Value) -> bool {
+    pub(crate) fn exists(&self, document: &Lean<'_>) -> bool {
         self.any(document, |end| end.value().is_some())
     }
 
     /// Returns all values that the path reaches. An array field gives its elements.
-    pub(crate) fn values<'v>(&self, document: &'v Value) -> Vec<&'v Value> {
+    pub(crate) fn values<'v>(&self, document: &'v Lean<'v>) -> Vec<&'v Lean<'v>> {
         let mut values = Vec::new();
         self.any(document, |end| {
             // Unlike a filter, MongoDB's `distinct` also looks into an array at a position.
@@ -133,7 +133,7 @@ impl Path {
     }
 
     /// Calls `visit` with each key under which the field is indexed and sorted. There is at least one key.
-    pub(crate) fn for_each_key(&self, document: &Value, mut visit: impl FnMut(Vec<u8>)) {
+    pub(crate) fn for_each_key(&self, document: &Lean<'_>, mut visit: impl FnMut(Vec<u8>)) {
         self.any(document, |end| {
             match (end.value(), end.values()) {
                 (None, _) => visit(vec![NULL]),
@@ -149,15 +149,23 @@ impl Path {
         Self(self.0[..steps].to_vec())
     }
 
-    pub(super) fn get_mut<'v>(&self, document: &'v mut Value) -> Option<&'v mut Value> {
+    pub(super) fn get_mut<'v, 't>(&self, document: &'v mut Lean<'t>) -> Option<&'v mut Lean<'t>> {
         self.0.iter().try_fold(document, |value, step| match value {
-            Value::Array(items) => items.get_mut(step.index?),
-            value => value.get_mut(&step.name),
+            Lean::Array(items) => items.get_mut(step.index?),
+            value => value.field_mut(&step.name),
         })
     }
 
     /// Returns the value at this path in `document`. The path enters an array only by a position.
     pub fn get<'v>(&self, document: &'v Value) -> Option<&'v Value> {
+        self.0.iter().try_fold(document, |value, step| match value {
+            Value::Array(items) => items.get(step.index?),
+            value => value.get(&step.name),
+        })
+    }
+
+    /// See [`Path::get`].
+    pub(crate) fn get_lean<'v>(&self, document: &'v Lean<'v>) -> Option<&'v Lean<'v>> {
         self.0.iter().try_fold(document, |value, step| step.get(value))
     }
 

@@ -5,9 +5,10 @@
 //! element; numbers are not array positions here.
 
 use super::path::{Path, PathSegment};
+use super::text::{elements, is_object, members, parsed, write_list, write_name};
 use super::{ID, QueryError, TERMS_MAX, as_json, flag};
 use crate::service::documents::json::sorted;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 /// A parsed projection. The default projection returns all fields.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -60,18 +61,23 @@ impl Projection {
 
     /// Returns the selected fields of `document`.
     pub fn apply(&self, document: &Value) -> Value {
-        let mut out = match (self.included.is_empty(), document) {
-            (false, Value::Object(fields)) => {
-                let paths: Vec<&[PathSegment]> = self.included.iter().map(Path::steps).collect();
-                let mut out = included(fields, &paths);
-                if let Some(id) = fields.get(ID) {
-                    out.insert(ID.into(), id.clone());
-                }
-                Value::Object(out)
+        if self.is_all() { document.clone() } else { parsed(&self.apply_to_text(document.to_string().as_bytes())) }
+    }
+
+    /// Like [`Projection::apply`], for compact text. It parses nothing.
+    pub(crate) fn apply_to_text(&self, document: &[u8]) -> Vec<u8> {
+        let (id, mut out) = (Path::id(), Vec::new());
+        let includes = !self.included.is_empty() && is_object(document);
+        let paths: Vec<_> = match includes {
+            // Beside included paths, only the id can be excluded.
+            true => {
+                let shows_id = self.excluded.is_empty();
+                let others = self.included.iter().filter(|path| path.root() != ID);
+                others.chain(shows_id.then_some(&id)).map(Path::steps).collect()
             }
-            _ => document.clone(),
+            false => self.excluded.iter().map(Path::steps).collect(),
         };
-        self.excluded.iter().for_each(|path| exclude(&mut out, path.steps()));
+        write_selected(document, &paths, includes, &mut out);
         out
     }
 
@@ -80,11 +86,6 @@ impl Projection {
     pub(crate) fn cost(&self, bytes: usize) -> u64 {
         let paths = self.included.len() + self.excluded.len();
         (bytes as u64).saturating_mul(paths as u64) / 16
-    }
-
-    /// Returns the paths to show besides the id. Without such paths, all fields are shown that are not excluded.
-    pub(crate) fn included(&self) -> &[Path] {
-        &self.included
     }
 
     /// Returns whether the projection keeps all fields.
@@ -100,47 +101,35 @@ impl Projection {
     }
 }
 
-fn included(fields: &Map<String, Value>, paths: &[&[PathSegment]]) -> Map<String, Value> {
-    let mut out = Map::new();
-    for (name, value) in fields {
-        let under: Vec<&[PathSegment]> = paths
-            .iter()
-            .filter(|path| path.first().is_some_and(|step| step.name == *name))
-            .map(|path| &path[1..])
-            .collect();
-        if under.iter().any(|path| path.is_empty()) {
-            out.insert(name.clone(), value.clone());
-        } else if !under.is_empty()
-            && let Some(value) = included_value(value, &under)
-        {
-            out.insert(name.clone(), value);
-        }
-    }
-    out
-}
-
-/// Returns the parts of `value` that `paths` select; `None` for a scalar.
-fn included_value(value: &Value, paths: &[&[PathSegment]]) -> Option<Value> {
+/// Writes the parts of `value` that `paths` include, or else the parts that they do not exclude.
+fn write_selected(value: &[u8], paths: &[&[PathSegment]], includes: bool, out: &mut Vec<u8>) {
+    // An included path that continues below a scalar selects nothing.
+    let remains = |value: &[u8]| !includes || matches!(value, [b'{' | b'[', ..]);
     match value {
-        Value::Object(fields) => Some(Value::Object(included(fields, paths))),
-        Value::Array(items) => Some(items.iter().filter_map(|item| included_value(item, paths)).collect()),
-        _ => None,
-    }
-}
-
-fn exclude(value: &mut Value, path: &[PathSegment]) {
-    let Some((first, rest)) = path.split_first() else { return };
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| exclude(item, path)),
-        Value::Object(fields) if rest.is_empty() => {
-            fields.remove(&first.name);
+        [b'[', ..] if !paths.is_empty() => {
+            write_list(*b"[]", elements(value).filter(|item| remains(item)), out, |item, out| {
+                write_selected(item, paths, includes, out);
+            });
         }
-        Value::Object(fields) => {
-            if let Some(value) = fields.get_mut(&first.name) {
-                exclude(value, rest);
-            }
+        [b'{', ..] if includes || !paths.is_empty() => {
+            let fields = members(value).filter_map(|(name, value)| {
+                let below = paths.iter().filter_map(|path| path.split_first());
+                let below: Vec<_> = below.filter(|(first, _)| first.name == name).map(|(_, rest)| rest).collect();
+                match below.iter().any(|rest| rest.is_empty()) {
+                    true => includes.then_some((name, value, None)),
+                    false if below.is_empty() => (!includes).then_some((name, value, None)),
+                    false => remains(value).then_some((name, value, Some(below))),
+                }
+            });
+            write_list(*b"{}", fields, out, |(name, value, below), out| {
+                write_name(&name, out);
+                match below {
+                    Some(below) => write_selected(value, &below, includes, out),
+                    None => out.extend_from_slice(value),
+                }
+            });
         }
-        _ => {}
+        _ => out.extend_from_slice(value),
     }
 }
 

@@ -6,9 +6,9 @@
 
 use super::condition::{Condition, Test};
 use super::filter::Filter;
+use super::lean::Lean;
 use super::order::{BEYOND, NO_ELEMENTS, NULL, ValueType, after, encode_beginning, encoded};
 use super::path::{Path, PathSegment};
-use serde_json::Value;
 
 /// A half-open range of keys, compared bytewise.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -92,9 +92,12 @@ fn intersection(a: &[Range], b: &[Range]) -> Ranges {
 }
 
 /// Returns the keys of fields that are equal to `value` or have `value` as an element.
-fn equal_to(value: &Value) -> impl Iterator<Item = Range> {
+fn equal_to(value: &Lean<'_>) -> impl Iterator<Item = Range> + use<> {
     // The index has no key for a whole array field, but a key for its first element.
-    let first = value.as_array().map(|items| items.first().map_or(vec![NO_ELEMENTS], encoded));
+    let first = match value {
+        Lean::Array(items) => Some(items.first().map_or(vec![NO_ELEMENTS], encoded)),
+        _ => None,
+    };
     first.into_iter().chain([encoded(value)]).map(Range::point)
 }
 
@@ -105,7 +108,7 @@ impl Test {
             Self::In(list) => union(list.iter().flat_map(equal_to).collect()),
             Self::Exact(value) => union(equal_to(value).collect()),
             Self::Compare { operand, order, or_equal } if !operand.is_array() => {
-                let (class, point) = (Range::class(ValueType::of(operand)), Range::point(encoded(operand)));
+                let (class, point) = (Range::class(ValueType::of_lean(operand)), Range::point(encoded(operand)));
                 let bound = if order.is_gt() == *or_equal { point.from } else { point.to };
                 let range = if order.is_gt() { Range { from: bound, ..class } } else { Range { to: bound, ..class } };
                 if range.from < range.to { vec![range] } else { Vec::new() }
@@ -141,7 +144,7 @@ impl Condition {
                 _ => all(),
             },
             Self::Field(path, Test::Contains(part)) if path.steps() == steps && visits_elements() => match part {
-                Value::String(_) => vec![Range::class(ValueType::String)],
+                Lean::String(_) => vec![Range::class(ValueType::String)],
                 element => vec![Range::point(encoded(element))],
             },
             Self::Field(path, test) if path.steps() == steps => test.ranges(),

@@ -1,11 +1,12 @@
 //! Finds values in compact JSON text without parsing them.
 //!
-//! A parsed value may need eighty times the memory of its text, and seconds for a large document. The store writes all
-//! its text itself, so these functions do not validate. Invalid text gives arbitrary parts, but never a panic.
+//! A parsed value needs many times the memory of its text, and a large document takes long to parse. The store writes
+//! all its text itself, so these functions do not validate. Invalid text gives arbitrary parts, but never a panic.
 
+use super::lean::Lean;
 use super::path::Path;
 use crate::service::documents::json;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
@@ -107,6 +108,29 @@ pub(crate) fn count_values(text: &[u8]) -> (usize, usize) {
     (values, objects)
 }
 
+/// Writes an array or an object. `write` writes one item.
+pub(super) fn write_list<T>(
+    brackets: [u8; 2],
+    items: impl IntoIterator<Item = T>,
+    out: &mut Vec<u8>,
+    write: impl Fn(T, &mut Vec<u8>),
+) {
+    out.push(brackets[0]);
+    for (position, item) in items.into_iter().enumerate() {
+        if position > 0 {
+            out.push(b',');
+        }
+        write(item, out);
+    }
+    out.push(brackets[1]);
+}
+
+/// Writes the name of a field, with its colon.
+pub(super) fn write_name(name: &str, out: &mut Vec<u8>) {
+    let _ = serde_json::to_writer(&mut *out, name); // writing to memory cannot fail
+    out.push(b':');
+}
+
 /// The fields of an object that some paths need.
 #[derive(Default)]
 pub(crate) struct WantedFields<'p> {
@@ -126,24 +150,25 @@ impl<'p> FromIterator<&'p Path> for WantedFields<'p> {
     }
 }
 
-impl WantedFields<'_> {
+impl<'p> WantedFields<'p> {
     pub(crate) fn is_empty(&self) -> bool {
         self.inner.is_empty()
     }
 
-    fn members<'t>(&self, text: &'t [u8]) -> impl Iterator<Item = (&str, &Self, &'t [u8])> {
+    fn members<'t>(&self, text: &'t [u8]) -> impl Iterator<Item = (&'p str, &Self, &'t [u8])> {
         let wanted = |(name, value): (Cow<'_, str>, _)| self.inner.get_key_value(&*name).map(|it| (*it.0, it.1, value));
         members(text).filter_map(wanted).take(self.inner.len())
     }
 
     /// Parses only the wanted fields. An array is parsed as a whole.
-    pub(crate) fn parse(&self, text: &[u8]) -> Value {
+    pub(crate) fn parse<'t>(&self, text: &'t [u8]) -> Lean<'t>
+    where
+        'p: 't,
+    {
         if self.is_whole || !is_object(text) {
-            return parsed(text);
+            return Lean::parse(text);
         }
-        let mut fields = Map::new();
-        self.members(text).for_each(|(name, wanted, value)| _ = fields.insert(name.into(), wanted.parse(value)));
-        Value::Object(fields)
+        Lean::object(self.members(text).map(|(name, wanted, value)| (name.into(), wanted.parse(value))))
     }
 
     /// Returns whether the wanted fields have the same text in two values.
