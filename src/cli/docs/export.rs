@@ -11,6 +11,7 @@ use crate::cli::terminal::Terminal;
 use crate::http::client::HttpClientRequest;
 use crate::service::documents::query::ID;
 use crate::service::documents::query::text::{is_object, members};
+use crate::service::documents::query::{self, lean::Lean};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -82,12 +83,17 @@ pub(super) fn export(args: &ExportArgs, terminal: &Terminal) -> Result<(), CliEr
     let mut out = LineOutput::create(path)?;
     // An export may scan the whole collection.
     let query = json!({ "filter": filter, "projection": args.fields, "limit": 1000, "max_examined": u64::MAX });
+    let mut unseen = UnseenFields::of(args.fields.as_deref());
     let (count, at) = match args.format.or(Format::of_ending(path)).unwrap_or(Format::Json) {
-        Format::Json => read_all(args, &mut target, query, |document| out.line(document))?,
+        Format::Json => read_all(args, &mut target, query, |document| {
+            unseen.see(document);
+            out.line(document)
+        })?,
         format => {
             // The header needs the fields of all documents.
             let (mut held, mut names) = (out.hold()?, BTreeSet::new());
             let read = read_all(args, &mut target, query, |document| {
+                unseen.see(document);
                 for_each_cell("", document.as_bytes(), &mut |name, _| _ = names.insert(name));
                 if names.len() > COLUMNS_MAX {
                     let why = format!("the documents have more than {COLUMNS_MAX} different fields");
@@ -101,11 +107,31 @@ pub(super) fn export(args: &ExportArgs, terminal: &Terminal) -> Result<(), CliEr
         }
     };
     out.finish()?;
+    for field in unseen.0.iter().filter(|_| count > 0) {
+        terminal.note(&format!("no exported document has the field '{field}' of --fields: check its spelling"));
+    }
     if args.file.is_some() {
         let text = format!("{count} documents exported, the state at index {at}");
         terminal.report(args.at.json, &json!({ "exported": count, "at": at }), &text);
     }
     Ok(())
+}
+
+/// The fields of `--fields` that no document has had so far.
+struct UnseenFields(Vec<query::Path>);
+
+impl UnseenFields {
+    fn of(fields: Option<&str>) -> Self {
+        let included = fields.unwrap_or_default().split(',').map(str::trim).filter(|name| !name.starts_with('-'));
+        UnseenFields(included.filter_map(|name| name.trim_start_matches('+').parse().ok()).collect())
+    }
+
+    fn see(&mut self, document: &str) {
+        if !self.0.is_empty() {
+            let document = Lean::parse(document.as_bytes());
+            self.0.retain(|path| !path.exists(&document));
+        }
+    }
 }
 
 /// Passes the text of each document to `each`. Returns the number of documents, and the index of their state.

@@ -80,6 +80,13 @@ impl Layout {
             Rows::new(sample.as_bytes(), dialect).next()?;
             return Err("the table has no header in its first MiB".into());
         };
+        if title_rows == 1 && options.delimiter.or(stated).is_none() && may_be_one_column(sample, &rows) {
+            return Err(format!(
+                "line {0} may be a title, or the header of one column with commas in its text: confirm the title \
+                 with --header-line {1}, or the one column with --delimiter tab",
+                rows[0].line, header.line
+            ));
+        }
         // Years are usual names of columns.
         let is_year = |cell: &str| cell.len() == 4 && cell.parse().is_ok_and(|year: u16| (1900..2200).contains(&year));
         let is_data = |cell: &&str| is_value(cell) && (!is_year(cell) || header.filled().count() == 1);
@@ -120,6 +127,14 @@ fn fit(rows: &[Row]) -> Option<(usize, usize)> {
     let first = rows.iter().take(TITLE_ROWS_MAX + 1).position(|row| row.cells.len() > 1)?;
     let split = rows.iter().filter(|row| row.cells.len() > 1).count();
     usual_width(rows).filter(|_| first == 0 && 3 * split >= rows.len() || split > 1 && 2 * split > rows.len() - first)
+}
+
+/// Returns whether the rows look like `name`, `Smith, John`, `Doe, Jane`: a blank follows each comma, as in prose.
+fn may_be_one_column(sample: &str, rows: &[Row]) -> bool {
+    let [first, second, ..] = rows else { return false };
+    let is_prose = sample.contains(", ") && sample.split(',').skip(1).all(|rest| rest.starts_with(' '));
+    let is_split_at_commas = !sample.contains([';', '\t', '|']);
+    is_prose && is_split_at_commas && first.cells.len() == 1 && second.line == first.line + 1
 }
 
 /// Counts the rows above the header. Spreadsheets pad them with delimiters, so only cells with text count.

@@ -26,7 +26,8 @@ use column::{ColumnSurvey, ColumnType, GivenType};
 use options::Options;
 use rows::Rows;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+use std::hash::BuildHasher;
 use std::io::Read;
 
 /// A table that was read once, and has no mistakes.
@@ -71,6 +72,7 @@ impl Table {
 
         let (mut rows, mut short_rows, mut first_short) = (Rows::new(input, layout.dialect), 0, 0);
         let mut sum_line = None;
+        let mut id_lines = IdLines::default();
         let named_width = layout.names.iter().rposition(|name| !name.is_empty()).map_or(0, |at| at + 1);
         if layout.has_header {
             rows.next()?;
@@ -86,6 +88,16 @@ impl Table {
             }
             if let Some(at) = id.filter(|at| !cells.get(*at).is_some_and(|cell| options.is_filled(cell))) {
                 return Err(format!("line {line} has no value in '{}', the column of --id", names[at]));
+            }
+            if let Some(at) = id.or_else(|| names.iter().position(|name| name == ID))
+                && let Some(cell) = cells.get(at).filter(|cell| options.is_filled(cell))
+                && let Some(first) = id_lines.add(cell, line)
+            {
+                let (name, start) = (&names[at], String::from_iter(cell.chars().take(60)));
+                return Err(format!(
+                    "lines {first} and {line} both have the id '{start}' in '{name}': change one of them, or take \
+                     another column for the ids"
+                ));
             }
             sum_line = cells.iter().find(|cell| !cell.is_empty()).filter(|first| is_sum_label(first)).map(|_| line);
             if cells.len() < named_width {
@@ -172,6 +184,18 @@ impl Table {
             self.shown().map(|column| json!({ "name": column.name, "type": column.kind.name() })).collect();
         let (delimiter, header_line) = (char::from(dialect.delimiter), has_header.then_some(dialect.first_line));
         json!({ "delimiter": delimiter, "header_line": header_line, "columns": columns, "notes": self.notes })
+    }
+}
+
+/// The first line of each id. A hash stands for the id, so a row takes few bytes.
+#[derive(Default)]
+struct IdLines(HashMap<u64, u64>);
+
+impl IdLines {
+    /// Returns the earlier line with the same id.
+    fn add(&mut self, id: &str, line: u64) -> Option<u64> {
+        let hash = self.0.hasher().hash_one(id.trim());
+        Some(*self.0.entry(hash).or_insert(line)).filter(|first| *first != line)
     }
 }
 

@@ -151,6 +151,7 @@ fn headers_and_short_rows_are_understood() {
         ("a;b\nx;2\nTotal;2", "", json!({"a": "x", "b": 2}), "line 3, looks like a sum"),
         ("07,x", "--columns a,b --id a", json!({"_id": "07", "a": "07", "b": "x"}), "leading zero"),
         ("a,b,c\n\n\"1\n\",2,3\n\n4,5", "", json!({"a": 1, "b": 2, "c": 3}), "1 row, first in line 6"),
+        ("name\nSmith, John\nDoe, Jane", "--delimiter tab", json!({"name": "Smith, John"}), "name (text)"),
         ("mail\na@b\nc;d\ne\nf", "", json!({"mail": "a@b"}), "mail (text)"),
     ] {
         let (documents, report) = read(text, flags).expect(text);
@@ -173,6 +174,8 @@ fn a_mistake_is_refused_with_its_line_and_its_fix() {
         (b"a,b\n100000000000000000001,y\n", "--types a=number", "too large"),
         (b"a,b\n01/02/2024,y\n", "--types a=date", "ambiguous"),
         (b"a,b\n,y\n", "--id a", "line 2 has no value"),
+        (b"a,b\n7,x\n8,y\n7,z\n", "--id a", "lines 2 and 4 both have the id '7'"),
+        (b"name\nSmith, John\nDoe, Jane\n", "", "--delimiter tab"),
         (&endless, "", "16384 cells"),
     ] {
         let found = read(text, flags).expect_err(why);
