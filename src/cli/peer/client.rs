@@ -1,9 +1,9 @@
 //! Sends a command to the running peer, and shows the results.
 
-use super::batch::HOW_TO_CONTINUE;
 use super::commands::PeerCommand;
 use super::delivery::Delivery;
 use super::lists::{count, relative, route};
+use super::socket::HOW_TO_CONTINUE;
 
 use super::socket::{self, ControlMessage, ControlRequest, Ready};
 use crate::cli::terminal::Terminal;
@@ -45,7 +45,7 @@ pub(super) fn run(
     if command.is_batch() {
         // The peer ends the present item, and then notices that this process is gone.
         let interrupted = || {
-            Terminal::new().complain(&format!("interrupted. {HOW_TO_CONTINUE}"));
+            Terminal::new().complain(&format!("interrupted: {HOW_TO_CONTINUE}"));
             std::process::exit(INTERRUPTED.into());
         };
         ctrlc::set_handler(interrupted).map_err(CliError::failed)?;

@@ -1,12 +1,13 @@
 //! Runs one command in the peer's process, and sends the results to the client.
 
-use super::batch;
 use super::commands::{OneOrAll, PeerCommand, PictureAndPerson, Pictures};
 use super::lists::{self, Lists, count};
 use super::names::Candidates;
+use super::socket::HOW_TO_CONTINUE;
 use super::socket::{self, ControlMessage, Ready};
 use crate::cli::CliError;
 use crate::cli::cloud::how_to_join;
+use crate::cli::several::Outcomes;
 use crate::node::sharing::{Peer, PublishOptions, read_picture_file};
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{PersonId, PictureId};
@@ -219,13 +220,30 @@ impl Execution {
         self.output((json, text))
     }
 
+    /// Calls `act` for each named item, and sends its outcome. `noun` names one item.
     fn batch<T>(
         &self,
-        noun: &str,
+        noun: &'static str,
         items: Vec<(String, T)>,
         act: impl Fn(T) -> Result<(Value, String), CliError>,
     ) -> Result<(), CliError> {
-        batch::run(noun, items, act, |message| self.send(&message, &[]))
+        let (is_single, mut outcomes) = (items.len() == 1, Outcomes::new(items.len(), noun));
+        for (name, item) in items {
+            match outcomes.add(&name, act(item)) {
+                outcome if is_single => return self.output(outcome?),
+                Ok(answer) => self.output(answer)?,
+                Err(CliError { status, message }) => {
+                    let json = json!({ "name": name, "error": message, "status": status });
+                    self.send(&ControlMessage::Problem(json, message), &[])?;
+                }
+            }
+            if !outcomes.may_go_on() {
+                break;
+            }
+        }
+        let sum = outcomes.sum("done");
+        outcomes.finish("done", HOW_TO_CONTINUE)?;
+        self.send(&ControlMessage::Summary(format!("{sum}.")), &[])
     }
 
     fn for_each(

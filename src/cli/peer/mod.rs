@@ -5,7 +5,6 @@
 //!        <-- progress, answer, picture -----   lists
 //! ```
 
-mod batch;
 mod client;
 mod commands;
 mod delivery;

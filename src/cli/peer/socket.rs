@@ -11,6 +11,9 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The advice after a command that has ended early.
+pub(super) const HOW_TO_CONTINUE: &str = "run the same command again to continue; nothing is done twice";
+
 #[derive(Serialize, Deserialize)]
 pub(super) struct ControlRequest {
     pub(super) command: PeerCommand,

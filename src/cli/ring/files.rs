@@ -115,10 +115,14 @@ pub(super) struct RmArgs {
 pub(super) fn rm(args: &RmArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
     let names = args.names.iter().map(|text| name(text)).collect::<Result<Vec<_>, _>>()?;
-    let mut outcomes = Outcomes::new(names.len(), terminal);
+    let mut outcomes = Outcomes::new(names.len(), "file");
     for name in names {
         let deleted = target.change(&RingRequest::Delete(name.clone())).and_then(|line| target.well(version(&line)));
-        if !outcomes.add(name.as_str(), deleted.map(|version| changed(&target, name.as_str(), "deleted", version))) {
+        match outcomes.add(name.as_str(), deleted) {
+            Ok(version) => changed(&target, name.as_str(), "deleted", version),
+            Err(error) => terminal.complain(&error.message),
+        }
+        if !outcomes.may_go_on() {
             break;
         }
     }

@@ -93,14 +93,15 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let names: Vec<_> = args.files.iter().map(|path| named(path, args)).collect();
     check_distinct(&args.files, &names)?;
     let (target, stops) = (args.at.find(terminal)?, stop_requests(false)?);
-    let mut outcomes = Outcomes::new(names.len(), terminal);
+    let mut outcomes = Outcomes::new(names.len(), "file");
     for (path, name) in args.files.iter().zip(names) {
         let stored = name.and_then(|name| store(&target, InputFile::open(path)?.until(&stops), &name, args));
         // After Ctrl-C, a file fails at its next block, and the ring discards it.
         if !stops.is_empty() && stored.as_ref().is_err_and(|error| error.status <= 2) {
             return Err(CliError::interrupted(format!("interrupted: {}; {CONTINUE}", outcomes.sum("stored"))));
         }
-        if !outcomes.add(&path.to_string_lossy(), stored) {
+        outcomes.add(&path.to_string_lossy(), stored).unwrap_or_else(|error| terminal.complain(&error.message));
+        if !outcomes.may_go_on() {
             break;
         }
     }

@@ -4,7 +4,7 @@ use super::page::base64;
 use super::{FormatArg, LimitArgs, files, for_each, refused, session};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
-use crate::service::stego::{ExtractOptions, Extracted, Format, Payload, extract, extract_over};
+use crate::service::stego::{Error, ExtractOptions, Extracted, Format, PARTS_MISSING, Payload, extract, extract_over};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -77,9 +77,11 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     };
     for_each(&images, args.json, terminal, &mut |image| {
         let place = places.next();
-        let found = extract(&files::read(image)?, &reading, session.as_mut()).map_err(|error| {
-            let CliError { status, message } = refused(&error);
-            CliError { status, message: message.replace("in one call", "in one call, with --over") }
+        let found = extract(&files::read(image)?, &reading, session.as_mut()).map_err(|error| match error {
+            Error::Options(PARTS_MISSING) => {
+                CliError { message: format!("{PARTS_MISSING}, with --over"), ..refused(&error) }
+            }
+            _ => refused(&error),
         })?;
         if found.format == Format::Raw && args.format.is_none() && !args.json {
             let (name, why) = (files::shown(image), "it has no check, so an untouched image can give bytes, too");

@@ -186,7 +186,7 @@ fn for_each(
         let stop = move || interrupt.try_send(()).unwrap_or_else(|_| std::process::exit(INTERRUPTED.into()));
         ctrlc::set_handler(stop).map_err(CliError::failed)?;
     }
-    let (mut outcomes, mut first) = (Outcomes::new(images.len(), terminal), None);
+    let (mut outcomes, mut first) = (Outcomes::new(images.len(), "file"), None);
     for image in images.iter().take_while(|_| interrupts.is_empty() && !terminal.has_failed()) {
         let (name, outcome) = (files::shown(image), each(image));
         first = first.or(outcome.as_ref().err().map(|failure| failure.status));
@@ -205,7 +205,7 @@ fn for_each(
                 // The statuses of these commands have another meaning than those of a cluster's clients.
                 Err(CliError { message, .. }) => Err(CliError::failed(format!("{name}: {message}"))),
             };
-            outcomes.add(&name, outcome);
+            outcomes.add(&name, outcome).unwrap_or_else(|error| terminal.complain(&error.message));
         });
         bar.inc(1);
     }

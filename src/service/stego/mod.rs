@@ -68,6 +68,8 @@ pub use error::{Error, ErrorKind};
 pub use extract::{ExtractOptions, Extracted, ProbeResult, extract, extract_over, probe};
 #[cfg(feature = "stego_service")]
 pub use memory::{MemoryBudget, NoMemory, Reservation};
+#[cfg(feature = "cli")]
+pub(crate) use payload::PARTS_MISSING;
 pub use payload::Payload;
 pub use report::{ImageReport, changed_bits, report};
 pub use session::{Cost, PasswordSession};

@@ -6,6 +6,10 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use std::io::{Read, Write};
 
+/// The reason in [`Error::Options`] if a payload is spread over more images than were given.
+pub(crate) const PARTS_MISSING: &str =
+    "not all parts of the payload are among these images; give all of them in one call";
+
 /// The data to hide in an image.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Payload {
@@ -161,9 +165,7 @@ pub(super) fn join(mut parts: Vec<PayloadPart>) -> Result<EncodedPayload, Error>
         return Err(Error::Options("these images hold parts of different payloads"));
     }
     if parts.iter().map(|part| part.number).ne(1..=first.of) {
-        return Err(Error::Options(
-            "not all parts of the payload are among these images; give all of them in one call",
-        ));
+        return Err(Error::Options(PARTS_MISSING));
     }
     let bytes: Vec<u8> = parts.into_iter().flat_map(|part| part.bytes).collect();
     if bytes.len() as u64 != first.total {

@@ -5,7 +5,7 @@ use crate::component::{Answers, Call, Context, Input, Inspection, Manifest, NetC
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
 use crate::id::Kind;
-use crate::protocol::replicated_log::{Consistency, LogLeader, Propose, Query};
+use crate::protocol::replicated_log::{Consistency, LogLeader, NEEDS_LEVEL, Propose, Query};
 use crate::service::sharing::channel::PROTOCOL;
 use crate::service::sharing::error::{Refusal, SharingError};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId, Signed};
@@ -199,8 +199,7 @@ impl Directory {
                 query(&changes, Consistency::Linearizable, AfterLog::Respond(to), cx);
             }
             // The peer would repeat the command forever after `Unavailable`.
-            AfterLog::Respond(to) if matches!(&answer, Err(CallError::Refused(why)) if why.contains("needs cluster level")) =>
-            {
+            AfterLog::Respond(to) if matches!(&answer, Err(CallError::Refused(why)) if why.starts_with(NEEDS_LEVEL)) => {
                 self.respond(to, PeerResponse::Outcome { outcome: Err(Refusal::NeedsUpgrade), position: 0 }, cx);
             }
             AfterLog::Respond(to) | AfterLog::SendChanges(to, _) => {
