@@ -167,6 +167,13 @@ if (document.body.dataset.live === "true") {
   dialog.onclose = () => dialog.open || !frame.firstChild || close();
   dialog.addEventListener("error", () => fail("The browser could not show this picture."), true);
   dialog.addEventListener("click", ({ target }) => target.id === "full" && (document.fullscreenElement ? document.exitFullscreen() : frame.requestFullscreen()));
+  // A zoomed picture has its full size, and follows the pointer.
+  const pan = ({ target, offsetX, offsetY }) => {
+    const place = `${(100 * offsetX) / target.clientWidth}% ${(100 * offsetY) / target.clientHeight}%`;
+    if (target.matches(".open img")) target.style.objectPosition = target.matches(".zoomed") ? place : "";
+  };
+  dialog.addEventListener("click", ({ target }) => target.matches(".open img") && target.classList.toggle("zoomed"));
+  for (const type of ["click", "pointermove"]) dialog.addEventListener(type, pan);
   dialog.addEventListener("keydown", ({ key }) => $({ ArrowLeft: "previous", ArrowRight: "next" }[key])?.click());
   // A double click or a held key must not press the button that appears next.
   addEventListener("click", (event) => event.detail > 1 && event.target.matches("button:not([name])") && event.preventDefault());

@@ -259,4 +259,28 @@ impl ClusterSource for Running {
     fn copies(&self, after: &str, limit: usize) -> Result<CopiesPage, CallError> {
         Running::copies(self, after, limit)
     }
+
+    #[cfg(feature = "sharing")]
+    fn sharing(&self) -> Vec<(&'static str, u64)> {
+        use crate::protocol::replicated_log::{Consistency, Query};
+        use crate::service::sharing::directory::{CHANNEL, DirectoryCounts, DirectoryQuery};
+        let query = crate::service::sharing::secret::encode(&DirectoryQuery::Counts).into();
+        let answer = self
+            .call(Query { channel: CHANNEL, query, level: Consistency::Stale }, std::time::Duration::from_millis(200));
+        // Some nodes have the directory's state although they serve no peers.
+        let counts = answer.ok().and_then(|answer| postcard::from_bytes::<DirectoryCounts>(&answer.reply).ok());
+        counts.filter(|counts| counts.people > 0).map_or_else(Vec::new, |counts| {
+            vec![
+                ("People", counts.people),
+                ("Pictures", counts.pictures),
+                ("Waiting requests", counts.waiting_requests),
+                ("Open grants", counts.open_grants),
+            ]
+        })
+    }
+
+    #[cfg(not(feature = "sharing"))]
+    fn sharing(&self) -> Vec<(&'static str, u64)> {
+        Vec::new()
+    }
 }

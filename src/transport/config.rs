@@ -297,11 +297,14 @@ impl FromStr for PeerAddr {
     }
 }
 
+/// The builder call that an error names if an address cannot be used.
+pub(crate) const LISTEN_CALL: &str = ".listen(\"host:port\")";
+
 /// Why links cannot start.
 #[derive(Debug, Error)]
 pub enum LinkStartError {
     /// The port is taken, or the address is not this machine's.
-    #[error("cannot listen on {address}: {error}; choose another with .listen(\"host:port\") or stop what uses it")]
+    #[error("cannot listen on {address}: {error}; choose another with {LISTEN_CALL} or stop what uses it")]
     Listen {
         /// The listen address.
         address: SocketAddr,

@@ -42,6 +42,8 @@ mod writer;
 pub use bound::BoundLinks;
 pub use client_cipher::{ClientCipher, ClientConnection, ClientSession, PlainBytes};
 pub use clock::TransportClock;
+#[cfg(feature = "sharing")]
+pub(crate) use config::LISTEN_CALL;
 pub use config::{
     Config, Credentials, FrameDirection, FrameObserver, LinkStartError, PeerAddr, PeerAddrError, Security,
     TransportLimits,

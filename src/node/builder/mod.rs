@@ -239,7 +239,7 @@ fn name_fault(name: &str) -> Option<String> {
     } else if name.len() > NAME_BYTES_MAX {
         Some(format!("the name has more than {NAME_BYTES_MAX} bytes"))
     } else if name.contains(|c: char| c.is_control() || c.is_whitespace() || "@/\\".contains(c)) {
-        Some("the name has blanks, control characters, '@' or '/'".to_string())
+        Some("the name has blanks, control characters, '@', '/' or '\\'".to_string())
     } else {
         None
     }

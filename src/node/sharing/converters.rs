@@ -19,13 +19,16 @@ const ALPHA_MARKS: [&[u8]; 2] = [b"urn:mpeg:hevc:2015:auxid:1", b"auxiliary:alph
 pub(super) enum ForeignFormat {
     Heic,
     Avif,
-    /// A TIFF file that the built-in decoder has refused.
+    /// BigTIFF, or a TIFF file that the built-in decoder has refused.
     Tiff,
 }
 
 impl ForeignFormat {
-    /// Recognises HEIC and AVIF by the brands in their first box.
+    /// Recognises BigTIFF by its header, and HEIC and AVIF by the brands in their first box.
     pub(super) fn of(file: &[u8]) -> Option<Self> {
+        if file.starts_with(b"II+\0") || file.starts_with(b"MM\0+") {
+            return Some(ForeignFormat::Tiff);
+        }
         let length = u32::from_be_bytes(*file.first_chunk()?) as usize;
         let brands = file.get(4..length)?.strip_prefix(b"ftyp")?;
         let has = |names: &[&[u8]]| brands.chunks(4).any(|brand| names.contains(&brand));
@@ -148,6 +151,7 @@ mod tests {
         let format = |brands: &str| ForeignFormat::of(format!("\0\0\0\x18ftyp{brands}avif").as_bytes());
         assert_eq!(format("heic\0\0\0\0mif1heic"), Some(ForeignFormat::Heic));
         assert_eq!(format("mif1\0\0\0\0mif1avif"), Some(ForeignFormat::Avif));
+        assert_eq!(ForeignFormat::of(b"II+\0\x08\0\0\0"), Some(ForeignFormat::Tiff));
         assert_eq!((format("isom\0\0\0\0isommp42"), format("")), (None, None));
     }
 }

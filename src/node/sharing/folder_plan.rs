@@ -5,6 +5,7 @@
 //! | the file of a picture | the picture |
 //! |---|---|
 //! | is in another folder than before, with the same name and content | belongs to that folder from now on |
+//! | has new metadata only | stays, and the history has the new content |
 //! | has new content | is withdrawn when the new content is published |
 //! | is gone, and files of other pictures are still there | is withdrawn |
 //! | is gone, and was the last such file in this very directory | is withdrawn |
@@ -22,6 +23,22 @@ pub(super) struct FolderHistory {
     moved: BTreeMap<PictureId, u64>,
     /// These pictures stay absent also when other files appear, for example in the empty mount point.
     absent: BTreeSet<PictureId>,
+    /// The present content of each file that has changed only in parts that the viewers do not get.
+    edited: BTreeMap<PictureId, u64>,
+}
+
+impl FolderHistory {
+    /// Returns the history in which a picture's file has this content.
+    pub(super) fn with_edit(&self, picture: PictureId, content: u64) -> Self {
+        let mut history = self.clone();
+        history.edited.insert(picture, content);
+        history
+    }
+
+    /// Returns the source of a picture with the present content.
+    pub(super) fn present(&self, picture: PictureId, source: SourceFile) -> SourceFile {
+        SourceFile { content: self.edited.get(&picture).copied().unwrap_or(source.content), ..source }
+    }
 }
 
 /// The knowledge about one file.
@@ -57,12 +74,14 @@ pub(super) struct FolderPlan {
 
 impl FolderScan<'_> {
     pub(super) fn plan(&self, pictures: &[(PictureId, SourceFile)], before: &FolderHistory) -> FolderPlan {
+        let pictures: Vec<_> = pictures.iter().map(|&(id, source)| (id, before.present(id, source))).collect();
         let has_file = |source: &SourceFile| self.files.get(&source.name) == Some(&FileContent::Read(source.content));
         let matched = || pictures.iter().map(|(_, source)| source).filter(|source| has_file(source));
         let published: BTreeSet<_> = matched().map(|source| source.name).collect();
         let origins: BTreeSet<_> = matched().map(|source| source.folder).collect();
         let (mut plan, mut gone, mut is_settled) = (FolderPlan::default(), Vec::new(), true);
-        for &(id, source) in pictures {
+        for &(id, source) in &pictures {
+            plan.history.edited.extend(before.edited.get_key_value(&id));
             let earlier_home = before.moved.get(&id).copied().unwrap_or(source.folder);
             let home = if has_file(&source) { self.folder } else { earlier_home };
             plan.history.moved.extend((home != source.folder).then_some((id, home)));

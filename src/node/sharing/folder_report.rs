@@ -1,6 +1,7 @@
 //! What the watcher of the folder tells the peer's other threads.
 
-use super::folder_plan::FileContent;
+use super::folder_plan::{FileContent, FolderHistory};
+use crate::service::sharing::identity::PictureId;
 use crate::service::sharing::peer::FolderStatus;
 use crate::service::sharing::records::SourceFile;
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ struct ReportedFolder {
     status: FolderStatus,
     /// By the hash of the name.
     files: BTreeMap<u64, FileContent>,
+    history: FolderHistory,
 }
 
 impl FolderReport {
@@ -22,13 +24,15 @@ impl FolderReport {
         self.lock().status.clone()
     }
 
-    /// Returns whether the folder has a file with this name and content.
-    pub(super) fn has_file(&self, source: SourceFile) -> bool {
-        self.lock().files.get(&source.name) == Some(&FileContent::Read(source.content))
+    /// Returns whether the folder has the file of this picture.
+    pub(super) fn has_file(&self, picture: PictureId, source: SourceFile) -> bool {
+        let folder = self.lock();
+        folder.files.get(&source.name) == Some(&FileContent::Read(folder.history.present(picture, source).content))
     }
 
-    pub(super) fn set_files(&self, files: BTreeMap<u64, FileContent>) {
-        self.lock().files = files;
+    pub(super) fn set_files(&self, files: BTreeMap<u64, FileContent>, history: &FolderHistory) {
+        let mut folder = self.lock();
+        (folder.files, folder.history) = (files, history.clone());
     }
 
     pub(super) fn change_status<T>(&self, change: impl FnOnce(&mut FolderStatus) -> T) -> T {

@@ -9,12 +9,13 @@ use super::peer::{Peer, PeerNodes};
 use super::profile_folder::ProfileFolder;
 use super::watched_folder::WatchedFolder;
 use super::{local, system_entropy};
-use crate::node::{Node, Ring, Running};
+use crate::node::{Node, Ring, Running, StartError};
 use crate::service::sharing::error::SharingError;
 use crate::service::sharing::invitation::{Invitation, Invited};
 use crate::service::sharing::peer::{Config, Profile, SharingPeer};
 use crate::service::sharing::records::PIECE_BYTES;
 use crate::service::sharing::titles::printable;
+use crate::transport::LISTEN_CALL;
 use crate::transport::keys::ClusterSecret;
 
 use std::time::Duration;
@@ -64,6 +65,12 @@ impl Peer {
         joined
             .and_then(|()| watched.map_or(Ok(()), |watched| watched.watch(peer.clone())))
             .inspect_err(|_| peer.stop())?;
+        if options.folder.is_none() && peer.catalog().is_ok_and(|it| it.pictures.iter().any(|it| it.source.is_some())) {
+            log::warn!(
+                target: "nodewright::sharing",
+                "this device watches no folder, so pictures from a folder stay published as they are: set 'folder' to watch it"
+            );
+        }
         #[cfg(feature = "pages")]
         super::page::serve(&peer, &options).inspect_err(|_| peer.stop())?;
         Ok(peer)
@@ -118,9 +125,7 @@ fn start_cluster(addresses: &Addresses, folder: &ProfileFolder) -> Result<Runnin
     let mut node = closed_node("cluster", &listen)?;
     node.has_ring(Ring::from(folder.cluster_dir()).copies(1).token_on_loopback(true));
     node.has_sharing_directory(folder.cluster_dir()).start().map_err(|error| {
-        local(format!(
-            "the peer's own cluster cannot start on {listen}; 'listen' and 'cluster_listen' move it: {error}"
-        ))
+        local(format!("the peer's own cluster cannot start: {}", explain(&error, "'listen' or 'cluster_listen'")))
     })
 }
 
@@ -146,7 +151,15 @@ fn start_node(
         #[cfg(feature = "lab")]
         mutant: None,
     };
-    node.dir(&options.profile).has_component(move || SharingPeer::new(config.clone())).start().map_err(local)
+    node.dir(&options.profile)
+        .has_component(move || SharingPeer::new(config.clone()))
+        .start()
+        .map_err(|error| local(explain(&error, "'listen'")))
+}
+
+/// Returns the text of an error, with the peer's `settings` in place of the builder call that moves a node.
+fn explain(error: &StartError, settings: &str) -> String {
+    error.to_string().replace(LISTEN_CALL, settings)
 }
 
 /// Returns a node with a secret that nobody knows. So its port accepts no links, only the channels of picture sharing.

@@ -13,7 +13,7 @@ use crate::service::sharing::identity::{PersonId, PersonKeys, PictureId};
 use crate::service::sharing::invitation::Invitation;
 use crate::service::sharing::peer::{
     AwaitChange, AwaitTransfer, Catalog, GrantOptions, Handover, Invite, KeyTrust, Look, LookMode, OpenPicture,
-    PeerOperation, PeerStatus, Profile, Publish, ReadCatalog, ReadPeerStatus, StagedLook,
+    PeerOperation, PeerStatus, PictureInfo, Profile, Publish, ReadCatalog, ReadPeerStatus, StagedLook,
 };
 use crate::service::sharing::records::{Label, PICTURE_BYTES_MAX};
 use crate::service::sharing::secret::encode;
@@ -144,12 +144,23 @@ impl Peer {
     /// returns whether the picture is new.
     #[cfg(feature = "pages")]
     pub(crate) fn publish_once(&self, file: Bytes, options: PublishOptions) -> Result<(PictureId, bool), SharingError> {
-        let (picture, title) = (self.prepare(file, &options)?, printable(&options.title));
+        let (title, has_cover) = (printable(&options.title), options.cover.is_some());
         // An earlier attempt with an unknown outcome may be missing in the catalog.
         self.refresh()?;
-        let catalog = self.catalog()?;
-        let own = catalog.pictures.iter().filter(|it| it.owner == self.id && it.has_cover == options.cover.is_some());
-        match own.filter(|it| it.title == title).find(|it| self.look(it.id).is_ok_and(|open| open.bytes == picture)) {
+        self.publish_unless_equal(file, options, |it| it.title == title && it.has_cover == has_cover)
+    }
+
+    /// Publishes a picture, unless viewers would get the same bytes as from an own picture that `may_be_equal` selects.
+    /// Also returns whether the picture is new.
+    pub(super) fn publish_unless_equal(
+        &self,
+        file: Bytes,
+        options: PublishOptions,
+        may_be_equal: impl Fn(&PictureInfo) -> bool,
+    ) -> Result<(PictureId, bool), SharingError> {
+        let (picture, catalog) = (self.prepare(file, &options)?, self.catalog()?);
+        let mut own = catalog.pictures.iter().filter(|it| it.owner == self.id && may_be_equal(it));
+        match own.find(|it| self.look(it.id).is_ok_and(|open| open.bytes == picture)) {
             Some(earlier) => Ok((earlier.id, false)),
             None => self.publish_prepared(picture, options).map(|id| (id, true)),
         }
@@ -180,7 +191,7 @@ impl Peer {
     /// Removes an own picture from the directory. All its grants end, and all its sealed files are deleted.
     pub fn withdraw(&self, picture: PictureId) -> Result<(), SharingError> {
         let source = self.catalog()?.picture(picture).and_then(|info| info.source);
-        if source.is_some_and(|source| self.nodes.watched_folder.has_file(source)) {
+        if source.is_some_and(|source| self.nodes.watched_folder.has_file(picture, source)) {
             let problem = "the watched folder would publish this picture again: remove its file from the folder";
             return Err(SharingError::Invalid(problem.into()));
         }

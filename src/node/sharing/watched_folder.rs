@@ -12,7 +12,7 @@ use super::options::PublishOptions;
 use super::peer::Peer;
 use crate::service::sharing::error::{Refusal, SharingError};
 
-use crate::service::sharing::peer::{Catalog, PeerOperation, Profile, SkippedFile};
+use crate::service::sharing::peer::{Catalog, PeerOperation, PictureInfo, Profile, SkippedFile};
 use crate::service::sharing::records::SourceFile;
 use crate::service::sharing::secret::Secret;
 use crate::service::sharing::titles::{name_order, printable};
@@ -31,8 +31,14 @@ const FULL_PAUSE: Duration = Duration::from_secs(60);
 /// The pause before a skipped file is tried again. A converter may have been installed since.
 const SKIPPED_PAUSE: Duration = Duration::from_secs(600);
 const SKIPPED_LISTED_MAX: usize = 100;
+/// A file counts as gone only after this time. Editors and copying programs remove a file while they replace it.
+const GONE_AFTER: Duration = Duration::from_secs(3);
 /// Browsers, editors and copying programs give these endings to unfinished files and to backups.
-const TEMPORARY_ENDINGS: [&str; 12] = [
+const TEMPORARY_ENDINGS: [&str; 16] = [
+    ".!qb",
+    ".!ut",
+    ".old",
+    ".orig",
     "~",
     "_original",
     ".bak",
@@ -75,6 +81,8 @@ pub(super) struct WatchedFolder {
     directory: (u64, u64),
     /// See [`FolderScan::seen`].
     seen: BTreeSet<u64>,
+    /// The files that have vanished less than [`GONE_AFTER`] ago, by the hash of their name.
+    vanished: BTreeMap<u64, Instant>,
     publish_after: Instant,
     memory: FolderMemory,
     report: FolderReport,
@@ -91,8 +99,8 @@ impl WatchedFolder {
 
     pub(super) fn new(dir: PathBuf, profile: &Profile, memory: FolderMemory) -> Self {
         let key = profile.seed.derive("watched folder", &profile.device.to_le_bytes());
-        let (files, directory, seen, report) = Default::default();
-        WatchedFolder { dir, key, files, directory, seen, publish_after: Instant::now(), memory, report }
+        let (files, directory, seen, vanished, report) = Default::default();
+        WatchedFolder { dir, key, files, directory, seen, vanished, publish_after: Instant::now(), memory, report }
     }
 
     pub(super) fn report(&self) -> FolderReport {
@@ -150,7 +158,7 @@ impl WatchedFolder {
 
     fn update(&mut self, listing: Listing, peer: &Peer) -> Result<(), SharingError> {
         let contents = self.read_files(listing);
-        self.report.set_files(contents.clone());
+        self.report.set_files(contents.clone(), self.memory.history());
         self.report_skipped();
         let mut plan = self.plan(&contents, &*peer.catalog()?);
         if !plan.withdraw.is_empty() || !plan.publish.is_empty() || plan.history != *self.memory.history() {
@@ -201,7 +209,10 @@ impl WatchedFolder {
         }
         self.seen.extend(contents.iter().filter(|(_, it)| matches!(it, FileContent::Read(_))).map(|(name, _)| *name));
         let vanished = earlier.keys().filter(|name| !self.files.contains_key(*name));
-        contents.extend(vanished.map(|name| (self.hash(name.as_encoded_bytes()), FileContent::Changing)));
+        let vanished: Vec<_> = vanished.map(|name| (self.hash(name.as_encoded_bytes()), Instant::now())).collect();
+        self.vanished.extend(vanished);
+        self.vanished.retain(|name, since| since.elapsed() < GONE_AFTER && !contents.contains_key(name));
+        contents.extend(self.vanished.keys().map(|name| (*name, FileContent::Changing)));
         contents
     }
 
@@ -238,7 +249,11 @@ impl WatchedFolder {
         // If the file has changed again, the next scan notices the change.
         let bytes = read_picture_file(&self.dir.join(&name)).ok().filter(|bytes| self.hash(bytes) == source.content);
         let Some(bytes) = bytes else { return Ok(()) };
-        match peer.publish(bytes, PublishOptions { source: Some(source), ..name.to_string_lossy().into() }) {
+        let options = PublishOptions { source: Some(source), ..name.to_string_lossy().into() };
+        let is_earlier = |it: &PictureInfo| it.source.is_some_and(|earlier| earlier.name == source.name);
+        match peer.publish_unless_equal(bytes.into(), options, is_earlier) {
+            // Only the metadata has changed, which the viewers do not get. So the picture keeps its grants.
+            Ok((picture, false)) => self.memory.store(self.memory.history().with_edit(picture, source.content)),
             Err(error @ (SharingError::BadPicture(_) | SharingError::Invalid(_))) => {
                 let state = skipped(&name, &cause(error));
                 self.files.entry(name).and_modify(|file| file.1 = state);

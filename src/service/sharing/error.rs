@@ -12,7 +12,7 @@ use thiserror::Error;
 pub enum Refusal {
     #[error("the invitation has ended, is used up, or was cancelled: ask for a new one")]
     NotInvited,
-    #[error("you were removed from this circle")]
+    #[error("you were removed from this circle; to return, ask for an invitation and use it with a new profile")]
     Removed,
     #[error("a signature is wrong, or was made for another cluster or person")]
     BadSignature,

@@ -27,6 +27,30 @@ fn get(url: &str, token: &str) -> (u16, String) {
 }
 
 #[test]
+fn the_page_and_the_metrics_count_the_records_of_picture_sharing() {
+    use nodewright::sharing::{Peer, PeerOptions};
+    let dir = directory("sharing");
+    let mut node = nodewright::Node::new("alpha", 0, 1);
+    let node = node.has_sharing_directory(dir.join("node")).has_pages("127.0.0.1:0").start().expect("starts");
+    let server = node.local_addr().expect("listens").to_string();
+    let invitation = node.create_circle([server], 1, DEADLINE).expect("a circle");
+    let options = PeerOptions::from(dir.join("owner")).invitation(invitation).copy(false);
+    let owner = Peer::start(options.timeout(DEADLINE)).expect("joins");
+    let picture = include_bytes!("../../corpus/images/a-png").to_vec();
+    owner.publish(picture, "harbour").expect("is published");
+
+    let token = std::fs::read_to_string(dir.join("node/pages.token")).expect("is created");
+    let ask = |path: &str| get(&format!("http://{}{path}", node.page_addr().expect("serves")), token.trim()).1;
+    // A busy node may miss the time limit of one look at the directory.
+    let shows = |path, text| (0..100).any(|_| ask(path).contains(text));
+    assert!(shows("/metrics", "nodewright_sharing{kind=\"pictures\"} 1\n") && shows("/", "<dt>People</dt><dd>1</dd>"));
+    let taken = PeerOptions::from(dir.join("second")).listen(owner.local_addr().expect("listens").to_string());
+    let refusal = Peer::start(taken.cluster_listen("127.0.0.1:0")).expect_err("the port is taken").to_string();
+    assert!(refusal.contains("choose another with 'listen'"), "{refusal}");
+    owner.stop();
+}
+
+#[test]
 fn the_page_and_the_rest_api_share_a_port_but_not_their_rules() {
     let dir = directory("shared");
     let mut node = nodewright::Node::new("al\"pha", 0, 2);

@@ -39,9 +39,9 @@ fn photos_lose_their_metadata_batches_go_on_and_titles_find_their_picture() {
     scene.picture("Cafe\u{301}.png", 9);
 
     let publish = "owner publish IMG_1.JPG half.jpg missing.png Cafe\u{301}.png";
-    let said = scene.expect(publish, 2, "2 of 4 files done, 2 failed");
+    let said = scene.expect(publish, 1, "2 of 4 files done, 2 failed");
     assert!(said.contains("half.jpg: ") && said.contains("ends before its picture"), "{said}");
-    scene.expect(publish, 2, "IMG_1.JPG was published before");
+    scene.expect(publish, 1, "IMG_1.JPG was published before");
     scene.expect("owner publish half.jpg --keep-metadata", 1, "ends before its picture");
     scene.ok("owner publish IMG_1.JPG --title whole --keep-metadata");
     scene.ok("viewer publish IMG_1.JPG");
@@ -93,6 +93,12 @@ fn grants_survive_an_unmounted_disk_and_a_moved_folder() {
     scene.shows("owner status", "half.jpg is not published");
     assert_eq!(scene.titles(), ["a.png", "b.png", "new.png"]);
     scene.expect("viewer view a.png --out 2.png", 0, "View 2 of 5");
+    // Bytes behind the end stand for an edit of the metadata. The files are published in the order of their names.
+    scene.shell("echo tag >> away/a.png && cp away/b.png away/z.png");
+    scene.shows("owner list", "z.png");
+    scene.expect("viewer view a.png --out 3.png", 0, "View 3 of 5");
+    scene.shell("rm away/z.png");
+    wait_until("the withdrawal", || scene.titles() == ["a.png", "b.png", "new.png"]);
     scene.expect("owner withdraw a.png", 2, "remove its file from the folder");
     scene.shell("rm away/a.png");
     wait_until("the withdrawal", || scene.titles() == ["b.png", "new.png"]);

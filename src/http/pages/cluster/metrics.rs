@@ -3,13 +3,17 @@
 use crate::http::pages::page::PageReply;
 use crate::service::overview::{Health, Hearing, MayStop, NodeOverview, Overview};
 
-pub(super) fn reply(overview: &Overview) -> PageReply {
+pub(super) fn reply(overview: &Overview, sharing: &[(&str, u64)]) -> PageReply {
     let mut metrics = Metrics::default();
     metrics.cluster(overview);
     for node in &overview.nodes {
         metrics.node(node, &overview.nodes);
     }
     metrics.services(overview);
+    for (name, count) in sharing {
+        let kind = name.to_lowercase().replace(' ', "_");
+        metrics.count("sharing", "Records of picture sharing in all circles.", &[("kind", &kind)], *count);
+    }
     let text: String = metrics.families.into_values().collect();
     PageReply::Content(200, "text/plain; version=0.0.4; charset=utf-8", text.into())
 }

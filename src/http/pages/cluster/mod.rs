@@ -29,6 +29,8 @@ pub trait ClusterSource: Send + Sync {
     fn history(&self, span: HistorySpan) -> Result<ClusterHistory, CallError>;
     /// Returns at most `limit` files whose names follow `after`.
     fn copies(&self, after: &str, limit: usize) -> Result<CopiesPage, CallError>;
+    /// Returns the numbers of picture sharing, each with its name. A node without a directory has none.
+    fn sharing(&self) -> Vec<(&'static str, u64)>;
 }
 
 /// The page of one node.
@@ -61,7 +63,7 @@ impl Page for ClusterPage {
             nodes::hearing(&overview),
             past::charts(&history),
             past::events(&overview),
-            services::sections(&overview),
+            services::sections(&overview, &self.0.sharing()),
             services::components(&overview),
             Html::data(&json!({ "nodes": nodes::drawing(&overview), "past": past::drawing(&history) })),
         ];
@@ -76,7 +78,7 @@ impl Page for ClusterPage {
         let history = |span| self.0.history(span).map(|history| PageReply::json(200, &json!(history)));
         let reply = match request.path.as_str() {
             "/cluster.json" => self.0.overview().map(|overview| PageReply::json(200, &json!(overview))),
-            "/metrics" => self.0.overview().map(|overview| metrics::reply(&overview)),
+            "/metrics" => self.0.overview().map(|overview| metrics::reply(&overview, &self.0.sharing())),
             "/history.json" => match request.query.get("span") {
                 None | Some("15m") => history(HistorySpan::Seconds),
                 Some("24h") => history(HistorySpan::Minutes),

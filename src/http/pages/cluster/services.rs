@@ -1,15 +1,16 @@
-//! The sections *Documents*, *Files*, *Image tasks* and *Inside*.
+//! The sections *Documents*, *Files*, *Image tasks*, *Picture sharing* and *Inside*.
 
 use super::cells;
 use crate::http::pages::{Html, html};
 use crate::service::overview::{DocumentsOverview, FilesOverview, Health, Overview, TasksOverview};
 use crate::words::{ago, counted, number, size};
 
-pub(super) fn sections(overview: &Overview) -> Html {
+pub(super) fn sections(overview: &Overview, sharing_counts: &[(&str, u64)]) -> Html {
     let sections = [
         overview.documents.as_ref().map(documents),
         overview.files.as_ref().map(|state| files(state, overview.at_ms)),
         overview.tasks.as_ref().map(tasks),
+        (!sharing_counts.is_empty()).then(|| sharing(sharing_counts)),
     ];
     html!(r#"<div class="three wide">{}</div>"#, sections.into_iter().flatten().collect::<Html>())
 }
@@ -61,6 +62,12 @@ fn tasks(tasks: &TasksOverview) -> Html {
         ("Failed since the start", number(tasks.counts.failed)),
     ];
     section("Image tasks", tasks.health, &tasks.sentence, &facts(&rows))
+}
+
+fn sharing(counts: &[(&str, u64)]) -> Html {
+    let rows: Vec<_> = counts.iter().map(|(name, count)| (*name, number(*count))).collect();
+    let sentence = "The nodes count views. They cannot read pictures, titles or names.";
+    html!("<section><h2>Picture sharing</h2><p>{}</p>{}</section>", sentence, facts(&rows))
 }
 
 pub(super) fn components(overview: &Overview) -> Html {

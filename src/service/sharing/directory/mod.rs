@@ -25,7 +25,7 @@ mod sessions;
 mod state;
 
 pub use component::{CHANNEL, Config, CopyJob, CopyOperation, CopyStore, CreateCircle, Directory, NAME, Signal};
-pub use state::{DirectoryChange, DirectoryEntry, DirectoryQuery, DirectoryState};
+pub use state::{DirectoryChange, DirectoryCounts, DirectoryEntry, DirectoryQuery, DirectoryState};
 
 /// Bugs for the tests to catch.
 #[cfg(feature = "lab")]

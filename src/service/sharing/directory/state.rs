@@ -5,7 +5,7 @@ use super::circle::Circle;
 use crate::protocol::replicated_log::{LogId, QueryOutcome, SnapshotWork, StateMachine};
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
-use crate::service::sharing::records::{CircleId, CopyState};
+use crate::service::sharing::records::{CircleId, CopyState, Record, RequestStatus};
 use crate::service::sharing::secret::{Secret, encode};
 use crate::service::sharing::wire::{Action, Command, FeedCursor, Introduction, InvitationTerms, PeerResponse};
 use bytes::Bytes;
@@ -67,6 +67,18 @@ pub enum DirectoryQuery {
         index: u32,
         written: Option<u64>,
     },
+    /// Answer: [`DirectoryCounts`].
+    Counts,
+}
+
+/// The sums over all circles.
+#[derive(Default, Serialize, Deserialize)]
+pub struct DirectoryCounts {
+    pub people: u64,
+    pub pictures: u64,
+    pub waiting_requests: u64,
+    /// Grants that allow a further view.
+    pub open_grants: u64,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -131,10 +143,25 @@ impl DirectoryState {
         DueWork { has_expired_records: self.circles.values().any(|circle| circle.feed.due(now).is_some()), copy }
     }
 
+    fn counts(&self) -> DirectoryCounts {
+        let mut counts = DirectoryCounts::default();
+        for record in self.circles.values().flat_map(|circle| circle.records().0.values()) {
+            match record {
+                Record::Person(person) => counts.people += u64::from(!person.removed),
+                Record::Picture(_) => counts.pictures += 1,
+                Record::Request(it) => counts.waiting_requests += u64::from(it.status == RequestStatus::Waiting),
+                Record::Loan(loan) => counts.open_grants += u64::from(loan.allows_view().is_ok()),
+                Record::Renewal(_) => {}
+            }
+        }
+        counts
+    }
+
     /// Returns `None` if the query has to wait.
     fn answer(&self, query: DirectoryQuery) -> Option<Vec<u8>> {
         Some(match query {
             DirectoryQuery::ClusterKey => encode(self.key.as_ref()?),
+            DirectoryQuery::Counts => encode(&self.counts()),
             DirectoryQuery::DueWork { now } => encode(&self.due_work(now)),
             DirectoryQuery::Position(circle, person) => encode(&match self.circle_of(circle, person) {
                 Ok(circle) => PeerResponse::Outcome { outcome: Ok(None), position: circle.feed.position_for(person) },

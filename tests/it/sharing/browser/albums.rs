@@ -43,6 +43,8 @@ fn fifty_requests_take_two_clicks_and_an_album_counts_only_on_request() {
     assert_eq!(look(&viewer, "IMG_9.jpg"), 48);
     assert_eq!(viewer.eval("received.arrayBuffer().then((bytes) => [...new Uint8Array(bytes)])"), json!(bare));
 
+    viewer.click("#question img");
+    viewer.wait_for("getComputedStyle(document.querySelector('#question img')).objectFit === 'none'");
     viewer.click_named("Full screen");
     viewer.wait_for("!!document.fullscreenElement");
     viewer.record("pictures-full-screen");
