@@ -1,4 +1,6 @@
 //! Runs each benchmark of `nodewright-lab bench` briefly and checks its output format.
+//!
+//! The benchmarks need a release build: `cargo test --release --test lab -- bench::`.
 
 use nodewright_lab::bench::figure::{self, median, quantile};
 use std::collections::BTreeMap;
@@ -28,6 +30,7 @@ fn check(figure: &Figure, name: &str, unit: &str) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
 fn rates_stand_beside_their_rooflines() {
     let link = bench(&["link"]);
     assert_eq!(link.len(), 2);
@@ -43,6 +46,7 @@ fn rates_stand_beside_their_rooflines() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
 fn round_trips_stand_beside_ping_pongs() {
     let uniform = bench(&["uniform"]);
     check(&uniform[0], "uniform 64 B", "1/s");
@@ -57,6 +61,7 @@ fn round_trips_stand_beside_ping_pongs() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
 fn a_state_machine_stands_beside_the_log() {
     let machine = bench(&["machine"]);
     assert_eq!(machine[2]["figure"], "machine 256 B, 64 clients");
@@ -64,12 +69,14 @@ fn a_state_machine_stands_beside_the_log() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
 fn tls_stands_beside_plain_http() {
     let names: Vec<_> = bench(&["tls"]).iter().map(|figure| figure["figure"].clone()).collect();
     assert_eq!(names, ["tls read 256 B", "tls write 256 B"]);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
 fn the_log_stands_beside_bare_group_commit() {
     let log = bench(&["log"]);
     let names: Vec<_> = log.iter().map(|figure| figure["figure"].as_str().expect("a name")).collect();
@@ -81,6 +88,7 @@ fn the_log_stands_beside_bare_group_commit() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
 fn steganography_stands_beside_memory_and_the_codecs() {
     let stego = bench(&["stego"]);
     let names: Vec<_> = stego.iter().map(|figure| figure["figure"].as_str().expect("a name")).collect();
@@ -100,6 +108,7 @@ fn what_cannot_be_measured_is_refused() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
 fn the_ring_stands_beside_bare_processes() {
     let figures = bench(&["ring", "--file-mib", "2", "--kills", "1"]);
     let names: Vec<_> = figures.iter().map(|figure| figure["figure"].as_str().expect("a name")).collect();
@@ -136,6 +145,7 @@ fn keys_that_do_not_apply_are_left_out() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
 fn sharing_has_four_figures() {
     let figures = bench(&["sharing", "--clients", "3", "--pictures", "5"]);
     let names: Vec<_> = figures.iter().map(|figure| figure["figure"].as_str().expect("a name")).collect();

@@ -48,6 +48,20 @@ pub(super) struct Paired {
     pub(super) p99_us: Option<f64>,
 }
 
+/// Measures for `time`. On a busy machine, nothing may be completed in so short a time: then it measures for longer.
+fn sample(measured: &mut dyn Measured, mut time: Duration) -> io::Result<TimedSample> {
+    loop {
+        let sample = measured.measure(time)?;
+        if sample.value.is_finite() && sample.value > 0.0 {
+            return Ok(sample);
+        }
+        if time > DRAIN {
+            return Err(io::Error::other(format!("nothing was completed within {time:?}")));
+        }
+        time = (time * 2).max(Duration::from_millis(1));
+    }
+}
+
 /// Measures both in turn, `rounds` times, each for `time`.
 pub(super) fn pair(
     what: &str,
@@ -62,11 +76,11 @@ pub(super) fn pair(
         terminal.progress(&format!("{what}: round {} of {rounds}", round + 1));
         // Alternate the order, so that after-effects of a measurement hit both sides equally.
         let (a, b) = if round % 2 == 0 {
-            let a = ours.measure(time)?;
-            (a, roofline.measure(time)?)
+            let a = sample(ours, time)?;
+            (a, sample(roofline, time)?)
         } else {
-            let b = roofline.measure(time)?;
-            (ours.measure(time)?, b)
+            let b = sample(roofline, time)?;
+            (sample(ours, time)?, b)
         };
         log::info!("{what}: round {}: {:.3} of {:.3}", round + 1, a.value, b.value);
         samples.push((a, b));
