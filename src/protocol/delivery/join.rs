@@ -22,7 +22,7 @@ use super::Guarantee;
 use super::broadcast::{Broadcast, Cx, Timer};
 use super::ended_origins::CLOSED_KEPT;
 use super::message::{DeliveryState, Message, StoredRange};
-use super::voters::{CONFIGURED, VoterReport};
+use super::voters::{CONFIGURED, VoterReport, VoterState};
 use crate::component::{Lane, To};
 use crate::id::Incarnation;
 use crate::protocol::membership::Joining;
@@ -49,9 +49,9 @@ pub(super) struct JoinState {
 }
 
 impl JoinState {
-    /// Resets the state for another voter set. `step` is true for a switch, and false for a start without state.
-    pub(super) fn anew(&mut self, step: bool) {
-        let under = if step { self.under } else { 0 };
+    /// Resets the state for another voter set. A node that keeps no batches counts as new.
+    pub(super) fn anew(&mut self, keeps_batches: bool) {
+        let under = if keeps_batches { self.under } else { 0 };
         *self = JoinState { under, round: self.round, announced: self.announced, ..JoinState::default() };
     }
 }
@@ -191,7 +191,7 @@ impl Broadcast {
         if self.joining.joined || !self.voter {
             return;
         }
-        if self.has_enough_old_voters() || self.has_enough_new_voters() {
+        if self.has_enough_old_voters() || self.has_enough_new_voters() || self.has_heard_all_members() {
             return self.join(cx);
         }
         // Only new incarnations use the cold start: peers rely on the batches of the others. Learners follow the voters.
@@ -258,6 +258,31 @@ impl Broadcast {
         let told = told.filter(|report| report.list >= version && report.joined >= before.version);
         let taken_in = told.filter(|report| self.has_taken_in(&report.holdings)).count();
         taken_in + usize::from(before.voted) >= before.voters.div_ceil(2)
+    }
+
+    /// Returns whether so many voters of the previous set have left it without having joined, that
+    /// [`Self::has_enough_old_voters`] can never hold.
+    pub(super) fn lacks_old_voters(&self) -> bool {
+        let Some(before) = &self.voters.before else { return false };
+        let has_skipped = |report: &VoterReport| report.list >= self.voters.version && report.joined < before.version;
+        let left =
+            before.slots.iter().filter(|slot| !self.voters.slots[**slot].report.as_ref().is_some_and(has_skipped));
+        left.count() + usize::from(before.voted) < before.voters.div_ceil(2)
+    }
+
+    /// Join rule for a node that has its batches, but no switch that can end: all members that may store a batch have
+    /// switched, and this node stores all batches that they reported.
+    fn has_heard_all_members(&self) -> bool {
+        let is_heard = |voter: &VoterState| match (voter.incarnation, &voter.report) {
+            (Some(_), Some(report)) => {
+                report.list >= self.voters.version && (report.joined == 0 || self.has_taken_in(&report.holdings))
+            }
+            (Some(_), None) => false,
+            (None, _) => voter.over.is_some() || voter.learns,
+        };
+        self.joining.under > 0
+            && (self.voters.before.is_none() || self.lacks_old_voters())
+            && self.voters.slots.iter().filter(|voter| voter.listed || voter.leaving.is_some()).all(is_heard)
     }
 
     fn has_taken_in(&self, holdings: &[StoredRange]) -> bool {

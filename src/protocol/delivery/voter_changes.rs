@@ -1,7 +1,7 @@
 //! Switches between voter sets. Each change is an entry of the replicated log.
 //!
 //! Nodes apply the entry at different times. So two sets are in use at once, and their
-//! majorities may not overlap. Three rules make the switch safe:
+//! majorities may not overlap. These rules make the switch safe:
 //!
 //! 1. *A node announces its switch* ([`Message::Moved`]) on each lane before any other message.
 //!    Its later acknowledgements do not count for earlier sets. So a batch delivered under a set was
@@ -13,6 +13,9 @@
 //! 3. *Every other node counts as new*, and joins through the nodes that have switched ([`super::join`]).
 //!    This applies to added nodes, restarted nodes, and nodes that skipped a set. A node skips a set
 //!    if a snapshot replaced the log entry, or if the other voters have already joined a later set.
+//! 4. *A node that has skipped a set still has its batches.* The log may change the voters faster than they join, and
+//!    then too few are left for the rules 2 and 3. So such a node also joins once all running members have switched,
+//!    and it stores what they report. A node whose switch can no longer end skips to the newest set, and does the same.
 //!
 //! By induction, every node that has joined under a set has the batches delivered under earlier sets.
 //! Within a set, the usual majority argument applies. Joint majorities of two sets are unnecessary,
@@ -116,7 +119,8 @@ impl Broadcast {
     fn next_list(&mut self) -> Option<(MemberSet, bool)> {
         let newest = self.lists.pending.back()?;
         let follows = self.lists.pending.front().is_some_and(|next| next.previous == self.voters.version);
-        let goes_on = self.voter && self.joining.under > 0 && follows;
+        let may_join = self.joining.joined || self.voters.before.is_some() && !self.lacks_old_voters();
+        let goes_on = self.voter && self.joining.under > 0 && follows && may_join;
         if goes_on && !self.is_overtaken_by(newest) {
             return self.joining.joined.then(|| self.lists.pending.pop_front()).flatten().map(|list| (list, true));
         }
@@ -161,7 +165,8 @@ impl Broadcast {
             voters: self.voters.configured,
             voted: !self.voters.learns,
         });
-        let removed = self.update_voter_table(&list, step, cx);
+        let keeps_batches = step || self.voter && seat.is_some() && self.joining.under > 0;
+        let removed = self.update_voter_table(&list, keeps_batches, cx);
         (self.voters.version, self.voters.configured) = (list.version, list.voters().count());
         self.voters.learns = list.learners.contains(&self.me.node);
         self.voters.list = Some(list);
@@ -170,7 +175,7 @@ impl Broadcast {
             self.stop_voting();
         }
         self.voter = seat.is_some();
-        self.joining.anew(step || self.lists.leaving);
+        self.joining.anew(keeps_batches || self.lists.leaving);
         self.begin_under_list(cx);
         self.announce_voter_set(cx);
         self.end_origins(removed, cx);
@@ -178,10 +183,10 @@ impl Broadcast {
         Ok(())
     }
 
-    /// Updates the voter table to `list` and returns the removed incarnations. During a switch (`step`),
+    /// Updates the voter table to `list` and returns the removed incarnations. If it `keeps_batches`,
     /// this node can still request batches from removed voters until it has joined under the new set.
-    fn update_voter_table(&mut self, list: &MemberSet, step: bool, cx: Cx<'_, '_>) -> Vec<Incarnation> {
-        let (me, asks) = (self.me.node, step && self.guarantee == Guarantee::Uniform);
+    fn update_voter_table(&mut self, list: &MemberSet, keeps_batches: bool, cx: Cx<'_, '_>) -> Vec<Incarnation> {
+        let (me, asks) = (self.me.node, keeps_batches && self.guarantee == Guarantee::Uniform);
         let mut removed = Vec::new();
         for slot in 0..self.voters.slots.len() {
             let voter = &self.voters.slots[slot];

@@ -26,3 +26,14 @@ fn a_replica_that_is_removed_while_it_joins_does_not_stay_a_member() {
     let run = scenario.run(&setup, None);
     assert_eq!((run.result, run.counts["removed"], run.counts["taken in again"]), (Ok(()), 3, 3));
 }
+
+/// In these worlds, the log changes the voters several times while a voter is cut off, and the new voters have not joined.
+#[test]
+fn the_voters_join_although_the_log_has_changed_them_faster_than_they_could_switch() {
+    let scenario = scenario::find("voters").expect("a shipped scenario");
+    for seed in [23_797_969_189_614, 23_797_969_191_664] {
+        let mut setup = Setup::default();
+        (setup.seed, setup.nodes) = (seed, 7);
+        assert_eq!(scenario.run(&setup, None).result, Ok(()), "seed {seed}");
+    }
+}

@@ -82,7 +82,7 @@ impl Run {
     fn keeps(&self, seat: VoterEntry, uniform: bool) -> bool {
         self.cluster.up.get(&seat.node).is_some_and(|peer| {
             let core = peer.adapter.component();
-            core.lists.seat == Some(seat.since) && (core.joining.under > 0 || !uniform)
+            core.lists.seat == Some(seat.since) && (core.joining.joined || core.voters.before.is_some() || !uniform)
         })
     }
 
