@@ -4,6 +4,7 @@ use super::{ColourChunks, Cover, CoverFormat, ImageLimits};
 use crate::lsb::Layout;
 use crate::service::stego::Error;
 use image::codecs::gif::GifDecoder;
+use image::codecs::tiff::TiffDecoder;
 use image::codecs::webp::{WebPDecoder, WebPEncoder};
 use image::error::ImageError;
 use image::{AnimationDecoder, ColorType, ExtendedColorType, ImageDecoder, ImageFormat, ImageReader};
@@ -68,7 +69,9 @@ pub(super) fn read(bytes: &[u8], limits: &ImageLimits, first_frame: bool) -> Res
         _ if format == ImageFormat::Gif => notes.push("its palette was turned into colours"),
         _ => {}
     }
-    let icc = decoder.icc_profile().unwrap_or_default();
+    // Under a limit, the TIFF decoder reads no tag that takes more memory than the pixels.
+    let unlimited = || TiffDecoder::new(Cursor::new(bytes)).ok()?.icc_profile().ok()?;
+    let icc = decoder.icc_profile().unwrap_or_default().or_else(|| (format == ImageFormat::Tiff).then(unlimited)?);
     let orientation = decoder.orientation().map_or(1, |orientation| orientation.to_exif());
     let size = usize::try_from(decoder.total_bytes()).map_err(|_| Error::TooManyBytes)?;
     let mut pixels = vec![0; size];
@@ -108,4 +111,21 @@ pub(super) fn write_webp(cover: &Cover) -> Result<Vec<u8>, Error> {
     let encoder = WebPEncoder::new_lossless(&mut file);
     encoder.encode(&cover.pixels, cover.width, cover.height, colour).map_err(fault)?;
     Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use image::ImageEncoder;
+
+    #[test]
+    fn a_small_tiff_keeps_its_colour_profile() {
+        let (mut file, mut profile) = (Cursor::new(Vec::new()), vec![0; 3000]);
+        profile[16..20].copy_from_slice(b"RGB ");
+        let mut encoder = image::codecs::tiff::TiffEncoder::new(&mut file);
+        encoder.set_icc_profile(profile.clone()).unwrap();
+        encoder.write_image(&[9; 12], 2, 2, image::ExtendedColorType::Rgb8).unwrap();
+        let (cover, _) = read(file.get_ref(), &ImageLimits::default(), false).unwrap();
+        assert_eq!(cover.colour.icc, Some(profile));
+    }
 }
