@@ -106,6 +106,13 @@ impl<'a> Iterator for Items<'a> {
     }
 }
 
+/// Returns how many bytes [`put_item`] appends for an item that consists of `head`, without encoding it.
+#[cfg(feature = "replicated_log")]
+pub fn item_length<T: Serialize + ?Sized>(head: &T) -> usize {
+    let length: usize = postcard::serialize_with_flavor(head, postcard::ser_flavors::Size::default()).unwrap_or(0);
+    length + 1 + length.max(1).ilog2() as usize / 7
+}
+
 /// Appends a header, encoded with postcard.
 pub fn put_head<T: Serialize + ?Sized>(out: &mut Vec<u8>, head: &T) {
     // Writing to a Vec fails only if the value cannot be serialized. The header is then sent empty, and every

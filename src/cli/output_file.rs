@@ -136,6 +136,12 @@ impl OutputFile {
         &mut self.out
     }
 
+    /// Returns whether the output is a pipe or a device.
+    #[cfg(feature = "http")]
+    pub(super) fn is_stream(&self) -> bool {
+        self.unfinished.is_none()
+    }
+
     /// Returns a file for intermediate data, on the same disk as the result if that is a file.
     #[cfg(feature = "http")]
     pub(super) fn scratch(&self) -> io::Result<File> {

@@ -16,7 +16,8 @@ mod documents;
 
 #[cfg(feature = "http")]
 pub use documents::{
-    HttpClient, HttpOptions, HttpServer, IDEMPOTENCY_KEY, INDEX, Problem, RECEIPT, StoreBackend, StoreFuture, client,
+    HOLD, HttpClient, HttpOptions, HttpServer, IDEMPOTENCY_KEY, INDEX, Problem, RECEIPT, StoreBackend, StoreFuture,
+    client,
 };
 pub use server::auth::{BearerToken, TokenError};
 pub use server::limits::HttpLimits;

@@ -161,12 +161,16 @@ impl Node {
         RequestedComponent::new(Factory::new(move || Broadcast::new(config.clone())), call)
     }
 
-    /// Corrects the memory limits in the plan: manifests assume the default window, but this node's may differ.
+    /// Corrects the memory limits in the plan: manifests do not know this node's window and budget.
     fn state_memory(&self, plan: &mut Plan, clocks: &Clocks) {
         let peers = plan.peers;
         for component in &mut plan.components {
             if let Ok(delivery) = component.name.parse() {
                 component.memory_ceiling = Some(self.delivery_config(delivery, clocks).memory_ceiling(peers));
+            }
+            #[cfg(feature = "documents")]
+            if component.name == crate::service::documents::NAME {
+                component.memory_ceiling = self.parts.documents.memory_ceiling();
             }
         }
     }

@@ -47,7 +47,9 @@ pub(super) fn backup(args: &BackupArgs, terminal: &Terminal) -> Result<(), CliEr
     let (start, names) = listed(&mut target)?;
     let out = LineOutput::create(&args.file)?;
     let changes = BackupChanges { lines: out.hold()?, through: start, count: 0 };
-    let mut backup = Backup { target: &mut target, out, checksum: 0, changes };
+    // A slow reader of a pipe must not hold up the backup until the nodes have forgotten its changes.
+    let waiting = out.is_stream().then(|| out.hold()).transpose()?;
+    let mut backup = Backup { target: &mut target, out, waiting, checksum: 0, changes };
     let bar = progress(None, "backup", args.at.json);
     backup.line(&json!({ "backup": VERSION }).to_string())?;
     for collection in names {
@@ -85,6 +87,8 @@ fn listed(target: &mut StoreTarget<'_>) -> Result<(u64, Vec<Value>), CliError> {
 struct Backup<'a, 't> {
     target: &'a mut StoreTarget<'t>,
     out: LineOutput,
+    /// The lines for a pipe, until all changes are read.
+    waiting: Option<HeldLines>,
     checksum: u32,
     changes: BackupChanges,
 }
@@ -92,7 +96,10 @@ struct Backup<'a, 't> {
 impl Backup<'_, '_> {
     fn line(&mut self, text: &str) -> Result<(), CliError> {
         self.checksum = crc32c::crc32c_append(self.checksum, text.as_bytes());
-        self.out.line(text)
+        match &mut self.waiting {
+            Some(waiting) => waiting.add(text),
+            None => self.out.line(text),
+        }
     }
 
     /// Copies the documents of a collection. Reads the changes between two pages, because the nodes store only the
@@ -131,6 +138,9 @@ impl Backup<'_, '_> {
     /// Appends the changes up to `index`, at which the store had these `collections`.
     fn finish(mut self, index: u64, collections: &[Value]) -> Result<Value, CliError> {
         self.changes.read(self.target, Some(index))?;
+        if let Some(mut waiting) = self.waiting.take() {
+            waiting.read()?.try_for_each(|line| self.out.line(&line?))?;
+        }
         let (lines, changes) = (self.changes.lines.read()?, self.changes.count);
         for line in lines {
             self.line(&line?)?;

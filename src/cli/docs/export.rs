@@ -11,7 +11,7 @@ use crate::cli::terminal::Terminal;
 use crate::http::client::HttpClientRequest;
 use crate::service::documents::query::ID;
 use crate::service::documents::query::text::{is_object, members};
-use crate::service::documents::query::{self, lean::Lean};
+use crate::service::documents::query::{self, lean::LeanValue};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -128,8 +128,8 @@ impl UnseenFields {
 
     fn see(&mut self, document: &str) {
         if !self.0.is_empty() {
-            let document = Lean::parse(document.as_bytes());
-            self.0.retain(|path| !path.exists(&document));
+            let document = LeanValue::parse(document.as_bytes());
+            self.0.retain(|path| !path.exists(document.root()));
         }
     }
 }
@@ -144,6 +144,7 @@ fn read_all(
     let bar = progress(None, "export", args.at.json || args.file.as_ref().is_none_or(|path| path.as_os_str() == "-"));
     loop {
         let request = HttpClientRequest::new("POST", of(&args.collection, "/find")).json(&query).idempotent();
+        let request = request.header(crate::http::HOLD, "yes");
         let page = target.client.call(request).and_then(|reply| reply.page("documents"));
         let page = target.well(page)?;
         for found in page["documents"].as_array().into_iter().flatten() {

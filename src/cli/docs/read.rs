@@ -8,7 +8,7 @@ use crate::cli::CliError;
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::duration;
 use crate::http::client::{HttpClientRequest, segment};
-use crate::service::documents::query::lean::Lean;
+use crate::service::documents::query::lean::LeanValue;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -114,8 +114,9 @@ pub(super) fn get(args: &GetArgs, terminal: &Terminal) -> Result<(), CliError> {
     }
     let reply = target.client.call(request);
     let text = target.well(reply.and_then(|reply| reply.compact()))?;
-    let answer = Lean::parse(&text);
-    let field = |name| answer.field(name).unwrap_or(&Lean::Null);
+    let parsed = LeanValue::parse(&text);
+    let answer = parsed.root();
+    let field = |name| answer.field(name).unwrap_or_default();
     if args.at.json {
         terminal.json(&answer);
     } else {

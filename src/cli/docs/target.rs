@@ -7,8 +7,9 @@ use crate::cli::tls::ClientTlsArgs;
 use crate::cli::values::duration;
 use crate::http::{BearerToken, HttpClient, Problem, client};
 use crate::node::{Http, Node, Running};
-use crate::protocol::replicated_log::{Consistency, GroupFounded, LogLeader, NewGroup};
+use crate::protocol::replicated_log::{Consistency, GroupFounded, LogLeader, LogLoading, NewGroup, ReplicaStatus};
 use crate::tls::Endpoint;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -232,24 +233,40 @@ fn serves_others_only(node: &Running, timeout: Duration) -> bool {
         && node.documents().timeout(timeout).collections().is_ok_and(|stats| stats.value.collections.is_empty())
 }
 
+/// Returns a progress bar for `total` bytes, which disappears when it is dropped.
+fn loading_bar(total: u64, is_hidden: bool) -> ProgressBar {
+    let style = ProgressStyle::with_template("loading the store {wide_bar} {percent} %");
+    let bar = if is_hidden { ProgressBar::hidden() } else { ProgressBar::new(total) };
+    bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar())).with_finish(ProgressFinish::AndClear)
+}
+
 impl StoreTarget<'_> {
-    /// If the store was opened in this process, waits until its single node is the leader.
+    /// If the store was opened in this process, waits until its single node leads, and has applied its log. Loading
+    /// does not count against `timeout`.
     fn led(&self, timeout: Duration) -> Result<(), CliError> {
         let Some(running) = &self.embedded else { return Ok(()) };
-        let leaders = running.events::<LogLeader>();
-        let until = Instant::now() + timeout;
+        let (leaders, loading) = (running.events::<LogLeader>(), running.events::<LogLoading>());
+        let (mut until, mut bar) = (Instant::now() + timeout, None);
         loop {
-            let unusable = running.log_status().ok().and_then(|status| status.unusable);
-            if let Some(why) = unusable {
-                return Err(CliError::failed(format!("the store cannot be opened: {why} (nothing was done)")));
+            match running.log_status() {
+                Ok(ReplicaStatus { unusable: Some(why), .. }) => {
+                    return Err(CliError::failed(format!("the store cannot be opened: {why} (nothing was done)")));
+                }
+                Ok(status) if status.leads && status.applied >= status.commit => return Ok(()),
+                Ok(status) if status.replica != 0 && status.applied >= status.commit => {}
+                Err(_) if running.handle().has_stopped() => {}
+                _ => until = Instant::now() + timeout,
+            }
+            if let Some(LogLoading { done, total }) = std::iter::from_fn(|| loading.next_timeout(Duration::ZERO)).last()
+            {
+                bar.get_or_insert_with(|| loading_bar(total, self.json)).set_position(done);
             }
             match leaders.next_timeout(until.saturating_duration_since(Instant::now()).min(LOOK)) {
-                Some(LogLeader { node: Some(_), .. }) => return Ok(()),
                 _ if Instant::now() < until => {}
                 _ => {
                     return Err(CliError {
                         status: 4,
-                        message: "the store did not open in time (nothing was done)".into(),
+                        message: "the store found no leader within --timeout (nothing was done): if this folder belongs to a cluster, start its nodes and use --at".into(),
                     });
                 }
             }

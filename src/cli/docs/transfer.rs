@@ -49,6 +49,11 @@ impl LineOutput {
         writeln!(self.file, "{text}").map_err(|error| unwritten(&self.path, &error))
     }
 
+    /// Returns whether a write may wait for a reader.
+    pub(super) fn is_stream(&self) -> bool {
+        self.file.is_stream()
+    }
+
     /// Returns a place for lines that this output gets later.
     pub(super) fn hold(&self) -> Result<HeldLines, CliError> {
         self.file.scratch().map(|file| HeldLines(BufWriter::new(file))).map_err(not_held)

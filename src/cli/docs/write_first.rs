@@ -7,7 +7,7 @@ use super::write::{IdempotencyArgs, of};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::http::client::HttpClientRequest;
-use crate::service::documents::query::lean::Lean;
+use crate::service::documents::query::lean::LeanValue;
 use serde_json::{Value, json};
 
 /// Delete the first matching document atomically, and show it
@@ -70,7 +70,8 @@ fn send(args: &FirstArgs, route: &str, mut body: Value, terminal: &Terminal) -> 
     let mut target = args.at.open(terminal)?;
     let reply = target.write(HttpClientRequest::new("POST", of(&args.collection, route)).json(&body), &args.once)?;
     let text = target.well(reply.compact())?;
-    let result = Lean::parse(&text);
+    let parsed = LeanValue::parse(&text);
+    let result = parsed.root();
     let is_found = result.field("id").is_some_and(|id| !id.is_null());
     if args.at.json {
         terminal.json(&result);

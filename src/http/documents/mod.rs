@@ -57,6 +57,8 @@ pub use state::HttpOptions;
 /// The request header with a write's idempotency key: 32 hexadecimal digits, or a UUID. A repeated write with the same
 /// key takes effect only once.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+/// The request header with which each page of a long query asks the node to keep its state, whatever is written.
+pub const HOLD: &str = "nodewright-hold";
 /// The response header with the log index of the read or write.
 pub const INDEX: &str = "nodewright-index";
 /// The header of an acknowledgement: `term=3,index=41,synced=2`.

@@ -1,7 +1,7 @@
 //! The description of all routes, as OpenAPI 3.1. The schemas of bodies are in `schemas.json`.
 
 use super::routes::{HttpRoute, NOTHING, ROUTES, RouteKind};
-use super::{IDEMPOTENCY_KEY, INDEX, RECEIPT};
+use super::{HOLD, IDEMPOTENCY_KEY, INDEX, RECEIPT};
 use serde_json::{Map, Value, json as value};
 
 const SCHEMAS: &str = include_str!("schemas.json");
@@ -55,6 +55,9 @@ fn operation(route: &HttpRoute) -> Value {
     }
     if ["put_document", "get_document"].contains(&route.name) {
         headers.push("if-none-match");
+    }
+    if route.name == "find" {
+        headers.push(HOLD);
     }
     if route.gives == NOTHING {
         headers.push("last-event-id");
@@ -123,6 +126,7 @@ fn parameter(name: &str) -> (&'static str, Value) {
         "node" => ("The node's name or id", text),
         "key" => ("The idempotency key of the write", value!({"type": "string", "pattern": key})),
         IDEMPOTENCY_KEY => ("A write with the same key is done once", value!({"type": "string", "pattern": key})),
+        HOLD => ("With any value on each page, the cursor outlasts all writes", text),
         "within" => {
             let pattern = "^([1-9][0-9]{2,4}ms|[1-9][0-9]?s?|[1-5]m)$";
             ("Timeout: 500ms, 10s, 2m; at most 5m", value!({"type": "string", "pattern": pattern}))

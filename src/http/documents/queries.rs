@@ -52,7 +52,8 @@ fn query(asked: &HttpRequest) -> Result<Find, Problem> {
 }
 
 pub(super) async fn find(front: Arc<AppState>, asked: HttpRequest) -> Result<Response, Problem> {
-    let question = StoreQuery::Find(asked.param("collection"), query(&asked)?);
+    let kind = if asked.headers.contains_key(super::HOLD) { StoreQuery::FindHeld } else { StoreQuery::Find };
+    let question = kind(asked.param("collection"), query(&asked)?);
     let got = front.ask(question, asked.level()?, &asked).await?;
     let QueryAnswer::Page(page) = got.value else { return Err(strange()) };
     let mut body = Vec::with_capacity(64 + page.documents.iter().map(|found| found.document.len() + 96).sum::<usize>());

@@ -28,7 +28,7 @@ pub(super) fn append_change(out: &mut Vec<u8>, change: &DocumentChange, filter: 
     out.extend_from_slice(format!(r#"{{"collection":{}"#, json!(change.collection)).as_bytes());
     let (kind, id) = match &change.what {
         ChangeKind::Put(id, document)
-            if filter.is_all() || filter.selects(&document.fields(&filter.paths().into_iter().collect())) =>
+            if filter.is_all() || filter.selects(document.fields(&filter.paths().into_iter().collect()).root()) =>
         {
             out.extend_from_slice(br#","document":"#);
             out.extend_from_slice(document.as_bytes());

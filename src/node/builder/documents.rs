@@ -86,6 +86,13 @@ pub(in crate::node) struct DocumentsPart {
 }
 
 impl DocumentsPart {
+    /// Returns the most memory that the store can take, in bytes.
+    #[cfg(feature = "documents")]
+    pub(in crate::node) fn memory_ceiling(&self) -> Option<u64> {
+        let (settings, _) = self.added.as_ref()?;
+        Some(StoreLimits { bytes_max: settings.bytes_max, ..StoreLimits::default() }.memory_ceiling())
+    }
+
     pub(in crate::node) fn is_added(&self) -> bool {
         self.added.is_some()
     }

@@ -90,7 +90,12 @@ impl ReplicatedLog {
                 cx.set_timer(Timer::Tick, self.config.tick);
             }
             (Input::Disk { result, .. }, Phase::Loading(loader)) => match loader.done(result)? {
-                LoadAction::Ask(op) => _ = cx.disk(op),
+                LoadAction::Ask(op) => {
+                    cx.disk(op);
+                    if let Some(progress) = loader.progress() {
+                        cx.publish(progress);
+                    }
+                }
                 LoadAction::Refused(why) => return Err(Halt::Disabled(why)),
                 LoadAction::Loaded(loaded) => self.loaded(*loaded, cx)?,
             },

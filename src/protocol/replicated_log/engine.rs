@@ -9,7 +9,7 @@ use super::entry_cache::EntryCache;
 use super::level::put_mark;
 use super::members::ConfChange;
 use super::mix::mix;
-use super::snapshot::{GroupConfig, SnapshotMeta};
+use super::snapshot_meta::{GroupConfig, SnapshotMeta};
 use super::wire::{Fingerprint, LocalPosition, WireEntry, WireMessage};
 use crate::error::Fault;
 use raft::eraftpb::{

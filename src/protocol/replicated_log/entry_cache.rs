@@ -2,7 +2,7 @@
 //! is asynchronous. Compaction after each snapshot limits the size. A large state has rare snapshots, so its cache is
 //! also trimmed between them.
 
-use super::snapshot::SnapshotMeta;
+use super::snapshot_meta::SnapshotMeta;
 use raft::eraftpb::{Entry, HardState, Snapshot};
 use raft::storage::{GetEntriesContext, RaftState};
 use raft::{Error, Result, Storage, StorageError};
@@ -155,7 +155,7 @@ impl Storage for EntryCache {
 mod tests {
     use super::*;
     use crate::protocol::replicated_log::engine::normal;
-    use crate::protocol::replicated_log::snapshot::GroupConfig;
+    use crate::protocol::replicated_log::snapshot_meta::GroupConfig;
 
     fn store(entries: u64) -> EntryCache {
         let conf = GroupConfig { voters: vec![1, 2], ..GroupConfig::default() };

@@ -18,6 +18,20 @@ impl Event for LogLeader {
     const RETAINED: bool = true;
 }
 
+/// How far a replica has read a large directory. The last event is retained.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LogLoading {
+    /// Bytes that were read or skipped.
+    pub done: u64,
+    /// Bytes of all snapshots and segments.
+    pub total: u64,
+}
+
+impl Event for LogLoading {
+    const NAME: &'static str = "log_loading";
+    const RETAINED: bool = true;
+}
+
 /// The members of the group, with and without a vote. The last event is retained.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogMembers {

@@ -6,7 +6,7 @@
 
 use super::level::{Limits, Rules};
 use super::mix::mix;
-use super::snapshot::{GroupConfig, SnapshotMeta};
+use super::snapshot_meta::{GroupConfig, SnapshotMeta};
 use crate::id::NodeId;
 use crate::protocol::membership::{MemberSet, VoterEntry, VoterSet};
 use serde::{Deserialize, Serialize};

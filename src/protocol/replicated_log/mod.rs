@@ -45,7 +45,8 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `component` `signal` `load_directory` | the phases of a replica, and its inputs |
+//! | `component` `signal` | the phases of a replica, and its inputs |
+//! | `load_directory` `loaded_state` | reading the directory at the start |
 //! | `group` `members` | hellos; founding and joining |
 //! | `attendance` `member_events` `names` | silent members; events about the members; their names |
 //! | `new_group` `state_image` | recovery from one directory; backups |
@@ -55,7 +56,7 @@
 //! | `leadership` `leader_clock` `proposal_batcher` | the way of a proposal into the engine |
 //! | `persist_queue` `wal` `record` `recovery` `full_disk` | the log on disk |
 //! | `back_pressure` | slow consumers of broadcasts |
-//! | `snapshots` `snapshot` `pieces` `snapshot_transfer` | snapshots: files, format and streams |
+//! | `snapshots` `snapshot` `snapshot_meta` `pieces` `state_reader` `snapshot_transfer` | snapshots: files, format and streams |
 //! | `applier` `queries` `state` `state_machine` `outcomes` `fence` `visit` | the replicated state |
 //! | `histories` `state_hashes` | comparison of the replicas |
 //! | `level` `level_status` `upgrade` `folder_marks` `first_release` | versions, the cluster level, and limits |
@@ -86,6 +87,7 @@ mod leadership;
 mod level;
 mod level_status;
 mod load_directory;
+mod loaded_state;
 mod member_events;
 mod members;
 mod message;
@@ -106,12 +108,14 @@ mod recovery;
 mod replica;
 mod signal;
 mod snapshot;
+mod snapshot_meta;
 mod snapshot_transfer;
 mod snapshots;
 mod state;
 mod state_hashes;
 mod state_image;
 mod state_machine;
+mod state_reader;
 mod upgrade;
 mod visit;
 mod wal;
@@ -127,8 +131,8 @@ pub use config::Mutant;
 pub use config::{Config, Machines, NewGroup};
 pub use entry::{IdempotencyKey, RequestKey};
 pub use event::{
-    EntriesSkipped, GroupFounded, LogApplied, LogLeader, LogMembers, LogVote, MembersOverdue, ReplicaDisabled,
-    SnapshotInstalled, StateDiverged, TornTail,
+    EntriesSkipped, GroupFounded, LogApplied, LogLeader, LogLoading, LogMembers, LogVote, MembersOverdue,
+    ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
 };
 pub use fence::FencingToken;
 pub use folder_marks::LIMITS;
@@ -137,11 +141,11 @@ pub use level_status::{LevelStatus, NodeVersion};
 pub use load_directory::{IDENTITY, SNAPSHOTS, read_identity};
 pub use members::GroupMember;
 pub use message::{Message, ProposalReply, QueryReply, ReplicaStatus};
-pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX};
+pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX, NumberedKeys};
 pub use pieces::Pieces;
 pub use signal::Timer;
 pub use state_image::{ImageHead, StateImage};
-pub use state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
+pub use state_machine::{ItemReader, LogId, QueryOutcome, SnapshotWork, StateMachine, read_items};
 pub use visit::Visit;
 
 /// The component's name.
@@ -165,6 +169,9 @@ pub const REPLY_LOST: &str = "it was done, and its reply is not here: ask by its
 /// key was used for another request.
 pub const KEY_REUSED: &str = "the idempotency key was used for another request in the last minutes (nothing was \
                               changed): use a new random key for each new request";
+/// The text of [`CallError::Refused`](crate::error::CallError) for a late copy of a write with one of [`NumberedKeys`].
+pub const KEY_SUPERSEDED: &str = "a later write of this client has replaced the outcome of this numbered key (nothing \
+                                  was changed now): read to learn whether the write was done before";
 /// The text of [`CallError::Refused`](crate::error::CallError) for a command whose [`FencingToken`] is outdated.
 pub const LOCK_LOST: &str = "the lock of this fencing token has ended (nothing was changed): take the lock again";
 /// Maximum number of replicas in a group.

@@ -7,15 +7,16 @@
 //! One file decides: a start that finds the new snapshot drops the earlier log, as after a leader's snapshot.
 
 use super::applier::decode_change;
-use super::config::{Config, NewGroup};
+use super::config::NewGroup;
 use super::engine::DurableState;
 use super::event::GroupFounded;
 use super::load_directory::LoadedDirectory;
+use super::loaded_state::LoadedState;
 use super::members::{GroupMember, InitialMembers};
 use super::record::SegmentHeader;
 use super::recovery::RecoveredLog;
 use super::signal::Host;
-use super::snapshot::SnapshotMeta;
+use super::snapshot_meta::SnapshotMeta;
 use super::state::ReplicatedState;
 use super::state_machine::LogId;
 use super::wal::Start;
@@ -30,7 +31,6 @@ pub(super) fn found(
     NewGroup { index }: NewGroup,
     replica: u64,
     loaded: &mut LoadedDirectory,
-    config: &Config,
     cx: &mut Context<'_, impl Host>,
 ) -> Result<Vec<DiskOp>, String> {
     const EMPTY: &str = "this directory has never held the data of a cluster: use another node's directory";
@@ -39,12 +39,10 @@ pub(super) fn found(
         Some(index) => meta.index >= index, // an earlier incarnation of this node has founded the group
         None => meta.conf.voters == [replica] && log.entries.iter().all(|entry| entry.kind == EntryKind::Normal),
     };
-    if log.snapshot.as_ref().is_some_and(|(meta, _)| is_done(meta)) {
+    if log.snapshot.as_ref().is_some_and(is_done) {
         return Ok(Vec::new());
     }
-    let (meta, bytes) = log.snapshot.take().ok_or(EMPTY)?;
-    let mut state = ReplicatedState::restored(&meta, &bytes, loaded.marks.limits(), config)?;
-    drop(bytes);
+    let (meta, LoadedState { mut state, .. }) = log.snapshot.take().zip(loaded.state.take()).ok_or(EMPTY)?;
     let may_lack_limits = state.rules().limits != *loaded.marks.limits() || loaded.marks.replay_from().is_some();
     std::mem::take(&mut log.entries).iter().try_for_each(|entry| apply(&mut state, entry))?;
 
@@ -66,9 +64,11 @@ pub(super) fn found(
     let meta = SnapshotMeta { index: state.applied, term: log.hard.term.max(meta.term) + 1, conf: state.conf.clone() };
     begin_after(log, &meta);
     loaded.snapshots.push(meta.index);
-    log.snapshot = Some((meta, (state.snapshot().0)().into_vec().into()));
+    log.snapshot = Some(meta.clone());
     cx.publish(founded);
-    Ok(loaded.marks.adopt(&state))
+    let guards = loaded.marks.adopt(&state);
+    loaded.state = Some(LoadedState::unsaved(state, meta));
+    Ok(guards)
 }
 
 fn apply(state: &mut ReplicatedState, entry: &WireEntry) -> Result<(), String> {

@@ -5,6 +5,9 @@
 //! applied. While the table is full, new requests with a key are refused; no key is
 //! forgotten early.
 //!
+//! **Numbered keys.** A client that makes one write at a time can number its keys: see [`NumberedKeys`]. The table then
+//! has only that client's newest outcome, so such clients never fill it. This needs cluster level 2.
+//!
 //! **Time.** All replicas must forget a key at the same entry, so no replica's clock
 //! decides. The leader appends an entry for each [`PERIOD`] that has passed since it
 //! began to lead ([`PeriodClock`]). Periods of two leaders never overlap. So the log's
@@ -18,11 +21,12 @@ use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Most idempotency keys that are remembered: 1,048,576. That is enough for 1,700 new
-/// keys a second.
+/// keys a second, not counting [`NumberedKeys`].
 pub const KEYS_MAX: usize = 1 << 20;
 /// Most bytes of replies that are remembered with the keys: 64 MiB.
 pub const KEY_BYTES_MAX: usize = 64 << 20;
@@ -35,6 +39,42 @@ const PERIOD: Duration = Duration::from_secs(30);
 /// of its period, so 20 whole periods must follow.
 const PERIODS: usize = 21;
 
+/// The keys of a client that makes one write at a time: a mark of 32 bits, 64 random bits, and a number of 32 bits.
+///
+/// A write lets the log forget the outcomes of the client's lower numbers. Late copies of those writes are refused.
+#[derive(Clone, Copy, Debug)]
+pub struct NumberedKeys {
+    last: IdempotencyKey,
+}
+
+impl NumberedKeys {
+    /// "nwno" in ASCII.
+    const MARK: u128 = 0x6e77_6e6f;
+    const NUMBER: u128 = u32::MAX as u128;
+
+    /// Starts the keys of a new client.
+    pub fn new(random: u64) -> Self {
+        NumberedKeys { last: Self::MARK << 96 | u128::from(random) << 32 }
+    }
+
+    /// Returns the next key; `None` if the numbers are used up.
+    pub fn next_key(&mut self) -> Option<IdempotencyKey> {
+        (self.last & Self::NUMBER < Self::NUMBER).then(|| {
+            self.last += 1;
+            self.last
+        })
+    }
+
+    pub(super) fn has_form(key: IdempotencyKey) -> bool {
+        key >> 96 == Self::MARK
+    }
+
+    /// Returns all keys of the client that has `key`.
+    fn of_client(key: IdempotencyKey) -> RangeInclusive<IdempotencyKey> {
+        key & !Self::NUMBER..=key | Self::NUMBER
+    }
+}
+
 /// Why a request with a key or a fencing token was refused. Nothing was changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum KeyRefusal {
@@ -44,6 +84,8 @@ pub(super) enum KeyRefusal {
     Full,
     /// The lock of the request's token has ended.
     Fenced,
+    /// The client has made a write with a higher number.
+    Superseded,
 }
 
 impl KeyRefusal {
@@ -51,6 +93,7 @@ impl KeyRefusal {
         match self {
             KeyRefusal::OtherRequest => super::KEY_REUSED,
             KeyRefusal::Fenced => super::LOCK_LOST,
+            KeyRefusal::Superseded => super::KEY_SUPERSEDED,
             KeyRefusal::Full => {
                 "too many idempotency keys were used in the last 10 minutes, and none may be forgotten yet (nothing was \
                  changed): repeat the request later, or send it without a key"
@@ -104,14 +147,38 @@ impl Outcomes {
     ///
     /// # Errors
     /// The request must not be applied.
-    pub(super) fn repeated(&self, request: &RequestKey) -> Result<Option<(LogId, Bytes)>, KeyRefusal> {
+    pub(super) fn repeated(
+        &self,
+        request: &RequestKey,
+        is_numbered: bool,
+    ) -> Result<Option<(LogId, Bytes)>, KeyRefusal> {
         match self.find(request.key) {
             Some(first) if first.request.zip(request.request).is_some_and(|(first, this)| first != this) => {
                 Err(KeyRefusal::OtherRequest)
             }
             Some(_) => Ok(self.get(request.key)),
-            None if self.is_full() => Err(KeyRefusal::Full),
-            None => Ok(None),
+            None => match is_numbered.then(|| self.newest_of_client(request.key)).flatten() {
+                Some(newest) if newest > request.key => Err(KeyRefusal::Superseded),
+                None if self.is_full() => Err(KeyRefusal::Full),
+                // The new outcome takes the place of the client's last one.
+                _ => Ok(None),
+            },
+        }
+    }
+
+    fn newest_of_client(&self, key: IdempotencyKey) -> Option<IdempotencyKey> {
+        let of_client =
+            |period: &Arc<Period>| Some(*period.outcomes.range(NumberedKeys::of_client(key)).next_back()?.0);
+        self.periods.iter().filter_map(of_client).max()
+    }
+
+    /// Forgets the outcomes of the client whose next key is `key`.
+    pub(super) fn forget_earlier(&mut self, key: IdempotencyKey) {
+        for period in &mut self.periods {
+            while let Some((&earlier, _)) = period.outcomes.range(NumberedKeys::of_client(key)).next() {
+                let period = Arc::make_mut(period);
+                period.reply_bytes -= period.outcomes.remove(&earlier).map_or(0, |outcome| outcome.reply.len());
+            }
         }
     }
 
@@ -240,12 +307,33 @@ mod tests {
     }
 
     #[test]
+    fn a_numbering_client_has_one_outcome_and_late_copies_of_its_writes_are_refused() {
+        let (mut outcomes, mut clients, mut keys) = (Outcomes::default(), [1, 2].map(NumberedKeys::new), Vec::new());
+        for turn in 0..100 {
+            let key = request(clients[turn % 2].next_key().unwrap(), b"x");
+            assert_eq!(outcomes.repeated(&key, true), Ok(None));
+            outcomes.forget_earlier(key.key);
+            outcomes.insert(&key, AT, "done".into());
+            keys.push(key);
+            if turn % 7 == 0 {
+                outcomes.end_period();
+            }
+        }
+        assert_eq!((outcomes.len(), outcomes.reply_bytes()), (2, 8));
+        assert!(keys[98..].iter().all(|key| outcomes.repeated(key, true) == Ok(Some((AT, "done".into())))));
+        assert!(keys[..98].iter().all(|key| outcomes.repeated(key, true) == Err(KeyRefusal::Superseded)));
+        outcomes.insert(&request(1, b"x"), AT, vec![0; KEY_BYTES_MAX].into());
+        assert_eq!(outcomes.repeated(&request(clients[0].next_key().unwrap(), b"x"), true), Ok(None), "although full");
+        assert_eq!(NumberedKeys { last: keys[0].key | NumberedKeys::NUMBER }.next_key(), None);
+    }
+
+    #[test]
     fn a_full_table_refuses_new_keys_and_still_answers_for_the_old_ones() {
         let mut outcomes = Outcomes::default();
         outcomes.insert(&request(1, b"x"), AT, vec![0; KEY_BYTES_MAX].into());
-        assert_eq!(outcomes.repeated(&request(2, b"x")), Err(KeyRefusal::Full));
-        assert!(outcomes.repeated(&request(1, b"x")).is_ok_and(|first| first.is_some()));
+        assert_eq!(outcomes.repeated(&request(2, b"x"), false), Err(KeyRefusal::Full));
+        assert!(outcomes.repeated(&request(1, b"x"), false).is_ok_and(|first| first.is_some()));
         (0..PERIODS).for_each(|_| outcomes.end_period());
-        assert_eq!(outcomes.repeated(&request(2, b"x")), Ok(None), "there is room again");
+        assert_eq!(outcomes.repeated(&request(2, b"x"), false), Ok(None), "there is room again");
     }
 }

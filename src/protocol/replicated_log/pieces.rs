@@ -72,13 +72,10 @@ impl Pieces {
         self.closed.push_back(Piece::Ready(bytes));
     }
 
-    /// Appends what `encode` appends to its argument, but does not keep these bytes. `encode` runs now, to count them,
-    /// and again when they are written. It must give the same bytes, and be short: that second run blocks the replica.
-    pub fn put_later(&mut self, encode: impl Fn(&mut Vec<u8>) + Send + Sync + 'static) {
+    /// Appends the `length` bytes that `encode` appends to its argument, but calls it only when they are written. It must
+    /// be short, because it then blocks the replica.
+    pub fn put_later(&mut self, length: usize, encode: impl Fn(&mut Vec<u8>) + Send + Sync + 'static) {
         self.close();
-        encode(&mut self.open);
-        let length = self.open.len();
-        self.open.clear();
         self.closed_bytes += length;
         self.closed.push_back(Piece::Later { length, encode: Arc::new(encode) });
     }
@@ -192,7 +189,7 @@ mod tests {
         all.put(|out| out.push(b'<'));
         for _ in 0..3 {
             let state = state.clone();
-            all.put_later(move |out| out.extend_from_slice(&*state));
+            all.put_later(10, move |out| out.extend_from_slice(&*state));
         }
         all.put(|out| out.push(b'>'));
         assert_eq!(all.len(), 32);

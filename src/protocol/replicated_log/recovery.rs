@@ -4,13 +4,16 @@
 //! highest known durable position is a torn tail, even if valid records follow. Invalid data before that
 //! position is corruption. So a flipped bit in the very last batch is treated as a torn write. Records after
 //! that position may exist only in the page cache, so the next start writes them again, at the same offset.
+//!
+//! The segments are read one at a time, so that the caller can apply and forget old entries on the way.
 
 use super::engine::DurableState;
 use super::record::{SegmentHeader, WalPosition, WalRecord, farthest_mark, take};
-use super::snapshot::SnapshotMeta;
+use super::snapshot_meta::SnapshotMeta;
+use super::state_machine::LogId;
 use super::wal::{SegmentBytes, Start};
 use super::wire::WireEntry;
-use bytes::Bytes;
+
 use std::collections::BTreeMap;
 
 /// A replica's state as recovered from disk.
@@ -18,7 +21,7 @@ use std::collections::BTreeMap;
 pub(super) struct RecoveredLog {
     pub(super) hard: DurableState,
     /// The newest whole snapshot that the log connects with.
-    pub(super) snapshot: Option<(SnapshotMeta, Bytes)>,
+    pub(super) snapshot: Option<SnapshotMeta>,
     /// The entries after the snapshot.
     pub(super) entries: Vec<WireEntry>,
     /// Where the log continues.
@@ -40,148 +43,177 @@ impl RecoveredLog {
     }
 }
 
-/// Reads the valid records of a replica's segments.
-struct SegmentReader<'a> {
+/// The first bytes of a segment that are enough for its header.
+pub(super) const HEADER_BYTES: u64 = 256;
+
+/// Reads the segments of a replica.
+pub(super) struct Recovery {
     replica: u64,
-    segments: &'a BTreeMap<u64, SegmentBytes>,
+    /// All segments.
+    segments: Vec<u64>,
+    /// The segments of the log, oldest first.
+    chain: Vec<(u64, SegmentHeader)>,
+    /// The highest position that is known to be durable.
+    known: Option<WalPosition>,
+    log: ReplayedLog,
+    live: Vec<(u64, u64)>,
+    tail: Option<Tail>,
 }
 
-impl SegmentReader<'_> {
-    fn header(&self, segment: u64) -> Option<SegmentHeader> {
-        match take(self.segments.get(&segment)?, 0, self.replica, segment)? {
-            (WalRecord::Header(header), _) => Some(header),
+/// The last segment of the log.
+struct Tail {
+    bytes: SegmentBytes,
+    /// Its entries and hard states.
+    records: Vec<WalRecord>,
+    /// The offset behind its last valid record.
+    end: u64,
+}
+
+impl Tail {
+    /// Returns the offset behind the last byte that is not zero.
+    fn used(&self) -> u64 {
+        self.bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1)
+    }
+
+    /// Continues the segment at `from`.
+    fn resume(&self, from: WalPosition) -> Start {
+        let mut again = self.bytes.get(from.offset as usize..self.end as usize).unwrap_or_default().to_vec();
+        again.resize((self.end.max(self.used()) - from.offset) as usize, 0);
+        Start::Resume { from, again, end: self.end }
+    }
+}
+
+impl Recovery {
+    /// `starts` has at least the first [`HEADER_BYTES`] of each segment.
+    pub(super) fn new(replica: u64, starts: &BTreeMap<u64, SegmentBytes>) -> Self {
+        let header = |segment: u64| match take(starts.get(&segment)?, 0, replica, segment)? {
+            (WalRecord::Header(header), _) => Some((segment, header)),
             _ => None,
+        };
+        let tail = starts.keys().rev().find_map(|segment| header(*segment));
+        let before = |(segment, it): &(u64, SegmentHeader)| {
+            header(it.after.map(|place| place.segment).filter(|before| before < segment)?)
+        };
+        let mut chain: Vec<_> = std::iter::successors(tail, before).collect();
+        chain.reverse();
+        let (segments, known) = (starts.keys().copied().collect(), tail.and_then(|(_, header)| header.after));
+        Recovery { replica, segments, chain, known, log: ReplayedLog::default(), live: Vec::new(), tail: None }
+    }
+
+    /// Returns the segments in the order in which [`Recovery::read`] needs them. The tail is the last, because the
+    /// marks in all other segments decide how much of it was durable.
+    pub(super) fn order(&self) -> Vec<u64> {
+        let chain = || self.chain.iter().map(|(segment, _)| *segment);
+        let others = self.segments.iter().copied().filter(|segment| chain().all(|other| other != *segment));
+        others.chain(chain()).collect()
+    }
+
+    /// Reads the next segment.
+    ///
+    /// # Errors
+    /// Returns a description of the corruption.
+    pub(super) fn read(&mut self, segment: u64, bytes: SegmentBytes) -> Result<(), String> {
+        let place = self.chain.iter().position(|(other, _)| *other == segment);
+        // The header of the tail says more than the marks before it.
+        if place.is_none_or(|at| at + 1 == self.chain.len()) {
+            self.known = self.known.max(farthest_mark(&bytes, 0, self.replica, segment));
         }
-    }
-
-    /// Returns the records of a segment with their offsets, up to `end` or to the first invalid record.
-    /// Also returns the offset at which reading stopped.
-    fn records(&self, segment: u64, end: Option<u64>) -> (Vec<(u64, WalRecord)>, u64) {
-        let (mut records, mut at) = (Vec::new(), 0usize);
-        if let Some(bytes) = self.segments.get(&segment) {
-            while end.is_none_or(|end| (at as u64) < end)
-                && let Some((record, length)) = take(bytes, at, self.replica, segment)
-            {
-                records.push((at as u64, record));
-                at += length;
-            }
+        let Some(at) = place else { return Ok(()) };
+        let end = self.chain.get(at + 1).and_then(|(_, next)| next.after).map(|place| place.offset);
+        let (mut records, mut whole) = (Vec::new(), 0);
+        while end.is_none_or(|end| whole < end)
+            && let Some((record, length)) = take(&bytes, whole as usize, self.replica, segment)
+        {
+            records.push(record);
+            whole += length as u64;
         }
-        (records, at as u64)
-    }
-
-    /// Offset behind the last byte of a segment that is not zero.
-    fn used(&self, segment: u64) -> u64 {
-        let last = self.segments.get(&segment).and_then(|bytes| bytes.iter().rposition(|byte| *byte != 0));
-        last.map_or(0, |last| last as u64 + 1)
-    }
-
-    /// Continues the segment of `from`, whose last record ends at `end`.
-    fn resume(&self, from: WalPosition, end: u64) -> Start {
-        let records = self.segments.get(&from.segment).and_then(|bytes| bytes.get(from.offset as usize..end as usize));
-        let mut again = records.unwrap_or_default().to_vec();
-        again.resize((end.max(self.used(from.segment)) - from.offset) as usize, 0);
-        Start::Resume { from, again, end }
-    }
-}
-
-/// Reads a replica's segments and snapshots (the newest first, whole ones only).
-///
-/// # Errors
-/// Returns a description of the corruption.
-pub(super) fn recover(
-    replica: u64,
-    segments: &BTreeMap<u64, SegmentBytes>,
-    snapshots: Vec<(SnapshotMeta, Bytes)>,
-) -> Result<Option<RecoveredLog>, String> {
-    let reader = SegmentReader { replica, segments };
-    let Some(tail) = segments.keys().rev().copied().find(|segment| reader.header(*segment).is_some()) else {
-        // An incomplete first segment counts as an empty log. A mark or a snapshot proves that data was lost.
-        let lost = segments.iter().any(|(segment, bytes)| farthest_mark(bytes, 0, replica, *segment).is_some());
-        return if lost || !snapshots.is_empty() { Err("the log is lost or has no header".into()) } else { Ok(None) };
-    };
-    let chain = chain(&reader, tail);
-    let mut known = segments.iter().filter_map(|(number, bytes)| farthest_mark(bytes, 0, replica, *number)).max();
-    known = known.max(chain.last().and_then(|(_, header)| header.after));
-    let mut log = ReplayedLog::default();
-    let (mut live, mut rewrite, mut torn, mut end_of_tail) = (Vec::new(), Vec::new(), false, 0);
-    for (at, (segment, header)) in chain.iter().enumerate() {
-        let end = chain.get(at + 1).and_then(|(_, next)| next.after).map(|place| place.offset);
-        let (records, whole) = reader.records(*segment, end);
-        let here = WalPosition { segment: *segment, offset: whole };
-        if end.is_some_and(|end| end != whole) || (end.is_none() && known > Some(here)) {
+        if end.map_or(self.known > Some(WalPosition { segment, offset: whole }), |end| end != whole) {
             return Err(format!("segment {segment:016x} is damaged at byte {whole}, which was durable"));
         }
-        let (mut highest, last) = (0, *segment == tail);
-        if last {
-            torn = reader.used(*segment) > whole;
-            end_of_tail = whole;
-        }
-        for (_, record) in records {
-            if let WalRecord::Entry(entry) = &record {
+        let mut highest = 0;
+        for record in &records {
+            if let WalRecord::Entry(entry) = record {
                 highest = highest.max(entry.index);
             }
-            log.take(&record, header)?;
-            if last && matches!(record, WalRecord::Entry(_) | WalRecord::Hard(_)) {
-                rewrite.push(record);
-            }
+            self.log.take(record, &self.chain[at].1)?;
         }
-        live.push((*segment, highest));
-    }
-    let next = segments.keys().next_back().map_or(1, |segment| segment + 1);
-    let tail_header = chain.last().map(|(_, header)| *header).unwrap_or_default();
-    let mut start = match known.filter(|known| known.segment == tail) {
-        Some(known) => reader.resume(known, end_of_tail),
-        None => {
-            // The last segment's name may not be durable either: a new segment takes its place.
-            live.pop();
-            Start::Begin { segment: next, header: tail_header, records: rewrite }
+        self.live.push((segment, highest));
+        if end.is_none() {
+            records.retain(|record| matches!(record, WalRecord::Entry(_) | WalRecord::Hard(_)));
+            self.tail = Some(Tail { bytes, records, end: whole });
         }
-    };
-    let snapshot = connect(snapshots, &log)?;
-    let (index, term) = snapshot.as_ref().map_or((0, 0), |(meta, _)| (meta.index, meta.term));
-    if !log.follows(index, term) {
-        // the leader's snapshot took the place of this log
-        let header = SegmentHeader { after: None, base: index };
-        start = Start::Begin { segment: next, header, records: Vec::new() };
-        log.entries.clear();
-        live.clear();
+        Ok(())
     }
-    log.entries.retain(|entry| entry.index > index);
-    let last = log.entries.last().map_or(index, |entry| entry.index);
-    let mut hard = log.hard;
-    if hard.term < term {
-        hard = DurableState { term, vote: 0, commit: index };
-    }
-    hard.commit = hard.commit.max(index).min(last);
-    let dead = segments.keys().copied().filter(|segment| live.iter().all(|(alive, _)| alive != segment)).collect();
-    Ok(Some(RecoveredLog { hard, snapshot, entries: log.entries, start, live, dead, torn }))
-}
 
-/// Returns the segments of the log, oldest first.
-fn chain(reader: &SegmentReader<'_>, tail: u64) -> Vec<(u64, SegmentHeader)> {
-    let (mut chain, mut at) = (Vec::new(), Some(tail));
-    while let Some(segment) = at
-        && let Some(header) = reader.header(segment)
-    {
-        chain.push((segment, header));
-        at = header.after.map(|place| place.segment).filter(|before| *before < segment);
+    /// Returns the committed entries behind a state, without the newest `kept_bytes` of the log so far.
+    pub(super) fn old_entries(&self, after: LogId, kept_bytes: u64) -> &[WireEntry] {
+        let (entries, mut newer) = (&self.log.entries, 0);
+        if !self.log.follows(after.index, after.term) {
+            return &[];
+        }
+        let old = entries.iter().rposition(|entry| {
+            newer += entry.memory();
+            newer > kept_bytes && entry.index <= self.log.hard.commit
+        });
+        let old = &entries[..old.unwrap_or(0)];
+        &old[old.partition_point(|entry| entry.index <= after.index)..]
     }
-    chain.reverse();
-    chain
+
+    /// Frees the entries before `index`. The last entry stays, because the next one must follow it.
+    pub(super) fn forget_before(&mut self, index: u64) {
+        let entries = &mut self.log.entries;
+        entries.drain(..entries.partition_point(|entry| entry.index < index).min(entries.len().saturating_sub(1)));
+    }
+
+    /// Ends the recovery. `snapshots` are the whole ones, the best first.
+    ///
+    /// # Errors
+    /// Returns a description of the corruption.
+    pub(super) fn finish(self, snapshots: Vec<SnapshotMeta>) -> Result<Option<RecoveredLog>, String> {
+        let Recovery { segments, chain, known, mut log, mut live, .. } = self;
+        let (Some(tail), Some(&(number, header))) = (self.tail, chain.last()) else {
+            // An incomplete first segment counts as an empty log. A mark or a snapshot proves that data was lost.
+            let is_lost = known.is_some() || !snapshots.is_empty();
+            return if is_lost { Err("the log is lost or has no header".into()) } else { Ok(None) };
+        };
+        let (next, torn) = (segments.last().map_or(1, |segment| segment + 1), tail.used() > tail.end);
+        let mut start = match known.filter(|known| known.segment == number) {
+            Some(known) => tail.resume(known),
+            None => {
+                // The last segment's name may not be durable either: a new segment takes its place.
+                live.pop();
+                Start::Begin { segment: next, header, records: tail.records }
+            }
+        };
+        let snapshot = connect(snapshots, &log)?;
+        let (index, term) = snapshot.as_ref().map_or((0, 0), |meta| (meta.index, meta.term));
+        if !log.follows(index, term) {
+            // the leader's snapshot took the place of this log
+            let header = SegmentHeader { after: None, base: index };
+            start = Start::Begin { segment: next, header, records: Vec::new() };
+            log.entries.clear();
+            live.clear();
+        }
+        log.entries.retain(|entry| entry.index > index);
+        let last = log.entries.last().map_or(index, |entry| entry.index);
+        let mut hard = log.hard;
+        if hard.term < term {
+            hard = DurableState { term, vote: 0, commit: index };
+        }
+        hard.commit = hard.commit.max(index).min(last);
+        let dead = segments.into_iter().filter(|segment| live.iter().all(|(alive, _)| alive != segment)).collect();
+        Ok(Some(RecoveredLog { hard, snapshot, entries: log.entries, start, live, dead, torn }))
+    }
 }
 
 /// Returns the newest snapshot after which the log continues without a gap.
-fn connect(snapshots: Vec<(SnapshotMeta, Bytes)>, log: &ReplayedLog) -> Result<Option<(SnapshotMeta, Bytes)>, String> {
+fn connect(snapshots: Vec<SnapshotMeta>, log: &ReplayedLog) -> Result<Option<SnapshotMeta>, String> {
     if snapshots.is_empty() && log.entries.is_empty() && log.base.unwrap_or(0) == 0 {
         return Ok(None);
     }
     let first = log.entries.first().map(|entry| entry.index).or(log.base.map(|base| base + 1));
     let connects = |meta: &SnapshotMeta| first.is_none_or(|first| meta.index + 1 >= first);
-    snapshots
-        .into_iter()
-        .find(|(meta, _)| connects(meta))
-        .map(Some)
-        .ok_or_else(|| "no intact snapshot precedes the log".to_string())
+    snapshots.into_iter().find(connects).map(Some).ok_or_else(|| "no intact snapshot precedes the log".to_string())
 }
 
 /// The log that results from replaying the records.

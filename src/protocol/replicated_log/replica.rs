@@ -17,6 +17,7 @@ use super::leadership::{Leadership, send_clock};
 use super::level::{Rules, difference};
 use super::level_status::LevelStatus;
 use super::load_directory::{LoadedDirectory, SNAPSHOTS, snapshot_name};
+use super::loaded_state::LoadedState;
 use super::members::{GroupMember, InitialMembers};
 use super::message::{LogMessage, Message, ProposalReply, Readiness, ReplicaStatus};
 use super::names::Names;
@@ -29,7 +30,8 @@ use super::reads::Reads;
 use super::reconfiguration::{self, ReconfigRequest, Reconfigurations};
 use super::recovery::RecoveredLog;
 use super::signal::{Halt, Host};
-use super::snapshot::{self, SnapshotMeta};
+use super::snapshot;
+use super::snapshot_meta::SnapshotMeta;
 use super::snapshot_transfer::{ReceivedSnapshot, SnapshotTransfers, TransferEnd, Unreadable};
 use super::snapshots::{AfterSnapshot, DurableSnapshot, Snapshots};
 use super::state::ReplicatedState;
@@ -73,7 +75,7 @@ pub(super) struct Replica {
     /// A leader whose state is at least as new has said that this replica is no member.
     is_removed: bool,
     /// A leader's snapshot that the engine has yet to accept.
-    arrived: Option<(SnapshotMeta, Bytes, ReplicatedState)>,
+    arrived: Option<LoadedState>,
     has_new_hellos: bool,
     /// Messages of the engine that leave at the end of the flush.
     outgoing: Vec<WireMessage>,
@@ -92,44 +94,46 @@ impl Replica {
     ) -> Result<Self, Halt> {
         let seed = cx.rng().u64(..);
         let mut first = match config.new_group {
-            Some(group) => new_group::found(group, id, &mut loaded, config, cx).map_err(Halt::Disabled)?,
+            Some(group) => new_group::found(group, id, &mut loaded, cx).map_err(Halt::Disabled)?,
             None => Vec::new(),
         };
         let RecoveredLog { mut hard, snapshot, entries, start, live, dead, torn } =
             loaded.recovered.unwrap_or_else(RecoveredLog::empty);
         if planted!(config.mutant, TermForgotten) {
-            let floor = entries.last().map(|entry| entry.term).or(snapshot.as_ref().map(|it| it.0.term));
+            let floor = entries.last().map(|entry| entry.term).or(snapshot.as_ref().map(|it| it.term));
             hard = DurableState { term: floor.unwrap_or(0), vote: 0, ..hard };
         }
         if torn {
             cx.publish(TornTail);
         }
         let (mut engine, mut applier, mut newest) = (None, Applier::new(config.clone()), 0);
-        let state_bytes = snapshot.as_ref().map_or(0, |(_, bytes)| bytes.len() as u64);
+        let (state_bytes, applied_bytes) =
+            loaded.state.as_ref().map_or((0, 0), |it| (it.stored_bytes, it.applied_bytes));
         let (mut marks, mut files) = (loaded.marks, loaded.snapshots);
-        if let Some((meta, bytes)) = snapshot {
-            let state = ReplicatedState::restored(&meta, &bytes, marks.limits(), config).map_err(Halt::Disabled)?;
+        if let Some((meta, LoadedState { state, snapshot: file, stored, .. })) = snapshot.zip(loaded.state) {
             if !state.conf.has(id) {
                 cx.publish(state.seats.list());
                 cx.publish(state.listed());
                 return Err(Halt::removed());
             }
-            newest = meta.index;
+            newest = file.index;
             if marks.replay_from() == Some(newest) {
                 // Later snapshots may come from a replay with other limits.
                 let later = files.extract_if(.., |index| *index > newest);
                 first.extend(later.map(|index| DiskOp::Remove { name: snapshot_name(index) }));
                 first.push(DiskOp::SyncDir { name: SNAPSHOTS.into() });
             }
-            first.extend(marks.start(&state, newest + entries.len() as u64));
+            first.extend(marks.start(&state, meta.index + entries.len() as u64));
             // No other snapshot connects with the log. An earlier sync of this one's name may have failed.
-            if files.len() == 1 || matches!(&start, Start::Begin { header, .. } if header.after.is_none()) {
-                first.push(DiskOp::Replace {
-                    name: snapshot_name(newest),
-                    bytes: snapshot::encode(&meta, bytes.into()),
-                });
+            // Entries prove that a sync has succeeded; a large file is worth that distinction.
+            let is_doubtful = files.len() == 1 && (stored.is_some() || entries.is_empty());
+            let begins_log = matches!(&start, Start::Begin { header, .. } if header.after.is_none());
+            if (is_doubtful || begins_log) && (stored.is_some() || meta == file) {
+                let content = encoded(stored, &state);
+                first.push(DiskOp::Replace { name: snapshot_name(newest), bytes: snapshot::encode(&file, content) });
             }
-            engine = Some(Engine::new(id, seed, hard, meta, &entries)?);
+            // The state may be ahead of its file.
+            engine.insert(Engine::new(id, seed, hard, meta, &entries)?).compact(file, 0);
             applier.replace(state, cx);
         }
         let mut log = PersistQueue::new(id, config.clone(), live, hard);
@@ -143,10 +147,10 @@ impl Replica {
             log,
             applier,
             pressure: BackPressure::default(),
-            snapshots: Snapshots::new(config.clone(), newest, state_bytes, files),
+            snapshots: Snapshots::new(config.clone(), newest, state_bytes, applied_bytes, files),
             marks,
             histories: Histories::default(),
-            transfers: SnapshotTransfers::default(),
+            transfers: SnapshotTransfers::new(config.clone()),
             hashes: StateHashes::default(),
             leadership: Leadership::default(),
             queries: Queries::default(),
@@ -296,7 +300,7 @@ impl Replica {
 
     /// Offers a leader's snapshot to the engine. Returns false if the snapshot is invalid.
     fn offer(&mut self, snapshot: ReceivedSnapshot, peers: &Group) -> Result<bool, Halt> {
-        let ReceivedSnapshot { from, group, message, meta, state: bytes } = snapshot;
+        let ReceivedSnapshot { from, group, message, meta, state: content } = snapshot;
         let is_ours = self.group().is_none_or(|own| own == group) && !self.histories.differs(message.from);
         if peers.incarnation(message.from) != Some(from) || !is_ours {
             return Ok(false);
@@ -304,11 +308,11 @@ impl Replica {
         // A new member of level 1 takes the limits of its group, not those of its configuration.
         let rules = self.state().map(ReplicatedState::first_rules).or(peers.first_rules(group));
         let limits = rules.map_or(self.marks.limits(), |rules| &rules.limits);
-        let state = ReplicatedState::restored(&meta, &bytes, limits, &self.config).map_err(Halt::Disabled)?;
-        if state.founders.group() != group {
+        let arrived = LoadedState::restored(meta, content, limits, &self.config).map_err(Halt::Disabled)?;
+        if arrived.state.founders.group() != group {
             return Ok(false);
         }
-        self.arrived = Some((meta, bytes, state));
+        self.arrived = Some(arrived);
         Ok(self.step(&message))
     }
 
@@ -574,10 +578,12 @@ impl Replica {
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(), Fault> {
         let index = meta.index;
-        let Some((meta, bytes, state)) = self.arrived.take().filter(|(arrived, ..)| arrived == meta) else {
+        let Some(LoadedState { state, snapshot: meta, stored, .. }) =
+            self.arrived.take().filter(|it| it.snapshot == *meta)
+        else {
             return Err(Fault::Broken(format!("the engine took a snapshot at {index} that did not arrive")));
         };
-        self.snapshots.adopt(meta, bytes.into(), AfterSnapshot::Restart, self.marks.adopt(&state), cx);
+        self.snapshots.adopt(meta, encoded(stored, &state), AfterSnapshot::Restart, self.marks.adopt(&state), cx);
         let (done, is_news) = (state.done(cx.me()), self.state().is_none_or(|own| own.rules() != state.rules()));
         cx.publish(SnapshotInstalled { index });
         if self.state().is_none() {
@@ -795,4 +801,9 @@ impl Replica {
             unusable: None,
         }
     }
+}
+
+/// Returns the bytes for the snapshot that `state` comes from. A large state is encoded again, piece by piece.
+fn encoded(stored: Option<Bytes>, state: &ReplicatedState) -> Pieces {
+    stored.map_or_else(|| (state.snapshot().0)(), Pieces::from)
 }

@@ -1,4 +1,4 @@
-//! Snapshots: their metadata ([`SnapshotMeta`]) and their encoding in a file or a stream.
+//! The encoding of a snapshot in a file or a stream.
 //!
 //! ```text
 //!   magic 8   [length 4][crc32c 4][bytes] ...   [0 4][crc32c of all bytes 4]
@@ -8,100 +8,18 @@
 //! A file is written under a temporary name, synced and renamed; then its directory is synced.
 //! The previous snapshot is kept until the next snapshot is written.
 
+use super::config::Config;
 use super::pieces::Pieces;
-use crate::codec::{put_head, put_item, take_varint};
+use super::snapshot_meta::SnapshotMeta;
+use super::state::SnapshotContent;
+use super::state_reader::StateReader;
+use crate::codec::{put_head, put_item};
 use bytes::Bytes;
-use raft::eraftpb::{ConfState, Snapshot};
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
 
 const MAGIC: &[u8; 8] = b"NWSNAP1\n";
 const BLOCK_BYTES: usize = 64 << 10;
 /// The length and the checksum before a block.
 const HEAD_BYTES: usize = 8;
-
-/// The voters and learners of a group, by replica id.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct GroupConfig {
-    pub(super) voters: Vec<u64>,
-    pub(super) learners: Vec<u64>,
-    pub(super) voters_outgoing: Vec<u64>,
-    pub(super) learners_next: Vec<u64>,
-    pub(super) auto_leave: bool,
-}
-
-impl GroupConfig {
-    pub(super) fn of(conf: &ConfState) -> Self {
-        GroupConfig {
-            voters: conf.voters.clone(),
-            learners: conf.learners.clone(),
-            voters_outgoing: conf.voters_outgoing.clone(),
-            learners_next: conf.learners_next.clone(),
-            auto_leave: conf.auto_leave,
-        }
-    }
-
-    pub(super) fn to_raft(&self) -> ConfState {
-        ConfState {
-            voters: self.voters.clone(),
-            learners: self.learners.clone(),
-            voters_outgoing: self.voters_outgoing.clone(),
-            learners_next: self.learners_next.clone(),
-            auto_leave: self.auto_leave,
-            ..ConfState::default()
-        }
-    }
-
-    /// Returns whether the configuration is valid. The engine panics on an invalid configuration.
-    pub(super) fn is_sound(&self) -> bool {
-        let lists = [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next];
-        let distinct = |list: &Vec<u64>| list.iter().collect::<BTreeSet<_>>().len() == list.len();
-        let voters = |id: &u64| self.voters.contains(id) || self.voters_outgoing.contains(id);
-        let joint = !self.voters_outgoing.is_empty();
-        !self.voters.is_empty()
-            && lists.iter().all(|list| distinct(list) && !list.contains(&0) && list.len() <= super::MEMBERS_MAX)
-            && !self.learners.iter().any(voters)
-            && self.learners_next.iter().all(|id| self.voters_outgoing.contains(id) && !self.voters.contains(id))
-            && (joint || (self.learners_next.is_empty() && !self.auto_leave))
-    }
-
-    /// Returns whether the replica `id` is a member, in any role.
-    pub(super) fn has(&self, id: u64) -> bool {
-        [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next].iter().any(|it| it.contains(&id))
-    }
-
-    pub(super) fn votes(&self, id: u64) -> bool {
-        self.voters.contains(&id) || self.voters_outgoing.contains(&id)
-    }
-}
-
-/// The log position and the group configuration of a snapshot.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
-pub(super) struct SnapshotMeta {
-    pub(super) index: u64,
-    pub(super) term: u64,
-    pub(super) conf: GroupConfig,
-}
-
-impl SnapshotMeta {
-    pub(super) fn to_raft(&self) -> Snapshot {
-        let mut snapshot = Snapshot::default();
-        let metadata = snapshot.mut_metadata();
-        metadata.index = self.index;
-        metadata.term = self.term;
-        metadata.set_conf_state(self.conf.to_raft());
-        snapshot
-    }
-
-    pub(super) fn of(snapshot: &Snapshot) -> Self {
-        let metadata = snapshot.get_metadata();
-        SnapshotMeta { index: metadata.index, term: metadata.term, conf: GroupConfig::of(metadata.get_conf_state()) }
-    }
-
-    pub(super) fn is_sound(&self) -> bool {
-        self.index > 0 && self.term > 0 && self.index < super::INDEX_MAX && self.conf.is_sound()
-    }
-}
 
 /// Produces the bytes of a snapshot part by part, and frees the state's pieces on the way.
 #[derive(Clone)]
@@ -159,14 +77,13 @@ pub(super) fn is_newer(bytes: &[u8]) -> bool {
     matches!(bytes.strip_prefix(b"NWSNAP"), Some([b'2'..=b'9', ..]))
 }
 
-/// Reads the bytes of a snapshot in parts of any size, and keeps only the content.
+/// Reads the bytes of a snapshot in parts of any size. The default only checks them.
 #[derive(Default)]
 pub(super) struct Decoder {
     expected: Expected,
     /// The beginning of what is expected.
     partial: Vec<u8>,
-    content: Vec<u8>,
-    only_checks: bool,
+    content: Option<StateReader>,
     sum: u32,
 }
 
@@ -185,9 +102,9 @@ enum Expected {
 }
 
 impl Decoder {
-    /// Returns a decoder that checks the bytes, and keeps no content.
-    pub(super) fn checker() -> Self {
-        Decoder { only_checks: true, ..Decoder::default() }
+    /// Returns a decoder that reads the content for the machines of `config`.
+    pub(super) fn new(config: &Config) -> Self {
+        Decoder { content: Some(StateReader::new(config)), ..Decoder::default() }
     }
 
     /// Reads the next bytes.
@@ -225,8 +142,8 @@ impl Decoder {
             }
             Expected::Block { sum, .. } if sum == crc32c::crc32c(&self.partial) => {
                 self.sum = crc32c::crc32c_append(self.sum, &self.partial);
-                if !self.only_checks {
-                    self.content.extend_from_slice(&self.partial);
+                if let Some(content) = &mut self.content {
+                    content.push(&self.partial);
                 }
                 Some(Expected::Head)
             }
@@ -240,29 +157,23 @@ impl Decoder {
     }
 
     /// Returns the metadata and the state, or `None` if the bytes are incomplete or damaged.
-    pub(super) fn finish(self) -> Option<(SnapshotMeta, Bytes)> {
-        let content = self.is_whole().then(|| Bytes::from(self.content))?;
-        let (length, prefix) = take_varint(&content)?;
-        let end = prefix.checked_add(usize::try_from(length).ok()?)?;
-        let meta: SnapshotMeta = postcard::from_bytes(content.get(prefix..end)?).ok()?;
-        meta.is_sound().then(|| (meta, content.slice(end..)))
+    pub(super) fn finish(self) -> Option<(SnapshotMeta, SnapshotContent)> {
+        self.content.filter(|_| self.expected == Expected::End)?.finish()
     }
 }
 
 /// Decodes all bytes of a snapshot.
 #[cfg(test)]
 pub(super) fn decode(bytes: &[u8]) -> Option<(SnapshotMeta, Bytes)> {
-    let mut decoder = Decoder::default();
+    let mut decoder = Decoder::new(&Config::default());
     decoder.push(bytes);
-    decoder.finish()
+    decoder.finish().map(|(meta, content)| (meta, content.bytes))
 }
-
-#[cfg(test)]
-crate::codec::pinned::pinned!(log_snapshot_meta: SnapshotMeta);
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::replicated_log::snapshot_meta::GroupConfig;
 
     fn meta() -> SnapshotMeta {
         SnapshotMeta {
@@ -295,11 +206,11 @@ mod tests {
             assert_eq!(parts.len(), (length + meta_bytes).div_ceil(BLOCK_BYTES));
             let bytes = parts.concat();
             assert!(bytes == encode(&meta(), state.clone().into()));
-            let (mut decoder, mut checker) = (Decoder::default(), Decoder::checker());
+            let (mut decoder, mut checker) = (Decoder::new(&Config::default()), Decoder::default());
             bytes.chunks(5).for_each(|part| decoder.push(part));
-            assert!(decoder.finish() == Some((meta(), state)));
+            assert!(decoder.finish().is_some_and(|read| (read.0, read.1.bytes) == (meta(), state)));
             checker.push(&bytes);
-            assert!(checker.is_whole() && checker.content.is_empty());
+            assert!(checker.is_whole());
             checker.push(&[0]);
             assert!(!checker.is_whole(), "a byte behind the end");
         }

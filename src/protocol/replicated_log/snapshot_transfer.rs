@@ -8,13 +8,15 @@
 //! The outcome of every transfer is reported to the engine. Until then, the engine pauses replication
 //! to that replica.
 //!
-//! The sender reads the snapshot's file piece by piece. The receiver keeps one copy of the state in memory, because
-//! state machines restore from a slice.
+//! The sender reads the snapshot's file piece by piece. The receiver builds the new state while the bytes arrive.
 
+use super::config::Config;
 use super::load_directory::snapshot_name;
 use super::message::LogMessage;
 use super::signal::Host;
-use super::snapshot::{Decoder, SnapshotMeta};
+use super::snapshot::Decoder;
+use super::snapshot_meta::SnapshotMeta;
+use super::state::SnapshotContent;
 use super::wire::WireMessage;
 use crate::component::{Context, DiskDone, DiskOp, StreamId, StreamInput, StreamOp, Token};
 use crate::id::Incarnation;
@@ -84,7 +86,7 @@ pub(super) struct ReceivedSnapshot {
     pub(super) group: u64,
     pub(super) message: WireMessage,
     pub(super) meta: SnapshotMeta,
-    pub(super) state: Bytes,
+    pub(super) state: SnapshotContent,
 }
 
 /// The result of a transfer.
@@ -102,8 +104,8 @@ pub(super) struct Unreadable {
 }
 
 /// All transfers under way.
-#[derive(Default)]
 pub(super) struct SnapshotTransfers {
+    config: Config,
     sending: BTreeMap<StreamId, OutgoingSnapshot>,
     receiving: BTreeMap<StreamId, Receiving>,
     /// The reads under way, also those of transfers that have ended.
@@ -111,6 +113,10 @@ pub(super) struct SnapshotTransfers {
 }
 
 impl SnapshotTransfers {
+    pub(super) fn new(config: Config) -> Self {
+        SnapshotTransfers { config, sending: BTreeMap::new(), receiving: BTreeMap::new(), reads: BTreeMap::new() }
+    }
+
     /// Begins to send the snapshot at `index` with the engine's `message`.
     pub(super) fn begin(
         &mut self,
@@ -125,7 +131,7 @@ impl SnapshotTransfers {
         crate::codec::put_head(&mut head, &LogMessage::Engine(group, message));
         let length = (head.len() - 4) as u32;
         head[..4].copy_from_slice(&length.to_le_bytes());
-        let (left, file, checker) = (head.into(), FilePosition::At(0), Decoder::checker());
+        let (left, file, checker) = (head.into(), FilePosition::At(0), Decoder::default());
         self.sending.insert(id, OutgoingSnapshot { to, incarnation, index, left, file, checker, writable: 0 });
     }
 
@@ -247,7 +253,8 @@ impl SnapshotTransfers {
     /// Starts receiving a snapshot, and discards any earlier transfer from the same peer.
     fn opened(&mut self, id: StreamId, from: Incarnation) {
         self.receiving.retain(|_, receiving| receiving.from != from);
-        self.receiving.insert(id, Receiving { from, head: Vec::new(), snapshot: Decoder::default(), length: 0 });
+        self.receiving
+            .insert(id, Receiving { from, head: Vec::new(), snapshot: Decoder::new(&self.config), length: 0 });
     }
 
     /// Stores the next bytes of a snapshot; returns false if the snapshot is too long.
@@ -279,7 +286,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_larger_than_1_gib_is_received() {
-        let (id, mut transfers) = (StreamId(2), SnapshotTransfers::default());
+        let (id, mut transfers) = (StreamId(2), SnapshotTransfers::new(Config::default()));
         transfers.opened(id, Incarnation::new(NodeId(1), 1));
         // Invalid bytes are counted, and not kept.
         let chunk = vec![7; 16 << 20];

@@ -11,7 +11,8 @@ use super::folder_marks::FolderMarks;
 use super::load_directory::{SNAPSHOTS, UNFINISHED, snapshot_name};
 use super::pieces::Pieces;
 use super::signal::{Host, Signal};
-use super::snapshot::{Encoder, SnapshotMeta};
+use super::snapshot::Encoder;
+use super::snapshot_meta::SnapshotMeta;
 use super::state::ReplicatedState;
 use super::wire::WireEntry;
 use crate::component::{Context, DiskDone, DiskOp, Token};
@@ -75,20 +76,10 @@ pub(super) struct DurableSnapshot {
 }
 
 impl Snapshots {
-    /// `state_bytes` is the size of the state in the snapshot `newest`.
-    pub(super) fn new(config: Config, newest: u64, state_bytes: u64, files: Vec<u64>) -> Self {
+    /// `state_bytes` is the size of the state in the snapshot `newest`. `applied_bytes` of entries were applied since.
+    pub(super) fn new(config: Config, newest: u64, state_bytes: u64, applied_bytes: u64, files: Vec<u64>) -> Self {
         let (encoding, writing, guards) = (None, None, Vec::new());
-        Snapshots {
-            config,
-            newest,
-            files,
-            encoding,
-            writing,
-            applied_bytes: 0,
-            state_bytes,
-            is_requested: false,
-            guards,
-        }
+        Snapshots { config, newest, files, encoding, writing, applied_bytes, state_bytes, is_requested: false, guards }
     }
 
     /// Returns the bytes of entries between two snapshots.
@@ -107,7 +98,7 @@ impl Snapshots {
 
     /// Counts an applied entry.
     pub(super) fn count(&mut self, entry: &WireEntry) {
-        self.applied_bytes += entry.payload.len() as u64 + 64;
+        self.applied_bytes += entry.memory();
     }
 
     /// Makes a snapshot due, for example because the rules have changed.

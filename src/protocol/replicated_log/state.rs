@@ -18,10 +18,10 @@ use super::first_release::FirstRelease;
 use super::level::{Limits, RULES, RuleChange, Rules, take_mark};
 use super::members::{ConfChange, GroupMember, InitialMembers, VoterEntries};
 use super::mix::mix;
-use super::outcomes::{KeyRefusal, Outcomes};
+use super::outcomes::{KeyRefusal, NumberedKeys, Outcomes};
 use super::pieces::Pieces;
-use super::snapshot::{GroupConfig, SnapshotMeta};
-use super::state_machine::{LogId, QueryOutcome, SnapshotWork, StateMachine};
+use super::snapshot_meta::{GroupConfig, SnapshotMeta};
+use super::state_machine::{ItemReader, LogId, QueryOutcome, SnapshotWork, StateMachine};
 use crate::codec::{Batch, Items, put_head, put_item, take_head};
 use crate::id::{Incarnation, IncarnationNumber, Kind, NodeId};
 use crate::protocol::membership::MemberSet;
@@ -36,7 +36,7 @@ const LISTED: Kind = Kind::of("replicated_log.listed");
 /// Tag of the snapshot section with the groups whose state this group has taken over. Most groups have none.
 const PREDECESSORS: Kind = Kind::of("replicated_log.predecessors");
 /// Tag of the snapshot section with the outcomes.
-const OUTCOMES: Kind = Kind::of("replicated_log.outcomes");
+pub(super) const OUTCOMES: Kind = Kind::of("replicated_log.outcomes");
 /// The reason for refusing data without a state machine. The next snapshot would drop the data.
 const LACKS_SERVICE: &str = "the log holds data of a service that this node does not run, or of a newer version \
     (nothing was changed): start the node with the command or program that wrote it, such as `docs serve` or `cloud serve`";
@@ -111,6 +111,34 @@ struct SnapshotHead {
     /// Outcomes as earlier versions of the program wrote them; empty now.
     keys: VecDeque<(IdempotencyKey, (u64, u64), Bytes)>,
     delivered: u64,
+}
+
+/// Returns the length of the head at the start of a state's bytes; `None` if it is incomplete.
+pub(super) fn head_length(bytes: &[u8]) -> Option<usize> {
+    take_head::<SnapshotHead>(bytes).map(|(_, length)| length)
+}
+
+/// The state in a snapshot, as it was read.
+pub(super) struct SnapshotContent {
+    /// The head, and the sections without a reader.
+    pub(super) bytes: Bytes,
+    /// The readers of the long sections.
+    pub(super) readers: Vec<(Kind, Result<Box<dyn ItemReader>, String>)>,
+    /// The size of the whole state, in bytes.
+    pub(super) length: u64,
+}
+
+impl SnapshotContent {
+    /// Returns the bytes of the state, if they were all kept.
+    pub(super) fn whole(&self) -> Option<Bytes> {
+        self.readers.is_empty().then(|| self.bytes.clone())
+    }
+}
+
+impl From<Bytes> for SnapshotContent {
+    fn from(bytes: Bytes) -> Self {
+        SnapshotContent { length: bytes.len() as u64, bytes, readers: Vec::new() }
+    }
 }
 
 impl ReplicatedState {
@@ -233,7 +261,8 @@ impl ReplicatedState {
     ) -> Result<ApplyOutcome, String> {
         let Some((token, channel, body)) = fence::unwrap(channel, body) else { return self.undecodable() };
         // The key comes first: a repeated request gets its outcome, even if the lock has ended since.
-        match key.as_ref().map_or(Ok(None), |key| self.outcomes.repeated(key)) {
+        let is_numbered = key.as_ref().is_some_and(|key| self.rules.level > 1 && NumberedKeys::has_form(key.key));
+        match key.as_ref().map_or(Ok(None), |key| self.outcomes.repeated(key, is_numbered)) {
             Ok(None) => {}
             Ok(Some((at, reply))) => return Ok(ApplyOutcome::Replied(at, reply)),
             Err(why) => return Ok(ApplyOutcome::Refused(why)),
@@ -248,6 +277,9 @@ impl ReplicatedState {
         let reply = machine.apply(at, body);
         if let Some(key) = key.as_ref().filter(|_| machine.keeps_key(&reply)) {
             let kept = if self.outcomes.has_spare_room(&reply) { reply.clone() } else { machine.short_reply(&reply) };
+            if is_numbered {
+                self.outcomes.forget_earlier(key.key);
+            }
             self.outcomes.insert(key, at, kept);
         }
         if is_decided {
@@ -468,11 +500,11 @@ impl ReplicatedState {
     /// The bytes are not a valid snapshot of these state machines.
     pub(super) fn restored(
         meta: &SnapshotMeta,
-        bytes: &[u8],
+        SnapshotContent { bytes, readers, .. }: SnapshotContent,
         limits: &Limits,
         config: &Config,
     ) -> Result<Self, String> {
-        let (frame, at) = take_head::<SnapshotHead>(bytes).ok_or_else(|| unreadable("its head"))?;
+        let (frame, at) = take_head::<SnapshotHead>(&bytes).ok_or_else(|| unreadable("its head"))?;
         let SnapshotHead { founders, members, sessions, keys, delivered } = frame;
         if !founders.is_sound() || members.len() > MEMBERS_MAX {
             return Err(unreadable("its member list"));
@@ -511,6 +543,11 @@ impl ReplicatedState {
             state.lineage = Lineage::Undecided { first, is_only_reader: false };
         }
         sections.into_iter().try_for_each(|(channel, section)| state.restore_machine(channel, section))?;
+        for (channel, reader) in readers {
+            state.machines.insert(channel, reader.map_err(|why| unreadable(&why))?.finish(applied));
+            state.used.insert(channel);
+        }
+        state.enforce_limits();
         Ok(state)
     }
 

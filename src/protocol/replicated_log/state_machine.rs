@@ -2,6 +2,7 @@
 
 use super::fence::FencingToken;
 use super::pieces::Pieces;
+use crate::codec::Items;
 use crate::component::Typed;
 use bytes::Bytes;
 
@@ -28,6 +29,31 @@ pub enum QueryOutcome {
 
 /// See [`StateMachine::background_snapshot`].
 pub type SnapshotWork = Box<dyn FnOnce(&mut Pieces) + Send>;
+
+/// Builds a machine from a snapshot that consists of items, each behind its length. See [`StateMachine::item_reader`].
+pub trait ItemReader: Send {
+    /// Reads the next item.
+    ///
+    /// # Errors
+    /// The item is invalid.
+    fn read(&mut self, item: &[u8]) -> Result<(), String>;
+
+    /// Returns the machine, as [`StateMachine::restore`] would have left it with a snapshot at `index`.
+    fn finish(self: Box<Self>, index: u64) -> Box<dyn StateMachine>;
+}
+
+/// Passes the complete items in `bytes` to `reader`, and returns the number of their bytes.
+///
+/// # Errors
+/// An item is invalid, or `bytes` are the end of the snapshot and end inside an item.
+pub fn read_items(reader: &mut dyn ItemReader, bytes: &[u8], is_end: bool) -> Result<usize, String> {
+    let mut read = 0;
+    for (at, item) in Items::new(bytes) {
+        reader.read(item)?;
+        read = at + item.len();
+    }
+    if is_end && read < bytes.len() { Err("its last item ends too early".into()) } else { Ok(read) }
+}
 
 /// A deterministic state machine: the same commands in the same order give the
 /// same replies and the same [`StateMachine::hash`] on every replica. It runs inside
@@ -87,6 +113,12 @@ pub trait StateMachine: Typed + Send {
     /// # Errors
     /// The bytes are not a valid snapshot of this state machine.
     fn restore(&mut self, index: u64, snapshot: &[u8]) -> Result<(), String>;
+
+    /// Returns a reader that restores a machine with these limits piece by piece. Implement this for a large state: by
+    /// default, the whole snapshot is in memory for [`StateMachine::restore`].
+    fn item_reader(&self) -> Option<Box<dyn ItemReader>> {
+        None
+    }
 
     /// A new group continues this state at `index`. Clients may have seen later states of the earlier group, so a
     /// machine must invalidate the positions that it hands out, unless they are indexes.

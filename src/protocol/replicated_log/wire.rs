@@ -3,7 +3,7 @@
 //! (RUSTSEC-2024-0437), and what would make the engine panic is dropped.
 
 use super::INDEX_MAX;
-use super::snapshot::SnapshotMeta;
+use super::snapshot_meta::SnapshotMeta;
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use serde::{Deserialize, Serialize};
@@ -34,6 +34,11 @@ impl WireEntry {
         };
         let payload = if kind == EntryKind::Normal { &entry.data } else { &entry.context };
         WireEntry { kind, term: entry.term, index: entry.index, payload: Bytes::copy_from_slice(payload) }
+    }
+
+    /// Returns the bytes that the entry counts towards the next snapshot.
+    pub(super) fn memory(&self) -> u64 {
+        self.payload.len() as u64 + 64
     }
 
     pub(super) fn to_raft(&self) -> Entry {
@@ -234,7 +239,7 @@ mod tests {
                 vec![WireEntry { kind: EntryKind::Normal, term: 0, index: 0, payload: Bytes::from_static(b"context") }];
         }
         if kind == MessageType::MsgSnapshot {
-            let conf = super::super::snapshot::GroupConfig { voters: vec![1, 2], ..Default::default() };
+            let conf = super::super::snapshot_meta::GroupConfig { voters: vec![1, 2], ..Default::default() };
             wire.snapshot = Some(SnapshotMeta { index: 9, term: 2, conf });
         }
         wire

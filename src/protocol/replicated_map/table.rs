@@ -5,7 +5,10 @@ use super::command::{
 };
 use super::lease_command::{LEASE_LEVEL, LeaseCommand};
 use super::lease_table::LeaseTable;
-use crate::protocol::replicated_log::{FencingToken, LogId, QueryOutcome, StateMachine};
+use crate::codec::{item_length, put_head, put_item};
+use crate::protocol::replicated_log::{
+    FencingToken, ItemReader, LogId, Pieces, QueryOutcome, SnapshotWork, StateMachine, read_items,
+};
 use bytes::Bytes;
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
@@ -278,6 +281,47 @@ fn encoded<T: Serialize>(value: &T) -> Bytes {
     postcard::to_stdvec(value).unwrap_or_default().into()
 }
 
+/// Appends the items of a snapshot. Long values are shared, not copied.
+fn write_items(entries: &BTreeMap<Bytes, StoredValue>, leases: Option<Vec<u8>>, out: &mut Pieces) {
+    // No entry has the empty key, so it can carry the leases. A map without leases keeps the bytes of level 1.
+    let leases = leases.map(|leases| (Bytes::new(), Bytes::from(leases), 0));
+    for item in entries.iter().map(|(key, held)| (key.clone(), held.value.clone(), held.version)).chain(leases) {
+        let (length, is_long) = (item_length(&item), item.1.len() >= Pieces::SHARED_BYTES_MIN);
+        let put = move |out: &mut Vec<u8>| put_item(out, |out| put_head(out, &item));
+        if is_long { out.put_later(length, put) } else { out.put(put) }
+    }
+}
+
+impl MapState {
+    /// Returns an empty map with the same settings.
+    fn emptied(&self) -> Self {
+        let empty = MapState::with_budget(self.bytes_max);
+        #[cfg(feature = "lab")]
+        let empty = empty.planted(self.mutant);
+        empty
+    }
+}
+
+impl ItemReader for MapState {
+    fn read(&mut self, item: &[u8]) -> Result<(), String> {
+        let (key, value, version) =
+            postcard::from_bytes::<(Bytes, Bytes, u64)>(item).map_err(|_| "an entry of the map does not decode")?;
+        if key.is_empty() {
+            self.leases = LeaseTable::decode(&value).ok_or("the leases of the map do not decode")?;
+            return Ok(());
+        }
+        let held = StoredValue { value, version };
+        self.bytes += size(&key, &held.value);
+        self.hash = self.hash.wrapping_add(hash(&key, &held));
+        self.entries.insert(key, held);
+        Ok(())
+    }
+
+    fn finish(self: Box<Self>, index: u64) -> Box<dyn StateMachine> {
+        Box::new(MapState { told_from: index, ..*self })
+    }
+}
+
 impl StateMachine for MapState {
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
         if let Some(command) = LeaseCommand::decode(command) {
@@ -312,36 +356,25 @@ impl StateMachine for MapState {
     }
 
     fn snapshot(&self, out: &mut Vec<u8>) {
-        for (key, held) in &self.entries {
-            crate::codec::put_item(out, |out| crate::codec::put_head(out, &(key, &held.value, held.version)));
-        }
-        // No entry has the empty key, so it can carry the leases. A map without leases keeps the bytes of level 1.
-        if let Some(leases) = self.leases.encode() {
-            let item = (Bytes::new(), Bytes::from(leases), 0_u64);
-            crate::codec::put_item(out, |out| crate::codec::put_head(out, &item));
-        }
+        let mut pieces = Pieces::default();
+        write_items(&self.entries, self.leases.encode(), &mut pieces);
+        pieces.move_to(out);
+    }
+
+    fn background_snapshot(&self) -> Option<SnapshotWork> {
+        // The copy shares all keys and values.
+        let (entries, leases) = (self.bytes > ANSWER_BYTES).then(|| (self.entries.clone(), self.leases.encode()))?;
+        Some(Box::new(move |out| write_items(&entries, leases, out)))
     }
 
     fn restore(&mut self, index: u64, snapshot: &[u8]) -> Result<(), String> {
         let MapState { undecodable, refused_for_room, .. } = *self;
-        let empty = MapState::with_budget(self.bytes_max);
-        #[cfg(feature = "lab")]
-        let empty = empty.planted(self.mutant);
-        *self = MapState { told_from: index, undecodable, refused_for_room, ..empty };
-        let mut items = crate::codec::Items::new(snapshot);
-        for (_, item) in items.by_ref() {
-            let (key, value, version) =
-                postcard::from_bytes::<(Bytes, Bytes, u64)>(item).map_err(|_| "an entry of the map does not decode")?;
-            if key.is_empty() {
-                self.leases = LeaseTable::decode(&value).ok_or("the leases of the map do not decode")?;
-                continue;
-            }
-            let held = StoredValue { value, version };
-            self.bytes += size(&key, &held.value);
-            self.hash = self.hash.wrapping_add(hash(&key, &held));
-            self.entries.insert(key, held);
-        }
-        if items.malformed() { Err("a snapshot of the map ends too early".into()) } else { Ok(()) }
+        *self = MapState { told_from: index, undecodable, refused_for_room, ..self.emptied() };
+        read_items(self, snapshot, true).map(drop)
+    }
+
+    fn item_reader(&self) -> Option<Box<dyn ItemReader>> {
+        Some(Box::new(self.emptied()))
     }
 
     fn hash(&self) -> u64 {

@@ -150,7 +150,7 @@ fn with_fix(why: StoreError, fix: &str) -> StoreError {
 }
 
 fn select_batch(collection: &Collection, filter: &Filter, after: &str, limit: u64, work: &mut Work) -> Selection {
-    let (matcher, work_max) = (Matcher::new(filter, []), work.done() + BATCH_SEARCH_BYTES);
+    let (mut matcher, work_max) = (Matcher::new(filter, []), work.done() + BATCH_SEARCH_BYTES);
     let (mut ids, mut bytes, mut last, mut is_full) = (Vec::new(), 0, None, false);
     visit_by_id(collection, filter, &Sort::default(), after, work, &mut |Candidate { id, stored, .. }, work| {
         is_full = ids.len() as u64 >= limit.min(WRITTEN_MAX) || bytes >= WRITTEN_BYTES || work.done() > work_max;
@@ -219,7 +219,7 @@ impl Recheck<'_> {
         let changed =
             self.changed_since(matched.at).ok_or_else(|| StoreError::Outdated(self.collection.name.to_string()))?;
         let was_searched = |id: &&str| *id > after && matched.stopped_after.as_deref().is_none_or(|last| *id <= last);
-        let matcher = Matcher::new(self.filter, []);
+        let mut matcher = Matcher::new(self.filter, []);
         for id in changed.into_iter().filter(was_searched) {
             let Some(stored) = self.collection.get(id) else { continue };
             match matcher.test(&stored.document, work)? {
@@ -258,11 +258,11 @@ impl Recheck<'_> {
         if changed.is_empty() {
             return Ok(unchanged.map(Arc::from));
         }
-        let (matcher, mut best) = (Matcher::new(self.filter, sort.paths()), None);
+        let (mut matcher, mut best) = (Matcher::new(self.filter, sort.paths()), None);
         for id in changed.into_iter().chain(unchanged) {
             let Some(stored) = self.collection.get(id) else { continue };
             if let Some(fields) = matcher.test(&stored.document, work)? {
-                best = best.into_iter().chain([(sort_key(sort, &fields, work)?, id)]).min();
+                best = best.into_iter().chain([(sort_key(sort, fields.root(), work)?, id)]).min();
             }
         }
         Ok(best.map(|(_, id)| id.into()))

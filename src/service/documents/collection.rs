@@ -6,7 +6,7 @@ use super::document::Document;
 use super::error::StoreError;
 use super::index::{BuildProgress, Index, IndexKeys};
 use super::lifetime::MARGIN;
-use super::query::lean::Lean;
+use super::query::lean::LeanValue;
 use super::query::text::WantedFields;
 use super::store_query::CollectionStats;
 use super::tree::SharedTree;
@@ -117,8 +117,9 @@ impl Collection {
             let old = before.map(|held| held.document.fields(&names));
             let new = document.as_ref().map(|document| document.fields(&names));
             for (at, index) in self.indexes.iter().enumerate().filter(|(_, index)| index.covers(id)) {
-                let keys =
-                    |value: &Option<Lean<'_>>| value.as_ref().map_or(Ok(IndexKeys::default()), |it| index.keys(id, it));
+                let keys = |value: &Option<LeanValue>| {
+                    value.as_ref().map_or(Ok(IndexKeys::default()), |it| index.keys(id, it.root()))
+                };
                 let (old_keys, new_keys) = (keys(&old)?, keys(&new)?);
                 prepared.takes += new_keys.size();
                 prepared.gives += old_keys.size();
@@ -129,7 +130,7 @@ impl Collection {
                     && !blind
                     && let Some(holder) = index.holder(&old_keys, &new_keys)
                 {
-                    return Err(index.violation(holder, new));
+                    return Err(index.violation(holder, new.root()));
                 }
                 prepared.keys.push((at, old_keys, new_keys));
             }

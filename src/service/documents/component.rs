@@ -37,6 +37,8 @@ const ENTRY_BYTES_MAX: usize = (1 << 20) - 128;
 const CHORES_EVERY: Duration = Duration::from_millis(250);
 /// Timeout of the component's own requests to the log. They are retried afterwards.
 const CHORES_TIMEOUT: Duration = Duration::from_secs(5);
+/// Held states are freed if no export has asked for a page for so long.
+const HOLD_TIME: Duration = Duration::from_secs(3600);
 
 impl Call for RunCommand {
     type To = DocumentStore;
@@ -92,6 +94,8 @@ pub enum LogAnswer {
     Named(Result<log::ProposalReply, CallError>),
     /// Whether documents expire or indexes are being built.
     Chores(StoreRead),
+    /// The held states are freed.
+    Released,
     /// The outcome of a [`StoreCommand::Pass`] with this measurement, and whether an index is being built.
     Passed(Measured, bool, Result<log::ProposalReply, CallError>),
 }
@@ -107,6 +111,8 @@ pub struct DocumentStore {
     given: u64,
     leads: bool,
     busy: bool,
+    /// When the states of abandoned exports are freed.
+    holds_end: Option<Time>,
     stopwatch: Stopwatch,
     uploads: UploadQueue<(EntryChecks, Reply<RunCommand>)>,
     unix_ms: fn(Time) -> u64,
@@ -126,6 +132,7 @@ impl DocumentStore {
             given: 0,
             leads: false,
             busy: false,
+            holds_end: None,
             stopwatch: Stopwatch::default(),
             uploads: UploadQueue::new(),
             unix_ms: |now| now.since(Time::ZERO).as_millis() as u64,
@@ -221,6 +228,9 @@ impl DocumentStore {
         signal: impl FnOnce(StoreRead) -> LogAnswer + Clone + Send + 'static,
         cx: Cx<'_, '_>,
     ) {
+        if matches!(query, StoreQuery::FindHeld(..)) {
+            self.holds_end = Some(cx.now() + HOLD_TIME);
+        }
         self.waiting += 1;
         cx.call(log::Query { channel: CHANNEL, query: encoded(query), level }, deadline, move |answer| {
             Signal::Answer(signal(answer))
@@ -276,6 +286,7 @@ impl DocumentStore {
                 self.named.created(committed(done).map(drop));
                 self.create_named(cx);
             }
+            LogAnswer::Released => {}
             LogAnswer::Chores(due) => match answer(due) {
                 Ok(QueryAnswer::Chores(chores)) => self.chores(chores, cx),
                 _ => self.busy = false,
@@ -336,6 +347,15 @@ impl DocumentStore {
 
     /// Queries the local replica for pending maintenance.
     fn look(&mut self, cx: Cx<'_, '_>) {
+        if self.holds_end.take_if(|end| *end <= cx.now()).is_some() {
+            self.query(
+                &StoreQuery::ReleaseHeld,
+                Consistency::Stale,
+                cx.now() + CHORES_TIMEOUT,
+                |_| LogAnswer::Released,
+                cx,
+            );
+        }
         if self.leads && !self.busy {
             self.busy = true;
             self.query(&StoreQuery::Chores, Consistency::Stale, cx.now() + CHORES_TIMEOUT, LogAnswer::Chores, cx);

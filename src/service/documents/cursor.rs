@@ -4,6 +4,8 @@
 //! still has that state can serve the cursor. This is the case if the collection is unchanged, or if the node
 //! pinned the state when it served the first page. The number of pins is limited, and a pin expires after a
 //! configured number of written bytes.
+//!
+//! An export *holds* its state instead: writes do not end a hold. Few holds exist, and each ends with its last page.
 
 use super::collection::Collection;
 use super::encoding::encoded;
@@ -14,8 +16,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fmt::Write as _;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const PREFIX: &str = "nwc2-";
+/// Maximum number of held states.
+const HOLDS_MAX: usize = 8;
 
 /// The position at which a page ended.
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
@@ -79,38 +84,84 @@ struct PinnedState {
     written: u64,
 }
 
-/// The pinned states, oldest first.
+impl PinnedState {
+    fn shows(&self, collection: &str, at: u64) -> bool {
+        *self.state.name == *collection && self.state.changed <= at && at <= self.through
+    }
+}
+
+/// Tells the store that a held state has given its last page. That page may be computed on the worker pool.
+#[derive(Clone, Default)]
+pub(super) struct HoldEnd(Arc<AtomicBool>);
+
+impl HoldEnd {
+    pub(super) fn reach(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    fn is_reached(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// The states that are kept for cursors.
 #[derive(Default)]
-pub(super) struct PinnedStates(VecDeque<PinnedState>);
+pub(super) struct PinnedStates {
+    /// The oldest first.
+    pins: VecDeque<PinnedState>,
+    /// The one that was used longest ago first.
+    holds: VecDeque<(PinnedState, HoldEnd)>,
+}
 
 impl PinnedStates {
     /// Keeps a state for cursors at index `at`.
     pub(super) fn pin(&mut self, state: &Arc<Collection>, at: u64, written: u64, limits: &StoreLimits) {
-        if let Some(pin) = self.0.iter_mut().find(|pin| Arc::ptr_eq(&pin.state, state)) {
+        if let Some(pin) = self.pins.iter_mut().find(|pin| Arc::ptr_eq(&pin.state, state)) {
             pin.through = pin.through.max(at);
             return;
         }
-        self.0.push_back(PinnedState { state: state.clone(), through: at, written });
-        while self.0.len() > limits.pins_max {
-            self.0.pop_front();
+        self.pins.push_back(PinnedState { state: state.clone(), through: at, written });
+        while self.pins.len() > limits.pins_max {
+            self.pins.pop_front();
         }
     }
 
     /// The state of a collection at an index.
     pub(super) fn find(&self, collection: &str, at: u64) -> Option<&Arc<Collection>> {
-        let is = |pin: &&PinnedState| *pin.state.name == *collection && pin.state.changed <= at && at <= pin.through;
-        self.0.iter().find(is).map(|pin| &pin.state)
+        let mut all = self.pins.iter().chain(self.holds.iter().map(|(hold, _)| hold));
+        all.find(|pin| pin.shows(collection, at)).map(|pin| &pin.state)
+    }
+
+    /// Holds a state for the pages at index `at`. A first page begins a new hold, and a later page renews its hold.
+    pub(super) fn hold(&mut self, state: &Arc<Collection>, at: u64, written: u64, is_first: bool) -> HoldEnd {
+        self.holds.retain(|(_, end)| !end.is_reached());
+        let earlier = self.holds.iter().position(|(hold, _)| !is_first && hold.shows(&state.name, at));
+        let new = || (PinnedState { state: state.clone(), through: at, written }, HoldEnd::default());
+        let (hold, end) = earlier.and_then(|at| self.holds.remove(at)).unwrap_or_else(new);
+        self.holds.push_back((hold, end.clone()));
+        self.holds.drain(..self.holds.len().saturating_sub(HOLDS_MAX));
+        end
+    }
+
+    pub(super) fn release_holds(&mut self) {
+        self.holds.clear();
     }
 
     /// Drops the pins that have expired.
     pub(super) fn age(&mut self, written: u64, limits: &StoreLimits) {
-        while self.0.front().is_some_and(|pin| written.saturating_sub(pin.written) > limits.pin_bytes_max) {
-            self.0.pop_front();
+        while self.pins.front().is_some_and(|pin| written.saturating_sub(pin.written) > limits.pin_bytes_max) {
+            self.pins.pop_front();
+        }
+        self.holds.retain(|(_, end)| !end.is_reached());
+        // A hold keeps at most the documents that were replaced since. Together, they stay within a second budget.
+        let kept = |(hold, _): &(PinnedState, HoldEnd)| hold.state.bytes.min(written.saturating_sub(hold.written));
+        while self.holds.len() > 1 && self.holds.iter().map(kept).sum::<u64>() > limits.bytes_max {
+            self.holds.pop_front();
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.0.len()
+        self.pins.len() + self.holds.iter().filter(|(_, end)| !end.is_reached()).count()
     }
 }
 

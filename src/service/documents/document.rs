@@ -4,7 +4,7 @@ use super::compact::compact;
 use super::error::StoreError;
 use super::json;
 use super::query::draft::Draft;
-use super::query::lean::Lean;
+use super::query::lean::LeanValue;
 use super::query::patch::is_patch_operator;
 use super::query::text::{WantedFields, depth, is_object, members};
 use super::query::{DEPTH_MAX, ID, Projection, too_deep};
@@ -138,8 +138,10 @@ impl Document {
     }
 
     /// Returns an object with only these fields. Skipping the other fields is much faster than parsing them.
-    pub(crate) fn fields<'d>(&'d self, wanted: &WantedFields<'d>) -> Lean<'d> {
-        wanted.parse(&self.0)
+    pub(crate) fn fields(&self, wanted: &WantedFields<'_>) -> LeanValue {
+        let mut fields = LeanValue::default();
+        fields.read(&self.0, Some(wanted));
+        fields
     }
 
     /// Returns the fields that a projection selects.
@@ -219,7 +221,7 @@ impl TryFrom<&Value> for Document {
 impl Serialize for Document {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match serializer.is_human_readable() {
-            true => Lean::parse(&self.0).serialize(serializer),
+            true => LeanValue::parse(&self.0).root().serialize(serializer),
             false => serializer.serialize_bytes(&self.0),
         }
     }

@@ -75,7 +75,8 @@ pub(super) fn is_doubtful(outcome: &CommandOutcome, at: u64, collections: &Colle
 
 /// Returns whether a conflict between the document `holder` and the JSON list `values` may involve arrays or null.
 fn has_arrays_or_null(collection: &Collection, index: &Index, holder: &str, values: &str) -> bool {
-    let held = collection.get(holder).map(|stored| stored.document.fields(&index.paths.iter().collect()).to_string());
+    let held =
+        collection.get(holder).map(|stored| stored.document.fields(&index.paths.iter().collect()).root().to_string());
     let is_cut = values.ends_with("..");
     is_cut || values.contains("null") || values.rfind('[') != Some(0) || held.is_none_or(|held| held.contains('['))
 }

@@ -100,7 +100,7 @@ impl Index {
         let filled = self.spec.paths().and_then(|paths| {
             let (wanted, progress) = (paths.iter().collect(), self.progress.clone());
             for (id, document) in documents.take_while(|(id, _)| progress.covers(id)) {
-                let keys = self.keys(id, &document.fields(&wanted))?;
+                let keys = self.keys(id, document.fields(&wanted).root())?;
                 for values in keys.keys.iter().map(|key| keys.values(key)) {
                     if self.spec.unique && self.holders(values).next().is_some() {
                         Arc::make_mut(&mut self.duplicates).insert(values.to_vec());
@@ -141,7 +141,7 @@ impl Index {
     }
 
     /// Returns one key for each combination of the fields' values. A sparse index may have no key for a document.
-    pub(super) fn keys(&self, id: &str, document: &Lean<'_>) -> Result<IndexKeys, StoreError> {
+    pub(super) fn keys(&self, id: &str, document: Lean<'_>) -> Result<IndexKeys, StoreError> {
         let mut found = IndexKeys::default();
         if self.spec.sparse && self.paths.first().is_some_and(|path| !path.exists(document)) {
             return Ok(found);
@@ -183,16 +183,21 @@ impl Index {
         self.entries.from(|it| **it < *values).take_while(move |(it, _)| it.starts_with(values)).map(|(_, id)| id)
     }
 
-    pub(super) fn violation(&self, holder: &str, document: &Lean<'_>) -> StoreError {
+    pub(super) fn violation(&self, holder: &str, document: Lean<'_>) -> StoreError {
         let (index, holder) = (self.spec.name.clone(), holder.to_string());
         StoreError::Unique { index, holder, values: self.values(document) }
     }
 
     /// Formats a document's indexed values for an error message.
-    fn values(&self, document: &Lean<'_>) -> String {
+    fn values(&self, document: Lean<'_>) -> String {
         let text = |path: &Path| match path.get_lean(document) {
-            None if path.exists(document) => serde_json::to_string(&path.values(document)).unwrap_or_default(),
-            value => value.unwrap_or(&Lean::Null).to_string(),
+            None if path.exists(document) => {
+                // The message shows only the first values.
+                let mut values = Vec::new();
+                let _ = path.try_for_each(document, |value| (values.len() < 200).then(|| values.push(value)).ok_or(()));
+                serde_json::to_string(&values).unwrap_or_default()
+            }
+            value => value.unwrap_or_default().to_string(),
         };
         shown_values(self.paths.iter().map(text))
     }
@@ -214,16 +219,16 @@ impl Index {
     /// Adds the next document during the build, and returns the size of its entries in bytes. The build fails if the
     /// entries need more than `room` bytes.
     pub(super) fn take(&mut self, id: &Arc<str>, document: &Document, room: u64) -> u64 {
-        let paths = self.paths.clone();
-        let document = document.fields(&paths.iter().collect());
+        let fields = document.fields(&self.paths.iter().collect());
+        let document = fields.root();
         let mut bytes = 0;
-        self.progress = match self.keys(id, &document) {
+        self.progress = match self.keys(id, document) {
             Err(why) => BuildProgress::Refused(why.to_string()),
             Ok(keys) if keys.size() > room => BuildProgress::Refused(NO_ROOM.into()),
             Ok(keys) => match self.holder(&IndexKeys::default(), &keys) {
                 Some(holder) => BuildProgress::Failed {
                     holders: (holder.to_string(), id.to_string()),
-                    values: self.values(&document),
+                    values: self.values(document),
                 },
                 None => {
                     bytes = keys.size();
@@ -255,7 +260,7 @@ impl Index {
     /// Describes the index, with its first duplicate. `document` looks up an id.
     pub(super) fn stats<'d>(&self, document: impl Fn(&str) -> Option<&'d Document>) -> IndexStats {
         let duplicate = self.duplicates().next().and_then(|(first, second)| {
-            let values = self.values(&document(second)?.fields(&self.paths.iter().collect()));
+            let values = self.values(document(second)?.fields(&self.paths.iter().collect()).root());
             Some(IndexState::Failed { holders: (first.to_string(), second.to_string()), values })
         });
         let state = duplicate.unwrap_or_else(|| self.state());

@@ -78,6 +78,18 @@ impl StoreLimits {
         ]
     }
 
+    /// Returns the most memory that the states of a store with these limits can take, in bytes.
+    ///
+    /// Usually there is one state. Two more can exist for a while: that of a snapshot, which is being written or
+    /// received, and those that exports hold. Each shares the documents that have not changed since.
+    pub(crate) fn memory_ceiling(&self) -> u64 {
+        /// The large documents in the history.
+        const LARGE_CHANGES_BYTES: u64 = 65 << 20;
+        // Half-empty nodes of the trees, and the allocator, take up to a quarter more than the budget counts.
+        let state = self.bytes_max.saturating_add(self.bytes_max / 4);
+        state.saturating_mul(3).saturating_add(self.pin_bytes_max + self.history_bytes_max as u64 + LARGE_CHANGES_BYTES)
+    }
+
     /// Changes one of the [`StoreLimits::replicated`] limits. Returns false for another name.
     pub(super) fn set(&mut self, name: &str, value: u64) -> bool {
         let count = usize::try_from(value).unwrap_or(usize::MAX);

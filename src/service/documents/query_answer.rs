@@ -2,7 +2,7 @@
 
 use super::by_filter;
 use super::collection::{Collection, StoredDocument};
-use super::cursor::Cursor;
+use super::cursor::{Cursor, HoldEnd};
 use super::document::DOCUMENT_BYTES_MAX;
 use super::encoding::{encoded, encoded_size, encoded_with_capacity};
 use super::error::StoreError;
@@ -29,7 +29,12 @@ impl DocumentState {
     pub(super) fn answer(&self, applied: u64, question: StoreQuery) -> QueryOutcome {
         let answered = match question {
             StoreQuery::Get { collection, ids, projection } => return now(self.get(&collection, ids, projection)),
-            StoreQuery::Find(collection, find) => return now(self.find(applied, collection, find)),
+            StoreQuery::Find(collection, find) => return now(self.find(applied, collection, find, false)),
+            StoreQuery::FindHeld(collection, find) => return now(self.find(applied, collection, find, true)),
+            StoreQuery::ReleaseHeld => {
+                self.pins.borrow_mut().release_holds();
+                Ok(QueryAnswer::Chores(self.chores()))
+            }
             StoreQuery::Count(collection, find) => return now(self.count(&collection, find)),
             StoreQuery::Explain(collection, find) => return now(self.explain(applied, collection, find)),
             StoreQuery::Distinct(collection, find, path) => return now(self.distinct(&collection, find, &path)),
@@ -120,7 +125,7 @@ impl DocumentState {
         self.pins.borrow().find(name, at).cloned().ok_or(StoreError::CursorExpired { at })
     }
 
-    fn find(&self, applied: u64, name: String, find: Find) -> Result<QueryOutcome, StoreError> {
+    fn find(&self, applied: u64, name: String, find: Find, holds: bool) -> Result<QueryOutcome, StoreError> {
         let (state, at, after) = match &find.cursor {
             None => (self.collection(&name)?.clone(), applied, None),
             Some(text) => {
@@ -128,9 +133,12 @@ impl DocumentState {
                 (self.state_at(&name, at)?, at, Some(place))
             }
         };
+        let end = holds.then(|| self.pins.borrow_mut().hold(&state, at, self.written, after.is_none()));
         let start = PageStart { collection: name, at, after };
         let build: AnswerBuilder = Box::new(move |mut search, find, work| {
-            results::page(&mut search, find, &start, work).map(QueryAnswer::Page)
+            let page = results::page(&mut search, find, &start, work)?;
+            end.iter().filter(|_| page.cursor.is_none()).for_each(HoldEnd::reach);
+            Ok(QueryAnswer::Page(page))
         });
         self.search(state, find, Some(at), build)
     }

@@ -4,7 +4,7 @@ use super::cursor::Cursor;
 use super::document::Document;
 use super::error::StoreError;
 use super::query::grouping::Groups;
-use super::query::lean::Lean;
+
 use super::query::order::encoded;
 use super::query::{Grouping, Path, Projection, visiting_cost};
 use super::search::{Search, sort_key};
@@ -52,7 +52,7 @@ pub(super) fn page(
     let mut cursor = None;
     if let Some(last) = last.filter(|_| has_more) {
         search.looked_ahead();
-        let key = sort_key(&find.sort, &last.fields(&find.sort.paths().collect()), work)?;
+        let key = sort_key(&find.sort, last.fields(&find.sort.paths().collect()).root(), work)?;
         cursor = Some(Cursor::new(start.at, &start.collection, find, key).to_text());
     }
     Ok(DocumentPage { documents, at: start.at, examined: search.examined(), cursor })
@@ -68,7 +68,7 @@ pub(super) fn shown(document: &Document, projection: &Projection, work: &mut Wor
 pub(super) fn distinct(search: &Search<'_>, path: &Path, work: &mut Work) -> Result<QueryAnswer, StoreError> {
     let (mut values, mut bytes) = (BTreeMap::new(), 0);
     search.for_each(&[path], work, &mut |_, fields, _| {
-        path.values(&fields).into_iter().try_for_each(|value| {
+        path.try_for_each(fields.root(), |value| {
             values.entry(encoded(value)).or_insert_with_key(|key| {
                 let text = value.to_string();
                 bytes += key.len() + text.len() + size_of::<(Vec<u8>, String)>();
@@ -85,7 +85,7 @@ pub(super) fn groups(search: &Search<'_>, grouping: &Grouping, work: &mut Work) 
     search.for_each(&paths, work, &mut |_, fields, work| {
         grouping.unwind(fields, |row| {
             // `unwind` repeats the other fields for each element, so the document's length is no bound for the work.
-            work.add(paths.iter().map(|path| visiting_cost(row.field(path.root()).unwrap_or(&Lean::Null))).sum())?;
+            work.add(paths.iter().map(|path| visiting_cost(row.field(path.root()).unwrap_or_default())).sum())?;
             if groups.add(row) { Ok(()) } else { Err(OUT_OF_MEMORY) }
         })
     })?;

@@ -3,7 +3,7 @@
 use super::collection::Collection;
 use super::document::Document;
 use super::error::StoreError;
-use super::query::lean::Lean;
+use super::query::lean::{Lean, LeanValue};
 use super::query::text::WantedFields;
 use super::query::{Filter, Path, Sort};
 use super::query_plan::{Candidate, CandidateVisitor, ChosenPlan, choose};
@@ -16,20 +16,22 @@ use std::collections::BTreeMap;
 pub(super) struct Matcher<'a> {
     filter: &'a Filter,
     names: WantedFields<'a>,
+    /// The fields of the last document. Its memory serves the next one.
+    fields: LeanValue,
 }
 
 impl<'a> Matcher<'a> {
     pub(super) fn new(filter: &'a Filter, wanted: impl IntoIterator<Item = &'a Path>) -> Self {
-        Matcher { filter, names: filter.paths().into_iter().chain(wanted).collect() }
+        Matcher { filter, names: filter.paths().into_iter().chain(wanted).collect(), fields: LeanValue::default() }
     }
 
     /// Returns the parsed fields if the document matches.
-    pub(super) fn test<'d>(&'d self, document: &'d Document, work: &mut Work) -> Result<Option<Lean<'d>>, StoreError> {
+    pub(super) fn test(&mut self, document: &Document, work: &mut Work) -> Result<Option<&mut LeanValue>, StoreError> {
         let cost = self.filter.cost();
         work.add(if self.names.is_empty() { 0 } else { cost.of_text(document.len()) })?;
-        let fields = document.fields(&self.names);
-        work.add(cost.of_elements(&fields))?;
-        Ok(self.filter.selects(&fields).then_some(fields))
+        self.fields.read(document.as_bytes(), Some(&self.names));
+        work.add(cost.of_elements(self.fields.root()))?;
+        Ok(self.filter.selects(self.fields.root()).then_some(&mut self.fields))
     }
 }
 
@@ -43,7 +45,7 @@ pub(super) struct Search<'a> {
 }
 
 /// Receives the id and the parsed fields of a matching document.
-type MatchVisitor<'v> = &'v mut dyn FnMut(&str, Lean<'_>, &mut Work) -> Result<(), StoreError>;
+type MatchVisitor<'v> = &'v mut dyn FnMut(&str, &mut LeanValue, &mut Work) -> Result<(), StoreError>;
 
 impl<'a> Search<'a> {
     pub(super) fn new(collection: &'a Collection, filter: &'a Filter, sort: &'a Sort, examined_max: u64) -> Self {
@@ -78,7 +80,7 @@ impl<'a> Search<'a> {
         work: &mut Work,
         visit: MatchVisitor<'_>,
     ) -> Result<u64, StoreError> {
-        let (matcher, mut examined, mut matched) = (Matcher::new(self.filter, wanted.iter().copied()), 0, 0);
+        let (mut matcher, mut examined, mut matched) = (Matcher::new(self.filter, wanted.iter().copied()), 0, 0);
         self.plan.visit(None, work, &mut |candidate, work| {
             self.count(&mut examined)?;
             if let Some(fields) = matcher.test(&candidate.stored.document, work)? {
@@ -107,7 +109,7 @@ impl<'a> Search<'a> {
     ) -> Result<(), StoreError> {
         let (sort, sorts) = (self.plan.sort, self.plan.sorts());
         let needs_keys = sorts || after.is_some() && self.plan.repeats();
-        let matcher = Matcher::new(self.filter, sort.paths().filter(|_| needs_keys));
+        let mut matcher = Matcher::new(self.filter, sort.paths().filter(|_| needs_keys));
         let (mut best, mut examined, mut matched) = (BTreeMap::<Vec<u8>, Candidate<'a>>::new(), 0, 0);
         self.plan.visit(after, work, &mut |candidate, work| {
             // From a new value of the presorted fields on, all candidates come after the collected documents.
@@ -116,7 +118,7 @@ impl<'a> Search<'a> {
             }
             self.count(&mut examined)?;
             let Some(fields) = matcher.test(&candidate.stored.document, work)? else { return Ok(true) };
-            let key = if needs_keys { sort_key(sort, &fields, work)? } else { Vec::new() };
+            let key = if needs_keys { sort_key(sort, fields.root(), work)? } else { Vec::new() };
             if needs_keys && after.is_some_and(|after| *key <= *after) {
                 return Ok(true);
             }
@@ -168,7 +170,7 @@ impl<'a> Search<'a> {
 }
 
 /// Returns a document's sort key, and counts the work.
-pub(super) fn sort_key(sort: &Sort, fields: &Lean<'_>, work: &mut Work) -> Result<Vec<u8>, StoreError> {
+pub(super) fn sort_key(sort: &Sort, fields: Lean<'_>, work: &mut Work) -> Result<Vec<u8>, StoreError> {
     work.add(sort.cost().of_elements(fields))?;
     let key = sort.key(fields);
     work.add(key.len() as u64)?;

@@ -5,10 +5,11 @@ use super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
 use super::collection::{Collection, Collections, StoredDocument};
 use super::command::{CollectionOptions, IndexSpec};
 use super::document::Document;
+use super::encoding::encoded_size;
 use super::index::{BuildProgress, Index};
 use super::tree::SharedTree;
 use super::upload::StagedUploads;
-use crate::codec::{Items, put_head, put_item};
+use crate::codec::{Items, item_length, put_head, put_item, put_varint};
 use crate::protocol::replicated_log::Pieces;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -64,21 +65,30 @@ impl SnapshotItem {
     }
 }
 
+/// [`SnapshotItem::Document`] with borrowed fields, behind the number of that variant.
+type DocumentItem<'a> = (u8, &'a str, u64, u64, &'a [u8]);
+const DOCUMENT_ITEM: u8 = 2;
+
+fn document_item<'a>((id, held): (&'a Arc<str>, &'a StoredDocument)) -> impl Serialize {
+    (DOCUMENT_ITEM, &**id, held.revision, held.written, &held.document)
+}
+
 /// Appends the documents in runs. Each run shares the tree, and knows only where it begins.
 fn put_documents(documents: &SharedTree<Arc<str>, StoredDocument>, out: &mut Pieces) {
     let mut rest = documents.iter();
-    while let Some((first, held)) = rest.next() {
-        let (mut count, mut bytes) = (1, held.document.len());
+    while let Some(first) = rest.next() {
+        let (mut count, mut bytes) = (1, item_length(&document_item(first)));
         while bytes < RUN_BYTES
-            && let Some((_, held)) = rest.next()
+            && let Some(next) = rest.next()
         {
-            (count, bytes) = (count + 1, bytes + held.document.len());
+            (count, bytes) = (count + 1, bytes + item_length(&document_item(next)));
         }
-        let (documents, first) = (documents.clone(), first.clone());
-        out.put_later(move |out| {
-            for (id, held) in documents.from(|id| *id < first).take(count) {
-                let StoredDocument { revision, written, document } = held.clone();
-                SnapshotItem::Document { id: id.to_string(), revision, written, document }.put(out);
+        let (documents, first) = (documents.clone(), first.0.clone());
+        out.put_later(bytes, move |out| {
+            for item in documents.from(|id| *id < first).take(count).map(document_item) {
+                // With the length first, the item need not be moved.
+                put_varint(out, encoded_size(&item) as u64);
+                put_head(out, &item);
             }
         });
     }
@@ -124,7 +134,11 @@ impl SnapshotContent {
                 LoggedChangeKind::Dropped => (SnapshotChange::Dropped, 0),
             };
             let item = SnapshotItem::Change { index: *index, collection: collection.to_string(), what };
-            if length < Pieces::SHARED_BYTES_MIN { put(out, item) } else { out.put_later(move |out| item.put(out)) }
+            if length < Pieces::SHARED_BYTES_MIN {
+                put(out, item)
+            } else {
+                out.put_later(item_length(&item), move |out| item.put(out))
+            }
         }
     }
 
@@ -133,45 +147,63 @@ impl SnapshotContent {
     /// # Errors
     /// Fails if the snapshot is corrupt or has a newer format.
     pub(super) fn read(snapshot: &[u8]) -> Result<Self, String> {
-        let mut store = SnapshotContent::default();
-        let mut open: Option<Collection> = None;
-        let mut items = Items::new(snapshot);
-        for (_, bytes) in items.by_ref() {
-            match postcard::from_bytes::<SnapshotItem>(bytes).map_err(|_| "corrupt item in the document snapshot")? {
-                SnapshotItem::Head { format, .. } if format > FORMAT => {
-                    return Err(format!(
-                        "the documents were written by a newer version (format {format}, this program reads up to \
-                         {FORMAT}): start that version"
-                    ));
-                }
-                SnapshotItem::Head { clock, history_from, .. } => {
-                    store.clock = clock;
-                    store.history.from = history_from;
-                }
-                SnapshotItem::Uploads(uploads) => store.uploads = uploads,
-                SnapshotItem::Collection { name, options, created, changed } => {
-                    keep(&mut store, open.take());
-                    let mut next = Collection::new(name.into(), options, created);
-                    next.changed = changed;
-                    open = Some(next);
-                }
-                SnapshotItem::Document { id, revision, written, document } => {
-                    let collection = open.as_mut().ok_or("a document precedes its collection in the snapshot")?;
-                    collection.restore(id.into(), StoredDocument { revision, written, document });
-                }
-                SnapshotItem::Index { spec, progress } => {
-                    let collection = open.as_mut().ok_or("an index precedes its collection in the snapshot")?;
-                    collection.indexes.push(Index::unfilled(spec, progress));
-                }
-                SnapshotItem::Change { index, collection, what } => {
-                    keep(&mut store, open.take());
-                    let told = told(&store, index, collection, what);
-                    store.history.append(told);
-                }
+        let (mut reader, mut items) = (ContentReader::default(), Items::new(snapshot));
+        items.by_ref().try_for_each(|(_, item)| reader.read(item))?;
+        if items.malformed() { Err("a snapshot of the documents ends too early".into()) } else { Ok(reader.finish()) }
+    }
+}
+
+/// Reads a snapshot item by item.
+#[derive(Default)]
+pub(super) struct ContentReader {
+    store: SnapshotContent,
+    /// The collection whose items are being read.
+    open: Option<Collection>,
+}
+
+impl ContentReader {
+    pub(super) fn read(&mut self, item: &[u8]) -> Result<(), String> {
+        const CORRUPT: &str = "corrupt item in the document snapshot";
+        let ContentReader { store, open } = self;
+        if item.first() == Some(&DOCUMENT_ITEM) {
+            let (_, id, revision, written, text): DocumentItem<'_> = postcard::from_bytes(item).map_err(|_| CORRUPT)?;
+            let collection = open.as_mut().ok_or("a document precedes its collection in the snapshot")?;
+            collection.restore(id.into(), StoredDocument { revision, written, document: Document::from_bytes(text) });
+            return Ok(());
+        }
+        match postcard::from_bytes::<SnapshotItem>(item).map_err(|_| CORRUPT)? {
+            SnapshotItem::Head { format, .. } if format > FORMAT => {
+                return Err(format!(
+                    "the documents were written by a newer version (format {format}, this program reads up to \
+                     {FORMAT}): start that version"
+                ));
+            }
+            SnapshotItem::Head { clock, history_from, .. } => {
+                store.clock = clock;
+                store.history.from = history_from;
+            }
+            SnapshotItem::Uploads(uploads) => store.uploads = uploads,
+            SnapshotItem::Collection { name, options, created, changed } => {
+                keep(store, open.take());
+                open.insert(Collection::new(name.into(), options, created)).changed = changed;
+            }
+            SnapshotItem::Document { .. } => return Err(CORRUPT.into()),
+            SnapshotItem::Index { spec, progress } => {
+                let collection = open.as_mut().ok_or("an index precedes its collection in the snapshot")?;
+                collection.indexes.push(Index::unfilled(spec, progress));
+            }
+            SnapshotItem::Change { index, collection, what } => {
+                keep(store, open.take());
+                let told = told(store, index, collection, what);
+                store.history.append(told);
             }
         }
-        keep(&mut store, open);
-        if items.malformed() { Err("a snapshot of the documents ends too early".into()) } else { Ok(store) }
+        Ok(())
+    }
+
+    pub(super) fn finish(mut self) -> SnapshotContent {
+        keep(&mut self.store, self.open);
+        self.store
     }
 }
 

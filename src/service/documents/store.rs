@@ -12,13 +12,13 @@ use super::error::StoreError;
 use super::first_release::{self, FirstStore};
 use super::index::{BuildProgress, Index};
 use super::limits::StoreLimits;
-use super::snapshot::SnapshotContent;
+use super::snapshot::{ContentReader, SnapshotContent};
 use super::store_query::{QueryAnswer, StoreQuery};
 use super::transaction::Transaction;
 use super::upload::StagedUploads;
 use super::work::{WRITE_BYTES_MAX, Work};
 use super::{first_format, lifetime};
-use crate::protocol::replicated_log::{LogId, QueryOutcome, SnapshotWork, StateMachine};
+use crate::protocol::replicated_log::{ItemReader, LogId, QueryOutcome, SnapshotWork, StateMachine};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -78,6 +78,14 @@ impl DocumentState {
             history: self.history.clone(),
             uploads: self.uploads.clone(),
         }
+    }
+
+    /// Continues from the content of a snapshot.
+    fn replace(&mut self, SnapshotContent { clock, mut collections, history, uploads }: SnapshotContent) {
+        collections.values_mut().for_each(|collection| Arc::make_mut(collection).fill_indexes());
+        (self.clock, self.collections, self.history, self.uploads) = (clock, collections, history, uploads);
+        (self.written, self.pins, self.is_incompatible) = Default::default();
+        self.recount();
     }
 
     fn decode(&mut self, entry: &[u8]) -> Option<StoreEntry> {
@@ -234,6 +242,24 @@ impl DocumentState {
     }
 }
 
+/// Builds a store from a snapshot while it arrives.
+struct StoreReader {
+    limits: StoreLimits,
+    content: ContentReader,
+}
+
+impl ItemReader for StoreReader {
+    fn read(&mut self, item: &[u8]) -> Result<(), String> {
+        self.content.read(item)
+    }
+
+    fn finish(self: Box<Self>, _: u64) -> Box<dyn StateMachine> {
+        let mut store = DocumentState::new(self.limits);
+        store.replace(self.content.finish());
+        Box::new(store)
+    }
+}
+
 impl StateMachine for DocumentState {
     fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
         let committed = match command.first() {
@@ -277,12 +303,11 @@ impl StateMachine for DocumentState {
     }
 
     fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
-        let SnapshotContent { clock, mut collections, history, uploads } = SnapshotContent::read(snapshot)?;
-        collections.values_mut().for_each(|collection| Arc::make_mut(collection).fill_indexes());
-        (self.clock, self.collections, self.history, self.uploads) = (clock, collections, history, uploads);
-        (self.written, self.pins, self.is_incompatible) = Default::default();
-        self.recount();
-        Ok(())
+        SnapshotContent::read(snapshot).map(|content| self.replace(content))
+    }
+
+    fn item_reader(&self) -> Option<Box<dyn ItemReader>> {
+        Some(Box::new(StoreReader { limits: self.limits, content: ContentReader::default() }))
     }
 
     fn hash(&self) -> u64 {

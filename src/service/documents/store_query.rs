@@ -54,6 +54,10 @@ pub enum StoreQuery {
     Distinct(String, Find, String),
     /// Groups the matching documents.
     Group(String, Find, Grouping),
+    /// As [`StoreQuery::Find`], but the node keeps the state of the first page until the last page, whatever is written.
+    FindHeld(String, Find),
+    /// Frees the states that [`StoreQuery::FindHeld`] keeps.
+    ReleaseHeld,
 }
 
 /// The documents that a write by filter needs.

@@ -66,6 +66,12 @@ impl World {
         writes
     }
 
+    /// Returns how many operations the disk of a node has performed.
+    #[cfg(feature = "lab")]
+    pub fn disk_operations(&self, node: NodeIndex) -> u64 {
+        self.nodes[node.0].storage.operations
+    }
+
     /// Flips a bit in the durable content of a component's file; bit 0 is the lowest bit of the first byte.
     /// Running components see the change at once. Returns false if the durable content has no such bit.
     pub fn flip_bit(&mut self, node: NodeIndex, component: Kind, file: &str, bit: u64) -> bool {

@@ -11,6 +11,8 @@ use std::io;
 /// A node's disk.
 #[derive(Default)]
 pub(in crate::sim) struct Storage {
+    /// Number of performed operations.
+    pub(super) operations: u64,
     disks: BTreeMap<Kind, SimDisk>,
     /// The durable state at the last snapshot.
     older: BTreeMap<Kind, SimDisk>,
@@ -24,6 +26,7 @@ impl Storage {
     /// # Errors
     /// See [`SimDisk::perform`].
     pub(in crate::sim) fn perform(&mut self, component: Kind, op: DiskOp, rng: &mut Rng) -> io::Result<DiskDone> {
+        self.operations += 1;
         let room = self.room();
         self.disks.entry(component).or_default().perform(op, room, rng)
     }

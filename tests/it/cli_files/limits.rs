@@ -29,3 +29,12 @@ fn many_tiny_objects_need_little_memory_and_long_lists_work() {
     let peak = status.split_once("VmHWM:").and_then(|(_, rest)| rest.split_whitespace().next()?.parse::<u64>().ok());
     assert!(peak.is_some_and(|kib| kib < 130 << 10), "{peak:?} KiB");
 }
+
+/// The reader of the pipe waits until more cursors were opened than a node keeps.
+#[test]
+fn an_export_into_a_slow_pipe_ends_beside_other_cursors() {
+    let script = r#"
+        seq 2500 | awk '{ printf "{\"n\":%d,\"text\":\"%0100d\"}\n", $1, 0 }' | docs import many - --create
+        docs export many | { read -r first; for n in $(seq 70); do docs add many '{}'; docs find many --limit 1; done >/dev/null 2>&1; wc -l; }"#;
+    Desk::new().check(script, 0, "2499");
+}

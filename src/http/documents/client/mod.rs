@@ -17,7 +17,8 @@
 //!
 //! **Guarantee.** Each write has its own idempotency key, so it takes effect at most once, even with retries on other
 //! nodes. The client retries until the timeout. The error then says whether the outcome is *not done* or *unknown*.
-//! For an unknown outcome, the error includes the key.
+//! For an unknown outcome, the error includes the key. The client numbers its keys, so the cluster remembers only its
+//! newest write, and any rate of writes is possible.
 
 mod connection;
 mod events;
@@ -31,7 +32,7 @@ use super::{IDEMPOTENCY_KEY, RECEIPT, body};
 use crate::error::Effect;
 use crate::http::server::auth::BearerToken;
 use crate::http::server::limits::HttpLimits;
-use crate::protocol::replicated_log::IdempotencyKey;
+use crate::protocol::replicated_log::{IdempotencyKey, NumberedKeys};
 use crate::service::documents::json;
 use crate::tls::{Endpoint, HandshakeError, TrustedRoots};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -60,6 +61,7 @@ pub struct HttpClient {
     roots: Option<TrustedRoots>,
     timeout: Duration,
     key: Option<IdempotencyKey>,
+    numbered: NumberedKeys,
     runtime: tokio::runtime::Runtime,
     connection: Option<HttpConnection>,
 }
@@ -198,6 +200,7 @@ impl HttpClient {
             roots: None,
             timeout: TIMEOUT,
             key: None,
+            numbered: NumberedKeys::new(new_key() as u64),
             runtime: runtime.expect("a process has a few descriptors left"),
             connection: None,
         }
@@ -252,7 +255,19 @@ impl HttpClient {
     /// # Errors
     /// [`Problem::state`] says whether the request took effect.
     pub fn call(&mut self, request: HttpClientRequest) -> Result<HttpResponse, Problem> {
-        let key = self.key.take_if(|_| !request.reads).unwrap_or_else(new_key);
+        if request.reads {
+            return self.call_with_key(&request, 0);
+        }
+        let key = self.key.take().or_else(|| self.numbered.next_key()).unwrap_or_else(new_key);
+        let outcome = self.call_with_key(&request, key);
+        // The caller may ask for this key, so the next write must not replace its outcome.
+        if outcome.as_ref().is_err_and(|problem| problem.state != Effect::NotDone) {
+            self.numbered = NumberedKeys::new(new_key() as u64);
+        }
+        outcome
+    }
+
+    fn call_with_key(&mut self, request: &HttpClientRequest, key: IdempotencyKey) -> Result<HttpResponse, Problem> {
         // The server would close the connection during the upload, and the outcome would seem unknown.
         let bytes_max = HttpLimits::default().body_bytes;
         if request.body.len() > bytes_max {
@@ -264,7 +279,7 @@ impl HttpClient {
         let mut tls_failures: usize = 0;
         loop {
             let left = until.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-            let problem = match self.attempt(&request, key, left) {
+            let problem = match self.attempt(request, key, left) {
                 HttpAttempt::Answered(reply) => return Ok(reply),
                 HttpAttempt::Refused(problem) => {
                     return Err(match unknown {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::component::{DiskOp, Token};
 use crate::protocol::replicated_log::engine::normal;
-use crate::protocol::replicated_log::snapshot::GroupConfig;
+use crate::protocol::replicated_log::snapshot_meta::GroupConfig;
 use crate::protocol::replicated_log::wal::{DiskSubmit, Wal, number};
 use proptest::prelude::*;
 
@@ -55,8 +55,20 @@ impl Files {
         let conf = GroupConfig { voters: vec![REPLICA], ..GroupConfig::default() };
         let segments =
             self.segments.iter().map(|(number, bytes)| (*number, SegmentBytes::from(bytes.clone()))).collect();
-        recover(REPLICA, &segments, vec![(SnapshotMeta { index: 1, term: 1, conf }, bytes::Bytes::new())])
+        recover(REPLICA, &segments, vec![SnapshotMeta { index: 1, term: 1, conf }])
     }
+}
+
+fn recover(
+    replica: u64,
+    segments: &BTreeMap<u64, SegmentBytes>,
+    snapshots: Vec<SnapshotMeta>,
+) -> Result<Option<RecoveredLog>, String> {
+    let start = |bytes: &SegmentBytes| bytes.slice(..bytes.len().min(HEADER_BYTES as usize));
+    let mut recovery =
+        Recovery::new(replica, &segments.iter().map(|(number, bytes)| (*number, start(bytes))).collect());
+    recovery.order().into_iter().try_for_each(|segment| recovery.read(segment, segments[&segment].clone()))?;
+    recovery.finish(snapshots)
 }
 
 /// A log of `count` entries, a batch each, in segments of `segment_bytes`.

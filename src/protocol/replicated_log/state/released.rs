@@ -29,7 +29,7 @@ fn released() -> (ReplicatedState, SnapshotMeta, Bytes) {
         .machine(directory::CHANNEL, || Box::new(DirectoryState::default()));
     let (_, file) = newest("snapshot/0");
     let (meta, bytes) = snapshot::decode(&file).expect(ADVICE);
-    (ReplicatedState::restored(&meta, &bytes, &Limits::new(), &config).expect(ADVICE), meta, file)
+    (ReplicatedState::restored(&meta, bytes.into(), &Limits::new(), &config).expect(ADVICE), meta, file)
 }
 
 #[test]

@@ -36,7 +36,12 @@ fn rules(level: u8) -> Rules {
 }
 
 fn restore(index: u64, conf: GroupConfig, bytes: &[u8]) -> Result<ReplicatedState, String> {
-    ReplicatedState::restored(&SnapshotMeta { index, term: 1, conf }, bytes, &Limits::new(), &config())
+    ReplicatedState::restored(
+        &SnapshotMeta { index, term: 1, conf },
+        Bytes::copy_from_slice(bytes).into(),
+        &Limits::new(),
+        &config(),
+    )
 }
 
 fn state() -> ReplicatedState {
@@ -77,6 +82,21 @@ fn trap_7_a_key_that_comes_again_is_answered_with_its_first_outcome() {
     assert_eq!(applied(&mut state, &command(1, 2, None)), Some(6));
     assert_eq!(applied(&mut state, &command(2, 1, Some(42))), Some(3), "by another incarnation");
     assert_eq!(state.outcome(42).map(|(at, _)| at.index), Some(2));
+}
+
+#[test]
+fn numbered_keys_replace_each_other_only_from_level_2_on() {
+    for (level, remembered) in [(1, true), (2, false)] {
+        let (mut state, mut keys) =
+            (ReplicatedState::founded(state().founders, rules(level), &config()), NumberedKeys::new(7));
+        let [first, second] = [keys.next_key(), keys.next_key()];
+        assert_eq!(applied(&mut state, &command(1, 1, first)), Some(3));
+        assert_eq!(applied(&mut state, &command(1, 2, second)), Some(6));
+        assert_eq!(applied(&mut state, &command(1, 3, second)), Some(6));
+        let late = state.apply(LogId { index: 9, term: 1 }, &command(1, 4, first));
+        assert_eq!(late != Ok(ApplyOutcome::Refused(KeyRefusal::Superseded)), remembered);
+        assert_eq!(applied(&mut state, &command(1, 5, None)), Some(9), "the late copy changed nothing");
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The parsed form of a filter, and its evaluation.
 
-use super::lean::Lean;
+use super::lean::{Lean, LeanNumber, LeanValue};
 use super::order::{ValueType, order};
 use super::path::{Path, Reached};
 use super::pattern::Pattern;
@@ -23,9 +23,9 @@ pub(super) enum Condition {
 #[derive(Clone, Debug)]
 pub(super) enum Test {
     /// `$eq` and `$in`. The values are sorted and have no duplicates.
-    In(Vec<Lean<'static>>),
+    In(Vec<LeanValue>),
     Compare {
-        operand: Lean<'static>,
+        operand: LeanValue,
         order: Ordering,
         or_equal: bool,
     },
@@ -33,8 +33,8 @@ pub(super) enum Test {
     Regex(Pattern),
     Type(ValueType),
     Exists,
-    Exact(Lean<'static>),
-    Contains(Lean<'static>),
+    Exact(LeanValue),
+    Contains(LeanValue),
     /// A condition on the length of an array.
     Size(Box<Condition>),
     /// `$elemMatch`
@@ -46,7 +46,7 @@ impl Condition {
         Self::Not(Box::new(self))
     }
 
-    pub(super) fn matches(&self, value: &Lean<'_>) -> bool {
+    pub(super) fn matches(&self, value: Lean<'_>) -> bool {
         self.holds(Reached::Element(value))
     }
 
@@ -88,7 +88,7 @@ impl Test {
                 self.accepts(array) || items.iter().any(|item| self.accepts(item))
             }
             Reached::Field(value) | Reached::Element(value) => self.accepts(value),
-            Reached::Missing => matches!(self, Self::In(_) | Self::Compare { .. }) && self.accepts(&Lean::Null),
+            Reached::Missing => matches!(self, Self::In(_) | Self::Compare { .. }) && self.accepts(Lean::Null),
             Reached::DeadEnd => false,
         }
     }
@@ -97,23 +97,27 @@ impl Test {
         matches!(self, Self::In(_) | Self::Compare { .. } | Self::Prefix(_) | Self::Regex(_) | Self::Type(_))
     }
 
-    fn accepts(&self, value: &Lean<'_>) -> bool {
+    fn accepts(&self, value: Lean<'_>) -> bool {
         match (self, value) {
-            (Self::In(list), _) => list.binary_search_by(|item| order(item, value)).is_ok(),
+            (Self::In(list), _) => list.binary_search_by(|item| order(item.root(), value)).is_ok(),
             (Self::Compare { operand, order: wanted, or_equal }, _)
-                if ValueType::of_lean(operand) == ValueType::of_lean(value) =>
+                if ValueType::of_lean(operand.root()) == ValueType::of_lean(value) =>
             {
-                let found = order(value, operand);
+                let found = order(value, operand.root());
                 found == *wanted || *or_equal && found.is_eq()
             }
             (Self::Prefix(start), Lean::String(text)) => text.starts_with(start.as_str()),
             (Self::Regex(pattern), Lean::String(text)) => pattern.matches(text),
             (Self::Type(wanted), _) => ValueType::of_lean(value) == *wanted,
             (Self::Exists, _) => true,
-            (Self::Exact(operand), _) => order(value, operand).is_eq(),
-            (Self::Contains(part), Lean::Array(items)) => items.iter().any(|item| order(item, part).is_eq()),
-            (Self::Contains(Lean::String(part)), Lean::String(text)) => text.contains(part.as_ref()),
-            (Self::Size(condition), Lean::Array(items)) => condition.matches(&Lean::Number(items.len().into())),
+            (Self::Exact(operand), _) => order(value, operand.root()).is_eq(),
+            (Self::Contains(part), Lean::Array(items)) => items.iter().any(|item| order(item, part.root()).is_eq()),
+            (Self::Contains(part), Lean::String(text)) => {
+                matches!(part.root(), Lean::String(part) if text.contains(part))
+            }
+            (Self::Size(condition), Lean::Array(items)) => {
+                condition.matches(Lean::Number(LeanNumber::Unsigned(items.len() as u64)))
+            }
             (Self::Element(condition), Lean::Array(items)) => items.iter().any(|item| condition.matches(item)),
             _ => false,
         }

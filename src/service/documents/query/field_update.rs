@@ -3,7 +3,7 @@
 use super::DEPTH_MAX;
 use super::condition::Condition;
 use super::draft::Draft;
-use super::lean::Lean;
+use super::lean::{Lean, LeanValue};
 use super::number::{product, sum};
 use super::order::{self, encoded};
 use super::path::{Path, PathSegment, Reached};
@@ -43,7 +43,7 @@ pub(super) enum FieldUpdate {
     PopLast,
     Pull(Condition),
     /// The values are sorted.
-    PullAll(Vec<Lean<'static>>),
+    PullAll(Vec<LeanValue>),
 }
 
 /// The reason why a patch cannot be applied. The document is unchanged.
@@ -100,7 +100,9 @@ impl FieldUpdate {
         context: PatchContext,
     ) -> Result<(), PatchError> {
         let old = document.at(path.steps()).map(|old| &*old);
-        let order = |operand| old.map(|old| order::order(&Lean::parse(operand), &Lean::parse(&old.text())));
+        let order = |operand| {
+            old.map(|old| order::order(LeanValue::parse(operand).root(), LeanValue::parse(&old.text()).root()))
+        };
         match self {
             Self::SetOnInsert(_) if !context.inserts => {}
             Self::SetOnInsert(id) if *path == Path::id() && order(id).is_some_and(|order| order.is_ne()) => {
@@ -136,13 +138,10 @@ impl FieldUpdate {
                 items.drain(..items.len().min(1));
             }
             Self::PopLast => _ = array(path, document)?.pop(),
-            Self::Pull(condition) => {
-                array(path, document)?.retain(|item| !condition.holds(Reached::Field(&Lean::parse(&item.text()))))
-            }
-            Self::PullAll(values) => {
-                let is_kept = |item: &Lean<'_>| values.binary_search_by(|value| order::order(value, item)).is_err();
-                array(path, document)?.retain(|item| is_kept(&Lean::parse(&item.text())));
-            }
+            Self::Pull(condition) => pull(array(path, document)?, |item| condition.holds(Reached::Field(item))),
+            Self::PullAll(values) => pull(array(path, document)?, |item| {
+                values.binary_search_by(|value| order::order(value.root(), item)).is_ok()
+            }),
         }
         Ok(())
     }
@@ -164,10 +163,19 @@ fn push<'t>(items: &mut Vec<Draft<'t>>, values: &'t [u8], slice: Option<i64>) {
 
 fn add_absent<'t>(items: &mut Vec<Draft<'t>>, values: &'t [u8]) {
     // Equal values have equal encodings. Comparing every pair of values would take minutes for long arrays.
-    let key = |text: &[u8]| encoded(&Lean::parse(text));
+    let key = |text: &[u8]| encoded(LeanValue::parse(text).root());
     let mut absent: BTreeSet<Vec<u8>> = elements(values).map(key).collect();
     items.iter().for_each(|item| _ = absent.remove(&key(&item.text())));
     items.extend(elements(values).filter(|value| absent.remove(&key(value))).map(Draft::new));
+}
+
+/// Removes the elements that `is_pulled` selects.
+fn pull(items: &mut Vec<Draft<'_>>, is_pulled: impl Fn(Lean<'_>) -> bool) {
+    let mut parsed = LeanValue::default();
+    items.retain(|item| {
+        parsed.read(&item.text(), None);
+        !is_pulled(parsed.root())
+    });
 }
 
 fn check_depth(path: &Path, value: &[u8]) -> Result<(), PatchError> {
@@ -220,10 +228,11 @@ fn calculate<'t>(
 ) -> Result<(), PatchError> {
     let field = field(path, document, b"0")?;
     let is_number = matches!(field.text().first(), Some(b'-' | b'0'..=b'9'));
-    let Some(Lean::Number(old)) = is_number.then(|| Lean::parse(&field.text()).detached()) else {
+    let old = if is_number { LeanValue::parse(&field.text()) } else { LeanValue::default() };
+    let Lean::Number(old) = old.root() else {
         return Err(wrong_type(path, field, "a number"));
     };
-    *field = Draft::scalar(result(&old).ok_or_else(|| PatchError::Overflow { path: path.to_string() })?);
+    *field = Draft::scalar(result(&old.into()).ok_or_else(|| PatchError::Overflow { path: path.to_string() })?);
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use super::condition::{Condition, Test};
 use super::filter_parser::{FilterCost, FilterParser};
-use super::lean::Lean;
+use super::lean::{Lean, LeanValue};
 use super::path::Path;
 use super::{QueryError, as_json, checked};
 use serde_json::{Map, Value, json};
@@ -79,11 +79,11 @@ impl Filter {
 
     /// Returns whether the document matches.
     pub fn matches(&self, document: &Value) -> bool {
-        self.selects(&document.into())
+        self.selects(LeanValue::from(document).root())
     }
 
     /// See [`Filter::matches`]. The document needs only the fields of [`Filter::paths`].
-    pub(crate) fn selects(&self, document: &Lean<'_>) -> bool {
+    pub(crate) fn selects(&self, document: Lean<'_>) -> bool {
         self.condition().matches(document)
     }
 
@@ -111,10 +111,10 @@ impl Filter {
     }
 
     /// Returns the fields for which the filter demands one value. An upsert starts with these fields.
-    pub(super) fn equalities(&self) -> impl Iterator<Item = (&Path, &Lean<'static>)> {
+    pub(super) fn equalities(&self) -> impl Iterator<Item = (&Path, Lean<'_>)> {
         self.condition().required().into_iter().filter_map(|(path, test)| match test {
-            Test::In(values) if values.len() == 1 => Some((path, &values[0])),
-            Test::Exact(value) => Some((path, value)),
+            Test::In(values) if values.len() == 1 => Some((path, values[0].root())),
+            Test::Exact(value) => Some((path, value.root())),
             _ => None,
         })
     }

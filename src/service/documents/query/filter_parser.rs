@@ -1,7 +1,7 @@
 //! Reads a filter from JSON, and checks its limits.
 
 use super::condition::{Condition, Test};
-use super::lean::Lean;
+use super::lean::{Lean, LeanValue};
 use super::order::{ValueType, order};
 use super::path::Path;
 use super::pattern::Pattern;
@@ -44,7 +44,7 @@ impl FilterCost {
     }
 
     /// Returns the further work for the arrays in `value`: each test may visit each element.
-    pub(crate) fn of_elements(self, value: &Lean<'_>) -> u64 {
+    pub(crate) fn of_elements(self, value: Lean<'_>) -> u64 {
         match value {
             _ if self.tests == 0 => 0,
             Lean::Array(items) => items.iter().map(|item| 2 * self.tests + self.of_elements(item)).sum(),
@@ -136,7 +136,7 @@ impl FilterParser {
         let list = || operand.as_array().ok_or_else(|| wants("a list of values"));
         let comparison = |order, or_equal| literal(operand).map(|operand| Test::Compare { operand, order, or_equal });
         let test = match operator {
-            "$eq" => Test::In(vec![Lean::from(operand).detached()]),
+            "$eq" => Test::In(vec![operand.into()]),
             "$ne" => Test::In(vec![literal(operand)?]),
             "$gt" | "$gte" => comparison(Ordering::Greater, operator == "$gte")?,
             "$lt" | "$lte" => comparison(Ordering::Less, operator == "$lte")?,
@@ -155,7 +155,7 @@ impl FilterParser {
             }
             "$prefix" => Test::Prefix(operand.as_str().ok_or_else(|| wants("a string"))?.to_owned()),
             "$contains" => Test::Contains(literal(operand)?),
-            "$exact" => Test::Exact(Lean::from(operand).detached()),
+            "$exact" => Test::Exact(operand.into()),
             "$size" => Test::Size(Box::new(self.size(operand)?)),
             "$elemMatch" if operand.is_object() => Test::Element(Box::new(self.element(operand)?)),
             "$elemMatch" => return Err(wants("an object, such as {\"$gt\": 3} or {\"sku\": \"a\"}")),
@@ -174,7 +174,7 @@ impl FilterParser {
     }
 
     fn leaf(&mut self, path: Option<&Path>, test: Test) -> Parsed {
-        let is_long = |operand: &Lean<'_>| operand.is_array() || operand.is_object();
+        let is_long = |operand: &LeanValue| operand.root().is_array() || operand.root().is_object();
         // Nested conditions have counted their own terms.
         self.count(usize::from(!matches!(test, Test::Size(_) | Test::Element(_))))?;
         self.cost.tests += 1;
@@ -225,10 +225,10 @@ impl FilterParser {
 }
 
 /// Returns the values in their order, without duplicates.
-pub(super) fn sorted_literals(values: &[Value]) -> Result<Vec<Lean<'static>>, QueryError> {
+pub(super) fn sorted_literals(values: &[Value]) -> Result<Vec<LeanValue>, QueryError> {
     let mut values = values.iter().map(literal).collect::<Result<Vec<_>, _>>()?;
-    values.sort_by(order);
-    values.dedup_by(|a, b| order(a, b).is_eq());
+    values.sort_by(|a, b| order(a.root(), b.root()));
+    values.dedup_by(|a, b| order(a.root(), b.root()).is_eq());
     Ok(values)
 }
 

@@ -1,13 +1,14 @@
 //! Groups of documents, with counts, sums, minima, maxima and averages.
 
-use super::lean::Lean;
+use super::lean::{Lean, LeanValue};
 use super::number::Total;
 use super::order::{encoded, order};
 use super::path::{Path, PathSegment};
 use super::sort::Sort;
+use super::text::{write_list, write_name};
 use super::{ID, QueryError, VALUE_BYTES, as_json, checked, memory};
 use serde_json::{Number, Value, json};
-use std::borrow::Cow;
+
 use std::collections::BTreeMap;
 
 const ACCUMULATORS: &str = "$count, $sum, $min, $max, $avg";
@@ -141,49 +142,57 @@ impl Grouping {
     /// Calls `visit` with the document or, with `unwind`, once for each element of the array.
     pub(crate) fn unwind<E>(
         &self,
-        mut document: Lean<'_>,
-        mut visit: impl FnMut(&Lean<'_>) -> Result<(), E>,
+        document: &mut LeanValue,
+        mut visit: impl FnMut(Lean<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let Some(path) = &self.unwind else { return visit(&document) };
-        let items = match path.get_mut(&mut document).map(std::mem::take) {
-            None | Some(Lean::Null) => Vec::new(),
-            Some(Lean::Array(items)) => items.into_vec(),
-            Some(value) => vec![value],
-        };
-        for item in items {
-            if let Some(field) = path.get_mut(&mut document) {
-                *field = item;
-            }
-            visit(&document)?;
+        match &self.unwind {
+            Some(path) => document.unwind(path.steps().iter().map(|step| (step.name.as_str(), step.index)), visit),
+            None => visit(document.root()),
         }
-        Ok(())
     }
 
-    /// Returns the id of a document's group; `None` if it would take more than `room` bytes.
-    fn id_of<'v>(&self, document: &'v Lean<'v>, mut room: usize) -> Option<Lean<'v>> {
-        let mut value = |path: &Path| {
-            let value = gather(path.steps(), document).unwrap_or_default();
-            room = room.checked_sub(memory(&value))?;
-            Some(value.into_owned())
-        };
+    /// Returns the id of a document's group; `None` if its text is longer than `bytes_max`. `buffer` may hold it.
+    fn id_of<'v>(&self, document: Lean<'v>, bytes_max: usize, buffer: &'v mut LeanValue) -> Option<Lean<'v>> {
         if !self.source["by"].is_array() {
-            return self.by.first().map_or(Some(Lean::Null), value);
+            return Some(self.by.first().and_then(|path| gather(path, document, buffer)).unwrap_or_default());
         }
-        let fields = self.by.iter().map(|path| Some((path.to_string().into(), value(path)?)));
-        fields.collect::<Option<BTreeMap<_, _>>>().map(Lean::object)
+        let (paths, mut text) = (BTreeMap::from_iter(self.by.iter().map(|path| (path.to_string(), path))), Vec::new());
+        write_list(*b"{}", paths, &mut text, |(name, path), out| {
+            write_name(&name, out);
+            if out.len() > bytes_max || !write_gathered(path.steps(), document, out) {
+                out.extend_from_slice(b"null");
+            }
+        });
+        (text.len() <= bytes_max).then(|| buffer.read(&text, None))?;
+        Some(buffer.root())
     }
 }
 
-/// Returns the value at `steps`. A path through an array gives an array of the values.
-fn gather<'v>(steps: &[PathSegment], value: &'v Lean<'v>) -> Option<Cow<'v, Lean<'v>>> {
-    let Some((step, rest)) = steps.split_first() else { return Some(Cow::Borrowed(value)) };
+/// Returns the value at `path`. A path through an array gives an array of the values, in `buffer`.
+fn gather<'v>(path: &Path, document: Lean<'v>, buffer: &'v mut LeanValue) -> Option<Lean<'v>> {
+    path.get_lean(document).or_else(|| {
+        let mut text = Vec::new();
+        write_gathered(path.steps(), document, &mut text).then(|| buffer.read(&text, None))?;
+        Some(buffer.root())
+    })
+}
+
+/// Writes the text of what [`gather`] returns. Returns false if there is no value.
+fn write_gathered(steps: &[PathSegment], value: Lean<'_>, out: &mut Vec<u8>) -> bool {
+    let Some((step, rest)) = steps.split_first() else { return serde_json::to_writer(out, &value).is_ok() };
     match (value, step.index) {
-        (Lean::Array(items), Some(at)) => gather(rest, items.get(at)?),
+        (Lean::Array(items), Some(at)) => items.get(at).is_some_and(|item| write_gathered(rest, item, out)),
         (Lean::Array(items), None) => {
-            let values = items.iter().filter(|item| item.is_object()).filter_map(|item| gather(steps, item));
-            Some(Cow::Owned(Lean::Array(values.map(Cow::into_owned).collect())))
+            out.push(b'[');
+            for item in items.iter().filter(|item| item.is_object()) {
+                let is_written = write_gathered(steps, item, out);
+                out.extend(is_written.then_some(b','));
+            }
+            out.pop_if(|last| *last == b',');
+            out.push(b']');
+            true
         }
-        _ => gather(rest, value.field(&step.name)?),
+        _ => value.field(&step.name).is_some_and(|inner| write_gathered(rest, inner, out)),
     }
 }
 
@@ -191,14 +200,14 @@ fn gather<'v>(steps: &[PathSegment], value: &'v Lean<'v>) -> Option<Cow<'v, Lean
 #[derive(Default, Clone)]
 struct Accumulated {
     total: Total,
-    extreme: Lean<'static>,
+    extreme: LeanValue,
 }
 
 /// The groups of the documents that were added so far.
 pub(crate) struct Groups<'g> {
     grouping: &'g Grouping,
-    /// The id and the fields of each group, by the encoded id.
-    groups: BTreeMap<Vec<u8>, (Lean<'static>, Vec<Accumulated>)>,
+    /// The text of the id and the fields of each group, by the encoded id.
+    groups: BTreeMap<Vec<u8>, (String, Vec<Accumulated>)>,
     /// The estimated memory of all groups.
     bytes: usize,
     bytes_max: usize,
@@ -211,27 +220,32 @@ impl<'g> Groups<'g> {
 
     /// Adds a document. Returns false if the groups need more than their memory; they are then incomplete.
     #[must_use]
-    pub(crate) fn add(&mut self, document: &Lean<'_>) -> bool {
-        let Some(id) = self.grouping.id_of(document, self.bytes_max) else { return false };
+    pub(crate) fn add(&mut self, document: Lean<'_>) -> bool {
+        let mut buffer = LeanValue::default();
+        let id = self.grouping.id_of(document, self.bytes_max, &mut buffer);
+        let Some(id) = id.filter(|id| memory(*id) <= self.bytes_max) else { return false };
         let fields = &self.grouping.fields;
-        let (_, states) = self.groups.entry(encoded(&id)).or_insert_with_key(|key| {
+        let (_, states) = self.groups.entry(encoded(id)).or_insert_with_key(|key| {
             let of_fields: usize = fields.iter().map(|(name, _)| name.len() + size_of::<Total>() + VALUE_BYTES).sum();
-            self.bytes += key.len() + memory(&id) + of_fields + 2 * size_of::<Vec<u8>>();
-            (id.detached(), vec![Accumulated::default(); fields.len()])
+            self.bytes += key.len() + memory(id) + of_fields + 2 * size_of::<Vec<u8>>();
+            (id.to_string(), vec![Accumulated::default(); fields.len()])
         });
         for ((_, accumulator), Accumulated { total, extreme }) in fields.iter().zip(states) {
-            let value = accumulator.path().and_then(|path| gather(path.steps(), document));
-            match (accumulator, value.as_deref()) {
-                (Accumulator::Count(number), _)
-                | (Accumulator::Sum(_) | Accumulator::Average(_), Some(Lean::Number(number))) => total.add(number),
-                (Accumulator::Min(_), Some(value)) if !extreme.is_null() && order(value, extreme).is_ge() => {}
-                (Accumulator::Max(_), Some(value)) if order(value, extreme).is_le() => {}
+            let value = accumulator.path().and_then(|path| gather(path, document, &mut buffer));
+            match (accumulator, value) {
+                (Accumulator::Count(number), _) => total.add(number),
+                (Accumulator::Sum(_) | Accumulator::Average(_), Some(Lean::Number(number))) => {
+                    total.add(&number.into())
+                }
+                (Accumulator::Min(_), Some(value))
+                    if !extreme.root().is_null() && order(value, extreme.root()).is_ge() => {}
+                (Accumulator::Max(_), Some(value)) if order(value, extreme.root()).is_le() => {}
                 (Accumulator::Min(_) | Accumulator::Max(_), Some(value)) if !value.is_null() => {
-                    self.bytes = self.bytes + memory(value) - memory(extreme);
+                    self.bytes = self.bytes + memory(value) - memory(extreme.root());
                     if self.bytes > self.bytes_max {
                         return false;
                     }
-                    *extreme = value.detached();
+                    *extreme = LeanValue::parse(value.to_string().as_bytes());
                 }
                 _ => {}
             }
@@ -243,17 +257,22 @@ impl<'g> Groups<'g> {
     pub(crate) fn finish(self) -> Vec<String> {
         let Grouping { fields, sort, limit, .. } = self.grouping;
         let rows = self.groups.into_values().map(|(id, states)| {
-            let number = |number: Option<Number>| number.map_or(Lean::Null, Lean::Number);
+            let number = |number: Option<Number>| Value::from(number).to_string();
             let computed = fields.iter().zip(states).map(|((name, accumulator), state)| {
                 let value = match accumulator {
                     Accumulator::Count(_) | Accumulator::Sum(_) => number(state.total.sum()),
                     Accumulator::Average(_) => number(state.total.average()),
-                    Accumulator::Min(_) | Accumulator::Max(_) => state.extreme,
+                    Accumulator::Min(_) | Accumulator::Max(_) => state.extreme.root().to_string(),
                 };
-                (name.into(), value)
+                (name.as_str(), value)
             });
-            let row = Lean::object(computed.chain([(ID.into(), id)]));
-            (sort.as_ref().map(|sort| sort.key(&row)), row.to_string())
+            let mut row = Vec::new();
+            write_list(*b"{}", BTreeMap::from_iter(computed.chain([(ID, id)])), &mut row, |(name, value), out| {
+                write_name(name, out);
+                out.extend_from_slice(value.as_bytes());
+            });
+            let key = sort.as_ref().map(|sort| sort.key(LeanValue::parse(&row).root()));
+            (key, String::from_utf8_lossy(&row).into_owned())
         });
         let mut rows: Vec<_> = rows.collect();
         rows.sort_by(|(a, _), (b, _)| a.cmp(b));

@@ -3,7 +3,7 @@
 //! Old log entries may contain them, and keep their meaning. So the parsers accept them, and a node checks new requests.
 
 use super::condition::{Condition, Test};
-use super::lean::Lean;
+use super::lean::{Lean, LeanValue};
 use super::text::members;
 use super::{Filter, ID, Patch, Path, QueryError};
 use serde_json::Value;
@@ -27,7 +27,7 @@ fn check(condition: &Condition) -> Result<(), QueryError> {
         Condition::Itself(_) => return Ok(()),
     };
     let operands = match test {
-        Test::In(values) if values.iter().any(|value| value.field("").is_some()) => {
+        Test::In(values) if values.iter().any(|value| value.root().field("").is_some()) => {
             return Err(QueryError::Mistake(format!("the filter {EATEN}, or use '$exact' for such a field")));
         }
         Test::In(values) => &values[..],
@@ -35,7 +35,12 @@ fn check(condition: &Condition) -> Result<(), QueryError> {
         _ => &[],
     };
     // `{"$ne": null}` is a usual way to say "all".
-    match operands.iter().find(|value| !matches!(value, Lean::String(_) | Lean::Null)).filter(|_| *path == Path::id()) {
+    match operands
+        .iter()
+        .map(LeanValue::root)
+        .find(|value| !matches!(value, Lean::String(_) | Lean::Null))
+        .filter(|_| *path == Path::id())
+    {
         Some(value) => {
             let text: String = value.to_string().chars().take(80).collect();
             let quoted = Value::from(text.as_str());

@@ -61,7 +61,7 @@ pub use ranges::{KeyRanges, Range};
 pub use sort::{Direction, Sort};
 
 use crate::error::Effect;
-use lean::Lean;
+use lean::{Lean, LeanValue};
 use serde_json::Value;
 use std::borrow::Cow;
 
@@ -101,7 +101,7 @@ fn checked<'v>(value: &'v Value, what: &'static str) -> Result<Cow<'v, Value>, Q
 const VALUE_BYTES: usize = 32;
 
 /// Returns the memory that the limits count for a value, in bytes.
-fn memory(value: &Lean<'_>) -> usize {
+fn memory(value: Lean<'_>) -> usize {
     /// The least that an object counts.
     const MAP_BYTES: usize = 640;
     VALUE_BYTES
@@ -114,7 +114,7 @@ fn memory(value: &Lean<'_>) -> usize {
 }
 
 /// Estimates the work to visit or copy a value, in bytes of text that could be parsed in the same time.
-pub(crate) fn visiting_cost(value: &Lean<'_>) -> u64 {
+pub(crate) fn visiting_cost(value: Lean<'_>) -> u64 {
     memory(value) as u64 / 8
 }
 
@@ -129,7 +129,7 @@ fn flag(value: &Value) -> Option<bool> {
 }
 
 /// Returns a copy of a value that stands for itself. An operator inside such a value is almost always a mistake.
-fn literal(value: &Value) -> Result<Lean<'static>, QueryError> {
+fn literal(value: &Value) -> Result<LeanValue, QueryError> {
     fn operator(value: &Value) -> Option<&String> {
         match value {
             Value::Array(items) => items.iter().find_map(operator),
@@ -141,7 +141,7 @@ fn literal(value: &Value) -> Result<Lean<'static>, QueryError> {
     }
     match operator(value) {
         Some(operator) => Err(QueryError::Misplaced { operator: operator.chars().take(80).collect() }),
-        None => Ok(Lean::from(value).detached()),
+        None => Ok(value.into()),
     }
 }
 

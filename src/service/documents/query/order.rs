@@ -16,8 +16,8 @@
 //! bytes. No encoding is a prefix of another, so encodings can be concatenated into the key of a compound index.
 //! An integer that exceeds 64 bits is a float, as in `serde_json`.
 
-use super::lean::Lean;
-use serde_json::{Number, Value};
+use super::lean::{Lean, LeanNumber, LeanValue};
+use serde_json::Value;
 use std::cmp::Ordering;
 
 /// Terminates arrays and objects. Sorts before the first byte of any element.
@@ -69,7 +69,7 @@ impl ValueType {
         }
     }
 
-    pub(super) fn of_lean(value: &Lean<'_>) -> Self {
+    pub(super) fn of_lean(value: Lean<'_>) -> Self {
         match value {
             Lean::Null => Self::Null,
             Lean::Bool(_) => Self::Bool,
@@ -93,7 +93,7 @@ impl ValueType {
     }
 }
 
-/// A number as a sign, the exponent of its leading bit, and a normalized mantissa. Represents every [`Number`]
+/// A number as a sign, the exponent of its leading bit, and a normalized mantissa. Represents every number
 /// exactly.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Exact {
@@ -116,14 +116,12 @@ impl Exact {
         Self { sign: if negative { -1 } else { 1 }, exponent, bits: bits << zeros }
     }
 
-    fn of(number: &Number) -> Self {
-        if let Some(value) = number.as_u64() {
-            return Self::new(false, value, 0);
-        }
-        if let Some(value) = number.as_i64() {
-            return Self::new(true, value.unsigned_abs(), 0);
-        }
-        let bits = number.as_f64().unwrap_or(0.0).to_bits();
+    fn of(number: LeanNumber) -> Self {
+        let bits = match number {
+            LeanNumber::Unsigned(value) => return Self::new(false, value, 0),
+            LeanNumber::Negative(value) => return Self::new(value < 0, value.unsigned_abs(), 0),
+            LeanNumber::Float(value) => value.to_bits(),
+        };
         let (negative, fraction) = (bits >> 63 == 1, bits & ((1 << 52) - 1));
         // Eleven bits.
         match (bits >> 52 & 0x7ff) as i16 {
@@ -153,27 +151,25 @@ impl Exact {
 
 /// Compares two values. See [the module](self) for the order.
 pub fn compare(a: &Value, b: &Value) -> Ordering {
-    order(&a.into(), &b.into())
+    order(LeanValue::from(a).root(), LeanValue::from(b).root())
 }
 
 /// See [`compare`].
-pub(super) fn order(a: &Lean<'_>, b: &Lean<'_>) -> Ordering {
+pub(super) fn order(a: Lean<'_>, b: Lean<'_>) -> Ordering {
     match (a, b) {
-        (Lean::Bool(a), Lean::Bool(b)) => a.cmp(b),
-        (Lean::Number(a), Lean::Number(b)) => match (a.as_i64(), b.as_i64()) {
-            (Some(a), Some(b)) => a.cmp(&b),
-            _ => Exact::of(a).compare(Exact::of(b)),
-        },
+        (Lean::Bool(a), Lean::Bool(b)) => a.cmp(&b),
+        (Lean::Number(LeanNumber::Unsigned(a)), Lean::Number(LeanNumber::Unsigned(b))) => a.cmp(&b),
+        (Lean::Number(a), Lean::Number(b)) => Exact::of(a).compare(Exact::of(b)),
         (Lean::String(a), Lean::String(b)) => a.as_bytes().cmp(b.as_bytes()),
         (Lean::Array(a), Lean::Array(b)) => {
-            let differs = a.iter().zip(b).map(|(a, b)| order(a, b)).find(|order| order.is_ne());
+            let differs = a.iter().zip(b.iter()).map(|(a, b)| order(a, b)).find(|order| order.is_ne());
             differs.unwrap_or_else(|| a.len().cmp(&b.len()))
         }
         (Lean::Object(a), Lean::Object(b)) => {
-            let mut orders = a.iter().zip(b).map(|((name, a), (other, b))| {
+            let mut orders = a.iter().zip(b.iter()).map(|((name, a), (other, b))| {
                 (ValueType::of_lean(a), name).cmp(&(ValueType::of_lean(b), other)).then_with(|| order(a, b))
             });
-            orders.find(|order| order.is_ne()).unwrap_or_else(|| a.len().cmp(&b.len()))
+            orders.find(|order| order.is_ne()).unwrap_or_else(|| a.iter().len().cmp(&b.iter().len()))
         }
         _ => ValueType::of_lean(a).cmp(&ValueType::of_lean(b)),
     }
@@ -214,7 +210,7 @@ pub(crate) fn encoded_len(key: &[u8]) -> usize {
 }
 
 /// Returns the bytes that [`encode`] appends.
-pub(crate) fn encoded(value: &Lean<'_>) -> Vec<u8> {
+pub(crate) fn encoded(value: Lean<'_>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(24);
     append(value, &mut bytes);
     bytes
@@ -222,10 +218,10 @@ pub(crate) fn encoded(value: &Lean<'_>) -> Vec<u8> {
 
 /// Appends the encoding of a value. Encodings sort in the order of [`compare`].
 pub fn encode(value: &Value, out: &mut Vec<u8>) {
-    append(&value.into(), out);
+    append(LeanValue::from(value).root(), out);
 }
 
-fn append(value: &Lean<'_>, out: &mut Vec<u8>) {
+fn append(value: Lean<'_>, out: &mut Vec<u8>) {
     match value {
         Lean::Null => out.push(NULL),
         Lean::Bool(false) => out.push(FALSE),
@@ -239,7 +235,7 @@ fn append(value: &Lean<'_>, out: &mut Vec<u8>) {
         }
         Lean::Object(fields) => {
             out.push(OBJECT);
-            for (name, value) in fields {
+            for (name, value) in fields.iter() {
                 out.push(ValueType::of_lean(value).bytes().0);
                 encode_text(name, out);
                 append(value, out);

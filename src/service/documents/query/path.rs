@@ -7,7 +7,7 @@
 //! In filters, sorts and indexes, a path also looks into arrays: `items.sku` reaches the field `sku` of each object in
 //! the array `items`.
 
-use super::lean::Lean;
+use super::lean::{Items, Lean};
 use super::order::{NO_ELEMENTS, NULL, encoded};
 use super::{ID, QueryError, is_operator};
 use serde_json::Value;
@@ -41,7 +41,7 @@ impl PathSegment {
         Self { index, name }
     }
 
-    fn get<'v>(&self, value: &'v Lean<'v>) -> Option<&'v Lean<'v>> {
+    fn get<'v>(&self, value: Lean<'v>) -> Option<Lean<'v>> {
         match value {
             Lean::Array(items) => items.get(self.index?),
             _ => value.field(&self.name),
@@ -53,9 +53,9 @@ impl PathSegment {
 #[derive(Clone, Copy)]
 pub(super) enum Reached<'v> {
     /// The value of a field. If the value is an array, tests also apply to its elements.
-    Field(&'v Lean<'v>),
+    Field(Lean<'v>),
     /// An element of an array, tested as a whole.
-    Element(&'v Lean<'v>),
+    Element(Lean<'v>),
     /// The field is missing, which counts as null.
     Missing,
     /// The path cannot continue inside an array. As in MongoDB, this end sorts like null but does not match null.
@@ -63,7 +63,7 @@ pub(super) enum Reached<'v> {
 }
 
 impl<'v> Reached<'v> {
-    pub(super) fn value(self) -> Option<&'v Lean<'v>> {
+    pub(super) fn value(self) -> Option<Lean<'v>> {
         match self {
             Self::Field(value) | Self::Element(value) => Some(value),
             Self::Missing | Self::DeadEnd => None,
@@ -71,22 +71,20 @@ impl<'v> Reached<'v> {
     }
 
     /// Returns the elements of an array field, or else the single value.
-    fn values(self) -> &'v [Lean<'v>] {
-        match self {
-            Self::Field(Lean::Array(items)) => items,
-            _ => self.value().map_or(&[], std::slice::from_ref),
-        }
+    fn values(self) -> impl Iterator<Item = Lean<'v>> {
+        let items = if let Self::Field(Lean::Array(items)) = self { Some(items) } else { None };
+        items.into_iter().flat_map(Items::iter).chain(self.value().filter(|_| items.is_none()))
     }
 }
 
 /// Calls `test` for each end of `steps` below `value`, until `test` returns true.
-fn any_end<'v>(steps: &[PathSegment], value: &'v Lean<'v>, test: &mut dyn FnMut(Reached<'v>) -> bool) -> bool {
+fn any_end<'v>(steps: &[PathSegment], value: Lean<'v>, test: &mut dyn FnMut(Reached<'v>) -> bool) -> bool {
     let Some((step, rest)) = steps.split_first() else { return test(Reached::Field(value)) };
     match (value, step.get(value)) {
         (Lean::Array(_), Some(item)) if rest.is_empty() => test(Reached::Element(item)),
         (Lean::Array(_), Some(item)) if !item.is_object() && !item.is_array() => test(Reached::DeadEnd),
         (_, Some(inner)) => any_end(rest, inner, test),
-        (Lean::Array(items), None) if items.is_empty() => test(Reached::DeadEnd),
+        (Lean::Array(items), None) if items.len() == 0 => test(Reached::DeadEnd),
         (Lean::Array(items), None) => {
             items.iter().any(|item| if item.is_object() { any_end(steps, item, test) } else { test(Reached::DeadEnd) })
         }
@@ -112,33 +110,37 @@ impl Path {
     }
 
     /// Returns whether `test` holds for an end of this path.
-    pub(super) fn any<'v>(&self, document: &'v Lean<'v>, mut test: impl FnMut(Reached<'v>) -> bool) -> bool {
+    pub(super) fn any<'v>(&self, document: Lean<'v>, mut test: impl FnMut(Reached<'v>) -> bool) -> bool {
         any_end(&self.0, document, &mut test)
     }
 
     /// Returns whether the path reaches a value.
-    pub(crate) fn exists(&self, document: &Lean<'_>) -> bool {
+    pub(crate) fn exists(&self, document: Lean<'_>) -> bool {
         self.any(document, |end| end.value().is_some())
     }
 
-    /// Returns all values that the path reaches. An array field gives its elements.
-    pub(crate) fn values<'v>(&self, document: &'v Lean<'v>) -> Vec<&'v Lean<'v>> {
-        let mut values = Vec::new();
+    /// Calls `visit` with each value that the path reaches, until it fails. An array field gives its elements.
+    pub(crate) fn try_for_each<'v, E>(
+        &self,
+        document: Lean<'v>,
+        mut visit: impl FnMut(Lean<'v>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut outcome = Ok(());
         self.any(document, |end| {
             // Unlike a filter, MongoDB's `distinct` also looks into an array at a position.
-            values.extend(end.value().map_or(end, Reached::Field).values());
-            false
+            outcome = end.value().map_or(end, Reached::Field).values().try_for_each(&mut visit);
+            outcome.is_err()
         });
-        values
+        outcome
     }
 
     /// Calls `visit` with each key under which the field is indexed and sorted. There is at least one key.
-    pub(crate) fn for_each_key(&self, document: &Lean<'_>, mut visit: impl FnMut(Vec<u8>)) {
+    pub(crate) fn for_each_key(&self, document: Lean<'_>, mut visit: impl FnMut(Vec<u8>)) {
         self.any(document, |end| {
-            match (end.value(), end.values()) {
-                (None, _) => visit(vec![NULL]),
-                (_, []) => visit(vec![NO_ELEMENTS]),
-                (_, values) => values.iter().for_each(|value| visit(encoded(value))),
+            match end {
+                Reached::Missing | Reached::DeadEnd => visit(vec![NULL]),
+                Reached::Field(Lean::Array(items)) if items.len() == 0 => visit(vec![NO_ELEMENTS]),
+                _ => end.values().for_each(|value| visit(encoded(value))),
             }
             false
         });
@@ -147,13 +149,6 @@ impl Path {
     /// Returns the path of the first `steps` names. With 0, the path leads to the document itself.
     pub(super) fn first(&self, steps: usize) -> Self {
         Self(self.0[..steps].to_vec())
-    }
-
-    pub(super) fn get_mut<'v, 't>(&self, document: &'v mut Lean<'t>) -> Option<&'v mut Lean<'t>> {
-        self.0.iter().try_fold(document, |value, step| match value {
-            Lean::Array(items) => items.get_mut(step.index?),
-            value => value.field_mut(&step.name),
-        })
     }
 
     /// Returns the value at this path in `document`. The path enters an array only by a position.
@@ -165,7 +160,7 @@ impl Path {
     }
 
     /// See [`Path::get`].
-    pub(crate) fn get_lean<'v>(&self, document: &'v Lean<'v>) -> Option<&'v Lean<'v>> {
+    pub(crate) fn get_lean<'v>(&self, document: Lean<'v>) -> Option<Lean<'v>> {
         self.0.iter().try_fold(document, |value, step| step.get(value))
     }
 

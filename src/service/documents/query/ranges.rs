@@ -6,7 +6,7 @@
 
 use super::condition::{Condition, Test};
 use super::filter::Filter;
-use super::lean::Lean;
+use super::lean::{Lean, LeanValue};
 use super::order::{BEYOND, NO_ELEMENTS, NULL, ValueType, after, encode_beginning, encoded};
 use super::path::{Path, PathSegment};
 
@@ -92,10 +92,11 @@ fn intersection(a: &[Range], b: &[Range]) -> Ranges {
 }
 
 /// Returns the keys of fields that are equal to `value` or have `value` as an element.
-fn equal_to(value: &Lean<'_>) -> impl Iterator<Item = Range> + use<> {
+fn equal_to(value: &LeanValue) -> impl Iterator<Item = Range> + use<> {
+    let value = value.root();
     // The index has no key for a whole array field, but a key for its first element.
     let first = match value {
-        Lean::Array(items) => Some(items.first().map_or(vec![NO_ELEMENTS], encoded)),
+        Lean::Array(items) => Some(items.get(0).map_or(vec![NO_ELEMENTS], encoded)),
         _ => None,
     };
     first.into_iter().chain([encoded(value)]).map(Range::point)
@@ -107,8 +108,9 @@ impl Test {
         match self {
             Self::In(list) => union(list.iter().flat_map(equal_to).collect()),
             Self::Exact(value) => union(equal_to(value).collect()),
-            Self::Compare { operand, order, or_equal } if !operand.is_array() => {
-                let (class, point) = (Range::class(ValueType::of_lean(operand)), Range::point(encoded(operand)));
+            Self::Compare { operand, order, or_equal } if !operand.root().is_array() => {
+                let (class, point) =
+                    (Range::class(ValueType::of_lean(operand.root())), Range::point(encoded(operand.root())));
                 let bound = if order.is_gt() == *or_equal { point.from } else { point.to };
                 let range = if order.is_gt() { Range { from: bound, ..class } } else { Range { to: bound, ..class } };
                 if range.from < range.to { vec![range] } else { Vec::new() }
@@ -143,10 +145,12 @@ impl Condition {
                 Some(rest) if visits_elements() => condition.ranges(rest, has_many_keys && !rest.is_empty()),
                 _ => all(),
             },
-            Self::Field(path, Test::Contains(part)) if path.steps() == steps && visits_elements() => match part {
-                Lean::String(_) => vec![Range::class(ValueType::String)],
-                element => vec![Range::point(encoded(element))],
-            },
+            Self::Field(path, Test::Contains(part)) if path.steps() == steps && visits_elements() => {
+                match part.root() {
+                    Lean::String(_) => vec![Range::class(ValueType::String)],
+                    element => vec![Range::point(encoded(element))],
+                }
+            }
             Self::Field(path, test) if path.steps() == steps => test.ranges(),
             Self::Itself(test) if steps.is_empty() => test.ranges(),
             _ => all(),

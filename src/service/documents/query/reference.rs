@@ -4,7 +4,7 @@
 
 use super::DEPTH_MAX;
 use super::filter::Filter;
-use super::lean::Lean;
+use super::lean::{Lean, LeanValue};
 use super::order::{compare, encode, encoded, encoded_len};
 use super::patch::Patch;
 use super::projection::Projection;
@@ -73,8 +73,13 @@ fn with_float(integer: i128, float: f64) -> Ordering {
 /// # Panics
 /// If an invariant is violated.
 pub fn judge(filter: &Value, a: &Value, b: &Value) {
-    let (key, other) = (encoded(&a.into()), encoded(&b.into()));
-    assert_eq!(Lean::parse(a.to_string().as_bytes()).to_string(), Lean::from(a).to_string(), "the text of {a}");
+    let lean = LeanValue::from(a);
+    let (key, other) = (encoded(lean.root()), encoded(LeanValue::from(b).root()));
+    assert_eq!(
+        LeanValue::parse(a.to_string().as_bytes()).root().to_string(),
+        lean.root().to_string(),
+        "the text of {a}"
+    );
     assert_eq!(encoded_len(&[&key[..], &other[..]].concat()), key.len(), "the end of {a} before {b}");
     assert_eq!(compare(a, b), order(a, b), "{a} to {b}");
     assert_eq!(key.cmp(&other), order(a, b), "the bytes of {a} to those of {b}");
@@ -90,8 +95,8 @@ pub fn judge(filter: &Value, a: &Value, b: &Value) {
     }
     if let Ok(sort) = Sort::parse(filter) {
         assert_eq!(
-            sort.index_prefix(&sort.key(&a.into()), usize::MAX).len(),
-            sort.key(&a.into()).len(),
+            sort.index_prefix(&sort.key(lean.root()), usize::MAX).len(),
+            sort.key(lean.root()).len(),
             "{a} by {sort}"
         );
         assert_eq!(Sort::parse(&sort.to_json()), Ok(sort));
@@ -105,20 +110,17 @@ pub fn judge(filter: &Value, a: &Value, b: &Value) {
     assert_eq!(Filter::parse(&parsed.to_json()).as_ref(), Ok(&parsed), "a filter is read as it is written");
     for document in [a, b] {
         let wanted: super::text::WantedFields<'_> = parsed.paths().into_iter().collect();
-        let text = document.to_string();
-        assert_eq!(
-            parsed.selects(&wanted.parse(text.as_bytes())),
-            parsed.matches(document),
-            "{filter} needs more of {document}"
-        );
+        let mut part = LeanValue::default();
+        part.read(document.to_string().as_bytes(), Some(&wanted));
+        assert_eq!(parsed.selects(part.root()), parsed.matches(document), "{filter} needs more of {document}");
         if parsed.matches(document) {
-            in_ranges(&parsed, &document.into());
+            in_ranges(&parsed, LeanValue::from(document).root());
         }
     }
 }
 
 /// Checks for several indexes that the key ranges contain a key of a matching document.
-fn in_ranges(filter: &Filter, document: &Lean<'_>) {
+fn in_ranges(filter: &Filter, document: Lean<'_>) {
     let paths: Vec<_> = ["a", "b", "a.b", "a.0", "_id"].iter().filter_map(|path| path.parse().ok()).collect();
     for first in 0..paths.len() {
         for ranges_max in [1, 3, 1000] {
@@ -143,7 +145,7 @@ fn in_ranges(filter: &Filter, document: &Lean<'_>) {
 /// # Panics
 /// If an invariant is violated.
 pub fn fuzzed(input: &[u8]) {
-    Lean::parse(input); // any bytes, without a panic
+    LeanValue::parse(input); // any bytes, without a panic
     let text = String::from_utf8_lossy(input);
     let mut parts = text.split('\0').map(|part| serde_json::from_str::<Value>(part).ok());
     let (filter, a) = (parts.next().flatten(), parts.next().flatten());

@@ -5,7 +5,7 @@
 //! element, or by its largest element in descending order.
 
 use super::filter_parser::FilterCost;
-use super::lean::Lean;
+use super::lean::{Lean, LeanValue};
 use super::order::encoded_len;
 use super::path::Path;
 use super::{QueryError, TERMS_MAX, as_json};
@@ -100,7 +100,7 @@ impl Sort {
 
     /// Compares two documents in this order.
     pub fn compare(&self, a: &Value, b: &Value) -> Ordering {
-        self.key(&a.into()).cmp(&self.key(&b.into()))
+        self.key(LeanValue::from(a).root()).cmp(&self.key(LeanValue::from(b).root()))
     }
 
     /// Returns the paths that the sort reads.
@@ -113,7 +113,7 @@ impl Sort {
     }
 
     /// Returns the document's sort key. Keys compare bytewise.
-    pub(crate) fn key(&self, document: &Lean<'_>) -> Vec<u8> {
+    pub(crate) fn key(&self, document: Lean<'_>) -> Vec<u8> {
         let mut key = Vec::new();
         for (path, direction) in &self.fields {
             let mut first: Option<Vec<u8>> = None;

@@ -3,7 +3,6 @@
 //! A parsed value needs many times the memory of its text, and a large document takes long to parse. The store writes
 //! all its text itself, so these functions do not validate. Invalid text gives arbitrary parts, but never a panic.
 
-use super::lean::Lean;
 use super::path::Path;
 use crate::service::documents::json;
 use serde_json::Value;
@@ -155,20 +154,19 @@ impl<'p> WantedFields<'p> {
         self.inner.is_empty()
     }
 
-    fn members<'t>(&self, text: &'t [u8]) -> impl Iterator<Item = (&'p str, &Self, &'t [u8])> {
+    pub(super) fn members<'t>(&self, text: &'t [u8]) -> impl Iterator<Item = (&'p str, &Self, &'t [u8])> {
         let wanted = |(name, value): (Cow<'_, str>, _)| self.inner.get_key_value(&*name).map(|it| (*it.0, it.1, value));
         members(text).filter_map(wanted).take(self.inner.len())
     }
 
-    /// Parses only the wanted fields. An array is parsed as a whole.
-    pub(crate) fn parse<'t>(&self, text: &'t [u8]) -> Lean<'t>
-    where
-        'p: 't,
-    {
-        if self.is_whole || !is_object(text) {
-            return Lean::parse(text);
-        }
-        Lean::object(self.members(text).map(|(name, wanted, value)| (name.into(), wanted.parse(value))))
+    /// Returns whether all fields of the value are wanted.
+    pub(super) fn is_whole(&self) -> bool {
+        self.is_whole
+    }
+
+    /// Returns what is wanted of the field `name`.
+    pub(super) fn inside(&self, name: &str) -> Option<&Self> {
+        self.inner.get(name)
     }
 
     /// Returns whether the wanted fields have the same text in two values.

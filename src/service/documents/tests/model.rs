@@ -121,7 +121,7 @@ fn compare(it: &Machinery, model: &Model, rng: &mut fastrand::Rng) {
     let (wanted, order, skip) = (some_filter(rng), some_sort(rng), rng.usize(0..3));
     let matching = filter(wanted.clone());
     let mut expected: Vec<Value> = model.values().filter(|value| matching.matches(value)).cloned().collect();
-    expected.sort_by_cached_key(|value| order.key(&value.into()));
+    expected.sort_by_cached_key(|value| order.key(query::lean::LeanValue::from(value).root()));
     let find = Find::matching(filter(wanted.clone())).sorted(order).skip(skip as u32).limit(rng.u32(1..20));
     let found = all(it, find.clone());
     assert_eq!(found, expected[skip.min(expected.len())..], "{find:?} {:?}", it.plan(find.clone()));

@@ -106,3 +106,29 @@ fn groups_have_a_memory_limit() {
     let copies = group(&it, json!({"unwind": "n", "by": "n", "fields": {"text": {"$min": "text"}}}));
     assert_eq!(copies, Err(StoreError::Memory { max: 32 << 20 }));
 }
+
+#[test]
+fn a_held_state_outlasts_writes_and_other_cursors_until_its_last_page() {
+    let mut it = Machinery::new(StoreLimits { pins_max: 2, pin_bytes_max: 100, ..StoreLimits::default() });
+    it.commit(StoreCommand::CreateCollection("people".into(), CollectionOptions::default()));
+    it.load((0..6).map(|n| json!({ "_id": n.to_string() })));
+    let held = |it: &Machinery, cursor| match it
+        .ask(StoreQuery::FindHeld("people".into(), Find { cursor, ..Find::all().limit(2) }))
+    {
+        Some(QueryAnswer::Page(page)) => Ok(page),
+        other => Err(other),
+    };
+    let (mut page, abandoned) = (held(&it, None).expect("a page"), held(&it, None).expect("a page"));
+    for ids in [["2", "3"], ["4", "5"]] {
+        for _ in 0..5 {
+            it.insert(json!({ "text": "x".repeat(200) })).expect("fits");
+            it.find(Find::all().limit(1)).expect("a page");
+        }
+        page = held(&it, page.cursor).expect("the state is held");
+        assert!(page.documents.iter().map(|found| &found.id).eq(ids));
+    }
+    it.insert(json!({ "text": "x".repeat(200) })).expect("fits");
+    assert_eq!((page.cursor, it.stats().pins), (None, 1));
+    it.ask(StoreQuery::ReleaseHeld);
+    assert!(matches!(held(&it, abandoned.cursor), Err(Some(QueryAnswer::Refused(StoreError::CursorExpired { .. })))));
+}
