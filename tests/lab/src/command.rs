@@ -60,13 +60,17 @@ pub fn built() -> PathBuf {
     example("nodewright-lab")
 }
 
-/// Returns the path of an example of the root package, for use in tests. The first call builds all examples.
+/// Returns the path of an example of the root package, for use in tests. The first call builds all examples,
+/// unless the variable `EXAMPLES_ARE_BUILT` is set.
 ///
 /// # Panics
 /// Panics if the build fails.
 pub fn example(name: &str) -> PathBuf {
     static BUILT: OnceLock<()> = OnceLock::new();
     BUILT.get_or_init(|| {
+        if std::env::var_os("EXAMPLES_ARE_BUILT").is_some() {
+            return;
+        }
         let mut cargo = Process::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         // Build scripts watch the variables that Cargo sets for a test. Inherited values would rebuild the whole crate.
         for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
@@ -74,7 +78,10 @@ pub fn example(name: &str) -> PathBuf {
                 cargo.env_remove(name);
             }
         }
-        let status = cargo.args(["build", "--offline", "--quiet", "--examples"]).status().expect("cargo starts");
+        cargo
+            .args(["build", "--offline", "--quiet", "--examples"])
+            .args((!cfg!(debug_assertions)).then_some("--release"));
+        let status = cargo.status().expect("cargo starts");
         assert!(status.success(), "the examples do not build");
     });
     let test = std::env::current_exe().expect("the path of this test");

@@ -101,6 +101,18 @@ fn steganography_stands_beside_memory_and_the_codecs() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
+fn a_growing_store_is_measured_in_each_phase() {
+    let mut figures = bench(&["growth", "--documents", "5000", "--size", "4096"]);
+    figures.extend(bench(&["growth-writes", "--documents", "2000"]));
+    let value = |name: &str| figures.iter().find(|it| it["figure"] == name).and_then(|it| it["value"].as_f64());
+    let phases = ["import", "updates", "restart", "sending", "receiving"].map(|phase| format!("memory {phase}"));
+    for name in phases.iter().map(String::as_str).chain(["import", "restart beside import", "long run"]) {
+        assert!(value(&format!("growth {name}")).is_some_and(|value| value > 0.0), "{name}: {figures:?}");
+    }
+}
+
+#[test]
 fn what_cannot_be_measured_is_refused() {
     let mut command = Command::new(nodewright_lab::built());
     let output = command.args(["bench", "link", "--size", "3"]).output().expect("starts");

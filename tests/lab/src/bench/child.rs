@@ -1,6 +1,7 @@
 //! The child side of a benchmark. A measured process reports that it is ready, answers commands line by line,
 //! and exits when its standard input is closed.
 
+use super::process_use::ProcessUse;
 use std::io::{self, BufRead, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -11,7 +12,7 @@ pub(super) fn serve(ready: &str, mut answer: impl FnMut(&str) -> io::Result<Stri
     say(&format!("ready {ready}"))?;
     for line in io::stdin().lock().lines() {
         let said = match line?.as_str() {
-            "rss" => resident_bytes_max().map(|bytes| bytes.to_string()),
+            "rss" => ProcessUse::own().resident_bytes_max().map(|bytes| bytes.to_string()),
             question => answer(question),
         };
         say(&said.unwrap_or_else(|error| format!("failed {error}").replace('\n', "; ")))?;
@@ -23,28 +24,6 @@ fn say(line: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(out, "{line}")?;
     out.flush()
-}
-
-/// Returns the peak resident memory of this process, in bytes.
-pub(super) fn resident_bytes_max() -> io::Result<u64> {
-    memory("VmHWM:")
-}
-
-/// Returns the resident memory of this process, in bytes.
-pub(super) fn resident_bytes() -> io::Result<u64> {
-    memory("VmRSS:")
-}
-
-/// Lets [`resident_bytes_max`] begin again at the present memory.
-pub(super) fn reset_peak() -> io::Result<()> {
-    std::fs::write("/proc/self/clear_refs", "5")
-}
-
-fn memory(row: &str) -> io::Result<u64> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix(row));
-    let kib = line.and_then(|line| line.trim().trim_end_matches("kB").trim().parse::<u64>().ok());
-    kib.map(|kib| kib * 1024).ok_or_else(|| io::Error::other("the kernel does not say how much memory is resident"))
 }
 
 /// Pins the calling thread, and all threads that it starts later, to one core.

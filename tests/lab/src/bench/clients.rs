@@ -45,6 +45,23 @@ pub(super) fn measure<C: FnMut() -> io::Result<()> + Send>(
     Ok(format!("{} {} {} {took}", quantile(&nanos, 0.5), quantile(&nanos, 0.99), nanos.len()))
 }
 
+/// Measures the operations per second of `clients` in this process, each on its own thread.
+pub(super) fn rate<C: Send>(
+    clients: &mut [C],
+    time: Duration,
+    operation: impl Fn(&mut C) -> io::Result<()> + Sync,
+) -> io::Result<TimedSample> {
+    let (question, mut each, operation) =
+        (format!("{} {}", clients.len(), time.as_millis()), clients.iter_mut(), &operation);
+    let answer = measure(&question, |_| {
+        let mut client = each.next();
+        move || client.as_deref_mut().map_or(Ok(()), operation)
+    })?;
+    let numbers: Vec<f64> = answer.split(' ').filter_map(|number| number.parse().ok()).collect();
+    let [_, p99, done, nanos] = numbers[..] else { return Err(io::Error::other(format!("'{answer}' is no result"))) };
+    Ok(TimedSample { value: done / (nanos / 1e9), p99_us: Some(p99 / 1e3) })
+}
+
 /// Measures the operations per second of `clients` clients in a child process.
 pub(super) struct ClientLoad<'a> {
     pub(super) child: &'a mut Child,

@@ -1,8 +1,9 @@
 //! A child process that runs a node with a document store, and clients on its own threads.
 
-use super::child::{reset_peak, resident_bytes, resident_bytes_max, serve};
+use super::child::serve;
 use super::clients::measure;
 use super::figure::quantile;
+use super::process_use::ProcessUse;
 use nodewright::id::NodeId;
 use nodewright::node::{Documents, DocumentsHandle, Node, Running, WriteBatch};
 use nodewright::service::documents::query::{Filter, Patch, Sort};
@@ -150,9 +151,9 @@ fn until_snapshot(running: &Running, documents: &DocumentsHandle, ids: u64, size
         rows.find(|(name, _)| name == "newest snapshot").ok_or_else(|| other("the log does not answer"))
     };
     let term = || running.log_status().map(|status| status.term).map_err(other);
-    let (before, first_term, mut lowest) = (newest()?, term()?, resident_bytes()?);
+    let (before, first_term, mut lowest) = (newest()?, term()?, ProcessUse::own().resident_bytes()?);
     let (mut nanos, mut at) = (Vec::<u64>::new(), 0);
-    reset_peak()?;
+    ProcessUse::own().reset_peak()?;
     while !nanos.len().is_multiple_of(16) || newest()? == before {
         let mut batch = WriteBatch::new();
         for id in (at..at + BATCH).map(|id| id % ids) {
@@ -161,10 +162,10 @@ fn until_snapshot(running: &Running, documents: &DocumentsHandle, ids: u64, size
         let begin = Instant::now();
         documents.batch(batch).map_err(other)?;
         nanos.push(begin.elapsed().as_nanos() as u64);
-        (at, lowest) = (at + BATCH, lowest.min(resident_bytes()?));
+        (at, lowest) = (at + BATCH, lowest.min(ProcessUse::own().resident_bytes()?));
     }
     nanos.sort_unstable();
-    let (added, written) = (resident_bytes_max()?.saturating_sub(lowest), at * size as u64);
+    let (added, written) = (ProcessUse::own().resident_bytes_max()?.saturating_sub(lowest), at * size as u64);
     Ok(format!("{added} {written} {} {} {}", quantile(&nanos, 1.0), quantile(&nanos, 0.5), term()? - first_term))
 }
 

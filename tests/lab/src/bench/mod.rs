@@ -21,6 +21,14 @@
 //! | `machine` | the same for commands of a user's state machine | `log`, in turn |
 //! | `stego assignments` | tasks assigned by the leader of three and acknowledged, two entries of the log each | bare group commit, two of three synced |
 //! | `docs write` `docs read` `docs batch` | clients on the leader of three nodes | bare group commit, same sizes |
+//! | `etcd: docs ..` `MongoDB: docs ..` | clients in another process, over HTTP, on the leader of three nodes | three members of that store, if installed |
+//! | `growth import` | the server's processor time for each document | the same in a store of a tenth |
+//! | `growth memory ..` | the server's peak memory in that phase | the size of the store, as its budget counts it |
+//! | `growth written` | bytes to the disk from one snapshot to the second after it | bytes of the updates |
+//! | `growth restart` | processor time until the store serves | the same for `--earlier`, or else the import |
+//! | `MongoDB: scan` | processor time of a count that reads all documents | the same for MongoDB, if installed |
+//! | `growth wait beside $pull` | the longest small write during `$pull` in 16 MiB | the same for `--earlier`, or else in a tenth |
+//! | `growth long run` | the last tenth of twice as many writes as `--documents` | their first tenth |
 //! | `docs claim` | workers take the first job of one queue | inserts by as many clients |
 //! | `docs write beside large` | small inserts, while another client writes 16 MiB again and again | the same inserts alone |
 //! | `docs newest ten` | a descending sort by an index, linearizable | one document by its id |
@@ -53,6 +61,7 @@ mod plain_ping;
 mod plain_ring;
 mod plain_ring_entry;
 mod plain_stream;
+mod process_use;
 mod requests;
 mod ring;
 mod ring_client;
@@ -63,6 +72,7 @@ mod sharing;
 mod simulator;
 mod stego;
 mod stego_service;
+mod stores;
 mod tls;
 
 pub use children::SUBCOMMAND as CHILD;
@@ -101,6 +111,12 @@ enum BenchCommand {
     Stego,
     /// Document writes, reads, batches and claims on three processes; sorts, large documents and array indexes.
     Docs,
+    /// The part of `docs` that compares with etcd and MongoDB, if these are installed.
+    DocsPeers,
+    /// Memory, processor time and disk writes of a store with a million documents.
+    Growth,
+    /// Small writes beside `$pull` in the largest document, and the rate of writes after millions of them.
+    GrowthWrites,
     /// Latency of an indexed search in a million documents, and memory per document.
     DocsFind,
     /// Memory, waits and elections that the snapshots of a million documents cause.
@@ -135,7 +151,7 @@ Examples:
 pub struct Args {
     /// The benchmark to run
     what: BenchCommand,
-    /// Message size in bytes; default: 64, for `link` also 1 KiB, for `log`, `machine`, `docs`, `docs-find`, `snapshot` and `tls` 256
+    /// Message size in bytes; default: 64, for `link` also 1 KiB, for `log`, `machine`, `docs`, `docs-find`, `growth`, `snapshot` and `tls` 256
     #[arg(long, value_parser = clap::value_parser!(u32).range(16..=60_000))]
     size: Option<u32>,
     /// Number of nodes in broadcast benchmarks
@@ -153,9 +169,12 @@ pub struct Args {
     /// Documents per batch for `docs`
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=1000))]
     batch: u16,
-    /// Number of documents for `docs-find` and `snapshot`, and for the newest ten in `docs`
+    /// Number of documents for `docs-find`, `growth` and `snapshot`, and for the newest ten in `docs`
     #[arg(long, default_value_t = 1_000_000)]
     documents: u64,
+    /// The command `nodewright` of an earlier version, as the baseline of `growth` and `growth-writes`
+    #[arg(long, value_name = "PROGRAM")]
+    earlier: Option<std::path::PathBuf>,
     /// Number of pictures for `sharing`
     #[arg(long, default_value_t = 10_000)]
     pictures: usize,
@@ -280,6 +299,17 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
                 bench.docs(size, &args.clients, args.batch.into(), &show)?;
                 bench.docs_tasks(size, args.documents, &show)?;
                 show(bench.array_index()?);
+                bench.docs_peers(size, &args.clients, &show)?;
+            }
+            BenchCommand::DocsPeers => bench.docs_peers(args.size.unwrap_or(256) as usize, &args.clients, &show)?,
+            BenchCommand::Growth => bench.growth(
+                args.size.unwrap_or(256) as usize,
+                args.documents.max(1),
+                args.earlier.as_deref(),
+                &show,
+            )?,
+            BenchCommand::GrowthWrites => {
+                bench.growth_of_writes(args.documents.max(1), args.earlier.as_deref(), &show)?
             }
             BenchCommand::DocsFind => {
                 bench.docs_find(args.size.unwrap_or(256) as usize, args.documents, terminal, args.json)?;

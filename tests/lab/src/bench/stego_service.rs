@@ -5,6 +5,7 @@ use super::Bench;
 use super::clients::ClientLoad;
 use super::figure::{Measurement, median, quantile};
 use super::plain_log::PlainLog;
+use super::process_use::{ProcessUse, TICKS_PER_SECOND};
 use super::rounds::{Measured, TimedSample};
 use super::stego::{PAYLOAD_BYTES, cover, thread_time};
 use bytes::Bytes;
@@ -19,8 +20,6 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Scheduler ticks of `/proc/PID/stat` in a second: fixed by Linux's ABI.
-const TICKS_PER_SECOND: f64 = 100.0;
 /// Number of clients that request assignments.
 const ASSIGNING: usize = 16;
 /// Time limit for the cluster to make progress.
@@ -55,24 +54,16 @@ impl Service {
 
     /// Returns the total CPU time of all servers, in seconds.
     fn cpu_seconds(&self) -> io::Result<f64> {
-        let mut ticks = 0u64;
-        for pid in (0..self.cluster.server_count()).filter_map(|number| self.cluster.pid(number)) {
-            let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-            let times = stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_ascii_whitespace();
-            ticks += times.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>();
-        }
-        Ok(ticks as f64 / TICKS_PER_SECOND)
+        self.processes().map(ProcessUse::cpu_seconds).sum()
+    }
+
+    fn processes(&self) -> impl Iterator<Item = ProcessUse> {
+        (0..self.cluster.server_count()).filter_map(|number| self.cluster.pid(number)).map(ProcessUse)
     }
 
     /// Returns the highest peak resident memory of all servers, in bytes.
     fn resident_bytes_max(&self) -> Option<u64> {
-        let pids = (0..self.cluster.server_count()).filter_map(|number| self.cluster.pid(number));
-        let each = pids.filter_map(|pid| {
-            let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-            let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-            line.trim().trim_end_matches(" kB").parse::<u64>().ok().map(|kib| kib << 10)
-        });
-        each.max()
+        self.processes().filter_map(|it| it.resident_bytes_max().ok()).max()
     }
 
     /// Runs `clients` clients for `time`, which repeatedly call `each` with a new task id.

@@ -3,9 +3,9 @@
 //! Two servers stand in front of one store of one node. The clients run in the same process, so both sides' encryption
 //! counts. Stale reads do the least other work, and show the largest cost of TLS.
 
-use super::clients::measure;
+use super::clients;
 use super::figure::Measurement;
-use super::rounds::{Measure, Measured, TimedSample};
+use super::rounds::{Measure, Measured};
 use super::{Bench, bytes};
 use crate::certificates::Authority;
 use nodewright::http::client::HttpClientRequest;
@@ -16,7 +16,7 @@ use serde_json::json;
 use std::io::{self, Error};
 use std::net::TcpListener;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 const CLIENTS: usize = 16;
@@ -74,17 +74,8 @@ fn serve(node: &Running, certificate: Option<ServerCertificate>) -> io::Result<H
 
 /// Measures requests per second. The connections last over all rounds.
 fn rate(connect: impl Fn() -> HttpClient, request: &HttpClientRequest) -> impl Measured {
-    let clients: Vec<Mutex<HttpClient>> = (0..CLIENTS).map(|_| Mutex::new(connect())).collect();
+    let mut clients: Vec<HttpClient> = (0..CLIENTS).map(|_| connect()).collect();
     Measure(move |time: Duration| {
-        let answer = measure(&format!("clients {CLIENTS} {}", time.as_millis()), |number| {
-            let client = &clients[number];
-            move || {
-                let mut client = client.lock().unwrap_or_else(PoisonError::into_inner);
-                client.call(request.clone()).map(drop).map_err(Error::other)
-            }
-        })?;
-        let numbers: Vec<f64> = answer.split(' ').filter_map(|number| number.parse().ok()).collect();
-        let [_, p99, done, nanos] = numbers[..] else { return Err(Error::other(format!("'{answer}' is no result"))) };
-        Ok(TimedSample { value: done / (nanos / 1e9), p99_us: Some(p99 / 1e3) })
+        clients::rate(&mut clients, time, |client| client.call(request.clone()).map(drop).map_err(Error::other))
     })
 }
