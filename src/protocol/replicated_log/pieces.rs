@@ -126,6 +126,7 @@ impl Pieces {
     }
 
     /// Returns all bytes in one allocation.
+    #[cfg(test)]
     pub fn into_vec(self) -> Vec<u8> {
         let mut out = Vec::new();
         self.move_to(&mut out);

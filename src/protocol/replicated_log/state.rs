@@ -118,12 +118,15 @@ pub(super) fn head_length(bytes: &[u8]) -> Option<usize> {
     take_head::<SnapshotHead>(bytes).map(|(_, length)| length)
 }
 
+/// The channel of a long section, with its reader or the reader's error.
+pub(super) type SectionReader = (Kind, Result<Box<dyn ItemReader>, String>);
+
 /// The state in a snapshot, as it was read.
 pub(super) struct SnapshotContent {
     /// The head, and the sections without a reader.
     pub(super) bytes: Bytes,
     /// The readers of the long sections.
-    pub(super) readers: Vec<(Kind, Result<Box<dyn ItemReader>, String>)>,
+    pub(super) readers: Vec<SectionReader>,
     /// The size of the whole state, in bytes.
     pub(super) length: u64,
 }

@@ -4,13 +4,13 @@
 //!   [length][metadata]  head  [length][tag, section] ...
 //! ```
 //!
-//! A long section goes item by item into a new machine, if that machine has an [`ItemReader`]. All other bytes are
+//! A long section goes item by item into a new machine, if that machine has an [`ItemReader`](super::ItemReader). All other bytes are
 //! kept. So a large state is in memory once, and not also as bytes.
 
 use super::config::Config;
 use super::snapshot_meta::SnapshotMeta;
-use super::state::{OUTCOMES, SnapshotContent, head_length};
-use super::state_machine::{ItemReader, read_items};
+use super::state::{OUTCOMES, SectionReader, SnapshotContent, head_length};
+use super::state_machine::read_items;
 use crate::codec::{take_head, take_varint};
 use crate::id::Kind;
 use bytes::Bytes;
@@ -25,7 +25,7 @@ pub(super) struct StateReader {
     /// The content so far, without the long sections.
     kept: Vec<u8>,
     place: Place,
-    readers: Vec<(Kind, Result<Box<dyn ItemReader>, String>)>,
+    readers: Vec<SectionReader>,
     length: u64,
 }
 

@@ -3,6 +3,7 @@
 
 use super::command::CollectionOptions;
 use super::document::Document;
+use super::document_key::DocumentKey;
 use super::error::StoreError;
 use super::index::{BuildProgress, Index, IndexKeys};
 use super::lifetime::MARGIN;
@@ -37,7 +38,7 @@ pub(super) struct Collection {
     pub(super) created: u64,
     /// Index of the last log entry that changed documents or the set of usable indexes.
     pub(super) changed: u64,
-    pub(super) documents: SharedTree<Arc<str>, StoredDocument>,
+    pub(super) documents: SharedTree<DocumentKey, StoredDocument>,
     /// Sorted by name.
     pub(super) indexes: Vec<Index>,
     /// Documents ordered by write time. Used only if documents expire.
@@ -58,6 +59,14 @@ pub(super) struct PreparedChange {
     /// Bytes of the new (`takes`) and the old (`gives`) document, with the index entries that were compared.
     pub(super) takes: u64,
     pub(super) gives: u64,
+}
+
+/// A document as it was before a change.
+pub(super) struct Undo {
+    pub(super) collection: Arc<str>,
+    id: Box<str>,
+    before: Option<StoredDocument>,
+    changed: u64,
 }
 
 impl PreparedChange {
@@ -87,11 +96,11 @@ impl Collection {
     }
 
     pub(super) fn get(&self, id: &str) -> Option<&StoredDocument> {
-        self.documents.get(|it| (**it).cmp(id)).map(|(_, held)| held)
+        self.documents.get(DocumentKey::search(id)).map(|(_, held)| held)
     }
 
     fn shared_id(&self, id: &str) -> Arc<str> {
-        self.documents.get(|it| (**it).cmp(id)).map_or_else(|| id.into(), |(it, _)| it.clone())
+        self.documents.get(DocumentKey::search(id)).map_or_else(|| id.into(), |(it, _)| it.id().clone())
     }
 
     /// Validates a change of one document; `None` deletes the document. (`blind` is a mutant: unique indexes are
@@ -102,9 +111,9 @@ impl Collection {
         document: Option<Document>,
         blind: bool,
     ) -> Result<PreparedChange, StoreError> {
-        let before = self.get(id);
+        let (key, before) = self.documents.get(DocumentKey::search(id)).unzip();
         let mut prepared = PreparedChange {
-            id: self.shared_id(id),
+            id: key.map_or_else(|| id.into(), |key| key.id().clone()),
             takes: document.as_ref().map_or(0, |document| size(id, document)),
             gives: before.map_or(0, |held| size(id, &held.document)),
             keys: Vec::new(),
@@ -150,6 +159,21 @@ impl Collection {
         self.changed = at;
     }
 
+    /// Returns what [`Collection::undo`] needs to take back the next change of a document.
+    pub(super) fn remember(&self, id: &str) -> Undo {
+        Undo { collection: self.name.clone(), id: id.into(), before: self.get(id).cloned(), changed: self.changed }
+    }
+
+    /// Takes back the last change.
+    pub(super) fn undo(&mut self, Undo { id, before, changed, .. }: Undo) {
+        // Both versions of the document have passed the checks before.
+        if let Ok(change) = self.prepare(&id, before.as_ref().map(|held| held.document.clone()), true) {
+            let (revision, written) = before.map_or((0, 0), |held| (held.revision, held.written));
+            self.perform(change, revision, written);
+        }
+        self.changed = changed;
+    }
+
     /// Restarts the lifetime of a document after a write that left it unchanged.
     pub(super) fn renew(&mut self, id: &str, clock: u64) {
         if let Some(held) = self.get(id).filter(|held| held.written != clock).cloned() {
@@ -162,7 +186,7 @@ impl Collection {
         let written = held.as_ref().map(|held| held.written);
         let before = match held {
             Some(held) => self.put(id, held),
-            None => self.documents.remove(|it| it.cmp(id)),
+            None => self.documents.remove(DocumentKey::search(id)),
         };
         let Some(before) = before else { return };
         self.hash = self.hash.wrapping_sub(hash(id, &before));
@@ -176,7 +200,7 @@ impl Collection {
         if self.options.expire_after_ms.is_some() {
             self.by_age.insert((held.written, id.clone()), ());
         }
-        self.documents.insert(id.clone(), held)
+        self.documents.insert(id.clone().into(), held)
     }
 
     /// Adds a document from a snapshot.
@@ -188,7 +212,7 @@ impl Collection {
     /// Builds the entries of the indexes from a snapshot, and reports what today's rules would have refused.
     pub(super) fn fill_indexes(&mut self) {
         for index in &mut self.indexes {
-            let filled = index.fill(self.documents.iter().map(|(id, held)| (id, &held.document)));
+            let filled = index.fill(self.documents.iter().map(|(key, held)| (key.id(), &held.document)));
             self.bytes += index.bytes();
             let (collection, name) = (&self.name, &index.spec.name);
             if let Err(why) = filled {
@@ -227,7 +251,7 @@ impl Collection {
         let Collection { indexes, documents, bytes, changed, .. } = self;
         for index in indexes {
             let BuildProgress::Building(through) = index.progress.clone() else { continue };
-            let is_done = |id: &Arc<str>| through.as_ref().is_some_and(|through| id <= through);
+            let is_done = |key: &DocumentKey| through.as_ref().is_some_and(|through| key.id() <= through);
             let mut next = documents.from(is_done);
             let (mut read, mut added) = (0, 0);
             for (id, held) in next.by_ref().take(step) {

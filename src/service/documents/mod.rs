@@ -55,7 +55,7 @@
 //! | file | contents |
 //! |---|---|
 //! | [`query`] | filters, sorts, projections, patches, and the order of values |
-//! | `document` `command` `filtered_write` `store_query` `error` | documents, commands, queries, errors |
+//! | `document` `document_key` `command` `filtered_write` `store_query` `error` | documents, commands, queries, errors |
 //! | `tree` | an ordered map whose clones share unchanged nodes |
 //! | `collection` `index` | documents of a collection, and keys of their values |
 //! | `query_plan` `index_scan` `search` | access paths; reading an index in any direction; matching and sorting |
@@ -78,6 +78,7 @@ pub(crate) mod compact;
 mod component;
 mod cursor;
 mod document;
+mod document_key;
 mod encoding;
 mod entry;
 mod error;

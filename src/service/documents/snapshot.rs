@@ -5,6 +5,7 @@ use super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
 use super::collection::{Collection, Collections, StoredDocument};
 use super::command::{CollectionOptions, IndexSpec};
 use super::document::Document;
+use super::document_key::DocumentKey;
 use super::encoding::encoded_size;
 use super::index::{BuildProgress, Index};
 use super::tree::SharedTree;
@@ -69,12 +70,12 @@ impl SnapshotItem {
 type DocumentItem<'a> = (u8, &'a str, u64, u64, &'a [u8]);
 const DOCUMENT_ITEM: u8 = 2;
 
-fn document_item<'a>((id, held): (&'a Arc<str>, &'a StoredDocument)) -> impl Serialize {
-    (DOCUMENT_ITEM, &**id, held.revision, held.written, &held.document)
+fn document_item<'a>((id, held): (&'a DocumentKey, &'a StoredDocument)) -> impl Serialize {
+    (DOCUMENT_ITEM, &***id, held.revision, held.written, &held.document)
 }
 
 /// Appends the documents in runs. Each run shares the tree, and knows only where it begins.
-fn put_documents(documents: &SharedTree<Arc<str>, StoredDocument>, out: &mut Pieces) {
+fn put_documents(documents: &SharedTree<DocumentKey, StoredDocument>, out: &mut Pieces) {
     let mut rest = documents.iter();
     while let Some(first) = rest.next() {
         let (mut count, mut bytes) = (1, item_length(&document_item(first)));
@@ -254,8 +255,8 @@ mod tests {
         let mut pieces = Pieces::default();
         content.write_pieces(&mut pieces);
         let live = Arc::make_mut(content.collections.values_mut().next().unwrap());
-        live.documents.insert("500".into(), stored(1));
-        live.documents.insert("5000".into(), stored(1));
+        live.documents.insert(Arc::<str>::from("500").into(), stored(1));
+        live.documents.insert(Arc::<str>::from("5000").into(), stored(1));
 
         let bytes = pieces.into_vec();
         assert_eq!(Items::new(&bytes).count(), 3 + 2 * lengths.len());

@@ -234,8 +234,18 @@ impl DocumentState {
     /// Changes documents, and adds the changes to the history.
     fn transact<T>(&mut self, at: u64, work: &mut Work, change: impl FnOnce(&mut Transaction<'_>) -> T) -> T {
         let DocumentState { collections, bytes, written, history, limits, clock, .. } = self;
-        let mut transaction =
-            Transaction { collections, bytes, written, history, limits, clock: *clock, at, work, changes: Vec::new() };
+        let mut transaction = Transaction {
+            collections,
+            bytes,
+            written,
+            history,
+            limits,
+            clock: *clock,
+            at,
+            work,
+            changes: Vec::new(),
+            undo: None,
+        };
         let result = change(&mut transaction);
         transaction.changes.into_iter().for_each(|change| history.push(change, limits));
         result

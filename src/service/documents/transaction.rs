@@ -2,7 +2,7 @@
 
 use super::by_filter::{Recheck, WRITTEN_BYTES, WRITTEN_MAX};
 use super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
-use super::collection::{Collection, Collections};
+use super::collection::{Collection, Collections, Undo};
 use super::command::{BatchWrite, CommandOutcome, CommandResult, Write, Written};
 use super::document::Document;
 use super::error::StoreError;
@@ -32,6 +32,8 @@ pub(super) struct Transaction<'s> {
     pub(super) at: u64,
     pub(super) work: &'s mut Work,
     pub(super) changes: Vec<LoggedChange>,
+    /// How to take back the changes so far, if the command can fail halfway.
+    pub(super) undo: Option<Vec<Undo>>,
 }
 
 /// The values that the proposing node has prepared for the writes.
@@ -64,18 +66,14 @@ impl Transaction<'_> {
         unix_ms: u64,
     ) -> CommandOutcome {
         let mut prepared = Prepared { matched: matched.into_iter(), new_ids, unix_ms };
-        // A saved collection makes the next change copy tree nodes, so only commands that can fail halfway save one.
-        let can_fail_halfway = steps.len() > 1 || prepared.matched.len() > 0;
-        let (mut saved, bytes, mut all) = (Collections::new(), *self.bytes, Vec::with_capacity(steps.len()));
+        self.undo = (steps.len() > 1 || prepared.matched.len() > 0).then(Vec::new);
+        let (bytes, mut all) = (*self.bytes, Vec::with_capacity(steps.len()));
         for (step, BatchWrite { collection, write }) in steps.into_iter().enumerate() {
-            if can_fail_halfway && let Some((name, state)) = self.collections.get_key_value(&*collection) {
-                saved.entry(name.clone()).or_insert_with(|| state.clone());
-            }
             match self.write(&collection, write, &mut prepared) {
                 Ok(written) => all.push(written),
                 Err(why) => {
                     if !planted!(self.limits.mutant, HalfBatch) {
-                        self.collections.extend(saved);
+                        self.take_back();
                         *self.bytes = bytes;
                     }
                     self.changes.clear();
@@ -84,6 +82,14 @@ impl Transaction<'_> {
             }
         }
         CommandOutcome::Done(CommandResult::Written(all))
+    }
+
+    fn take_back(&mut self) {
+        for undo in self.undo.take().into_iter().flatten().rev() {
+            if let Some(state) = self.collections.get_mut(&undo.collection) {
+                Arc::make_mut(state).undo(undo);
+            }
+        }
     }
 
     fn write(&mut self, name: &str, write: Write, prepared: &mut Prepared) -> StoreResult<Written> {
@@ -239,6 +245,7 @@ impl Transaction<'_> {
             (Some(before), Some(after)) if before.document == *after => {
                 let revision = before.revision;
                 if state.options.expire_after_ms.is_some() {
+                    self.undo.iter_mut().for_each(|undo| undo.push(state.remember(id)));
                     Arc::make_mut(state).renew(id, self.clock);
                 }
                 return Ok(Written { revision, matched: 1, ..written });
@@ -266,6 +273,7 @@ impl Transaction<'_> {
             None => LoggedChangeKind::Deleted(change.id()),
         };
         self.changes.push(LoggedChange { index: self.at, collection: state.name.clone(), what });
+        self.undo.iter_mut().for_each(|undo| undo.push(state.remember(id)));
         Arc::make_mut(state).perform(change, self.at, self.clock);
         Ok(written)
     }

@@ -21,9 +21,7 @@ fn what_anyone_delivered_all_deliver_while_the_voters_change() {
 #[test]
 fn a_replica_that_is_removed_while_it_joins_does_not_stay_a_member() {
     let scenario = scenario::find("voters").expect("a shipped scenario");
-    let mut setup = Setup::default();
-    setup.seed = 34_000_574_325_492;
-    let run = scenario.run(&setup, None);
+    let run = scenario.run(&Setup::default().seeded(34_000_574_325_492), None);
     assert_eq!((run.result, run.counts["removed"], run.counts["taken in again"]), (Ok(()), 3, 3));
 }
 
@@ -32,8 +30,7 @@ fn a_replica_that_is_removed_while_it_joins_does_not_stay_a_member() {
 fn the_voters_join_although_the_log_has_changed_them_faster_than_they_could_switch() {
     let scenario = scenario::find("voters").expect("a shipped scenario");
     for seed in [23_797_969_189_614, 23_797_969_191_664] {
-        let mut setup = Setup::default();
-        (setup.seed, setup.nodes) = (seed, 7);
+        let setup = Setup { seed, nodes: 7, ..Setup::default() };
         assert_eq!(scenario.run(&setup, None).result, Ok(()), "seed {seed}");
     }
 }

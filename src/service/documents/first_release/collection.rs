@@ -136,7 +136,7 @@ impl FirstCollection {
                 return;
             }
             index.replace(id, None, index.key(id, &document));
-            index.progress = BuildProgress::Building(Some(id.clone()));
+            index.progress = BuildProgress::Building(Some(id.id().clone()));
         }
         if next.next().is_none() {
             index.progress = BuildProgress::Ready;
@@ -177,7 +177,7 @@ impl FirstCollection {
                     ids.extend(entries.map(|(_, id)| id.clone()).take(room));
                 }
                 None => {
-                    let following = self.plain.documents.from(|id| id_key(id) < *from).map(|(id, _)| id.clone());
+                    let following = self.plain.documents.from(|id| id_key(id) < *from).map(|(key, _)| key.id().clone());
                     ids.extend(following.take_while(|id| id_key(id) < *to).take(room));
                 }
             }

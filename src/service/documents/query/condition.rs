@@ -1,7 +1,7 @@
 //! The parsed form of a filter, and its evaluation.
 
 use super::lean::{Lean, LeanNumber, LeanValue};
-use super::order::{ValueType, order};
+use super::order::{ValueType, compare};
 use super::path::{Path, Reached};
 use super::pattern::Pattern;
 
@@ -99,19 +99,19 @@ impl Test {
 
     fn accepts(&self, value: Lean<'_>) -> bool {
         match (self, value) {
-            (Self::In(list), _) => list.binary_search_by(|item| order(item.root(), value)).is_ok(),
+            (Self::In(list), _) => list.binary_search_by(|item| compare(item.root(), value)).is_ok(),
             (Self::Compare { operand, order: wanted, or_equal }, _)
-                if ValueType::of_lean(operand.root()) == ValueType::of_lean(value) =>
+                if ValueType::of(operand.root()) == ValueType::of(value) =>
             {
-                let found = order(value, operand.root());
+                let found = compare(value, operand.root());
                 found == *wanted || *or_equal && found.is_eq()
             }
             (Self::Prefix(start), Lean::String(text)) => text.starts_with(start.as_str()),
             (Self::Regex(pattern), Lean::String(text)) => pattern.matches(text),
-            (Self::Type(wanted), _) => ValueType::of_lean(value) == *wanted,
+            (Self::Type(wanted), _) => ValueType::of(value) == *wanted,
             (Self::Exists, _) => true,
-            (Self::Exact(operand), _) => order(value, operand.root()).is_eq(),
-            (Self::Contains(part), Lean::Array(items)) => items.iter().any(|item| order(item, part.root()).is_eq()),
+            (Self::Exact(operand), _) => compare(value, operand.root()).is_eq(),
+            (Self::Contains(part), Lean::Array(items)) => items.iter().any(|item| compare(item, part.root()).is_eq()),
             (Self::Contains(part), Lean::String(text)) => {
                 matches!(part.root(), Lean::String(part) if text.contains(part))
             }

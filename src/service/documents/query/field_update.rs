@@ -5,7 +5,7 @@ use super::condition::Condition;
 use super::draft::Draft;
 use super::lean::{Lean, LeanValue};
 use super::number::{product, sum};
-use super::order::{self, encoded};
+use super::order::{compare, encoded};
 use super::path::{Path, PathSegment, Reached};
 use super::text::{depth, elements};
 use crate::error::Effect;
@@ -100,9 +100,8 @@ impl FieldUpdate {
         context: PatchContext,
     ) -> Result<(), PatchError> {
         let old = document.at(path.steps()).map(|old| &*old);
-        let order = |operand| {
-            old.map(|old| order::order(LeanValue::parse(operand).root(), LeanValue::parse(&old.text()).root()))
-        };
+        let order =
+            |operand| old.map(|old| compare(LeanValue::parse(operand).root(), LeanValue::parse(&old.text()).root()));
         match self {
             Self::SetOnInsert(_) if !context.inserts => {}
             Self::SetOnInsert(id) if *path == Path::id() && order(id).is_some_and(|order| order.is_ne()) => {
@@ -140,7 +139,7 @@ impl FieldUpdate {
             Self::PopLast => _ = array(path, document)?.pop(),
             Self::Pull(condition) => pull(array(path, document)?, |item| condition.holds(Reached::Field(item))),
             Self::PullAll(values) => pull(array(path, document)?, |item| {
-                values.binary_search_by(|value| order::order(value.root(), item)).is_ok()
+                values.binary_search_by(|value| compare(value.root(), item)).is_ok()
             }),
         }
         Ok(())

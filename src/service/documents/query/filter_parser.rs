@@ -2,7 +2,7 @@
 
 use super::condition::{Condition, Test};
 use super::lean::{Lean, LeanValue};
-use super::order::{ValueType, order};
+use super::order::{ValueType, compare};
 use super::path::Path;
 use super::pattern::Pattern;
 use super::{LISTED_MAX, QueryError, TERMS_MAX, flag, is_operator, literal};
@@ -227,8 +227,8 @@ impl FilterParser {
 /// Returns the values in their order, without duplicates.
 pub(super) fn sorted_literals(values: &[Value]) -> Result<Vec<LeanValue>, QueryError> {
     let mut values = values.iter().map(literal).collect::<Result<Vec<_>, _>>()?;
-    values.sort_by(|a, b| order(a.root(), b.root()));
-    values.dedup_by(|a, b| order(a.root(), b.root()).is_eq());
+    values.sort_by(|a, b| compare(a.root(), b.root()));
+    values.dedup_by(|a, b| compare(a.root(), b.root()).is_eq());
     Ok(values)
 }
 

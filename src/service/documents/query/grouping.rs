@@ -2,7 +2,7 @@
 
 use super::lean::{Lean, LeanValue};
 use super::number::Total;
-use super::order::{encoded, order};
+use super::order::{compare, encoded};
 use super::path::{Path, PathSegment};
 use super::sort::Sort;
 use super::text::{write_list, write_name};
@@ -238,8 +238,8 @@ impl<'g> Groups<'g> {
                     total.add(&number.into())
                 }
                 (Accumulator::Min(_), Some(value))
-                    if !extreme.root().is_null() && order(value, extreme.root()).is_ge() => {}
-                (Accumulator::Max(_), Some(value)) if order(value, extreme.root()).is_le() => {}
+                    if !extreme.root().is_null() && compare(value, extreme.root()).is_ge() => {}
+                (Accumulator::Max(_), Some(value)) if compare(value, extreme.root()).is_le() => {}
                 (Accumulator::Min(_) | Accumulator::Max(_), Some(value)) if !value.is_null() => {
                     self.bytes = self.bytes + memory(value) - memory(extreme.root());
                     if self.bytes > self.bytes_max {

@@ -52,7 +52,7 @@ mod tests;
 pub use filter::Filter;
 pub use grouping::Grouping;
 pub(crate) use mistakes::check_spelling;
-pub use order::{compare, encode, equal};
+
 pub use patch::{Patch, PatchContext, PatchError};
 pub use path::Path;
 pub(crate) use pattern::PATTERNS_MAX;

@@ -58,18 +58,7 @@ pub enum ValueType {
 
 impl ValueType {
     /// Returns the type of a value.
-    pub fn of(value: &Value) -> Self {
-        match value {
-            Value::Null => Self::Null,
-            Value::Bool(_) => Self::Bool,
-            Value::Number(_) => Self::Number,
-            Value::String(_) => Self::String,
-            Value::Array(_) => Self::Array,
-            Value::Object(_) => Self::Object,
-        }
-    }
-
-    pub(super) fn of_lean(value: Lean<'_>) -> Self {
+    pub(super) fn of(value: Lean<'_>) -> Self {
         match value {
             Lean::Null => Self::Null,
             Lean::Bool(_) => Self::Bool,
@@ -150,34 +139,24 @@ impl Exact {
 }
 
 /// Compares two values. See [the module](self) for the order.
-pub fn compare(a: &Value, b: &Value) -> Ordering {
-    order(LeanValue::from(a).root(), LeanValue::from(b).root())
-}
-
-/// See [`compare`].
-pub(super) fn order(a: Lean<'_>, b: Lean<'_>) -> Ordering {
+pub(super) fn compare(a: Lean<'_>, b: Lean<'_>) -> Ordering {
     match (a, b) {
         (Lean::Bool(a), Lean::Bool(b)) => a.cmp(&b),
         (Lean::Number(LeanNumber::Unsigned(a)), Lean::Number(LeanNumber::Unsigned(b))) => a.cmp(&b),
         (Lean::Number(a), Lean::Number(b)) => Exact::of(a).compare(Exact::of(b)),
         (Lean::String(a), Lean::String(b)) => a.as_bytes().cmp(b.as_bytes()),
         (Lean::Array(a), Lean::Array(b)) => {
-            let differs = a.iter().zip(b.iter()).map(|(a, b)| order(a, b)).find(|order| order.is_ne());
+            let differs = a.iter().zip(b.iter()).map(|(a, b)| compare(a, b)).find(|order| order.is_ne());
             differs.unwrap_or_else(|| a.len().cmp(&b.len()))
         }
         (Lean::Object(a), Lean::Object(b)) => {
             let mut orders = a.iter().zip(b.iter()).map(|((name, a), (other, b))| {
-                (ValueType::of_lean(a), name).cmp(&(ValueType::of_lean(b), other)).then_with(|| order(a, b))
+                (ValueType::of(a), name).cmp(&(ValueType::of(b), other)).then_with(|| compare(a, b))
             });
             orders.find(|order| order.is_ne()).unwrap_or_else(|| a.iter().len().cmp(&b.iter().len()))
         }
-        _ => ValueType::of_lean(a).cmp(&ValueType::of_lean(b)),
+        _ => ValueType::of(a).cmp(&ValueType::of(b)),
     }
-}
-
-/// Returns whether two values compare as equal.
-pub fn equal(a: &Value, b: &Value) -> bool {
-    compare(a, b).is_eq()
 }
 
 /// Returns the length of the encoding at the start of `key`, or the length of `key` if the encoding is incomplete.
@@ -236,7 +215,7 @@ fn append(value: Lean<'_>, out: &mut Vec<u8>) {
         Lean::Object(fields) => {
             out.push(OBJECT);
             for (name, value) in fields.iter() {
-                out.push(ValueType::of_lean(value).bytes().0);
+                out.push(ValueType::of(value).bytes().0);
                 encode_text(name, out);
                 append(value, out);
             }

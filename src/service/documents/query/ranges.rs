@@ -110,7 +110,7 @@ impl Test {
             Self::Exact(value) => union(equal_to(value).collect()),
             Self::Compare { operand, order, or_equal } if !operand.root().is_array() => {
                 let (class, point) =
-                    (Range::class(ValueType::of_lean(operand.root())), Range::point(encoded(operand.root())));
+                    (Range::class(ValueType::of(operand.root())), Range::point(encoded(operand.root())));
                 let bound = if order.is_gt() == *or_equal { point.from } else { point.to };
                 let range = if order.is_gt() { Range { from: bound, ..class } } else { Range { to: bound, ..class } };
                 if range.from < range.to { vec![range] } else { Vec::new() }

@@ -81,7 +81,7 @@ pub fn judge(filter: &Value, a: &Value, b: &Value) {
         "the text of {a}"
     );
     assert_eq!(encoded_len(&[&key[..], &other[..]].concat()), key.len(), "the end of {a} before {b}");
-    assert_eq!(compare(a, b), order(a, b), "{a} to {b}");
+    assert_eq!(compare(lean.root(), LeanValue::from(b).root()), order(a, b), "{a} to {b}");
     assert_eq!(key.cmp(&other), order(a, b), "the bytes of {a} to those of {b}");
     assert!(key == other || !other.starts_with(&key), "the key of {a} is a prefix of the key of {b}");
     if let Ok(patch) = Patch::parse(filter) {

@@ -139,6 +139,8 @@ proptest! {
     #[test]
     fn values_are_ordered_and_their_bytes_alike(a in value(), b in value(), c in value()) {
         reference::judge(&Value::Null, &a, &b);
+        let [a, b, c] = [&a, &b, &c].map(lean::LeanValue::from);
+        let compare = |a: &lean::LeanValue, b: &lean::LeanValue| order::compare(a.root(), b.root());
         if compare(&a, &b).is_le() && compare(&b, &c).is_le() {
             prop_assert!(compare(&a, &c).is_le(), "transitive");
         }

@@ -16,6 +16,14 @@ pub(super) fn parsed(text: &[u8]) -> Value {
 
 /// Returns the position after the string whose content starts at `at`.
 pub(crate) fn string_end(text: &[u8], mut at: usize) -> usize {
+    // Most names and many values end before a vectorised search has begun.
+    for _ in 0..12 {
+        match text.get(at) {
+            Some(b'"') => return at + 1,
+            Some(b'\\') | None => break,
+            Some(_) => at += 1,
+        }
+    }
     while let Some(found) = text.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
         if text[at + found] == b'"' {
             return at + found + 1;

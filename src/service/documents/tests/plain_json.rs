@@ -59,7 +59,8 @@ fn the_order_of_fields_has_no_effect() {
     assert_eq!(Document::new(&turned), Document::new(&sorted));
     assert_eq!([filter(turned.clone()).to_string(), patch(turned.clone()).to_string()], [r#"{"k":{"a":1,"b":2}}"#; 2]);
     assert!(filter(sorted.clone()).matches(&turned));
-    assert!(query::equal(&turned, &sorted));
+    let [turned, sorted] = [&turned, &sorted].map(query::lean::LeanValue::from);
+    assert_eq!(query::order::encoded(turned.root()), query::order::encoded(sorted.root()));
 }
 
 #[test]

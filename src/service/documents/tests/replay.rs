@@ -78,7 +78,11 @@ proptest! {
             }
             let entry = proposed.pop_front().expect("just filled").encode();
             prop_assert!(live.store.can_decode(&entry));
-            prop_assert_eq!(live.apply(&entry), restored.apply(&entry));
+            let collections = |it: &Machinery| Vec::from_iter(it.store.collections.values().map(|it| (it.hash(), it.stats())));
+            let (before, builds) = (collections(&live), live.store.collections.values().any(|it| it.is_building()));
+            let outcome = live.apply(&entry);
+            prop_assert!(builds || matches!(outcome, CommandOutcome::Done(_)) || collections(&live) == before);
+            prop_assert_eq!(outcome, restored.apply(&entry));
             if rng.u8(..4) == 0 {
                 restored = moved(&restored);
             }
