@@ -246,30 +246,28 @@ impl StoreTarget<'_> {
     fn led(&self, timeout: Duration) -> Result<(), CliError> {
         let Some(running) = &self.embedded else { return Ok(()) };
         let (leaders, loading) = (running.events::<LogLeader>(), running.events::<LogLoading>());
-        let (mut until, mut bar) = (Instant::now() + timeout, None);
+        let (mut until, mut applied, mut bar) = (Instant::now() + timeout, 0, None);
         loop {
             match running.log_status() {
                 Ok(ReplicaStatus { unusable: Some(why), .. }) => {
                     return Err(CliError::failed(format!("the store cannot be opened: {why} (nothing was done)")));
                 }
                 Ok(status) if status.leads && status.applied >= status.commit => return Ok(()),
-                Ok(status) if status.replica != 0 && status.applied >= status.commit => {}
+                Ok(status) if status.replica != 0 && status.applied == applied => {}
                 Err(_) if running.handle().has_stopped() => {}
-                _ => until = Instant::now() + timeout,
+                // The node reads its folder, applies its log, or is too busy with that to answer.
+                status => (until, applied) = (Instant::now() + timeout, status.map_or(applied, |it| it.applied)),
             }
             if let Some(LogLoading { done, total }) = std::iter::from_fn(|| loading.next_timeout(Duration::ZERO)).last()
             {
                 bar.get_or_insert_with(|| loading_bar(total, self.json)).set_position(done);
             }
-            match leaders.next_timeout(until.saturating_duration_since(Instant::now()).min(LOOK)) {
-                _ if Instant::now() < until => {}
-                _ => {
-                    return Err(CliError {
-                        status: 4,
-                        message: "the store found no leader within --timeout (nothing was done): if this folder belongs to a cluster, start its nodes and use --at".into(),
-                    });
-                }
+            if Instant::now() >= until {
+                let why = "the store found no leader within --timeout (nothing was done)";
+                let message = format!("{why}: if this folder belongs to a cluster, start its nodes and use --at");
+                return Err(CliError { status: 4, message });
             }
+            leaders.next_timeout(LOOK);
         }
     }
 
