@@ -6,12 +6,10 @@ use super::config::Config;
 use super::engine::Engine;
 use super::entry::EntryHeader;
 use super::event::EntriesSkipped;
-use super::level::take_mark;
 use super::member_events::MemberEvents;
-use super::members::ConfChange;
 use super::message::ProposalReply;
 use super::signal::{Halt, Host};
-use super::state::{ApplyOutcome, ReplicatedState, undecodable};
+use super::state::{ApplyOutcome, ReplicatedState, decode_change};
 use super::state_machine::LogId;
 use super::wire::{EntryKind, WireEntry};
 use crate::component::{Context, DeliveredBatch, Timestamps};
@@ -166,14 +164,4 @@ impl Applier {
 
 fn memory(entry: &WireEntry) -> u64 {
     entry.payload.len() as u64 + OVERHEAD_BYTES
-}
-
-/// Decodes a change of the members. The engine's own change, which leaves a joint configuration, is empty.
-pub(super) fn decode_change(entry: &WireEntry, state: &ReplicatedState) -> Result<Option<ConfChange>, String> {
-    let (level, mark) = take_mark(&entry.payload);
-    let change = postcard::from_bytes::<ConfChange>(&entry.payload[mark..]).ok();
-    match change.is_none() && !entry.payload.is_empty() || level > state.rules().level {
-        true => Err(undecodable(entry.index)),
-        false => Ok(change),
-    }
 }

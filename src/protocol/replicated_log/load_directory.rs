@@ -21,7 +21,6 @@ use super::state_machine::LogId;
 use super::{MOVE_ASIDE, wal};
 use crate::component::{DiskDone, DiskOp};
 use crate::id::NodeId;
-
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 

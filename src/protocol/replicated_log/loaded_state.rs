@@ -3,12 +3,11 @@
 //! The log behind a snapshot can be half as large as the state. Its older committed entries are applied as soon as their
 //! segment is read, and then freed. For the rest of the replica, the result is like a later snapshot.
 
-use super::applier::decode_change;
 use super::config::Config;
 use super::engine::{DurableState, Engine};
 use super::level::Limits;
 use super::snapshot_meta::SnapshotMeta;
-use super::state::{ReplicatedState, SnapshotContent};
+use super::state::{ReplicatedState, SnapshotContent, decode_change};
 use super::state_machine::LogId;
 use super::wire::{EntryKind, WireEntry};
 use bytes::Bytes;

@@ -6,7 +6,6 @@
 //!
 //! One file decides: a start that finds the new snapshot drops the earlier log, as after a leader's snapshot.
 
-use super::applier::decode_change;
 use super::config::NewGroup;
 use super::engine::DurableState;
 use super::event::GroupFounded;
@@ -17,7 +16,7 @@ use super::record::SegmentHeader;
 use super::recovery::RecoveredLog;
 use super::signal::Host;
 use super::snapshot_meta::SnapshotMeta;
-use super::state::ReplicatedState;
+use super::state::{ReplicatedState, decode_change};
 use super::state_machine::LogId;
 use super::wal::Start;
 use super::wire::{EntryKind, WireEntry};

@@ -22,6 +22,7 @@ use super::outcomes::{KeyRefusal, NumberedKeys, Outcomes};
 use super::pieces::Pieces;
 use super::snapshot_meta::{GroupConfig, SnapshotMeta};
 use super::state_machine::{ItemReader, LogId, QueryOutcome, SnapshotWork, StateMachine};
+use super::wire::WireEntry;
 use crate::codec::{Batch, Items, put_head, put_item, take_head};
 use crate::id::{Incarnation, IncarnationNumber, Kind, NodeId};
 use crate::protocol::membership::MemberSet;
@@ -598,6 +599,16 @@ pub(super) fn undecodable(index: u64) -> String {
 
 #[cfg(test)]
 crate::codec::pinned::pinned!(log_snapshot_head: SnapshotHead);
+
+/// Decodes a change of the members. The engine's own change, which leaves a joint configuration, is empty.
+pub(super) fn decode_change(entry: &WireEntry, state: &ReplicatedState) -> Result<Option<ConfChange>, String> {
+    let (level, mark) = take_mark(&entry.payload);
+    let change = postcard::from_bytes::<ConfChange>(&entry.payload[mark..]).ok();
+    match change.is_none() && !entry.payload.is_empty() || level > state.rules().level {
+        true => Err(undecodable(entry.index)),
+        false => Ok(change),
+    }
+}
 
 #[cfg(test)]
 mod tests;

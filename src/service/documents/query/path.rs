@@ -9,6 +9,7 @@
 
 use super::lean::{Items, Lean};
 use super::order::{NO_ELEMENTS, NULL, encoded};
+use super::text::WantedFields;
 use super::{ID, QueryError, is_operator};
 use serde_json::Value;
 use std::fmt;
@@ -214,5 +215,15 @@ impl fmt::Display for Path {
             write!(f, "{dot}{}", step.name.replace('\\', "\\\\").replace('.', "\\."))?;
         }
         Ok(())
+    }
+}
+
+impl<'p> FromIterator<&'p Path> for WantedFields<'p> {
+    fn from_iter<I: IntoIterator<Item = &'p Path>>(paths: I) -> Self {
+        let mut all = WantedFields::default();
+        for path in paths {
+            all.add(path.steps().iter().map(|step| &*step.name));
+        }
+        all
     }
 }

@@ -3,7 +3,6 @@
 //! A parsed value needs many times the memory of its text, and a large document takes long to parse. The store writes
 //! all its text itself, so these functions do not validate. Invalid text gives arbitrary parts, but never a panic.
 
-use super::path::Path;
 use crate::service::documents::json;
 use serde_json::Value;
 use std::borrow::Cow;
@@ -146,18 +145,12 @@ pub(crate) struct WantedFields<'p> {
     inner: BTreeMap<&'p str, WantedFields<'p>>,
 }
 
-impl<'p> FromIterator<&'p Path> for WantedFields<'p> {
-    fn from_iter<I: IntoIterator<Item = &'p Path>>(paths: I) -> Self {
-        let mut all = WantedFields::default();
-        for path in paths {
-            path.steps().iter().fold(&mut all, |wanted, step| wanted.inner.entry(&step.name).or_default()).is_whole =
-                true;
-        }
-        all
-    }
-}
-
 impl<'p> WantedFields<'p> {
+    /// Adds the field that these names lead to.
+    pub(super) fn add(&mut self, names: impl Iterator<Item = &'p str>) {
+        names.fold(self, |wanted, name| wanted.inner.entry(name).or_default()).is_whole = true;
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.inner.is_empty()
     }

@@ -119,15 +119,18 @@ fn a_held_state_outlasts_writes_and_other_cursors_until_its_last_page() {
         other => Err(other),
     };
     let (mut page, abandoned) = (held(&it, None).expect("a page"), held(&it, None).expect("a page"));
+    let write = |it: &mut Machinery| {
+        it.insert(json!({ "_id": format!("2.{}", it.at), "text": "x".repeat(200) })).expect("fits");
+    };
     for ids in [["2", "3"], ["4", "5"]] {
         for _ in 0..5 {
-            it.insert(json!({ "text": "x".repeat(200) })).expect("fits");
+            write(&mut it);
             it.find(Find::all().limit(1)).expect("a page");
         }
         page = held(&it, page.cursor).expect("the state is held");
         assert!(page.documents.iter().map(|found| &found.id).eq(ids));
     }
-    it.insert(json!({ "text": "x".repeat(200) })).expect("fits");
+    write(&mut it);
     assert_eq!((page.cursor, it.stats().pins), (None, 1));
     it.ask(StoreQuery::ReleaseHeld);
     assert!(matches!(held(&it, abandoned.cursor), Err(Some(QueryAnswer::Refused(StoreError::CursorExpired { .. })))));
