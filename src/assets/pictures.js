@@ -174,6 +174,8 @@ if (document.body.dataset.live === "true") {
   };
   dialog.addEventListener("click", ({ target }) => target.matches(".open img") && target.classList.toggle("zoomed"));
   for (const type of ["click", "pointermove"]) dialog.addEventListener(type, pan);
+  // The browser must not offer to save it.
+  for (const type of ["contextmenu", "dragstart"]) dialog.addEventListener(type, (event) => event.target.localName === "img" && event.preventDefault());
   dialog.addEventListener("keydown", ({ key }) => $({ ArrowLeft: "previous", ArrowRight: "next" }[key])?.click());
   // A double click or a held key must not press the button that appears next.
   addEventListener("click", (event) => event.detail > 1 && event.target.matches("button:not([name])") && event.preventDefault());

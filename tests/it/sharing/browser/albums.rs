@@ -45,6 +45,10 @@ fn fifty_requests_take_two_clicks_and_an_album_counts_only_on_request() {
 
     viewer.click("#question img");
     viewer.wait_for("getComputedStyle(document.querySelector('#question img')).objectFit === 'none'");
+    for kind in ["contextmenu", "dragstart"] {
+        let event = format!("new Event('{kind}', {{ bubbles: true, cancelable: true }})");
+        assert_eq!(viewer.eval(&format!("document.querySelector('#question img').dispatchEvent({event})")), false);
+    }
     viewer.click_named("Full screen");
     viewer.wait_for("!!document.fullscreenElement");
     viewer.record("pictures-full-screen");
