@@ -35,7 +35,7 @@ fn a_read_that_looks_again_reads_as_much_as_was_asked_for() {
 #[test]
 fn a_world_destroys_fewer_copies_than_a_part_has() {
     let scenario = find("ring").expect("shipped");
-    let batch = seeds("sim_ring::a_world_destroys_fewer_copies_than_a_part_has", 433..434)
+    let batch = seeds("sim_ring::a_world_destroys_fewer_copies_than_a_part_has", 212..213)
         .must_happen(&["disks kept because of unreported damage"]);
     let run = batch.start_with(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None));
     if let Err(failure) = run {
