@@ -71,7 +71,7 @@ impl<'t> Draft<'t> {
         Cow::Borrowed(text)
     }
 
-    fn write(&self, out: &mut Vec<u8>) {
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
         match self {
             Draft::Text(text) => out.extend_from_slice(text),
             Draft::Object(fields) => write_list(*b"{}", fields, out, |(name, value), out| {

@@ -1,17 +1,17 @@
 //! The effect of each patch operator on one field.
 
 use super::DEPTH_MAX;
+use super::array_text::{add_absent, pop_first, pop_last, pull, push};
 use super::condition::Condition;
 use super::draft::Draft;
 use super::lean::{Lean, LeanValue};
 use super::number::{product, sum};
-use super::order::{compare, encoded};
+use super::order::compare;
 use super::path::{Path, PathSegment, Reached};
-use super::text::{depth, elements};
+use super::text::depth;
 use crate::error::Effect;
 use bytes::Bytes;
 use serde_json::Number;
-use std::collections::BTreeSet;
 
 /// Maximum number of nulls that one change appends to an array.
 const PADDING_MAX: usize = 1000;
@@ -126,21 +126,20 @@ impl FieldUpdate {
             Self::Mul(by) => calculate(path, document, |old| product(old, by))?,
             Self::Push(values, slice) => {
                 check_depth(path, values)?;
-                push(array(path, document)?, values, *slice);
+                change_array(path, document, |array| push(array, values, *slice))?;
             }
             Self::Add(values) => {
                 check_depth(path, values)?;
-                add_absent(array(path, document)?, values);
+                change_array(path, document, |array| add_absent(array, values))?;
             }
-            Self::PopFirst => {
-                let items = array(path, document)?;
-                items.drain(..items.len().min(1));
+            Self::PopFirst => change_array(path, document, pop_first)?,
+            Self::PopLast => change_array(path, document, pop_last)?,
+            Self::Pull(condition) => {
+                change_array(path, document, |array| pull(array, |item| condition.holds(Reached::Field(item))))?;
             }
-            Self::PopLast => _ = array(path, document)?.pop(),
-            Self::Pull(condition) => pull(array(path, document)?, |item| condition.holds(Reached::Field(item))),
-            Self::PullAll(values) => pull(array(path, document)?, |item| {
-                values.binary_search_by(|value| compare(value.root(), item)).is_ok()
-            }),
+            Self::PullAll(values) => change_array(path, document, |array| {
+                pull(array, |item| values.binary_search_by(|value| compare(value.root(), item)).is_ok())
+            })?,
         }
         Ok(())
     }
@@ -149,32 +148,6 @@ impl FieldUpdate {
 /// Writes a time with a fixed number of digits, so that the order of the texts is the order of the times.
 fn date(unix_ms: u64) -> String {
     format!("{:.3}", jiff::Timestamp::from_millisecond(unix_ms as i64).unwrap_or_default())
-}
-
-fn push<'t>(items: &mut Vec<Draft<'t>>, values: &'t [u8], slice: Option<i64>) {
-    items.extend(elements(values).map(Draft::new));
-    let kept = slice.map_or(u64::MAX, i64::unsigned_abs).min(items.len() as u64) as usize;
-    match slice {
-        Some(..0) => drop(items.drain(..items.len() - kept)),
-        _ => items.truncate(kept),
-    }
-}
-
-fn add_absent<'t>(items: &mut Vec<Draft<'t>>, values: &'t [u8]) {
-    // Equal values have equal encodings. Comparing every pair of values would take minutes for long arrays.
-    let key = |text: &[u8]| encoded(LeanValue::parse(text).root());
-    let mut absent: BTreeSet<Vec<u8>> = elements(values).map(key).collect();
-    items.iter().for_each(|item| _ = absent.remove(&key(&item.text())));
-    items.extend(elements(values).filter(|value| absent.remove(&key(value))).map(Draft::new));
-}
-
-/// Removes the elements that `is_pulled` selects.
-fn pull(items: &mut Vec<Draft<'_>>, is_pulled: impl Fn(Lean<'_>) -> bool) {
-    let mut parsed = LeanValue::default();
-    items.retain(|item| {
-        parsed.read(&item.text(), None);
-        !is_pulled(parsed.root())
-    });
 }
 
 fn check_depth(path: &Path, value: &[u8]) -> Result<(), PatchError> {
@@ -213,11 +186,19 @@ fn field<'d, 't>(
     Ok(value)
 }
 
-fn array<'d, 't>(path: &'t Path, document: &'d mut Draft<'t>) -> Result<&'d mut Vec<Draft<'t>>, PatchError> {
-    match field(path, document, b"[]")?.open() {
-        Draft::Array(items) => Ok(items),
-        other => Err(wrong_type(path, other, "an array")),
-    }
+/// Replaces the text of an array. No other change of the same patch enters that array.
+fn change_array<'t>(
+    path: &'t Path,
+    document: &mut Draft<'t>,
+    change: impl FnOnce(&[u8]) -> Vec<u8>,
+) -> Result<(), PatchError> {
+    let field = field(path, document, b"[]")?;
+    let changed = match &*field.text() {
+        array @ [b'[', ..] => change(array),
+        _ => return Err(wrong_type(path, field, "an array")),
+    };
+    *field = Draft::Text(changed.into());
+    Ok(())
 }
 
 fn calculate<'t>(

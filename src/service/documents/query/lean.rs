@@ -1,39 +1,40 @@
 //! The parsed form in which queries see a JSON value.
 //!
 //! A [`Value`] takes 640 bytes for the smallest object, eighty times its text, in many small allocations that the
-//! allocator keeps. A [`LeanValue`] takes at most eight times its text, in two allocations.
+//! allocator keeps. A [`LeanValue`] takes at most eight times its text, in one allocation for each level.
 
-use super::text::{WantedFields, elements, members};
+use super::text::{WantedFields, is_object, length, plain_end};
 use crate::service::documents::json;
 use serde::{Serialize, Serializer};
 use serde_json::{Number, Value};
-use std::cmp::Ordering;
 use std::fmt;
 
 /// Text that is nested more deeply reads as null. This is twice the depth of a document, and bounds the stack.
 const NESTING_MAX: usize = 2 * super::DEPTH_MAX;
 
-/// A JSON value as a flat list of cells. [`LeanValue::root`] reads it.
+/// A JSON value as flat lists of cells. [`LeanValue::root`] reads it.
 #[derive(Clone, Default)]
 pub(crate) struct LeanValue {
-    /// The first cell is the value itself. The parts of an array or an object are adjacent.
-    cells: Vec<Cell>,
+    root: Cell,
+    /// The cells of each depth. So the parts of an array or an object are adjacent, although the text is read only once.
+    levels: Vec<Vec<Cell>>,
     strings: String,
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 enum Cell {
+    #[default]
     Null,
     Bool(bool),
-    Number(LeanNumber),
+    Unsigned(u64),
+    Negative(i64),
+    Float(f64),
     /// A part of the strings.
     String(Span),
-    /// Cells.
-    Array(Span),
-    /// Cells, in which names and values alternate. The names are sorted.
-    Object(Span),
-    /// A part of the parent's text, during parsing.
-    Unread(Span),
+    /// Cells of this level.
+    Array(u32, Span),
+    /// Cells of this level, in which names and values alternate. The names are sorted.
+    Object(u32, Span),
 }
 
 #[derive(Clone, Copy)]
@@ -46,12 +47,6 @@ impl Span {
     /// Requests and documents are far below 4 GiB.
     fn new(start: usize, end: usize) -> Self {
         Span { start: start as u32, end: end as u32 }
-    }
-
-    /// Returns the place of `part` in `text`.
-    fn of(part: &[u8], text: &[u8]) -> Self {
-        let start = part.as_ptr().addr() - text.as_ptr().addr();
-        Span::new(start, start + part.len())
     }
 
     fn range(self) -> std::ops::Range<usize> {
@@ -95,77 +90,122 @@ impl LeanValue {
     /// Replaces the value with compact text, and keeps its memory. Of objects outside of arrays, only the `wanted`
     /// fields are read.
     pub(crate) fn read(&mut self, text: &[u8], wanted: Option<&WantedFields<'_>>) {
-        self.strings.clear();
-        self.cells.clear();
-        self.cells.push(Cell::Null);
-        self.cells[0] = self.parse_cell(text, wanted, NESTING_MAX);
+        self.clear();
+        self.root = self.parse_wanted(text, wanted, 0);
     }
 
-    fn parse_cell(&mut self, text: &[u8], wanted: Option<&WantedFields<'_>>, levels: usize) -> Cell {
-        let first = self.cells.len();
-        match text {
-            _ if levels == 0 => Cell::Null,
-            [b'{', ..] => {
-                let wanted = wanted.filter(|wanted| !wanted.is_whole());
-                let mut add = |name: &str, value| {
-                    let name = self.string(name);
-                    self.cells.extend([name, Cell::Unread(Span::of(value, text))]);
-                };
-                match wanted {
-                    Some(wanted) => wanted.members(text).for_each(|(name, _, value)| add(name, value)),
-                    None => members(text).for_each(|(name, value)| add(&name, value)),
+    /// Calls `visit` with each element of an array, and with its text.
+    pub(super) fn for_each_element<'t>(array: &'t [u8], mut visit: impl FnMut(Lean<'_>, &'t [u8])) {
+        let (text, mut element, mut at) = (str::from_utf8(array).unwrap_or_default(), LeanValue::default(), 0);
+        while enter_part(text, &mut at) {
+            let start = at;
+            element.clear();
+            element.root = element.parse_cell(text, &mut at, 0);
+            visit(element.root(), &array[start..at.min(array.len())]);
+        }
+    }
+
+    fn clear(&mut self) {
+        self.strings.clear();
+        self.levels.iter_mut().for_each(Vec::clear);
+    }
+
+    fn parse_wanted(&mut self, text: &[u8], wanted: Option<&WantedFields<'_>>, level: usize) -> Cell {
+        let Some(wanted) = wanted.filter(|wanted| !wanted.is_whole() && is_object(text)) else {
+            return str::from_utf8(text).map_or(Cell::Null, |text| self.parse_cell(text, &mut 0, level));
+        };
+        let first = self.open(level);
+        for (name, inner, value) in wanted.members(text) {
+            let field = [self.string(name), self.parse_wanted(value, Some(inner), level + 1)];
+            self.levels[level].extend(field);
+        }
+        self.close_object(level, first)
+    }
+
+    /// Parses the value at `at`, and moves `at` behind it.
+    fn parse_cell(&mut self, text: &str, at: &mut usize, level: usize) -> Cell {
+        let (start, rest) = (*at, text.as_bytes().get(*at..).unwrap_or_default());
+        match rest {
+            _ if level == NESTING_MAX => {
+                *at += length(rest);
+                return Cell::Null;
+            }
+            [bracket @ (b'{' | b'['), ..] => {
+                let first = self.open(level);
+                while enter_part(text, at) {
+                    let part = self.parse_cell(text, at, level + 1);
+                    self.levels[level].push(part);
                 }
-                Cell::Object(self.parse_parts(first, text, wanted, levels)).sorted(self)
+                *at += 1;
+                return if *bracket == b'{' { self.close_object(level, first) } else { self.close_array(level, first) };
             }
-            [b'[', ..] => {
-                self.cells.extend(elements(text).map(|element| Cell::Unread(Span::of(element, text))));
-                Cell::Array(self.parse_parts(first, text, None, levels))
-            }
-            [b'"', content @ .., b'"'] if !content.contains(&b'\\') => {
-                str::from_utf8(content).map_or(Cell::Null, |content| self.string(content))
+            [b'"', ..] => {
+                let end = plain_end(rest, 1);
+                if rest.get(end) == Some(&b'"') {
+                    *at += end + 1;
+                    return self.string(&text[start + 1..start + end]);
+                }
             }
             // Most numbers are small integers.
-            [b'0'..=b'9', ..] if text.len() < 19 && text.iter().all(u8::is_ascii_digit) => {
-                Cell::Number(LeanNumber::Unsigned(text.iter().fold(0, |all, digit| 10 * all + u64::from(digit - b'0'))))
-            }
-            _ => json::parse(text).map_or(Cell::Null, |scalar| self.copy_cell(&scalar)),
-        }
-    }
-
-    /// Parses the unread cells from `first` on, which are parts of `text`.
-    fn parse_parts(&mut self, first: usize, text: &[u8], wanted: Option<&WantedFields<'_>>, levels: usize) -> Span {
-        let parts = Span::new(first, self.cells.len());
-        for at in parts.range() {
-            if let Cell::Unread(part) = self.cells[at] {
-                let wanted = wanted.and_then(|wanted| wanted.inside(self.name(self.cells[at - 1])));
-                self.cells[at] = self.parse_cell(&text[part.range()], wanted, levels - 1);
+            _ => {
+                let digits = rest.iter().take(18).take_while(|byte| byte.is_ascii_digit());
+                let (count, sum) = digits.fold((0, 0), |(count, sum), it| (count + 1, 10 * sum + u64::from(it - b'0')));
+                if count > 0 && matches!(rest.get(count), None | Some(b',' | b']' | b'}')) {
+                    *at += count;
+                    return Cell::Unsigned(sum);
+                }
             }
         }
-        parts
+        *at += length(rest);
+        json::parse(&rest[..*at - start]).map_or(Cell::Null, |scalar| self.copy_cell(&scalar, level))
     }
 
-    fn copy_cell(&mut self, value: &Value) -> Cell {
-        let first = self.cells.len();
+    fn copy_cell(&mut self, value: &Value, level: usize) -> Cell {
         match value {
             Value::Null => Cell::Null,
             Value::Bool(value) => Cell::Bool(*value),
-            Value::Number(number) => Cell::Number(number.into()),
+            Value::Number(number) => match number.into() {
+                LeanNumber::Unsigned(number) => Cell::Unsigned(number),
+                LeanNumber::Negative(number) => Cell::Negative(number),
+                LeanNumber::Float(number) => Cell::Float(number),
+            },
             Value::String(text) => self.string(text),
             Value::Array(items) => {
-                self.cells.resize(first + items.len(), Cell::Null);
-                for (at, item) in (first..).zip(items) {
-                    self.cells[at] = self.copy_cell(item);
+                let first = self.open(level);
+                for item in items {
+                    let item = self.copy_cell(item, level + 1);
+                    self.levels[level].push(item);
                 }
-                Cell::Array(Span::new(first, first + items.len()))
+                self.close_array(level, first)
             }
             Value::Object(fields) => {
-                self.cells.resize(first + 2 * fields.len(), Cell::Null);
-                for (at, (name, value)) in (first..).step_by(2).zip(fields) {
-                    (self.cells[at], self.cells[at + 1]) = (self.string(name), self.copy_cell(value));
+                let first = self.open(level);
+                for (name, value) in fields {
+                    let field = [self.string(name), self.copy_cell(value, level + 1)];
+                    self.levels[level].extend(field);
                 }
-                Cell::Object(Span::new(first, first + 2 * fields.len())).sorted(self)
+                self.close_object(level, first)
             }
         }
+    }
+
+    /// Returns the position of the next cell of a level.
+    fn open(&mut self, level: usize) -> usize {
+        if level == self.levels.len() {
+            self.levels.push(Vec::new());
+        }
+        self.levels[level].len()
+    }
+
+    fn close_array(&self, level: usize, first: usize) -> Cell {
+        Cell::Array(level as u32, Span::new(first, self.levels[level].len()))
+    }
+
+    fn close_object(&mut self, level: usize, first: usize) -> Cell {
+        let (cells, strings) = (&mut self.levels[level], &self.strings);
+        // Some features of `serde_json` give the fields another order.
+        cells[first..].as_chunks_mut::<2>().0.sort_unstable_by(|[a, _], [b, _]| a.name(strings).cmp(b.name(strings)));
+        Cell::Object(level as u32, Span::new(first, cells.len()))
     }
 
     fn string(&mut self, text: &str) -> Cell {
@@ -179,17 +219,21 @@ impl LeanValue {
 
     /// Returns the value for reading. The default is null.
     pub(crate) fn root(&self) -> Lean<'_> {
-        self.cells.first().map_or(Lean::Null, |cell| self.view(*cell))
+        self.view(self.root)
     }
 
+    #[inline]
     fn view(&self, cell: Cell) -> Lean<'_> {
+        let cells = |level: u32, span: Span| &self.levels[level as usize][span.range()];
         match cell {
-            Cell::Null | Cell::Unread(_) => Lean::Null,
+            Cell::Null => Lean::Null,
             Cell::Bool(value) => Lean::Bool(value),
-            Cell::Number(number) => Lean::Number(number),
+            Cell::Unsigned(number) => Lean::Number(LeanNumber::Unsigned(number)),
+            Cell::Negative(number) => Lean::Number(LeanNumber::Negative(number)),
+            Cell::Float(number) => Lean::Number(LeanNumber::Float(number)),
             Cell::String(_) => Lean::String(self.name(cell)),
-            Cell::Array(cells) => Lean::Array(Items { whole: self, cells }),
-            Cell::Object(cells) => Lean::Object(Fields { whole: self, cells }),
+            Cell::Array(level, span) => Lean::Array(Items { whole: self, cells: cells(level, span) }),
+            Cell::Object(level, span) => Lean::Object(Fields { whole: self, pairs: cells(level, span).as_chunks().0 }),
         }
     }
 
@@ -200,44 +244,46 @@ impl LeanValue {
         mut steps: impl Iterator<Item = (&'s str, Option<usize>)>,
         mut visit: impl FnMut(Lean<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let place = steps.try_fold(0, |at, (name, index)| match self.view(*self.cells.get(at)?) {
-            Lean::Array(items) => items.cells.range().nth(index?),
-            Lean::Object(fields) => fields.place(name),
-            _ => None,
+        let found = steps.try_fold((self.root, None), |(parent, _), (name, index)| {
+            let (level, at) = match (parent, self.view(parent)) {
+                (Cell::Array(level, span), _) => (level as usize, span.range().nth(index?)?),
+                (Cell::Object(level, span), Lean::Object(fields)) => {
+                    (level as usize, span.start as usize + 2 * fields.position(name)? + 1)
+                }
+                _ => return None,
+            };
+            Some((self.levels[level][at], Some((level, at))))
         });
-        let Some(place) = place else { return Ok(()) };
-        let elements = match self.cells[place] {
-            Cell::Null => 0..0,
-            Cell::Array(cells) => cells.range(),
-            _ => place..place + 1,
-        };
-        for element in elements {
-            self.cells[place] = self.cells[element];
-            visit(self.root())?;
+        match found {
+            None | Some((Cell::Null, _)) => Ok(()),
+            Some((Cell::Array(inner, span), Some((level, at)))) => span.range().try_for_each(|element| {
+                self.levels[level][at] = self.levels[inner as usize][element];
+                visit(self.root())
+            }),
+            Some(_) => visit(self.root()),
         }
-        Ok(())
     }
+}
+
+/// Moves `at` from the bracket or separator there to the next part of an array or object. Returns false at its end.
+fn enter_part(text: &str, at: &mut usize) -> bool {
+    if !matches!(text.as_bytes().get(*at), Some(b'[' | b'{' | b',' | b':')) {
+        return false;
+    }
+    *at += 1;
+    !matches!(text.as_bytes().get(*at), Some(b']' | b'}') | None)
 }
 
 impl Cell {
     fn name(self, strings: &str) -> &str {
         if let Cell::String(part) = self { &strings[part.range()] } else { "" }
     }
-
-    /// Sorts the fields of an object. Some features of `serde_json` give them another order.
-    fn sorted(self, whole: &mut LeanValue) -> Self {
-        if let Cell::Object(cells) = self {
-            let (fields, strings) = (whole.cells[cells.range()].as_chunks_mut::<2>().0, &whole.strings);
-            fields.sort_unstable_by(|[a, _], [b, _]| a.name(strings).cmp(b.name(strings)));
-        }
-        self
-    }
 }
 
 impl From<&Value> for LeanValue {
     fn from(value: &Value) -> Self {
-        let mut copy = LeanValue { cells: vec![Cell::Null], strings: String::new() };
-        copy.cells[0] = copy.copy_cell(value);
+        let mut copy = LeanValue::default();
+        copy.root = copy.copy_cell(value, 0);
         copy
     }
 }
@@ -264,20 +310,20 @@ pub(crate) enum Lean<'v> {
 #[derive(Clone, Copy)]
 pub(crate) struct Items<'v> {
     whole: &'v LeanValue,
-    cells: Span,
+    cells: &'v [Cell],
 }
 
 impl<'v> Items<'v> {
     pub(super) fn iter(self) -> impl ExactSizeIterator<Item = Lean<'v>> {
-        self.whole.cells[self.cells.range()].iter().map(|cell| self.whole.view(*cell))
+        self.cells.iter().map(|cell| self.whole.view(*cell))
     }
 
     pub(super) fn get(self, at: usize) -> Option<Lean<'v>> {
-        self.whole.cells[self.cells.range()].get(at).map(|cell| self.whole.view(*cell))
+        self.cells.get(at).map(|cell| self.whole.view(*cell))
     }
 
     pub(super) fn len(self) -> usize {
-        self.cells.range().len()
+        self.cells.len()
     }
 }
 
@@ -285,22 +331,17 @@ impl<'v> Items<'v> {
 #[derive(Clone, Copy)]
 pub(crate) struct Fields<'v> {
     whole: &'v LeanValue,
-    cells: Span,
+    pairs: &'v [[Cell; 2]],
 }
 
 impl<'v> Fields<'v> {
-    fn pairs(self) -> &'v [[Cell; 2]] {
-        self.whole.cells[self.cells.range()].as_chunks().0
-    }
-
     pub(super) fn iter(self) -> impl ExactSizeIterator<Item = (&'v str, Lean<'v>)> {
-        self.pairs().iter().map(|[name, value]| (self.whole.name(*name), self.whole.view(*value)))
+        self.pairs.iter().map(|[name, value]| (self.whole.name(*name), self.whole.view(*value)))
     }
 
-    /// Returns the position of a field's value among all cells.
-    fn place(self, name: &str) -> Option<usize> {
-        let order = |[other, _]: &[Cell; 2]| -> Ordering { self.whole.name(*other).cmp(name) };
-        Some(self.cells.start as usize + 2 * self.pairs().binary_search_by(order).ok()? + 1)
+    fn position(self, name: &str) -> Option<usize> {
+        // Names are short, and a call of `memcmp` costs more than this loop.
+        self.pairs.binary_search_by(|[other, _]| self.whole.name(*other).bytes().cmp(name.bytes())).ok()
     }
 }
 
@@ -308,7 +349,7 @@ impl Lean<'_> {
     /// Returns a field of an object.
     pub(crate) fn field(self, name: &str) -> Option<Self> {
         let Self::Object(fields) = self else { return None };
-        Some(fields.whole.view(fields.whole.cells[fields.place(name)?]))
+        Some(fields.whole.view(fields.pairs[fields.position(name)?][1]))
     }
 
     pub(crate) fn is_null(self) -> bool {

@@ -26,6 +26,7 @@
 //! Filters, sorts, projections and patches are serialised as JSON; binary formats contain the JSON text. This keeps
 //! log entries and snapshots independent of this program's types.
 
+mod array_text;
 mod condition;
 pub(super) mod draft;
 mod field_update;

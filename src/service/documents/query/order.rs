@@ -200,7 +200,8 @@ pub fn encode(value: &Value, out: &mut Vec<u8>) {
     append(LeanValue::from(value).root(), out);
 }
 
-fn append(value: Lean<'_>, out: &mut Vec<u8>) {
+/// Like [`encode`], for a value of the store.
+pub(super) fn append(value: Lean<'_>, out: &mut Vec<u8>) {
     match value {
         Lean::Null => out.push(NULL),
         Lean::Bool(false) => out.push(FALSE),

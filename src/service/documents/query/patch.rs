@@ -121,7 +121,10 @@ impl Patch {
             None => merge(&mut draft, &self.0.source),
             Some(updates) => updates.iter().try_for_each(|(path, update)| update.apply(path, &mut draft, context))?,
         }
-        Ok(draft.text().into_owned())
+        // Growing by doubling would copy a large document again.
+        let mut text = Vec::with_capacity(document.len() + self.0.source.len());
+        draft.write(&mut text);
+        Ok(text)
     }
 
     /// Returns the document that an upsert inserts: the values that `filter` demands, changed by this patch.

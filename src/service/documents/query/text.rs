@@ -13,23 +13,26 @@ pub(super) fn parsed(text: &[u8]) -> Value {
     json::parse(text).unwrap_or_default()
 }
 
-/// Returns the position after the string whose content starts at `at`.
-pub(crate) fn string_end(text: &[u8], mut at: usize) -> usize {
+/// Returns the position of the first quote or backslash from `at` on, or else the length of the text.
+#[inline]
+pub(super) fn plain_end(text: &[u8], at: usize) -> usize {
     // Most names and many values end before a vectorised search has begun.
-    for _ in 0..12 {
+    let rest = text.get(at..).unwrap_or_default();
+    let found = rest.iter().take(12).position(|byte| matches!(byte, b'"' | b'\\'));
+    found.or_else(|| memchr::memchr2(b'"', b'\\', rest)).map_or(text.len(), |found| at + found)
+}
+
+/// Returns the position after the string whose content starts at `at`.
+#[inline]
+pub(crate) fn string_end(text: &[u8], mut at: usize) -> usize {
+    loop {
+        at = plain_end(text, at);
         match text.get(at) {
             Some(b'"') => return at + 1,
-            Some(b'\\') | None => break,
-            Some(_) => at += 1,
+            Some(_) => at += 2,
+            None => return text.len(),
         }
     }
-    while let Some(found) = text.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
-        if text[at + found] == b'"' {
-            return at + found + 1;
-        }
-        at += found + 2;
-    }
-    text.len()
 }
 
 /// Returns the length and the depth of the value at the start of `text`. See [`DEPTH_MAX`](super::DEPTH_MAX).
@@ -53,6 +56,11 @@ fn measure(text: &[u8]) -> (usize, usize) {
     (text.len(), deepest + 1)
 }
 
+/// Returns the length of the value at the start of `text`.
+pub(super) fn length(text: &[u8]) -> usize {
+    measure(text).0
+}
+
 pub(crate) fn depth(text: &[u8]) -> usize {
     measure(text).1
 }
@@ -61,7 +69,7 @@ pub(crate) fn depth(text: &[u8]) -> usize {
 pub(crate) fn elements(mut text: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         // Compact text has exactly one character before each element.
-        let (element, rest) = text.get(1..).map(|rest| rest.split_at(measure(rest).0))?;
+        let (element, rest) = text.get(1..).map(|rest| rest.split_at(length(rest)))?;
         text = rest;
         (!element.is_empty()).then_some(element)
     })
@@ -163,11 +171,6 @@ impl<'p> WantedFields<'p> {
     /// Returns whether all fields of the value are wanted.
     pub(super) fn is_whole(&self) -> bool {
         self.is_whole
-    }
-
-    /// Returns what is wanted of the field `name`.
-    pub(super) fn inside(&self, name: &str) -> Option<&Self> {
-        self.inner.get(name)
     }
 
     /// Returns whether the wanted fields have the same text in two values.

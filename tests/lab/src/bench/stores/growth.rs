@@ -156,17 +156,18 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// Measures the longest wait of a small write beside `$pull` in an array of `objects`, and the elections.
+    /// Measures the longest wait of a small write beside a `$pull` of a tenth of an array of `objects`, and the elections.
     fn beside_pull(&self, objects: usize, program: Option<&Path>) -> io::Result<[f64; 2]> {
         let store = Nodewright::start("pull", 3, program)?;
         let (mut large, mut small) = (store.client(store.leader()?), store.connect()?);
         let path = format!("/v1/collections/{COLLECTION}/documents/large");
-        let text = format!(r#"{{"list":[{}{{}}]}}"#, r#"{"a":1},"#.repeat(objects));
-        large.call(HttpClientRequest::new("PUT", path.clone()).body(text)).map_err(Error::other)?;
+        let ten = String::from_iter((0..10).map(|value| format!(r#"{{"a":{value}}},"#)));
+        let text = format!(r#"{{"list":[{}{{}}]}}"#, ten.repeat(objects / 10));
         let term = || store.client(0).status().map(|status| status["log"]["term"].as_f64().unwrap_or(0.0));
         let (first_term, mut waits, mut written) = (term().map_err(Error::other)?, Vec::new(), 0);
-        for round in 0..self.rounds {
-            let patch = json!({ "$pull": { "list": { "a": 2 } }, "$set": { "round": round } });
+        for _ in 0..self.rounds {
+            large.call(HttpClientRequest::new("PUT", path.clone()).body(text.clone())).map_err(Error::other)?;
+            let patch = json!({ "$pull": { "list": { "a": 2 } } });
             let request = HttpClientRequest::new("PATCH", path.clone()).json(&patch);
             waits.push(std::thread::scope(|scope| {
                 let (pull, mut longest) = (scope.spawn(|| large.call(request)), Duration::ZERO);
