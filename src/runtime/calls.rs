@@ -1,5 +1,6 @@
 //! The user's outstanding calls.
 
+use super::polling::poll_briefly;
 use crate::component::call::outcome;
 use crate::component::{Call, Erased, Token};
 use crate::error::CallError;
@@ -34,6 +35,7 @@ impl<Q: Call> Pending<Q> {
     /// # Errors
     /// The component's error, or any [`CallError`].
     pub fn wait(self) -> Result<Q::Reply, Q::Error> {
+        poll_briefly(|| !self.answered.is_empty());
         outcome(self.answered.recv().unwrap_or(Err(CallError::Stopping)))
     }
 
