@@ -8,11 +8,13 @@ use super::document::Document;
 use super::document_key::DocumentKey;
 use super::encoding::encoded_size;
 use super::index::{BuildProgress, Index};
-use super::tree::SharedTree;
+use super::tree::{Leaf, SharedTree};
 use super::upload::StagedUploads;
 use crate::codec::{Items, item_length, put_head, put_item, put_varint};
 use crate::protocol::replicated_log::Pieces;
 use serde::{Deserialize, Serialize};
+use std::hint::black_box;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Version of the snapshot format. Snapshots with a newer version are rejected.
@@ -70,29 +72,56 @@ impl SnapshotItem {
 type DocumentItem<'a> = (u8, &'a str, u64, u64, &'a [u8]);
 const DOCUMENT_ITEM: u8 = 2;
 
-fn document_item<'a>((id, held): (&'a DocumentKey, &'a StoredDocument)) -> impl Serialize {
+fn document_item((id, held): &(DocumentKey, StoredDocument)) -> impl Serialize {
     (DOCUMENT_ITEM, &***id, held.revision, held.written, &held.document)
 }
 
-/// Appends the documents in runs. Each run shares the tree, and knows only where it begins.
+/// Appends the documents in runs. A run shares only its own leaves of the tree, so documents that are replaced during
+/// a snapshot are freed as soon as they are written.
 fn put_documents(documents: &SharedTree<DocumentKey, StoredDocument>, out: &mut Pieces) {
-    let mut rest = documents.iter();
-    while let Some(first) = rest.next() {
-        let (mut count, mut bytes) = (1, item_length(&document_item(first)));
-        while bytes < RUN_BYTES
-            && let Some(next) = rest.next()
-        {
-            (count, bytes) = (count + 1, bytes + item_length(&document_item(next)));
+    let mut run = Run::default();
+    for leaf in documents.leaves() {
+        for (at, entry) in leaf.entries().iter().enumerate() {
+            if run.bytes >= RUN_BYTES {
+                std::mem::take(&mut run).put(out);
+            }
+            match run.parts.last_mut().filter(|_| at > 0) {
+                Some((_, positions)) => positions.end += 1,
+                None => run.parts.push((leaf.clone(), at..at + 1)),
+            }
+            run.bytes += item_length(&document_item(entry));
         }
-        let (documents, first) = (documents.clone(), first.0.clone());
-        out.put_later(bytes, move |out| {
-            for item in documents.from(|id| *id < first).take(count).map(document_item) {
+    }
+    run.put(out);
+}
+
+/// Documents that are encoded at once.
+#[derive(Default)]
+struct Run {
+    parts: Vec<(Leaf<DocumentKey, StoredDocument>, Range<usize>)>,
+    bytes: usize,
+}
+
+impl Run {
+    fn put(self, out: &mut Pieces) {
+        out.put_later(self.bytes, move |out| {
+            let entries = || self.parts.iter().flat_map(|(leaf, positions)| &leaf.entries()[positions.clone()]);
+            // The documents lie anywhere in memory. In this short loop, the processor fetches many of them at once.
+            black_box(
+                entries().fold(0, |sum, (id, held)| sum ^ touch(id.as_bytes()) ^ touch(held.document.as_bytes())),
+            );
+            for item in entries().map(document_item) {
                 // With the length first, the item need not be moved.
                 put_varint(out, encoded_size(&item) as u64);
                 put_head(out, &item);
             }
         });
     }
+}
+
+/// Reads one byte of each of the first cache lines.
+fn touch(bytes: &[u8]) -> u8 {
+    bytes.iter().step_by(64).take(8).fold(0, |sum, byte| sum ^ byte)
 }
 
 /// The content of a snapshot. Shares its memory with the store's state.

@@ -145,6 +145,28 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
     pub(super) fn iter(&self) -> TreeIter<'_, K, V> {
         self.from(|_| false)
     }
+
+    /// Returns the leaves in their order. Each keeps its present entries alive, and nothing else of the tree.
+    pub(super) fn leaves(&self) -> Vec<Leaf<K, V>> {
+        let (mut leaves, mut unvisited) = (Vec::new(), vec![&self.root]);
+        while let Some(node) = unvisited.pop() {
+            match &**node {
+                TreeNode::Leaf(_) => leaves.push(Leaf(node.clone())),
+                TreeNode::Inner(children) => unvisited.extend(children.iter().rev().map(|(_, child)| child)),
+            }
+        }
+        leaves
+    }
+}
+
+/// Some neighbouring entries of a tree.
+#[derive(Clone)]
+pub(super) struct Leaf<K, V>(Arc<TreeNode<K, V>>);
+
+impl<K, V> Leaf<K, V> {
+    pub(super) fn entries(&self) -> &[(K, V)] {
+        if let TreeNode::Leaf(entries) = &*self.0 { entries } else { &[] }
+    }
 }
 
 /// Entries of a tree, in their order.
@@ -303,19 +325,13 @@ mod tests {
 
     #[test]
     fn what_grows_at_its_end_fills_its_leaves_and_what_shrinks_gives_them_back() {
-        fn leaves(node: &TreeNode<u32, u32>) -> usize {
-            match node {
-                TreeNode::Leaf(_) => 1,
-                TreeNode::Inner(children) => children.iter().map(|(_, child)| leaves(child)).sum(),
-            }
-        }
         let mut tree = SharedTree::default();
         (0..10_000).for_each(|n| _ = tree.insert(n, n));
-        assert!(leaves(&tree.root) < 10_000 / 30, "{}", leaves(&tree.root));
+        assert!(tree.leaves().len() < 10_000 / 30, "{}", tree.leaves().len());
         for n in (0..10_000).filter(|n| n % 10 > 0) {
             tree.remove(|it| it.cmp(&n));
         }
         assert_eq!(tree.len(), 1000);
-        assert!(leaves(&tree.root) < 1000 / 4, "{}", leaves(&tree.root));
+        assert!(tree.leaves().len() < 1000 / 4, "{}", tree.leaves().len());
     }
 }
