@@ -87,6 +87,12 @@ impl<'a, C: NetComponent> Context<'a, C> {
         self.state.ended.as_ref()
     }
 
+    /// See [`Outbox::perform_effects`].
+    #[cfg(feature = "replicated_log")]
+    pub(crate) fn perform_effects(&mut self) {
+        self.out.perform_effects();
+    }
+
     /// Returns the component's seeded random number generator.
     ///
     /// The type is [`fastrand::Rng`](https://docs.rs/fastrand/2/fastrand/struct.Rng.html): for example `u64(0..10)`,

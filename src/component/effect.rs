@@ -211,6 +211,9 @@ pub trait Outbox {
     fn exclude(&mut self, incarnation: Incarnation);
     /// Returns when data from this incarnation was last received. Link acknowledgements do not count.
     fn last_heard(&self, incarnation: Incarnation) -> Option<Time>;
+    /// Performs the effects so far now, because the component is about to work for long. Drivers in which work takes no
+    /// time ignore it.
+    fn perform_effects(&mut self) {}
     /// Shows the message that is sent next, for transcripts of the simulator. Other drivers ignore it.
     fn show_sent(&mut self, text: &dyn Fn() -> Option<String>) {
         let _ = text;

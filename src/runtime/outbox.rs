@@ -328,6 +328,10 @@ impl Outbox for ComponentOutbox<'_> {
         self.defer(PendingEffect::Exclude(incarnation));
     }
 
+    fn perform_effects(&mut self) {
+        self.state.perform(self.live);
+    }
+
     fn last_heard(&self, incarnation: Incarnation) -> Option<Time> {
         self.live.network().last_heard(incarnation)
     }

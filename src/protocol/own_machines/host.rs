@@ -5,9 +5,11 @@ use super::entry::{Action, Entry, Outcome, encoded};
 use super::instance::{Encoded, MachineTypes, guarded};
 use super::machine::StateMachine;
 use super::slot::{Slot, Stored};
-use crate::codec::{put_head, take_head};
+use crate::codec::put_head;
 use crate::component::with_type;
-use crate::protocol::replicated_log::{self as log, LogId, QueryOutcome, SnapshotWork};
+use crate::protocol::replicated_log::{
+    self as log, FieldPlace, LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork,
+};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -53,6 +55,65 @@ impl MachineHost {
 
     fn slot(&self, name: &str, stored: Stored, base: Encoded) -> Slot {
         Slot::new(self.types.get(name).cloned(), stored, base)
+    }
+
+    /// Captures the machines for a snapshot.
+    fn capture(&self) -> SnapshotWork {
+        let slots: Vec<_> = self.slots.iter().map(|(name, slot)| (name.clone(), slot.stored())).collect();
+        Box::new(move |out| {
+            for (name, (stored, base)) in slots {
+                out.put(|out| put_head(out, &name));
+                stored.write(out);
+                out.put(|out| put_head(out, &base.len()));
+                base.0.into_iter().for_each(|piece| out.push(piece));
+            }
+        })
+    }
+}
+
+/// Reads the machines of a snapshot.
+#[derive(Default)]
+struct HostReader {
+    types: MachineTypes,
+    done: Vec<(String, Stored, Encoded)>,
+    /// The machine whose bytes are arriving.
+    open: Option<(String, Stored, Encoded)>,
+    place: FieldPlace,
+}
+
+impl HostReader {
+    fn new(host: &MachineHost) -> Self {
+        HostReader { types: host.types.clone(), ..HostReader::default() }
+    }
+
+    /// Runs the users' code, so the whole snapshot must have passed its checks.
+    fn into_host(self) -> MachineHost {
+        let host = MachineHost::new(self.types);
+        let slots = self.done.into_iter().map(|(name, stored, base)| (name.clone(), host.slot(&name, stored, base)));
+        MachineHost { slots: slots.collect(), ..host }
+    }
+}
+
+impl MachineReader for HostReader {
+    fn read(&mut self, bytes: &[u8], is_end: bool) -> Result<usize, String> {
+        let mut rest = bytes;
+        while !rest.is_empty() || self.open.is_some() {
+            let (name, stored, base) = self.open.get_or_insert_default();
+            let is_whole = self.place.read(&mut rest, is_end, |fields| {
+                fields.value(name)?;
+                stored.read(fields)?;
+                fields.bytes(|piece| base.0.push(Bytes::copy_from_slice(piece)))
+            });
+            if !is_whole.map_err(|_| "the section of the users' state machines")? {
+                break;
+            }
+            self.done.extend(self.open.take());
+        }
+        Ok(bytes.len() - rest.len())
+    }
+
+    fn finish(self: Box<Self>, _: u64) -> Box<dyn log::StateMachine> {
+        Box::new(self.into_host())
     }
 }
 
@@ -105,34 +166,24 @@ impl log::StateMachine for MachineHost {
     }
 
     fn snapshot(&self, out: &mut Vec<u8>) {
-        for (name, slot) in &self.slots {
-            let (stored, base) = slot.stored();
-            put_head(out, &(name, stored, base.len()));
-            base.0.iter().for_each(|piece| out.extend_from_slice(piece));
-        }
+        let mut pieces = Pieces::default();
+        self.capture()(&mut pieces);
+        pieces.move_to(out);
     }
 
     fn background_snapshot(&self) -> Option<SnapshotWork> {
-        let slots: Vec<_> = self.slots.iter().map(|(name, slot)| (name.clone(), slot.stored())).collect();
-        Some(Box::new(move |out| {
-            for (name, (stored, base)) in slots {
-                out.push(encoded(&(name, stored, base.len())));
-                base.0.into_iter().for_each(|piece| out.push(piece));
-            }
-        }))
+        Some(self.capture())
     }
 
-    fn restore(&mut self, _: u64, mut snapshot: &[u8]) -> Result<(), String> {
-        const DAMAGED: &str = "the section of the users' state machines";
-        self.slots.clear();
-        while !snapshot.is_empty() {
-            let ((name, stored, length), at) = take_head::<(String, Stored, usize)>(snapshot).ok_or(DAMAGED)?;
-            let (base, rest) = snapshot[at..].split_at_checked(length).ok_or(DAMAGED)?;
-            let slot = self.slot(&name, stored, Encoded(vec![Bytes::copy_from_slice(base)]));
-            self.slots.insert(name, slot);
-            snapshot = rest;
-        }
+    fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
+        let mut reader = HostReader::new(self);
+        reader.read(snapshot, true)?;
+        self.slots = reader.into_host().slots;
         Ok(())
+    }
+
+    fn reader(&self) -> Option<Box<dyn MachineReader>> {
+        Some(Box::new(HostReader::new(self)))
     }
 
     fn hash(&self) -> u64 {

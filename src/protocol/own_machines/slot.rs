@@ -5,7 +5,9 @@ use super::digest::Digest;
 use super::entry::Outcome;
 use super::instance::{Encoded, Instance, MachineType};
 use super::machine::Applied;
+use crate::codec::put_head;
 use crate::id::NodeId;
+use crate::protocol::replicated_log::{Fields, Pieces};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -32,6 +34,23 @@ pub(super) struct Stored {
     /// The index of the base; 0 for the machine's first state.
     base_index: u64,
     journal: Vec<Kept>,
+}
+
+impl Stored {
+    /// Appends the encoded value. Long commands are shared, not copied.
+    pub(super) fn write(self, out: &mut Pieces) {
+        out.put(|out| put_head(out, &(self.checks, self.base_index, self.journal.len())));
+        for Kept { index, time_ms, body } in self.journal {
+            out.put(|out| put_head(out, &(index, time_ms, body.len())));
+            out.push(body);
+        }
+    }
+
+    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> postcard::Result<()> {
+        fields.value(&mut self.checks)?;
+        fields.value(&mut self.base_index)?;
+        fields.elements(|kept| self.journal.push(kept))
+    }
 }
 
 /// See the module.
@@ -191,3 +210,21 @@ fn size(journal: &[Kept]) -> u64 {
 
 #[cfg(test)]
 crate::codec::pinned::pinned!(machine_snapshot: Stored);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::replicated_log::FieldPlace;
+
+    #[test]
+    fn a_journal_in_pieces_has_the_pinned_encoding() {
+        let kept = |length: usize| Kept { index: 300, time_ms: 1 << 40, body: vec![7; length].into() };
+        let stored = Stored { checks: Checks::default(), base_index: 200, journal: [0, 5, 4000].map(kept).into() };
+        let (bytes, mut pieces, mut read) =
+            (postcard::to_stdvec(&stored).unwrap(), Pieces::default(), Stored::default());
+        stored.write(&mut pieces);
+        assert_eq!(pieces.into_vec(), bytes);
+        assert_eq!(FieldPlace::default().read(&mut &bytes[..], true, |fields| read.read(fields)), Ok(true));
+        assert_eq!(postcard::to_stdvec(&read).unwrap(), bytes);
+    }
+}

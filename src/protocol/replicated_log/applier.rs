@@ -19,6 +19,9 @@ use crate::protocol::delivery::{Delivery, Gap, GapReason};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
+/// Applying so many bytes of entries takes much longer than sending a message.
+const SLOW_BYTES: u64 = 64 << 10;
+
 /// The only machine that changes the replicated state.
 pub(super) struct Applier {
     config: Config,
@@ -77,6 +80,12 @@ impl Applier {
     /// Returns whether so many entries wait for these consumers that the replica must take no more.
     pub(super) fn is_full(&self) -> bool {
         self.waits() && self.committed_bytes / 2 >= self.config.unhandled_bytes_max
+    }
+
+    /// Returns whether the entries that are applied next may take long.
+    pub(super) fn may_be_slow(&self) -> bool {
+        let is_slow = || self.committed_bytes > SLOW_BYTES || self.state().is_some_and(ReplicatedState::may_be_slow);
+        !self.committed.is_empty() && !self.waits() && is_slow()
     }
 
     /// Removes the next committed entry, as long as the consumers of broadcasts keep up.

@@ -10,6 +10,7 @@ use super::calls::{
 use super::config::Config;
 use super::event::ReplicaDisabled;
 use super::fence;
+use super::first_writes::FirstWrites;
 use super::group::Group;
 use super::level::RULES;
 use super::level_status::LevelStatus;
@@ -60,6 +61,8 @@ enum Phase {
     Loading(Box<DirectoryLoader>),
     /// A new directory's identity is on its way to the disk.
     Making(u64, Token),
+    /// A large snapshot is written before the replica starts.
+    Saving(Box<(Replica, FirstWrites)>),
     Running(Box<Replica>),
     /// The replica is disabled for this reason: it neither votes nor answers.
     Disabled(String),
@@ -104,6 +107,10 @@ impl ReplicatedLog {
                 if token == last {
                     self.run(id, LoadedDirectory::default(), cx)?;
                 }
+            }
+            (Input::Disk { token, result }, Phase::Saving(waiting)) => {
+                waiting.1.disk_done(token, result, cx)?;
+                self.start_if_saved(cx)?;
             }
             (Input::Disk { token, result }, Phase::Running(replica)) => replica.disk_done(token, result, cx)?,
             (Input::Message { from, head, body }, _) => self.receive(from, head.0, &body, cx)?,
@@ -202,10 +209,19 @@ impl ReplicatedLog {
     }
 
     fn run(&mut self, id: u64, loaded: LoadedDirectory, cx: Cx<'_, '_>) -> Result<(), Halt> {
-        let mut replica = Replica::start(id, &self.config, loaded, &mut self.callers.reads, cx)?;
-        replica.introduce(&mut self.peers, cx);
-        replica.meet(&mut self.peers, cx)?;
-        self.phase = Phase::Running(Box::new(replica));
+        self.phase = Phase::Saving(Box::new(Replica::new(id, &self.config, loaded, &mut self.callers.reads, cx)?));
+        self.start_if_saved(cx)
+    }
+
+    fn start_if_saved(&mut self, cx: Cx<'_, '_>) -> Result<(), Halt> {
+        self.phase = match std::mem::replace(&mut self.phase, Phase::Idle) {
+            Phase::Saving(waiting) if waiting.1.is_ready() => {
+                let (mut replica, first) = *waiting;
+                replica.start(first, &mut self.peers, cx)?;
+                Phase::Running(Box::new(replica))
+            }
+            phase => phase,
+        };
         Ok(())
     }
 

@@ -86,6 +86,11 @@ impl Config {
         self
     }
 
+    /// Returns whether the replica only serves to read its directory. Its writes stay in memory, so it takes no snapshots.
+    pub(super) fn only_reads(&self) -> bool {
+        self.new_group.is_some_and(|group| group.index.is_none())
+    }
+
     /// Returns the configured limits of all state machines.
     pub(super) fn limits(&self) -> Limits {
         self.machines.values().flat_map(|make| make().limits()).map(|(name, value)| (name.into(), value)).collect()

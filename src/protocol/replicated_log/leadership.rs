@@ -117,6 +117,11 @@ impl Leadership {
         }
     }
 
+    /// Returns whether the present leader and term were published.
+    pub(super) fn is_published(&self, engine: &Engine) -> bool {
+        self.published == Some((engine.leader(), engine.term()))
+    }
+
     /// Publishes the leader, which runs on `node`, after each change. Returns whether there was a change.
     pub(super) fn publish(&mut self, engine: &Engine, node: Option<NodeId>, cx: &mut Context<'_, impl Host>) -> bool {
         let (leader, term) = (engine.leader(), engine.term());

@@ -46,7 +46,7 @@
 //! | file | content |
 //! |---|---|
 //! | `component` `signal` | the phases of a replica, and its inputs |
-//! | `load_directory` `loaded_state` | reading the directory at the start |
+//! | `load_directory` `loaded_state` `first_writes` | reading the directory at the start, and the first writes |
 //! | `group` `members` | hellos; founding and joining |
 //! | `attendance` `member_events` `names` | silent members; events about the members; their names |
 //! | `new_group` `state_image` | recovery from one directory; backups |
@@ -56,7 +56,7 @@
 //! | `leadership` `leader_clock` `proposal_batcher` | the way of a proposal into the engine |
 //! | `persist_queue` `wal` `record` `recovery` `full_disk` | the log on disk |
 //! | `back_pressure` | slow consumers of broadcasts |
-//! | `snapshots` `snapshot` `snapshot_meta` `pieces` `state_reader` `snapshot_transfer` | snapshots: files, format and streams |
+//! | `snapshots` `snapshot` `snapshot_file` `snapshot_meta` `pieces` `fields` `state_reader` `snapshot_transfer` | snapshots: files, format and streams |
 //! | `applier` `queries` `state` `state_machine` `outcomes` `fence` `visit` | the replicated state |
 //! | `histories` `state_hashes` | comparison of the replicas |
 //! | `level` `level_status` `upgrade` `folder_marks` `first_release` | versions, the cluster level, and limits |
@@ -77,7 +77,9 @@ mod entry;
 mod entry_cache;
 mod event;
 mod fence;
+mod fields;
 mod first_release;
+mod first_writes;
 mod folder_marks;
 mod full_disk;
 mod group;
@@ -108,6 +110,7 @@ mod recovery;
 mod replica;
 mod signal;
 mod snapshot;
+mod snapshot_file;
 mod snapshot_meta;
 mod snapshot_transfer;
 mod snapshots;
@@ -135,6 +138,7 @@ pub use event::{
     ReplicaDisabled, SnapshotInstalled, StateDiverged, TornTail,
 };
 pub use fence::FencingToken;
+pub use fields::{FieldPlace, Fields};
 pub use folder_marks::LIMITS;
 pub use level::LEVEL_MAX;
 pub use level_status::{LevelStatus, NodeVersion};
@@ -145,7 +149,7 @@ pub use outcomes::{KEY_BYTES_MAX, KEYS_MAX, NumberedKeys};
 pub use pieces::Pieces;
 pub use signal::Timer;
 pub use state_image::{ImageHead, StateImage};
-pub use state_machine::{ItemReader, LogId, QueryOutcome, SnapshotWork, StateMachine, read_items};
+pub use state_machine::{LogId, MachineReader, QueryOutcome, SnapshotWork, StateMachine, read_items};
 pub use visit::Visit;
 
 /// The component's name.

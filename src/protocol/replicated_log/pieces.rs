@@ -1,14 +1,18 @@
 //! The bytes of a snapshot as a list of pieces. So a large state needs no large allocation, is not moved while it
 //! grows, and can be freed piece by piece. A piece can also be encoded only when it is taken.
 
-use crate::codec::put_varint;
+use crate::codec::{put_head, put_varint};
 use bytes::{Buf, Bytes};
-use std::collections::VecDeque;
+use serde::Serialize;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
 /// Copied bytes are collected in pieces of about this size.
 const PIECE_BYTES: usize = 1 << 20;
+
+/// So many entries of a map are encoded at once.
+const RUN_ENTRIES: usize = 512;
 
 /// A sequence of bytes that grows at its end. As an [`io::Write`], it never fails.
 #[derive(Clone, Default)]
@@ -78,6 +82,28 @@ impl Pieces {
         self.close();
         self.closed_bytes += length;
         self.closed.push_back(Piece::Later { length, encode: Arc::new(encode) });
+    }
+
+    /// Appends a map of `owner` in postcard's encoding, without a copy: the entries are encoded when they are written.
+    pub fn put_map<S, K, V>(
+        &mut self,
+        owner: &Arc<S>,
+        map: impl Fn(&S) -> &BTreeMap<K, V> + Copy + Send + Sync + 'static,
+    ) where
+        S: Send + Sync + 'static,
+        K: Serialize + Ord + Clone + Send + Sync + 'static,
+        V: Serialize,
+    {
+        self.put(|out| put_head(out, &map(owner).len()));
+        let (mut rest, mut scratch) = (map(owner).iter().peekable(), Vec::new());
+        while let Some(first) = rest.peek().map(|(key, _)| (*key).clone()) {
+            scratch.clear();
+            rest.by_ref().take(RUN_ENTRIES).for_each(|entry| put_head(&mut scratch, &entry));
+            let owner = owner.clone();
+            self.put_later(scratch.len(), move |out| {
+                map(&owner).range(&first..).take(RUN_ENTRIES).for_each(|entry| put_head(out, &entry));
+            });
+        }
     }
 
     /// Appends what `write` appends to its argument. Call this for each item of a large state, not once for all.
@@ -182,6 +208,16 @@ mod tests {
         all.take(5000, &mut taken);
         assert!(shared.is_unique());
         assert!(taken == expected[..5000] && all.into_vec() == expected[5000..]);
+    }
+
+    #[test]
+    fn a_map_has_the_bytes_of_postcard() {
+        for entries in [0, 1, RUN_ENTRIES, 3 * RUN_ENTRIES + 1] {
+            let map = Arc::new(BTreeMap::from_iter((0..entries).map(|key| (key, key.to_string()))));
+            let mut pieces = Pieces::default();
+            pieces.put_map(&map, |map| map);
+            assert_eq!(pieces.into_vec(), postcard::to_stdvec(&map).unwrap());
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::config::Config;
 use super::engine::{DurableState, Engine, EngineReady};
 use super::entry::EntryHeader;
 use super::event::{LogApplied, SnapshotInstalled, StateDiverged, TornTail};
+use super::first_writes::FirstWrites;
 use super::folder_marks::FolderMarks;
 use super::group::{Entrance, Group, name};
 use super::histories::Histories;
@@ -30,7 +31,6 @@ use super::reads::Reads;
 use super::reconfiguration::{self, ReconfigRequest, Reconfigurations};
 use super::recovery::RecoveredLog;
 use super::signal::{Halt, Host};
-use super::snapshot;
 use super::snapshot_meta::SnapshotMeta;
 use super::snapshot_transfer::{ReceivedSnapshot, SnapshotTransfers, TransferEnd, Unreadable};
 use super::snapshots::{AfterSnapshot, DurableSnapshot, Snapshots};
@@ -84,16 +84,16 @@ pub(super) struct Replica {
 impl Replica {
     // --- start ---
 
-    /// Resumes the recovered log, or starts a new log.
-    pub(super) fn start(
+    /// Creates the replica of a loaded directory. It needs [`Replica::start`] before any input.
+    pub(super) fn new(
         id: u64,
         config: &Config,
         mut loaded: LoadedDirectory,
         reads: &mut Reads,
         cx: &mut Context<'_, impl Host>,
-    ) -> Result<Self, Halt> {
+    ) -> Result<(Self, FirstWrites), Halt> {
         let seed = cx.rng().u64(..);
-        let mut first = match config.new_group {
+        let guards = match config.new_group {
             Some(group) => new_group::found(group, id, &mut loaded, cx).map_err(Halt::Disabled)?,
             None => Vec::new(),
         };
@@ -110,6 +110,7 @@ impl Replica {
         let (state_bytes, applied_bytes) =
             loaded.state.as_ref().map_or((0, 0), |it| (it.stored_bytes, it.applied_bytes));
         let (mut marks, mut files) = (loaded.marks, loaded.snapshots);
+        let mut first = FirstWrites::new(guards, start, dead);
         if let Some((meta, LoadedState { state, snapshot: file, stored, .. })) = snapshot.zip(loaded.state) {
             if !state.conf.has(id) {
                 cx.publish(state.seats.list());
@@ -120,26 +121,24 @@ impl Replica {
             if marks.replay_from() == Some(newest) {
                 // Later snapshots may come from a replay with other limits.
                 let later = files.extract_if(.., |index| *index > newest);
-                first.extend(later.map(|index| DiskOp::Remove { name: snapshot_name(index) }));
-                first.push(DiskOp::SyncDir { name: SNAPSHOTS.into() });
+                first.before_log.extend(later.map(|index| DiskOp::Remove { name: snapshot_name(index) }));
+                first.before_log.push(DiskOp::SyncDir { name: SNAPSHOTS.into() });
             }
-            first.extend(marks.start(&state, meta.index + entries.len() as u64));
+            first.before_log.extend(marks.start(&state, meta.index + entries.len() as u64));
             // No other snapshot connects with the log. An earlier sync of this one's name may have failed.
             // Entries prove that a sync has succeeded; a large file is worth that distinction.
             let is_doubtful = files.len() == 1 && (stored.is_some() || entries.is_empty());
-            let begins_log = matches!(&start, Start::Begin { header, .. } if header.after.is_none());
+            let begins_log = matches!(&first.start, Start::Begin { header, .. } if header.after.is_none());
             if (is_doubtful || begins_log) && (stored.is_some() || meta == file) {
-                let content = encoded(stored, &state);
-                first.push(DiskOp::Replace { name: snapshot_name(newest), bytes: snapshot::encode(&file, content) });
+                first.add_snapshot(file.clone(), encoded(stored, &state), config, cx);
             }
             // The state may be ahead of its file.
             engine.insert(Engine::new(id, seed, hard, meta, &entries)?).compact(file, 0);
             applier.replace(state, cx);
         }
-        let mut log = PersistQueue::new(id, config.clone(), live, hard);
-        log.start(first, start, dead, cx);
+        let log = PersistQueue::new(id, config.clone(), live, hard);
         *reads = std::mem::take(reads).of(id, seed);
-        Ok(Replica {
+        let replica = Replica {
             id,
             seed,
             config: config.clone(),
@@ -161,11 +160,24 @@ impl Replica {
             arrived: None,
             has_new_hellos: false,
             outgoing: Vec::new(),
-        })
+        };
+        Ok((replica, first))
+    }
+
+    /// Resumes the recovered log or starts a new log, and greets the peers.
+    pub(super) fn start(
+        &mut self,
+        first: FirstWrites,
+        peers: &mut Group,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<(), Halt> {
+        self.log.start(first.before_log, first.start, first.dead, cx);
+        self.introduce(peers, cx);
+        self.meet(peers, cx)
     }
 
     /// Tells all peers this replica's id, group and level.
-    pub(super) fn introduce(&self, peers: &mut Group, cx: &mut Context<'_, impl Host>) {
+    fn introduce(&self, peers: &mut Group, cx: &mut Context<'_, impl Host>) {
         peers.introduce(self.id, self.applier.state(), cx);
     }
 
@@ -497,14 +509,18 @@ impl Replica {
                 moved = true;
             }
             moved |= self.engine.as_mut().is_some_and(|engine| self.log.release(engine, &mut self.outgoing, cx));
+            // The followers then apply at the same time as their leader. Otherwise they would miss it while it works, and
+            // the next write would wait for one after the other.
+            if self.applier.may_be_slow() && self.is_steady() {
+                self.send(peers, cx)?;
+                self.log.write(cx);
+                cx.perform_effects();
+            }
             moved |= self.apply(peers, callers, cx)?;
         }
         // The engine has ignored a snapshot that is still here.
         self.arrived = None;
-        // Both come before the messages and answers, so that nothing leaves that rests on another history.
-        self.publish_leader(peers, cx);
-        self.check_peers(peers, cx)?;
-        self.send(peers, cx);
+        self.send(peers, cx)?;
         if let (Some(engine), Some(state)) = (&self.engine, self.applier.state())
             && !self.histories.is_in_doubt(engine)
         {
@@ -650,7 +666,10 @@ impl Replica {
     }
 
     /// Sends the messages of all rounds in this flush, in order.
-    fn send(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) {
+    fn send(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
+        // Both come before the messages and answers, so that nothing leaves that rests on another history.
+        self.publish_leader(peers, cx);
+        self.check_peers(peers, cx)?;
         let own = self.group();
         let mut messages = std::mem::take(&mut self.outgoing).into_iter();
         while let Some(message) = messages.next() {
@@ -670,6 +689,7 @@ impl Replica {
                 cx.send(To::Incarnation(peer), lane, &Message(LogMessage::Engine(group, message)));
             }
         }
+        Ok(())
     }
 
     fn publish_leader(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) {
@@ -720,6 +740,11 @@ impl Replica {
 
     fn group(&self) -> Option<u64> {
         self.state().map(|state| state.founders.group())
+    }
+
+    /// Returns whether there are no new hellos and no new leader. Both need the members after all committed entries.
+    fn is_steady(&self) -> bool {
+        !self.has_new_hellos && self.engine.as_ref().is_some_and(|engine| self.leadership.is_published(engine))
     }
 
     /// The leader's node, as far as it is known.

@@ -8,20 +8,17 @@
 use super::config::Config;
 use super::engine::Engine;
 use super::folder_marks::FolderMarks;
-use super::load_directory::{SNAPSHOTS, UNFINISHED, snapshot_name};
+use super::load_directory::snapshot_name;
 use super::pieces::Pieces;
 use super::signal::{Host, Signal};
 use super::snapshot::Encoder;
+use super::snapshot_file::{SnapshotFile, remove_unfinished};
 use super::snapshot_meta::SnapshotMeta;
 use super::state::ReplicatedState;
 use super::wire::WireEntry;
 use crate::component::{Context, DiskDone, DiskOp, Token};
 use crate::error::Fault;
-use std::collections::VecDeque;
 use std::io;
-
-/// A snapshot is written and synced in pieces of this size.
-const PIECE_BYTES: usize = 4 << 20;
 
 /// See the module.
 pub(super) struct Snapshots {
@@ -44,16 +41,12 @@ pub(super) struct Snapshots {
 
 struct PendingSnapshot {
     token: Token,
-    /// The next disk operations, in order.
-    steps: VecDeque<DiskOp>,
-    /// The bytes behind these operations; `None` once the operations end with the rename.
-    rest: Option<Encoder>,
+    /// The next disk operations; `None` if the disk had no room for the snapshot.
+    steps: Option<SnapshotFile>,
     /// All bytes of an adopted snapshot, in case the disk has no room. An own snapshot is taken anew instead.
     again: Option<Encoder>,
     meta: SnapshotMeta,
     then: AfterSnapshot,
-    /// The disk had no room for it.
-    refused: bool,
 }
 
 /// The action to take once a snapshot is durable.
@@ -117,6 +110,9 @@ impl Snapshots {
         if self.writing.is_some() || self.encoding.is_some() || state.is_undecided() {
             return; // includes a leader's snapshot that is being written
         }
+        if self.config.only_reads() {
+            return;
+        }
         let wanted = engine.store().wants_snapshot() && state.applied > self.newest;
         if self.applied_bytes < self.interval() && !wanted && !self.is_requested {
             return;
@@ -168,12 +164,10 @@ impl Snapshots {
         self.write(Encoder::new(&meta, state), meta, then, cx);
     }
 
-    /// Creates a file, syncs it, renames it, and syncs the directory. Each step waits for the previous step.
-    /// So only a synced file gets a snapshot's name, and recovery can rely on that name.
     fn write(&mut self, bytes: Encoder, meta: SnapshotMeta, then: AfterSnapshot, cx: &mut Context<'_, impl Host>) {
-        let token = cx.disk(DiskOp::Remove { name: UNFINISHED.into() });
-        let (steps, again) = (self.guards.clone().into(), (then != AfterSnapshot::Truncate).then(|| bytes.clone()));
-        self.writing = Some(PendingSnapshot { token, steps, rest: Some(bytes), again, meta, then, refused: false });
+        let (token, again) = (cx.disk(remove_unfinished()), (then != AfterSnapshot::Truncate).then(|| bytes.clone()));
+        let steps = Some(SnapshotFile::new(meta.index, self.guards.clone(), bytes));
+        self.writing = Some(PendingSnapshot { token, steps, again, meta, then });
     }
 
     /// Returns whether the disk had no room for the snapshot that is being written. The part that
@@ -187,15 +181,14 @@ impl Snapshots {
         let is_full = result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull);
         let Some(writing) = self.writing.as_mut().filter(|it| is_full && it.token == token) else { return false };
         // What a failed sync leaves behind is unknown. The file is removed, so nothing depends on it.
-        (writing.refused, writing.rest) = (true, None);
-        writing.steps.clear();
-        cx.disk(DiskOp::Remove { name: UNFINISHED.into() });
+        writing.steps = None;
+        cx.disk(remove_unfinished());
         true
     }
 
     /// Writes the snapshot again for which the disk had no room.
     pub(super) fn write_again(&mut self, cx: &mut Context<'_, impl Host>) {
-        match self.writing.take_if(|it| it.refused) {
+        match self.writing.take_if(|it| it.steps.is_none()) {
             Some(PendingSnapshot { again: Some(bytes), meta, then, .. }) => self.write(bytes, meta, then, cx),
             Some(_) => self.request(),
             None => {}
@@ -211,28 +204,13 @@ impl Snapshots {
         cx: &mut Context<'_, impl Host>,
     ) -> Option<DurableSnapshot> {
         let writing = self.writing.as_mut().filter(|it| it.token == token)?;
-        if writing.steps.is_empty()
-            && let Some(rest) = &mut writing.rest
-        {
-            let (name, index) = (|| UNFINISHED.to_string(), writing.meta.index);
-            // Disk operations keep their order. New entries are synced between the pieces, not after the whole snapshot.
-            writing.steps.extend(match rest.next_part(PIECE_BYTES) {
-                Some(bytes) => [DiskOp::Append { name: name(), bytes }, DiskOp::Sync { name: name() }],
-                None => {
-                    writing.rest = None;
-                    self.files.retain(|other| *other != index);
-                    self.files.push(index);
-                    [
-                        DiskOp::Rename { from: name(), to: snapshot_name(index) },
-                        DiskOp::SyncDir { name: SNAPSHOTS.into() },
-                    ]
-                }
-            });
-            if planted!(self.config.mutant, SnapshotUnsynced) && writing.then == AfterSnapshot::Truncate {
-                writing.steps.pop_back();
+        let skips_syncs = planted!(self.config.mutant, SnapshotUnsynced) && writing.then == AfterSnapshot::Truncate;
+        let is_skipped = |step: &DiskOp| skips_syncs && matches!(step, DiskOp::Sync { .. } | DiskOp::SyncDir { .. });
+        if let Some(step) = writing.steps.as_mut()?.find(|step| !is_skipped(step)) {
+            if matches!(step, DiskOp::Rename { .. }) {
+                self.files.retain(|other| *other != writing.meta.index);
+                self.files.push(writing.meta.index);
             }
-        }
-        if let Some(step) = writing.steps.pop_front() {
             writing.token = cx.disk(step);
             return None;
         }

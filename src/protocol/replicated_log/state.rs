@@ -21,7 +21,7 @@ use super::mix::mix;
 use super::outcomes::{KeyRefusal, NumberedKeys, Outcomes};
 use super::pieces::Pieces;
 use super::snapshot_meta::{GroupConfig, SnapshotMeta};
-use super::state_machine::{ItemReader, LogId, QueryOutcome, SnapshotWork, StateMachine};
+use super::state_machine::{LogId, MachineReader, QueryOutcome, SnapshotWork, StateMachine};
 use super::wire::WireEntry;
 use crate::codec::{Batch, Items, put_head, put_item, take_head};
 use crate::id::{Incarnation, IncarnationNumber, Kind, NodeId};
@@ -120,7 +120,7 @@ pub(super) fn head_length(bytes: &[u8]) -> Option<usize> {
 }
 
 /// The channel of a long section, with its reader or the reader's error.
-pub(super) type SectionReader = (Kind, Result<Box<dyn ItemReader>, String>);
+pub(super) type SectionReader = (Kind, Result<Box<dyn MachineReader>, String>);
 
 /// The state in a snapshot, as it was read.
 pub(super) struct SnapshotContent {
@@ -218,6 +218,11 @@ impl ReplicatedState {
     pub(super) fn refused_for_room(&self) -> u64 {
         let before = if let Lineage::Converted { refused_for_room } = self.lineage { refused_for_room } else { 0 };
         before + self.machines.values().map(|machine| machine.refused_for_room()).sum::<u64>()
+    }
+
+    /// See [`StateMachine::may_be_slow`].
+    pub(super) fn may_be_slow(&self) -> bool {
+        self.machines.values().any(|machine| machine.may_be_slow())
     }
 
     /// Applies an entry.

@@ -30,26 +30,30 @@ pub enum QueryOutcome {
 /// See [`StateMachine::background_snapshot`].
 pub type SnapshotWork = Box<dyn FnOnce(&mut Pieces) + Send>;
 
-/// Builds a machine from a snapshot that consists of items, each behind its length. See [`StateMachine::item_reader`].
-pub trait ItemReader: Send {
-    /// Reads the next item.
+/// Builds a machine from a snapshot whose bytes arrive in parts. See [`StateMachine::reader`].
+pub trait MachineReader: Send {
+    /// Reads as much of `bytes` as is complete, and returns that length. The next call begins with the rest.
     ///
     /// # Errors
-    /// The item is invalid.
-    fn read(&mut self, item: &[u8]) -> Result<(), String>;
+    /// The bytes are invalid, or they are the end of the snapshot and incomplete.
+    fn read(&mut self, bytes: &[u8], is_end: bool) -> Result<usize, String>;
 
     /// Returns the machine, as [`StateMachine::restore`] would have left it with a snapshot at `index`.
     fn finish(self: Box<Self>, index: u64) -> Box<dyn StateMachine>;
 }
 
-/// Passes the complete items in `bytes` to `reader`, and returns the number of their bytes.
+/// [`MachineReader::read`] for a snapshot that consists of items, each behind its length.
 ///
 /// # Errors
-/// An item is invalid, or `bytes` are the end of the snapshot and end inside an item.
-pub fn read_items(reader: &mut dyn ItemReader, bytes: &[u8], is_end: bool) -> Result<usize, String> {
+/// `take` fails, or `bytes` are the end of the snapshot and end inside an item.
+pub fn read_items(
+    bytes: &[u8],
+    is_end: bool,
+    mut take: impl FnMut(&[u8]) -> Result<(), String>,
+) -> Result<usize, String> {
     let mut read = 0;
     for (at, item) in Items::new(bytes) {
-        reader.read(item)?;
+        take(item)?;
         read = at + item.len();
     }
     if is_end && read < bytes.len() { Err("its last item ends too early".into()) } else { Ok(read) }
@@ -90,6 +94,11 @@ pub trait StateMachine: Typed + Send {
         false
     }
 
+    /// Returns whether even a short command may take long. The log then sends its messages before it applies entries.
+    fn may_be_slow(&self) -> bool {
+        false
+    }
+
     /// Returns why the state can no longer be trusted. The log checks this after each entry, and disables the replica.
     fn failure(&self) -> Option<&'static str> {
         None
@@ -116,7 +125,7 @@ pub trait StateMachine: Typed + Send {
 
     /// Returns a reader that restores a machine with these limits piece by piece. Implement this for a large state: by
     /// default, the whole snapshot is in memory for [`StateMachine::restore`].
-    fn item_reader(&self) -> Option<Box<dyn ItemReader>> {
+    fn reader(&self) -> Option<Box<dyn MachineReader>> {
         None
     }
 

@@ -4,13 +4,12 @@
 //!   [length][metadata]  head  [length][tag, section] ...
 //! ```
 //!
-//! A long section goes item by item into a new machine, if that machine has an [`ItemReader`](super::ItemReader). All other bytes are
-//! kept. So a large state is in memory once, and not also as bytes.
+//! A long section goes part by part into a new machine, if that machine has a [`MachineReader`](super::MachineReader).
+//! All other bytes are kept. So a large state is in memory once, and not also as bytes.
 
 use super::config::Config;
 use super::snapshot_meta::SnapshotMeta;
 use super::state::{OUTCOMES, SectionReader, SnapshotContent, head_length};
-use super::state_machine::read_items;
 use crate::codec::{take_head, take_varint};
 use crate::id::Kind;
 use bytes::Bytes;
@@ -67,7 +66,7 @@ impl StateReader {
         *left -= part.len() as u64;
         if let Ok(reader) = outcome {
             unread.extend_from_slice(part);
-            match read_items(reader.as_mut(), unread, *left == 0) {
+            match reader.read(unread, *left == 0) {
                 Ok(read) => _ = unread.drain(..read),
                 Err(why) => *outcome = Err(why),
             }
@@ -93,7 +92,7 @@ impl StateReader {
                 let (tag, tag_bytes) = take_head::<Kind>(&section[prefix..])?;
                 let is_long = is_current && length > (self.config.snapshot_bytes / 8).max(tag_bytes as u64);
                 let machine = self.config.machines.get(&tag).filter(|_| is_long);
-                let Some(reader) = machine.and_then(|make| make().item_reader()) else {
+                let Some(reader) = machine.and_then(|make| make().reader()) else {
                     let offset = offset.checked_add(end_of_item(section)?)?;
                     self.place = Place::Before { offset, is_current: is_current || tag == OUTCOMES };
                     return Some(());

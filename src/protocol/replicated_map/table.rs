@@ -7,7 +7,7 @@ use super::lease_command::{LEASE_LEVEL, LeaseCommand};
 use super::lease_table::LeaseTable;
 use crate::codec::{item_length, put_head, put_item};
 use crate::protocol::replicated_log::{
-    FencingToken, ItemReader, LogId, Pieces, QueryOutcome, SnapshotWork, StateMachine, read_items,
+    FencingToken, LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork, StateMachine, read_items,
 };
 use bytes::Bytes;
 use serde::Serialize;
@@ -300,10 +300,8 @@ impl MapState {
         let empty = empty.planted(self.mutant);
         empty
     }
-}
 
-impl ItemReader for MapState {
-    fn read(&mut self, item: &[u8]) -> Result<(), String> {
+    fn read_item(&mut self, item: &[u8]) -> Result<(), String> {
         let (key, value, version) =
             postcard::from_bytes::<(Bytes, Bytes, u64)>(item).map_err(|_| "an entry of the map does not decode")?;
         if key.is_empty() {
@@ -315,6 +313,12 @@ impl ItemReader for MapState {
         self.hash = self.hash.wrapping_add(hash(&key, &held));
         self.entries.insert(key, held);
         Ok(())
+    }
+}
+
+impl MachineReader for MapState {
+    fn read(&mut self, bytes: &[u8], is_end: bool) -> Result<usize, String> {
+        read_items(bytes, is_end, |item| self.read_item(item))
     }
 
     fn finish(self: Box<Self>, index: u64) -> Box<dyn StateMachine> {
@@ -370,10 +374,10 @@ impl StateMachine for MapState {
     fn restore(&mut self, index: u64, snapshot: &[u8]) -> Result<(), String> {
         let MapState { undecodable, refused_for_room, .. } = *self;
         *self = MapState { told_from: index, undecodable, refused_for_room, ..self.emptied() };
-        read_items(self, snapshot, true).map(drop)
+        self.read(snapshot, true).map(drop)
     }
 
-    fn item_reader(&self) -> Option<Box<dyn ItemReader>> {
+    fn reader(&self) -> Option<Box<dyn MachineReader>> {
         Some(Box::new(self.emptied()))
     }
 

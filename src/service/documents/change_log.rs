@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// Memory overhead of a change, in bytes.
 const CHANGE_BYTES: usize = 96;
 /// Longer documents have a limit of their own. Otherwise, one document could push all changes out of the queue.
-const LARGE_DOCUMENT: usize = 512 << 10;
+pub(super) const LARGE_DOCUMENT: usize = 512 << 10;
 /// Maximum total size of the changes with large documents, in bytes.
 const LARGE_BYTES_MAX: usize = 4 * DOCUMENT_BYTES_MAX + (1 << 20);
 /// After this many changes in other collections, a watch gets an empty reply that advances its index.

@@ -1,6 +1,6 @@
 //! The state machine: the collections, the newest changes and the store's clock.
 
-use super::change_log::{ChangeLog, LoggedChange, LoggedChangeKind};
+use super::change_log::{ChangeLog, LARGE_DOCUMENT, LoggedChange, LoggedChangeKind};
 use super::collection::{Collection, Collections, mix};
 use super::command::{
     COLLECTIONS_MAX, CollectionOptions, CommandOutcome, CommandResult, INDEXES_MAX, IndexSpec, StoreCommand,
@@ -18,7 +18,7 @@ use super::transaction::Transaction;
 use super::upload::StagedUploads;
 use super::work::{WRITE_BYTES_MAX, Work};
 use super::{first_format, lifetime};
-use crate::protocol::replicated_log::{ItemReader, LogId, QueryOutcome, SnapshotWork, StateMachine};
+use crate::protocol::replicated_log::{LogId, MachineReader, QueryOutcome, SnapshotWork, StateMachine, read_items};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -47,6 +47,8 @@ pub struct DocumentState {
     undecodable: u64,
     /// See [`StateMachine::refused_for_room`]. Not part of the replicated state.
     refused_for_room: u64,
+    /// Whether a large document was stored. Not part of the replicated state.
+    had_large_document: bool,
 }
 
 type StoreResult<T> = Result<T, StoreError>;
@@ -85,6 +87,9 @@ impl DocumentState {
         collections.values_mut().for_each(|collection| Arc::make_mut(collection).fill_indexes());
         (self.clock, self.collections, self.history, self.uploads) = (clock, collections, history, uploads);
         (self.written, self.pins, self.is_incompatible) = Default::default();
+        let mut documents = self.collections.values().flat_map(|collection| collection.documents.iter());
+        self.had_large_document = documents.any(|(_, held)| held.document.len() > LARGE_DOCUMENT);
+        drop(documents);
         self.recount();
     }
 
@@ -247,6 +252,7 @@ impl DocumentState {
             undo: None,
         };
         let result = change(&mut transaction);
+        self.had_large_document |= transaction.changes.iter().any(LoggedChange::is_large);
         transaction.changes.into_iter().for_each(|change| history.push(change, limits));
         result
     }
@@ -258,9 +264,9 @@ struct StoreReader {
     content: ContentReader,
 }
 
-impl ItemReader for StoreReader {
-    fn read(&mut self, item: &[u8]) -> Result<(), String> {
-        self.content.read(item)
+impl MachineReader for StoreReader {
+    fn read(&mut self, bytes: &[u8], is_end: bool) -> Result<usize, String> {
+        read_items(bytes, is_end, |item| self.content.read(item))
     }
 
     fn finish(self: Box<Self>, _: u64) -> Box<dyn StateMachine> {
@@ -292,6 +298,10 @@ impl StateMachine for DocumentState {
         if ids.is_empty() { reply.clone() } else { encoded(&CommandOutcome::DocumentsForgotten(ids)) }
     }
 
+    fn may_be_slow(&self) -> bool {
+        self.had_large_document
+    }
+
     fn failure(&self) -> Option<&'static str> {
         self.is_incompatible.then_some(first_format::INCOMPATIBLE)
     }
@@ -316,7 +326,7 @@ impl StateMachine for DocumentState {
         SnapshotContent::read(snapshot).map(|content| self.replace(content))
     }
 
-    fn item_reader(&self) -> Option<Box<dyn ItemReader>> {
+    fn reader(&self) -> Option<Box<dyn MachineReader>> {
         Some(Box::new(StoreReader { limits: self.limits, content: ContentReader::default() }))
     }
 

@@ -4,10 +4,11 @@
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::replicated_log::Consistency;
 use nodewright::protocol::replicated_log::{
-    Config, NAME, ReadStatus, RemoveMember, ReplicaStatus, ReplicatedLog, SnapshotInstalled,
+    Config, NAME, NewGroup, ReadStatus, RemoveMember, ReplicaStatus, ReplicatedLog, SnapshotInstalled,
 };
 use nodewright::protocol::replicated_map::{CHANNEL, Commit, List, MapState, ReplicatedMap, Transaction};
 use nodewright::sim::{DiskFaults, FaultPlan, NodeIndex, World};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -16,9 +17,14 @@ const VALUE_BYTES: usize = 3000;
 const SNAPSHOT_BYTES: u64 = 4000;
 
 fn stack() -> ComponentStack {
+    founding_stack(Arc::default())
+}
+
+/// Returns a stack that founds `group` at its first start after that is set.
+fn founding_stack(group: Arc<OnceLock<NewGroup>>) -> ComponentStack {
     let config = Config { segment_bytes: 8192, snapshot_bytes: SNAPSHOT_BYTES, ..Config::default() }
         .machine(CHANNEL, || Box::new(MapState::default()));
-    let log = Factory::new(move || ReplicatedLog::new(config.clone()));
+    let log = Factory::new(move || ReplicatedLog::new(Config { new_group: group.get().copied(), ..config.clone() }));
     ComponentStack { factories: vec![log, Factory::new(ReplicatedMap::default)] }
 }
 
@@ -26,13 +32,14 @@ struct Cluster {
     world: World,
     /// Number of acknowledged keys.
     keys: usize,
+    new_group: Arc<OnceLock<NewGroup>>,
 }
 
 impl Cluster {
     /// Starts one voter, and fills it until it has just written a snapshot of at least 40 keys.
     fn new(seed: u64) -> Self {
-        let mut cluster = Cluster { world: World::new(seed), keys: 0 };
-        cluster.world.add_node("alpha", stack());
+        let mut cluster = Cluster { world: World::new(seed), keys: 0, new_group: Arc::default() };
+        cluster.world.add_node("alpha", founding_stack(cluster.new_group.clone()));
         cluster.world.run_for(4 * SECOND);
         (0..40).for_each(|_| cluster.put());
         cluster.put_until_snapshot();
@@ -119,6 +126,22 @@ fn a_crash_after_each_disk_operation_of_a_transfer_loses_nothing() {
         });
         assert!(crashes.count() >= 12, "a snapshot and a new log take more operations");
     }
+}
+
+#[test]
+fn a_crash_after_each_disk_operation_of_a_recovery_loses_nothing() {
+    const INDEX: u64 = 1_000_000;
+    let crashes = (1..).take_while(|operations| {
+        let mut cluster = Cluster::new(4);
+        (0..3).for_each(|_| cluster.put());
+        cluster.new_group.get_or_init(|| NewGroup { index: Some(INDEX) });
+        cluster.crash_after(ALPHA, 0);
+        let is_reached = cluster.crash_after(ALPHA, *operations);
+        cluster.assert_nothing_is_lost(ALPHA);
+        assert!(cluster.status(ALPHA).applied > INDEX);
+        is_reached
+    });
+    assert!(crashes.count() >= 20, "reading a directory, a snapshot and a new log take more operations");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The bytes of entries and snapshots at each level, beginning with a log of a cloud that c7e58cf has written.
 
 use super::super::record::{self, WalRecord};
+use super::super::state_reader::StateReader;
 use super::super::wire::EntryKind;
 use super::super::{read_identity, snapshot};
 use super::*;
@@ -22,12 +23,15 @@ fn newest(prefix: &str) -> (u64, Bytes) {
     (number, tar(&["-xOf", ARCHIVE, name]).into())
 }
 
-fn released() -> (ReplicatedState, SnapshotMeta, Bytes) {
-    let config = Config::default()
+fn cloud() -> Config {
+    Config::default()
         .machine(replicated_map::CHANNEL, || Box::new(MapState::default()))
         .machine(documents::CHANNEL, || Box::new(DocumentState::default()))
-        .machine(directory::CHANNEL, || Box::new(DirectoryState::default()));
-    let (_, file) = newest("snapshot/0");
+        .machine(directory::CHANNEL, || Box::new(DirectoryState::default()))
+}
+
+fn released() -> (ReplicatedState, SnapshotMeta, Bytes) {
+    let (config, (_, file)) = (cloud(), newest("snapshot/0"));
     let (meta, bytes) = snapshot::decode(&file).expect(ADVICE);
     (ReplicatedState::restored(&meta, bytes.into(), &Limits::new(), &config).expect(ADVICE), meta, file)
 }
@@ -36,6 +40,23 @@ fn released() -> (ReplicatedState, SnapshotMeta, Bytes) {
 fn a_snapshot_of_level_1_has_the_bytes_of_the_release() {
     let (state, meta, file) = released();
     assert!(snapshot::encode(&meta, state.snapshot().0()) == file, "{ADVICE}");
+}
+
+#[test]
+fn each_machine_reads_the_snapshot_of_the_release_in_parts_of_any_size() {
+    let (whole, meta, file) = released();
+    let mut content = Vec::new();
+    put_item(&mut content, |out| put_head(out, &meta));
+    content.extend(whole.snapshot().0().into_vec());
+    let config = Config { snapshot_bytes: 0, ..cloud() };
+    for part_bytes in [7, 1000, content.len()] {
+        let mut reader = StateReader::new(&config);
+        content.chunks(part_bytes).for_each(|part| reader.push(part));
+        let (_, read) = reader.finish().unwrap();
+        assert_eq!(read.readers.len(), 3);
+        let state = ReplicatedState::restored(&meta, read, &Limits::new(), &config).unwrap();
+        assert!(state.hash() == whole.hash() && snapshot::encode(&meta, state.snapshot().0()) == file);
+    }
 }
 
 #[test]

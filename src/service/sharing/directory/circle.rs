@@ -4,6 +4,8 @@ use super::EntryContext;
 use super::feed::Feed;
 use super::loans::{ClusterShares, Loans};
 use super::sessions::PeerSessions;
+use crate::codec::put_head;
+use crate::protocol::replicated_log::{Fields, Pieces};
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{PersonId, PictureId, SEALED_SECRET_BYTES};
 use crate::service::sharing::records::{
@@ -14,6 +16,7 @@ use crate::service::sharing::titles::{CircleText, KeyRenewal};
 use crate::service::sharing::wire::{Action, Command, CommandOutcome, Introduction, InvitationTerms};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Maximum number of people, including removed people.
 const PEOPLE_MAX: usize = 1000;
@@ -55,6 +58,25 @@ pub(super) struct Circle {
 impl Circle {
     pub(super) fn records(&self) -> &Records {
         self.feed.records()
+    }
+
+    /// Appends the encoding, which shares this circle until it is written.
+    pub(super) fn write(self: &Arc<Self>, out: &mut Pieces) {
+        Feed::write(self, |it| &it.feed, out);
+        out.put_map(self, |it| &it.obsolete_copies);
+        ClusterShares::write(self, |it| &it.shares, out);
+        out.put_map(self, |it| &it.sessions);
+        out.put_map(self, |it| &it.invitations);
+        out.put(|out| put_head(out, &self.first_person));
+    }
+
+    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> postcard::Result<()> {
+        self.feed.read(fields)?;
+        fields.elements(|(picture, copy)| _ = self.obsolete_copies.insert(picture, copy))?;
+        self.shares.read(fields)?;
+        fields.elements(|(person, sessions)| _ = self.sessions.insert(person, sessions))?;
+        fields.elements(|(key, invitation)| _ = self.invitations.insert(key, invitation))?;
+        fields.value(&mut self.first_person)
     }
 
     fn loans(&mut self, entry: EntryContext) -> Loans<'_> {

@@ -1,5 +1,7 @@
 //! The records of a circle, indexed by their last change and by their deadline.
 
+use crate::codec::put_head;
+use crate::protocol::replicated_log::{Fields, Pieces};
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::PersonId;
 use crate::service::sharing::records::{CopyState, GrantStatus, Record, RecordKey, Records};
@@ -7,6 +9,7 @@ use crate::service::sharing::secret::encode;
 use crate::service::sharing::wire::{ChangePage, FeedCursor};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// A request waits for this time. Ended requests and loans of withdrawn pictures are listed for the same time.
 const THIRTY_DAYS: u64 = 30 * 86_400;
@@ -41,6 +44,26 @@ pub(super) struct Feed {
 impl Feed {
     pub(super) fn records(&self) -> &Records {
         &self.records
+    }
+
+    /// Appends the encoding of the feed of `owner`.
+    pub(super) fn write<S: Send + Sync + 'static>(owner: &Arc<S>, feed: fn(&S) -> &Feed, out: &mut Pieces) {
+        out.put_map(owner, move |it| &feed(it).records.0);
+        out.put(|out| put_head(out, &feed(owner).newest));
+        out.put_map(owner, move |it| &feed(it).last_change);
+        out.put_map(owner, move |it| &feed(it).by_reader);
+        out.put(|out| put_head(out, &feed(owner).deadlines));
+        out.put(|out| put_head(out, &(&feed(owner).usage, feed(owner).checksum)));
+    }
+
+    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> postcard::Result<()> {
+        fields.elements(|(key, record)| _ = self.records.0.insert(key, record))?;
+        fields.value(&mut self.newest)?;
+        fields.elements(|(key, change)| _ = self.last_change.insert(key, change))?;
+        fields.elements(|(place, key)| _ = self.by_reader.insert(place, key))?;
+        fields.elements(|deadline| _ = self.deadlines.insert(deadline))?;
+        fields.value(&mut self.usage)?;
+        fields.value(&mut self.checksum)
     }
 
     /// Checks that `author` may write the record with this key. Replacing a record is always allowed.

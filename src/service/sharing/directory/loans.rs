@@ -6,6 +6,7 @@
 
 use super::EntryContext;
 use super::feed::Feed;
+use crate::protocol::replicated_log::{Fields, Pieces};
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{PersonId, PictureId, SEALED_SECRET_BYTES, Signed};
 use crate::service::sharing::records::{Grant, GrantStatus, Loan, Record, RecordKey};
@@ -13,6 +14,7 @@ use crate::service::sharing::secret::Secret;
 use crate::service::sharing::wire::Reservation;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The cluster's share of each active grant. Shares are no records, so no query can return a share.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -23,6 +25,17 @@ pub(super) struct Loans<'a> {
     pub(super) feed: &'a mut Feed,
     pub(super) shares: &'a mut ClusterShares,
     pub(super) entry: EntryContext,
+}
+
+impl ClusterShares {
+    /// Appends the encoding of the shares of `owner`.
+    pub(super) fn write<S: Send + Sync + 'static>(owner: &Arc<S>, shares: fn(&S) -> &Self, out: &mut Pieces) {
+        out.put_map(owner, move |it| &shares(it).0);
+    }
+
+    pub(super) fn read(&mut self, fields: &mut Fields<'_, '_>) -> postcard::Result<()> {
+        fields.elements(|(key, share)| _ = self.0.insert(key, share))
+    }
 }
 
 impl Loans<'_> {

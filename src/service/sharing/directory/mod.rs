@@ -22,6 +22,7 @@ mod component;
 mod feed;
 mod loans;
 mod sessions;
+mod snapshot;
 mod state;
 
 pub use component::{CHANNEL, Config, CopyJob, CopyOperation, CopyStore, CreateCircle, Directory, NAME, Signal};

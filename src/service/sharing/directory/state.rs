@@ -2,7 +2,8 @@
 
 use super::EntryContext;
 use super::circle::Circle;
-use crate::protocol::replicated_log::{LogId, QueryOutcome, SnapshotWork, StateMachine};
+use super::snapshot::{self, Circles, SnapshotReader};
+use crate::protocol::replicated_log::{LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork, StateMachine};
 use crate::service::sharing::error::{Refusal, require};
 use crate::service::sharing::identity::{ExchangeKey, PersonId, PictureId};
 use crate::service::sharing::records::{CircleId, CopyState, Record, RequestStatus};
@@ -10,13 +11,11 @@ use crate::service::sharing::secret::{Secret, encode};
 use crate::service::sharing::wire::{Action, Command, FeedCursor, Introduction, InvitationTerms, PeerResponse};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
 const CIRCLES_MAX: usize = 64;
 /// The cluster level that [`Action::HandOver`] needs.
 const HAND_OVER_LEVEL: u8 = 2;
-/// The first byte of a snapshot.
-const SNAPSHOT_VERSION: u8 = 1;
 
 /// A log entry. The proposer adds its time and its settings, so that all replicas decide alike.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -93,7 +92,7 @@ pub(super) struct DueWork {
 pub struct DirectoryState {
     /// The private key with which all nodes accept channels.
     key: Option<Secret>,
-    circles: BTreeMap<CircleId, Circle>,
+    circles: Circles,
     /// See [`StateMachine::undecodable`]. Not part of the replicated state.
     undecodable: u64,
     #[cfg(feature = "lab")]
@@ -110,17 +109,17 @@ impl DirectoryState {
         self.circles.retain(|_, circle| !circle.is_abandoned(entry.now));
         require(self.circles.len() < CIRCLES_MAX, Refusal::Limit)?;
         let id = entry.index;
-        self.circles.entry(id).or_default().invite(None, terms, entry.now)?;
+        Arc::make_mut(self.circles.entry(id).or_default()).invite(None, terms, entry.now)?;
         Ok((ExchangeKey::of(self.key.get_or_insert(key)), id))
     }
 
     fn attach(&mut self, peer: Introduction, entry: EntryContext) -> PeerResponse {
-        let circle = self.circles.get_mut(&peer.circle).ok_or(Refusal::NotInvited);
+        let circle = self.circle_mut(peer.circle).ok_or(Refusal::NotInvited);
         circle.and_then(|circle| circle.attach(peer, entry)).map_or_else(PeerResponse::Refused, PeerResponse::Welcome)
     }
 
     fn command(&mut self, circle: CircleId, from: PersonId, command: Command, entry: EntryContext) -> PeerResponse {
-        let Some(circle) = self.circles.get_mut(&circle) else { return PeerResponse::Refused(Refusal::NotInvited) };
+        let Some(circle) = self.circle_mut(circle) else { return PeerResponse::Refused(Refusal::NotInvited) };
         circle.expire(entry);
         match circle.command(from, command, entry) {
             Some(outcome) => PeerResponse::Outcome { outcome, position: circle.feed.position_for(from) },
@@ -129,10 +128,14 @@ impl DirectoryState {
         }
     }
 
+    fn circle_mut(&mut self, id: CircleId) -> Option<&mut Circle> {
+        self.circles.get_mut(&id).map(Arc::make_mut)
+    }
+
     fn circle_of(&self, circle: CircleId, member: PersonId) -> Result<&Circle, Refusal> {
         let circle = self.circles.get(&circle).ok_or(Refusal::NotInvited)?;
         let person = circle.records().person(member).ok_or(Refusal::NotInvited)?;
-        require(!person.removed, Refusal::Removed).map(|()| circle)
+        require(!person.removed, Refusal::Removed).map(|()| &**circle)
     }
 
     fn due_work(&self, now: u64) -> DueWork {
@@ -201,6 +204,22 @@ fn check_piece(
     require(picture.copy == CopyState::Uploading && written == piece.end - piece.start, Refusal::Malformed)
 }
 
+struct DirectoryReader {
+    empty: DirectoryState,
+    content: SnapshotReader,
+}
+
+impl MachineReader for DirectoryReader {
+    fn read(&mut self, bytes: &[u8], is_end: bool) -> Result<usize, String> {
+        self.content.read(bytes, is_end)
+    }
+
+    fn finish(self: Box<Self>, _: u64) -> Box<dyn StateMachine> {
+        let (key, circles) = self.content.finish();
+        Box::new(DirectoryState { key, circles, ..self.empty })
+    }
+}
+
 impl StateMachine for DirectoryState {
     fn apply(&mut self, at: LogId, entry: &[u8]) -> Bytes {
         let Ok(DirectoryEntry { now, copy_quota, change }) = postcard::from_bytes(entry) else {
@@ -219,9 +238,10 @@ impl StateMachine for DirectoryState {
             DirectoryChange::Attach(peer) => encode(&self.attach(*peer, entry)),
             DirectoryChange::Command(circle, from, command) => encode(&self.command(circle, from, command, entry)),
             DirectoryChange::CleanUp(deleted) => {
-                self.circles.values_mut().for_each(|circle| circle.expire(entry));
+                let due = self.circles.values_mut().filter(|circle| circle.feed.due(now).is_some());
+                due.for_each(|circle| Arc::make_mut(circle).expire(entry));
                 if let Some((circle, picture)) = deleted
-                    && let Some(circle) = self.circles.get_mut(&circle)
+                    && let Some(circle) = self.circle_mut(circle)
                 {
                     circle.obsolete_copies.remove(&picture);
                 }
@@ -236,26 +256,29 @@ impl StateMachine for DirectoryState {
     }
 
     fn snapshot(&self, out: &mut Vec<u8>) {
-        out.extend(encode(&(SNAPSHOT_VERSION, &self.key, &self.circles)));
+        let mut pieces = Pieces::default();
+        snapshot::write(self.key.as_ref(), &self.circles, &mut pieces);
+        pieces.move_to(out);
     }
 
     fn background_snapshot(&self) -> Option<SnapshotWork> {
-        let state = self.clone();
-        Some(Box::new(move |out| out.put(|out| state.snapshot(out))))
+        let (key, circles) = (self.key.clone(), self.circles.clone());
+        Some(Box::new(move |out| snapshot::write(key.as_ref(), &circles, out)))
     }
 
     fn restore(&mut self, _: u64, snapshot: &[u8]) -> Result<(), String> {
-        let content = match snapshot {
-            [SNAPSHOT_VERSION, content @ ..] => content,
-            [] | [0, ..] => return Err("the snapshot of the sharing directory has no version".into()),
-            _ => return Err("the sharing directory was written by a newer version: start that version".into()),
-        };
-        (self.key, self.circles) = postcard::from_bytes(content).map_err(|error| error.to_string())?;
+        let mut reader = SnapshotReader::default();
+        reader.read(snapshot, true)?;
+        (self.key, self.circles) = reader.finish();
         Ok(())
     }
 
+    fn reader(&self) -> Option<Box<dyn MachineReader>> {
+        Some(Box::new(DirectoryReader { empty: self.clone(), content: SnapshotReader::default() }))
+    }
+
     fn begin_history(&mut self, index: u64) {
-        self.circles.values_mut().for_each(|circle| circle.feed.begin_history(index));
+        self.circles.values_mut().for_each(|circle| Arc::make_mut(circle).feed.begin_history(index));
     }
 
     fn hash(&self) -> u64 {

@@ -1,0 +1,78 @@
+//! The writes with which a replica begins: marks of its directory, perhaps its snapshot again, and then its log.
+
+use super::config::Config;
+use super::load_directory::snapshot_name;
+use super::pieces::Pieces;
+use super::signal::Host;
+use super::snapshot::{self, Encoder};
+use super::snapshot_file::{SnapshotFile, remove_unfinished};
+use super::snapshot_meta::SnapshotMeta;
+use super::wal::Start;
+use crate::component::{Context, DiskDone, DiskOp, Token};
+use std::io::{self, ErrorKind};
+
+/// See the module. All but a large snapshot is performed at once, by the log.
+pub(super) struct FirstWrites {
+    pub(super) before_log: Vec<DiskOp>,
+    pub(super) start: Start,
+    /// The segments to remove afterwards.
+    pub(super) dead: Vec<u64>,
+    /// A large snapshot, with the operation that is under way.
+    large: Option<(SnapshotMeta, Pieces, Token, SnapshotFile)>,
+}
+
+impl FirstWrites {
+    pub(super) fn new(before_log: Vec<DiskOp>, start: Start, dead: Vec<u64>) -> Self {
+        FirstWrites { before_log, start, dead, large: None }
+    }
+
+    /// Adds a snapshot. A large one is written piece by piece, from now on.
+    pub(super) fn add_snapshot(
+        &mut self,
+        meta: SnapshotMeta,
+        state: Pieces,
+        config: &Config,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        if state.len() as u64 <= config.snapshot_bytes {
+            self.add_whole(&meta, state);
+        } else if !config.only_reads() {
+            let steps = SnapshotFile::new(meta.index, self.before_log.clone(), Encoder::new(&meta, state.clone()));
+            self.large = Some((meta, state, cx.disk(remove_unfinished()), steps));
+        }
+    }
+
+    fn add_whole(&mut self, meta: &SnapshotMeta, state: Pieces) {
+        self.before_log.push(DiskOp::Replace { name: snapshot_name(meta.index), bytes: snapshot::encode(meta, state) });
+    }
+
+    /// Returns whether the log can perform the rest.
+    pub(super) fn is_ready(&self) -> bool {
+        self.large.is_none()
+    }
+
+    /// Continues after a disk operation.
+    ///
+    /// # Errors
+    /// The disk failed for another reason than lack of room.
+    pub(super) fn disk_done(
+        &mut self,
+        token: Token,
+        result: io::Result<DiskDone>,
+        cx: &mut Context<'_, impl Host>,
+    ) -> io::Result<()> {
+        let Some((meta, state, _, mut steps)) = self.large.take_if(|large| large.2 == token) else { return Ok(()) };
+        // Without room for a second file, only a replacement can write an equal file in its place.
+        if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::StorageFull) {
+            self.before_log.insert(0, remove_unfinished());
+            self.add_whole(&meta, state);
+            return Ok(());
+        }
+        result?;
+        match steps.next() {
+            Some(step) => self.large = Some((meta, state, cx.disk(step), steps)),
+            None => self.before_log.clear(),
+        }
+        Ok(())
+    }
+}
