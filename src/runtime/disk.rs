@@ -14,14 +14,13 @@
 //! **No room.** A full disk, a lack of inodes and an exceeded quota all give `StorageFull`. An operation that begins or
 //! replaces a file may use the node's [`Reserve`]. `Allocate` and the growth of a file never do.
 
-use super::disk_file::DiskFile;
 use super::disk_reserve::{Reserve, lacks_room};
 use crate::component::{DiskDone, DiskOp, RESERVED, check_name};
 use crate::transport::private;
 use bytes::{Bytes, BytesMut};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 /// Opens the file `name` in `dir` for reading.
@@ -137,7 +136,7 @@ pub(super) struct OpenFiles {
     dir: PathBuf,
     reserve: Reserve,
     /// The most recently used file is last.
-    open: Vec<(String, DiskFile)>,
+    open: Vec<(String, File)>,
 }
 
 impl OpenFiles {
@@ -158,22 +157,22 @@ impl OpenFiles {
     fn perform_checked(&mut self, op: DiskOp) -> io::Result<DiskDone> {
         match op {
             DiskOp::Append { name, bytes } => {
-                self.write(name, Missing::CreateFromReserve, |file| file.append(&bytes))?;
+                self.write(name, Missing::CreateFromReserve, |file| file.write_all_at(&bytes, file.metadata()?.len()))?;
             }
             DiskOp::WriteAt { name, offset: 0, bytes } => {
                 let reserve = self.reserve.clone();
-                self.write(name, Missing::CreateFromReserve, |file| reserve.lend(|| file.write_at(&bytes, 0)))?;
+                self.write(name, Missing::CreateFromReserve, |file| reserve.lend(|| file.write_all_at(&bytes, 0)))?;
             }
             DiskOp::WriteAt { name, offset, bytes } => {
-                self.write(name, Missing::Create, |file| file.write_at(&bytes, offset))?;
+                self.write(name, Missing::Create, |file| file.write_all_at(&bytes, offset))?;
             }
-            DiskOp::Sync { name } => self.write(name, Missing::Fail, DiskFile::sync)?,
+            DiskOp::Sync { name } => self.write(name, Missing::Fail, File::sync_data)?,
             DiskOp::Allocate { name, bytes } => {
                 let grows = || bytes > fs::metadata(self.dir.join(&name)).map_or(0, |file| file.len());
                 if !self.reserve.refill() && grows() {
                     return Err(ErrorKind::StorageFull.into());
                 }
-                self.write(name, Missing::Create, |file| file.allocate(bytes))?;
+                self.write(name, Missing::Create, |file| allocate(file, bytes))?;
             }
             DiskOp::Replace { name, bytes } => {
                 self.close(&name);
@@ -205,22 +204,17 @@ impl OpenFiles {
 
     /// Calls `act` on a file, opening it for writing if necessary. After an error the file is closed, so the next
     /// operation reopens it.
-    fn write(
-        &mut self,
-        name: String,
-        missing: Missing,
-        act: impl FnOnce(&mut DiskFile) -> io::Result<()>,
-    ) -> io::Result<()> {
+    fn write(&mut self, name: String, missing: Missing, act: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
         let open = self.take(&name)?;
         let options = |create| private::file_options().write(true).create(create).truncate(false).clone();
-        let create = || options(true).open(writable(&self.dir, &name)?).map(DiskFile::new);
-        let mut file = match (open, missing) {
+        let create = || options(true).open(writable(&self.dir, &name)?);
+        let file = match (open, missing) {
             (Some(file), _) => file,
-            (None, Missing::Fail) => DiskFile::new(options(false).open(self.dir.join(&name))?),
+            (None, Missing::Fail) => options(false).open(self.dir.join(&name))?,
             (None, Missing::Create) => create()?,
             (None, Missing::CreateFromReserve) => self.reserve.lend(create)?,
         };
-        act(&mut file)?;
+        act(&file)?;
         if self.open.len() >= OPEN_MAX {
             self.open.remove(0);
         }
@@ -230,10 +224,10 @@ impl OpenFiles {
 
     /// Takes the file `name` from the list of open files. If the file was deleted externally, its durable data
     /// is lost, so this returns an error instead of creating the file again.
-    fn take(&mut self, name: &str) -> io::Result<Option<DiskFile>> {
+    fn take(&mut self, name: &str) -> io::Result<Option<File>> {
         let Some(at) = self.open.iter().rposition(|(open, _)| open == name) else { return Ok(None) };
         let (_, file) = self.open.remove(at);
-        if file.is_removed()? {
+        if file.metadata()?.nlink() == 0 {
             let text = format!("'{name}' was removed while it was in use");
             return Err(io::Error::new(ErrorKind::NotFound, text));
         }
@@ -244,6 +238,24 @@ impl OpenFiles {
     fn close(&mut self, name: &str) {
         self.open.retain(|(open, _)| open != name);
     }
+}
+
+fn allocate(file: &File, bytes: u64) -> io::Result<()> {
+    let now = file.metadata()?.len();
+    if bytes > now {
+        // A file system may fill the disk before it notices that there is not enough room.
+        let space = rustix::fs::fstatvfs(file)?;
+        // file systems without a size report no blocks
+        if space.f_blocks > 0 && bytes - now > space.f_bfree.saturating_mul(space.f_frsize) {
+            return Err(ErrorKind::StorageFull.into());
+        }
+        match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), now, bytes - now) {
+            // The file system cannot preallocate: only set the length.
+            Err(rustix::io::Errno::OPNOTSUPP) => {}
+            other => return other.map_err(io::Error::from),
+        }
+    }
+    file.set_len(bytes)
 }
 
 /// Reads at most `bytes` from `offset`; less only at the end of the file.

@@ -26,7 +26,6 @@ mod counters;
 mod dead_letters;
 mod directory;
 mod disk;
-mod disk_file;
 mod disk_refusals;
 mod disk_reserve;
 mod event_bus;
