@@ -213,6 +213,7 @@ pub trait Outbox {
     fn last_heard(&self, incarnation: Incarnation) -> Option<Time>;
     /// Performs the effects so far now, because the component is about to work for long. Drivers in which work takes no
     /// time ignore it.
+    #[cfg_attr(not(feature = "replicated_log"), allow(dead_code, reason = "only the log works for long"))]
     fn perform_effects(&mut self) {}
     /// Shows the message that is sent next, for transcripts of the simulator. Other drivers ignore it.
     fn show_sent(&mut self, text: &dyn Fn() -> Option<String>) {

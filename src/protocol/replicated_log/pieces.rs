@@ -85,6 +85,7 @@ impl Pieces {
     }
 
     /// Appends a map of `owner` in postcard's encoding, without a copy: the entries are encoded when they are written.
+    #[cfg_attr(not(feature = "sharing"), allow(dead_code, reason = "only the sharing directory has such maps"))]
     pub fn put_map<S, K, V>(
         &mut self,
         owner: &Arc<S>,
