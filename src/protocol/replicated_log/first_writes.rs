@@ -2,6 +2,7 @@
 
 use super::config::Config;
 use super::load_directory::snapshot_name;
+use super::persist_queue::PersistQueue;
 use super::pieces::Pieces;
 use super::signal::Host;
 use super::snapshot::{self, Encoder};
@@ -13,10 +14,10 @@ use std::io::{self, ErrorKind};
 
 /// See the module. All but a large snapshot is performed at once, by the log.
 pub(super) struct FirstWrites {
-    pub(super) before_log: Vec<DiskOp>,
-    pub(super) start: Start,
+    before_log: Vec<DiskOp>,
+    start: Start,
     /// The segments to remove afterwards.
-    pub(super) dead: Vec<u64>,
+    dead: Vec<u64>,
     /// A large snapshot, with the operation that is under way.
     large: Option<(SnapshotMeta, Pieces, Token, SnapshotFile)>,
 }
@@ -24,6 +25,11 @@ pub(super) struct FirstWrites {
 impl FirstWrites {
     pub(super) fn new(before_log: Vec<DiskOp>, start: Start, dead: Vec<u64>) -> Self {
         FirstWrites { before_log, start, dead, large: None }
+    }
+
+    /// Adds operations that precede the snapshot and the log.
+    pub(super) fn add(&mut self, operations: impl IntoIterator<Item = DiskOp>) {
+        self.before_log.extend(operations);
     }
 
     /// Adds a snapshot. A large one is written piece by piece, from now on.
@@ -49,6 +55,11 @@ impl FirstWrites {
     /// Returns whether the log can perform the rest.
     pub(super) fn is_ready(&self) -> bool {
         self.large.is_none()
+    }
+
+    /// Passes the remaining writes to the log.
+    pub(super) fn start(self, log: &mut PersistQueue, cx: &mut Context<'_, impl Host>) {
+        log.start(self.before_log, self.start, self.dead, cx);
     }
 
     /// Continues after a disk operation.

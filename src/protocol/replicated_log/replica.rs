@@ -110,6 +110,7 @@ impl Replica {
         let (state_bytes, applied_bytes) =
             loaded.state.as_ref().map_or((0, 0), |it| (it.stored_bytes, it.applied_bytes));
         let (mut marks, mut files) = (loaded.marks, loaded.snapshots);
+        let begins_log = matches!(&start, Start::Begin { header, .. } if header.after.is_none());
         let mut first = FirstWrites::new(guards, start, dead);
         if let Some((meta, LoadedState { state, snapshot: file, stored, .. })) = snapshot.zip(loaded.state) {
             if !state.conf.has(id) {
@@ -121,14 +122,13 @@ impl Replica {
             if marks.replay_from() == Some(newest) {
                 // Later snapshots may come from a replay with other limits.
                 let later = files.extract_if(.., |index| *index > newest);
-                first.before_log.extend(later.map(|index| DiskOp::Remove { name: snapshot_name(index) }));
-                first.before_log.push(DiskOp::SyncDir { name: SNAPSHOTS.into() });
+                first.add(later.map(|index| DiskOp::Remove { name: snapshot_name(index) }));
+                first.add([DiskOp::SyncDir { name: SNAPSHOTS.into() }]);
             }
-            first.before_log.extend(marks.start(&state, meta.index + entries.len() as u64));
+            first.add(marks.start(&state, meta.index + entries.len() as u64));
             // No other snapshot connects with the log. An earlier sync of this one's name may have failed.
             // Entries prove that a sync has succeeded; a large file is worth that distinction.
             let is_doubtful = files.len() == 1 && (stored.is_some() || entries.is_empty());
-            let begins_log = matches!(&first.start, Start::Begin { header, .. } if header.after.is_none());
             if (is_doubtful || begins_log) && (stored.is_some() || meta == file) {
                 first.add_snapshot(file.clone(), encoded(stored, &state), config, cx);
             }
@@ -171,7 +171,7 @@ impl Replica {
         peers: &mut Group,
         cx: &mut Context<'_, impl Host>,
     ) -> Result<(), Halt> {
-        self.log.start(first.before_log, first.start, first.dead, cx);
+        first.start(&mut self.log, cx);
         self.introduce(peers, cx);
         self.meet(peers, cx)
     }

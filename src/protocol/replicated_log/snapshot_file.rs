@@ -1,4 +1,4 @@
-//! The disk operations that write one snapshot.
+//! Turns a snapshot into a sequence of disk operations.
 
 use super::load_directory::{SNAPSHOTS, UNFINISHED, snapshot_name};
 use super::snapshot::Encoder;
