@@ -3,7 +3,7 @@
 
 use super::command::CollectionOptions;
 use super::document::Document;
-use super::document_key::DocumentKey;
+use super::document_key::{DocumentKey, start};
 use super::error::StoreError;
 use super::index::{BuildProgress, Index, IndexKeys};
 use super::lifetime::MARGIN;
@@ -13,10 +13,13 @@ use super::store_query::CollectionStats;
 use super::tree::SharedTree;
 use super::work::BUILD_BYTES;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// Memory overhead of a document, in bytes: the tree slot, two counters and handles, and allocator padding.
 const DOCUMENT_BYTES: u64 = 144;
+/// The tree of fewer documents stays in the processor's cache.
+const PREFETCH_FROM: usize = 10_000;
 /// Maximum number of pairs of duplicates in a log line.
 const DUPLICATES_SHOWN: usize = 100;
 
@@ -50,6 +53,9 @@ pub(super) struct Collection {
 /// All collections of a store, by name.
 pub(super) type Collections = std::collections::BTreeMap<Arc<str>, Arc<Collection>>;
 
+/// A document of a collection, under its key.
+pub(super) type Found<'c> = (&'c DocumentKey, &'c StoredDocument);
+
 /// A change of one document that is validated but not yet applied.
 pub(super) struct PreparedChange {
     id: Arc<str>,
@@ -64,7 +70,7 @@ pub(super) struct PreparedChange {
 /// A document as it was before a change.
 pub(super) struct Undo {
     pub(super) collection: Arc<str>,
-    id: Box<str>,
+    id: Arc<str>,
     before: Option<StoredDocument>,
     changed: u64,
 }
@@ -95,23 +101,31 @@ impl Collection {
         }
     }
 
+    pub(super) fn find(&self, id: &str) -> Option<Found<'_>> {
+        self.documents.get(DocumentKey::search(id))
+    }
+
     pub(super) fn get(&self, id: &str) -> Option<&StoredDocument> {
-        self.documents.get(DocumentKey::search(id)).map(|(_, held)| held)
+        self.find(id).map(|(_, held)| held)
     }
 
-    fn shared_id(&self, id: &str) -> Arc<str> {
-        self.documents.get(DocumentKey::search(id)).map_or_else(|| id.into(), |(it, _)| it.id().clone())
+    /// Prepares the searches for these ids, which follow soon.
+    pub(super) fn prefetch<'i>(&self, ids: impl Iterator<Item = Cow<'i, str>>) {
+        if self.documents.len() >= PREFETCH_FROM {
+            self.documents.prefetch(&Vec::from_iter(ids.map(|id| start(&id))), DocumentKey::start);
+        }
     }
 
-    /// Validates a change of one document; `None` deletes the document. (`blind` is a mutant: unique indexes are
-    /// not checked.)
+    /// Validates a change of one document, which is now `found`; `None` deletes the document. (`blind` is a mutant:
+    /// unique indexes are not checked.)
     pub(super) fn prepare(
         &self,
         id: &str,
+        found: Option<Found<'_>>,
         document: Option<Document>,
         blind: bool,
     ) -> Result<PreparedChange, StoreError> {
-        let (key, before) = self.documents.get(DocumentKey::search(id)).unzip();
+        let (key, before) = found.unzip();
         let mut prepared = PreparedChange {
             id: key.map_or_else(|| id.into(), |key| key.id().clone()),
             takes: document.as_ref().map_or(0, |document| size(id, document)),
@@ -148,26 +162,22 @@ impl Collection {
         Ok(prepared)
     }
 
-    /// Applies a prepared change.
-    pub(super) fn perform(&mut self, prepared: PreparedChange, at: u64, clock: u64) {
+    /// Applies a prepared change, and returns how to take it back.
+    pub(super) fn perform(&mut self, prepared: PreparedChange, at: u64, clock: u64) -> Undo {
         let PreparedChange { id, document, keys, takes, gives } = prepared;
         for (place, old, new) in keys {
             self.indexes[place].replace(&id, &old, new);
         }
-        self.set(&id, document.map(|document| StoredDocument { revision: at, written: clock, document }));
+        let undo = self.set(id, document.map(|document| StoredDocument { revision: at, written: clock, document }));
         self.bytes = (self.bytes + takes).saturating_sub(gives);
         self.changed = at;
-    }
-
-    /// Returns what [`Collection::undo`] needs to take back the next change of a document.
-    pub(super) fn remember(&self, id: &str) -> Undo {
-        Undo { collection: self.name.clone(), id: id.into(), before: self.get(id).cloned(), changed: self.changed }
+        undo
     }
 
     /// Takes back the last change.
     pub(super) fn undo(&mut self, Undo { id, before, changed, .. }: Undo) {
         // Both versions of the document have passed the checks before.
-        if let Ok(change) = self.prepare(&id, before.as_ref().map(|held| held.document.clone()), true) {
+        if let Ok(change) = self.prepare(&id, self.find(&id), before.as_ref().map(|held| held.document.clone()), true) {
             let (revision, written) = before.map_or((0, 0), |held| (held.revision, held.written));
             self.perform(change, revision, written);
         }
@@ -175,24 +185,25 @@ impl Collection {
     }
 
     /// Restarts the lifetime of a document after a write that left it unchanged.
-    pub(super) fn renew(&mut self, id: &str, clock: u64) {
-        if let Some(held) = self.get(id).filter(|held| held.written != clock).cloned() {
-            self.set(&self.shared_id(id), Some(StoredDocument { written: clock, ..held }));
-        }
+    pub(super) fn renew(&mut self, id: &str, clock: u64) -> Option<Undo> {
+        let (key, held) = self.find(id).filter(|(_, held)| held.written != clock)?;
+        Some(self.set(key.id().clone(), Some(StoredDocument { written: clock, ..held.clone() })))
     }
 
     /// Replaces or removes a document, and updates the hash and the expiry order. The caller updates the indexes.
-    fn set(&mut self, id: &Arc<str>, held: Option<StoredDocument>) {
+    fn set(&mut self, id: Arc<str>, held: Option<StoredDocument>) -> Undo {
         let written = held.as_ref().map(|held| held.written);
         let before = match held {
-            Some(held) => self.put(id, held),
-            None => self.documents.remove(DocumentKey::search(id)),
+            Some(held) => self.put(&id, held),
+            None => self.documents.remove(DocumentKey::search(&id)),
         };
-        let Some(before) = before else { return };
-        self.hash = self.hash.wrapping_sub(hash(id, &before));
-        if self.options.expire_after_ms.is_some() && written != Some(before.written) {
-            self.by_age.remove(|(written, it)| (*written, it).cmp(&(before.written, id)));
+        if let Some(before) = &before {
+            self.hash = self.hash.wrapping_sub(hash(&id, before));
+            if self.options.expire_after_ms.is_some() && written != Some(before.written) {
+                self.by_age.remove(|(written, it)| (*written, it).cmp(&(before.written, &id)));
+            }
         }
+        Undo { collection: self.name.clone(), id, before, changed: self.changed }
     }
 
     fn put(&mut self, id: &Arc<str>, held: StoredDocument) -> Option<StoredDocument> {

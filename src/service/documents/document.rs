@@ -6,11 +6,12 @@ use super::json;
 use super::query::draft::Draft;
 use super::query::lean::LeanValue;
 use super::query::patch::is_patch_operator;
-use super::query::text::{WantedFields, depth, is_object, members};
+use super::query::text::{WantedFields, depth, is_object, members, plain_end};
 use super::query::{DEPTH_MAX, ID, Projection, too_deep};
 use serde::de::{Error as _, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 
@@ -118,7 +119,18 @@ impl Document {
 
     /// Returns the `_id` field, if present.
     pub fn id(&self) -> Option<String> {
-        serde_json::from_slice(self.id_text()?).ok()
+        self.borrowed_id().map(Cow::into_owned)
+    }
+
+    pub(super) fn borrowed_id(&self) -> Option<Cow<'_, str>> {
+        // Few fields sort before the id, and few ids have escapes.
+        if let Some(rest) = self.0.strip_prefix(br#"{"_id":""#)
+            && let (id, [b'"', b',' | b'}', ..]) = rest.split_at(plain_end(rest, 0))
+            && id.iter().all(|byte| *byte >= b' ')
+        {
+            return str::from_utf8(id).ok().map(Cow::Borrowed);
+        }
+        serde_json::from_slice(self.id_text()?).ok().map(Cow::Owned)
     }
 
     fn id_text(&self) -> Option<&[u8]> {

@@ -13,7 +13,7 @@ pub(super) struct DocumentKey {
 }
 
 /// Returns the first eight bytes, padded with zeros. Ids with different starts are in the order of their starts.
-fn start(id: &str) -> u64 {
+pub(super) fn start(id: &str) -> u64 {
     let (mut bytes, length) = ([0; 8], id.len().min(8));
     bytes[..length].copy_from_slice(&id.as_bytes()[..length]);
     u64::from_be_bytes(bytes)
@@ -24,6 +24,10 @@ impl DocumentKey {
     pub(super) fn search(id: &str) -> impl Fn(&DocumentKey) -> Ordering {
         let wanted = start(id);
         move |key| key.start.cmp(&wanted).then_with(|| (*key.id).cmp(id))
+    }
+
+    pub(super) fn start(&self) -> u64 {
+        self.start
     }
 
     pub(super) fn id(&self) -> &Arc<str> {

@@ -13,9 +13,13 @@ use super::results::shown;
 use super::store_query::Matched;
 use super::work::{COPY_SPEED, Work};
 use serde_json::json;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 type StoreResult<T> = Result<T, StoreError>;
+
+/// So many writes of a batch are prefetched together.
+const PREFETCHED: usize = 32;
 
 /// The parts of the store that one entry changes.
 pub(super) struct Transaction<'s> {
@@ -53,8 +57,8 @@ fn collection<'c>(collections: &'c Collections, name: &str) -> StoreResult<&'c C
     collections.get(name).map(|it| &**it).ok_or_else(|| StoreError::NoCollection(name.to_string()))
 }
 
-fn id_of(document: &Document) -> StoreResult<String> {
-    document.id().ok_or_else(|| StoreError::Document(format!("it has no '{ID}'")))
+fn id_of(document: &Document) -> StoreResult<Cow<'_, str>> {
+    document.borrowed_id().ok_or_else(|| StoreError::Document(format!("it has no '{ID}'")))
 }
 
 impl Transaction<'_> {
@@ -66,10 +70,14 @@ impl Transaction<'_> {
         unix_ms: u64,
     ) -> CommandOutcome {
         let mut prepared = Prepared { matched: matched.into_iter(), new_ids, unix_ms };
-        self.undo = (steps.len() > 1 || prepared.matched.len() > 0).then(Vec::new);
+        self.undo = (steps.len() > 1 || prepared.matched.len() > 0).then(|| Vec::with_capacity(steps.len()));
+        self.changes.reserve(steps.len());
         let (bytes, mut all) = (*self.bytes, Vec::with_capacity(steps.len()));
-        for (step, BatchWrite { collection, write }) in steps.into_iter().enumerate() {
-            match self.write(&collection, write, &mut prepared) {
+        for (step, BatchWrite { collection, write }) in steps.iter().enumerate() {
+            if step % PREFETCHED == 0 && step + 1 < steps.len() {
+                self.prefetch(collection, &steps[step..]);
+            }
+            match self.write(collection, write, &mut prepared) {
                 Ok(written) => all.push(written),
                 Err(why) => {
                     if !planted!(self.limits.mutant, HalfBatch) {
@@ -84,6 +92,18 @@ impl Transaction<'_> {
         CommandOutcome::Done(CommandResult::Written(all))
     }
 
+    fn prefetch(&self, name: &str, next: &[BatchWrite]) {
+        let writes = next.iter().take(PREFETCHED).filter(|it| it.collection == name);
+        let ids = writes.filter_map(|it| match &it.write {
+            Write::Insert(document) | Write::Upsert(document) | Write::Replace(document, _) => document.borrowed_id(),
+            Write::Patch { id, .. } | Write::Delete(id, _) => Some(id.into()),
+            _ => None,
+        });
+        if let Some(collection) = self.collections.get(name) {
+            collection.prefetch(ids);
+        }
+    }
+
     fn take_back(&mut self) {
         for undo in self.undo.take().into_iter().flatten().rev() {
             if let Some(state) = self.collections.get_mut(&undo.collection) {
@@ -92,32 +112,32 @@ impl Transaction<'_> {
         }
     }
 
-    fn write(&mut self, name: &str, write: Write, prepared: &mut Prepared) -> StoreResult<Written> {
+    fn write(&mut self, name: &str, write: &Write, prepared: &mut Prepared) -> StoreResult<Written> {
         let (state, unix_ms) = (collection(self.collections, name)?, prepared.unix_ms);
         match write {
             Write::Insert(document) => self.insert(name, document),
-            Write::Upsert(document) => self.put(name, &id_of(&document)?, Some(document)),
+            Write::Upsert(document) => self.put(name, &id_of(document)?, Some(document.clone())),
             Write::Replace(document, revision) => {
-                let id = id_of(&document)?;
-                self.existing(name, &id, revision)?;
-                self.put(name, &id, Some(document))
+                let id = id_of(document)?;
+                self.existing(name, &id, *revision)?;
+                self.put(name, &id, Some(document.clone()))
             }
-            Write::Patch { id, patch, revision: None, upsert: true } if state.get(&id).is_none() => {
+            Write::Patch { id, patch, revision: None, upsert: true } if state.get(id).is_none() => {
                 let context = PatchContext { unix_ms, inserts: true };
-                let document = self.patched(&id, &Document::new(&json!({ ID: id }))?, &patch, context)?;
-                self.put(name, &id, Some(document))
+                let document = self.patched(id, &Document::new(&json!({ ID: id }))?, patch, context)?;
+                self.put(name, id, Some(document))
             }
-            Write::Patch { id, patch, revision, .. } => self.change(name, &id, revision, Some(&patch), unix_ms),
-            Write::Delete(id, None) => self.put(name, &id, None),
-            Write::Delete(id, revision) => self.change(name, &id, revision, None, unix_ms),
-            Write::PatchWhere(filter, patch) => self.change_all(name, &filter, Some(&patch), prepared),
-            Write::DeleteWhere(filter) => self.change_all(name, &filter, None, prepared),
-            Write::UpsertWhere(filter, patch) => match self.change_all(name, &filter, Some(&patch), prepared)? {
-                Written { matched: 0, .. } => self.upsert(name, &filter, &patch, prepared),
+            Write::Patch { id, patch, revision, .. } => self.change(name, id, *revision, Some(patch), unix_ms),
+            Write::Delete(id, None) => self.put(name, id, None),
+            Write::Delete(id, revision) => self.change(name, id, *revision, None, unix_ms),
+            Write::PatchWhere(filter, patch) => self.change_all(name, filter, Some(patch), prepared),
+            Write::DeleteWhere(filter) => self.change_all(name, filter, None, prepared),
+            Write::UpsertWhere(filter, patch) => match self.change_all(name, filter, Some(patch), prepared)? {
+                Written { matched: 0, .. } => self.upsert(name, filter, patch, prepared),
                 written => Ok(written),
             },
-            Write::First(write) => self.change_first(name, &write, prepared),
-            Write::Many(write) => self.change_batch(name, &write, prepared),
+            Write::First(write) => self.change_first(name, write, prepared),
+            Write::Many(write) => self.change_batch(name, write, prepared),
         }
     }
 
@@ -187,7 +207,7 @@ impl Transaction<'_> {
             patch.new_document(filter, prepared.unix_ms).map_err(|error| StoreError::Document(error.to_string()))?;
         let document = Document::from_text(text)?.with_id(|| id)?;
         self.work.add(document.len() as u64)?;
-        self.insert(name, document)
+        self.insert(name, &document)
     }
 
     // --- single documents ---
@@ -203,11 +223,11 @@ impl Transaction<'_> {
         }
     }
 
-    fn insert(&mut self, name: &str, document: Document) -> StoreResult<Written> {
-        let id = id_of(&document)?;
+    fn insert(&mut self, name: &str, document: &Document) -> StoreResult<Written> {
+        let id = id_of(document)?;
         match collection(self.collections, name)?.get(&id) {
-            Some(stored) => Err(StoreError::Exists { id, revision: stored.revision }),
-            None => self.put(name, &id, Some(document)),
+            Some(stored) => Err(StoreError::Exists { id: id.into(), revision: stored.revision }),
+            None => self.put(name, &id, Some(document.clone())),
         }
     }
 
@@ -240,13 +260,16 @@ impl Transaction<'_> {
         self.work.add(0)?; // earlier documents may have used up the limit
         let state = self.collections.get_mut(name).ok_or_else(|| StoreError::NoCollection(name.to_string()))?;
         let mut written = Written { id: Some(id.to_string()), ..Written::default() };
-        match (state.get(id), &document) {
+        let found = state.find(id);
+        match (found, &document) {
             (None, None) => return Ok(written),
-            (Some(before), Some(after)) if before.document == *after => {
+            (Some((_, before)), Some(after)) if before.document == *after => {
                 let revision = before.revision;
                 if state.options.expire_after_ms.is_some() {
-                    self.undo.iter_mut().for_each(|undo| undo.push(state.remember(id)));
-                    Arc::make_mut(state).renew(id, self.clock);
+                    let undo = Arc::make_mut(state).renew(id, self.clock);
+                    if let Some(all) = &mut self.undo {
+                        all.extend(undo);
+                    }
                 }
                 return Ok(Written { revision, matched: 1, ..written });
             }
@@ -254,7 +277,7 @@ impl Transaction<'_> {
             (Some(_), None) => (written.matched, written.deleted) = (1, 1),
             (None, Some(_)) => (written.inserted, written.revision) = (1, self.at),
         }
-        let mut change = state.prepare(id, document.clone(), planted!(self.limits.mutant, UniqueBlind))?;
+        let mut change = state.prepare(id, found, document.clone(), planted!(self.limits.mutant, UniqueBlind))?;
         if written.changed > 0 && planted!(self.limits.mutant, IndexStale) {
             change.forget_indexes();
         }
@@ -273,8 +296,10 @@ impl Transaction<'_> {
             None => LoggedChangeKind::Deleted(change.id()),
         };
         self.changes.push(LoggedChange { index: self.at, collection: state.name.clone(), what });
-        self.undo.iter_mut().for_each(|undo| undo.push(state.remember(id)));
-        Arc::make_mut(state).perform(change, self.at, self.clock);
+        let undo = Arc::make_mut(state).perform(change, self.at, self.clock);
+        if let Some(all) = &mut self.undo {
+            all.push(undo);
+        }
         Ok(written)
     }
 }

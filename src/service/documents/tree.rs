@@ -5,6 +5,7 @@
 //! first write, together with the path from the root.
 
 use std::cmp::Ordering;
+use std::hint::black_box;
 use std::sync::Arc;
 
 /// Maximum number of entries in a node.
@@ -80,6 +81,29 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
                     node = &children.get(at)?.1;
                 }
             }
+        }
+    }
+
+    /// Brings the nodes on the way to these keys into the processor's cache. In a large tree, each step of a search
+    /// waits for the memory. Here, the searches descend side by side, and so wait only once for each level.
+    ///
+    /// `rank` reads a number from a key without following a pointer. It must not fall while the keys rise.
+    pub(super) fn prefetch(&self, ranks: &[u64], rank: impl Fn(&K) -> u64) {
+        let mut nodes = vec![&*self.root; ranks.len()];
+        while matches!(nodes.first(), Some(TreeNode::Inner(children)) if !children.is_empty()) {
+            for (node, wanted) in nodes.iter_mut().zip(ranks) {
+                if let TreeNode::Inner(children) = node
+                    && let Some((_, child)) = children.get(child_at(children, |key| rank(key) <= *wanted))
+                {
+                    *node = child;
+                }
+            }
+            // No load in these loops depends on another one.
+            black_box(nodes.iter().map(|node| node.len()).sum::<usize>());
+            black_box(nodes.iter().fold(0, |sum, node| match node {
+                TreeNode::Leaf(entries) => entries.iter().fold(sum, |sum, (key, _)| sum ^ rank(key)),
+                TreeNode::Inner(children) => children.iter().fold(sum, |sum, (key, _)| sum ^ rank(key)),
+            }));
         }
     }
 
@@ -207,24 +231,35 @@ fn insert<K: Clone + Ord, V: Clone>(
 ) -> Split<K, V> {
     match Arc::make_mut(node) {
         TreeNode::Leaf(entries) => {
-            let place = entries.binary_search_by(|(it, _)| it.cmp(&key));
+            let is_last = entries.last().is_some_and(|(last, _)| *last < key);
+            let place = if is_last { Err(entries.len()) } else { entries.binary_search_by(|(it, _)| it.cmp(&key)) };
             match place {
                 Ok(at) => *before = Some(std::mem::replace(&mut entries[at].1, value)),
-                Err(at) => entries.insert(at, (key, value)),
+                Err(at) => insert_at(entries, at, (key, value)),
             }
             let right = split(entries, place)?;
             let middle = right.first()?.0.clone();
             Some((middle, Arc::new(TreeNode::Leaf(right))))
         }
         TreeNode::Inner(children) => {
-            let at = child_at(children, |it| *it <= key);
+            // Generated ids, and the documents of a snapshot, arrive in their order.
+            let is_last = children.last().is_some_and(|(bound, _)| *bound <= key);
+            let at = if is_last { children.len() - 1 } else { child_at(children, |it| *it <= key) };
             let (middle, right) = insert(&mut children.get_mut(at)?.1, key, value, before)?;
-            children.insert(at + 1, (middle, right));
+            insert_at(children, at + 1, (middle, right));
             let right = split(children, Err(at + 1))?;
             let middle = right.first()?.0.clone();
             Some((middle, Arc::new(TreeNode::Inner(right))))
         }
     }
+}
+
+/// Inserts an entry. A node never gets more room than it needs just before its split.
+fn insert_at<T>(entries: &mut Vec<T>, at: usize, entry: T) {
+    if entries.len() == entries.capacity() && 2 * entries.len() >= ENTRIES_MAX {
+        entries.reserve_exact((ENTRIES_MAX + 1).saturating_sub(entries.len()));
+    }
+    entries.insert(at, entry);
 }
 
 /// Splits off the right part of an overfull node. After an append, the left part stays full.
@@ -233,8 +268,8 @@ fn split<T>(entries: &mut Vec<T>, grew: Result<usize, usize>) -> Option<Vec<T>> 
         return None;
     }
     let at_end = grew == Err(entries.len() - 1);
-    let right = entries.split_off(if at_end { entries.len() - 1 } else { entries.len() / 2 });
-    entries.shrink_to_fit();
+    let mut right = Vec::with_capacity(if at_end { ENTRIES_MAX / 2 } else { ENTRIES_MAX + 1 });
+    right.extend(entries.drain(if at_end { entries.len() - 1 } else { entries.len() / 2 }..));
     Some(right)
 }
 
@@ -311,6 +346,7 @@ mod tests {
                 if step % 700 == 0 {
                     kept.push((tree.clone(), map.clone()));
                 }
+                tree.prefetch(&[0, key.into(), u64::MAX], |it| u64::from(*it));
                 assert_eq!(tree.len(), map.len());
                 let from = rng.u32(0..keys);
                 assert_eq!(tree.last(|it| *it < from), map.range(..from).next_back());

@@ -88,7 +88,7 @@ impl FirstCollection {
     ) -> Result<(), StoreError> {
         let parsed = |document: Option<&Document>| document.filter(|_| !self.indexes.is_empty()).map(fields);
         let (old, new) = (parsed(self.plain.get(id).map(|it| &it.document)), parsed(document.as_ref()));
-        let change = self.plain.prepare(id, document, false)?;
+        let change = self.plain.prepare(id, self.plain.find(id), document, false)?;
         let (mut takes, mut gives, mut keys) = (change.takes, change.gives, Vec::new());
         for index in self.indexes.values_mut().filter(|index| index.progress.covers(id)) {
             let [old_key, new_key] = [&old, &new].map(|value| index.key(id, value.as_ref()?));

@@ -15,7 +15,7 @@ pub(super) fn parsed(text: &[u8]) -> Value {
 
 /// Returns the position of the first quote or backslash from `at` on, or else the length of the text.
 #[inline]
-pub(super) fn plain_end(text: &[u8], at: usize) -> usize {
+pub(crate) fn plain_end(text: &[u8], at: usize) -> usize {
     // Most names and many values end before a vectorised search has begun.
     let rest = text.get(at..).unwrap_or_default();
     let found = rest.iter().take(12).position(|byte| matches!(byte, b'"' | b'\\'));
@@ -59,6 +59,22 @@ fn measure(text: &[u8]) -> (usize, usize) {
 /// Returns the length of the value at the start of `text`.
 pub(super) fn length(text: &[u8]) -> usize {
     measure(text).0
+}
+
+/// Returns where the element begins that reaches `position`. `list` begins with an element.
+pub(super) fn element_at(list: &[u8], position: usize) -> usize {
+    let (mut at, mut open, mut start) = (0, 0, 0);
+    while let Some(byte) = list[..position].get(at) {
+        at += 1;
+        match byte {
+            b',' if open == 0 => start = at,
+            b']' | b'}' => open -= 1,
+            b'[' | b'{' => open += 1,
+            b'"' => at = string_end(list, at),
+            _ => {}
+        }
+    }
+    start
 }
 
 pub(crate) fn depth(text: &[u8]) -> usize {

@@ -44,6 +44,15 @@ fn numbers_at_their_edges_stay_what_they_are() {
 }
 
 #[test]
+fn an_id_is_read_with_its_escapes_and_behind_other_fields() {
+    for id in ["a", "ä", "a\"b", "a\\", "\n", "a,b}", &"x".repeat(256)] {
+        for fields in [json!({"_id": id}), json!({"_id": id, "z": 1}), json!({"A": {"_id": "inner"}, "_id": id})] {
+            assert_eq!(Document::new(&fields).unwrap().id().as_deref(), Some(id));
+        }
+    }
+}
+
+#[test]
 fn ids_that_are_there_and_ids_that_are_not() {
     let mut it = Machinery::with_people();
     it.insert(json!({"_id": "a"})).expect("new");
