@@ -2,7 +2,8 @@
 
 use super::lean::{Lean, LeanValue};
 use super::order::{append, encoded};
-use super::text::elements;
+use super::text::{element_at, elements, length};
+use memchr::memmem::Finder;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -40,19 +41,36 @@ pub(super) fn pop_last(array: &[u8]) -> Vec<u8> {
     part(array, 0..elements(array).count().saturating_sub(1))
 }
 
-/// Removes the elements that `is_pulled` selects.
-pub(super) fn pull(array: &[u8], is_pulled: impl Fn(Lean<'_>) -> bool) -> Vec<u8> {
-    // Neighbours that stay are copied together. They begin at `kept`, and the next element begins at `next`.
-    let (mut out, mut kept, mut next) = (Vec::with_capacity(array.len()), 1, 1);
+/// Removes the elements that `is_pulled` selects. If the text of all these contains `needle`, no others are parsed.
+pub(super) fn pull(array: &[u8], needle: Option<&str>, is_pulled: impl Fn(Lean<'_>) -> bool) -> Vec<u8> {
+    // Neighbours that stay are copied together. They begin at `kept`.
+    let (mut out, mut kept) = (Vec::with_capacity(array.len()), 1);
     out.push(b'[');
-    LeanValue::for_each_element(array, |item, text| {
-        let start = next;
-        next += text.len() + 1;
+    let mut test = |item: Lean<'_>, start: usize, length: usize| {
         if is_pulled(item) {
             out.extend_from_slice(&array[kept..start]);
-            kept = next;
+            kept = start + length + 1;
         }
-    });
+    };
+    let mut next = 1;
+    match needle.map(Finder::new) {
+        None => LeanValue::for_each_element(array, |item, text| {
+            test(item, next, text.len());
+            next += text.len() + 1;
+        }),
+        Some(finder) => {
+            let mut item = LeanValue::default();
+            while let Some(found) = array.get(next..).and_then(|rest| finder.find(rest)) {
+                let start = next + element_at(&array[next..], found);
+                let text = &array[start..start + length(&array[start..])];
+                if !text.is_empty() {
+                    item.read(text, None);
+                    test(item.root(), start, text.len());
+                }
+                next = start + text.len() + 1;
+            }
+        }
+    }
     out.extend_from_slice(array.get(kept..array.len().saturating_sub(1)).unwrap_or_default());
     closed(out)
 }
@@ -111,7 +129,12 @@ mod tests {
             assert_eq!(pop_first(&array), text(&items[items.len().min(1)..]));
             assert_eq!(pop_last(&array), text(&items[..items.len().saturating_sub(1)]));
             let kept = Vec::from_iter(items.iter().copied().filter(|item| !values.contains(item)));
-            assert_eq!(pull(&array, |item| values.contains(&&*item.to_string())), text(&kept));
+            assert_eq!(pull(&array, None, |item| values.contains(&&*item.to_string())), text(&kept));
+            for needle in ["1", "]", ",", "ä", r#""],"#, "x"] {
+                let is_pulled = |item: &str| values.contains(&item) && item.contains(needle);
+                let kept = Vec::from_iter(items.iter().copied().filter(|item| !is_pulled(item)));
+                assert_eq!(pull(&array, Some(needle), |item| is_pulled(&item.to_string())), text(&kept), "{needle}");
+            }
             let is_new = |at: &usize| *at < items.len() || !all[..*at].contains(&all[*at]);
             let set = Vec::from_iter((0..all.len()).filter(is_new).map(|at| all[at]));
             assert_eq!(add_absent(&array, &text(&values)), text(&set));

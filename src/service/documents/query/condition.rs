@@ -70,6 +70,15 @@ impl Condition {
         }
     }
 
+    /// Returns bytes that the compact text of each matching value contains.
+    pub(super) fn needle(&self) -> Option<String> {
+        let texts = self.required().into_iter().filter_map(|(_, test)| match test {
+            Test::In(values) => needle(values),
+            _ => None,
+        });
+        texts.max_by_key(String::len)
+    }
+
     /// Returns tests that every matching document passes.
     pub(super) fn required(&self) -> Vec<(&Path, &Test)> {
         match self {
@@ -78,6 +87,19 @@ impl Condition {
             Self::Field(path, test) => vec![(path, test)],
             _ => Vec::new(),
         }
+    }
+}
+
+/// Returns bytes that the compact text of each value contains that is equal to one of `values`.
+pub(super) fn needle(values: &[LeanValue]) -> Option<String> {
+    /// A larger integer can be equal to a double with an exponent.
+    const PLAIN_BELOW: u64 = 1_000_000_000_000_000;
+    let [value] = values else { return None };
+    match value.root() {
+        Lean::String(_) | Lean::Bool(_) | Lean::Number(LeanNumber::Unsigned(..PLAIN_BELOW)) => {
+            Some(value.root().to_string())
+        }
+        _ => None,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::DEPTH_MAX;
 use super::array_text::{add_absent, pop_first, pop_last, pull, push};
-use super::condition::Condition;
+use super::condition::{Condition, needle};
 use super::draft::Draft;
 use super::lean::{Lean, LeanValue};
 use super::number::{product, sum};
@@ -135,10 +135,12 @@ impl FieldUpdate {
             Self::PopFirst => change_array(path, document, pop_first)?,
             Self::PopLast => change_array(path, document, pop_last)?,
             Self::Pull(condition) => {
-                change_array(path, document, |array| pull(array, |item| condition.holds(Reached::Field(item))))?;
+                let is_pulled = |item: Lean<'_>| condition.holds(Reached::Field(item));
+                change_array(path, document, |array| pull(array, condition.needle().as_deref(), is_pulled))?;
             }
             Self::PullAll(values) => change_array(path, document, |array| {
-                pull(array, |item| values.binary_search_by(|value| compare(value.root(), item)).is_ok())
+                let is_pulled = |item: Lean<'_>| values.binary_search_by(|value| compare(value.root(), item)).is_ok();
+                pull(array, needle(values).as_deref(), is_pulled)
             })?,
         }
         Ok(())

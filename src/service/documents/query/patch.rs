@@ -8,8 +8,8 @@ use super::filter::Filter;
 use super::filter_parser::{FilterCost, FilterParser, sorted_literals};
 use super::path::Path;
 use super::text::{depth, elements, is_object, members, names, parsed};
-use super::{DEPTH_MAX, ID, QueryError, TERMS_MAX, as_json, checked, is_operator, literal};
-use crate::service::documents::json::RAW_KEY;
+use super::{DEPTH_MAX, ID, QueryError, TERMS_MAX, as_json, checked, is_operator, literal, too_deep};
+use crate::service::documents::json::{RAW_KEY, normalized};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::borrow::Cow;
@@ -112,7 +112,10 @@ impl Patch {
     /// # Errors
     /// The patch does not fit; nothing is changed.
     pub fn apply(&self, document: &Value) -> Result<Value, PatchError> {
-        self.apply_to_text(PatchContext::default(), document.to_string().as_bytes()).map(|text| parsed(&text))
+        // The store gives each number one spelling, and `$pull` relies on that.
+        let normal = if too_deep(document) { None } else { normalized(document).ok() };
+        let text = normal.as_deref().unwrap_or(document).to_string();
+        self.apply_to_text(PatchContext::default(), text.as_bytes()).map(|text| parsed(&text))
     }
 
     pub(crate) fn apply_to_text(&self, context: PatchContext, document: &[u8]) -> Result<Vec<u8>, PatchError> {

@@ -390,3 +390,50 @@ fn ranges_of_a_compound_index_go_on_behind_single_values() {
     assert!(found.ranges.is_empty(), "nothing passes: {found:?}");
     assert!(of(json!({"a": {"$exists": false}})).missing);
 }
+
+#[test]
+fn a_pull_finds_each_spelling_of_its_value() {
+    let values = json!([
+        0,
+        -0.0,
+        1,
+        1.0,
+        10,
+        100,
+        1e2,
+        0.1,
+        999_999_999_999_999_u64,
+        999_999_999_999_999.0,
+        10_000_000_000_000_000_u64,
+        1e16,
+        "1",
+        "a",
+        "",
+        "\"",
+        "\\",
+        "\n",
+        "\u{1}",
+        "ä",
+        "\u{7f}",
+        "/",
+        ",",
+        "true",
+        true,
+        false,
+        null
+    ]);
+    let values = values.as_array().unwrap();
+    let pulled = |list: &[Value], operand: Value| {
+        Patch::parse(&json!({"$pull": {"list": operand}})).unwrap().apply(&json!({ "list": list })).unwrap()
+    };
+    let objects =
+        Vec::from_iter(values.iter().flat_map(|it| [json!({"a": it}), json!({"a": [2, it]}), json!({"b": it})]));
+    for value in values {
+        // A double negation is tested on each element.
+        let slowly = json!({"$not": {"$ne": value}});
+        let rest = pulled(values, value.clone());
+        assert!(rest["list"].as_array().unwrap().len() < values.len(), "{value}");
+        assert_eq!(rest, pulled(values, slowly.clone()), "{value}");
+        assert_eq!(pulled(&objects, json!({"a": value})), pulled(&objects, json!({"a": slowly})), "{value}");
+    }
+}
