@@ -47,7 +47,7 @@ impl StateHashes {
     pub(super) fn diverged(&self, me: u64, voters: &[u64]) -> Option<u64> {
         let majority = voters.len() / 2 + 1;
         let against = |hashes: &BTreeMap<u64, u64>| {
-            let own = hashes.get(&me)?;
+            let own = hashes.get(&me).filter(|own| hashes.values().any(|hash| hash != *own))?;
             let agree = |hash: &u64| voters.iter().filter(|voter| hashes.get(voter) == Some(hash)).count();
             let spoken = voters.iter().filter(|voter| hashes.contains_key(voter)).count();
             let outvoted = hashes.values().any(|hash| hash != own && agree(hash) >= majority);
