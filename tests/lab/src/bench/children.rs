@@ -3,6 +3,7 @@
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Write};
+use std::path::Path;
 use std::process::{Child as Process, ChildStdin, ChildStdout, Command, Stdio};
 
 /// The hidden subcommand.
@@ -35,9 +36,18 @@ impl Child {
         arguments: impl IntoIterator<Item = S>,
         variables: &[(&str, &str)],
     ) -> io::Result<Child> {
+        Child::spawn_program(&std::env::current_exe()?, arguments, variables)
+    }
+
+    /// As [`Child::spawn_with`], for the laboratory of any version.
+    pub(super) fn spawn_program<S: Into<OsString>>(
+        program: &Path,
+        arguments: impl IntoIterator<Item = S>,
+        variables: &[(&str, &str)],
+    ) -> io::Result<Child> {
         let arguments: Vec<OsString> = arguments.into_iter().map(Into::into).collect();
         let what = arguments.join(" ".as_ref()).to_string_lossy().into_owned();
-        let mut process = Command::new(std::env::current_exe()?)
+        let mut process = Command::new(program)
             .arg(SUBCOMMAND)
             .args(&arguments)
             .envs(variables.iter().copied())

@@ -6,7 +6,7 @@ use nodewright::transport::keys::ClusterSecret;
 use std::ffi::OsString;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A fully connected cluster of node processes.
 pub(super) struct MeshCluster {
@@ -50,6 +50,11 @@ impl ClusterOptions {
 
 impl MeshCluster {
     pub(super) fn start(plan: &ClusterOptions) -> io::Result<MeshCluster> {
+        MeshCluster::start_program(&std::env::current_exe()?, plan)
+    }
+
+    /// Starts the nodes with the laboratory of any version.
+    pub(super) fn start_program(program: &Path, plan: &ClusterOptions) -> io::Result<MeshCluster> {
         let ports = free_ports(plan.nodes)?;
         let dir = std::env::temp_dir().join(format!("nodewright-bench-{}-{}", std::process::id(), ports[0]));
         std::fs::create_dir_all(&dir)?;
@@ -71,7 +76,7 @@ impl MeshCluster {
             if plan.traced {
                 arguments.extend(["--trace".into(), cluster.dir.clone().into()]);
             }
-            started.push(Child::spawn(arguments)?);
+            started.push(Child::spawn_program(program, arguments, &[])?);
         }
         for child in started {
             cluster.nodes.push(child.ready()?);
@@ -80,7 +85,7 @@ impl MeshCluster {
     }
 
     /// Returns the directory with the nodes' files.
-    pub(super) fn dir(&self) -> &std::path::Path {
+    pub(super) fn dir(&self) -> &Path {
         &self.dir
     }
 

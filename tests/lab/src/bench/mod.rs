@@ -12,6 +12,7 @@
 //! | `uniform` | all nodes to all | 64 KiB writes to three peers |
 //! | `uniform one at a time` | broadcast, wait for its delivery | four ping-pongs |
 //! | `request` | request and reply | ping-pong |
+//! | `request beside earlier` | the same | the same for `--earlier` |
 //! | `traced uniform`, `traced one at a time` | uniform broadcast with tracing | Nodewright without tracing |
 //! | `log` | writes of 1, 16 and 64 clients, synced on two of three nodes | bare group commit, two of three synced |
 //! | `stego embed`, `stego extract` | bits into and out of the carriers of 12 megapixels | copying as many bytes |
@@ -27,7 +28,7 @@
 //! | `growth written` | bytes to the disk from one snapshot to the second after it | bytes of the updates |
 //! | `growth restart` | processor time until the store serves | the same for `--earlier`, or else the import |
 //! | `MongoDB: scan` | processor time of a count that reads all documents | the same for MongoDB, if installed |
-//! | `growth wait beside $pull` | the longest small write during `$pull` in 16 MiB | the same for `--earlier`, or else in a tenth |
+//! | `growth wait beside $pull ..` | the longest small write during `$pull` of a value or a range in 16 MiB | the same for `--earlier`, or else in a tenth |
 //! | `growth long run` | the last tenth of twice as many writes as `--documents` | their first tenth |
 //! | `docs claim` | workers take the first job of one queue | inserts by as many clients |
 //! | `docs write beside large` | small inserts, while another client writes 16 MiB again and again | the same inserts alone |
@@ -172,7 +173,7 @@ pub struct Args {
     /// Number of documents for `docs-find`, `growth` and `snapshot`, and for the newest ten in `docs`
     #[arg(long, default_value_t = 1_000_000)]
     documents: u64,
-    /// The command `nodewright` of an earlier version, as the baseline of `growth` and `growth-writes`
+    /// The command `nodewright-lab` of an earlier version, as a baseline of `request`, `growth` and `growth-writes`
     #[arg(long, value_name = "PROGRAM")]
     earlier: Option<std::path::PathBuf>,
     /// Number of pictures for `sharing`
@@ -268,6 +269,9 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             BenchCommand::Request => {
                 show(bench.request(size, false)?);
                 show(bench.request(size, true)?);
+                if let Some(earlier) = &args.earlier {
+                    show(bench.request_beside_earlier(size, earlier)?);
+                }
                 for comparison in requests::COMPARISONS {
                     show(bench.request_rates(size, comparison)?);
                 }
@@ -430,6 +434,17 @@ impl Bench<'_> {
         let paired = self.pair(&figure, &mut ours, &mut ping)?;
         let rss_bytes_max = Some(cluster.resident_bytes_max()?);
         Ok(Measurement { rss_bytes_max, clients: Some(1), ..self.figure(figure, "us", 2, &paired) })
+    }
+
+    /// Compares the round-trip time of requests with that of another version.
+    fn request_beside_earlier(&self, size: usize, earlier: &std::path::Path) -> io::Result<Measurement> {
+        let plan = ClusterOptions { to_first: true, ..ClusterOptions::new(2, Delivery::BestEffort, size) };
+        let mut clusters = [MeshCluster::start(&plan)?, MeshCluster::start_program(earlier, &plan)?];
+        let [mut ours, mut theirs] =
+            clusters.each_mut().map(|it| RoundTrip { asker: &mut it.nodes[1], question: "ask go", times: 1.0 });
+        let figure = format!("request {} beside earlier", bytes(size));
+        let paired = self.pair(&figure, &mut ours, &mut theirs)?;
+        Ok(Measurement { clients: Some(1), ..self.figure(figure, "us", 2, &paired) })
     }
 
     /// Compares the rates of two kinds of requests. One thread of one node sends them all.

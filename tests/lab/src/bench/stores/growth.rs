@@ -82,17 +82,23 @@ impl Bench<'_> {
         earlier: Option<&Path>,
         show: &dyn Fn(Measurement),
     ) -> io::Result<()> {
-        let (data, mut store) = (Data { count, size }, Nodewright::start("growth", 1, None)?);
+        let data = Data { count, size };
+        let [mut whole, mut tenth] = [data, Data { count: count.div_ceil(10), size }].map(|data| {
+            let import = move || data.import(&Nodewright::start("import", 1, None)?);
+            Measure(move |_| Ok(TimedSample { value: import()?, p99_us: None }))
+        });
+        let imports = self.pair("growth import", &mut whole, &mut tenth)?;
+        show(self.figure("growth import".into(), "us", 1, &imports));
+        let mut store = Nodewright::start("growth", 1, None)?;
         self.terminal.progress(&format!("importing {count} documents"));
-        let of_tenth = Data { count: count.div_ceil(10), size }.import(&Nodewright::start("tenth", 1, None)?)?;
-        show(single("growth import", "us", data.import(&store)?, of_tenth));
+        data.import(&store)?;
         let state = store.bytes(0)? as f64 / MIB;
         let show_peak = |phase: &str, server: ProcessUse| {
             show(single(&format!("growth memory {phase}"), "MiB", server.resident_bytes_max()? as f64 / MIB, state));
             server.reset_peak()
         };
         show_peak("import", store.servers[0].used())?;
-        self.restarts(data, &mut store, earlier, show)?;
+        self.restarts(data, imports.ours * count as f64 / 1e3, &mut store, earlier, show)?;
         self.scans(data, &store, show)?;
 
         self.terminal.progress("updating until three snapshots are written");
@@ -115,17 +121,16 @@ impl Bench<'_> {
     fn restarts(
         &self,
         data: Data,
+        import_ms: f64,
         store: &mut Nodewright,
         earlier: Option<&Path>,
         show: &dyn Fn(Measurement),
     ) -> io::Result<()> {
         let Some(program) = earlier else {
             let seconds = (0..self.rounds).map(|_| restart(store)).collect::<io::Result<_>>()?;
-            let fill =
-                Nodewright::start("again", 1, None).and_then(|again| data.import(&again))? * data.count as f64 / 1e3;
             show(Measurement {
                 runs: self.rounds,
-                ..single("growth restart beside import", "ms", median(seconds) * 1e3, fill)
+                ..single("growth restart beside import", "ms", median(seconds) * 1e3, import_ms)
             });
             return Ok(());
         };
@@ -157,7 +162,7 @@ impl Bench<'_> {
     }
 
     /// Measures the longest wait of a small write beside a `$pull` of a tenth of an array of `objects`, and the elections.
-    fn beside_pull(&self, objects: usize, program: Option<&Path>) -> io::Result<[f64; 2]> {
+    fn beside_pull(&self, objects: usize, test: &Value, program: Option<&Path>) -> io::Result<[f64; 2]> {
         let store = Nodewright::start("pull", 3, program)?;
         let (mut large, mut small) = (store.client(store.leader()?), store.connect()?);
         let path = format!("/v1/collections/{COLLECTION}/documents/large");
@@ -167,7 +172,7 @@ impl Bench<'_> {
         let (first_term, mut waits, mut written) = (term().map_err(Error::other)?, Vec::new(), 0);
         for _ in 0..self.rounds {
             large.call(HttpClientRequest::new("PUT", path.clone()).body(text.clone())).map_err(Error::other)?;
-            let patch = json!({ "$pull": { "list": { "a": 2 } } });
+            let patch = json!({ "$pull": { "list": { "a": test } } });
             let request = HttpClientRequest::new("PATCH", path.clone()).json(&patch);
             waits.push(std::thread::scope(|scope| {
                 let (pull, mut longest) = (scope.spawn(|| large.call(request)), Duration::ZERO);
@@ -209,10 +214,16 @@ impl Bench<'_> {
     ) -> io::Result<()> {
         // Two million objects fill the largest document.
         let objects = 2 * count.min(1_000_000) as usize;
-        let [wait, elections] = self.beside_pull(objects, None)?;
-        let [other, _] = self.beside_pull(if earlier.is_some() { objects } else { objects / 10 }, earlier)?;
-        show(Measurement { runs: self.rounds, ..single("growth wait beside $pull", "ms", wait, other) });
-        show(single("growth elections", "times", elections, self.rounds as f64));
+        let mut all_elections = 0.0;
+        for (name, test) in [("value", json!(2)), ("range", json!({ "$gt": 8 }))] {
+            let [wait, elections] = self.beside_pull(objects, &test, None)?;
+            let [other, _] =
+                self.beside_pull(if earlier.is_some() { objects } else { objects / 10 }, &test, earlier)?;
+            let figure = format!("growth wait beside $pull of a {name}");
+            show(Measurement { runs: self.rounds, ..single(&figure, "ms", wait, other) });
+            all_elections += elections;
+        }
+        show(single("growth elections", "times", all_elections, 2.0 * self.rounds as f64));
         self.long_run(2 * count).map(show)
     }
 }
