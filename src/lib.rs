@@ -294,8 +294,12 @@ pub mod envelope;
 pub mod error;
 pub mod event;
 pub mod id;
+#[cfg(any(feature = "documents", feature = "ring"))]
+mod lifetime;
 pub mod lsb;
 mod settings;
+#[cfg(any(feature = "documents", feature = "ring"))]
+mod shared_tree;
 #[cfg(not(feature = "lab"))]
 mod text;
 #[cfg(feature = "lab")]

@@ -16,6 +16,8 @@ const LAYERS: &[(&str, u8)] = &[
     ("error", 0),
     ("trace", 0),
     ("lsb", 0),
+    ("lifetime", 0),
+    ("shared_tree", 0),
     ("settings", 0),
     ("text", 0),
     ("words", 0),

@@ -6,12 +6,12 @@ use super::document::Document;
 use super::document_key::{DocumentKey, start};
 use super::error::StoreError;
 use super::index::{BuildProgress, Index, IndexKeys};
-use super::lifetime::MARGIN;
 use super::query::lean::LeanValue;
 use super::query::text::WantedFields;
 use super::store_query::CollectionStats;
-use super::tree::SharedTree;
 use super::work::BUILD_BYTES;
+use crate::lifetime::MARGIN;
+use crate::shared_tree::SharedTree;
 
 use std::borrow::Cow;
 use std::sync::Arc;

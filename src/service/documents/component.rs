@@ -8,7 +8,6 @@ use super::command::{CommandResult, StoreCommand};
 use super::encoding::encoded;
 use super::entry::{PreparedCommand, StoreEntry, UploadId};
 use super::error::{DocumentError, StoreError};
-use super::lifetime::{Measured, Stopwatch};
 use super::mistakes;
 use super::named::{HeldCall, Named, NextStep};
 use super::replies::{
@@ -22,6 +21,7 @@ use crate::component::{
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
 use crate::id::{Incarnation, Kind};
+use crate::lifetime::{Measured, Stopwatch};
 use crate::protocol::replicated_log::{self as log, Consistency, FencingToken, LogLeader, RequestKey};
 use crate::time::Time;
 use bytes::Bytes;

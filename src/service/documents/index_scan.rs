@@ -6,7 +6,7 @@
 
 use super::query::order::{BEYOND, after, encoded_len};
 use super::query::{Direction, Range};
-use super::tree::SharedTree;
+use crate::shared_tree::SharedTree;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 

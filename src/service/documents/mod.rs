@@ -56,7 +56,6 @@
 //! |---|---|
 //! | [`query`] | filters, sorts, projections, patches, and the order of values |
 //! | `document` `document_key` `command` `filtered_write` `store_query` `error` | documents, commands, queries, errors |
-//! | `tree` | an ordered map whose clones share unchanged nodes |
 //! | `collection` `index` | documents of a collection, and keys of their values |
 //! | `query_plan` `index_scan` `search` | access paths; reading an index in any direction; matching and sorting |
 //! | `query_answer` `results` `cursor` | queries; pages, groups and distinct values; pagination |
@@ -65,7 +64,6 @@
 //! | `json` | reads JSON, independently of the features of `serde_json` |
 //! | `change_log` | the newest changes, for watches |
 //! | `transaction` `by_filter` | atomic writes; writes by filter |
-//! | `lifetime` | the clock by which documents expire |
 //! | `store` `snapshot` `limits` `work` | the state machine, its snapshots, its limits |
 //! | `calls` `component` `replies` `named` | the calls of a node, and the leader's maintenance work |
 
@@ -88,7 +86,6 @@ mod first_release;
 mod index;
 mod index_scan;
 pub(crate) mod json;
-mod lifetime;
 mod limits;
 mod mistakes;
 mod named;
@@ -102,7 +99,6 @@ mod snapshot;
 mod store;
 mod store_query;
 mod transaction;
-mod tree;
 mod upload;
 mod work;
 

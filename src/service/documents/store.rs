@@ -9,6 +9,7 @@ use super::cursor::PinnedStates;
 use super::encoding::encoded;
 use super::entry::{FORMAT, PreparedCommand, StoreEntry};
 use super::error::StoreError;
+use super::first_format;
 use super::first_release::{self, FirstStore};
 use super::index::{BuildProgress, Index};
 use super::limits::StoreLimits;
@@ -17,7 +18,7 @@ use super::store_query::{QueryAnswer, StoreQuery};
 use super::transaction::Transaction;
 use super::upload::StagedUploads;
 use super::work::{WRITE_BYTES_MAX, Work};
-use super::{first_format, lifetime};
+use crate::lifetime;
 use crate::protocol::replicated_log::{LogId, MachineReader, QueryOutcome, SnapshotWork, StateMachine, read_items};
 use bytes::Bytes;
 use std::cell::RefCell;
@@ -34,7 +35,7 @@ pub struct DocumentState {
     /// Size of all collections in bytes, as counted against the budget.
     pub(super) bytes: u64,
     pub(super) history: ChangeLog,
-    /// The clock by which documents expire, in milliseconds. See [`super::lifetime`].
+    /// The clock by which documents expire, in milliseconds. See [`crate::lifetime`].
     pub(super) clock: u64,
     /// Bytes written since this state was created or restored. Measures the age of pins.
     pub(super) written: u64,

@@ -1,32 +1,28 @@
-//! The clock by which documents expire.
+//! The clock by which things expire in a replicated state.
 //!
-//! The replicas cannot use their own clocks: all of them have to delete a document with
-//! the same entry of the log. So the store has a clock of its own. While documents can
-//! expire, the leader measures how much time passes and adds it with [`StoreCommand::Pass`].
+//! The replicas cannot use their own clocks: all of them have to delete a thing with the same entry of the log. So the
+//! state has a clock of its own. While something can expire, the leader measures how much time passes, and adds it with a
+//! command `Pass`.
 //!
-//! **Guarantee.** A document is kept at least for its collection's lifetime, counted from
-//! the moment at which its last write took effect. It is deleted about two seconds
-//! later, and later still while the group has no leader or the leader is paused. The
-//! guarantee assumes that the monotonic clocks of the nodes do not run too fast.
+//! **Guarantee.** A thing is kept at least for its lifetime, counted from the moment at which its entry took effect. It is
+//! deleted about two seconds later, and later still while the group has no leader or the leader is paused. The guarantee
+//! assumes that the monotonic clocks of the nodes do not run too fast.
 //!
-//! **Why.** [`StoreCommand::Pass`] names the time that the store's clock showed when the
-//! measurement began. It has no effect if the clock shows another time by then, so that
-//! two leaders never count the same time. One entry adds at most [`STEP_MAX`]. The entry
-//! that follows a write, and the one after it, may include time before the write; the
-//! lifetime of each document is longer by [`MARGIN`] for this reason.
-//!
-//! [`StoreCommand::Pass`]: super::StoreCommand::Pass
+//! **Why.** `Pass` names the time that the state's clock showed when the measurement began. It has no effect if the clock
+//! shows another time by then, so that two leaders never count the same time. One entry adds at most [`STEP_MAX`]. The
+//! entry that follows a write, and the one after it, may include time before the write; each lifetime is longer by
+//! [`MARGIN`] for this reason.
 
 use crate::time::Time;
 
 /// Maximum time that one entry adds to the clock, in milliseconds.
 const STEP_MAX: u64 = 1000;
 /// Milliseconds that are added to each lifetime.
-pub(super) const MARGIN: u64 = 2 * STEP_MAX;
+pub(crate) const MARGIN: u64 = 2 * STEP_MAX;
 
-/// Advances the store's `clock` by the time that `passed` since the clock showed `shown`. Returns false if another
+/// Advances the state's `clock` by the time that `passed` since the clock showed `shown`. Returns false if another
 /// leader has counted this time.
-pub(super) fn advance(clock: &mut u64, shown: u64, passed: u64) -> bool {
+pub(crate) fn advance(clock: &mut u64, shown: u64, passed: u64) -> bool {
     let is_first = *clock == shown;
     if is_first {
         *clock = clock.saturating_add(passed.min(STEP_MAX));
@@ -34,36 +30,36 @@ pub(super) fn advance(clock: &mut u64, shown: u64, passed: u64) -> bool {
     is_first
 }
 
-/// Measures on the leader how long the store's clock has shown the same time.
+/// Measures on the leader how long the state's clock has shown the same time.
 #[derive(Default)]
-pub(super) struct Stopwatch {
-    /// The time that the store's clock shows, and since when; `None` if that is unknown.
+pub(crate) struct Stopwatch {
+    /// The time that the state's clock shows, and since when; `None` if that is unknown.
     shown: Option<(u64, Time)>,
 }
 
 /// A measurement that was proposed.
 #[derive(Clone, Copy)]
 pub struct Measured {
-    pub(super) clock: u64,
-    pub(super) passed: u64,
+    pub(crate) clock: u64,
+    pub(crate) passed: u64,
     at: Time,
 }
 
 impl Stopwatch {
-    /// Returns how much time has passed since the store's clock shows `clock`.
-    pub(super) fn measure(&mut self, clock: u64, now: Time) -> Measured {
+    /// Returns how much time has passed since the state's clock shows `clock`.
+    pub(crate) fn measure(&mut self, clock: u64, now: Time) -> Measured {
         let since = self.shown.filter(|(shown, _)| *shown == clock).map_or(now, |(_, since)| since);
         self.shown = Some((clock, since));
         Measured { clock, passed: now.since(since).as_millis() as u64, at: now }
     }
 
-    /// Records that the store has counted `measured`. The next measurement starts at its end.
-    pub(super) fn counted(&mut self, measured: Measured) {
+    /// Records that the state has counted `measured`. The next measurement starts at its end.
+    pub(crate) fn counted(&mut self, measured: Measured) {
         self.shown = Some((measured.clock + measured.passed.min(STEP_MAX), measured.at));
     }
 
-    /// The store has not counted the last measurement, or this is unknown.
-    pub(super) fn restart(&mut self) {
+    /// The state has not counted the last measurement, or this is unknown.
+    pub(crate) fn restart(&mut self) {
         self.shown = None;
     }
 }

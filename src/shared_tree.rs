@@ -15,7 +15,7 @@ const ENTRIES_MIN: usize = 8;
 
 /// A copy-on-write B+ tree.
 #[derive(Debug)]
-pub(super) struct SharedTree<K, V> {
+pub(crate) struct SharedTree<K, V> {
     root: Arc<TreeNode<K, V>>,
     len: usize,
 }
@@ -63,12 +63,12 @@ fn child_at<K, C>(children: &[(K, C)], before: impl Fn(&K) -> bool) -> usize {
 
 impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
     /// Returns the number of entries.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// Returns the entry for whose key `compare` returns `Equal`. `compare` must agree with the order of the keys.
-    pub(super) fn get(&self, compare: impl Fn(&K) -> Ordering) -> Option<(&K, &V)> {
+    pub(crate) fn get(&self, compare: impl Fn(&K) -> Ordering) -> Option<(&K, &V)> {
         let mut node = &*self.root;
         loop {
             match node {
@@ -88,7 +88,7 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
     /// waits for the memory. Here, the searches descend side by side, and so wait only once for each level.
     ///
     /// `rank` reads a number from a key without following a pointer. It must not fall while the keys rise.
-    pub(super) fn prefetch(&self, ranks: &[u64], rank: impl Fn(&K) -> u64) {
+    pub(crate) fn prefetch(&self, ranks: &[u64], rank: impl Fn(&K) -> u64) {
         let mut nodes = vec![&*self.root; ranks.len()];
         while matches!(nodes.first(), Some(TreeNode::Inner(children)) if !children.is_empty()) {
             for (node, wanted) in nodes.iter_mut().zip(ranks) {
@@ -108,7 +108,7 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
     }
 
     /// Inserts a value and returns the previous value.
-    pub(super) fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let mut before = None;
         if let Some((middle, right)) = insert(&mut self.root, key, value, &mut before) {
             let left = std::mem::replace(&mut self.root, Arc::new(TreeNode::Leaf(Vec::new())));
@@ -119,7 +119,7 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
     }
 
     /// Removes a key and returns its value.
-    pub(super) fn remove(&mut self, compare: impl Fn(&K) -> Ordering) -> Option<V> {
+    pub(crate) fn remove(&mut self, compare: impl Fn(&K) -> Ordering) -> Option<V> {
         self.get(&compare)?; // avoids copying shared nodes if the key is missing
         let removed = remove(&mut self.root, &compare);
         self.len -= usize::from(removed.is_some());
@@ -132,7 +132,7 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
     }
 
     /// Iterates from the first key for which `before` is false.
-    pub(super) fn from(&self, before: impl Fn(&K) -> bool) -> TreeIter<'_, K, V> {
+    pub(crate) fn from(&self, before: impl Fn(&K) -> bool) -> TreeIter<'_, K, V> {
         let (mut path, mut node) = (Vec::new(), &*self.root);
         loop {
             let at = node.partition(&before);
@@ -153,7 +153,7 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
     }
 
     /// Returns the last entry for whose key `before` is true.
-    pub(super) fn last(&self, before: impl Fn(&K) -> bool) -> Option<(&K, &V)> {
+    pub(crate) fn last(&self, before: impl Fn(&K) -> bool) -> Option<(&K, &V)> {
         fn below<'t, K, V>(node: &'t TreeNode<K, V>, before: &impl Fn(&K) -> bool) -> Option<(&'t K, &'t V)> {
             let at = node.partition(before);
             match node {
@@ -166,12 +166,12 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
     }
 
     /// All entries.
-    pub(super) fn iter(&self) -> TreeIter<'_, K, V> {
+    pub(crate) fn iter(&self) -> TreeIter<'_, K, V> {
         self.from(|_| false)
     }
 
     /// Returns the leaves in their order. Each keeps its present entries alive, and nothing else of the tree.
-    pub(super) fn leaves(&self) -> Vec<Leaf<K, V>> {
+    pub(crate) fn leaves(&self) -> Vec<Leaf<K, V>> {
         let (mut leaves, mut unvisited) = (Vec::new(), vec![&self.root]);
         while let Some(node) = unvisited.pop() {
             match &**node {
@@ -185,16 +185,16 @@ impl<K: Clone + Ord, V: Clone> SharedTree<K, V> {
 
 /// Some neighbouring entries of a tree.
 #[derive(Clone)]
-pub(super) struct Leaf<K, V>(Arc<TreeNode<K, V>>);
+pub(crate) struct Leaf<K, V>(Arc<TreeNode<K, V>>);
 
 impl<K, V> Leaf<K, V> {
-    pub(super) fn entries(&self) -> &[(K, V)] {
+    pub(crate) fn entries(&self) -> &[(K, V)] {
         if let TreeNode::Leaf(entries) = &*self.0 { entries } else { &[] }
     }
 }
 
 /// Entries of a tree, in their order.
-pub(super) struct TreeIter<'a, K, V> {
+pub(crate) struct TreeIter<'a, K, V> {
     /// Nodes from the root, and which of their entries is next.
     path: Vec<(&'a TreeNode<K, V>, usize)>,
 }
