@@ -82,6 +82,8 @@
 //! | the text protocol: all requests and replies | [`text`] |
 //! | the component that runs the ring on a node | [`member`] |
 
+#[cfg(feature = "lab")]
+pub mod catalog;
 pub mod durability;
 #[cfg(feature = "lab")]
 pub mod fuzzing;

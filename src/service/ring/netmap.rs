@@ -109,6 +109,12 @@ impl Netmap {
     }
 }
 
+/// The order of addresses in a new ring: by host, then by port as a number.
+pub(super) fn place_of(address: &str) -> (&str, u32, &str) {
+    let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+    (host, port.parse().unwrap_or(u32::MAX), port)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

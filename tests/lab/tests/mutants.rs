@@ -22,7 +22,8 @@ pub struct Row {
 }
 
 /// Where rows come from; each panics if one of its bugs is not caught.
-const PROVIDERS: &[fn() -> Vec<Row>] = &[simulated, crate::models::mutants::rows, crate::sim_ring_planted::rows];
+const PROVIDERS: &[fn() -> Vec<Row>] =
+    &[simulated, crate::models::mutants::rows, crate::models::ring::rows, crate::sim_ring_planted::rows];
 
 /// Every property that is promised by now.
 const PROPERTIES: &[&str] = &[
@@ -50,6 +51,9 @@ const PROPERTIES: &[&str] = &[
     "ring: what is listed can be read",
     "ring: nothing is left in stage",
     "ring: copies are what was pushed",
+    "catalog: a stored chunk keeps a copy",
+    "catalog: without a loss, each holder has its copy",
+    "catalog: in calm, only the holders have copies",
     "log: durability",
     "log: no duplication",
     "log: linearizability",

@@ -11,7 +11,7 @@ use crate::component::Members;
 use crate::id::{Incarnation, NodeId};
 use crate::protocol::replicated_map::{Condition, Transaction};
 use crate::service::ring::manifest::{FileManifest, whole};
-use crate::service::ring::netmap::{Netmap, NodeStatus};
+use crate::service::ring::netmap::{Netmap, NodeStatus, place_of};
 use crate::time::Time;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -232,12 +232,6 @@ fn named<'a>(text: &str, members: impl Iterator<Item = &'a RingNode> + Clone) ->
 
 fn port_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(_, port)| port)
-}
-
-/// The order of addresses in a new ring: by host, then by port as a number.
-pub(super) fn place_of(address: &str) -> (&str, u32, &str) {
-    let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
-    (host, port.parse().unwrap_or(u32::MAX), port)
 }
 
 impl RingMember {

@@ -18,7 +18,7 @@ pub struct ChunkName {
 }
 
 /// The condition of a conditional push.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub enum ExpectedVersion {
     /// The file must not exist.
     Nothing,

@@ -58,6 +58,7 @@ mod fifo;
 mod link;
 pub mod mutants;
 mod reliable;
+pub mod ring;
 mod scope;
 mod sharing;
 mod step;

@@ -1,0 +1,187 @@
+//! The catalog's entries in the log, and their outcomes.
+
+use super::content::{Extent, File, Labels};
+use crate::id::{Incarnation, NodeId};
+use crate::service::ring::hashing::Hash;
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::name::FileName;
+use crate::service::ring::part_log::PartId;
+use crate::service::ring::rebalance::RebalanceStatus;
+use crate::service::ring::text::ExpectedVersion;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// A change of the catalog. `undo_ms` is how long the content that it displaces can be brought back.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Command {
+    /// Opens the pushes of an entry node from the number `first` on, which it has never used. Ends all other pushes of
+    /// that node, also those of earlier incarnations.
+    Register {
+        entry: Incarnation,
+        first: u64,
+    },
+    /// Ends all pushes of an entry node.
+    Revoke(Incarnation),
+    /// Ends the pushes that an entry node has given up.
+    Settle(Incarnation, Settlement),
+    /// Makes an open push the content of a file. The settlement must end that push, and applies also after a refusal.
+    Store {
+        file: NewFile,
+        extent: Extent,
+        settlement: Settlement,
+    },
+    /// Deletes a file, if it has the `expected` version or none is expected.
+    Delete {
+        name: FileName,
+        expected: Option<u64>,
+        undo_ms: u64,
+    },
+    /// Brings back the content from before the last deletion or replacement.
+    Undo {
+        name: FileName,
+        undo_ms: u64,
+    },
+    /// Adds a file of a lost log, at most once. A known name stays, unless its content was restored too, and is older.
+    Restore {
+        name: FileName,
+        file: File,
+    },
+    /// Begins an upload, which is named by an open push without chunks. If it `follows_push`, it ends with that push.
+    /// Otherwise it ends after seven idle days.
+    BeginUpload {
+        id: PushId,
+        name: FileName,
+        labels: Labels,
+        follows_push: bool,
+    },
+    /// Adds an open push to an upload, as the extent with a number from 1 to 10,000. A repeated number replaces its extent.
+    AddExtent {
+        upload: PushId,
+        number: u16,
+        tag: Option<String>,
+        extent: Extent,
+        settlement: Settlement,
+    },
+    /// Makes a content of an upload's extents. Repeating it succeeds while that content is current.
+    CompleteUpload(Completion),
+    /// Ends an upload, and gives up its extents.
+    AbortUpload(PushId),
+    /// Begins to move up to 1,000 parts. It replaces earlier moves of these parts.
+    Move(Vec<PartMove>),
+    /// The new holders have these parts of the `Move` at index `begun`.
+    Moved {
+        begun: u64,
+        parts: Vec<PartId>,
+    },
+    SetNode(NodeId, NodeChange),
+    /// Sets the status of the rebalance, if it is still `from`.
+    SetRebalance {
+        from: RebalanceStatus,
+        to: RebalanceStatus,
+    },
+    /// The node has converted its folder of the first ring.
+    Adopted(NodeId),
+    /// Adds the milliseconds that `passed` since the catalog's clock showed `clock`, and expires what is due.
+    Pass {
+        clock: u64,
+        passed: u64,
+    },
+}
+
+/// Ends the pushes of an entry node with a number below `below`, except those that still run.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Settlement {
+    pub below: u64,
+    pub except: BTreeSet<u64>,
+}
+
+/// The name under which new bytes are stored, and what is known about them as a whole.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NewFile {
+    pub name: FileName,
+    /// The BLAKE3 hash of all bytes.
+    pub root: Hash,
+    /// Milliseconds since 1970.
+    pub mtime_ms: u64,
+    pub labels: Labels,
+    pub expected: Option<ExpectedVersion>,
+    pub undo_ms: u64,
+}
+
+/// See [`Command::CompleteUpload`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Completion {
+    pub upload: PushId,
+    /// The chosen extents, in the order of their numbers. The others are given up.
+    pub pushes: Vec<PushId>,
+    /// Its labels are added to those of the upload.
+    pub file: NewFile,
+}
+
+/// New holders for a part. The nodes of `to` that are not in `from` must get a put before [`Command::Moved`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PartMove {
+    pub part: PartId,
+    /// The part is left out if it has other holders by now: a node that seems to have it might get no put.
+    pub from: Vec<NodeId>,
+    /// If this equals `from`, the part's earlier move only ends.
+    pub to: Vec<NodeId>,
+}
+
+/// A change of one node of the ring.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum NodeChange {
+    /// The node has this address. A new node, or one that has left, becomes a member at the place of its address.
+    Enter(String),
+    /// The node comes directly before this one.
+    Precede(NodeId),
+    /// The member has been dead for too long.
+    Away,
+    /// The node that was away answers again.
+    Back,
+    /// The node gets no new chunks.
+    Drain,
+    /// The draining node leaves, if it holds nothing.
+    Drained,
+    /// The node leaves at once, because it will never return.
+    Forget,
+}
+
+/// The result of a command that was not refused.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Outcome {
+    Done,
+    /// The file has this version now.
+    Version(u64),
+    /// The command applied to these of its parts.
+    Parts(Vec<PartId>),
+}
+
+/// Why a command has changed no file, upload or node.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
+pub enum Refusal {
+    #[error("the command is invalid")]
+    Invalid,
+    #[error("the push was given up")]
+    PushEnded,
+    #[error("file not found")]
+    NotFound,
+    #[error("the file has version {0}")]
+    Version(u64),
+    #[error("nothing can be undone: the undo period has expired, or there is no earlier version")]
+    NothingBefore,
+    #[error("the ring knows this file already")]
+    Known,
+    #[error("the catalog has {held} bytes, and its budget is {budget}")]
+    Full { held: u64, budget: u64 },
+    #[error("the node {0} is no member of the ring")]
+    NoMember(NodeId),
+    #[error("the node still holds or receives {0} parts")]
+    HoldsParts(u64),
+    #[error("the ring has had too many nodes")]
+    TooManyNodes,
+    #[error("the upload has ended")]
+    NoUpload,
+    #[error("another change came first")]
+    Outdated,
+}

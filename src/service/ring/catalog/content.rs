@@ -1,0 +1,123 @@
+//! What the catalog knows about the bytes of a file.
+
+use crate::id::NodeId;
+use crate::service::ring::hashing::Hash;
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::part_layout::PartLayout;
+use crate::service::ring::placement::SLOTS_MAX;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Maximum number of extents in a content.
+pub(super) const EXTENTS_MAX: usize = 10_000;
+/// Maximum length of all attributes with their names, in bytes.
+const ATTRIBUTES_BYTES_MAX: usize = 8 << 10;
+/// Maximum length of a tag, in bytes.
+const TAG_BYTES_MAX: usize = 256;
+
+/// One part of an extent.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Chunk {
+    /// The digest of the hashes of its blocks.
+    pub digest: Hash,
+    /// The owner comes first. Only a file of the first ring can be without holders.
+    pub holders: Vec<NodeId>,
+}
+
+/// The chunks of one push.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Extent {
+    pub push: PushId,
+    pub layout: PartLayout,
+    /// One for each part of the layout.
+    pub chunks: Vec<Chunk>,
+    /// The number of holders that each chunk should have.
+    pub copies: u8,
+}
+
+/// What a client says about its bytes. The ring only stores it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Labels {
+    /// For example the MD5 that an S3 client expects. At most 256 bytes.
+    pub tag: Option<String>,
+    /// For example the content type. At most 8 KiB with the names.
+    pub attributes: BTreeMap<String, String>,
+}
+
+/// One version of a file.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Content {
+    /// The index of the entry that wrote it, or the previous version plus one if that is higher.
+    pub version: u64,
+    /// The length in bytes.
+    pub size: u64,
+    /// The BLAKE3 hash of all bytes.
+    pub root: Hash,
+    /// The time of the push, in milliseconds since 1970.
+    pub mtime_ms: u64,
+    /// The extents, in the order of their bytes.
+    pub pushes: Vec<PushId>,
+    /// The upload that has built the content.
+    pub upload: Option<PushId>,
+    pub labels: Labels,
+    /// Whether the content came from a disk after its log was lost, and has not changed since.
+    pub is_restored: bool,
+}
+
+/// A content with its extents: all that a download needs.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct File {
+    pub content: Content,
+    pub extents: Vec<Extent>,
+}
+
+/// Returns whether a list of holders has at least one node, not too many, and none twice.
+pub(super) fn are_valid_holders(holders: &[NodeId]) -> bool {
+    (1..=SLOTS_MAX).contains(&holders.len()) && holders.iter().enumerate().all(|(at, it)| !holders[..at].contains(it))
+}
+
+impl Extent {
+    pub(super) fn is_valid(&self) -> bool {
+        self.chunks.len() == usize::from(self.layout.parts())
+            && (1..=SLOTS_MAX).contains(&self.chunks.len())
+            && self.chunks.iter().all(|chunk| are_valid_holders(&chunk.holders))
+    }
+
+    /// Returns the chunk of a part. Parts count from 1.
+    pub fn chunk(&self, part: u16) -> Option<&Chunk> {
+        self.chunks.get(usize::from(part).checked_sub(1)?)
+    }
+
+    /// Iterates over the holder and the length in bytes of each copy.
+    pub(super) fn held(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        let copies = move |(part, chunk): (u16, &Chunk)| {
+            Vec::from_iter(chunk.holders.iter().map(|holder| (*holder, self.layout.bytes(part))))
+        };
+        (1..=self.layout.parts()).zip(&self.chunks).flat_map(copies)
+    }
+}
+
+impl Labels {
+    pub(super) fn is_valid(&self) -> bool {
+        let attributes: usize = self.attributes.iter().map(|(name, value)| name.len().max(1) + value.len()).sum();
+        attributes <= ATTRIBUTES_BYTES_MAX && self.tag.as_ref().is_none_or(|tag| tag.len() <= TAG_BYTES_MAX)
+    }
+}
+
+/// Returns the length of all extents in bytes, unless it overflows.
+pub(super) fn size_of<'e>(extents: impl IntoIterator<Item = &'e Extent>) -> Option<u64> {
+    extents.into_iter().try_fold(0, |sum: u64, extent| sum.checked_add(extent.layout.size()))
+}
+
+impl File {
+    pub(super) fn is_valid(&self) -> bool {
+        let mut pushes = Vec::from_iter(self.extents.iter().map(|extent| extent.push));
+        let agrees = pushes == self.content.pushes && size_of(&self.extents) == Some(self.content.size);
+        pushes.sort_unstable();
+        agrees
+            && (1..=EXTENTS_MAX).contains(&pushes.len())
+            && pushes.is_sorted_by(|a, b| a < b)
+            && self.extents.iter().all(Extent::is_valid)
+            && self.content.labels.is_valid()
+    }
+}

@@ -1,0 +1,204 @@
+//! The contents of each name: the current one, and up to two that an undo can bring back.
+//!
+//! Older contents have a table of their own, so a page of the list costs the same however many files were deleted.
+//! Each change returns the contents that are gone for good; the caller removes their extents.
+
+use super::command::Refusal;
+use super::content::Content;
+use super::query::{ListQuery, Totals};
+use super::table::{Rows, Table};
+use crate::service::ring::name::FileName;
+use crate::service::ring::text::ExpectedVersion;
+use serde::{Deserialize, Serialize};
+
+/// How a content has stopped being current.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Displaced {
+    Deleted,
+    Replaced,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct OlderContent {
+    content: Content,
+    /// The end of its undo time, on the catalog's clock.
+    until: u64,
+}
+
+/// A row of a list, before its holder is known.
+pub(super) enum Found {
+    File(FileName, Content),
+    Folder(String),
+}
+
+/// See the module.
+#[derive(Clone, Default)]
+pub(super) struct Files {
+    current: Table<Content>,
+    older: Table<OlderContent>,
+    /// One row for each older content, in the order of their ends.
+    deadlines: Table<(u64, Displaced)>,
+    totals: Totals,
+}
+
+fn key(name: &FileName) -> &[u8] {
+    name.as_str().as_bytes()
+}
+
+fn older_key(name: &[u8], how: Displaced) -> Vec<u8> {
+    [&[how as u8], name].concat()
+}
+
+/// The name follows at [`NAME_AT`].
+fn deadline_key(name: &[u8], how: Displaced, until: u64) -> Vec<u8> {
+    [&until.to_be_bytes()[..], &older_key(name, how)].concat()
+}
+
+const NAME_AT: usize = 9;
+
+impl Files {
+    pub(super) fn from_tables([current, older, deadlines]: [Rows; 3]) -> Self {
+        let (current, mut totals) = (Table::<Content>::from(current), Totals::default());
+        current.after(&[]).for_each(|(_, content)| totals.add(content.size));
+        Files { current, older: older.into(), deadlines: deadlines.into(), totals }
+    }
+
+    pub(super) fn tables(&self) -> [&Rows; 3] {
+        [self.current.rows(), self.older.rows(), self.deadlines.rows()]
+    }
+
+    pub(super) fn totals(&self) -> Totals {
+        self.totals
+    }
+
+    pub(super) fn get(&self, name: &FileName) -> Option<Content> {
+        self.current.get(key(name))
+    }
+
+    fn get_older(&self, name: &FileName, how: Displaced) -> Option<Content> {
+        self.older.get(&older_key(key(name), how)).map(|older| older.content)
+    }
+
+    /// Returns the version of a change at the index `at`. After a lost log, a restored version can be above the index.
+    ///
+    /// # Errors
+    /// The file is not as `expected`.
+    pub(super) fn next_version(
+        &self,
+        name: &FileName,
+        expected: Option<ExpectedVersion>,
+        at: u64,
+    ) -> Result<u64, Refusal> {
+        let found = self.get(name).map(|content| content.version);
+        match (expected, found) {
+            (Some(ExpectedVersion::Version(_)), None) => return Err(Refusal::NotFound),
+            (Some(expected), Some(found)) if expected != ExpectedVersion::Version(found) => {
+                return Err(Refusal::Version(found));
+            }
+            _ => {}
+        }
+        let older = [Displaced::Deleted, Displaced::Replaced].map(|how| Some(self.get_older(name, how)?.version));
+        Ok(older.into_iter().chain([found]).flatten().fold(at, |next, known| next.max(known.saturating_add(1))))
+    }
+
+    /// Makes `content` current. The one before stays `until` that time, if there is one.
+    pub(super) fn put(&mut self, name: &FileName, content: &Content, until: Option<u64>) -> Vec<Content> {
+        let mut gone = Vec::from_iter(self.take_older(key(name), Displaced::Deleted));
+        if let Some(before) = self.take_current(name) {
+            gone.extend(self.keep(name, Displaced::Replaced, before, until));
+        }
+        self.current.insert(key(name), content);
+        self.totals.add(content.size);
+        gone
+    }
+
+    /// Deletes the file with this `version`. Its content stays `until` that time, if there is one.
+    pub(super) fn delete(
+        &mut self,
+        name: &FileName,
+        version: u64,
+        until: Option<u64>,
+    ) -> Result<Vec<Content>, Refusal> {
+        let content = self.take_current(name).ok_or(Refusal::NotFound)?;
+        Ok(self.keep(name, Displaced::Deleted, Content { version, ..content }, until))
+    }
+
+    /// Makes the deleted content current, or else the replaced one.
+    pub(super) fn undo(&mut self, name: &FileName, version: u64, until: Option<u64>) -> Result<Vec<Content>, Refusal> {
+        let back =
+            [Displaced::Deleted, Displaced::Replaced].into_iter().find_map(|how| self.take_older(key(name), how));
+        Ok(self.put(name, &Content { version, is_restored: false, ..back.ok_or(Refusal::NothingBefore)? }, until))
+    }
+
+    /// Returns whether a content of a lost log with this `version` may become current. Disks may know different contents
+    /// of one file, so the newest one wins. But whatever a client has done to the name since stays.
+    pub(super) fn may_restore(&self, name: &FileName, version: u64) -> bool {
+        let has_older =
+            [Displaced::Deleted, Displaced::Replaced].iter().any(|how| self.get_older(name, *how).is_some());
+        !has_older && self.get(name).is_none_or(|known| known.is_restored && known.version < version)
+    }
+
+    /// Keeps a content that is not current `until` that time, if there is one.
+    pub(super) fn keep(
+        &mut self,
+        name: &FileName,
+        how: Displaced,
+        content: Content,
+        until: Option<u64>,
+    ) -> Vec<Content> {
+        let mut gone = Vec::from_iter(self.take_older(key(name), how));
+        match until {
+            None => gone.push(content),
+            Some(until) => {
+                self.older.insert(&older_key(key(name), how), &OlderContent { content, until });
+                self.deadlines.insert(&deadline_key(key(name), how, until), &(until, how));
+            }
+        }
+        gone
+    }
+
+    fn take_current(&mut self, name: &FileName) -> Option<Content> {
+        self.current.remove(key(name)).inspect(|content| self.totals.remove(content.size))
+    }
+
+    fn take_older(&mut self, name: &[u8], how: Displaced) -> Option<Content> {
+        let OlderContent { content, until } = self.older.remove(&older_key(name, how))?;
+        self.deadlines.remove(&deadline_key(name, how, until));
+        Some(content)
+    }
+
+    pub(super) fn waits_for_clock(&self) -> bool {
+        self.deadlines.rows().len() > 0
+    }
+
+    /// Removes one content whose undo time has ended.
+    pub(super) fn take_due(&mut self, clock: u64) -> Option<Content> {
+        let (key, (_, how)) = self.deadlines.after(&[]).next().filter(|(_, (until, _))| *until <= clock)?;
+        let name = key.get(NAME_AT..)?.to_vec();
+        self.take_older(&name, how)
+    }
+
+    /// Iterates over the files and folders of a list. Each row costs one search, however many files its folder has.
+    pub(super) fn list(&self, query: &ListQuery) -> impl Iterator<Item = Found> {
+        let mut after = query.after.clone();
+        std::iter::from_fn(move || {
+            let passed = folder_of(&after, query);
+            let is_before = |name: &[u8]| {
+                *name < *query.prefix || *name <= *after || passed.is_some_and(|folder| name.starts_with(folder))
+            };
+            let (name, content) = self.current.seek(is_before).next().filter(|it| it.0.starts_with(&query.prefix))?;
+            after = name.to_vec();
+            match folder_of(name, query) {
+                Some(folder) => Some(Found::Folder(String::from_utf8_lossy(folder).into_owned())),
+                None => Some(Found::File(FileName::from_bytes(name).ok()?, content)),
+            }
+        })
+    }
+}
+
+/// Returns the start of `name` up to the end of the first delimiter behind the prefix.
+fn folder_of<'n>(name: &'n [u8], query: &ListQuery) -> Option<&'n [u8]> {
+    let (rest, delimiter) = (name.strip_prefix(&*query.prefix)?, query.delimiter.as_bytes());
+    let at = rest.windows(delimiter.len().max(1)).position(|window| window == delimiter)?;
+    name.get(..query.prefix.len() + at + delimiter.len())
+}

@@ -1,0 +1,74 @@
+//! The catalog: a state machine of the log that decides which files exist, and which nodes hold their chunks.
+//!
+//! No node runs the catalog yet. Only the laboratory compiles it, and its formats may still change.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | chunk | the bytes of one part of one push. A chunk never changes |
+//! | holder | a node that must keep a chunk |
+//! | extent | the chunks of one push, with their digests and holders |
+//! | content | one version of a file: one extent, or the extents of an upload |
+//! | open push | a push whose content may still be stored |
+//!
+//! ```text
+//!   entry node                   catalog                       holders
+//!   Register             ->      its pushes are open
+//!   the chunks           ---------------------------------->   put, with the index of Register
+//!   Store                ->      the file exists, the push ends
+//!
+//!   leader: Move         ->      the targets need the chunk
+//!   the chunk            ---------------------------------->   put, with the index of Move
+//!   Moved                ->      the targets are the holders
+//! ```
+//!
+//! # When a node deletes a chunk
+//!
+//! Each put names the log, and the index that justifies the copy. The node keeps both durably; a later put raises the
+//! index. Then any replica, however far behind, can [judge](Query::Judge) the chunk:
+//!
+//! 1. The node marks the chunk in memory, and only then reads its record and asks for the [`Verdict`].
+//! 2. For a surplus copy, each holder confirms that it has an intact, synced copy.
+//! 3. The node deletes the chunk if it is still marked. Each put removes the mark, and so does each confirmation.
+//!
+//! The index alone cannot protect a copy, because a node can lose a chunk with its record, and get it back with an older
+//! index. Two nodes then judge by different replicas, and each takes the other for the holder. With the marks, the one that
+//! confirms later keeps its copy. Garbage needs no confirmation, because an extent that is gone never returns.
+//!
+//! `tests/lab/tests/models/ring` checks these rules, and finds a fault without any one of them.
+//!
+//! # Decisions
+//!
+//! - `apply` compares and decides, so no member reads and retries. It uses no local setting: the time for undo is part of
+//!   each command, and the budget is a limit of the log.
+//! - Commands need no idempotency key. A push is stored at most once, because its `Store` ends it.
+//! - Extents are apart from contents. A move or a verdict then costs the same in a file of 10,000 extents.
+//! - Clocks end only the time for undo, and idle uploads. No clock costs the current content of a file.
+
+mod state;
+
+mod command;
+mod content;
+mod query;
+
+mod changes;
+mod extents;
+mod files;
+mod nodes;
+mod open_pushes;
+mod uploads;
+
+mod first_ring;
+mod snapshot;
+mod table;
+
+pub use command::{Command, Completion, NewFile, NodeChange, Outcome, PartMove, Refusal, Settlement};
+pub use content::{Chunk, Content, Extent, File, Labels};
+pub use first_ring::FirstRing;
+pub use query::{
+    Answer, Change, ChunkRecord, ListQuery, Listed, NodeState, Overview, Page, PendingMove, Query, RingNode, Totals,
+    Verdict,
+};
+pub use state::{BYTES_MAX, Catalog, Mutant};
+
+#[cfg(test)]
+mod tests;

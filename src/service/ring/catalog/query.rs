@@ -1,0 +1,197 @@
+//! Questions to a replica of the catalog, and their answers.
+
+use super::content::{Extent, File};
+use crate::id::{Incarnation, NodeId};
+use crate::service::ring::hashing::Hash;
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::name::FileName;
+use crate::service::ring::part_log::PartId;
+use crate::service::ring::rebalance::RebalanceStatus;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of rows that one query reads or returns.
+pub(super) const PAGE_ROWS_MAX: usize = 1000;
+
+/// A question. Each has the [`Answer`] of the same name, and a cost that does not grow with the catalog.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Query {
+    /// The current content of a file.
+    File(FileName),
+    List(ListQuery),
+    /// The extent of a push. After an unknown outcome, it shows whether the push was stored.
+    Extent(PushId),
+    /// All extents behind this push, also those of older contents and of uploads.
+    Extents(Option<PushId>),
+    /// The extents of an upload behind this number.
+    Upload(PushId, u16),
+    /// The moves that have begun, behind this part.
+    Moves(Option<PartId>),
+    /// Whether `node` needs these chunks. `log` is the id of the log that is asked. At most 1,000 get a verdict.
+    Judge {
+        node: NodeId,
+        log: u64,
+        chunks: Vec<ChunkRecord>,
+    },
+    /// What the entries behind this index have changed. The answer waits until there is a change.
+    Changes(u64),
+    Overview,
+}
+
+/// The answer to a [`Query`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Answer {
+    File(Option<File>),
+    List(Page<Listed>),
+    /// The extent with the name of its file, and whether the push is open.
+    Extent(Option<(FileName, Extent)>, bool),
+    Extents(Page<(FileName, Extent)>),
+    /// The number, the tag and the push of each extent; `None` if the upload has ended.
+    Upload(Option<Page<(u16, Option<String>, PushId)>>),
+    Moves(Page<PendingMove>),
+    Judge(Vec<Verdict>),
+    /// The changes up to an index; `None` if some are forgotten, and the member must read everything again.
+    Changes(Option<(Vec<Change>, u64)>),
+    Overview(Overview),
+    /// The query cannot be decoded.
+    Invalid,
+}
+
+/// Up to 1,000 rows.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Page<T> {
+    pub rows: Vec<T>,
+    pub has_more: bool,
+}
+
+impl<T> Page<T> {
+    pub(super) fn of(mut all: impl Iterator<Item = T>, limit: usize) -> Self {
+        Page { rows: all.by_ref().take(limit.min(PAGE_ROWS_MAX)).collect(), has_more: all.next().is_some() }
+    }
+}
+
+/// Asks for files in the order of the bytes of their names.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ListQuery {
+    pub prefix: Vec<u8>,
+    /// The last file or folder of the previous page.
+    pub after: Vec<u8>,
+    /// Unless this is empty, all names that have it behind the prefix give one row for their common start.
+    pub delimiter: String,
+    pub limit: u32,
+}
+
+/// A row of a list.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Listed {
+    /// `start` is the owner of the first chunk.
+    File { name: FileName, version: u64, size: u64, root: Hash, mtime_ms: u64, start: Option<NodeId> },
+    /// The common start of some names. It ends with the delimiter.
+    Folder(String),
+}
+
+/// A move that has begun.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PendingMove {
+    pub part: PartId,
+    /// The index of its `Move`.
+    pub begun: u64,
+    pub to: Vec<NodeId>,
+}
+
+/// Why a chunk is on a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ChunkRecord {
+    pub part: PartId,
+    /// The id of the log that its last put named.
+    pub log: u64,
+    /// The highest index of that log that a put named.
+    pub since: u64,
+}
+
+/// Whether a node may delete a chunk.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Verdict {
+    /// No: the chunk belongs to a lost log, and waits for a rebuild.
+    OtherLog,
+    /// No: this replica does not know yet why the chunk is there.
+    TooEarly,
+    /// No: the push is open, the node holds or receives the chunk, or no node holds it.
+    Needed,
+    /// Yes, after all these holders have confirmed their copies.
+    Surplus(Vec<NodeId>),
+    /// Yes.
+    Garbage,
+}
+
+/// What a member must read again.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Change {
+    /// The name has another content, or none.
+    File(FileName),
+    /// The extent is new or gone, or has other holders or moves.
+    Extent(PushId),
+    /// Pushes of this node have ended without an extent.
+    PushesEnded(NodeId),
+    /// The nodes or the rebalance.
+    Overview,
+}
+
+/// The state of a node in the ring.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum NodeState {
+    Member,
+    /// The node has been dead for so long that others get its chunks.
+    Away,
+    Draining,
+    Left,
+}
+
+/// A node that is or was in the ring.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RingNode {
+    pub node: NodeId,
+    pub address: String,
+    pub state: NodeState,
+}
+
+/// A number of files or chunks, and their length.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Totals {
+    pub count: u64,
+    pub bytes: u64,
+}
+
+impl Totals {
+    // The sums wrap, so that each removal undoes its addition whatever sizes the commands name.
+    pub(super) fn add(&mut self, bytes: u64) {
+        *self = Totals { count: self.count.wrapping_add(1), bytes: self.bytes.wrapping_add(bytes) };
+    }
+
+    pub(super) fn remove(&mut self, bytes: u64) {
+        *self = Totals { count: self.count.wrapping_sub(1), bytes: self.bytes.wrapping_sub(bytes) };
+    }
+}
+
+/// The small parts of the catalog, and sums of the large ones.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Overview {
+    /// In the order of the ring.
+    pub nodes: Vec<RingNode>,
+    pub rebalance: RebalanceStatus,
+    /// The nodes that have converted their folders of the first ring.
+    pub adopted: BTreeSet<NodeId>,
+    /// The entry nodes with open pushes.
+    pub entries: Vec<Incarnation>,
+    /// The current contents.
+    pub files: Totals,
+    /// The chunks of each holder.
+    pub chunks: BTreeMap<NodeId, Totals>,
+    /// The number of parts that are being moved.
+    pub moves: u64,
+    /// The memory of the catalog and its budget, in bytes.
+    pub bytes: u64,
+    pub bytes_max: u64,
+    /// The catalog's clock in milliseconds, if something waits for it.
+    pub clock: Option<u64>,
+}

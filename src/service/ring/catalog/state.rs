@@ -1,0 +1,561 @@
+//! The state machine: it checks each command against all parts of the catalog, and only then changes them.
+
+use super::changes::Changes;
+use super::command::{Command, Completion, NewFile, NodeChange, Outcome, PartMove, Refusal, Settlement};
+use super::content::{Content, EXTENTS_MAX, Extent, File, Labels, are_valid_holders, size_of};
+use super::extents::Extents;
+use super::files::{Files, Found};
+use super::first_ring::FirstRing;
+use super::nodes::Nodes;
+use super::open_pushes::{self, OpenPushes};
+use super::query::{Answer, Change, ChunkRecord, Listed, Overview, PAGE_ROWS_MAX, Page, Query, Verdict};
+use super::snapshot::{self, SnapshotReader, TABLES};
+use super::table::Rows;
+use super::uploads::{NumberedExtent, Uploads};
+use crate::codec::put_head;
+use crate::id::{Incarnation, NodeId};
+use crate::lifetime;
+use crate::protocol::replicated_log::{
+    LogId, MachineReader, Pieces, QueryOutcome, SnapshotWork, StateMachine, read_items,
+};
+use crate::service::ring::manifest::{PushId, whole};
+use crate::service::ring::name::FileName;
+use crate::service::ring::part_log::PartId;
+use crate::service::ring::rebalance::RebalanceStatus;
+use crate::service::ring::text::ExpectedVersion;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The name of the catalog's budget among the limits of the log. Default: 1 GiB.
+pub const BYTES_MAX: &str = "ring.catalog_bytes_max";
+/// Maximum number of parts in one command, and about so many extents expire with one entry.
+const STEP_MAX: usize = 1000;
+
+/// A planted bug, that tests must catch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Mutant {
+    /// The chunks of a lost log are judged.
+    JudgesOtherLog,
+    /// A replica judges before it knows why the chunk is there.
+    JudgesEarly,
+    /// The chunks of an open push are garbage.
+    IgnoresOpenPush,
+    /// A holder's copy is garbage.
+    IgnoresHolder,
+    /// The copy on the target of a move is surplus.
+    IgnoresMove,
+    /// A surplus copy needs no confirmations.
+    SkipsConfirmations,
+    /// A copy is surplus although the chunk has no holder.
+    TrustsNoHolders,
+    /// A push is stored after its end.
+    StoresEndedPush,
+    /// `Moved` finishes a newer move.
+    FinishesAnyMove,
+    /// A file of a lost log is restored again after its deletion.
+    RestoresAgain,
+}
+
+/// The small parts of the catalog.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Head {
+    /// Milliseconds: see [`lifetime`].
+    clock: u64,
+    open: OpenPushes,
+    nodes: Nodes,
+    rebalance: RebalanceStatus,
+    adopted: BTreeSet<NodeId>,
+}
+
+/// See [the module](super). A clone shares the rows.
+#[derive(Clone)]
+pub struct Catalog {
+    head: Head,
+    files: Files,
+    extents: Extents,
+    uploads: Uploads,
+    bytes_max: u64,
+    // The rest is not replicated.
+    changes: Changes,
+    undecodable: u64,
+    refused_for_room: u64,
+    mutant: Option<Mutant>,
+}
+
+type Decided<T = Outcome> = Result<T, Refusal>;
+
+fn check(holds: bool, otherwise: Refusal) -> Decided<()> {
+    if holds { Ok(()) } else { Err(otherwise) }
+}
+
+fn encoded(value: &impl Serialize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    put_head(&mut bytes, value);
+    bytes
+}
+
+impl Default for Catalog {
+    fn default() -> Self {
+        Catalog {
+            head: Head::default(),
+            files: Files::default(),
+            extents: Extents::default(),
+            uploads: Uploads::default(),
+            bytes_max: 1 << 30,
+            changes: Changes::default(),
+            undecodable: 0,
+            refused_for_room: 0,
+            mutant: None,
+        }
+    }
+}
+
+impl Catalog {
+    /// Creates the catalog that continues the first ring from the index `at`. It keeps all files, also beyond its budget.
+    pub fn continuing(first: FirstRing, at: u64) -> Self {
+        let (files, extents) = first.contents();
+        let head = Head { nodes: first.nodes.into(), rebalance: first.rebalance, ..Head::default() };
+        Catalog { head, files, extents, changes: Changes::behind(at), ..Catalog::default() }
+    }
+
+    /// With a bug, for the tests to catch.
+    #[must_use]
+    pub fn planted(self, mutant: Option<Mutant>) -> Self {
+        Catalog { mutant, ..self }
+    }
+
+    /// Applies the command of the entry at the index `at`.
+    ///
+    /// # Errors
+    /// The command has changed no file, upload or node.
+    pub fn perform(&mut self, at: u64, command: Command) -> Result<Outcome, Refusal> {
+        match command {
+            Command::Register { entry, first } => {
+                self.head.open.register(entry, first).into_iter().for_each(|ended| self.pushes_ended(at, ended));
+            }
+            Command::Revoke(entry) => {
+                self.head.open.revoke(entry);
+                self.pushes_ended(at, entry);
+            }
+            Command::Settle(entry, settlement) => {
+                check(open_pushes::is_valid(&settlement), Refusal::Invalid)?;
+                self.head.open.settle(entry, &settlement);
+                self.pushes_ended(at, entry);
+            }
+            Command::Store { file, extent, settlement } => {
+                return self.end_push(at, extent, &settlement, |it, extent| it.store(at, file, extent));
+            }
+            Command::Delete { name, expected, undo_ms } => {
+                let version = self.files.next_version(&name, expected.map(ExpectedVersion::Version), at)?;
+                let gone = self.files.delete(&name, version, self.until(undo_ms))?;
+                return Ok(self.file_changed(at, name, version, gone));
+            }
+            Command::Undo { name, undo_ms } => {
+                let version = self.files.next_version(&name, None, at)?;
+                let gone = self.files.undo(&name, version, self.until(undo_ms))?;
+                return Ok(self.file_changed(at, name, version, gone));
+            }
+            Command::Restore { name, file } => return self.restore_file(at, name, file),
+            Command::BeginUpload { id, name, labels, follows_push } => {
+                check(labels.is_valid() && self.uploads.get(id).is_none(), Refusal::Invalid)?;
+                check(self.head.open.contains(id), Refusal::PushEnded)?;
+                self.check_room()?;
+                self.uploads.begin(id, name, labels, (!follows_push).then_some(self.head.clock));
+            }
+            Command::AddExtent { upload, number, tag, extent, settlement } => {
+                let numbered = (number, tag, extent.push);
+                return self
+                    .end_push(at, extent, &settlement, |it, extent| it.add_extent(at, upload, numbered, extent));
+            }
+            Command::CompleteUpload(completion) => return self.complete(at, completion),
+            Command::AbortUpload(id) => {
+                check(self.uploads.get(id).is_some(), Refusal::NoUpload)?;
+                self.abort(at, id);
+            }
+            Command::Move(moves) => return self.begin_moves(at, moves),
+            Command::Moved { begun, parts } => return self.finish_moves(at, begun, parts),
+            Command::SetNode(node, change) => {
+                let parts = if change == NodeChange::Drained { self.extents.parts_on(node) } else { 0 };
+                self.head.nodes.change(node, change, parts)?;
+                self.changes.push(at, Change::Overview);
+            }
+            Command::SetRebalance { from, to } => {
+                check(self.head.rebalance == from, Refusal::Outdated)?;
+                self.head.rebalance = to;
+                self.changes.push(at, Change::Overview);
+            }
+            Command::Adopted(node) => {
+                self.head.adopted.insert(node);
+                self.changes.push(at, Change::Overview);
+            }
+            Command::Pass { clock, passed } => {
+                check(lifetime::advance(&mut self.head.clock, clock, passed), Refusal::Outdated)?;
+                self.expire(at);
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    // --- pushes and files ---
+
+    /// Ends the push of `extent`. If it was open, `keep` decides about the extent.
+    fn end_push(
+        &mut self,
+        at: u64,
+        extent: Extent,
+        settlement: &Settlement,
+        keep: impl FnOnce(&mut Self, Extent) -> Decided,
+    ) -> Decided {
+        let push = extent.push;
+        check(
+            open_pushes::is_valid(settlement) && !open_pushes::keeps_open(settlement, push.number),
+            Refusal::Invalid,
+        )?;
+        let outcome = self.check_new(&extent).and_then(|()| keep(self, extent));
+        if self.head.open.settle(push.incarnation, settlement) > u64::from(outcome.is_ok()) {
+            self.pushes_ended(at, push.incarnation);
+        }
+        outcome
+    }
+
+    fn check_new(&self, extent: &Extent) -> Decided<()> {
+        check(self.head.open.contains(extent.push) || planted!(self.mutant, StoresEndedPush), Refusal::PushEnded)?;
+        let is_used = self.extents.contains(extent.push) || self.uploads.get(extent.push).is_some();
+        check(extent.is_valid() && !is_used, Refusal::Invalid)?;
+        self.head.nodes.check_present(extent.held().map(|(node, _)| node))?;
+        self.check_room()
+    }
+
+    /// One command may exceed the budget. So a full catalog is simple to recognise: it refuses all new contents.
+    fn check_room(&self) -> Decided<()> {
+        let (held, budget) = (self.bytes(), self.bytes_max);
+        check(held < budget, Refusal::Full { held, budget })
+    }
+
+    fn pushes_ended(&mut self, at: u64, entry: Incarnation) {
+        for id in self.uploads.following(entry) {
+            if !self.head.open.contains(id) {
+                self.abort(at, id);
+            }
+        }
+        self.changes.push(at, Change::PushesEnded(entry.node));
+    }
+
+    fn store(&mut self, at: u64, file: NewFile, extent: Extent) -> Decided {
+        let name = file.name.clone();
+        let outcome = self.put_content(at, file, vec![extent.push], extent.layout.size(), None)?;
+        self.put_extent(at, name, extent);
+        Ok(outcome)
+    }
+
+    fn put_content(
+        &mut self,
+        at: u64,
+        file: NewFile,
+        pushes: Vec<PushId>,
+        size: u64,
+        upload: Option<PushId>,
+    ) -> Decided {
+        let NewFile { name, root, mtime_ms, labels, expected, undo_ms } = file;
+        check(labels.is_valid(), Refusal::Invalid)?;
+        let version = self.files.next_version(&name, expected, at)?;
+        let content = Content { version, size, root, mtime_ms, pushes, upload, labels, is_restored: false };
+        let gone = self.files.put(&name, &content, self.until(undo_ms));
+        Ok(self.file_changed(at, name, version, gone))
+    }
+
+    fn restore_file(&mut self, at: u64, name: FileName, file: File) -> Decided {
+        check(file.is_valid(), Refusal::Invalid)?;
+        let File { content, extents } = file;
+        let is_new = |push: &PushId| self.extents.may_restore(*push) || planted!(self.mutant, RestoresAgain);
+        check(self.files.may_restore(&name, content.version) && content.pushes.iter().all(is_new), Refusal::Known)?;
+        self.check_room()?;
+        for extent in extents {
+            self.extents.mark_restored(extent.push);
+            self.put_extent(at, name.clone(), extent);
+        }
+        let version = content.version;
+        let gone = self.files.put(&name, &Content { is_restored: true, ..content }, None);
+        Ok(self.file_changed(at, name, version, gone))
+    }
+
+    /// Returns the end of an undo time that begins now.
+    fn until(&self, undo_ms: u64) -> Option<u64> {
+        (undo_ms > 0).then(|| self.head.clock.saturating_add(undo_ms).saturating_add(lifetime::MARGIN))
+    }
+
+    fn file_changed(&mut self, at: u64, name: FileName, version: u64, gone: Vec<Content>) -> Outcome {
+        self.remove_extents(at, gone.into_iter().flat_map(|content| content.pushes));
+        self.changes.push(at, Change::File(name));
+        Outcome::Version(version)
+    }
+
+    fn put_extent(&mut self, at: u64, name: FileName, extent: Extent) {
+        self.changes.push(at, Change::Extent(extent.push));
+        self.extents.insert(name, extent);
+    }
+
+    fn remove_extents(&mut self, at: u64, pushes: impl IntoIterator<Item = PushId>) {
+        for push in pushes {
+            self.extents.remove(push);
+            self.changes.push(at, Change::Extent(push));
+        }
+    }
+
+    fn expire(&mut self, at: u64) {
+        let mut expired = 0;
+        while expired < STEP_MAX {
+            let pushes = match (self.files.take_due(self.head.clock), self.uploads.due(self.head.clock)) {
+                (Some(content), _) => content.pushes,
+                (None, Some(upload)) => self.uploads.remove(upload),
+                (None, None) => return,
+            };
+            expired += pushes.len().max(1);
+            self.remove_extents(at, pushes);
+        }
+    }
+
+    // --- uploads ---
+
+    fn add_extent(&mut self, at: u64, id: PushId, numbered: NumberedExtent, extent: Extent) -> Decided {
+        let labels = Labels { tag: numbered.1.clone(), ..Labels::default() };
+        check((1..=EXTENTS_MAX).contains(&numbered.0.into()) && labels.is_valid(), Refusal::Invalid)?;
+        let upload = self.uploads.get(id).ok_or(Refusal::NoUpload)?;
+        let replaced = self.uploads.add(id, &numbered, self.head.clock);
+        self.remove_extents(at, replaced);
+        self.put_extent(at, upload.name, extent);
+        Ok(Outcome::Done)
+    }
+
+    fn complete(&mut self, at: u64, Completion { upload: id, pushes, mut file }: Completion) -> Decided {
+        let Some(mut upload) = self.uploads.get(id) else {
+            let completed = self.files.get(&file.name).filter(|content| content.upload == Some(id));
+            return completed.map(|content| Outcome::Version(content.version)).ok_or(Refusal::NoUpload);
+        };
+        check(upload.name == file.name && !pushes.is_empty(), Refusal::Invalid)?;
+        let mut present = self.uploads.extents(id, 0).map(|(.., push)| push);
+        check(pushes.iter().all(|push| present.any(|it| it == *push)), Refusal::Outdated)?;
+        drop(present);
+        let extents = Vec::from_iter(pushes.iter().filter_map(|push| Some(self.extents.get(*push)?.1)));
+        upload.labels.attributes.append(&mut file.labels.attributes);
+        file.labels = Labels { tag: file.labels.tag.or(upload.labels.tag), attributes: upload.labels.attributes };
+        let chosen = BTreeSet::from_iter(pushes.iter().copied());
+        let outcome = self.put_content(at, file, pushes, size_of(&extents).ok_or(Refusal::Invalid)?, Some(id))?;
+        let others = self.uploads.remove(id).into_iter().filter(|push| !chosen.contains(push));
+        self.remove_extents(at, others);
+        Ok(outcome)
+    }
+
+    fn abort(&mut self, at: u64, upload: PushId) {
+        let pushes = self.uploads.remove(upload);
+        self.remove_extents(at, pushes);
+    }
+
+    // --- moves ---
+
+    fn begin_moves(&mut self, at: u64, moves: Vec<PartMove>) -> Decided {
+        let is_valid = |it: &PartMove| it.to == it.from || are_valid_holders(&it.to);
+        // `Moved` could not tell two moves of one part in the same entry apart.
+        let parts = BTreeSet::from_iter(moves.iter().map(|it| it.part));
+        check(moves.len() <= STEP_MAX && parts.len() == moves.len() && moves.iter().all(is_valid), Refusal::Invalid)?;
+        let mut begun = Vec::new();
+        for wanted in moves {
+            let (part, targets) = (wanted.part, wanted.to.iter().copied().filter(|node| !wanted.from.contains(node)));
+            if self.head.nodes.check_present(targets).is_ok() && self.extents.begin_move(wanted, at) {
+                self.changes.push(at, Change::Extent(part.push));
+                begun.push(part);
+            }
+        }
+        Ok(Outcome::Parts(begun))
+    }
+
+    fn finish_moves(&mut self, at: u64, begun: u64, mut parts: Vec<PartId>) -> Decided {
+        check(parts.len() <= STEP_MAX, Refusal::Invalid)?;
+        parts.retain(|part| {
+            let pending = self.extents.pending(*part);
+            let Some(pending) = pending.filter(|it| it.begun == begun || planted!(self.mutant, FinishesAnyMove)) else {
+                return false;
+            };
+            self.extents.finish_move(pending);
+            self.changes.push(at, Change::Extent(part.push));
+            true
+        });
+        Ok(Outcome::Parts(parts))
+    }
+
+    // --- queries ---
+
+    /// Answers from the entries up to the index `applied`. Returns `None` while there are no changes to report.
+    pub fn answer(&self, applied: u64, query: &Query) -> Option<Answer> {
+        Some(match query {
+            Query::File(name) => Answer::File(self.files.get(name).map(|content| {
+                let extents = content.pushes.iter().filter_map(|push| Some(self.extents.get(*push)?.1)).collect();
+                File { content, extents }
+            })),
+            Query::List(list) => {
+                Answer::List(Page::of(self.files.list(list).map(|it| self.listed(it)), list.limit as usize))
+            }
+            Query::Extent(push) => Answer::Extent(self.extents.get(*push), self.head.open.contains(*push)),
+            Query::Extents(after) => Answer::Extents(Page::of(self.extents.all(*after), PAGE_ROWS_MAX)),
+            Query::Upload(id, after) => Answer::Upload(
+                self.uploads.get(*id).map(|_| Page::of(self.uploads.extents(*id, *after), PAGE_ROWS_MAX)),
+            ),
+            Query::Moves(after) => Answer::Moves(Page::of(self.extents.moves(*after), PAGE_ROWS_MAX)),
+            Query::Judge { node, log, chunks } => Answer::Judge(
+                chunks.iter().take(PAGE_ROWS_MAX).map(|it| self.judge(applied, *log, *node, it)).collect(),
+            ),
+            Query::Changes(after) => match self.changes.since(*after) {
+                Some((changes, _)) if changes.is_empty() => return None,
+                changes => Answer::Changes(changes),
+            },
+            Query::Overview => Answer::Overview(self.overview()),
+        })
+    }
+
+    fn judge(&self, applied: u64, log: u64, node: NodeId, chunk: &ChunkRecord) -> Verdict {
+        let is_target = || self.extents.pending(chunk.part).is_some_and(|pending| pending.to.contains(&node));
+        match self.extents.holders(chunk.part) {
+            _ if chunk.log != log && !planted!(self.mutant, JudgesOtherLog) => Verdict::OtherLog,
+            _ if chunk.log == log && applied < chunk.since && !planted!(self.mutant, JudgesEarly) => Verdict::TooEarly,
+            None if self.head.open.contains(chunk.part.push) && !planted!(self.mutant, IgnoresOpenPush) => {
+                Verdict::Needed
+            }
+            None => Verdict::Garbage,
+            Some(holders) if holders.contains(&node) && planted!(self.mutant, IgnoresHolder) => Verdict::Garbage,
+            Some(holders) if holders.contains(&node) => Verdict::Needed,
+            Some(holders) if holders.is_empty() && !planted!(self.mutant, TrustsNoHolders) => Verdict::Needed,
+            Some(_) if is_target() && !planted!(self.mutant, IgnoresMove) => Verdict::Needed,
+            Some(_) if planted!(self.mutant, SkipsConfirmations) => Verdict::Garbage,
+            Some(holders) => Verdict::Surplus(holders),
+        }
+    }
+
+    fn listed(&self, found: Found) -> Listed {
+        match found {
+            Found::Folder(name) => Listed::Folder(name),
+            Found::File(name, Content { version, size, root, mtime_ms, pushes, .. }) => {
+                let holders = pushes.first().and_then(|push| self.extents.holders(PartId { push: *push, part: 1 }));
+                Listed::File { name, version, size, root, mtime_ms, start: holders.and_then(|it| it.first().copied()) }
+            }
+        }
+    }
+
+    fn overview(&self) -> Overview {
+        Overview {
+            nodes: self.head.nodes.all().to_vec(),
+            rebalance: self.head.rebalance.clone(),
+            adopted: self.head.adopted.clone(),
+            entries: self.head.open.entries().collect(),
+            files: self.files.totals(),
+            chunks: self.extents.totals().clone(),
+            moves: self.extents.count_moves() as u64,
+            bytes: self.bytes(),
+            bytes_max: self.bytes_max,
+            clock: (self.files.waits_for_clock() || self.uploads.waits_for_clock()).then_some(self.head.clock),
+        }
+    }
+
+    // --- the state as a whole ---
+
+    /// In the order of their numbers in a snapshot.
+    fn tables(&self) -> impl Iterator<Item = &Rows> {
+        self.files.tables().into_iter().chain(self.extents.tables()).chain(self.uploads.tables())
+    }
+
+    fn bytes(&self) -> u64 {
+        self.tables().map(Rows::bytes).sum()
+    }
+
+    /// Continues from a snapshot at `index`.
+    fn replace(&mut self, (head, tables): (Head, [Rows; TABLES]), index: u64) {
+        let [current, older, ends, extents, moves, restored, uploads @ ..] = tables;
+        (self.head, self.changes) = (head, Changes::behind(index));
+        self.files = Files::from_tables([current, older, ends]);
+        self.extents = Extents::from_tables([extents, moves, restored]);
+        self.uploads = Uploads::from_tables(uploads);
+    }
+}
+
+/// Builds a catalog from a snapshot while it arrives.
+struct CatalogReader {
+    empty: Catalog,
+    snapshot: SnapshotReader<Head>,
+}
+
+impl MachineReader for CatalogReader {
+    fn read(&mut self, bytes: &[u8], is_end: bool) -> Result<usize, String> {
+        read_items(bytes, is_end, |item| self.snapshot.read(item))
+    }
+
+    fn finish(self: Box<Self>, index: u64) -> Box<dyn StateMachine> {
+        let CatalogReader { mut empty, snapshot } = *self;
+        empty.replace(snapshot.finish(), index);
+        Box::new(empty)
+    }
+}
+
+impl StateMachine for Catalog {
+    fn apply(&mut self, at: LogId, command: &[u8]) -> Bytes {
+        let command = whole(command).inspect_err(|_| self.undecodable += 1);
+        let outcome = command.map_or(Err(Refusal::Invalid), |command| self.perform(at.index, command));
+        self.refused_for_room += u64::from(matches!(outcome, Err(Refusal::Full { .. })));
+        encoded(&outcome).into()
+    }
+
+    fn query(&self, applied: u64, query: &[u8]) -> QueryOutcome {
+        let answer = whole(query).map_or(Some(Answer::Invalid), |query| self.answer(applied, &query));
+        answer.map_or(QueryOutcome::NotYet, |answer| QueryOutcome::Now(encoded(&answer).into()))
+    }
+
+    fn snapshot(&self, out: &mut Vec<u8>) {
+        let mut pieces = Pieces::default();
+        self.background_snapshot().into_iter().for_each(|write| write(&mut pieces));
+        pieces.move_to(out);
+    }
+
+    fn background_snapshot(&self) -> Option<SnapshotWork> {
+        let (head, tables) = (encoded(&self.head), Vec::from_iter(self.tables().cloned()));
+        Some(Box::new(move |out| snapshot::write(&head, &tables, out)))
+    }
+
+    fn restore(&mut self, index: u64, snapshot: &[u8]) -> Result<(), String> {
+        let mut reader = SnapshotReader::new();
+        read_items(snapshot, true, |item| reader.read(item))?;
+        self.replace(reader.finish(), index);
+        Ok(())
+    }
+
+    fn reader(&self) -> Option<Box<dyn MachineReader>> {
+        let empty = Catalog { bytes_max: self.bytes_max, mutant: self.mutant, ..Catalog::default() };
+        Some(Box::new(CatalogReader { empty, snapshot: SnapshotReader::new() }))
+    }
+
+    fn hash(&self) -> u64 {
+        let head = u64::from(crc32c::crc32c(&encoded(&self.head)));
+        self.tables().fold(head, |all, table| all.rotate_left(7).wrapping_add(table.hash()))
+    }
+
+    fn can_decode(&self, command: &[u8]) -> bool {
+        whole::<Command>(command).is_ok()
+    }
+
+    fn undecodable(&self) -> u64 {
+        self.undecodable
+    }
+
+    fn limits(&self) -> Vec<(&'static str, u64)> {
+        vec![(BYTES_MAX, self.bytes_max)]
+    }
+
+    fn set_limit(&mut self, name: &str, value: u64) -> bool {
+        if name == BYTES_MAX {
+            self.bytes_max = value;
+        }
+        name == BYTES_MAX
+    }
+
+    fn refused_for_room(&self) -> u64 {
+        self.refused_for_room
+    }
+}

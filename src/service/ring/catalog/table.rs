@@ -1,0 +1,190 @@
+//! An ordered table of encoded rows. One allocation for each row keeps a million files small, and a snapshot, a hash and
+//! the budget need only the bytes.
+
+use crate::codec::put_head;
+use crate::id::Incarnation;
+use crate::service::ring::manifest::PushId;
+use crate::shared_tree::{Leaf, SharedTree};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::cmp::Ordering;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+/// Memory of a row beside its bytes: two counters, the allocator's header and padding, and a slot in the tree.
+const ROW_BYTES: u64 = 56;
+
+/// The length of the key in two bytes, the key, and the value. Rows compare by their keys.
+#[derive(Clone)]
+pub(super) struct Row(Arc<[u8]>);
+
+impl Row {
+    /// Returns `None` unless the bytes contain a whole key.
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        Row::split(bytes).map(|_| Row(bytes.into()))
+    }
+
+    fn split(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+        let (length, rest) = bytes.split_first_chunk()?;
+        rest.split_at_checked(u16::from_be_bytes(*length).into())
+    }
+
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn key(&self) -> &[u8] {
+        Row::split(&self.0).unwrap_or_default().0
+    }
+
+    fn value<V: DeserializeOwned>(&self) -> Option<V> {
+        postcard::from_bytes(Row::split(&self.0)?.1).ok()
+    }
+
+    fn hash(&self) -> u64 {
+        // Sums of plain checksums could cancel each other, because a checksum is linear.
+        let checksum = u64::from(crc32c::crc32c(&self.0)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        (checksum ^ checksum >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9)
+    }
+}
+
+impl Ord for Row {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.key().cmp(other.key())
+    }
+}
+
+impl PartialOrd for Row {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Row {
+    fn eq(&self, other: &Self) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for Row {}
+
+/// The rows of a table, whatever their values are. A clone shares them.
+#[derive(Clone, Default)]
+pub(super) struct Rows {
+    tree: SharedTree<Row, ()>,
+    bytes: u64,
+    hash: u64,
+}
+
+impl Rows {
+    pub(super) fn insert(&mut self, row: Row) {
+        // The tree would keep the older row, which it takes for an equal key.
+        self.remove(row.key());
+        self.bytes += row.0.len() as u64 + ROW_BYTES;
+        self.hash = self.hash.wrapping_add(row.hash());
+        self.tree.insert(row, ());
+    }
+
+    fn get(&self, key: &[u8]) -> Option<&Row> {
+        self.tree.get(|row| row.key().cmp(key)).map(|(row, ())| row)
+    }
+
+    fn remove(&mut self, key: &[u8]) -> Option<Row> {
+        let row = self.get(key)?.clone();
+        self.tree.remove(|row| row.key().cmp(key));
+        self.bytes -= row.0.len() as u64 + ROW_BYTES;
+        self.hash = self.hash.wrapping_sub(row.hash());
+        Some(row)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.tree.len()
+    }
+
+    /// Returns the memory of all rows, in bytes.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn hash(&self) -> u64 {
+        self.hash
+    }
+
+    pub(super) fn leaves(&self) -> Vec<Leaf<Row, ()>> {
+        self.tree.leaves()
+    }
+}
+
+/// Rows whose values are `V`.
+#[derive(Clone)]
+pub(super) struct Table<V> {
+    rows: Rows,
+    value: PhantomData<V>,
+}
+
+impl<V> From<Rows> for Table<V> {
+    fn from(rows: Rows) -> Self {
+        Table { rows, value: PhantomData }
+    }
+}
+
+impl<V> Default for Table<V> {
+    fn default() -> Self {
+        Rows::default().into()
+    }
+}
+
+impl<V: Serialize + DeserializeOwned> Table<V> {
+    pub(super) fn rows(&self) -> &Rows {
+        &self.rows
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.rows.get(key).is_some()
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<V> {
+        self.rows.get(key)?.value()
+    }
+
+    /// Adds or replaces a row. The longest key is a name behind a few numbers.
+    pub(super) fn insert(&mut self, key: &[u8], value: &V) {
+        let mut bytes = [&(key.len() as u16).to_be_bytes(), key].concat();
+        put_head(&mut bytes, value);
+        self.rows.insert(Row(bytes.into()));
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<V> {
+        self.rows.remove(key)?.value()
+    }
+
+    /// Iterates from the first key for which `before` is false.
+    pub(super) fn seek(&self, before: impl Fn(&[u8]) -> bool) -> impl Iterator<Item = (&[u8], V)> {
+        self.rows.tree.from(move |row| before(row.key())).filter_map(|(row, ())| Some((row.key(), row.value()?)))
+    }
+
+    /// Iterates over the keys behind `key`. All keys are behind the empty one.
+    pub(super) fn after(&self, key: &[u8]) -> impl Iterator<Item = (&[u8], V)> {
+        self.seek(move |it| it <= key)
+    }
+
+    /// Iterates over the keys that start with `prefix`.
+    pub(super) fn below(&self, prefix: &[u8]) -> impl Iterator<Item = (&[u8], V)> {
+        self.seek(move |it| it < prefix).take_while(move |(key, _)| key.starts_with(prefix))
+    }
+}
+
+/// Returns the start that the keys of all pushes of an entry node have.
+pub(super) fn entry_key(entry: Incarnation) -> Vec<u8> {
+    [entry.node.0, entry.number.0].map(u64::to_be_bytes).concat()
+}
+
+/// Returns a key in the order of the pushes.
+pub(super) fn push_key(push: PushId) -> Vec<u8> {
+    [&entry_key(push.incarnation), &push.number.to_be_bytes()[..]].concat()
+}
+
+/// Returns the key of a numbered row that belongs to a push.
+pub(super) fn numbered_key(push: PushId, number: u16) -> Vec<u8> {
+    [&push_key(push), &number.to_be_bytes()[..]].concat()
+}

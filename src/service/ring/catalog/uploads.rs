@@ -1,0 +1,111 @@
+//! Uploads: contents that are built from several pushes, because their length is unknown or their parts come in any order.
+
+use super::content::Labels;
+use super::table::{Rows, Table, entry_key, numbered_key, push_key};
+use crate::id::Incarnation;
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::name::FileName;
+use serde::{Deserialize, Serialize};
+
+/// An upload that follows no push ends after so many milliseconds without a new extent: seven days.
+const IDLE_MS: u64 = 7 * 24 * 3600 * 1000;
+
+/// An upload without its extents.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Upload {
+    pub(super) name: FileName,
+    pub(super) labels: Labels,
+    /// Its end on the catalog's clock; `None` if it ends with its push.
+    until: Option<u64>,
+}
+
+/// The number, the tag and the push of an extent.
+pub(super) type NumberedExtent = (u16, Option<String>, PushId);
+
+/// See the module.
+#[derive(Clone, Default)]
+pub(super) struct Uploads {
+    by_id: Table<Upload>,
+    extents: Table<NumberedExtent>,
+    /// The uploads that end with their push, by id.
+    following: Table<PushId>,
+    /// The other uploads, in the order of their ends.
+    deadlines: Table<(u64, PushId)>,
+}
+
+fn deadline_key(until: u64, id: PushId) -> Vec<u8> {
+    [&until.to_be_bytes()[..], &push_key(id)].concat()
+}
+
+impl Uploads {
+    pub(super) fn from_tables([by_id, extents, following, deadlines]: [Rows; 4]) -> Self {
+        Uploads {
+            by_id: by_id.into(),
+            extents: extents.into(),
+            following: following.into(),
+            deadlines: deadlines.into(),
+        }
+    }
+
+    pub(super) fn tables(&self) -> [&Rows; 4] {
+        [self.by_id.rows(), self.extents.rows(), self.following.rows(), self.deadlines.rows()]
+    }
+
+    pub(super) fn get(&self, id: PushId) -> Option<Upload> {
+        self.by_id.get(&push_key(id))
+    }
+
+    /// Iterates over the extents behind the number `after`.
+    pub(super) fn extents(&self, id: PushId, after: u16) -> impl Iterator<Item = NumberedExtent> {
+        let (after, prefix) = (numbered_key(id, after), push_key(id));
+        let rows = self.extents.seek(move |key| *key <= *after);
+        rows.take_while(move |(key, _)| key.starts_with(&prefix)).map(|(_, extent)| extent)
+    }
+
+    /// Begins an upload that ends with its push, or else when it has been idle since `clock`.
+    pub(super) fn begin(&mut self, id: PushId, name: FileName, labels: Labels, clock: Option<u64>) {
+        let until = clock.map(|clock| clock.saturating_add(IDLE_MS));
+        match until {
+            Some(until) => self.deadlines.insert(&deadline_key(until, id), &(until, id)),
+            None => self.following.insert(&push_key(id), &id),
+        }
+        self.by_id.insert(&push_key(id), &Upload { name, labels, until });
+    }
+
+    /// Adds an extent, and returns the push that it replaces.
+    pub(super) fn add(&mut self, id: PushId, extent: &NumberedExtent, clock: u64) -> Option<PushId> {
+        if let Some(Upload { name, labels, until: Some(until) }) = self.get(id) {
+            self.deadlines.remove(&deadline_key(until, id));
+            self.begin(id, name, labels, Some(clock));
+        }
+        let key = numbered_key(id, extent.0);
+        let replaced = self.extents.remove(&key);
+        self.extents.insert(&key, extent);
+        replaced.map(|(.., push)| push)
+    }
+
+    /// Ends an upload, and returns the pushes of its extents.
+    pub(super) fn remove(&mut self, id: PushId) -> Vec<PushId> {
+        if let Some(until) = self.by_id.remove(&push_key(id)).and_then(|upload| upload.until) {
+            self.deadlines.remove(&deadline_key(until, id));
+        }
+        self.following.remove(&push_key(id));
+        let extents = Vec::from_iter(self.extents(id, 0));
+        extents.iter().for_each(|(number, ..)| _ = self.extents.remove(&numbered_key(id, *number)));
+        extents.into_iter().map(|(.., push)| push).collect()
+    }
+
+    /// Returns the uploads that end with a push of this entry node.
+    pub(super) fn following(&self, entry: Incarnation) -> Vec<PushId> {
+        self.following.below(&entry_key(entry)).map(|(_, id)| id).collect()
+    }
+
+    pub(super) fn waits_for_clock(&self) -> bool {
+        self.deadlines.rows().len() > 0
+    }
+
+    /// Returns an upload that has been idle for too long.
+    pub(super) fn due(&self, clock: u64) -> Option<PushId> {
+        self.deadlines.after(&[]).next().and_then(|(_, (until, id))| (until <= clock).then_some(id))
+    }
+}
