@@ -159,7 +159,7 @@ impl Model {
         }
         entries.extend((now.count(|it| *it == Entry::Delete) < scope.deletions).then_some(Entry::Delete));
         if now.moves.len() < scope.moves {
-            let is_placement = |to: &Nodes| to.count_ones() == scope.copies.into() && now.holders != Some(*to);
+            let is_placement = |to: &Nodes| to.count_ones() == u32::from(scope.copies) && now.holders != Some(*to);
             entries.extend((1..1 << scope.nodes).filter(is_placement).map(Entry::Move));
         }
         let is_ready = |(begun, targets): &&(u8, Nodes)| world.answered[usize::from(*begun)] == *targets;
@@ -290,7 +290,6 @@ fn search(scope: Scope) -> (usize, Option<(&'static str, Vec<Step>)>) {
 }
 
 #[test]
-#[expect(clippy::print_stdout, reason = "a check says what it looked at")]
 fn no_order_of_events_loses_a_chunk_or_leaves_garbage() {
     let mut scopes = vec![UNDO, MOVES, RIVAL_MOVES, MOVE_OF_A_COPY, LOST_LOG, SWITCH, SWITCH_WITHOUT_HOLDER];
     if super::is_full() {
