@@ -38,3 +38,4 @@ mod sim_total_order;
 mod sim_voters;
 mod soak;
 mod stego_schedules;
+mod worlds;

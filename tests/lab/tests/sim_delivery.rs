@@ -1,9 +1,9 @@
 //! Tests each delivery guarantee under all faults, on whole stacks and in isolation.
 //! The scenarios come from the lab library, and `mutants.rs` lists the mutants that they must detect.
 
+use crate::worlds::worlds;
 use nodewright::component::ComponentStack;
 use nodewright::protocol::delivery::{Delivery, Mutant};
-use nodewright::sim::seeds;
 use nodewright_lab::scenario::{self, stacks};
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ pub fn stack(rung: Delivery, mutant: Option<Mutant>) -> ComponentStack {
     stacks::stack(rung, mutant, EXCLUDE_AFTER)
 }
 
-/// Runs a scenario with `seeds_each` seeds and checks that it reaches all goals.
+/// Runs a scenario in `seeds_each` [`worlds`].
 pub fn holds(test: &str, what: &str, seeds_each: u64) {
     let scenario = scenario::find(what).expect("a shipped scenario");
     let goals: Vec<_> = scenario.goals().iter().map(|goal| goal.what).collect();
-    if let Err(failure) = seeds(test, 0..seeds_each).must_happen(&goals).explore(|setup| scenario.run(setup, None)) {
+    if let Err(failure) = worlds(test, seeds_each, &goals).explore(|setup| scenario.run(setup, None)) {
         panic!("{what}: {failure}");
     }
 }

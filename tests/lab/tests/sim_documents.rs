@@ -1,5 +1,6 @@
 //! The document store in the simulator: batches of whole runs, and single cases.
 
+use crate::worlds::worlds;
 use nodewright::component::{ComponentStack, Factory, SLACK};
 use nodewright::error::Effect;
 use nodewright::protocol::replicated_log::{Config, Consistency, ReadStatus, ReplicatedLog};
@@ -8,7 +9,7 @@ use nodewright::service::documents::{
     FindAndUpdate, IndexSpec, QueryAnswer, RunCommand, RunQuery, StoreCommand, StoreError, StoreLimits, StoreQuery,
     Write, query::Filter,
 };
-use nodewright::sim::{NodeIndex, Setup, World, seeds};
+use nodewright::sim::{NodeIndex, Setup, World};
 use nodewright_lab::scenario;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -21,10 +22,10 @@ fn documents_are_written_once_read_as_they_are_and_watched_without_a_gap() {
     let scenario = scenario::find("documents").expect("shipped");
     let goals: Vec<&str> = scenario.goals().iter().map(|goal| goal.what).collect();
     let test = "sim_documents::documents_are_written_once_read_as_they_are_and_watched_without_a_gap";
-    let batch = seeds(test, 0..24).must_happen(&goals);
+    let batch = worlds(test, 24, &goals);
     let setup = Setup::default();
     match batch.start_with(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None)) {
-        Ok(counts) => println!("{:?}", goals.iter().map(|goal| (goal, counts[goal])).collect::<Vec<_>>()),
+        Ok(counts) => println!("{counts:?}"),
         Err(failure) => panic!("{failure}"),
     }
 }

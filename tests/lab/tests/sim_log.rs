@@ -1,5 +1,6 @@
 //! The replicated log in the simulator: batches of random runs, and hand-written schedules.
 
+use crate::worlds::worlds;
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::error::CallError;
 use nodewright::id::Kind;
@@ -7,9 +8,7 @@ use nodewright::protocol::replicated_log::{
     Config, LogLeader, Mutant, NAME, Propose, ReadOutcome, ReadStatus, RemoveMember, ReplicaDisabled, ReplicaStatus,
     ReplicatedLog, SnapshotInstalled, TransferLeadership,
 };
-use nodewright::sim::{
-    DiskFault, DiskFaults, FaultPlan, NodeIndex, RecurringFault, Setup, SurvivingDisk, World, seeds,
-};
+use nodewright::sim::{DiskFault, DiskFaults, FaultPlan, NodeIndex, RecurringFault, Setup, SurvivingDisk, World};
 use nodewright_lab::scenario;
 use std::time::Duration;
 
@@ -55,11 +54,11 @@ fn delivered(world: &World, node: NodeIndex) -> Vec<String> {
 fn what_is_acknowledged_stays_whatever_fails() {
     let scenario = scenario::find("log").expect("shipped");
     let goals: Vec<&str> = scenario.goals().iter().map(|goal| goal.what).collect();
-    let batch = seeds("sim_log::what_is_acknowledged_stays_whatever_fails", 0..80).must_happen(&goals);
+    let batch = worlds("sim_log::what_is_acknowledged_stays_whatever_fails", 80, &goals);
     let setup = Setup::default();
     let counts = batch.start_with(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None));
     match counts {
-        Ok(counts) => println!("{:?}", goals.iter().map(|goal| (goal, counts[goal])).collect::<Vec<_>>()),
+        Ok(counts) => println!("{counts:?}"),
         Err(failure) => panic!("{failure}"),
     }
 }
@@ -390,8 +389,11 @@ fn nodes_join_a_small_group_while_everything_fails() {
     // A waiting node must learn that another waiting node has become a member.
     // With seed 10, such a node used to ignore the leader forever.
     let scenario = scenario::find("log").expect("shipped");
-    let batch = seeds("sim_log::nodes_join_a_small_group_while_everything_fails", 0..60);
-    let batch = batch.must_happen(&["joiners vote", "disks wiped", "members replaced", "crashes"]);
+    let batch = worlds(
+        "sim_log::nodes_join_a_small_group_while_everything_fails",
+        60,
+        &["joiners vote", "disks wiped", "members replaced", "crashes"],
+    );
     let setup = Setup { nodes: 3, ..Setup::default() };
     if let Err(failure) = batch.start_with(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None)) {
         panic!("{failure}");

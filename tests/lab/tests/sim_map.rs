@@ -5,6 +5,7 @@
 //! that order. Each reply must match the replayed state at its index. That index must be at least the highest index
 //! known when the call started.
 
+use crate::worlds::worlds;
 use bytes::Bytes;
 use nodewright::component::{ComponentStack, Factory};
 use nodewright::error::CallError;
@@ -310,8 +311,8 @@ fn transfers_are_atomic_reads_are_linearizable_and_watches_have_no_gap() {
     ];
     let setup = Setup { nodes: 3, ..Setup::default() };
     let smallest = Smallest { nodes: 1, calls: 1 };
-    match seeds(test, 0..120).must_happen(&goals).start_with(setup, smallest).explore(|setup| run(setup, None)) {
-        Ok(counts) => println!("{:?}", goals.map(|goal| (goal, counts[goal]))),
+    match worlds(test, 120, &goals).start_with(setup, smallest).explore(|setup| run(setup, None)) {
+        Ok(counts) => println!("{counts:?}"),
         Err(failure) => panic!("{failure}"),
     }
 }
@@ -321,10 +322,10 @@ fn transfers_are_atomic_reads_are_linearizable_and_watches_have_no_gap() {
 fn what_users_are_told_is_linearizable() {
     let scenario = nodewright_lab::scenario::find("map").expect("shipped");
     let goals: Vec<&str> = scenario.goals().iter().map(|goal| goal.what).collect();
-    let batch = seeds("sim_map::what_users_are_told_is_linearizable", 0..75).must_happen(&goals);
+    let batch = worlds("sim_map::what_users_are_told_is_linearizable", 75, &goals);
     let run = batch.start_with(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None));
     match run {
-        Ok(counts) => println!("{:?}", goals.iter().map(|goal| (goal, counts[goal])).collect::<Vec<_>>()),
+        Ok(counts) => println!("{counts:?}"),
         Err(failure) => panic!("{failure}"),
     }
 }

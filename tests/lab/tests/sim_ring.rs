@@ -1,12 +1,13 @@
 //! The ring's file store under all faults, in virtual time.
 
+use crate::worlds::worlds;
 use nodewright::sim::{Setup, seeds};
 use nodewright_lab::scenario::find;
 
 #[test]
 fn acknowledged_files_are_there_and_copies_are_repaired() {
     let scenario = find("ring").expect("shipped");
-    let batch = seeds("sim_ring::acknowledged_files_are_there_and_copies_are_repaired", 0..12);
+    let batch = worlds("sim_ring::acknowledged_files_are_there_and_copies_are_repaired", 12, &[]);
     let run = batch.start_with(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None));
     match run {
         Ok(counts) => println!("{counts:?}"),

@@ -1,5 +1,6 @@
 //! Picture sharing in virtual time.
 
+use crate::worlds::worlds;
 use nodewright::component::Call;
 use nodewright::id::Kind;
 use nodewright::service::ring::member::Talk;
@@ -8,7 +9,7 @@ use nodewright::service::sharing::peer::{
     TakeView,
 };
 use nodewright::sharing::{GrantOptions, PersonId, PictureId, Refusal, RequestStatus, SharingError};
-use nodewright::sim::{NodeIndex, Setup, World, seeds};
+use nodewright::sim::{NodeIndex, Setup, World};
 use nodewright_lab::scenario::changes::Changes;
 use nodewright_lab::scenario::find;
 use nodewright_lab::scenario::sharing::stacks::{PIECE_BYTES, add_peer, entropy, publication, start_cluster};
@@ -60,7 +61,7 @@ impl SimulatedCircle {
 #[test]
 fn views_are_counted_exactly_under_all_faults() {
     let scenario = find("sharing").expect("shipped");
-    let batch = seeds("sim_sharing::views_are_counted_exactly_under_all_faults", 0..8);
+    let batch = worlds("sim_sharing::views_are_counted_exactly_under_all_faults", 8, &[]);
     if let Err(failure) =
         batch.start_with(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None))
     {

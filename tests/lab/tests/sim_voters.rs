@@ -1,14 +1,15 @@
 //! The voters of a delivery change as entries of the log, in virtual time.
 
-use nodewright::sim::{Setup, seeds};
+use crate::worlds::worlds;
+use nodewright::sim::Setup;
 use nodewright_lab::scenario;
 
 #[test]
 fn what_anyone_delivered_all_deliver_while_the_voters_change() {
     let scenario = scenario::find("voters").expect("a shipped scenario");
     let goals: Vec<_> = scenario.goals().iter().map(|goal| goal.what).collect();
-    let worlds = seeds("sim_voters::what_anyone_delivered_all_deliver_while_the_voters_change", 0..30);
-    let explored = worlds.must_happen(&goals).explore(|setup| {
+    let batch = worlds("sim_voters::what_anyone_delivered_all_deliver_while_the_voters_change", 30, &goals);
+    let explored = batch.explore(|setup| {
         let mut setup = *setup;
         // Only more than five nodes have members without a vote for good.
         setup.nodes += if setup.seed % 3 == 0 { 2 } else { 0 };
