@@ -98,7 +98,7 @@ impl Node {
         self
     }
 
-    pub(super) fn has_log(&self) -> bool {
+    pub(crate) fn has_log(&self) -> bool {
         self.parts.log.call.is_some()
     }
 

@@ -20,7 +20,12 @@ impl Server {
             log::warn!("the token is the cluster's secret, so each client could act as a node: use a file of its own");
         }
         #[cfg(feature = "replicated_log")]
-        node.keep_identity();
+        {
+            node.keep_identity();
+            if node.has_log() {
+                crate::cli::process::use_one_arena();
+            }
+        }
         Ok(Server { node, wording: config.wording() })
     }
 

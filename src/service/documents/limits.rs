@@ -78,7 +78,7 @@ impl StoreLimits {
         ]
     }
 
-    /// Returns the most memory that the states of a store with these limits can take, in bytes.
+    /// Returns the most memory that a store with these limits can take, in bytes.
     ///
     /// Usually there is one state. Two more can exist for a while: that of a snapshot, which is being written or
     /// received, and those that exports hold. Each shares the documents that have not changed since.
@@ -87,7 +87,9 @@ impl StoreLimits {
         const LARGE_CHANGES_BYTES: u64 = 65 << 20;
         // Half-empty nodes of the trees, and the allocator, take up to a quarter more than the budget counts.
         let state = self.bytes_max.saturating_add(self.bytes_max / 4);
-        state.saturating_mul(3).saturating_add(self.pin_bytes_max + self.history_bytes_max as u64 + LARGE_CHANGES_BYTES)
+        let others =
+            self.pin_bytes_max + self.history_bytes_max as u64 + LARGE_CHANGES_BYTES + super::upload::MEMORY_MAX;
+        state.saturating_mul(3).saturating_add(others)
     }
 
     /// Changes one of the [`StoreLimits::replicated`] limits. Returns false for another name.

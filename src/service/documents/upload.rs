@@ -20,6 +20,9 @@ const PARTS_MAX: usize = (24 << 20) / PART_BYTES;
 const QUEUED_BYTES_MAX: usize = 128 << 20;
 /// Maximum number of unfinished uploads in the replicated state.
 const UPLOADS_MAX: usize = 16;
+/// The most memory that large writes take, in bytes: those that wait, the unfinished ones, and four copies of the one
+/// that is being applied.
+pub(super) const MEMORY_MAX: u64 = (QUEUED_BYTES_MAX + (UPLOADS_MAX + 4) * PARTS_MAX * PART_BYTES) as u64;
 /// An upload is deleted if it gets no part during this number of entries: its node has probably crashed.
 const ABANDONED_AFTER: u64 = 1 << 20;
 

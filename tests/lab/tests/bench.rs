@@ -106,7 +106,8 @@ fn a_growing_store_is_measured_in_each_phase() {
     let mut figures = bench(&["growth", "--documents", "5000", "--size", "4096"]);
     figures.extend(bench(&["growth-writes", "--documents", "2000"]));
     let value = |name: &str| figures.iter().find(|it| it["figure"] == name).and_then(|it| it["value"].as_f64());
-    let phases = ["import", "updates", "restart", "sending", "receiving"].map(|phase| format!("memory {phase}"));
+    let phases =
+        ["import", "updates", "restart", "sending", "receiving", "cluster"].map(|phase| format!("memory {phase}"));
     for name in phases.iter().map(String::as_str).chain(["import", "restart beside import", "long run"]) {
         assert!(value(&format!("growth {name}")).is_some_and(|value| value > 0.0), "{name}: {figures:?}");
     }

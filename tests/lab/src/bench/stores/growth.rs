@@ -114,6 +114,9 @@ impl Bench<'_> {
         store.bytes(1)?;
         show_peak("sending", store.servers[0].used())?;
         show_peak("receiving", store.servers[1].used())?;
+        drop(store);
+        self.terminal.progress("updating three nodes, of which one falls behind");
+        cluster_memory(data).map(show)?;
         self.terminal.progress_done();
         Ok(())
     }
@@ -230,6 +233,25 @@ impl Bench<'_> {
 
 fn milliseconds(seconds: io::Result<f64>) -> io::Result<TimedSample> {
     Ok(TimedSample { value: seconds? * 1e3, p99_us: None })
+}
+
+/// Returns the highest peak memory of three nodes while all documents are replaced twice. Each time, one node is down,
+/// and then catches up beside further writes.
+fn cluster_memory(data: Data) -> io::Result<Measurement> {
+    let (mut store, mut peak) = (Nodewright::start("cluster", 3, None)?, 0);
+    data.import(&store)?;
+    let (mut client, most) = (store.client(0), data.count * 3 / 4);
+    for version in 1..=2 {
+        store.servers.pop();
+        data.batches(0..most, version).try_for_each(|batch| put_all(&mut client, batch))?;
+        store.add_node()?;
+        data.batches(most..data.count, version).try_for_each(|batch| put_all(&mut client, batch))?;
+        store.bytes(2)?;
+        for server in &store.servers {
+            peak = peak.max(server.used().resident_bytes_max()?);
+        }
+    }
+    Ok(single("growth memory cluster", "MiB", peak as f64 / MIB, store.bytes(0)? as f64 / MIB))
 }
 
 /// Replaces documents from the end of one snapshot to the end of the second after it. Returns the bytes that went to the
