@@ -602,6 +602,7 @@ impl Replica {
         self.snapshots.adopt(meta, encoded(stored, &state), AfterSnapshot::Restart, self.marks.adopt(&state), cx);
         let (done, is_news) = (state.done(cx.me()), self.state().is_none_or(|own| own.rules() != state.rules()));
         cx.publish(SnapshotInstalled { index });
+        log::info!(target: "nodewright::replicated_log", "received the leader's snapshot at index {index}");
         if self.state().is_none() {
             self.applier.joins(index);
         }

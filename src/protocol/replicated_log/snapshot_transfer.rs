@@ -127,6 +127,7 @@ impl SnapshotTransfers {
         cx: &mut Context<'_, impl Host>,
     ) {
         let (id, to) = (cx.open_stream(StreamOp::OpenPeer { incarnation, name: NAME.into() }), message.to);
+        log::info!(target: "nodewright::replicated_log", "sending the snapshot at index {index} to {}", incarnation.node);
         let mut head = vec![0; 4];
         crate::codec::put_head(&mut head, &LogMessage::Engine(group, message));
         let length = (head.len() - 4) as u32;

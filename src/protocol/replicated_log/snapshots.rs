@@ -216,6 +216,7 @@ impl Snapshots {
         }
         let PendingSnapshot { meta, then, .. } = self.writing.take()?;
         self.guards.clear();
+        log::info!(target: "nodewright::replicated_log", "wrote the snapshot at index {}", meta.index);
         // Keep the previous snapshot and the log after it, in case the new snapshot gets damaged.
         let obsolete = if planted!(self.config.mutant, SnapshotUnsynced) { meta.index } else { self.newest };
         self.newest = meta.index;
