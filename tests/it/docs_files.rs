@@ -215,6 +215,41 @@ fn a_restore_that_fails_leaves_nothing_that_blocks_the_next_one() {
 }
 
 #[test]
+fn ctrl_c_undoes_a_restore() {
+    let dir = Directory::new();
+    let (served, file) = (Served::start(&dir.path("store")), dir.path("all.backup"));
+    let mut lines = vec![value!({"backup": 2})];
+    lines.extend((0..50_000).map(|id| value!({"c": "people", "d": {"_id": id.to_string()}})));
+    lines.push(value!({"collection": {"name": "people", "options": {}, "indexes": [], "documents": 50_000}}));
+    std::fs::write(&file, backup_of(&lines)).expect("it is written");
+    let mut restore = std::process::Command::new(env!("CARGO_BIN_EXE_nodewright"));
+    let restore = restore.args(["docs", "restore", &file, "--at", &served.at]).stderr(std::process::Stdio::piped());
+    let (mut restore, mut client) =
+        (restore.spawn().expect("it starts"), HttpClient::new([&served.at]).timeout(DEADLINE));
+    while client.collections().expect("listed")["collections"] == value!([]) {
+        assert_eq!(restore.try_wait().expect("it can be asked"), None);
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+    rustix::process::kill_process(rustix::process::Pid::from_child(&restore), rustix::process::Signal::INT)
+        .expect("it runs");
+    let output = restore.wait_with_output().expect("it ends");
+    assert_eq!(output.status.code(), Some(130));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("the restore is undone"));
+    assert_eq!(client.collections().expect("listed")["collections"], value!([]));
+}
+
+#[test]
+fn a_short_timeout_does_not_cut_off_the_election_in_a_folder() {
+    let dir = Directory::new();
+    let store = dir.path("store");
+    json(&["create", "people", "--dir", &store]);
+    // On a busy machine, the request itself may need longer.
+    let output = command(&["count", "people", "--dir", &store, "--timeout", "300ms"]).output().expect("it starts");
+    let complaint = String::from_utf8_lossy(&output.stderr);
+    assert!(!complaint.contains("found no leader"), "{complaint}");
+}
+
+#[test]
 fn a_backup_can_be_restored_although_a_unique_index_has_failed() {
     let dir = Directory::new();
     let (store, other, file) = (dir.path("store"), dir.path("other"), dir.path("all.backup"));

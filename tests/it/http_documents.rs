@@ -209,4 +209,14 @@ fn an_idempotency_key_does_a_write_once_and_is_refused_for_another_write() {
     client.idempotency_key(42);
     refused(client.insert("people", &json!({"name": "Bo"})), 422, "key_reused");
     assert_eq!(client.count("people", &json!({})).expect("counted"), 2);
+
+    let [older, newer] = [5, 6].map(|number| 0x6e77_6e6f_1111_1111_1111_1111_0000_0000 + number);
+    let mut insert = |key| {
+        client.idempotency_key(key);
+        client.insert("people", &ada)
+    };
+    assert!(insert(older).is_ok() && insert(newer).is_ok());
+    let late = insert(older).expect_err("its outcome is forgotten");
+    assert_eq!((late.status, &*late.code, late.state), (409, "key_superseded", nodewright::error::Effect::Unknown));
+    assert_eq!(client.count("people", &json!({})).expect("counted"), 4);
 }

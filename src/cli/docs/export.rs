@@ -8,6 +8,7 @@ use super::write::of;
 use crate::cli::CliError;
 use crate::cli::escape::for_spreadsheet;
 use crate::cli::terminal::Terminal;
+use crate::http::Problem;
 use crate::http::client::HttpClientRequest;
 use crate::service::documents::query::ID;
 use crate::service::documents::query::text::{is_object, members};
@@ -26,6 +27,7 @@ const OTHER_ENDINGS: [&str; 10] = ["xlsx", "xls", "ods", "parquet", "bson", "gz"
 #[derive(clap::Args)]
 #[command(after_help = "\
 All lines come from one consistent state, however long the export takes. The file appears only when it is complete.
+One node holds that state: if it stops while others write, run the export again.
 
 CSV has a column for each field, such as address.city. A list is JSON text. A text that a spreadsheet would take for a
 formula gets an apostrophe. Only NDJSON keeps all types.
@@ -146,7 +148,18 @@ fn read_all(
         let request = HttpClientRequest::new("POST", of(&args.collection, "/find")).json(&query).idempotent();
         let request = request.header(crate::http::HOLD, "yes");
         let page = target.client.call(request).and_then(|reply| reply.page("documents"));
-        let page = target.well(page)?;
+        let page = target.well(page.map_err(|problem| {
+            match &*problem.code {
+                "cursor_expired" => Problem {
+                    message: "the node that held the state of this export has stopped, and the others have only newer \
+                          states; the export is not complete"
+                        .into(),
+                    hint: "run it again".into(),
+                    ..problem
+                },
+                _ => problem,
+            }
+        }))?;
         for found in page["documents"].as_array().into_iter().flatten() {
             each(document_text(found))?;
             bar.inc(1);

@@ -9,6 +9,7 @@ use super::transfer::progress;
 use super::write::of;
 use crate::cli::CliError;
 use crate::cli::input_file::InputFile;
+use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
 use crate::error::Effect;
 use crate::http::client::{HttpClientRequest, segment};
@@ -32,7 +33,8 @@ const INDEX_REFUSALS: [&str; 3] = ["duplicates", "index_refused", "query"];
 /// Restore a backup; its collections must not exist in the store yet
 #[derive(clap::Args)]
 #[command(after_help = "\
-The whole file is checked first. If the restore fails later, the collections that it created are dropped again.
+The whole file is checked first. If the restore fails later, or at Ctrl-C, the collections that it created are dropped again.
+After `kill -9` or a power failure, drop them yourself: they may be incomplete.
 Backups of all earlier versions can be restored. If their documents break today's rules for an index, all documents are
 restored, and a warning names the index that was not created.
 
@@ -64,7 +66,8 @@ pub(super) fn restore(args: &RestoreArgs, terminal: &Terminal) -> Result<(), Cli
     }
     let bar = progress(file.metadata().ok().map(|it| it.len()), "restore", args.at.json);
     let (batch, created, refused_indexes) = (ImportBatch::new(BATCH), Vec::new(), Vec::new());
-    let mut restoring = Restoring { target: &mut target, plan: &plan, batch, created, refused_indexes };
+    let stops = stop_requests(false)?;
+    let mut restoring = Restoring { target: &mut target, plan: &plan, batch, created, refused_indexes, stops };
     if let Err(failure) = restoring.run(&file, |bytes| bar.inc(bytes)) {
         bar.abandon();
         return Err(restoring.undo(failure));
@@ -194,6 +197,7 @@ struct Restoring<'a, 't> {
     batch: ImportBatch,
     created: Vec<&'a str>,
     refused_indexes: Vec<RefusedIndex<'a>>,
+    stops: flume::Receiver<()>,
 }
 
 impl<'a> Restoring<'a, '_> {
@@ -204,6 +208,7 @@ impl<'a> Restoring<'a, '_> {
         }
         let (mut lines, mut number) = (Lines::new(BufReader::new(Decoder::new(file))), 0);
         while let Some(line) = lines.next().map_err(CliError::failed)? {
+            self.check_stop()?;
             progress(line.len() as u64);
             number += 1;
             self.line(number, line)?;
@@ -212,10 +217,15 @@ impl<'a> Restoring<'a, '_> {
         // Building an index after loading the documents is faster.
         for (name, collection) in &plan.collections {
             for index in collection.indexes.as_array().into_iter().flatten() {
+                self.check_stop()?;
                 self.create_index(name, index)?;
             }
         }
         Ok(())
+    }
+
+    fn check_stop(&self) -> Result<(), CliError> {
+        if self.stops.is_empty() { Ok(()) } else { Err(CliError::interrupted("interrupted")) }
     }
 
     fn create_index(&mut self, collection: &'a str, spec: &'a Value) -> Result<(), CliError> {

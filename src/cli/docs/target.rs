@@ -244,7 +244,10 @@ impl StoreTarget<'_> {
     /// If the store was opened in this process, waits until its single node leads, and has applied its log. Loading
     /// does not count against `timeout`.
     fn led(&self, timeout: Duration) -> Result<(), CliError> {
+        /// Even a single node waits for its election timer, which a short time limit for requests must not cut off.
+        const ELECTION: Duration = Duration::from_secs(5);
         let Some(running) = &self.embedded else { return Ok(()) };
+        let timeout = timeout.max(ELECTION);
         let (leaders, loading) = (running.events::<LogLeader>(), running.events::<LogLoading>());
         let (mut until, mut applied, mut bar) = (Instant::now() + timeout, 0, None);
         loop {
@@ -263,7 +266,7 @@ impl StoreTarget<'_> {
                 bar.get_or_insert_with(|| loading_bar(total, self.json)).set_position(done);
             }
             if Instant::now() >= until {
-                let why = "the store found no leader within --timeout (nothing was done)";
+                let why = format!("the store found no leader within {timeout:?} (nothing was done)");
                 let message = format!("{why}: if this folder belongs to a cluster, start its nodes and use --at");
                 return Err(CliError { status: 4, message });
             }

@@ -94,7 +94,7 @@ pub(super) async fn outcome(front: Arc<AppState>, asked: HttpRequest) -> Result<
         Ok(None) => json!({
             "known": false,
             "state": "unknown",
-            "hint": "the key is unknown or has expired; a write that is still in progress may yet take effect",
+            "hint": "the key is unknown, has expired, or has a higher number by now; a write that is still in progress may yet take effect",
         }),
         Ok(Some(receipt)) => {
             worker::move_if_large(worker::result_bytes(&receipt.value)).await;

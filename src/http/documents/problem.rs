@@ -2,13 +2,16 @@
 
 use crate::error::Effect;
 use crate::http::server::auth::AccessError;
-use crate::protocol::replicated_log::DISABLED;
+use crate::protocol::replicated_log::{DISABLED, KEY_SUPERSEDED};
 use crate::service::documents::query::QueryError;
 use crate::service::documents::{DocumentError, StoreError};
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+
+/// The code for a numbered key whose outcome is forgotten. Asking again cannot tell more.
+pub(super) const SUPERSEDED: &str = "key_superseded";
 
 /// The error of a failed request.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -88,7 +91,9 @@ fn of_refusal(why: &StoreError) -> (StatusCode, &'static str) {
         StoreError::Revision { .. } => {
             (StatusCode::PRECONDITION_FAILED, "read the document again, and repeat with its revision")
         }
-        StoreError::Full { .. } => (StatusCode::INSUFFICIENT_STORAGE, "make room, then send it again"),
+        StoreError::Full { .. } => {
+            (StatusCode::INSUFFICIENT_STORAGE, "make room, then send it again; an idempotency key must be a new one")
+        }
         StoreError::Patch { .. } => {
             (StatusCode::UNPROCESSABLE_ENTITY, "read the document, and write a patch that fits it")
         }
@@ -139,6 +144,7 @@ impl From<DocumentError> for Problem {
                 let hint = "if the write had an idempotency key, GET /v1/outcome/KEY returns its result";
                 (StatusCode::INTERNAL_SERVER_ERROR, "answer_lost", hint, None)
             }
+            DocumentError::Unknown(why) if why == KEY_SUPERSEDED => (StatusCode::CONFLICT, SUPERSEDED, "", None),
             DocumentError::Unknown(_) => {
                 let hint = "repeat it with the same idempotency key, or GET /v1/outcome/KEY; without a key read before you repeat";
                 (StatusCode::GATEWAY_TIMEOUT, "unknown", hint, None)

@@ -2,7 +2,7 @@
 
 use super::query::{PatchError, QueryError};
 use crate::error::{CallError, Effect};
-use crate::protocol::replicated_log::{KEY_REUSED, REPLY_LOST};
+use crate::protocol::replicated_log::{KEY_REUSED, KEY_SUPERSEDED, REPLY_LOST};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -283,6 +283,8 @@ impl From<CallError> for DocumentError {
     fn from(error: CallError) -> Self {
         match error {
             CallError::Refused(why) if why == KEY_REUSED => DocumentError::refused(StoreError::KeyReused),
+            // This copy has changed nothing, but an earlier copy of the same write may have.
+            CallError::Refused(why) if why == KEY_SUPERSEDED => DocumentError::Unknown(why),
             CallError::Refused(why) => DocumentError::NotDone(why),
             CallError::NotReady => DocumentError::NotDone(error.to_string()),
             // A request that was in flight when the node stopped may be in the log.

@@ -19,6 +19,7 @@ use crate::cli::serving::stop_requests;
 use crate::cli::terminal::Terminal;
 use crate::cli::{CliError, INTERRUPTED};
 use crate::error::Effect;
+use crate::http::Problem;
 use crate::http::client::HttpClient;
 use code_page::decoded;
 use encoding_rs::Encoding;
@@ -252,6 +253,8 @@ impl Import<'_> {
             let start = problem.write.and_then(|write| self.pending.get(write)).map_or(first, |(start, _)| *start);
             let mut why = problem.to_string();
             if problem.state == Effect::Unknown {
+                // The client's hint names a key, which an import does not take.
+                why = Problem { hint: String::new(), ..problem.clone() }.to_string();
                 why += "\nthe last batch may be imported too: add --upsert when you continue. \
                         Documents without _id may then exist twice";
             }

@@ -387,6 +387,7 @@ fn judged(reply: HttpResponse) -> HttpAttempt {
         Err(error) => foreign(&format!("status {}: {error}", reply.status)),
     };
     match (problem.state, problem.code.as_str()) {
+        (_, super::problem::SUPERSEDED) => HttpAttempt::Refused(problem),
         (Effect::Unknown, _) => HttpAttempt::Unknown(problem),
         (Effect::NotDone, "unavailable" | "connections" | "watches" | "rate" | "busy" | TLS) => {
             HttpAttempt::Elsewhere(problem)
