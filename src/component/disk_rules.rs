@@ -12,12 +12,28 @@ const NAME_BYTES_MAX: usize = 1024;
 /// Names that end with this character are reserved for the driver.
 pub(crate) const RESERVED: char = '~';
 
+/// Ends the old name of a [`DiskOp::Rename`] that keeps this name. The enum is public, and cannot get a variant.
+const KEPT: &str = "/kept~";
+
 impl DiskOp {
     /// Maximum number of bytes that one [`DiskOp::Read`] returns. Read longer files in several operations with
     /// increasing offsets.
     pub const READ_BYTES_MAX: u64 = 16 << 20;
     /// Maximum file size in bytes.
     pub const FILE_BYTES_MAX: u64 = 1 << 40;
+
+    /// Returns the operation that gives the file `from` a second name, which must be free. The name is durable once its
+    /// directory is synced.
+    #[cfg(feature = "ring")]
+    pub(crate) fn link(from: &str, to: String) -> Self {
+        DiskOp::Rename { from: format!("{from}{KEPT}"), to }
+    }
+
+    /// Returns the existing and the new name if this operation is a link.
+    pub(crate) fn as_link(&self) -> Option<(&str, &str)> {
+        let DiskOp::Rename { from, to } = self else { return None };
+        Some((from.strip_suffix(KEPT)?, to))
+    }
 
     /// Checks the names and sizes of the operation.
     ///
@@ -40,7 +56,7 @@ impl DiskOp {
                 check_length(*bytes)
             }
             DiskOp::Rename { from, to } => {
-                check_name(from)?;
+                check_name(from.strip_suffix(KEPT).unwrap_or(from))?;
                 check_name(to)
             }
             DiskOp::SyncDir { name } | DiskOp::List { name } if name.is_empty() => Ok(()),

@@ -40,13 +40,15 @@ impl Directory {
 /// An in-memory overlay on a read-only directory. The component's writes are lost when the node stops.
 pub(super) struct Overlay {
     dir: PathBuf,
-    /// Files that were written, renamed or (`None`) removed.
+    /// Files that were written or (`None`) removed.
     changed: BTreeMap<String, Option<Vec<u8>>>,
+    /// Further names of unchanged files, each with the name on the disk. These files may be too large for the memory.
+    aliases: BTreeMap<String, String>,
 }
 
 impl Overlay {
     pub(super) fn new(dir: PathBuf) -> Self {
-        Overlay { dir, changed: BTreeMap::new() }
+        Overlay { dir, changed: BTreeMap::new(), aliases: BTreeMap::new() }
     }
 
     /// Performs one operation.
@@ -55,6 +57,9 @@ impl Overlay {
     /// The same errors as on a real directory.
     pub(super) fn perform(&mut self, op: DiskOp) -> io::Result<DiskDone> {
         op.check()?;
+        if let Some((from, to)) = op.as_link() {
+            return self.copy(from, to.into()).map(|()| DiskDone::Ok);
+        }
         match op {
             DiskOp::Append { name, bytes } => self.for_writing(name)?.extend_from_slice(&bytes),
             DiskOp::WriteAt { name, offset, bytes } => {
@@ -66,9 +71,8 @@ impl Overlay {
             DiskOp::Allocate { name, bytes } => self.for_writing(name)?.resize(bytes as usize, 0),
             DiskOp::Replace { name, bytes } => drop(self.changed.insert(name, Some(bytes.to_vec()))),
             DiskOp::Rename { from, to } => {
-                let file = self.content(&from)?;
-                self.changed.insert(from, None);
-                self.changed.insert(to, Some(file));
+                self.copy(&from, to.clone())?;
+                self.changed.extend((from != to).then_some((from, None)));
             }
             DiskOp::Remove { name } => drop(self.changed.insert(name, None)),
             DiskOp::Sync { .. } | DiskOp::SyncDir { .. } => {}
@@ -76,6 +80,22 @@ impl Overlay {
             DiskOp::List { name } => return self.list(&name).map(DiskDone::List),
         }
         Ok(DiskDone::Ok)
+    }
+
+    fn copy(&mut self, from: &str, to: String) -> io::Result<()> {
+        self.read(from, 0, 0)?;
+        match self.changed.get(from).cloned() {
+            Some(file) => _ = self.changed.insert(to, file),
+            None => {
+                self.changed.remove(&to);
+                self.aliases.insert(to, self.on_disk(from).into());
+            }
+        }
+        Ok(())
+    }
+
+    fn on_disk<'n>(&'n self, name: &'n str) -> &'n str {
+        self.aliases.get(name).map_or(name, String::as_str)
     }
 
     fn read(&self, name: &str, offset: u64, bytes: u64) -> io::Result<Bytes> {
@@ -86,7 +106,7 @@ impl Overlay {
                 Ok(Bytes::copy_from_slice(&file[from..file.len().min(from + length)]))
             }
             Some(None) => Err(ErrorKind::NotFound.into()),
-            None => disk::read(&disk::open(&self.dir, name)?, offset, bytes),
+            None => disk::read(&disk::open(&self.dir, self.on_disk(name))?, offset, bytes),
         }
     }
 
@@ -115,6 +135,11 @@ impl Overlay {
 
     fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
         let mut files: BTreeMap<String, u64> = disk::list(&self.dir.join(dir))?.into_iter().collect();
+        for (name, on_disk) in &self.aliases {
+            if let (true, file) = name.rsplit_once('/').map_or((dir.is_empty(), &**name), |it| (it.0 == dir, it.1)) {
+                files.insert(file.into(), disk::open(&self.dir, on_disk)?.metadata()?.len());
+            }
+        }
         for (name, content) in &self.changed {
             let (parent, file) = name.rsplit_once('/').unwrap_or(("", name));
             match content {

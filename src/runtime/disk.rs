@@ -155,6 +155,9 @@ impl OpenFiles {
     }
 
     fn perform_checked(&mut self, op: DiskOp) -> io::Result<DiskDone> {
+        if let Some((from, to)) = op.as_link() {
+            return fs::hard_link(self.dir.join(from), writable(&self.dir, to)?).map(|()| DiskDone::Ok);
+        }
         match op {
             DiskOp::Append { name, bytes } => {
                 self.write(name, Missing::CreateFromReserve, |file| file.write_all_at(&bytes, file.metadata()?.len()))?;

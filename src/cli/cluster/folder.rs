@@ -4,7 +4,7 @@ use crate::cli::CliError;
 use crate::error::CallError;
 use crate::node::{Node, Running, StartError, has_group};
 use crate::protocol::replicated_log::{self as log, GroupFounded, NewGroup, ReadOutcome};
-use crate::service::ring::part_store;
+use crate::service::ring::chunk_store;
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -34,7 +34,10 @@ impl OpenFolder {
             node.dir_unchanged().founds(NewGroup { index: None });
             #[cfg(feature = "documents")]
             node.has_documents(dir);
-            if dir.join(part_store::LOG).exists() {
+            if [chunk_store::FORMAT, chunk_store::PACKS, chunk_store::FIRST_LOG]
+                .iter()
+                .any(|name| dir.join(name).exists())
+            {
                 node.has_ring(dir);
             }
         })

@@ -6,9 +6,8 @@ use crate::cli::terminal::Terminal;
 use crate::error::CallError;
 use crate::node::{MEMBERS, Running};
 use crate::protocol::replicated_log::{self as log, Consistency, GroupFounded};
-use crate::service::ring::manifest::{FILES, FileManifest, ManifestState};
-use crate::service::ring::part_log::{PartId, PartLocation};
-use crate::service::ring::part_store;
+use crate::service::ring::catalog::{self, Answer, Query};
+use crate::service::ring::chunk_store::{self, Inventory};
 use crate::words::{ago, counted, list};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,29 +106,23 @@ fn collections(_: &Running) -> Result<BTreeMap<String, u64>, CallError> {
 /// Returns the number of files that have all their parts on this disk, and the names of the others.
 fn files(node: &Running) -> Result<(u64, Vec<String>), CallError> {
     let (mut whole, mut partial) = (0, Vec::new());
-    if node.plan().component(part_store::NAME).is_none() {
+    if node.plan().component(chunk_store::NAME).is_none() {
         return Ok((whole, partial));
     }
-    let parts =
-        node.handle().call(part_store::Inventory, TIMEOUT).map_err(|why| CallError::Refused(why.to_string()))?;
-    let here: BTreeSet<PartId> =
-        parts.iter().filter(|it| it.place != PartLocation::Quarantine).map(|it| it.id).collect();
-    let mut after = None;
+    // The store answers when a ring of an earlier release is converted, here only in memory.
+    let chunks = node.call(Inventory { after: None, limit: usize::MAX }, TIMEOUT)?;
+    let (here, mut after) = (BTreeSet::from_iter(chunks.iter().map(|held| held.id)), Vec::new());
     loop {
-        let page = node.map().list(FILES, after, 1000, Consistency::Linearizable, TIMEOUT)?.value;
-        for entry in &page.entries {
-            let file = FileManifest::decode(FILES, &entry.key, &entry.value, entry.version);
-            let file = file.map_err(|why| CallError::Refused(why.to_string()))?;
-            match (1..=file.cuts.parts()).all(|part| here.contains(&PartId { push: file.push, part })) {
-                _ if file.state != ManifestState::Live => {}
+        let reply = node.call(catalog::question(&Query::Files(after), Consistency::Linearizable), TIMEOUT)?.reply;
+        let Answer::Files(page) = catalog::answer(&reply) else { return Err(CallError::Failed("no list".into())) };
+        for (name, file) in &page.rows {
+            match file.parts().all(|part| here.contains(&part.id)) {
                 true => whole += 1,
-                false => partial.push(file.name.to_string()),
+                false => partial.push(name.to_string()),
             }
         }
-        after = page.entries.last().filter(|_| page.more).map(|entry| entry.key.clone());
-        if after.is_none() {
-            return Ok((whole, partial));
-        }
+        let Some((last, _)) = page.rows.last().filter(|_| page.has_more) else { return Ok((whole, partial)) };
+        after = last.as_str().into();
     }
 }
 

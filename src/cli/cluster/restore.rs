@@ -12,6 +12,7 @@ use crate::node::{Ring, Running};
 use crate::protocol::replicated_log::{self as log, Consistency, ImageHead};
 use crate::protocol::replicated_map::{Transaction, TxnOutcome};
 use crate::runtime::UNFINISHED_RESTORE;
+use crate::service::ring::catalog::{self, Answer, Command, Query};
 use crate::words::{ago, counted, size};
 use serde_json::json;
 use std::ffi::OsString;
@@ -164,8 +165,12 @@ fn write_log(reader: &mut Reader, image: &ImageHead, dir: &Path, node: NodeId) -
     File::open(log)?.sync_all()
 }
 
-/// Deletes the ring's records from the map. They describe the disks of the old cluster.
+/// Deletes the ring's records from the catalog, or from the map of an earlier release. They describe the disks of the old cluster.
 fn forget_ring(node: &Running) -> Result<(), CallError> {
+    let reply = node.call(catalog::question(&Query::Overview, Consistency::Linearizable), TIMEOUT)?.reply;
+    if matches!(catalog::answer(&reply), Answer::Overview(overview) if overview.is_open || overview.bytes > 0) {
+        node.call(catalog::proposal(&Command::Clear), TIMEOUT)?;
+    }
     // Users of a map without a ring may use the prefix for their own keys.
     let has_ring = node.map().get("ring/topology", TIMEOUT)?.is_some();
     while has_ring

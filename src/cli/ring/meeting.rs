@@ -3,6 +3,7 @@
 use super::connection::{RingClientError, RingConnection};
 use crate::cli::CliError;
 use crate::node::Running;
+use crate::service::ring::chunk_store::PACKS;
 use crate::service::ring::member::Meeting;
 use crate::service::ring::text::RingRequest;
 use std::os::unix::process::CommandExt;
@@ -56,7 +57,7 @@ fn invite(address: &str, own: &str, token: Option<&str>) {
 pub(super) fn join(dir: &Path, address: &str) -> CliError {
     // A ring that has lost its log looks empty, although its parts are there.
     let has_files = |folder| std::fs::read_dir(dir.join(folder)).is_ok_and(|mut files| files.next().is_some());
-    if ["content", "backup", "unlisted"].into_iter().any(has_files) {
+    if ["content", "backup", "unlisted", PACKS].into_iter().any(has_files) {
         return CliError::failed(format!(
             "{} holds parts of files that its ring does not list, so this node does not join {address} (nothing was \
              deleted): start it again and run `ring rebuild`, or move the directory aside",

@@ -211,7 +211,9 @@ pub(crate) fn run(args: &RunArgs, terminal: &Terminal) -> Result<(), CliError> {
     let port = listen.rsplit(':').next().unwrap_or_default();
     let dir = args.dir.clone().unwrap_or_else(|| PathBuf::from("nodes").join(port));
     let mut words: Vec<std::ffi::OsString> =
-        ["serve", "--exact-split", "--may-join", "--listen", &listen, "--dir"].map(Into::into).into();
+        ["serve", "--exact-split", "--visible-parts", "--may-join", "--listen", &listen, "--dir"]
+            .map(Into::into)
+            .into();
     words.push(dir.into());
     words.extend(["--wait-time".into(), format!("{}ms", heartbeats(args.wait_time).as_millis()).into()]);
     if args.file_size > 0 {

@@ -31,7 +31,7 @@ pub(super) struct Args {
     #[arg(long)]
     replicas: Option<u8>,
     /// Minimum size of a part; small files are split into fewer parts. Default: 0
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = crate::cli::values::size::<u64>)]
     min_part: Option<u64>,
     /// Split files into parts of equal length, to the byte
     #[arg(long)]
@@ -46,6 +46,12 @@ pub(super) struct Args {
     /// How long deleted and overwritten files can be restored; default: 10m
     #[arg(long, value_parser = duration)]
     undo: Option<Duration>,
+    /// Time after which other nodes get the copies of a node that stays dead; 0s for never. Default: 10m
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    repair_after: Option<Duration>,
+    /// Also show parts below 64 KiB as files in content/ and backup/
+    #[arg(long)]
+    visible_parts: bool,
     /// The same as --heartbeat
     #[arg(long, value_parser = duration, conflicts_with = "heartbeat")]
     wait_time: Option<Duration>,
@@ -77,6 +83,8 @@ pub(super) fn run_joining(args: &Args, members: &[String], terminal: &Terminal) 
     config.flag("--durability", "ring.durability", args.durability);
     config.flag("--max-file-size", "ring.max_file_size", args.max_file_size);
     config.flag("--undo", "ring.undo", time(args.undo));
+    config.flag("--repair-after", "ring.repair_after", time(args.repair_after));
+    config.flag("--visible-parts", "ring.visible_parts", args.visible_parts.then_some(true));
     config.flag("--wait-time", "heartbeat", time(args.wait_time));
     config.or_default("heartbeat", "500ms");
     config.or_default("most_peers", 64);

@@ -68,7 +68,7 @@ pub(super) struct Args {
     #[arg(long, default_value_t = 2)]
     pub(super) replicas: u8,
     /// Minimum size of a part; small files are split into fewer parts
-    #[arg(long, value_name = "BYTES", default_value_t = 0)]
+    #[arg(long, value_name = "BYTES", default_value_t = 0, value_parser = crate::cli::values::size::<u64>)]
     pub(super) min_part: u64,
     /// Split files into parts of equal length, to the byte
     #[arg(long)]
@@ -223,7 +223,15 @@ impl RingProcesses<'_> {
             let port = member.port().to_string();
             let mut command = supervise::node_command()?;
             command
-                .args(["ring", "serve", "--supervised", "--json", "--listen", &member.address.to_string()])
+                .args([
+                    "ring",
+                    "serve",
+                    "--supervised",
+                    "--json",
+                    "--visible-parts",
+                    "--listen",
+                    &member.address.to_string(),
+                ])
                 .args(["--peers", &peers.join(","), "--replicas", &args.replicas.to_string()])
                 .args(["--min-part", &args.min_part.to_string(), "--durability", args.durability.name()])
                 .args(["--wait-time", &format!("{}ms", args.wait_time.as_millis())])

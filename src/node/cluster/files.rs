@@ -5,7 +5,7 @@ use super::super::running::Running;
 use super::messages::{FileAnswer, FileRequest, LOCAL_TIMEOUT, RingNode, encoded};
 use crate::error::CallError;
 use crate::id::NodeId;
-use crate::service::ring::member::{self, MarkNode, ReadMemberStatus};
+use crate::service::ring::member::{self, MarkNode, MemberStatus, ReadMemberStatus};
 use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply};
 use crate::service::ring::text::{RebalanceRate, RingRequest};
 use bytes::Bytes;
@@ -34,7 +34,10 @@ pub(super) fn nodes(node: &Running) -> Result<BTreeMap<NodeId, RingNode>, CallEr
 /// Takes a node out of the ring at once, or lets it return. Ignores a node that was never in the ring.
 pub(super) fn mark(node: &Running, id: NodeId, has_left: bool) -> Result<(), CallError> {
     let until = Instant::now() + LOCAL_TIMEOUT;
-    while nodes(node)?.get(&id).is_some_and(|it| it.stores_files == has_left) {
+    let is_pending = |status: MemberStatus| {
+        status.addresses.contains_key(&id) && !if has_left { status.left } else { status.members }.contains(&id)
+    };
+    while has_files(node) && is_pending(node.call(ReadMemberStatus, LOCAL_TIMEOUT)?) {
         if Instant::now() >= until {
             return Err(CallError::TimedOut(LOCAL_TIMEOUT));
         }
@@ -58,7 +61,7 @@ pub(super) fn drain(node: &Running, id: NodeId, timeout: Duration) -> Result<Opt
         }
         Err(RingError::Refused(why)) => Err(CallError::Refused(why.text)),
         Err(RingError::Call(CallError::TimedOut(_)) | RingError::Cut(_)) => {
-            Ok(Some("its files are being copied, or their old contents have not expired".into()))
+            Ok(Some("its files are being copied".into()))
         }
         Err(error) => Err(failed(error)),
     }

@@ -96,14 +96,13 @@ fn tasks(deadline: Time, cx: Cx<'_, '_>) {
 mod ring {
     use crate::id::NodeId;
     use crate::protocol::replicated_log::Consistency;
-    use crate::protocol::replicated_map::{KeyPage, List};
     use crate::service::overview::{
         Cx, Fact, FileList, FileSource, InventoryRequest, ListedFile, RepairProgress, RingFacts, Signal,
     };
-    use crate::service::ring::manifest::{FILES, FileManifest, ManifestState};
+    use crate::service::ring::catalog::{self, Answer, File, Query};
+    use crate::service::ring::chunk_store::{Held, Inventory};
     use crate::service::ring::member::{MemberStatus, ReadMemberStatus};
-    use crate::service::ring::part_log::PartLocation;
-    use crate::service::ring::part_store::{Inventory, StoredPartInfo};
+    use crate::service::ring::name::FileName;
     use crate::time::Time;
     use bytes::Bytes;
     use std::collections::BTreeSet;
@@ -117,46 +116,46 @@ mod ring {
             ReadMemberStatus,
             deadline,
             cx,
-            |MemberStatus { members, missing, repaired, repairing_for, .. }| {
+            |MemberStatus { members, missing, repaired, repairing_for, pause, .. }| {
                 let left_ms = (repairing_for.as_millis() as u64 * missing).checked_div(repaired);
                 let repair =
                     (missing > 0).then_some(RepairProgress { done: repaired, total: repaired + missing, left_ms });
-                Some(Fact::Ring(RingFacts { members, repair }))
+                Some(Fact::Ring(RingFacts { members, repair }, pause))
             },
         );
     }
 
     fn list(census: u64, after: Option<Bytes>, index: u64, members: BTreeSet<NodeId>, cx: Cx<'_, '_>) {
-        let call = List { prefix: Bytes::from_static(FILES), after, limit: 1000, level: Consistency::AtLeast(index) };
-        cx.call(call, cx.now() + TIMEOUT, move |page| {
-            Signal::Files(census, page.ok().and_then(|page| decode(&page.value, &members)))
+        let query = Query::Files(after.unwrap_or_default().to_vec());
+        cx.call(catalog::question(&query, Consistency::AtLeast(index)), cx.now() + TIMEOUT, move |page| {
+            Signal::Files(census, page.ok().and_then(|page| decode(catalog::answer(&page.reply), &members)))
         });
     }
 
-    /// Returns `None` if the copies of a file cannot be located: a count without that file would be wrong.
-    fn decode(page: &KeyPage, members: &BTreeSet<NodeId>) -> Option<FileList> {
-        if members.is_empty() {
-            return None;
-        }
-        let mut files = Vec::new();
-        for entry in &page.entries {
-            let file = FileManifest::decode(FILES, &entry.key, &entry.value, entry.version).ok()?;
-            let locate = |part| ((file.push.incarnation, file.push.number, part), file.replica_nodes(part, members));
-            files.extend((file.state == ManifestState::Live).then(|| ListedFile {
-                name: file.name.as_str().into(),
-                bytes: file.cuts.size(),
-                wanted: usize::from(file.replication_factor).clamp(1, members.len()),
-                parts: (1..=file.cuts.parts()).map(locate).collect(),
-            }));
-        }
-        Some(FileList { files, next: page.entries.last().filter(|_| page.more).map(|entry| entry.key.clone()) })
+    /// Returns `None` until the catalog is open: a count without the files of the first ring would be wrong.
+    fn decode(answer: Answer, members: &BTreeSet<NodeId>) -> Option<FileList> {
+        let (Answer::Files(page), false) = (answer, members.is_empty()) else { return None };
+        let describe = |(name, file): &(FileName, File)| {
+            let locate = |part: catalog::FilePart<'_>| {
+                let holders = part.chunk.holders.clone();
+                ((part.id.push.incarnation, part.id.push.number, part.id.part), holders)
+            };
+            ListedFile {
+                name: name.to_string(),
+                bytes: file.content.size,
+                wanted: usize::from(file.copies()).clamp(1, members.len()),
+                parts: file.parts().map(locate).collect(),
+            }
+        };
+        let next = page.rows.last().filter(|_| page.has_more).map(|(name, _)| name.to_string().into());
+        Some(FileList { files: page.rows.iter().map(describe).collect(), next })
     }
 
     fn inventory(request: InventoryRequest, cx: Cx<'_, '_>) {
-        let intact = |StoredPartInfo { id, place, checked_ms, .. }| {
-            (place != PartLocation::Quarantine).then_some(((id.push.incarnation, id.push.number, id.part), checked_ms))
+        let intact = |Held { id, is_whole, checked_ms, .. }| {
+            is_whole.then_some(((id.push.incarnation, id.push.number, id.part), checked_ms))
         };
-        cx.call(Inventory, cx.now() + TIMEOUT, move |parts| {
+        cx.call(Inventory { after: None, limit: usize::MAX }, cx.now() + TIMEOUT, move |parts| {
             Signal::Inventory(request, parts.ok().map(|parts| parts.into_iter().filter_map(intact).collect()))
         });
     }

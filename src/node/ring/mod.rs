@@ -12,8 +12,9 @@ use crate::component::Factory;
 use crate::protocol::client_access::ClientAccess;
 use crate::protocol::replicated_log;
 use crate::service::overview::Composition;
+use crate::service::ring::catalog::{self, Catalog};
+use crate::service::ring::chunk_store::{self, ChunkStore};
 use crate::service::ring::member;
-use crate::service::ring::part_store::PartStore;
 use crate::settings::{Setting, Wrong, settings};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -39,6 +40,10 @@ settings! {
         durability: Durability = Durability::Strict;
         /// Time in which deleted and overwritten files can be restored.
         undo: Duration = Duration::from_secs(600);
+        /// Time after which other nodes get the copies of a node that stays dead. 0: never.
+        repair_after: Duration = Duration::from_secs(600);
+        /// Parts below 64 KiB also get a file in `content/` or `backup/`, for people who look into the directory.
+        visible_parts: bool = false;
         /// Larger files are refused. Without this setting: 1 PiB.
         max_file_size: Option<u64> = None, from |bytes: u64| Some(bytes), as "\"10GiB\"";
         /// File with a token, in one line. Clients on other machines must send `AUTH <token>` first; without a token,
@@ -154,7 +159,10 @@ impl RingPart {
 
 impl Part for RingPart {
     fn add_machines(&self, _: &Node, _: Driver, log: replicated_log::Config) -> replicated_log::Config {
-        replicated_log::Config { asks_before_forgetting: self.added.is_some(), ..log }
+        // A node without a ring may share its log with nodes that have one.
+        let catalog = if self.is_added() { Catalog::default } else { Catalog::without_ring };
+        let log = log.machine(catalog::CHANNEL, move || Box::new(catalog()));
+        replicated_log::Config { asks_before_forgetting: self.is_added(), ..log }
     }
 
     fn tables(tables: &mut impl Tables) {
@@ -176,6 +184,7 @@ impl Part for RingPart {
             exact: ring.exact_split,
             durability: ring.durability,
             undo: ring.undo,
+            repair_after: Some(ring.repair_after).filter(|time| !time.is_zero()),
             size_max: ring.max_file_size.map_or(usual.size_max, |bytes| bytes.min(usual.size_max)),
             access: ring.access().unwrap_or_default(), // a node with a wrong token file does not start
             may_join: self.may_join,
@@ -183,7 +192,12 @@ impl Part for RingPart {
             #[cfg(feature = "lab")]
             mutant: None,
         };
-        assembly.add(Factory::new(|| PartStore::with_ballast(BALLAST_BYTES)), call);
+        let store = chunk_store::Config {
+            ballast_bytes: BALLAST_BYTES,
+            visible_parts: ring.visible_parts,
+            ..Default::default()
+        };
+        assembly.add(Factory::new(move || ChunkStore::new(store)), call);
         assembly.add(Factory::new(move || member::RingMember::new(config.clone())), call);
     }
 

@@ -184,7 +184,7 @@ impl ClusterMonitor {
         match fact {
             Some(Fact::Log(log)) => facts.log = Some(log),
             Some(Fact::Rules { conflicts, doubt }) => (facts.conflicts, facts.doubt) = (conflicts, doubt),
-            Some(Fact::Ring(ring)) => facts.ring = Some(ring),
+            Some(Fact::Ring(ring, pause)) => (facts.ring, facts.ring_pause) = (Some(ring), pause),
             Some(Fact::Tasks(tasks)) => facts.tasks = Some(tasks),
             Some(Fact::Collections(collections, budget)) => {
                 (facts.collections, facts.budget) = (Some(collections), budget)

@@ -63,6 +63,9 @@ values! {
         /// Why the replica may lack old writes. Not sent either.
         #[serde(skip)]
         pub doubt: Option<String>,
+        /// Why files pause. Not sent either.
+        #[serde(skip)]
+        pub ring_pause: Option<String>,
         /// Not sent either.
         #[serde(skip)]
         pub budget: BudgetUse,
@@ -119,7 +122,8 @@ pub enum Fact {
         conflicts: Vec<String>,
         doubt: Option<String>,
     },
-    Ring(RingFacts),
+    /// With the reason why files pause.
+    Ring(RingFacts, Option<String>),
     Tasks(TaskCounts),
     Collections(Vec<(CollectionOverview, u64)>, BudgetUse),
     Names(BTreeMap<NodeId, String>),

@@ -44,7 +44,7 @@ impl Health {
 pub enum Situation {
     /// Half of the voters or more are out of reach.
     MajorityLost,
-    /// A part of a file has no copy on a node that answers.
+    /// A part of a file has no copy on a node that answers, or files pause during an upgrade.
     FilesOutOfReach,
     /// Several nodes fell silent together, as they do when the network is cut.
     TwoParts,

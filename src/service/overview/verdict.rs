@@ -22,6 +22,7 @@ pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[No
         Evidence::log_disabled,
         Evidence::limits_in_doubt,
         Evidence::nobody_leads,
+        Evidence::files_pause,
         Evidence::nearly_full,
         Evidence::budget_used,
         Evidence::certificate,
@@ -210,6 +211,13 @@ impl Evidence<'_> {
     fn nobody_leads(&self) -> Option<ClusterVerdict> {
         let texts = ["The nodes are choosing who leads.", "", "Writes wait, usually for about 1 s.", ""];
         (self.lacks_leader() && self.unknown.is_empty()).then(|| stated(Situation::NobodyLeads, &[], texts))
+    }
+
+    fn files_pause(&self) -> Option<ClusterVerdict> {
+        let why = self.survey.all().find_map(|node| node.report()?.services.ring_pause.as_ref())?;
+        let (headline, action) = ("Files pause until the ring is converted.", format!("Next step: {why}."));
+        let consequence = "No file is lost, and other services go on.";
+        Some(stated(Situation::FilesOutOfReach, &[], [headline, "", consequence, &action]))
     }
 
     fn nearly_full(&self) -> Option<ClusterVerdict> {

@@ -1,4 +1,4 @@
-//! The manifest: metadata of one content of one file. A push writes it, and it is only replaced as a whole.
+//! The manifest: how the first ring has described one content of one file. Only tests still write manifests.
 //!
 //! ```text
 //!   ring/f/<name>    the current content                          -> FileManifest
@@ -109,11 +109,13 @@ pub enum ManifestError {
 
 impl FileManifest {
     /// Returns the map key. `prefix` is [`FILES`] or [`OLD`].
+    #[cfg(feature = "lab")]
     pub fn key(&self, prefix: &[u8]) -> Vec<u8> {
         self.name.map_key(prefix)
     }
 
     /// Encodes the manifest as a map value.
+    #[cfg(feature = "lab")]
     pub fn encode(&self) -> Vec<u8> {
         let name = (!self.name.fits_in_map_key()).then_some(&self.name);
         encoded(&(name, Fields::of(self), self.origin))
@@ -138,6 +140,7 @@ impl FileManifest {
     }
 
     /// Encodes the manifest for storage on disk. This encoding always includes the name.
+    #[cfg(feature = "lab")]
     pub fn encode_whole(&self) -> Vec<u8> {
         encoded(&(Some(&self.name), Fields::of(self), self.origin))
     }
@@ -154,15 +157,6 @@ impl FileManifest {
     /// Returns the nodes that store part `part` (from 1), the owner first.
     pub fn replica_nodes(&self, part: u16, members: &BTreeSet<NodeId>) -> Vec<NodeId> {
         replica_nodes(&self.placement, part, self.replication_factor, members)
-    }
-
-    /// Returns the parts that `node` stores, each with `true` if the node is its owner.
-    pub fn parts_of(&self, node: NodeId, members: &BTreeSet<NodeId>) -> Vec<(u16, bool)> {
-        let holds = |part: u16| {
-            let at = self.replica_nodes(part, members).iter().position(|holder| *holder == node)?;
-            Some((part, at == 0))
-        };
-        (1..=self.cuts.parts()).filter_map(holds).collect()
     }
 }
 
@@ -188,6 +182,7 @@ struct Fields {
 }
 
 impl Fields {
+    #[cfg(feature = "lab")]
     fn of(manifest: &FileManifest) -> Self {
         let digests = manifest.digests.iter().copied().chain(std::iter::repeat(Hash::default()));
         Fields {
@@ -227,6 +222,7 @@ impl Fields {
     }
 }
 
+#[cfg(feature = "lab")]
 fn encoded<T: Serialize>(value: &T) -> Vec<u8> {
     // Encoding plain values into memory cannot fail.
     postcard::to_extend(value, vec![FORMAT]).unwrap_or_default()
@@ -248,13 +244,6 @@ fn decoded(bytes: &[u8]) -> Result<Decoded, ManifestError> {
         }
         Some((&newer, _)) if newer > FORMAT => Err(ManifestError::Newer(newer)),
         _ => Err(ManifestError::Damaged),
-    }
-}
-
-impl PushId {
-    /// Returns the map key of the push's intent.
-    pub fn key(&self) -> Vec<u8> {
-        [PUSHES, self.to_string().as_bytes()].concat()
     }
 }
 
@@ -360,8 +349,6 @@ pub(super) mod tests {
         let one = manifest("a", 1, 10, &[1, 2, 3]);
         let all = [1, 2, 3, 9].map(NodeId).into();
         assert_eq!(one.replica_nodes(1, &all), [NodeId(1), NodeId(3)]);
-        assert_eq!(one.parts_of(NodeId(3), &all), [(1, false), (3, true)]);
-        assert_eq!(one.parts_of(NodeId(9), &all), []);
     }
 
     #[test]

@@ -15,51 +15,38 @@
 //! # A push
 //!
 //! ```text
-//!   client        entry node                  map (a majority)      part stores: owner, backups
-//!   FILE PUSH ->  chooses nodes          ->   t/<push> = intent
-//!                 PREPARE                ------------------------->  space for each part
-//!   bytes     ->  hashed once, forwarded ------------------------->  written, hashed
-//!             <-  credit for the bytes written on all replica nodes
-//!                 SEAL, with digests     ------------------------->  compared, synced, logged
-//!                 one transaction        ->   t/<push> deleted,
-//!                                             f/<name> = manifest
+//!   client        entry node                  catalog (a majority)    chunk stores: owner, backups
+//!   FILE PUSH ->  chooses nodes
+//!   bytes     ->  hashed once, put       --------------------------->  written, compared, synced
+//!                 Store                  ->   the file exists
 //!   OK        <-  only now
-//!                                             every node sees it ->  stage/ to content/, backup/
+//!                                             every node sees it   ->  content/, backup/
 //! ```
 //!
-//! The commit transaction decides the push. After any earlier failure, an abort transaction deletes `t/<push>`.
-//! A part store removes staged bytes only when the map shows the abort. At most one of the two transactions succeeds,
-//! regardless of their order and sender. The entry node sends the abort, or the log leader if the entry node is gone.
+//! Only the [`catalog`] decides what is visible, and a node deletes a chunk only if the catalog proves that it is not needed.
 //!
 //! # A pull
 //!
 //! ```text
-//!   FILE PULL ->  manifest               ->   f/<name>
+//!   FILE PULL ->  the file's extents     ->   catalog
 //!                 HAS, for each part     ------------------------->  lists of hashes
-//!                 the digest in the manifest verifies a list; if a part has no valid list:
+//!                 the digest in the catalog verifies a list; if a part has no valid list:
 //!             <-  ERR UNAVAILABLE, and no data
 //!                 READ, four blocks ahead ------------------------>  a block
 //!   bytes     <-  each block is verified; a corrupt block is fetched from the backup,
 //!                 and the node that sent it scrubs its copy
 //! ```
 //!
-//! # A deletion
-//!
-//! ```text
-//!   FILE DELETE -> f/<name> = deleted until t     part stores: content/ to old/
-//!   FILE UNDO   -> f/<name> = restored            old/ to content/
-//!   at t        -> f/<name> removed               old/ removed
-//! ```
-//!
 //! # A crash
 //!
 //! | failure | result |
 //! |---|---|
-//! | the entry node, before the transaction | the log leader aborts the push; the staged parts are deleted |
+//! | the entry node, before `Store` | the log's leader ends its pushes; the holders delete the chunks |
 //! | the entry node, after it | the file is stored, but the client gets no reply |
-//! | a replica node, before it answered SEAL | the push fails and is aborted |
-//! | a replica node, after that | the part stays staged; the node applies the map's decision after its restart |
-//! | a disk is lost, or a part is corrupt | the node compares with the map, then fetches and verifies missing parts |
+//! | a holder, before its answer | the push fails, or takes other nodes |
+//! | a holder, after it | the next start finds the chunk's record |
+//! | a disk is lost, or a chunk is corrupt | the node compares its disk with the catalog, and fetches verified copies |
+//! | a node stays dead | the leader gives its chunks to other nodes |
 //! | a majority of the logs is lost | `NODE REBUILD` adds the files from a node's disk; other files are unchanged |
 //! | all nodes at once, after OK | the file is available when a majority is up |
 //!
@@ -70,21 +57,21 @@
 //! | hashes of blocks, parts and files | [`hashing`] |
 //! | when a push is acknowledged | [`durability`] |
 //! | which nodes store a part | [`placement`] |
-//! | the metadata of a file | [`manifest`] |
-//! | map transactions for push, delete and undo | [`transactions`] |
+//! | names, contents, holders and nodes | [`catalog`] |
 //! | reading a file: sources, verification and failover | [`pull`] |
 //! | requests to move files to newly joined nodes | [`rebalance`] |
 //! | choice of the entry node for a file | [`rendezvous`] |
 //! | which files would be unreadable if some nodes were down | [`what_if`] |
-//! | storage of parts, and crash recovery | [`part_store`] |
-//! | the on-disk log of a node's parts | [`part_log`] |
+//! | the chunks of one node | [`chunk_store`] |
+//! | the data of the releases up to c7e58cf: in the map, and on a node's disk | [`first_ring`], [`manifest`], [`part_log`] |
 //! | text formats of the node states | [`netmap`] |
 //! | the text protocol: all requests and replies | [`text`] |
 //! | the component that runs the ring on a node | [`member`] |
 
-#[cfg(feature = "lab")]
 pub mod catalog;
+pub mod chunk_store;
 pub mod durability;
+pub mod first_ring;
 #[cfg(feature = "lab")]
 pub mod fuzzing;
 pub mod hashing;
@@ -94,11 +81,9 @@ pub mod name;
 pub mod netmap;
 pub mod part_layout;
 pub mod part_log;
-pub mod part_store;
 pub mod placement;
 pub mod pull;
 pub mod rebalance;
 pub mod rendezvous;
 pub mod text;
-pub mod transactions;
 pub mod what_if;

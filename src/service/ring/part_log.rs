@@ -1,4 +1,4 @@
-//! The format of `parts.log`, in which a part store records its parts.
+//! The format of `parts.log`, in which the first ring has recorded the parts of a node.
 //!
 //! ```text
 //!   [magic 4][length 4][crc32c 4][record]      crc over length and record
@@ -28,6 +28,7 @@ const HEAD_BYTES: usize = 12;
 /// Maximum length of a record including its frame, in bytes.
 pub const FRAME_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of hashes in one [`PartRecord::Sums`].
+#[cfg(feature = "lab")]
 pub const SUMS_MAX: usize = 4096;
 
 /// The folder of the part store that contains a part.
@@ -63,7 +64,7 @@ pub enum PartRecord {
         id: PartId,
         /// The block number of the first hash.
         first: u64,
-        /// The block hashes, at most [`SUMS_MAX`].
+        /// The block hashes, at most 4,096.
         hashes: Vec<Hash>,
     },
     /// A part's bytes are complete and synced.
@@ -101,6 +102,7 @@ pub enum PartRecord {
     },
 }
 
+#[cfg(feature = "lab")]
 impl PartRecord {
     /// The record of a commit.
     pub fn committed(manifest: &FileManifest) -> Self {

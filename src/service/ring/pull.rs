@@ -6,18 +6,17 @@
 //!   take         -> verified bytes, in file order           no source is left: the connection must be reset
 //! ```
 //!
-//! **Guarantee.** Every returned byte belongs to the content that the manifest describes. A source's list of hashes
+//! **Guarantee.** Every returned byte belongs to the extent. A source's list of hashes
 //! must match the part's digest, and each block must match that list. If a part has no source, the pull fails
 //! before its first byte.
 //!
 //! **Bounds.** At most [`AHEAD_MAX`] blocks are requested or buffered, plus 32 bytes for each block of the range.
 //! The caller sets the deadlines, and reports timeouts with [`Pull::failed`].
 
+use super::catalog::Extent;
+use super::chunk_store::PartInfo;
 use super::hashing::{Hash, block_hash, block_offset, part_digest};
-use super::manifest::FileManifest;
 use super::part_layout::BlockRange;
-use super::part_log::PartLocation;
-use super::part_store::PartInfo;
 use crate::id::NodeId;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -54,7 +53,7 @@ pub struct FaultReport {
 /// The kind of fault of a copy.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum CopyFault {
-    /// The copy is absent, is in quarantine, or differs from the manifest.
+    /// The copy is absent, or differs from its digest.
     Missing,
     /// A block is corrupt.
     Bad,
@@ -90,7 +89,7 @@ pub enum PullOutput {
 
 /// See [the module](self).
 pub struct Pull {
-    manifest: FileManifest,
+    extent: Extent,
     holders: BTreeMap<u16, Vec<NodeId>>,
     /// Part queries that wait for a reply.
     asked: BTreeSet<(u16, NodeId)>,
@@ -118,14 +117,16 @@ struct BlockSlot {
 
 impl Pull {
     /// Creates a pull of `length` bytes at `offset`. The range is limited to the end of the file.
-    pub fn new(manifest: FileManifest, members: &BTreeSet<NodeId>, offset: u64, length: u64) -> Self {
-        let pieces: VecDeque<BlockRange> = manifest.cuts.pieces(offset, length).collect();
+    pub fn new(extent: &Extent, offset: u64, length: u64) -> Self {
+        let pieces: VecDeque<BlockRange> = extent.layout.pieces(offset, length).collect();
         let parts: BTreeSet<u16> = pieces.iter().map(|piece| piece.part).collect();
-        let holders: BTreeMap<u16, Vec<NodeId>> =
-            parts.into_iter().map(|part| (part, manifest.replica_nodes(part, members))).collect();
+        let holders: BTreeMap<u16, Vec<NodeId>> = parts
+            .into_iter()
+            .map(|part| (part, extent.chunk(part).map(|it| it.holders.clone()).unwrap_or_default()))
+            .collect();
         let asked = holders.iter().flat_map(|(part, nodes)| nodes.iter().map(|node| (*part, *node))).collect();
         Pull {
-            manifest,
+            extent: extent.clone(),
             holders,
             asked,
             sums: BTreeMap::new(),
@@ -174,13 +175,22 @@ impl Pull {
     }
 
     fn is_source(&self, part: u16, held: &PartInfo) -> bool {
-        let Some(digest) = self.manifest.digests.get(usize::from(part).wrapping_sub(1)) else { return false };
+        let Some(chunk) = self.extent.chunk(part) else { return false };
         #[cfg(test)]
         if self.planted == Some(tests::Bug::BelievesEveryList) {
             return true;
         }
-        let whole = held.bytes == self.manifest.cuts.bytes(part) && part_digest(&held.sums) == *digest;
-        whole && held.place != PartLocation::Quarantine
+        held.bytes == self.extent.layout.bytes(part) && part_digest(&held.sums) == chunk.digest
+    }
+
+    /// Returns the length of the whole extent, in bytes.
+    pub fn size(&self) -> u64 {
+        self.extent.layout.size()
+    }
+
+    /// Returns whether blocks were requested, because each part had a source.
+    pub fn has_begun(&self) -> bool {
+        self.stands
     }
 
     /// Returns `Ok` once every part has a source, or an error if a part is unavailable.
@@ -227,7 +237,7 @@ impl Pull {
     pub fn block_received(&mut self, fetch: Fetch, bytes: Bytes) {
         let Some(at) = self.slot(fetch) else { return };
         let wanted = self.sums.get(&fetch.part).and_then(|sums| sums.get(fetch.block as usize));
-        let offset = block_offset(&self.manifest.cuts, fetch.part, fetch.block);
+        let offset = block_offset(&self.extent.layout, fetch.part, fetch.block);
         let right = bytes.len() as u64 == fetch.bytes && wanted == Some(&block_hash(offset, &bytes));
         let right = right || planted!(self.believes);
         #[cfg(test)]
@@ -316,7 +326,7 @@ impl Pull {
 
     fn unavailable(&self, part: u16) -> Unavailable {
         let holders = self.holders.get(&part).cloned().unwrap_or_default();
-        Unavailable { part, parts: self.manifest.cuts.parts(), holders }
+        Unavailable { part, parts: self.extent.layout.parts(), holders }
     }
 }
 

@@ -84,6 +84,13 @@ impl World {
         flipped
     }
 
+    /// Puts a durable file into a component's directory, as an earlier program would have left it.
+    #[cfg(feature = "lab")]
+    pub fn write_file(&mut self, node: NodeIndex, component: Kind, file: &str, bytes: Vec<u8>) -> bool {
+        let write = DiskOp::Replace { name: file.into(), bytes: bytes.into() };
+        self.nodes[node.0].storage.perform(component, write, &mut self.disk_rng).is_ok()
+    }
+
     /// Performs a component's disk operation.
     pub(in crate::sim) fn disk_op(&mut self, node: usize, cell: usize, token: Token, op: DiskOp) {
         let component = self.nodes[node].cells[cell].kind;

@@ -52,7 +52,7 @@ use fastrand::Rng;
 use file::SimFile;
 use names::{Inode, Names, parent};
 use rustix::io::Errno;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -88,6 +88,10 @@ impl SimDisk {
     /// The same errors as the disk of [`crate::runtime`]; EIO if a fault is pending, ENOSPC if the disk is full.
     pub(super) fn perform(&mut self, op: DiskOp, room: Option<u64>, rng: &mut Rng) -> io::Result<DiskDone> {
         op.check()?;
+        if let Some((from, to)) = op.as_link() {
+            self.strikes(DiskFault::Write)?;
+            return self.names.link(from, to).map(|()| DiskDone::Ok);
+        }
         let renames = matches!(
             op,
             DiskOp::Replace { .. } | DiskOp::Rename { .. } | DiskOp::SyncDir { .. } | DiskOp::Remove { .. }
@@ -201,7 +205,7 @@ impl SimDisk {
 
     /// Returns the total length of all named files in bytes, including holes.
     pub(super) fn used(&self) -> u64 {
-        self.names.seen().map(|inode| self.files[&inode].len()).sum()
+        BTreeSet::from_iter(self.names.seen()).iter().map(|inode| self.files[inode].len()).sum()
     }
 
     /// Makes the next operation of this kind fail.

@@ -104,6 +104,20 @@ impl Names {
         self.unsynced.push(DirectoryChange::Create { name: name.to_owned(), inode });
     }
 
+    /// Gives a file a second name.
+    ///
+    /// # Errors
+    /// `AlreadyExists`, or as [`Names::rename`].
+    pub(super) fn link(&mut self, from: &str, to: &str) -> io::Result<()> {
+        let inode = self.find(from)?;
+        self.make_room(to)?;
+        if self.seen.contains_key(to) {
+            return Err(ErrorKind::AlreadyExists.into());
+        }
+        self.create(to, inode);
+        Ok(())
+    }
+
     pub(super) fn remove(&mut self, name: &str) {
         if let Some(inode) = self.seen.remove(name) {
             self.unsynced.push(DirectoryChange::Remove { name: name.to_owned(), inode });

@@ -144,26 +144,26 @@ fn whatever_is_damaged_right_bytes_are_read_and_all_copies_come_back() {
     for how in [Damage::Flipped, Damage::Truncated, Damage::Emptied, Damage::Deleted] {
         for directory in ["content", "backup"] {
             let part = ring.part(1, directory);
+            let intact = fs::read(&part).expect("read");
             damage(&part, how);
             for node in 0..3 {
                 assert!(ring.pull(node, "precious") == bytes, "{how:?} in {directory}, read at {node}");
             }
             // Pulls do not read backups, so a scrub has to find the damage.
             ring.until(0, "FILE SCRUB precious\n", |answer| answer.ends_with(" bad=0\n"));
-            assert_eq!(
-                fs::metadata(&part).expect("it is there again").len(),
-                fs::read(&part).expect("read").len() as u64
-            );
+            wait_until("it is there again", || fs::read(&part).is_ok_and(|found| found == intact));
             ring.until(0, "FILE EXPLAIN precious\n", all_there);
         }
         ring.kill(1);
-        damage(&ring.dir(1).join("parts.log"), how);
+        let packs =
+            ring.files(1, "ring/packs").into_iter().filter(|path| fs::metadata(path).is_ok_and(|it| it.len() > 0));
+        packs.for_each(|path| damage(&path, how));
         assert!(read(&ring, 2, "precious").is_some_and(|found| found == bytes), "without the node");
         ring.spawn(1);
         for node in 0..3 {
             assert!(
                 read(&ring, node, "precious").is_some_and(|found| found == bytes),
-                "{how:?} in parts.log, at {node}"
+                "{how:?} in the packs, at {node}"
             );
         }
         ring.until(0, "FILE EXPLAIN precious\n", all_there);

@@ -49,6 +49,27 @@ fn what_a_forgotten_node_held_is_made_anew() {
 }
 
 #[test]
+fn a_node_that_stays_dead_is_replaced_by_new_copies() {
+    let mut ring = Cluster::start(5, &["--repair-after", "1s"]);
+    let files = Vec::from_iter((0..40).map(|number| (format!("f{number}"), content(number * number * 997 + 1))));
+    files.iter().enumerate().for_each(|(at, (name, bytes))| ring.stores(at % 5, name, bytes));
+    let unreadable = format!("NODE WHATIF {}\n", ring.port(3));
+    let neighbours = (0..3).chain([4]).map(|node| (node, format!("{},{}\n", unreadable.trim_end(), ring.port(node))));
+    let (second, both) = Vec::from_iter(neighbours)
+        .into_iter()
+        .find(|(_, both)| !ring.text(0, both).contains(" unreadable=0 "))
+        .expect("a neighbour has the other copies");
+    let asked = (0..3).find(|node| *node != second).expect("a third node");
+    ring.kill(3);
+    ring.until(asked, &unreadable, |answer| answer.starts_with("files=40 unreadable=0 bytes=0 degraded=0"));
+    assert!(ring.text(asked, &both).contains(" unreadable=0 "));
+    ring.kill(second);
+    for (name, bytes) in &files {
+        assert!(read(&ring, asked, name).as_ref() == Some(bytes), "{name}");
+    }
+}
+
+#[test]
 fn files_are_found_again_from_the_disks_alone() {
     let mut ring = Cluster::start(3, &[]);
     let contents: Vec<Vec<u8>> = [1, 2, 700, 4 * MIB + 3].map(content).into();

@@ -20,7 +20,7 @@ const MIB: usize = 1 << 20;
 
 #[test]
 fn what_was_acknowledged_survives_the_kill_of_all_nodes() {
-    let mut ring = Cluster::start(3, &[]);
+    let mut ring = Cluster::start(3, &["--visible-parts"]);
     let (small, large) = (content(3), content(7 * MIB + 13));
     ring.stores(0, "small", &small);
     ring.stores(1, "a large one", &large);
@@ -82,7 +82,7 @@ fn less_durable_levels_are_named_and_outlive_processes_too() {
 
 #[test]
 fn names_and_sizes_are_kept_or_refused() {
-    let ring = Cluster::start(3, &[]);
+    let ring = Cluster::start(3, &["--visible-parts"]);
     let kept = [
         "-rf",
         " a b ",
@@ -229,7 +229,7 @@ fn damage_is_found_and_repaired_and_a_lost_disk_is_filled_again() {
     let whole = |answer: &str| answer.starts_with("OK") && answer.contains("bad=0");
     ring.until(1, "FILE SCRUB precious\n", whole);
     for path in [&flipped, &truncated, &gone] {
-        assert!(path.exists(), "{path:?} is there again");
+        faults::wait_until("it is there again", || path.exists());
     }
     assert!(!ring.files(0, "quarantine").is_empty(), "what was wrong is kept aside");
     // a disk is lost

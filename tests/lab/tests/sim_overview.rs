@@ -2,8 +2,8 @@
 
 use nodewright::overview::{Health, Hearing, HistorySpan, MayStop, Overview, Situation};
 use nodewright::service::overview::{ReadCopies, ReadHistory, ReadOverview};
+use nodewright::service::ring::chunk_store::Rot;
 use nodewright::service::ring::member::Talk;
-use nodewright::service::ring::part_store::Rot;
 use nodewright::sim::{NodeIndex, World};
 use nodewright_lab::scenario::overview::cluster;
 use nodewright_lab::scenario::stacks::{NAMES, millis};

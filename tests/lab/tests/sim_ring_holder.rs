@@ -1,23 +1,21 @@
-//! Tests the ring's part store on a simulated disk. Acknowledged parts survive crashes between any two effects,
-//! torn writes and failed syncs. Aborted parts disappear, and the newest version of a file is visible under its name.
-//! The tests also check that mutants are detected.
+//! Tests the ring's chunk store on a simulated disk. Acknowledged chunks survive crashes between any two effects, torn
+//! writes, failed syncs and compactions. The tests also check that mutants are detected.
 
 use bytes::Bytes;
-use nodewright::component::{Call, ComponentStack, Factory};
+use nodewright::component::{ComponentStack, Factory};
 use nodewright::id::{Incarnation, Kind, NodeId};
-use nodewright::service::ring::durability::{Durability, GROUP_TIMEOUT};
-use nodewright::service::ring::hashing::{FileHasher, Hash};
-use nodewright::service::ring::manifest::{FileManifest, ManifestState, Origin, PushId};
-use nodewright::service::ring::name::FileName;
-use nodewright::service::ring::part_layout::PartLayout;
-use nodewright::service::ring::part_log::{PartId, PartLocation};
-use nodewright::service::ring::part_store::{
-    Abort, CommitPush, Find, Has, Mutant, NAME, PartCallError, PartInfo, PartStore, PartStoreError, Prepare, Purge,
-    PushState, Read, Retire, Scrub, ScrubResult, Seal, WritePart,
+use nodewright::service::ring::catalog::ChunkRecord;
+use nodewright::service::ring::chunk_store::{
+    Ask, ChunkStore, Config, Delete, Head, Held, Mutant, NAME, Request, Response, Rot, ScrubResult, Seal,
+    StoreCallError, StoreError, Survey,
 };
+use nodewright::service::ring::durability::{Durability, GROUP_TIMEOUT};
+use nodewright::service::ring::hashing::{Hash, PartHasher, part_digest};
+use nodewright::service::ring::manifest::PushId;
+use nodewright::service::ring::part_layout::PartLayout;
+use nodewright::service::ring::part_log::PartId;
 use nodewright::sim::check::Violation;
-use nodewright::sim::{DiskFault, DiskFaults, FaultPlan, NodeIndex, RecurringFault, World};
-use std::fmt::Debug;
+use nodewright::sim::{DiskFault, DiskFaults, EventCounts, FaultPlan, NodeIndex, RecurringFault, World};
 use std::time::Duration;
 
 const NODE: NodeIndex = NodeIndex(0);
@@ -26,222 +24,166 @@ fn millis(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-fn kind() -> Kind {
-    Kind::of(NAME)
-}
-
-fn world(seed: u64, mutant: Option<Mutant>) -> World {
+fn world(seed: u64, config: Config) -> World {
     let mut world = World::new(seed);
-    world.add_node("alpha", ComponentStack { factories: vec![Factory::new(move || PartStore::planted(mutant))] });
+    world.add_node("alpha", ComponentStack { factories: vec![Factory::new(move || ChunkStore::new(config))] });
+    world.run_for(millis(500));
     world
 }
 
-/// A push from which this node stores one part.
+/// Small packs, so that they are closed and compacted often.
+fn planted(mutant: Option<Mutant>) -> Config {
+    Config { pack_bytes: 20_000, mutant, ..Config::default() }
+}
+
+fn restart(world: &mut World) {
+    world.crash(NODE);
+    world.restart(NODE, true);
+    world.run_for(millis(500));
+}
+
 #[derive(Clone)]
-struct Push {
-    manifest: FileManifest,
-    id: PartId,
+struct Chunk {
+    head: Head,
+    digest: Hash,
     bytes: Bytes,
-    role: PartLocation,
-    durability: Durability,
-    sealed: bool,
-    committed: bool,
-    aborted: bool,
 }
 
-impl Push {
-    fn draw(rng: &mut fastrand::Rng, number: u64) -> Self {
-        let size = [0, 1, 700, 5000, 20_000, if rng.u32(0..6) == 0 { 2_200_000 } else { 100 }][rng.usize(0..6)];
-        let mut content = vec![0; size];
-        rng.fill(&mut content);
-        let cuts = PartLayout::new(size as u64, 2, rng.bool());
-        let mut sums = FileHasher::new(cuts);
-        sums.push(&content, |_| {});
-        let (root, digests) = sums.finish().expect("is whole");
-        let part = rng.u16(1..=2);
-        let push = PushId { incarnation: Incarnation::new(NodeId(5), 1), number };
-        let manifest = FileManifest {
-            name: FileName::from_bytes(["a", "b c"][rng.usize(0..2)].as_bytes()).expect("is taken"),
-            version: number,
-            push,
-            cuts,
-            root,
-            placement: vec![NodeId(1), NodeId(2)],
-            digests,
-            replication_factor: 2,
-            mtime_ms: 0,
-            state: ManifestState::Live,
-            origin: Origin::default(),
-        };
-        let from = cuts.start(part) as usize;
-        let bytes = Bytes::from(content).slice(from..from + cuts.bytes(part) as usize);
-        // In this test, a node has the same role for a part in all versions of a file.
-        let role = if part == 1 { PartLocation::Content } else { PartLocation::Backup };
-        let (id, durability) = (PartId { push, part }, Durability::Strict);
-        Push { manifest, id, bytes, role, durability, sealed: false, committed: false, aborted: false }
+impl Chunk {
+    fn new(number: u64, size: usize) -> Self {
+        let mut bytes = vec![0; size];
+        fastrand::Rng::with_seed(number).fill(&mut bytes);
+        let part = PartId { push: PushId { incarnation: Incarnation::new(NodeId(5), 1), number }, part: 1 };
+        let head =
+            Head { record: ChunkRecord { part, log: 1, since: 1 }, layout: PartLayout::new(size as u64, 1, false) };
+        let mut sums = PartHasher::new(&head.layout, 1);
+        sums.push(&bytes);
+        Chunk { head, digest: part_digest(&sums.finish()), bytes: bytes.into() }
     }
 
-    fn digest(&self) -> Hash {
-        self.manifest.digests[usize::from(self.id.part) - 1]
+    fn id(&self) -> PartId {
+        self.head.record.part
     }
-}
 
-/// Calls the part store once. Returns `None` if there is no answer.
-fn once<Q: Call<Error = PartCallError>>(world: &mut World, call: Q) -> Option<Result<Q::Reply, PartStoreError>> {
-    let pending = world.call_later(NODE, call, millis(400));
-    let answer = (0..90).find_map(|_| {
-        world.run_for(millis(5));
-        world.outcome(&pending)
-    });
-    match answer? {
-        Ok(reply) => Some(Ok(reply)),
-        Err(PartCallError::Refused(refusal)) => Some(Err(refusal)),
-        Err(PartCallError::NoAnswer(_)) => None,
-    }
-}
-
-/// Repeats a call until there is an answer that is not an error of the disk.
-fn ask<Q: Call<Error = PartCallError> + Clone + Debug>(
-    world: &mut World,
-    call: &Q,
-) -> Result<Result<Q::Reply, PartStoreError>, Violation> {
-    for _ in 0..2000 {
-        match once(world, call.clone()) {
-            Some(Err(PartStoreError::Disk(_))) | None => {}
-            Some(answer) => return Ok(answer),
+    fn put(&self, world: &mut World, durability: Durability) -> Option<Result<Response, StoreError>> {
+        let (head, half) = (self.head, world.rng().usize(0..=self.bytes.len()));
+        if let Err(why) = once(world, Request::Put { head, offset: 0, seal: None }, self.bytes.slice(..half))? {
+            return Some(Err(why));
         }
+        let last = Request::Put { head, offset: half as u64, seal: Some(Seal { digest: self.digest, durability }) };
+        Some(once(world, last, self.bytes.slice(half..))?.map(|(response, _)| response))
     }
-    Err(Violation::new("termination", format!("no answer to {call:?}")))
-}
 
-/// Writes a part and returns whether it was acknowledged. With `missing`, some bytes are left out.
-fn write(world: &mut World, push: &Push, missing: bool) -> Result<bool, Violation> {
-    let Push { id, manifest, role, bytes, .. } = push;
-    let prepare = Prepare { id: *id, name: manifest.name.clone(), cuts: manifest.cuts, role: *role };
-    if once(world, prepare) != Some(Ok(())) {
-        return Ok(false);
+    fn store(&self, world: &mut World) -> bool {
+        self.put(world, Durability::Strict) == Some(Ok(Response::Done))
     }
-    let end = if missing { bytes.len().saturating_sub(1) } else { bytes.len() };
-    let half = world.rng().usize(0..=end);
-    for (from, to) in [(0, half), (half, end)] {
-        let write = WritePart { id: *id, offset: from as u64, bytes: bytes.slice(from..to) };
-        if once(world, write) != Some(Ok(())) {
-            return Ok(false);
-        }
-    }
-    let seal = Seal { id: *id, digest: push.digest(), durability: push.durability };
-    let sealed = once(world, seal) == Some(Ok(()));
-    if sealed && end < bytes.len() {
-        return Err(Violation::new("no wrong byte", format!("{id:?} lacks bytes and was called whole")));
-    }
-    Ok(sealed)
-}
 
-/// Checks that every acknowledged part is stored intact in the correct folder.
-fn judge(world: &mut World, pushes: &[Push]) -> Result<(), Violation> {
-    for push in pushes.iter().filter(|push| push.sealed || push.aborted) {
-        let id = push.id;
-        let held = ask(world, &Has(id))?;
-        if push.aborted {
-            if held != Err(PartStoreError::Unknown) {
-                return Err(Violation::new("aborted", format!("{id:?} is there: {held:?}")));
-            }
-            continue;
+    fn keep(&self, world: &mut World) -> bool {
+        matches!(
+            once(world, Request::Keep { head: self.head, digest: self.digest, name: None }, Bytes::new()),
+            Some(Ok(_))
+        )
+    }
+
+    fn held(&self, world: &mut World) -> Option<Held> {
+        let found = (0..2000).find_map(|_| {
+            world.run_for(millis(5));
+            world.call(NODE, Survey(vec![self.id().push]), millis(400)).ok()
+        });
+        found.expect("an answer").into_iter().find(|held| held.is_whole)
+    }
+
+    fn delete(&self, world: &mut World) -> bool {
+        self.held(world)
+            .is_some_and(|held| world.call(NODE, Delete(vec![(held.id, held.mark)]), millis(400)) == Ok(vec![]))
+    }
+
+    /// Checks that the chunk is stored intact, with at least its log index.
+    fn judge(&self, world: &mut World) -> Result<(), Violation> {
+        let (id, mut read) = (self.id(), Vec::new());
+        let since = self.held(world).and_then(|held| held.record).map(|record| record.since);
+        if since < Some(self.head.record.since) {
+            return Err(Violation::new("durability", format!("{id:?} has the index {since:?}")));
         }
-        let newer = |other: &&Push| {
-            let later = other.manifest.version > push.manifest.version;
-            other.committed && other.manifest.name == push.manifest.name && later
-        };
-        let place = match (push.committed, pushes.iter().any(|other| newer(&other))) {
-            (false, _) => PartLocation::Stage,
-            (true, true) => PartLocation::Old,
-            (true, false) => push.role,
-        };
-        // A newer version's part on another node is irrelevant here.
-        let found = held.as_ref().map(|held| (held.place, held.digest)).ok();
-        if found != Some((place, push.digest())) {
-            return Err(Violation::new("durability", format!("{id:?} is {found:?}, not in {place:?}")));
-        }
-        let mut read = Vec::new();
-        while read.len() < push.bytes.len() {
-            let offset = read.len() as u64;
-            match ask(world, &Read { id, offset, bytes: 1 << 20 })? {
-                Ok(bytes) if !bytes.is_empty() => read.extend_from_slice(&bytes),
-                other => return Err(Violation::new("durability", format!("{id:?} at {offset}: {other:?}"))),
+        while read.len() < self.bytes.len() {
+            match once(world, Request::Read { id, offset: read.len() as u64, bytes: 1 << 20 }, Bytes::new()) {
+                Some(Ok((_, bytes))) if !bytes.is_empty() => read.extend_from_slice(&bytes),
+                Some(Err(StoreError::Disk(_))) | None => world.run_for(millis(5)),
+                other => return Err(Violation::new("durability", format!("{id:?}: {other:?}"))),
             }
         }
-        if read != push.bytes {
-            return Err(Violation::new("no wrong byte", format!("{id:?} ({place:?}) reads otherwise")));
-        }
+        if read == self.bytes { Ok(()) } else { Err(Violation::new("durability", format!("{id:?} reads otherwise"))) }
     }
-    Ok(())
+}
+
+/// Asks the store once. Returns `None` if there is no answer.
+fn once(world: &mut World, request: Request, bytes: Bytes) -> Option<Result<(Response, Bytes), StoreError>> {
+    match world.call(NODE, Ask(request, bytes), millis(400)) {
+        Ok(answer) => Some(Ok(answer)),
+        Err(StoreCallError::Refused(why)) => Some(Err(why)),
+        Err(StoreCallError::NoAnswer(_)) => None,
+    }
 }
 
 fn run(seed: u64, mutant: Option<Mutant>) -> Result<World, Violation> {
-    let mut world = world(seed, mutant);
-    let every = RecurringFault { every: millis(80), lasting: millis(200) };
+    let mut world = world(seed, planted(mutant));
     let mut disk = DiskFaults::honest();
     // Disk errors are injected manually: most errors restart the node, and its restart budget is small.
     (disk.full, disk.write_errors, disk.sync_errors, disk.read_errors) = (None, None, None, None);
-    let crashes = FaultPlan {
-        crashes: Some(every),
+    let crashes = Some(RecurringFault { every: millis(400), lasting: millis(200) });
+    world.set_faults(FaultPlan {
+        crashes,
         crashes_between_effects: true,
         disk_kept: 1.0,
         down_max: 1,
         disk,
         ..FaultPlan::none()
-    };
-    let mut rng = world.rng().fork();
-    let mut pushes: Vec<Push> = Vec::new();
-    world.set_faults(crashes);
-    for number in 1..=30 {
-        if number % 8 == 0 {
-            world.fail_next_disk(NODE, kind(), [DiskFault::Write, DiskFault::Sync, DiskFault::Read][rng.usize(0..3)]);
+    });
+    let (mut rng, mut kept) = (world.rng().fork(), Vec::<Chunk>::new());
+    for number in 1..=80 {
+        if number % 20 == 0 {
+            world.fail_next_disk(
+                NODE,
+                Kind::of(NAME),
+                [DiskFault::Write, DiskFault::Sync, DiskFault::Read][rng.usize(0..3)],
+            );
         }
-        let mut push = Push::draw(&mut rng, number);
-        let missing = !push.bytes.is_empty() && rng.u32(0..4) == 0;
-        push.sealed = write(&mut world, &push, missing)?;
-        match rng.u32(0..4) {
-            0 => {}
-            _ if !push.sealed => {
-                ask(&mut world, &Abort(push.id.push))?.expect("was not committed");
-                push.aborted = true;
-            }
-            1 => {
-                ask(&mut world, &Abort(push.id.push))?.expect("was not committed");
-                (push.sealed, push.aborted) = (false, true);
-            }
-            _ => {
-                let parts = ask(&mut world, &CommitPush(Box::new(push.manifest.clone())))?;
-                if parts != Ok(1) {
-                    return Err(Violation::new("durability", format!("{:?} is not committed: {parts:?}", push.id)));
+        world.run_for(millis(rng.u64(..100)));
+        let size = [0, 1, 700, 5000, 9000, 70_000, if rng.u32(0..20) == 0 { 2_200_000 } else { 100 }][rng.usize(0..7)];
+        let (mut chunk, known) = (Chunk::new(number, size), rng.usize(0..kept.len().max(1)));
+        match rng.u32(0..8) {
+            0 | 1 if !kept.is_empty() => _ = kept.swap_remove(known).delete(&mut world),
+            2 | 3 if !kept.is_empty() => {
+                let mut again = kept[known].clone();
+                again.head.record.since = number;
+                if if rng.bool() { again.keep(&mut world) } else { again.store(&mut world) } {
+                    kept[known] = again;
                 }
-                push.committed = true;
             }
-        }
-        pushes.push(push);
-        if rng.bool() {
-            judge(&mut world, &pushes)?;
+            4 => {
+                chunk.digest[0] ^= 1;
+                if chunk.store(&mut world) {
+                    return Err(Violation::new("no wrong byte", format!("{:?} differs from its digest", chunk.id())));
+                }
+            }
+            _ => kept.extend(chunk.store(&mut world).then_some(chunk)),
         }
     }
     world.heal();
     for _ in 0..2 {
-        world.crash(NODE);
-        world.restart(NODE, true);
-        world.run_for(millis(500));
-        judge(&mut world, &pushes)?;
+        restart(&mut world);
+        world.run_for(millis(2000));
+        kept.iter().try_for_each(|chunk| chunk.judge(&mut world))?;
     }
     Ok(world)
 }
 
 #[test]
 fn what_was_acknowledged_survives() {
-    let mut counts = nodewright::sim::EventCounts::new();
-    for seed in 0..20 {
-        match run(seed, None) {
-            Ok(world) => world.counts().into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count),
-            Err(violation) => panic!("seed {seed}: {violation}"),
-        }
+    let mut counts = EventCounts::new();
+    for seed in 0..40 {
+        let world = run(seed, None).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+        world.counts().into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);
     }
     for what in ["crashes between effects", "disk errors", "component faults", "writes torn", "names lost"] {
         assert!(counts.get(what).is_some_and(|count| *count > 0), "{what} never happened: {counts:?}");
@@ -251,11 +193,10 @@ fn what_was_acknowledged_survives() {
 #[test]
 fn planted_bugs_are_caught() {
     let rows = [
-        (Mutant::AckBeforeSync, "durability"),
-        (Mutant::RelabelsEmpty, "no wrong byte"),
-        (Mutant::LogUnsynced, "durability"),
-        (Mutant::NoDirectorySync, "durability"),
-        (Mutant::Overwrites, "durability"),
+        (Mutant::PackUnsynced, "durability"),
+        (Mutant::FileUnsynced, "durability"),
+        (Mutant::FolderUnsynced, "durability"),
+        (Mutant::IgnoresDigest, "no wrong byte"),
     ];
     for (mutant, property) in rows {
         let caught = (0..60).filter_map(|seed| run(seed, Some(mutant)).err()).find(|found| found.property == property);
@@ -263,22 +204,13 @@ fn planted_bugs_are_caught() {
     }
 }
 
-/// Stores parts with the given durability, and cuts the power after `pause`.
+/// Stores chunks with the given durability, and cuts the power after `pause`.
 fn powerless(seed: u64, durability: Durability, pause: Duration, mutant: Option<Mutant>) -> Result<(), Violation> {
-    let mut world = world(seed, mutant);
-    world.run_for(millis(200));
-    let mut rng = fastrand::Rng::with_seed(seed);
-    let mut pushes: Vec<Push> = (1..=4).map(|number| Push { durability, ..Push::draw(&mut rng, number) }).collect();
-    for push in &mut pushes {
-        push.sealed = write(&mut world, push, false)?;
-        assert!(push.sealed, "nothing is in the way of it");
-    }
-    // Commits are stored in the map's synced log, and are sent again after the restart.
+    let (mut world, chunks) = (world(seed, planted(mutant)), [Chunk::new(1, 700), Chunk::new(2, 70_000)]);
+    chunks.iter().for_each(|chunk| assert_eq!(chunk.put(&mut world, durability), Some(Ok(Response::Done))));
     world.run_for(pause);
-    world.crash(NODE);
-    world.restart(NODE, true);
-    world.run_for(millis(300));
-    judge(&mut world, &pushes)
+    restart(&mut world);
+    chunks.iter().try_for_each(|chunk| chunk.judge(&mut world))
 }
 
 #[test]
@@ -293,223 +225,90 @@ fn a_group_is_durable_soon_and_what_is_strict_at_once() {
     assert!(lost(Durability::None, soon, None), "else it is no level of its own");
 }
 
-/// Creates a part store with one committed file of 5000 bytes.
-fn with_a_file() -> (World, Push) {
-    let mut world = world(1, None);
-    world.run_for(millis(200));
-    let mut rng = fastrand::Rng::with_seed(1);
-    let mut push = Push::draw(&mut rng, 1);
-    while push.bytes.len() != 2500 {
-        push = Push::draw(&mut rng, 1);
-    }
-    assert_eq!(write(&mut world, &push, false), Ok(true));
-    assert_eq!(once(&mut world, CommitPush(Box::new(push.manifest.clone()))), Some(Ok(1)));
-    push.committed = true;
-    push.sealed = true;
-    judge(&mut world, std::slice::from_ref(&push)).expect("is there");
-    (world, push)
-}
-
 #[test]
-fn a_call_waits_until_the_directory_is_read() {
-    let (mut world, push) = with_a_file();
-    world.crash(NODE);
-    world.restart(NODE, true);
-    let held = world.call(NODE, Has(push.id), millis(1000)).expect("an answer");
-    assert_eq!(held.digest, push.digest());
-}
-
-#[test]
-fn a_flipped_bit_is_found_and_is_no_source() {
-    let (mut world, push) = with_a_file();
-    let scrub = Scrub { id: push.id, at_ms: 77 };
-    let clean = ScrubResult { bytes: 2500, bad: None };
-    assert_eq!(once(&mut world, scrub), Some(Ok(clean)));
-    let checked = |world: &mut World| once(world, Has(push.id)).expect("an answer").expect("is there").checked_ms;
-    assert_eq!(checked(&mut world), Some(77));
-    for _ in 0..2 {
-        // The second incarnation reads the data that the first incarnation rewrote.
-        world.run_for(millis(100));
-        world.crash(NODE);
-        world.restart(NODE, true);
-        world.run_for(millis(300));
-        assert_eq!(checked(&mut world), Some(77), "it is known after a fall");
-    }
-    let file = push.manifest.name.part_file(push.id.part, 2);
-    let directory = if push.role == PartLocation::Content { "content" } else { "backup" };
-    assert!(world.flip_bit(NODE, kind(), &format!("{directory}/{file}"), 777));
-    assert_eq!(once(&mut world, scrub), Some(Ok(ScrubResult { bytes: 2500, bad: Some(0) })));
-    for _ in 0..2 {
-        let read = Read { id: push.id, offset: 0, bytes: 10 };
-        assert_eq!(once(&mut world, read), Some(Err(PartStoreError::Unknown)));
-        let held = once(&mut world, Has(push.id));
-        assert!(matches!(held, Some(Ok(PartInfo { place: PartLocation::Quarantine, .. }))), "{held:?}");
-        world.crash(NODE);
-        world.restart(NODE, true);
-        world.run_for(millis(300));
+fn a_confirmation_outdates_a_deletion() {
+    for (mutant, stays) in [(None, true), (Some(Mutant::IgnoresMark), false)] {
+        let (mut world, chunk) = (world(1, planted(mutant)), Chunk::new(1, 700));
+        assert!(chunk.store(&mut world));
+        let Held { id, mark, .. } = chunk.held(&mut world).expect("is there");
+        assert!(chunk.keep(&mut world));
+        world.call(NODE, Delete(vec![(id, mark)]), millis(400)).expect("an answer");
+        assert_eq!(chunk.judge(&mut world).is_ok(), stays);
     }
 }
 
 #[test]
-fn a_full_disk_refuses_and_serves_on() {
-    let (mut world, push) = with_a_file();
-    world.set_disk_space(NODE, Some(4000));
-    let mut next = Push::draw(&mut fastrand::Rng::with_seed(3), 2);
-    while next.bytes.len() < 5000 {
-        next = Push::draw(world.rng(), 2);
-    }
-    let Push { id, manifest, role, .. } = &next;
-    let prepare = Prepare { id: *id, name: manifest.name.clone(), cuts: manifest.cuts, role: *role };
-    assert_eq!(once(&mut world, prepare), Some(Err(PartStoreError::Full)));
-    judge(&mut world, std::slice::from_ref(&push)).expect("is still there");
-    world.set_disk_space(NODE, None);
-    assert_eq!(write(&mut world, &next, false), Ok(true), "there is room again");
-}
-
-#[test]
-fn a_full_disk_can_be_emptied() {
-    for ballast in [8000, 0] {
-        let mut world = World::new(1);
-        let holder = Factory::new(move || PartStore::with_ballast(ballast));
-        world.add_node("alpha", ComponentStack { factories: vec![holder] });
-        world.run_for(millis(200));
-        let mut rng = fastrand::Rng::with_seed(1);
-        let mut drawn = |number, bytes: usize| loop {
-            let push = Push::draw(&mut rng, number);
-            if push.bytes.len() == bytes {
-                return push;
-            }
+fn a_damaged_chunk_is_found_and_can_be_put_again() {
+    for size in [700, 70_000] {
+        let (mut world, chunk) = (world(1, Config::default()), Chunk::new(1, size));
+        let scrub = |world: &mut World| {
+            once(world, Request::Scrub { id: chunk.id(), at_ms: 77 }, Bytes::new()).expect("an answer")
         };
-        let (there, large, small) = (drawn(1, 2500), drawn(2, 10_000), drawn(3, 50));
-        assert_eq!(write(&mut world, &there, false), Ok(true));
-        assert_eq!(once(&mut world, CommitPush(Box::new(there.manifest.clone()))), Some(Ok(1)));
-        // Less space than the part store already uses.
-        world.set_disk_space(NODE, Some(if ballast > 0 { 9500 } else { 100 }));
-        let prepare = |push: &Push| {
-            let Push { id, manifest, role, .. } = push.clone();
-            Prepare { id, name: manifest.name, cuts: manifest.cuts, role }
-        };
-        assert_eq!(once(&mut world, prepare(&large)), Some(Err(PartStoreError::Full)));
-        assert_eq!(once(&mut world, prepare(&small)), Some(Err(PartStoreError::Full)), "what is free is for deletions");
-        let retired = once(&mut world, Retire(there.id.push));
-        if ballast == 0 {
-            assert_ne!(retired, Some(Ok(())), "without room nothing goes on, which is what the ballast is for");
-            continue;
-        }
-        assert_eq!(retired, Some(Ok(())));
-        assert_eq!(once(&mut world, Purge(there.id.push)), Some(Ok(())));
-        assert_eq!(write(&mut world, &small, false), Ok(true), "there is room again");
+        assert!(chunk.store(&mut world));
+        assert_eq!(
+            scrub(&mut world).map(|it| it.0),
+            Ok(Response::Scrubbed(ScrubResult { bytes: size as u64, is_intact: true }))
+        );
+        assert_eq!(chunk.held(&mut world).and_then(|held| held.checked_ms), Some(77));
+        assert_eq!(world.call(NODE, Rot(0), millis(400)), Ok(true));
+        assert!(!matches!(scrub(&mut world), Ok((Response::Scrubbed(ScrubResult { is_intact: true, .. }), _))));
+        assert!(chunk.held(&mut world).is_none() && !chunk.keep(&mut world) && chunk.store(&mut world));
+        restart(&mut world);
+        chunk.judge(&mut world).expect("is there");
     }
 }
 
-/// Disk usage depends on the stored parts, regardless of the number of past changes.
 #[test]
-fn files_that_come_and_go_do_not_fill_the_disk() {
-    let (mut world, push) = with_a_file();
-    world.set_disk_space(NODE, Some(1 << 20));
-    let mut rng = fastrand::Rng::with_seed(2);
-    for number in 2..4000 {
-        let mut next = Push::draw(&mut rng, number);
-        while next.bytes.len() > 700 || next.manifest.name == push.manifest.name {
-            next = Push::draw(&mut rng, number);
-        }
-        assert_eq!(write(&mut world, &next, false), Ok(true), "file {number}");
-        assert_eq!(once(&mut world, CommitPush(Box::new(next.manifest.clone()))), Some(Ok(1)));
-        assert_eq!(once(&mut world, Retire(next.id.push)), Some(Ok(())));
-        assert_eq!(once(&mut world, Purge(next.id.push)), Some(Ok(())), "file {number}");
+fn a_file_whose_record_is_lost_is_recognised_by_its_digest() {
+    let (mut world, chunk) = (world(1, Config::default()), Chunk::new(1, 70_000));
+    assert!(chunk.store(&mut world));
+    assert!(world.flip_bit(NODE, Kind::of(NAME), "ring/packs/000001.pack", 200));
+    restart(&mut world);
+    assert!(chunk.held(&mut world).is_none() && chunk.keep(&mut world));
+    chunk.judge(&mut world).expect("is there");
+}
+
+#[test]
+fn a_full_disk_refuses_serves_on_and_can_be_emptied() {
+    for size in [5000, 70_000] {
+        let mut world = world(1, Config { ballast_bytes: 30_000, ..planted(None) });
+        world.set_disk_space(NODE, Some(400_000));
+        let chunks = Vec::from_iter((1..).map(|number| Chunk::new(number, size)).take_while(|it| it.store(&mut world)));
+        assert_eq!(Chunk::new(999, size).put(&mut world, Durability::Strict), Some(Err(StoreError::Full)));
+        chunks.iter().for_each(|chunk| chunk.judge(&mut world).expect("is still there"));
+        chunks[1..].iter().for_each(|chunk| assert!(chunk.delete(&mut world)));
+        world.run_for(millis(5000));
+        assert!(Chunk::new(999, size).store(&mut world), "there is room again");
+        chunks[0].judge(&mut world).expect("is still there");
     }
-    for _ in 0..2 {
-        judge(&mut world, std::slice::from_ref(&push)).expect("is still there");
-        world.crash(NODE);
-        world.restart(NODE, true);
-        world.run_for(millis(300));
+}
+
+/// Disk usage depends on the stored chunks, regardless of the number of past changes, and no deleted chunk returns.
+#[test]
+fn chunks_that_come_and_go_do_not_fill_the_disk() {
+    for (mutant, stays_deleted) in [(None, true), (Some(Mutant::DropsDeletions), false)] {
+        let (mut world, first) = (world(1, planted(mutant)), [Chunk::new(1, 700), Chunk::new(2, 30_000)]);
+        world.set_disk_space(NODE, Some(300_000));
+        first.iter().for_each(|chunk| assert!(chunk.store(&mut world)));
+        assert!(first[0].delete(&mut world));
+        for chunk in (3..1500).map(|number| Chunk::new(number, 700)) {
+            assert!(chunk.store(&mut world) && chunk.delete(&mut world), "{:?}", chunk.id());
+        }
+        restart(&mut world);
+        first[1].judge(&mut world).expect("is still there");
+        assert_eq!(first[0].held(&mut world).is_none(), stays_deleted);
     }
 }
 
 /// An announced size takes no room from others.
 #[test]
-fn a_part_that_cannot_fit_is_refused_and_others_are_taken() {
-    let mut world = World::new(1);
-    world.add_node("alpha", ComponentStack { factories: vec![Factory::new(|| PartStore::with_ballast(1 << 20))] });
-    world.run_for(millis(200));
+fn a_chunk_that_cannot_fit_is_refused_and_others_are_taken() {
+    let (mut world, small) = (world(1, Config { ballast_bytes: 1 << 20, ..Config::default() }), Chunk::new(1, 700));
     world.set_disk_space(NODE, Some(10 << 20));
-    let mut rng = fastrand::Rng::with_seed(1);
-    let mut small = |number| loop {
-        let push = Push::draw(&mut rng, number);
-        if (1..5000).contains(&push.bytes.len()) {
-            return push;
-        }
-    };
-    for number in 1..4 {
-        let next = small(number);
-        let id = PartId { push: PushId { number: 100 + number, ..next.id.push }, part: 1 };
-        let (name, cuts) = (next.manifest.name.clone(), PartLayout::new(600 << 30, 1, true));
-        let huge = Prepare { id, name, cuts, role: PartLocation::Content };
-        assert_eq!(once(&mut world, huge), Some(Err(PartStoreError::TooLarge)));
-        assert_eq!(write(&mut world, &next, false), Ok(true), "at once");
-    }
-}
-
-#[test]
-fn undo_brings_the_older_content_back() {
-    let (mut world, mut push) = with_a_file();
-    assert_eq!(once(&mut world, Purge(push.id.push)), Some(Err(PartStoreError::State(PushState::Yes))));
-    assert_eq!(once(&mut world, Retire(push.id.push)), Some(Ok(())));
-    let held = once(&mut world, Has(push.id));
-    assert!(matches!(held, Some(Ok(PartInfo { place: PartLocation::Old, .. }))), "{held:?}");
-    push.manifest.version = 9;
-    assert_eq!(once(&mut world, CommitPush(Box::new(push.manifest.clone()))), Some(Ok(1)));
-    judge(&mut world, std::slice::from_ref(&push)).expect("is the file again");
-    assert_eq!(once(&mut world, Retire(push.id.push)), Some(Ok(())));
-    assert_eq!(once(&mut world, Purge(push.id.push)), Some(Ok(())));
-    assert_eq!(once(&mut world, Has(push.id)), Some(Err(PartStoreError::Unknown)));
-}
-
-/// Restarts the part store with a log in which no record is left.
-fn lose_records(world: &mut World) {
-    world.crash(NODE);
-    (0..).step_by(32).take_while(|bit| world.flip_bit(NODE, kind(), "parts.log", *bit)).count();
-    world.restart(NODE, true);
-}
-
-fn find(push: &Push) -> Find {
-    Find { manifest: Box::new(push.manifest.clone()), part: push.id.part, role: push.role, is_current: true }
-}
-
-#[test]
-fn a_part_without_a_record_is_found_again_wherever_the_node_crashes() {
-    for micros in (0..30_000).step_by(250) {
-        let (mut world, push) = with_a_file();
-        lose_records(&mut world);
-        world.call_later(NODE, find(&push), millis(400));
-        world.run_for(Duration::from_micros(micros));
-        world.crash(NODE);
-        world.restart(NODE, true);
-        if ask(&mut world, &Has(push.id)).expect("an answer").is_err() {
-            assert_eq!(ask(&mut world, &find(&push)), Ok(Ok(())), "after {micros} µs");
-        }
-        assert_eq!(once(&mut world, CommitPush(Box::new(push.manifest.clone()))), Some(Ok(1)));
-        judge(&mut world, &[push]).expect("is there");
-    }
-}
-
-#[test]
-fn another_content_neither_takes_nor_overwrites_a_part_without_a_record() {
-    let (mut world, push) = with_a_file();
-    lose_records(&mut world);
-    let mut other = push.clone();
-    other.id.push.number = 2;
-    other.manifest.push = other.id.push;
-    let refused = Ok(Err(PartStoreError::Unknown));
-    assert_eq!(ask(&mut world, &Find { is_current: false, ..find(&other) }), refused, "the same bytes");
-    let mut wrong = find(&other);
-    wrong.manifest.digests.reverse();
-    assert_eq!(ask(&mut world, &wrong), refused, "the same name and length");
-    assert_eq!(write(&mut world, &other, false), Ok(true));
-    assert_eq!(once(&mut world, CommitPush(Box::new(other.manifest.clone()))), Some(Ok(1)));
-    assert_eq!(once(&mut world, Retire(other.id.push)), Some(Ok(())));
-    assert_eq!(once(&mut world, Purge(other.id.push)), Some(Ok(())));
-    assert_eq!(ask(&mut world, &find(&push)), Ok(Ok(())));
-    let read = Read { id: push.id, offset: 0, bytes: 2500 };
-    assert_eq!(once(&mut world, read), Some(Ok(push.bytes)));
+    let head = Head { layout: PartLayout::new(400 << 30, 1, true), ..Chunk::new(2, 0).head };
+    assert_eq!(
+        once(&mut world, Request::Put { head, offset: 0, seal: None }, Bytes::new()),
+        Some(Err(StoreError::TooLarge))
+    );
+    assert!(small.store(&mut world), "at once");
 }

@@ -6,8 +6,9 @@ use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::replicated_log::{Config as LogConfig, ReplicatedLog};
 use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
+use nodewright::service::ring::catalog::{self, Catalog};
+use nodewright::service::ring::chunk_store::ChunkStore;
 use nodewright::service::ring::member::{Config, Mutant, RingMember, Talk};
-use nodewright::service::ring::part_store::PartStore;
 use nodewright::sim::{NodeIndex, World};
 use std::time::Duration;
 
@@ -21,7 +22,11 @@ fn millis(n: u64) -> Duration {
 fn stack(mutant: Option<Mutant>) -> ComponentStack {
     let log = || {
         let small = LogConfig { segment_bytes: 1 << 20, snapshot_bytes: 1 << 20, ..LogConfig::default() };
-        ReplicatedLog::new(small.machine(CHANNEL, || Box::new(MapState::default())))
+        ReplicatedLog::new(
+            small
+                .machine(CHANNEL, || Box::new(MapState::default()))
+                .machine(catalog::CHANNEL, || Box::new(Catalog::default())),
+        )
     };
     let config = Config { mutant, ..Config::default() };
     ComponentStack {
@@ -29,7 +34,7 @@ fn stack(mutant: Option<Mutant>) -> ComponentStack {
             Factory::new(|| Detector::new(detector::Config::phi(8.0, millis(200)))),
             Factory::new(log),
             Factory::new(ReplicatedMap::default),
-            Factory::new(PartStore::default),
+            Factory::new(ChunkStore::default),
             Factory::new(move || RingMember::new(config.clone())),
         ],
     }
@@ -91,17 +96,16 @@ fn content(seed: u64) -> Vec<u8> {
     content
 }
 
-/// How many of the file's copies each node has.
-fn slots(world: &mut World) -> usize {
-    let manifest = text(world, NodeIndex(0), "FILE MANIFEST file\n");
-    manifest.lines().filter(|line| line.starts_with("part ")).count()
+/// Returns how many copies of the large file the late node holds.
+fn share(world: &mut World) -> usize {
+    text(world, NodeIndex(0), "FILE EXPLAIN file\n").matches(" beta there ").count()
 }
 
 #[test]
 fn a_newcomer_gets_its_share_and_readers_see_no_gap() {
     let content = content(1);
     let mut world = joined(None, &content);
-    assert_eq!(slots(&mut world), 3, "nothing moves by itself");
+    assert_eq!(share(&mut world), 0, "nothing moves by itself");
     // Move a tenth of the file per second.
     let answer = text(&mut world, LATE, &format!("NODE REBALANCE {}\n", SIZE / 10));
     assert!(answer.starts_with("OK state=running moved=0"), "{answer}");
@@ -112,16 +116,16 @@ fn a_newcomer_gets_its_share_and_readers_see_no_gap() {
             assert_eq!(text(&mut world, NodeIndex(node), "FILE PULL small\n"), "abc");
             reads += 1;
         }
-        if text(&mut world, NodeIndex(2), "NODE REBALANCE status\n").starts_with("OK state=done moved=2 ") {
+        if text(&mut world, NodeIndex(2), "NODE REBALANCE status\n").starts_with("OK state=done ") {
             break;
         }
         assert!(reads < 10_000, "{}", text(&mut world, NodeIndex(2), "NODE REBALANCE status\n"));
         world.run_for(millis(100));
     }
-    assert!(world.now().since(begun) > Duration::from_secs(5), "at the rate that was asked for");
-    assert_eq!(slots(&mut world), 4);
+    assert!(world.now().since(begun) > Duration::from_secs(1), "at the rate that was asked for");
+    assert!((1..=2).contains(&share(&mut world)), "a quarter of six copies");
     let stat = text(&mut world, NodeIndex(0), "FILE STAT file\n");
-    assert!(stat.contains(" parts=4 copies=2 ") && stat.contains(blake3::hash(&content).to_hex().as_str()), "{stat}");
+    assert!(stat.contains(" parts=3 copies=2 ") && stat.contains(blake3::hash(&content).to_hex().as_str()), "{stat}");
     // The old copies get deleted, and the file must still be complete.
     world.run_for(millis(40_000));
     until(&mut world, "FILE SCRUB\n", |scrub| scrub.ends_with(" bad=0\n"));
@@ -132,10 +136,10 @@ fn a_newcomer_gets_its_share_and_readers_see_no_gap() {
 }
 
 /// Returns whether a push during the move is preserved.
-fn pushed_meanwhile(mutant: Option<Mutant>) -> bool {
+fn pushed_meanwhile() -> bool {
     let (first, second) = (content(1), content(2));
-    let mut world = joined(mutant, &first);
-    text(&mut world, NodeIndex(0), &format!("NODE REBALANCE {}\n", SIZE / 4));
+    let mut world = joined(None, &first);
+    text(&mut world, NodeIndex(0), &format!("NODE REBALANCE {}\n", SIZE / 20));
     world.run_for(millis(1500));
     push(&mut world, "file", &second);
     world.run_for(millis(20_000));
@@ -144,8 +148,22 @@ fn pushed_meanwhile(mutant: Option<Mutant>) -> bool {
 
 #[test]
 fn what_is_pushed_meanwhile_stays() {
-    assert!(pushed_meanwhile(None));
-    assert!(!pushed_meanwhile(Some(Mutant::MovesBlindly)), "nobody notices that a push is lost");
+    assert!(pushed_meanwhile());
+}
+
+/// Returns whether the file has all its copies although the target's disk was full during a rebalance.
+fn target_was_full(mutant: Option<Mutant>) -> bool {
+    let mut world = joined(mutant, &content(1));
+    world.set_disk_space(LATE, Some(2 << 20));
+    text(&mut world, NodeIndex(0), "NODE REBALANCE\n");
+    world.run_for(millis(10_000));
+    !text(&mut world, NodeIndex(0), "FILE EXPLAIN file\n").contains(" missing ")
+}
+
+#[test]
+fn a_chunk_moves_only_when_its_target_has_it() {
+    assert!(target_was_full(None));
+    assert!(!target_was_full(Some(Mutant::MovesBlindly)), "nobody notices that a copy is missing");
 }
 
 #[test]
@@ -162,7 +180,7 @@ fn it_goes_on_after_a_fall_and_stops_when_it_is_told_to() {
         world.restart(NodeIndex(node), true);
     }
     until(&mut world, "NODE REBALANCE status\n", |status| status.starts_with("OK state=done "));
-    assert_eq!(slots(&mut world), 4);
+    assert!((1..=2).contains(&share(&mut world)), "a quarter of six copies");
     assert!(say(&mut world, NodeIndex(3), b"FILE PULL file\n".to_vec()) == content);
 
     let mut world = joined(None, &content);
@@ -171,7 +189,7 @@ fn it_goes_on_after_a_fall_and_stops_when_it_is_told_to() {
     let told = text(&mut world, NodeIndex(3), "NODE REBALANCE stop\n");
     assert!(told.starts_with("OK state=stopped"), "{told}");
     world.run_for(millis(60_000));
-    assert_eq!(slots(&mut world), 3, "nothing was moved");
+    assert_eq!(share(&mut world), 0, "nothing was moved");
     for node in world.all().collect::<Vec<_>>() {
         assert_eq!(world.inspect_row(node, "ring_holder", "staged").as_deref(), Some("0"), "what was copied is gone");
     }

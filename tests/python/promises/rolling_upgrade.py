@@ -1,5 +1,7 @@
 """Upgrades a cloud of the previous release node by node, under load. Needs today's debug build.
 
+Files may pause while the nodes run different programs. Nothing else may.
+
 Usage: rolling_upgrade.py
 """
 
@@ -51,9 +53,9 @@ class Load:
         reply = exchange(self.nodes.links[node], f"{LOGIN}FILE PUSH {len(name) * 100} {name}\n{name * 100}")
         return "\nSTORED " in reply
 
-    def wait_for_each_node(self) -> None:
+    def wait_for_each_node(self, files_pause: bool) -> None:
         """Waits for new acknowledged writes of both kinds through each node."""
-        for what, lists in {"documents": self.documents, "files": self.files}.items():
+        for what, lists in ({"documents": self.documents} | ({} if files_pause else {"files": self.files})).items():
             for name, done in zip(self.nodes.names, lists, strict=True):
                 wanted = len(done) + 2
                 until(f"{name} takes {what}", lambda done=done, wanted=wanted: len(done) >= wanted)
@@ -63,10 +65,10 @@ class Load:
         for writer in self.writers:
             writer.result()
 
-    def check(self, all_files: bool = False) -> tuple[int, int]:
+    def check(self, all_files: bool = False, files_pause: bool = False) -> tuple[int, int]:
         """Each node must have all acknowledged documents, and serve the first and the newest files."""
         documents, files = {*itertools.chain(*self.documents)}, [*itertools.chain(*self.files)]
-        some_files = [name for done in self.files for name in (done[0], done[-1])]
+        some_files = [name for done in self.files for name in (done[0], done[-1]) if not files_pause]
         for node, (name, link) in enumerate(zip(self.nodes.names, self.nodes.links, strict=True)):
             lost = documents - self.stored_documents(node)
             assert not lost, f"{name} has lost acknowledged documents: {sorted(lost)}"
@@ -95,10 +97,10 @@ class Upgrade:
         until("a collection", lambda: request(nodes.https[0], "PUT", "/v1/collections/load", {}))
         self.load = Load(nodes)
 
-    def serves(self, step: str) -> None:
+    def serves(self, step: str, files_pause: bool = False) -> None:
         """Each node takes writes and has all earlier ones, and the cloud counts a look once."""
-        self.load.wait_for_each_node()
-        documents, files = self.load.check()
+        self.load.wait_for_each_node(files_pause)
+        documents, files = self.load.check(files_pause=files_pause)
         self.used += 1
         assert cloud.look(self.folder, PICTURE)["view"] == self.used, "a look was lost, or counted twice"
         print(f"{time.monotonic() - self.began:4.0f} s  {step}: {documents} documents, {files} files", flush=True)
@@ -117,6 +119,15 @@ class Upgrade:
 
     def raise_level(self) -> dict[str, Any]:
         return self.folder.run("upgrade", "--json", "--at", self.nodes.links[0], *SECRET, program=TODAY)
+
+    def check_pause(self) -> None:
+        """A client and `status` learn why files pause, and which node is left."""
+        link = self.nodes.links[0]
+        until("the pause is explained", lambda: "n3 with this version" in exchange(link, f"{LOGIN}FILE STAT a\n"))
+        until(
+            "the status tells the pause",
+            lambda: "Files pause" in str(self.folder.run("status", "--json", "--at", link, *SECRET, program=TODAY)),
+        )
 
     def check_refusal(self, name: str) -> None:
         """The release must refuse the folder, and leave its log alone."""
@@ -140,17 +151,19 @@ class Upgrade:
     def run(self) -> None:
         self.serves("all nodes run the release")
         self.restart("n1", TODAY)
-        self.serves("n1 is upgraded")
+        self.serves("n1 is upgraded", files_pause=True)
         self.restart("n2", TODAY, kill=True)
-        self.serves("n2 is killed and upgraded")
+        self.serves("n2 is killed and upgraded", files_pause=True)
+        self.check_pause()
         refused = self.raise_level()
         assert refused["status"] == 1 and "n3" in refused["errors"], f"n3 must keep the level down: {refused}"
         self.take_snapshot("n2")
         self.restart("n2", self.folder.program)
-        self.serves("n2 has gone back, with a snapshot of today's program")
-        for name in ["n3", "n2"]:
+        self.restart("n1", self.folder.program)
+        self.serves("both have gone back, n2 with a snapshot of today's program")
+        for name in ["n3", "n1", "n2"]:
             self.restart(name, TODAY)
-            self.serves(f"{name} is upgraded")
+            self.serves(f"{name} is upgraded", files_pause=name != "n2")
         raised = until("the upgrade", lambda: (it := self.raise_level())["status"] == 0 and it)
         assert raised["lines"][0]["level"] > 1, raised
         self.serves("the level is raised, and the peers still run the release")

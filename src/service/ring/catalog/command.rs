@@ -1,6 +1,7 @@
 //! The catalog's entries in the log, and their outcomes.
 
 use super::content::{Extent, File, Labels};
+use super::query::RingNode;
 use crate::id::{Incarnation, NodeId};
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::manifest::PushId;
@@ -79,13 +80,36 @@ pub enum Command {
         from: RebalanceStatus,
         to: RebalanceStatus,
     },
-    /// The node has converted its folder of the first ring.
-    Adopted(NodeId),
+    /// Adds files of the first ring, also beyond the budget. Only before `Open`.
+    Import(Vec<FirstFile>),
+    /// Ends the import. Until then, members serve no files.
+    Open {
+        nodes: Vec<RingNode>,
+        rebalance: RebalanceStatus,
+    },
+    /// Forgets all files and nodes, because the state was restored from a backup without their disks.
+    Clear,
     /// Adds the milliseconds that `passed` since the catalog's clock showed `clock`, and expires what is due.
     Pass {
         clock: u64,
         passed: u64,
     },
+}
+
+/// A content of the first ring.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FirstFile {
+    pub name: FileName,
+    pub file: File,
+    pub place: Place,
+}
+
+/// Whether a content is current. Otherwise, an undo can bring it back for so many milliseconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Place {
+    Current,
+    Deleted(u64),
+    Replaced(u64),
 }
 
 /// Ends the pushes of an entry node with a number below `below`, except those that still run.
@@ -145,6 +169,8 @@ pub enum NodeChange {
     Drained,
     /// The node leaves at once, because it will never return.
     Forget,
+    /// The draining node is a member again.
+    Stay,
 }
 
 /// The result of a command that was not refused.
@@ -184,4 +210,20 @@ pub enum Refusal {
     NoUpload,
     #[error("another change came first")]
     Outdated,
+}
+
+impl Refusal {
+    /// Compares the version of a file, if it exists, with what a client has `expected`.
+    ///
+    /// # Errors
+    /// They differ.
+    pub fn check_version(expected: Option<ExpectedVersion>, found: Option<u64>) -> Result<(), Refusal> {
+        match (expected, found) {
+            (Some(ExpectedVersion::Version(_)), None) => Err(Refusal::NotFound),
+            (Some(expected), Some(found)) if expected != ExpectedVersion::Version(found) => {
+                Err(Refusal::Version(found))
+            }
+            _ => Ok(()),
+        }
+    }
 }

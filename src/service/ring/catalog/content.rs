@@ -4,6 +4,7 @@ use crate::id::NodeId;
 use crate::service::ring::hashing::Hash;
 use crate::service::ring::manifest::PushId;
 use crate::service::ring::part_layout::PartLayout;
+use crate::service::ring::part_log::PartId;
 use crate::service::ring::placement::SLOTS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ const TAG_BYTES_MAX: usize = 256;
 pub struct Chunk {
     /// The digest of the hashes of its blocks.
     pub digest: Hash,
-    /// The owner comes first. Only a file of the first ring can be without holders.
+    /// The owner comes first.
     pub holders: Vec<NodeId>,
 }
 
@@ -109,7 +110,43 @@ pub(super) fn size_of<'e>(extents: impl IntoIterator<Item = &'e Extent>) -> Opti
     extents.into_iter().try_fold(0, |sum: u64, extent| sum.checked_add(extent.layout.size()))
 }
 
+/// A part of a file, whichever extent has it.
+pub struct FilePart<'f> {
+    pub id: PartId,
+    /// Its offset in the file, and its length.
+    pub start: u64,
+    pub bytes: u64,
+    pub chunk: &'f Chunk,
+}
+
 impl File {
+    /// Iterates over the extents, each with its offset in the file.
+    fn placed(&self) -> impl Iterator<Item = (u64, &Extent)> {
+        self.extents.iter().scan(0, |end, extent| Some((std::mem::replace(end, *end + extent.layout.size()), extent)))
+    }
+
+    /// Returns the extent with the byte at `offset`, and the extent's offset.
+    pub fn extent_at(&self, offset: u64) -> Option<(u64, &Extent)> {
+        self.placed().find(|(start, extent)| offset < start + extent.layout.size())
+    }
+
+    /// Iterates over all parts, in the order of their bytes.
+    pub fn parts(&self) -> impl Iterator<Item = FilePart<'_>> {
+        self.placed().flat_map(|(start, Extent { push, layout, chunks, .. })| {
+            (1..).zip(chunks).map(move |(part, chunk)| FilePart {
+                id: PartId { push: *push, part },
+                start: start + layout.start(part),
+                bytes: layout.bytes(part),
+                chunk,
+            })
+        })
+    }
+
+    /// Returns the number of copies that each part should have.
+    pub fn copies(&self) -> u8 {
+        self.extents.first().map_or(0, |extent| extent.copies)
+    }
+
     pub(super) fn is_valid(&self) -> bool {
         let mut pushes = Vec::from_iter(self.extents.iter().map(|extent| extent.push));
         let agrees = pushes == self.content.pushes && size_of(&self.extents) == Some(self.content.size);

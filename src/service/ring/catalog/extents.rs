@@ -125,7 +125,7 @@ impl Extents {
             return true;
         }
         if has_room {
-            self.moves.insert(&part_key(part), &PendingMove { part, begun, to });
+            self.moves.insert(&part_key(part), &PendingMove { part, begun, from, to });
         }
         has_room
     }

@@ -90,13 +90,7 @@ impl Files {
         at: u64,
     ) -> Result<u64, Refusal> {
         let found = self.get(name).map(|content| content.version);
-        match (expected, found) {
-            (Some(ExpectedVersion::Version(_)), None) => return Err(Refusal::NotFound),
-            (Some(expected), Some(found)) if expected != ExpectedVersion::Version(found) => {
-                return Err(Refusal::Version(found));
-            }
-            _ => {}
-        }
+        Refusal::check_version(expected, found)?;
         let older = [Displaced::Deleted, Displaced::Replaced].map(|how| Some(self.get_older(name, how)?.version));
         Ok(older.into_iter().chain([found]).flatten().fold(at, |next, known| next.max(known.saturating_add(1))))
     }

@@ -1,7 +1,5 @@
 //! The catalog: a state machine of the log that decides which files exist, and which nodes hold their chunks.
 //!
-//! No node runs the catalog yet. Only the laboratory compiles it, and its formats may still change.
-//!
 //! | term | meaning |
 //! |---|---|
 //! | chunk | the bytes of one part of one push. A chunk never changes |
@@ -24,7 +22,7 @@
 //! # When a node deletes a chunk
 //!
 //! Each put names the log, and the index that justifies the copy. The node keeps both durably; a later put raises the
-//! index. Then any replica, however far behind, can [judge](Query::Judge) the chunk:
+//! index. Then any replica, however far behind, can [judge](Query::Inspect) the chunk:
 //!
 //! 1. The node marks the chunk in memory, and only then reads its record and asks for the [`Verdict`].
 //! 2. For a surplus copy, each holder confirms that it has an intact, synced copy.
@@ -57,18 +55,20 @@ mod nodes;
 mod open_pushes;
 mod uploads;
 
-mod first_ring;
+mod calls;
 mod snapshot;
 mod table;
 
-pub use command::{Command, Completion, NewFile, NodeChange, Outcome, PartMove, Refusal, Settlement};
-pub use content::{Chunk, Content, Extent, File, Labels};
-pub use first_ring::FirstRing;
+pub use calls::{CHANNEL, answer, outcome, proposal, question};
+pub use command::{Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement};
+pub use content::{Chunk, Content, Extent, File, FilePart, Labels};
 pub use query::{
-    Answer, Change, ChunkRecord, ListQuery, Listed, NodeState, Overview, Page, PendingMove, Query, RingNode, Totals,
-    Verdict,
+    Answer, Change, ChunkRecord, ListQuery, Listed, NodeState, Overview, Page, PendingMove, Query, RingNode, Standing,
+    Totals, Verdict,
 };
-pub use state::{BYTES_MAX, Catalog, Mutant};
+#[cfg(feature = "lab")]
+pub use state::Mutant;
+pub use state::{BYTES_MAX, Catalog, LEVEL};
 
 #[cfg(test)]
 mod tests;

@@ -49,8 +49,10 @@ impl Nodes {
         match (change, present.state) {
             (NodeChange::Enter(address), _) => present.address = address,
             (NodeChange::Away, NodeState::Member) => present.state = NodeState::Away,
-            (NodeChange::Back, NodeState::Away) => present.state = NodeState::Member,
-            (NodeChange::Away | NodeChange::Back, _) => {}
+            (NodeChange::Back, NodeState::Away) | (NodeChange::Stay, NodeState::Draining) => {
+                present.state = NodeState::Member
+            }
+            (NodeChange::Away | NodeChange::Back | NodeChange::Stay, _) => {}
             (NodeChange::Drain, _) => present.state = NodeState::Draining,
             (NodeChange::Drained, NodeState::Draining) if parts > 0 => return Err(Refusal::HoldsParts(parts)),
             (NodeChange::Drained, NodeState::Draining) | (NodeChange::Forget, _) => present.state = NodeState::Left,

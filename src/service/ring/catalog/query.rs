@@ -8,7 +8,7 @@ use crate::service::ring::name::FileName;
 use crate::service::ring::part_log::PartId;
 use crate::service::ring::rebalance::RebalanceStatus;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// Maximum number of rows that one query reads or returns.
 pub(super) const PAGE_ROWS_MAX: usize = 1000;
@@ -27,12 +27,15 @@ pub enum Query {
     Upload(PushId, u16),
     /// The moves that have begun, behind this part.
     Moves(Option<PartId>),
-    /// Whether `node` needs these chunks. `log` is the id of the log that is asked. At most 1,000 get a verdict.
-    Judge {
+    /// How these pushes stand, and whether `node` needs these chunks. `log` is the id of the log that is asked.
+    Inspect {
         node: NodeId,
         log: u64,
+        pushes: Vec<PushId>,
         chunks: Vec<ChunkRecord>,
     },
+    /// The current files behind this name.
+    Files(Vec<u8>),
     /// What the entries behind this index have changed. The answer waits until there is a change.
     Changes(u64),
     Overview,
@@ -49,7 +52,8 @@ pub enum Answer {
     /// The number, the tag and the push of each extent; `None` if the upload has ended.
     Upload(Option<Page<(u16, Option<String>, PushId)>>),
     Moves(Page<PendingMove>),
-    Judge(Vec<Verdict>),
+    Inspect(Vec<Option<Standing>>, Vec<Verdict>),
+    Files(Page<(FileName, File)>),
     /// The changes up to an index; `None` if some are forgotten, and the member must read everything again.
     Changes(Option<(Vec<Change>, u64)>),
     Overview(Overview),
@@ -85,7 +89,16 @@ pub struct ListQuery {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Listed {
     /// `start` is the owner of the first chunk.
-    File { name: FileName, version: u64, size: u64, root: Hash, mtime_ms: u64, start: Option<NodeId> },
+    File {
+        name: FileName,
+        version: u64,
+        size: u64,
+        root: Hash,
+        mtime_ms: u64,
+        start: Option<NodeId>,
+        parts: u64,
+        copies: u8,
+    },
     /// The common start of some names. It ends with the delimiter.
     Folder(String),
 }
@@ -96,7 +109,17 @@ pub struct PendingMove {
     pub part: PartId,
     /// The index of its `Move`.
     pub begun: u64,
+    pub from: Vec<NodeId>,
     pub to: Vec<NodeId>,
+}
+
+/// A push that has an extent.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Standing {
+    pub name: FileName,
+    pub extent: Extent,
+    /// The current file, if it begins with this extent.
+    pub file: Option<File>,
 }
 
 /// Why a chunk is on a node.
@@ -116,7 +139,7 @@ pub enum Verdict {
     OtherLog,
     /// No: this replica does not know yet why the chunk is there.
     TooEarly,
-    /// No: the push is open, the node holds or receives the chunk, or no node holds it.
+    /// No: the push is open, or the node holds or receives the chunk.
     Needed,
     /// Yes, after all these holders have confirmed their copies.
     Surplus(Vec<NodeId>),
@@ -127,12 +150,8 @@ pub enum Verdict {
 /// What a member must read again.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Change {
-    /// The name has another content, or none.
-    File(FileName),
-    /// The extent is new or gone, or has other holders or moves.
+    /// The extent is new or gone, has other holders or moves, or has begun or stopped being current.
     Extent(PushId),
-    /// Pushes of this node have ended without an extent.
-    PushesEnded(NodeId),
     /// The nodes or the rebalance.
     Overview,
 }
@@ -174,13 +193,13 @@ impl Totals {
 }
 
 /// The small parts of the catalog, and sums of the large ones.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Overview {
     /// In the order of the ring.
     pub nodes: Vec<RingNode>,
     pub rebalance: RebalanceStatus,
-    /// The nodes that have converted their folders of the first ring.
-    pub adopted: BTreeSet<NodeId>,
+    /// Whether the files of the first ring, if there were any, are all here.
+    pub is_open: bool,
     /// The entry nodes with open pushes.
     pub entries: Vec<Incarnation>,
     /// The current contents.

@@ -1,18 +1,21 @@
 //! The state machine: it checks each command against all parts of the catalog, and only then changes them.
 
+use super::calls::encoded;
 use super::changes::Changes;
-use super::command::{Command, Completion, NewFile, NodeChange, Outcome, PartMove, Refusal, Settlement};
+use super::command::{
+    Command, Completion, FirstFile, NewFile, NodeChange, Outcome, PartMove, Place, Refusal, Settlement,
+};
 use super::content::{Content, EXTENTS_MAX, Extent, File, Labels, are_valid_holders, size_of};
 use super::extents::Extents;
-use super::files::{Files, Found};
-use super::first_ring::FirstRing;
+use super::files::{Displaced, Files, Found};
 use super::nodes::Nodes;
 use super::open_pushes::{self, OpenPushes};
-use super::query::{Answer, Change, ChunkRecord, Listed, Overview, PAGE_ROWS_MAX, Page, Query, Verdict};
+use super::query::{
+    Answer, Change, ChunkRecord, ListQuery, Listed, Overview, PAGE_ROWS_MAX, Page, Query, Standing, Verdict,
+};
 use super::snapshot::{self, SnapshotReader, TABLES};
 use super::table::Rows;
 use super::uploads::{NumberedExtent, Uploads};
-use crate::codec::put_head;
 use crate::id::{Incarnation, NodeId};
 use crate::lifetime;
 use crate::protocol::replicated_log::{
@@ -29,10 +32,14 @@ use std::collections::BTreeSet;
 
 /// The name of the catalog's budget among the limits of the log. Default: 1 GiB.
 pub const BYTES_MAX: &str = "ring.catalog_bytes_max";
+/// The cluster level that all commands need.
+pub const LEVEL: u8 = 2;
+
 /// Maximum number of parts in one command, and about so many extents expire with one entry.
 const STEP_MAX: usize = 1000;
 
 /// A planted bug, that tests must catch.
+#[cfg(feature = "lab")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mutant {
     /// The chunks of a lost log are judged.
@@ -47,8 +54,6 @@ pub enum Mutant {
     IgnoresMove,
     /// A surplus copy needs no confirmations.
     SkipsConfirmations,
-    /// A copy is surplus although the chunk has no holder.
-    TrustsNoHolders,
     /// A push is stored after its end.
     StoresEndedPush,
     /// `Moved` finishes a newer move.
@@ -65,7 +70,9 @@ struct Head {
     open: OpenPushes,
     nodes: Nodes,
     rebalance: RebalanceStatus,
-    adopted: BTreeSet<NodeId>,
+    is_open: bool,
+    /// Whether any command was applied.
+    is_used: bool,
 }
 
 /// See [the module](super). A clone shares the rows.
@@ -80,6 +87,8 @@ pub struct Catalog {
     changes: Changes,
     undecodable: u64,
     refused_for_room: u64,
+    has_budget: bool,
+    #[cfg(feature = "lab")]
     mutant: Option<Mutant>,
 }
 
@@ -87,12 +96,6 @@ type Decided<T = Outcome> = Result<T, Refusal>;
 
 fn check(holds: bool, otherwise: Refusal) -> Decided<()> {
     if holds { Ok(()) } else { Err(otherwise) }
-}
-
-fn encoded(value: &impl Serialize) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    put_head(&mut bytes, value);
-    bytes
 }
 
 impl Default for Catalog {
@@ -106,20 +109,21 @@ impl Default for Catalog {
             changes: Changes::default(),
             undecodable: 0,
             refused_for_room: 0,
+            has_budget: true,
+            #[cfg(feature = "lab")]
             mutant: None,
         }
     }
 }
 
 impl Catalog {
-    /// Creates the catalog that continues the first ring from the index `at`. It keeps all files, also beyond its budget.
-    pub fn continuing(first: FirstRing, at: u64) -> Self {
-        let (files, extents) = first.contents();
-        let head = Head { nodes: first.nodes.into(), rebalance: first.rebalance, ..Head::default() };
-        Catalog { head, files, extents, changes: Changes::behind(at), ..Catalog::default() }
+    /// Creates the catalog of a node without a ring, whose group may have one. Operators see no limit of it there.
+    pub fn without_ring() -> Self {
+        Catalog { has_budget: false, ..Catalog::default() }
     }
 
     /// With a bug, for the tests to catch.
+    #[cfg(feature = "lab")]
     #[must_use]
     pub fn planted(self, mutant: Option<Mutant>) -> Self {
         Catalog { mutant, ..self }
@@ -130,6 +134,7 @@ impl Catalog {
     /// # Errors
     /// The command has changed no file, upload or node.
     pub fn perform(&mut self, at: u64, command: Command) -> Result<Outcome, Refusal> {
+        self.head.is_used = true;
         match command {
             Command::Register { entry, first } => {
                 self.head.open.register(entry, first).into_iter().for_each(|ended| self.pushes_ended(at, ended));
@@ -148,11 +153,13 @@ impl Catalog {
             }
             Command::Delete { name, expected, undo_ms } => {
                 let version = self.files.next_version(&name, expected.map(ExpectedVersion::Version), at)?;
+                self.touch(at, &name);
                 let gone = self.files.delete(&name, version, self.until(undo_ms))?;
                 return Ok(self.file_changed(at, name, version, gone));
             }
             Command::Undo { name, undo_ms } => {
                 let version = self.files.next_version(&name, None, at)?;
+                self.touch(at, &name);
                 let gone = self.files.undo(&name, version, self.until(undo_ms))?;
                 return Ok(self.file_changed(at, name, version, gone));
             }
@@ -185,10 +192,17 @@ impl Catalog {
                 self.head.rebalance = to;
                 self.changes.push(at, Change::Overview);
             }
-            Command::Adopted(node) => {
-                self.head.adopted.insert(node);
+            Command::Import(files) => {
+                check(!self.head.is_open, Refusal::Outdated)?;
+                check(files.iter().all(|it| it.file.is_valid()), Refusal::Invalid)?;
+                files.into_iter().for_each(|file| self.import(file));
+            }
+            Command::Open { nodes, rebalance } => {
+                check(!self.head.is_open, Refusal::Outdated)?;
+                (self.head.nodes, self.head.rebalance, self.head.is_open) = (nodes.into(), rebalance, true);
                 self.changes.push(at, Change::Overview);
             }
+            Command::Clear => self.replace((Head { is_used: true, ..Head::default() }, Default::default()), at),
             Command::Pass { clock, passed } => {
                 check(lifetime::advance(&mut self.head.clock, clock, passed), Refusal::Outdated)?;
                 self.expire(at);
@@ -239,7 +253,6 @@ impl Catalog {
                 self.abort(at, id);
             }
         }
-        self.changes.push(at, Change::PushesEnded(entry.node));
     }
 
     fn store(&mut self, at: u64, file: NewFile, extent: Extent) -> Decided {
@@ -261,6 +274,7 @@ impl Catalog {
         check(labels.is_valid(), Refusal::Invalid)?;
         let version = self.files.next_version(&name, expected, at)?;
         let content = Content { version, size, root, mtime_ms, pushes, upload, labels, is_restored: false };
+        self.touch(at, &name);
         let gone = self.files.put(&name, &content, self.until(undo_ms));
         Ok(self.file_changed(at, name, version, gone))
     }
@@ -287,8 +301,31 @@ impl Catalog {
 
     fn file_changed(&mut self, at: u64, name: FileName, version: u64, gone: Vec<Content>) -> Outcome {
         self.remove_extents(at, gone.into_iter().flat_map(|content| content.pushes));
-        self.changes.push(at, Change::File(name));
+        self.touch(at, &name);
         Outcome::Version(version)
+    }
+
+    /// Reports the first extent of a file, whose holders label their disks.
+    fn touch(&mut self, at: u64, name: &FileName) {
+        if let Some(&push) = self.files.get(name).as_ref().and_then(|content| content.pushes.first()) {
+            self.changes.push(at, Change::Extent(push));
+        }
+    }
+
+    fn import(&mut self, FirstFile { name, file: File { content, extents }, place }: FirstFile) {
+        // An undo of the first ring can leave one push under two keys, of which the current one comes first.
+        if content.pushes.iter().any(|push| self.extents.contains(*push)) {
+            return;
+        }
+        let gone = match place {
+            Place::Current => self.files.put(&name, &content, None),
+            Place::Deleted(left_ms) => self.files.keep(&name, Displaced::Deleted, content, self.until(left_ms.max(1))),
+            Place::Replaced(left_ms) => {
+                self.files.keep(&name, Displaced::Replaced, content, self.until(left_ms.max(1)))
+            }
+        };
+        gone.into_iter().flat_map(|content| content.pushes).for_each(|push| self.extents.remove(push));
+        extents.into_iter().for_each(|extent| self.extents.insert(name.clone(), extent));
     }
 
     fn put_extent(&mut self, at: u64, name: FileName, extent: Extent) {
@@ -389,10 +426,14 @@ impl Catalog {
     /// Answers from the entries up to the index `applied`. Returns `None` while there are no changes to report.
     pub fn answer(&self, applied: u64, query: &Query) -> Option<Answer> {
         Some(match query {
-            Query::File(name) => Answer::File(self.files.get(name).map(|content| {
-                let extents = content.pushes.iter().filter_map(|push| Some(self.extents.get(*push)?.1)).collect();
-                File { content, extents }
-            })),
+            Query::File(name) => Answer::File(self.files.get(name).map(|content| self.file(content))),
+            Query::Files(after) => {
+                let query = ListQuery { after: after.clone(), ..ListQuery::default() };
+                let file = |found| {
+                    if let Found::File(name, content) = found { Some((name, self.file(content))) } else { None }
+                };
+                Answer::Files(Page::of(self.files.list(&query).filter_map(file), PAGE_ROWS_MAX))
+            }
             Query::List(list) => {
                 Answer::List(Page::of(self.files.list(list).map(|it| self.listed(it)), list.limit as usize))
             }
@@ -402,8 +443,9 @@ impl Catalog {
                 self.uploads.get(*id).map(|_| Page::of(self.uploads.extents(*id, *after), PAGE_ROWS_MAX)),
             ),
             Query::Moves(after) => Answer::Moves(Page::of(self.extents.moves(*after), PAGE_ROWS_MAX)),
-            Query::Judge { node, log, chunks } => Answer::Judge(
-                chunks.iter().take(PAGE_ROWS_MAX).map(|it| self.judge(applied, *log, *node, it)).collect(),
+            Query::Inspect { node, log, pushes, chunks } => Answer::Inspect(
+                pushes.iter().map(|push| self.standing(*push)).collect(),
+                chunks.iter().map(|it| self.judge(applied, *log, *node, it)).collect(),
             ),
             Query::Changes(after) => match self.changes.since(*after) {
                 Some((changes, _)) if changes.is_empty() => return None,
@@ -411,6 +453,18 @@ impl Catalog {
             },
             Query::Overview => Answer::Overview(self.overview()),
         })
+    }
+
+    fn file(&self, content: Content) -> File {
+        let extents = content.pushes.iter().filter_map(|push| Some(self.extents.get(*push)?.1)).collect();
+        File { content, extents }
+    }
+
+    fn standing(&self, push: PushId) -> Option<Standing> {
+        let (name, extent) = self.extents.get(push)?;
+        let file =
+            self.files.get(&name).filter(|it| it.pushes.first() == Some(&push)).map(|content| self.file(content));
+        Some(Standing { name, extent, file })
     }
 
     fn judge(&self, applied: u64, log: u64, node: NodeId, chunk: &ChunkRecord) -> Verdict {
@@ -424,7 +478,6 @@ impl Catalog {
             None => Verdict::Garbage,
             Some(holders) if holders.contains(&node) && planted!(self.mutant, IgnoresHolder) => Verdict::Garbage,
             Some(holders) if holders.contains(&node) => Verdict::Needed,
-            Some(holders) if holders.is_empty() && !planted!(self.mutant, TrustsNoHolders) => Verdict::Needed,
             Some(_) if is_target() && !planted!(self.mutant, IgnoresMove) => Verdict::Needed,
             Some(_) if planted!(self.mutant, SkipsConfirmations) => Verdict::Garbage,
             Some(holders) => Verdict::Surplus(holders),
@@ -434,9 +487,12 @@ impl Catalog {
     fn listed(&self, found: Found) -> Listed {
         match found {
             Found::Folder(name) => Listed::Folder(name),
-            Found::File(name, Content { version, size, root, mtime_ms, pushes, .. }) => {
-                let holders = pushes.first().and_then(|push| self.extents.holders(PartId { push: *push, part: 1 }));
-                Listed::File { name, version, size, root, mtime_ms, start: holders.and_then(|it| it.first().copied()) }
+            Found::File(name, content) => {
+                let file = self.file(content);
+                let start = file.parts().next().and_then(|part| part.chunk.holders.first().copied());
+                let Content { version, size, root, mtime_ms, .. } = file.content;
+                let (parts, copies) = (file.parts().count() as u64, file.copies());
+                Listed::File { name, version, size, root, mtime_ms, start, parts, copies }
             }
         }
     }
@@ -445,7 +501,7 @@ impl Catalog {
         Overview {
             nodes: self.head.nodes.all().to_vec(),
             rebalance: self.head.rebalance.clone(),
-            adopted: self.head.adopted.clone(),
+            is_open: self.head.is_open,
             entries: self.head.open.entries().collect(),
             files: self.files.totals(),
             chunks: self.extents.totals().clone(),
@@ -527,13 +583,23 @@ impl StateMachine for Catalog {
     }
 
     fn reader(&self) -> Option<Box<dyn MachineReader>> {
-        let empty = Catalog { bytes_max: self.bytes_max, mutant: self.mutant, ..Catalog::default() };
+        let empty = Catalog { bytes_max: self.bytes_max, has_budget: self.has_budget, ..Catalog::default() };
+        #[cfg(feature = "lab")]
+        let empty = empty.planted(self.mutant);
         Some(Box::new(CatalogReader { empty, snapshot: SnapshotReader::new() }))
     }
 
     fn hash(&self) -> u64 {
         let head = u64::from(crc32c::crc32c(&encoded(&self.head)));
         self.tables().fold(head, |all, table| all.rotate_left(7).wrapping_add(table.hash()))
+    }
+
+    fn level_of(&self, _: &[u8]) -> u8 {
+        LEVEL
+    }
+
+    fn is_absent(&self) -> bool {
+        !self.head.is_used
     }
 
     fn can_decode(&self, command: &[u8]) -> bool {
@@ -545,7 +611,7 @@ impl StateMachine for Catalog {
     }
 
     fn limits(&self) -> Vec<(&'static str, u64)> {
-        vec![(BYTES_MAX, self.bytes_max)]
+        Vec::from_iter(self.has_budget.then_some((BYTES_MAX, self.bytes_max)))
     }
 
     fn set_limit(&mut self, name: &str, value: u64) -> bool {
@@ -559,3 +625,6 @@ impl StateMachine for Catalog {
         self.refused_for_room
     }
 }
+
+#[cfg(test)]
+crate::codec::pinned::pinned!(ring_catalog: Command, Head);

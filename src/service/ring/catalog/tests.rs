@@ -3,8 +3,10 @@
 use super::*;
 use crate::id::{Incarnation, NodeId};
 use crate::protocol::replicated_log::{LogId, StateMachine};
+use crate::protocol::replicated_map::KeyValue;
+use crate::service::ring::first_ring::{Imported, TOPOLOGY};
 use crate::service::ring::manifest::tests::manifest;
-use crate::service::ring::manifest::{ManifestState, PushId};
+use crate::service::ring::manifest::{FILES, FileManifest, ManifestState, OLD, PushId};
 use crate::service::ring::name::FileName;
 use crate::service::ring::part_layout::PartLayout;
 use crate::service::ring::part_log::PartId;
@@ -154,7 +156,9 @@ impl Ring {
 
     fn verdict(&self, node: u64, push: PushId) -> Verdict {
         let chunks = vec![ChunkRecord { part: PartId { push, part: 1 }, log: 1, since: 1 }];
-        let Answer::Judge(mut verdicts) = self.ask(Query::Judge { node: NodeId(node), log: 1, chunks }) else {
+        let Answer::Inspect(_, mut verdicts) =
+            self.ask(Query::Inspect { node: NodeId(node), log: 1, pushes: vec![], chunks })
+        else {
             panic!()
         };
         verdicts.remove(0)
@@ -421,20 +425,27 @@ fn a_rebuild_takes_the_newest_content_and_changes_nothing_that_clients_did() {
 
 #[test]
 fn the_first_ring_keeps_its_files_versions_and_undo_times() {
-    let node = |id: u64, state| RingNode { node: NodeId(id), address: format!("host:{id}"), state };
     let older = |text, version| {
         let mut older = manifest(text, version, version, &[1, 2, 3]);
         older.state = ManifestState::Deleted { until_ms: 13_000 };
         older
     };
-    let first = FirstRing {
-        nodes: vec![node(1, NodeState::Member), node(2, NodeState::Left), node(3, NodeState::Member)],
-        files: vec![manifest("a", 30, 30, &[1, 2, 3]), older("b", 31), manifest("c", 32, 32, &[1, 2, 3])],
-        replaced: vec![older("a", 20), older("c", 32)],
-        wall_ms: 10_000,
-        ..FirstRing::default()
-    };
-    let mut ring = Ring { catalog: Catalog::continuing(first, 40), index: 40, ..Ring::new() };
+    let entry =
+        |prefix, it: FileManifest| KeyValue { key: it.key(prefix).into(), value: it.encode().into(), version: 1 };
+    let nodes_with_left = postcard::to_stdvec(&vec![(1u64, "a", false), (2, "b", true), (3, "c", false)]).unwrap();
+    let mut entries = vec![KeyValue { key: TOPOLOGY.into(), value: nodes_with_left.into(), version: 1 }];
+    let files = [manifest("a", 30, 30, &[1, 2, 3]), older("b", 31), manifest("c", 32, 32, &[1, 2, 3])];
+    entries.extend(
+        files.map(|it| entry(FILES, it)).into_iter().chain([older("a", 20), older("c", 32)].map(|it| entry(OLD, it))),
+    );
+    let (mut ring, mut imported) = (Ring::new(), Imported::default());
+    let import = Command::Import(imported.read(&entries, 12_000).unwrap());
+    for command in [import.clone(), import.clone(), imported.opening()] {
+        ring.apply(command).unwrap();
+    }
+    assert_eq!(ring.apply(import), Err(Refusal::Outdated));
+    entries[1].value = vec![3].into();
+    assert!(imported.read(&entries, 0).unwrap_err().contains("'ring/f/a'"));
     let File { content, extents } = ring.file("a").unwrap();
     let holders = Vec::from_iter(extents[0].chunks.iter().map(|chunk| chunk.holders.clone()));
     assert_eq!((content.version, holders), (30, vec![nodes(&[1, 3]), nodes(&[3, 1]), nodes(&[3, 1])]));
@@ -451,13 +462,9 @@ fn changes_come_in_whole_entries_and_a_gap_is_reported() {
     let start = ring.index;
     assert_eq!(ring.catalog.answer(start, &Query::Changes(start)), None);
     let part = ring.store("a", 1);
-    let changes = vec![Change::File(name("a")), Change::Extent(part.push)];
+    let changes = vec![Change::Extent(part.push); 2];
     assert_eq!(ring.ask(Query::Changes(start)), Answer::Changes(Some((changes, start + 1))));
-    ring.next_push();
-    ring.store("b", 1);
-    let Answer::Changes(Some((changes, _))) = ring.ask(Query::Changes(start + 1)) else { panic!() };
-    assert!(changes.contains(&Change::PushesEnded(NodeId(1))));
-    (0..40_000).for_each(|_| _ = ring.apply(Command::Adopted(NodeId(1))));
+    (0..40_000).for_each(|_| _ = ring.node(1, NodeChange::Back));
     assert_eq!(ring.ask(Query::Changes(start)), Answer::Changes(None));
     let Answer::Changes(Some((changes, last))) = ring.ask(Query::Changes(30_000)) else { panic!() };
     assert_eq!((changes.len(), last), (1000, 31_000));

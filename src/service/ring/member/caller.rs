@@ -1,11 +1,9 @@
 //! Clients inside the process. All replies to a call are collected and returned together.
 
-use super::component::{Cx, RingMember};
-use super::connections::ConnectionReset;
-use crate::component::{Answers, Call, Reply as ReplyTo};
-use crate::error::CallError;
+use crate::component::Reply as ReplyTo;
+use crate::error::{CallError, Effect};
+use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::reply::RingReply;
-use crate::service::ring::text::{RequestParser, RingRequest};
 use crate::time::Time;
 use bytes::{Bytes, BytesMut};
 
@@ -28,16 +26,16 @@ pub struct Execute {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Talk(pub Bytes);
 
-impl Call for Execute {
-    type To = RingMember;
-    type Reply = Vec<RingReply>;
-    type Error = RingCallError;
-}
+/// The node ended a request before its answer was complete. Nothing of the answer is returned.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the answer is not complete: {0}")]
+pub struct ConnectionReset(pub String);
 
-impl Call for Talk {
-    type To = RingMember;
-    type Reply = Bytes;
-    type Error = RingCallError;
+impl ConnectionReset {
+    /// Returns [`Effect::Unknown`]: the request may have taken effect.
+    pub fn effect(&self) -> Effect {
+        Effect::Unknown
+    }
 }
 
 /// Why a call to the ring has no complete answer.
@@ -52,44 +50,32 @@ pub enum RingCallError {
     NoAnswer(#[from] CallError),
 }
 
-impl Answers<Execute> for RingMember {
-    fn answer(&mut self, Execute { request, body }: Execute, reply: ReplyTo<Execute>, cx: Cx<'_, '_>) {
-        self.called(Caller::new(Form::Typed(reply)), RequestParser::of(request), body, cx);
-    }
-}
+/// The end of a call: all its replies, or why they are incomplete.
+pub(super) type Ending = Result<Vec<RingReply>, RingCallError>;
 
-impl Answers<Talk> for RingMember {
-    fn answer(&mut self, Talk(bytes): Talk, reply: ReplyTo<Talk>, cx: Cx<'_, '_>) {
-        self.called(Caller::new(Form::Text(reply)), RequestParser::default(), bytes, cx);
-    }
+/// Collects the replies to one call.
+pub(super) struct Caller {
+    deadline: Time,
+    replies: Vec<RingReply>,
+    bytes: usize,
+    reply: Form,
 }
 
 /// How a caller reads its replies.
-enum Form {
+pub(super) enum Form {
     /// As values.
     Typed(ReplyTo<Execute>),
     /// As the text that a client on a connection reads.
     Text(ReplyTo<Talk>),
 }
 
-/// The replies to one call.
-pub(super) struct Caller {
-    form: Form,
-    replies: Vec<RingReply>,
-    bytes: usize,
-}
-
 impl Caller {
-    fn new(form: Form) -> Self {
-        Caller { form, replies: Vec::new(), bytes: 0 }
+    pub(super) fn new(reply: Form, deadline: Time) -> Self {
+        Caller { deadline, replies: Vec::new(), bytes: 0, reply }
     }
 
-    /// Returns the deadline of the call.
     pub(super) fn deadline(&self) -> Time {
-        match &self.form {
-            Form::Typed(reply) => reply.deadline(),
-            Form::Text(reply) => reply.deadline(),
-        }
+        self.deadline
     }
 
     /// Stores a reply. Only its length is counted once there is more than [`BYTES_MAX`].
@@ -102,27 +88,16 @@ impl Caller {
         }
     }
 
-    /// Answers the call with all replies.
-    pub(super) fn finish(self, cx: Cx<'_, '_>) {
-        if self.bytes > BYTES_MAX {
-            return self.cut("the answer has more than 64 MiB: read the file in ranges", cx);
-        }
-        match self.form {
-            Form::Typed(reply) => reply.send(Ok(self.replies), cx),
-            Form::Text(reply) => {
-                let mut text = BytesMut::new();
-                self.replies.into_iter().for_each(|reply| text.extend_from_slice(&reply.into_text()));
-                reply.send(Ok(text.freeze()), cx);
-            }
-        }
+    /// Ends the call, with an error if it was `cut` for this reason.
+    pub(super) fn end(self, cut: Option<&str>) -> (Form, Ending) {
+        let too_long = (self.bytes > BYTES_MAX).then_some("the answer has more than 64 MiB: read the file in ranges");
+        (self.reply, cut.or(too_long).map_or(Ok(self.replies), |why| Err(ConnectionReset(why.into()).into())))
     }
+}
 
-    /// Answers the call with an error.
-    pub(super) fn cut(self, why: &str, cx: Cx<'_, '_>) {
-        let cut = ConnectionReset(why.into());
-        match self.form {
-            Form::Typed(reply) => reply.send(Err(cut.into()), cx),
-            Form::Text(reply) => reply.send(Err(cut.into()), cx),
-        }
-    }
+/// Returns the replies as a client on a connection reads them.
+pub(super) fn text(replies: Vec<RingReply>) -> Bytes {
+    let mut text = BytesMut::new();
+    replies.into_iter().for_each(|reply| text.extend_from_slice(&reply.into_text()));
+    text.freeze()
 }

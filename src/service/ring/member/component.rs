@@ -1,274 +1,443 @@
-//! The ring member component, which dispatches all inputs.
+//! The component: passes each input to its machine. Only `flush` knows the order of the machines.
 
-use super::cleanup::Expiry;
-use super::cluster_commands::ClusterCommand;
-use super::commands::PendingCommand;
+use super::audits::Audits;
+use super::caller::{self, Caller, Execute, Form, RingCallError, Talk};
+use super::collector::Collector;
 use super::config::Config;
-use super::connections::ClientConnections;
-use super::forgetting::{Forgetting, Question};
-use super::meeting::Invited;
-use super::message::{Message, PartRequest, ReplyWithBytes};
-use super::metadata_client::{
-    MetadataCaller, MetadataClient, MetadataReply, MetadataRequest, PendingMetadataRequest, TIMEOUT,
-};
-use super::part_client::{PartClient, ReplyTarget, RequestSource};
-use super::pull_session::PullSession;
-use super::push::Push;
-use super::rebalance::Rebalance;
-use super::reconciler::{Doing, Reconciler};
-use super::repair::Repairs;
-use super::roster::Roster;
-use super::topology::{NodeHealth, Topology};
-use super::unknown::Unknown;
-
-use super::{ClientId, part_store};
+use super::connections::Output;
+use super::conversion::Conversion;
+use super::env::{Env, Shared, TIMEOUT, time_for, unavailable};
+use super::fetches::{Fetches, Reason};
+use super::file_commands::FileCommands;
+use super::memory::MEMORY_BYTES_MAX;
+use super::message::{FIRST_REFUSAL, Message, Request};
+use super::moves::Moves;
+use super::node_commands::{self, NodeCommands};
+use super::pulls::Pulls;
+use super::pushes::Pushes;
+use super::reconciler::Reconciler;
+use super::scrubber::Scrubber;
+use super::signal::{Asker, ClientId, Decided, Delivery, Found, Host, Signal, Source, Timer, Touched};
+use super::steward::Steward;
+use super::view::RingView;
 use crate::component::{
-    Context, Input, Inspection, Manifest, NetComponent, PeerChange, RestartPolicy, StreamId, StreamInput,
+    Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, PeerRole, Reply,
+    RestartPolicy, To,
 };
 use crate::error::{CallError, Fault};
-use crate::event::EventType;
-use crate::id::NodeId;
+use crate::event::{AnyEvent, EventType};
+use crate::id::{Incarnation, NodeId};
 use crate::protocol::failure_detector::Suspicion;
 use crate::protocol::membership::VoterSet;
 use crate::protocol::replicated_log::{
-    LogLeader, LogMembers, MembersOverdue, RemoveMember, ReplicaDisabled, ReplicaStatus,
+    Consistency, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadStatus, ReplicaDisabled,
 };
-use crate::protocol::replicated_map::List;
-use crate::service::ring::manifest::FileManifest;
-use crate::service::ring::part_log::PartId;
-use crate::service::ring::part_store::{PartCallError, StoredPartInfo};
-use crate::service::ring::text::RingRequest;
-use crate::service::ring::text::reply::RingReply;
+use crate::service::ring::catalog::{Answer, NodeState, Query};
+use crate::service::ring::chunk_store::{self, Ask, Response, StoreCallError, StoreError};
+use crate::service::ring::text::reply::{RingReply, removed};
+use crate::service::ring::text::{RequestParser, RingRequest};
 use crate::time::Time;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The component's name.
 pub const NAME: &str = "ring";
+
 /// Interval between deadline checks.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The component's timers.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Timer {
-    /// Checks deadlines.
-    Tick,
-    /// Retries requests to the map.
-    Again,
-}
+/// The totals of the catalog are read after so many ticks.
+const OVERVIEW_TICKS: u64 = 5;
+
+/// Maximum number of other members' requests that the local store has not answered. Further requests are refused.
+const SERVED_MAX: usize = 8192;
+
+/// How long a starting node waits for all ring members. After that, more than half of them are enough.
+const SOON: Duration = Duration::from_secs(3);
+
+/// Time after which a starting node serves requests, regardless of how many members it sees.
+const EARLY: Duration = Duration::from_secs(6);
 
 /// The component that serves the ring's clients on one node. See [the module](super).
 pub struct RingMember {
-    pub(super) config: Config,
-    pub(super) name: Arc<str>,
-    pub(super) clients: ClientConnections,
-    pub(super) pushes: BTreeMap<ClientId, Push>,
-    pub(super) readings: BTreeMap<ClientId, PullSession>,
-    pub(super) verbs: BTreeMap<ClientId, PendingCommand>,
-    pub(super) chores: BTreeMap<ClientId, ClusterCommand>,
-    pub(super) pushed: u64,
-    pub(super) asking: PartClient,
-    pub(super) mapping: MetadataClient,
-    pub(super) health: NodeHealth,
-    pub(super) topology: Topology,
-    pub(super) roster: Roster,
-    pub(super) forgetting: Forgetting,
-    pub(super) following: Reconciler,
-    pub(super) expiry: Expiry,
-    pub(super) refills: Repairs,
-    pub(super) unknown: Unknown,
-    pub(super) rebalance: Rebalance,
-    pub(super) invited: Invited,
-    /// Requests that arrived before this node knew the ring's members.
-    pub(super) early: Vec<(ClientId, RingRequest)>,
-    pub(super) started: Time,
-    /// How many nodes are configured.
-    pub(super) voters: usize,
-    /// Clients that wait for memory, in order of arrival.
-    pub(super) queue: VecDeque<ClientId>,
-    /// This node has applied its own removal from the log.
-    pub(super) is_removed: bool,
-    pub(super) knows_leader: bool,
-    /// The voters of the log, without those that a warning has named since the voters last changed.
-    pub(super) unreported_voters: BTreeSet<NodeId>,
+    shared: Shared,
+    machines: Machines,
 }
 
-pub(super) type Cx<'a, 'b> = &'a mut Context<'b, RingMember>;
+#[derive(Default)]
+struct Machines {
+    pushes: Pushes,
+    pulls: Pulls,
+    file_commands: FileCommands,
+    audits: Audits,
+    node_commands: NodeCommands,
+    reconciler: Reconciler,
+    fetches: Fetches,
+    collector: Collector,
+    scrubber: Scrubber,
+    moves: Moves,
+    steward: Steward,
+    conversion: Conversion,
+    /// Requests that wait until this node knows the ring, each with the end of its wait.
+    early: Vec<(ClientId, RingRequest, Time)>,
+    started: Time,
+    /// How many nodes are configured.
+    voters: usize,
+    ticks: u64,
+    served: usize,
+    is_reading_overview: bool,
+    /// This node has applied its own removal from the log.
+    is_removed: bool,
+    knows_leader: bool,
+    /// The last time without missing copies, and the number of repaired and moved copies then.
+    last_whole: (Time, u64),
+}
+
+type Cx<'a, 'b> = &'a mut Context<'b, RingMember>;
+type Own<'e, 'a, 'b> = &'e mut Env<'a, 'b, RingMember>;
+
+impl Host for RingMember {}
 
 impl RingMember {
     /// Creates a member with these settings.
     pub fn new(config: Config) -> Self {
-        RingMember {
-            config,
-            name: Arc::from(""),
-            clients: ClientConnections::default(),
-            pushes: BTreeMap::new(),
-            readings: BTreeMap::new(),
-            verbs: BTreeMap::new(),
-            chores: BTreeMap::new(),
-            pushed: 0,
-            asking: PartClient::default(),
-            mapping: MetadataClient::default(),
-            health: NodeHealth::default(),
-            topology: Topology::default(),
-            roster: Roster::default(),
-            forgetting: Forgetting::default(),
-            following: Reconciler::default(),
-            expiry: Expiry::default(),
-            refills: Repairs::default(),
-            unknown: Unknown::default(),
-            rebalance: Rebalance::default(),
-            invited: Invited::default(),
-            early: Vec::new(),
-            started: Time::ZERO,
-            voters: 0,
-            queue: VecDeque::new(),
-            is_removed: false,
-            knows_leader: false,
-            unreported_voters: BTreeSet::new(),
+        RingMember { shared: Shared { config, ..Shared::default() }, machines: Machines::default() }
+    }
+}
+
+impl Machines {
+    // --- clients ---
+
+    fn request(&mut self, id: ClientId, request: RingRequest, until: Time, env: Own<'_, '_, '_>) {
+        let topology = &env.it.topology;
+        let (is_open, needs_ring) =
+            (topology.overview().is_open, !matches!(request, RingRequest::Ping | RingRequest::Status));
+        // After a restart, a replica may not know of its removal: it only finds no leader.
+        if self.is_removed || !self.knows_leader && topology.get(env.me()).is_some_and(|it| it.state == NodeState::Left)
+        {
+            return env.it.clients.answer(id, removed());
         }
-    }
-
-    pub(super) fn wall_ms(&self, cx: Cx<'_, '_>) -> u64 {
-        (self.config.wall_ms)(cx.now())
-    }
-
-    /// Passes the replies of part stores to the operations that wait for them.
-    fn hear_answers(&mut self, cx: Cx<'_, '_>) {
-        while let Some((why, node, got)) = self.asking.next_answer() {
-            if got.is_none() {
-                self.health.doubt(node, cx.now());
+        if let (true, false, Some(why)) = (needs_ring, is_open, self.conversion.obstacle()) {
+            let text = format!("files pause until the ring is converted (nothing was done): {why}");
+            return env.it.clients.answer(id, unavailable(&text));
+        }
+        if needs_ring && env.now() < until && !(is_open && self.sees_enough_members(env)) {
+            return self.early.push((id, request, until));
+        }
+        if let Some(reply) = node_commands::describe(&request, env) {
+            return env.it.clients.answer(id, reply);
+        }
+        match request {
+            _ if !is_open => env.it.clients.answer(id, unavailable("no quorum: nothing was done")),
+            RingRequest::Push { size, name } => self.pushes.begin(id, (name, size, None), env),
+            RingRequest::PushIf { expected, size, name } => self.pushes.begin(id, (name, size, Some(expected)), env),
+            RingRequest::Pull(name) => self.pulls.begin(id, name, RingView::Whole, env),
+            RingRequest::Get { offset, length, name } => {
+                self.pulls.begin(id, name, RingView::Range(offset, length), env)
             }
-            self.hear(why, node, got, cx);
+            RingRequest::GetChunk(chunk) | RingRequest::GetBackupChunk(chunk) => {
+                self.pulls.begin(id, chunk.name.clone(), RingView::Chunk(chunk), env);
+            }
+            RingRequest::GetChunkForBackup(chunk) => {
+                self.pulls.begin(id, chunk.name.clone(), RingView::CountedChunk(chunk), env)
+            }
+            RingRequest::List
+            | RingRequest::ListPage(_)
+            | RingRequest::Stat(_)
+            | RingRequest::Manifest(_)
+            | RingRequest::Delete(_)
+            | RingRequest::Undo(_) => {
+                self.file_commands.begin(id, request, env);
+            }
+            RingRequest::Explain(_)
+            | RingRequest::Scrub(_)
+            | RingRequest::Heal
+            | RingRequest::WhatIf(_)
+            | RingRequest::Rebuild => {
+                self.audits.begin(id, request, env);
+            }
+            request => self.node_commands.begin(id, request, env),
         }
     }
 
-    fn hear(&mut self, why: ReplyTarget, node: NodeId, got: Option<ReplyWithBytes>, cx: Cx<'_, '_>) {
-        match why {
-            ReplyTarget::Push(client, step) => self.push_heard(client, step, node, got, cx),
-            ReplyTarget::Read(client, asked) => self.reading_heard(client, asked, node, got, cx),
-            ReplyTarget::Refill(asked) => self.refill_heard(asked, node, got, cx),
-            ReplyTarget::Move(asked) => self.move_heard(asked, node, got, cx),
-            ReplyTarget::Scrub(client) => self.scrub_heard(client, node, got, cx),
-            ReplyTarget::Drain(client, part) => self.drain_heard(client, part, got, cx),
-            ReplyTarget::Forgetting(part) => self.forgetting.answer(part, got.is_some_and(|got| got.has_copy())),
-            ReplyTarget::Sweep(client) => self.heal_heard(client, node, cx),
-            ReplyTarget::Nothing => {}
+    /// Returns whether this node is in the ring and sees all members, or most of them after [`SOON`]. Requests wait for
+    /// this, so that new files are placed on their final nodes.
+    fn sees_enough_members(&self, env: Own<'_, '_, '_>) -> bool {
+        let age = env.now().since(self.started);
+        age >= EARLY || {
+            let ring = env.it.topology.ring();
+            let there = ring.iter().filter(|node| env.takes(**node)).count();
+            let most = there > ring.len() / 2 && there >= ring.len().min(env.it.config.copies.into());
+            let all = env.it.topology.overview().nodes.len() >= self.voters && there == ring.len();
+            ring.contains(&env.me()) && if age < SOON { all } else { most }
         }
     }
 
-    /// Passes a reply of the map to the client's running operation.
-    pub(super) fn client_metadata_reply(&mut self, client: ClientId, told: MetadataReply, cx: Cx<'_, '_>) {
-        if self.pushes.contains_key(&client) {
-            self.push_told(client, told, cx);
-        } else if self.readings.contains_key(&client) {
-            self.reading_told(client, told, cx);
-        } else if self.chores.contains_key(&client) {
-            self.chore_told(client, told, cx);
+    /// Takes the next input that one machine has left for another. Returns false if there is none.
+    fn step(&mut self, env: Own<'_, '_, '_>) -> bool {
+        if let Some(delivery) = env.it.nodes.next_delivery() {
+            self.heard(delivery, env);
+        } else if let Some((source, request, bytes)) = env.it.nodes.next_own() {
+            self.serve(source, request, bytes, env);
+        } else if let Some(id) = env.it.clients.next_woken().or_else(|| env.it.memory.next_admitted()) {
+            self.pushes.advance(id, env);
+            self.pulls.advance(id, env);
+            self.file_commands.advance(id, env);
+            self.audits.advance(id, env);
+        } else if let Some((id, request)) = env.it.clients.next_request(&env.it.config.access) {
+            self.request(id, request, env.now() + EARLY, env);
         } else {
-            self.verb_told(client, told, cx);
+            return false;
         }
+        true
     }
 
-    fn stream(&mut self, id: StreamId, input: StreamInput, cx: Cx<'_, '_>) {
-        match input {
-            StreamInput::Opened { peer: None, name } => self.connected(id, &name, cx),
-            StreamInput::Opened { peer: Some(_), .. } => {
-                cx.stream(id, crate::component::StreamOp::Reset("ring members must send messages, not streams".into()));
+    // --- other members ---
+
+    fn receive(&mut self, from: Incarnation, message: Message, bytes: Bytes, env: Own<'_, '_, '_>) {
+        match message {
+            _ if env.cx.members().current(from).is_none_or(|peer| peer.role == PeerRole::Client) => {}
+            Message::Ask(number, request) => self.serve((Some(from), number), request, bytes, env),
+            Message::Answer(number, result) => {
+                env.it.nodes.answered((Some(from), number), Some(result.map(|it| (it, bytes))))
             }
-            StreamInput::Chunk(bytes) => self.client_said(id, bytes, cx),
-            StreamInput::Writable(bytes) => self.client_takes(id, bytes, cx),
-            StreamInput::Finished => self.client_finished(id, cx),
-            StreamInput::Reset(_) => self.client_gone(id, cx),
+            Message::FirstAsk(number) => {
+                _ = env.cx.send(To::Incarnation(from), Lane::Control, &Message::FirstAnswer(number, FIRST_REFUSAL))
+            }
+            Message::FirstAnswer(..) => {}
         }
     }
 
-    fn signal(&mut self, signal: Signal, cx: Cx<'_, '_>) {
+    fn serve(&mut self, source: Source, request: Request, bytes: Bytes, env: Own<'_, '_, '_>) {
+        let is_done = match request {
+            Request::Fetch(fetch) => return self.fetches.add(fetch, Reason::Move(source), env),
+            Request::Store(request) if self.served < SERVED_MAX => {
+                let (mut touched, mut timeout) = (None, time_for(1 << 40));
+                match &request {
+                    chunk_store::Request::Put { head, .. } => {
+                        self.reconciler.receives(head.record.part.push);
+                        touched = Some(Touched::ByPut(head.record.part.push));
+                    }
+                    // A scrub may remove the chunk. It also restores the visible name.
+                    chunk_store::Request::Scrub { id, .. } => touched = Some(Touched::ByRepair(id.push)),
+                    chunk_store::Request::Keep { head, .. } => {
+                        touched = Some(Touched::ByRepair(head.record.part.push)).filter(|_| source.0.is_some())
+                    }
+                    _ => timeout = time_for(0),
+                }
+                self.served += 1;
+                return env.cx.call(Ask(request, bytes), env.cx.now() + timeout, move |answer| {
+                    let heard = match answer {
+                        Ok(answer) => Some(Ok(answer)),
+                        Err(StoreCallError::Refused(why)) => Some(Err(why)),
+                        Err(StoreCallError::NoAnswer(_)) => None,
+                    };
+                    Signal::Served(source, touched, heard)
+                });
+            }
+            Request::Store(_) => false,
+            Request::IsSettled => !self.reconciler.has_open_pushes(),
+            Request::Check(push) => {
+                self.reconciler.check(push, env.now());
+                true
+            }
+        };
+        env.it.nodes.answer(
+            source,
+            Some(is_done.then_some((Response::Done, Bytes::new())).ok_or(StoreError::Busy)),
+            env.cx,
+        );
+    }
+
+    // --- answers ---
+
+    fn heard(&mut self, Delivery { asker, node, heard }: Delivery, env: Own<'_, '_, '_>) {
+        let is_done = matches!(heard, Some(Ok(_)));
+        if heard.is_none() && asker != Asker::Nobody {
+            env.it.topology.doubt(node, env.cx.now());
+        }
+        match asker {
+            Asker::Push(id, number, end) => self.pushes.heard((id, number, end), node, heard, env),
+            Asker::Pull(id, Some(asked)) => self.pulls.heard(id, (asked, node, heard), env),
+            Asker::Audit(id, number) => self.audits.heard(id, number, heard, env),
+            Asker::NodeCommand(id) => self.node_commands.heard(id, node, &heard, env),
+            Asker::Fetch(number, asked) => self.fetches.heard(number, asked, node, heard, env),
+            Asker::Collector(id) => self.collector.heard(id, is_done),
+            Asker::Move(round, at) => {
+                if let Some(Err(StoreError::Full)) = heard {
+                    env.it.topology.is_full(node, env.cx.now());
+                }
+                self.moves.heard((round, at), is_done, env);
+            }
+            _ => {}
+        }
+    }
+
+    fn decided(&mut self, asker: Asker, decided: Decided, env: Own<'_, '_, '_>) {
+        match asker {
+            Asker::Push(id, number, _) => self.pushes.decided(id, number, decided, env),
+            Asker::Entry(first) => self.pushes.registered(first, &decided, env),
+            Asker::Settlement => self.pushes.settled(&decided),
+            Asker::FileCommand(id) => FileCommands::decided(id, decided, env),
+            Asker::Audit(id, _) => self.audits.decided(id, decided, env),
+            Asker::NodeCommand(id) => self.node_commands.decided(id, &decided, env),
+            Asker::Move(round, _) => self.moves.decided(round, decided, env),
+            Asker::Steward => Steward::decided(env),
+            Asker::Clock => {
+                self.steward.passed(&decided);
+                env.query(Query::Overview, Consistency::Stale, Asker::Nobody);
+            }
+            Asker::Conversion => self.conversion.decided(&decided, env),
+            _ => {}
+        }
+    }
+
+    fn found(&mut self, asker: Asker, found: Found, env: Own<'_, '_, '_>) {
+        if let Some((Answer::Overview(overview), applied)) = &found {
+            env.it.topology.update(overview, *applied);
+        }
+        match asker {
+            Asker::Push(id, ..) => self.pushes.found(id, found, env),
+            Asker::Pull(id, _) => self.pulls.found(id, found, env),
+            Asker::FileCommand(id) => self.file_commands.found(id, found, env),
+            Asker::Audit(id, _) => self.audits.found(id, found, env),
+            Asker::NodeCommand(id) => self.node_commands.found(id, &found, env),
+            Asker::Watch => self.reconciler.watched(found, env),
+            Asker::Reconciler => self.reconciler.found(found, &mut self.fetches, &mut self.collector, env),
+            Asker::Move(round, _) => self.moves.found(round, found, env),
+            Asker::Steward => self.steward.found(),
+            Asker::Conversion => self.conversion.found(),
+            Asker::Overview => self.is_reading_overview = false,
+            _ => {}
+        }
+    }
+
+    fn signal(&mut self, signal: Signal, env: Own<'_, '_, '_>) {
+        let now = env.now();
         match signal {
-            Signal::Timer(Timer::Tick) => self.tick(cx),
-            Signal::Timer(Timer::Again) => self.wish_again(cx),
-            Signal::Map(open, told) => self.map_answered(open, told, cx),
-            Signal::Served(from, got) => self.served(from, got, cx),
-            Signal::Inventory(stock) => self.has_inventory(stock, cx),
-            Signal::Followed(doing, answer) => self.follow_answered(doing, answer, cx),
-            Signal::Counted(stock) => self.counted(stock, cx),
-            Signal::Refilled(part, done) => self.refilled(part, done, cx),
-            Signal::LogStatus(status) => self.log_known(status),
-            Signal::Contents(contents) => self.contents_known(contents, cx),
-            Signal::Rebuild(client, files) => self.rebuild(client, files, cx),
-            Signal::Vote(client, answer) => self.vote_told(client, answer, cx),
+            Signal::Timer(Timer::Tick) => self.tick(env),
+            Signal::Timer(Timer::Watch) => self.reconciler.watch(env),
+            Signal::Decided(asker, decided) => self.decided(asker, decided, env),
+            // A leader may be elected within the time that is left.
+            Signal::Found(open, deadline, None) if deadline <= now && now < open.until => env.repeat(open),
+            Signal::Found(open, _, found) => self.found(open.asker, found, env),
+            Signal::Served(source, touched, heard) => {
+                self.served -= 1;
+                match touched {
+                    Some(Touched::ByPut(push)) => self.reconciler.receives(push),
+                    Some(Touched::ByRepair(push)) => self.reconciler.check(Some(push), now),
+                    None => {}
+                }
+                env.it.nodes.answer(source, heard, env.cx);
+            }
+            Signal::LogStatus(status) => env.it.log = status.map_or(0, |status| status.group).max(env.it.log),
+            Signal::Vote(id, reply) => self.node_commands.end(id, reply, env),
+            Signal::Label(id, label) => self.audits.label(id, label, env),
+            Signal::Surveyed(held) => self.reconciler.surveyed(held, env),
+            Signal::NotDeleted(ids) => ids.into_iter().for_each(|id| self.reconciler.check_later(id.push, now)),
+            Signal::Unscrubbed(held) => held.into_iter().for_each(|held| self.scrubber.listed(&held, env)),
+            Signal::Level(status) => self.conversion.level(status, env),
+            Signal::Keys(page) => self.conversion.listed(page, env),
         }
     }
 
-    /// Dispatches replies and reads further requests until no work is left.
-    pub(super) fn advance(&mut self, cx: Cx<'_, '_>) {
-        self.hear_answers(cx);
-        while self.serve_ready(cx) {
-            self.hear_answers(cx);
+    fn event(&mut self, event: &AnyEvent, env: Own<'_, '_, '_>) {
+        if let Some(Suspicion { incarnation, suspected, .. }) = event.get() {
+            env.it.topology.suspect(incarnation.node, suspected.then_some(env.cx.now()));
+        } else if let Some(leader) = event.get::<LogLeader>() {
+            (env.it.leads, self.knows_leader) = (leader.node == Some(env.me()), leader.node.is_some());
+        } else if let Some(voters) = event.get::<VoterSet>() {
+            self.steward.follow_voters(voters.seats.iter().map(|seat| seat.node));
+        } else if let Some(members) = event.get::<LogMembers>() {
+            self.steward.follow(members);
+        } else if let Some(MembersOverdue(nodes)) = event.get() {
+            self.steward.overdue(nodes, env);
+        } else if event.get::<ReplicaDisabled>().is_some_and(|disabled| disabled.why == REMOVED) {
+            (self.is_removed, env.it.leads) = (true, false);
+            self.node_commands.was_removed(env);
         }
-        while let Some(question) = self.forgetting.next(cx.now()) {
-            match question {
-                Question::Map(List { prefix, after, limit, level }) => {
-                    let request = MetadataRequest::List { prefix, after, limit, level };
-                    self.send_metadata_request(MetadataCaller::Forgetting, request, TIMEOUT, cx);
-                }
-                Question::Has(node, part) => {
-                    let (request, target) = (PartRequest::Has(part), ReplyTarget::Forgetting(part));
-                    self.send_part_request(node, request, bytes::Bytes::new(), target, TIMEOUT, cx);
-                }
+    }
+
+    fn tick(&mut self, env: Own<'_, '_, '_>) {
+        let now = env.now();
+        env.cx.set_timer(Timer::Tick, TICK);
+        if let Some(address) = env.it.config.address.get() {
+            env.it.address.clone_from(address);
+        }
+        if env.it.log == 0 {
+            env.cx.call(ReadStatus, now + TIMEOUT, Signal::LogStatus);
+        }
+        let is_due = self.ticks.is_multiple_of(OVERVIEW_TICKS) || !self.reconciler.is_current();
+        if is_due && !std::mem::replace(&mut self.is_reading_overview, true) {
+            env.query(Query::Overview, Consistency::Stale, Asker::Overview);
+        }
+        self.ticks += 1;
+        env.it.nodes.expire(now, |node| env.it.topology.is_suspected(node));
+        env.it.clients.tick();
+        for (id, request, until) in std::mem::take(&mut self.early) {
+            if env.it.clients.is_open(id) {
+                self.request(id, request, until, env);
             }
         }
+        self.pushes.tick(env);
+        self.pulls.tick(env);
+        self.node_commands.tick(env);
+        self.reconciler.tick(now);
+        self.fetches.tick(env);
+        if self.reconciler.is_current() {
+            self.scrubber.tick(env);
+            self.steward.advance(env);
+        }
+        if self.missing(env.it) == 0 {
+            self.last_whole = (now, self.repaired());
+        }
     }
 
-    fn tick(&mut self, cx: Cx<'_, '_>) {
-        let now = cx.now();
-        self.asking.late(now);
-        self.topology_tick(cx);
-        self.meeting_tick(cx);
-        self.early_tick(cx);
-        self.clients_tick(cx);
-        self.memory_tick(cx);
-        self.following_tick(cx);
-        self.expiry_tick(cx);
-        self.refill_tick(cx);
-        self.unknown_tick(cx);
-        self.rebalance_tick(cx);
-        self.drain_tick(cx);
-        self.vote_tick(cx);
-        cx.set_timer(Timer::Tick, TICK);
+    /// Returns how many copies this node must still fetch, or as the leader move away from dead and leaving nodes.
+    fn missing(&self, shared: &Shared) -> u64 {
+        let leaving =
+            shared.topology.overview().nodes.iter().filter(|it| shared.leads && it.state != NodeState::Member);
+        let moving =
+            leaving.map(|it| shared.topology.chunks(it.node)).sum::<u64>() * u64::from(self.moves.is_repairing());
+        (self.fetches.repairs() + self.reconciler.missing()) as u64 + moving
     }
-}
 
-/// Timers, and answers of other components.
-pub enum Signal {
-    /// A timer has fired.
-    Timer(Timer),
-    /// The replicated map has answered this request.
-    Map(PendingMetadataRequest, Result<MetadataReply, CallError>),
-    /// The part store has answered a member's request; `None` if the call failed.
-    Served(RequestSource, Option<ReplyWithBytes>),
-    /// The part store has listed its parts at the start of this node.
-    Inventory(Result<Vec<StoredPartInfo>, PartCallError>),
-    /// The part store has executed a command of the reconciler.
-    Followed(Doing, Result<u16, PartCallError>),
-    /// The part store has listed its parts for an inventory check.
-    Counted(Result<Vec<StoredPartInfo>, PartCallError>),
-    /// The part store has finished a step of the repair of this part.
-    Refilled(PartId, Result<(), PartCallError>),
-    /// The log has reported its status.
-    LogStatus(Result<ReplicaStatus, CallError>),
-    /// The part store has listed all contents, for the search for contents that are missing from the map.
-    Contents(Result<Vec<FileManifest>, PartCallError>),
-    /// The part store has listed its files for a client that restores them.
-    Rebuild(ClientId, Result<Vec<FileManifest>, PartCallError>),
-    /// The log has answered the last step of a client's drain or forget.
-    Vote(ClientId, RingReply),
-}
+    fn repaired(&self) -> u64 {
+        self.fetches.fetched() + self.moves.moved()
+    }
 
-impl From<Timer> for Signal {
-    fn from(timer: Timer) -> Self {
-        Signal::Timer(timer)
+    fn flush(&mut self, env: Own<'_, '_, '_>) {
+        loop {
+            while self.step(env) {}
+            for (id, is_here) in self.fetches.take_ended() {
+                match is_here {
+                    true => self.reconciler.check(Some(id.push), env.now()),
+                    false => self.reconciler.check_later(id.push, env.now()),
+                }
+            }
+            self.collector.take_spared().into_iter().for_each(|id| self.reconciler.check_later(id.push, env.now()));
+            self.conversion.advance(env);
+            self.reconciler.advance(&self.fetches, env);
+            self.fetches.start(env);
+            self.collector.advance(env);
+            if self.reconciler.take_short_extent() {
+                self.moves.repair_again();
+            }
+            if self.reconciler.is_current() {
+                self.moves.advance(env);
+            }
+            if !self.step(env) {
+                break;
+            }
+        }
+        for output in env.it.clients.take_outputs() {
+            match output {
+                Output::Stream(id, op) => env.cx.stream(id, op),
+                Output::Call(Form::Typed(reply), ending) => reply.send(ending, env.cx),
+                Output::Call(Form::Text(reply), ending) => reply.send(ending.map(caller::text), env.cx),
+            }
+        }
     }
 }
 
@@ -280,7 +449,7 @@ impl NetComponent for RingMember {
     fn manifest(&self) -> Manifest {
         Manifest {
             provides: vec![NAME],
-            requires: vec!["replicated_map", part_store::NAME, "failure_detector"],
+            requires: vec!["replicated_map", chunk_store::NAME, "failure_detector"],
             subscribes: vec![
                 EventType::of::<Suspicion>(),
                 EventType::of::<LogLeader>(),
@@ -294,65 +463,136 @@ impl NetComponent for RingMember {
             guarantee: "an acknowledged file is synced in all its copies and committed by a majority; a read \
                         returns the pushed bytes, or the connection is reset; writes need a majority, and so do \
                         reads unless the client accepts older content",
-            memory_ceiling: Some(|_| super::memory::MEMORY_BYTES_MAX),
+            memory_ceiling: Some(|_| MEMORY_BYTES_MAX),
             ..Manifest::new(NAME)
         }
     }
 
-    fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+    fn handle(&mut self, input: Input<'_, Self>, cx: Cx<'_, '_>) -> Result<(), Fault> {
+        self.shared.clients.set_time(cx.now());
+        let (machines, env) = (&mut self.machines, &mut Env { it: &mut self.shared, cx });
         match input {
-            Input::Started(boot) => {
-                self.name = boot.name.clone();
-                self.started = cx.now();
-                self.voters = boot.voters;
-                self.start_reconciling(cx);
-                cx.set_timer(Timer::Tick, TICK);
+            Input::Started(start) => {
+                (env.it.address, machines.started, machines.voters) = (start.name.to_string(), env.now(), start.voters);
+                env.cx.set_timer(Timer::Tick, Duration::ZERO);
             }
-            Input::Message { from, head, body } => self.receive_message(from, head, body, cx),
-            Input::Peer(PeerChange::Known { incarnation, .. }) => self.health.restarted(incarnation.node),
-            Input::Peer(&PeerChange::Ended { incarnation: over, .. }) => self.asking.ended(over),
-            Input::Event(event) => {
-                if let Some(suspicion) = event.get::<Suspicion>() {
-                    self.health.suspicion(suspicion.incarnation, suspicion.suspected, cx.now());
-                    if suspicion.suspected {
-                        self.asking.suspected(suspicion.incarnation, cx.now());
-                    }
-                }
-                if let Some(leader) = event.get::<LogLeader>() {
-                    self.expiry.leads = leader.node == Some(cx.me().node);
-                    self.knows_leader = leader.node.is_some();
-                }
-                if let Some(voters) = event.get::<VoterSet>() {
-                    self.unreported_voters = voters.seats.iter().map(|seat| seat.node).collect();
-                }
-                if let Some(members) = event.get::<LogMembers>() {
-                    self.roster.follow(members);
-                }
-                if let Some(MembersOverdue(nodes)) = event.get()
-                    && let Some(node) = self.forgetting.overdue(nodes, cx.now())
-                {
-                    cx.call_and_forget(RemoveMember { node }, cx.now() + TIMEOUT);
-                }
-                if let Some(disabled) = event.get::<ReplicaDisabled>() {
-                    self.replica_disabled(disabled, cx);
-                }
-            }
-            Input::Signal(signal) => self.signal(signal, cx),
-            Input::Stream { id, input } => self.stream(id, input, cx),
+            Input::Message { from, head, body } => machines.receive(from, head, body, env),
+            Input::Peer(PeerChange::Known { incarnation, .. }) => env.it.topology.suspect(incarnation.node, None),
+            Input::Peer(PeerChange::Ended { incarnation, .. }) => env.it.nodes.peer_ended(*incarnation),
+            Input::Event(event) => machines.event(event, env),
+            Input::Signal(signal) => machines.signal(signal, env),
+            Input::Stream { id, input } => env.it.clients.stream(id, input, &env.it.config.access),
             _ => {}
         }
-        self.advance(cx);
+        Ok(())
+    }
+
+    fn flush(&mut self, cx: Cx<'_, '_>) -> Result<(), Fault> {
+        self.shared.clients.set_time(cx.now());
+        self.machines.flush(&mut Env { it: &mut self.shared, cx });
         Ok(())
     }
 
     fn inspect(&self, into: &mut Inspection) {
-        into.row("clients", self.clients.len());
-        into.row("pushes", self.pushes.len());
-        into.row("reads", self.readings.len());
-        into.row("open part requests", self.asking.under_way());
-        into.row("members", self.topology.text());
-        into.row("pending store actions", self.following.waiting());
-        into.row("to be repaired", self.refills.waiting());
-        into.row("repaired", self.refills.fetched);
+        let RingMember { shared, machines } = self;
+        into.row("clients", shared.clients.len());
+        into.row("pushes", machines.pushes.len());
+        into.row("reads", machines.pulls.len());
+        into.row("open part requests", shared.nodes.len());
+        into.row("members", Vec::from_iter(shared.topology.present().map(|it| it.address.as_str())).join(" "));
+        into.row("pending store actions", machines.reconciler.len() + machines.collector.len());
+        into.row("to be repaired", machines.missing(shared));
+        into.row("repaired", machines.repaired());
+    }
+}
+
+impl Call for Execute {
+    type To = RingMember;
+    type Reply = Vec<RingReply>;
+    type Error = RingCallError;
+}
+
+impl Answers<Execute> for RingMember {
+    fn answer(&mut self, Execute { request, body }: Execute, reply: Reply<Execute>, cx: Cx<'_, '_>) {
+        self.shared.clients.set_time(cx.now());
+        let deadline = reply.deadline();
+        self.shared.clients.called(Caller::new(Form::Typed(reply), deadline), RequestParser::of(request), body);
+    }
+}
+
+impl Call for Talk {
+    type To = RingMember;
+    type Reply = Bytes;
+    type Error = RingCallError;
+}
+
+impl Answers<Talk> for RingMember {
+    fn answer(&mut self, Talk(bytes): Talk, reply: Reply<Talk>, cx: Cx<'_, '_>) {
+        self.shared.clients.set_time(cx.now());
+        let deadline = reply.deadline();
+        self.shared.clients.called(Caller::new(Form::Text(reply), deadline), RequestParser::default(), bytes);
+    }
+}
+
+/// Reads the state of the local member. The call needs no majority.
+pub struct ReadMemberStatus;
+
+/// The state of a ring member.
+pub struct MemberStatus {
+    /// The nodes of the ring. Empty until the catalog is open.
+    pub members: BTreeSet<NodeId>,
+    /// The addresses of these nodes, and of those that leave or have left.
+    pub addresses: BTreeMap<NodeId, String>,
+    /// The nodes that have left. A draining node still serves its chunks.
+    pub left: BTreeSet<NodeId>,
+    /// Number of copies that this node still has to fetch, or as the leader to move.
+    pub missing: u64,
+    /// Number of copies that the running repair has made.
+    pub repaired: u64,
+    /// Duration of the running repair.
+    pub repairing_for: Duration,
+    /// Why files pause.
+    pub pause: Option<String>,
+}
+
+impl Call for ReadMemberStatus {
+    type To = RingMember;
+    type Reply = MemberStatus;
+    type Error = CallError;
+}
+
+impl Answers<ReadMemberStatus> for RingMember {
+    fn answer(&mut self, _: ReadMemberStatus, reply: Reply<ReadMemberStatus>, cx: Cx<'_, '_>) {
+        let (machines, topology) = (&self.machines, &self.shared.topology);
+        let nodes = &topology.overview().nodes;
+        let status = MemberStatus {
+            members: topology.ring().into_iter().collect(),
+            addresses: nodes.iter().map(|it| (it.node, it.address.clone())).collect(),
+            left: nodes.iter().filter(|it| it.state == NodeState::Left).map(|it| it.node).collect(),
+            missing: machines.missing(&self.shared),
+            repaired: machines.repaired() - machines.last_whole.1,
+            repairing_for: cx.now().since(machines.last_whole.0),
+            pause: machines.conversion.obstacle().map(String::from),
+        };
+        reply.send(Ok(status), cx);
+    }
+}
+
+/// Asks that a node leaves the ring at once, or returns to it. [`ReadMemberStatus`] shows the result.
+pub struct MarkNode {
+    pub node: NodeId,
+    pub has_left: bool,
+}
+
+impl Call for MarkNode {
+    type To = RingMember;
+    type Reply = ();
+    type Error = CallError;
+}
+
+impl Answers<MarkNode> for RingMember {
+    fn answer(&mut self, MarkNode { node, has_left }: MarkNode, reply: Reply<MarkNode>, cx: Cx<'_, '_>) {
+        self.machines.steward.order(node, has_left);
+        reply.send(Ok(()), cx);
     }
 }

@@ -27,6 +27,8 @@ pub struct Config {
     pub size_max: u64,
     /// How long deleted and overwritten contents can be restored. Default: 10 min.
     pub undo: Duration,
+    /// The time after which other nodes get the chunks of a node that stays dead. Default: 10 min.
+    pub repair_after: Option<Duration>,
     /// The clients that may use the node: clients on the same machine, and clients that send the node's token.
     pub access: ClientAccess,
     /// `NODE NEXT` connects this node with the ring of a node that was started separately. The program has to act on
@@ -49,6 +51,7 @@ impl Default for Config {
             durability: Durability::Strict,
             size_max: super::super::text::SIZE_MAX,
             undo: Duration::from_secs(600),
+            repair_after: Some(Duration::from_secs(600)),
             access: ClientAccess::default(),
             may_join: false,
             shares_log: false,
@@ -62,13 +65,11 @@ impl Default for Config {
 #[cfg(feature = "lab")]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mutant {
-    /// Holders are computed from today's ring, not from the file's own slots.
-    TodaysRing,
-    /// Staged bytes go although the map was not asked.
-    AbortWithoutMap,
+    /// Pushes that were given up are never ended, so their chunks stay.
+    NeverSettles,
     /// A copy is repaired from whatever bytes a holder gives.
     RepairsUnverified,
-    /// A file that is moved takes the place of whatever the file is by then.
+    /// A move is finished although a target has failed.
     MovesBlindly,
     /// A read that switches to a newer version of its file keeps the length of the old version.
     OldLength,

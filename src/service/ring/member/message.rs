@@ -1,120 +1,70 @@
 //! Messages between ring members.
 //!
 //! ```text
-//!   entry node                    replica node
-//!   Ask 7 Prepare ------------->  reserves space
-//!                 <-------------  Answer 7 Done
-//!   Ask 8 Write + bytes ------->  writes
-//!                 <-------------  Answer 8 Done
-//!   Ask 9 Read ---------------->  reads
-//!                 <-------------  Answer 9 Bytes + bytes
+//!   Ask 7 Put + bytes --------->  writes
+//!                     <---------  Answer 7 Done
+//!   Ask 8 Read ---------------->  reads
+//!                     <---------  Answer 8 Done + bytes
 //! ```
 //!
-//! Every request ends with one reply, with the end of the receiving incarnation, or at its deadline.
-//! The sender limits the number of requests in flight.
+//! Every request ends with one answer, with the end of the receiving incarnation, or at its deadline.
 
-use super::super::durability::Durability;
-use super::super::hashing::Hash;
-use super::super::manifest::PushId;
-use super::super::name::FileName;
-use super::super::part_layout::PartLayout;
-use super::super::part_log::{PartId, PartLocation};
-use super::super::part_store::{PartInfo, PartStoreError, ScrubResult};
-use bytes::Bytes;
+use crate::id::NodeId;
+use crate::service::ring::catalog::Extent;
+use crate::service::ring::chunk_store::{self, Response, StoreError};
+use crate::service::ring::manifest::PushId;
 use serde::{Deserialize, Serialize};
 
 /// A message between ring members.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Message {
-    /// A numbered request; for [`PartRequest::Write`] the bytes follow.
-    Ask(u64, PartRequest),
-    /// The reply to the request with this number; for [`PartReply::Bytes`] the bytes follow.
-    Answer(u64, PartReply),
+    /// The start of a request of the first ring.
+    FirstAsk(u64),
+    /// An answer to the first ring: [`FIRST_REFUSAL`].
+    FirstAnswer(u64, [u8; 3]),
+    Ask(u64, Request),
+    Answer(u64, Result<Response, StoreError>),
 }
 
-/// A request to a member's part store. See the calls of [`PartStore`](super::super::part_store::PartStore).
+/// The first ring reads this as "the part store is still reading its directory", and fails its request at once.
+pub(super) const FIRST_REFUSAL: [u8; 3] = [0, 1, 0];
+
+/// What a member asks of another.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs)] // each variant is a call of the part store
-pub enum PartRequest {
-    Prepare {
-        id: PartId,
-        name: FileName,
-        cuts: PartLayout,
-        role: PartLocation,
-        /// The log index at which the push was registered in the map.
-        begun: u64,
-    },
-    Write {
-        id: PartId,
-        offset: u64,
-    },
-    Seal {
-        id: PartId,
-        digest: Hash,
-        durability: Durability,
-    },
-    Has(PartId),
-    Read {
-        id: PartId,
-        offset: u64,
-        bytes: u64,
-    },
-    Scrub(PartId),
-    /// Of a planted bug.
-    Abort(PushId),
-    /// Starts an inventory check: the member finds and fetches its missing parts.
-    Sweep,
+pub enum Request {
+    Store(chunk_store::Request),
+    /// Answers when the node has a verified, synced copy.
+    Fetch(Fetch),
+    /// Makes the node compare this push, or all, with the catalog.
+    Check(Option<PushId>),
+    /// Is refused while the node has chunks of open pushes.
+    IsSettled,
 }
 
-/// The reply to a [`PartRequest`].
+/// A chunk that a node must get.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[allow(missing_docs)] // the replies to the part store's calls
-pub enum PartReply {
-    Done(Result<(), PartStoreError>),
-    Held(Result<PartInfo, PartStoreError>),
-    Bytes(Result<(), PartStoreError>),
-    Scrubbed(Result<ScrubResult, PartStoreError>),
-}
-
-/// A reply with its payload.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ReplyWithBytes {
-    pub(super) answer: PartReply,
-    pub(super) bytes: Bytes,
-}
-
-impl ReplyWithBytes {
-    /// Returns whether this answer to [`PartRequest::Has`] confirms an intact copy.
-    pub(super) fn has_copy(&self) -> bool {
-        matches!(&self.answer, PartReply::Held(Ok(held)) if held.place != PartLocation::Quarantine)
-    }
-}
-
-impl From<PartReply> for ReplyWithBytes {
-    fn from(answer: PartReply) -> Self {
-        ReplyWithBytes { answer, bytes: Bytes::new() }
-    }
-}
-
-/// The type of a reply.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum ReplyKind {
-    Done,
-    Held,
-    Bytes,
-    Scrubbed,
-}
-
-impl PartRequest {
-    pub(super) fn form(&self) -> ReplyKind {
-        match self {
-            PartRequest::Has(_) => ReplyKind::Held,
-            PartRequest::Read { .. } => ReplyKind::Bytes,
-            PartRequest::Scrub(_) => ReplyKind::Scrubbed,
-            _ => ReplyKind::Done,
-        }
-    }
+pub struct Fetch {
+    pub(super) extent: Extent,
+    pub(super) part: u16,
+    /// The log index that justifies the copy.
+    pub(super) since: u64,
+    pub(super) sources: Vec<NodeId>,
+    /// Bytes per second.
+    pub(super) rate: Option<u64>,
 }
 
 #[cfg(test)]
-crate::codec::pinned::pinned!(ring_message: Message);
+crate::codec::pinned::pinned!(ring_chunk_message: Message);
+
+#[test]
+fn messages_of_the_first_ring_are_told_from_ours_and_refused_in_its_words() {
+    let examples = crate::codec::pinned::of_a_release("ring_message");
+    for (label, bytes) in &examples {
+        match (label.starts_with("0/Answer"), postcard::from_bytes(bytes)) {
+            (false, Ok(Message::FirstAsk(_))) | (true, Ok(Message::FirstAnswer(..)) | Err(_)) => {}
+            (_, other) => panic!("{label} is read as {other:?}"),
+        }
+    }
+    let refusal = postcard::to_stdvec(&Message::FirstAnswer(232, FIRST_REFUSAL)).unwrap();
+    assert_eq!(refusal, examples["0/Answer.1/Done/Err"]);
+}

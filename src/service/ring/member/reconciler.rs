@@ -1,492 +1,389 @@
-//! The reconciler makes this node's disk match the map.
+//! Makes this node's disk match the catalog.
 //!
 //! ```text
-//!   inventory of the part store -> list ring/ from the local replica
-//!                               -> read the index that covers all acknowledged writes
-//!                               -> watch, without a gap, from the index of the list's first page
+//!   changes of the catalog; or after a start, a gap and NODE HEAL: all extents and all chunks
+//!     -> doubtful pushes -> their chunks here, marked -> the catalog's verdicts -> fetch, delete, label
 //! ```
 //!
-//! | state of a push in the map | commands to the part store |
-//! |---|---|
-//! | current content of a file | `CommitPush` |
-//! | former content, undo is possible | `CommitPush`, `Retire` |
-//! | no entry | `Abort`, or `Retire` and `Purge` if it was committed |
-//!
-//! All commands are idempotent and are repeated after every restart. A node thus catches up on the decisions that it
-//! missed while it was down. A push is registered in the map before its bytes are sent. So if a staged push has no
-//! map entry, its entry was deleted permanently.
-//!
-//! An entry that this program cannot read may refer to any push. While the map has such an entry, no part is deleted.
+//! Nothing happens before a majority has confirmed that this replica is current. So no verdict is older than what an earlier
+//! incarnation has seen.
 
-use super::PushId;
-use super::component::{Cx, RingMember, Signal};
-use super::metadata_client::{MetadataCaller, MetadataRequest};
-use super::part_store::{self, PartCallError, PartStoreError, PushState, StoredPartInfo};
-use super::rebalance::REBALANCE;
-use super::topology::TOPOLOGY;
+use super::collector::{Collector, Proof};
+use super::env::{Env, TIMEOUT, time_for};
+use super::fetches::{Fetches, Reason};
+use super::message::Fetch;
+use super::signal::{Asker, Found, Host, Signal, Timer};
 use crate::protocol::replicated_log::Consistency;
-use crate::protocol::replicated_map::{KeyPage, MapChanges, ReadResult};
-use crate::service::ring::manifest::{FILES, FileManifest, ManifestError, ManifestState, OLD, PUSHES};
-use crate::service::ring::part_log::PartLocation;
-use crate::service::ring::text::reply::unreadable;
+use crate::service::ring::catalog::{Answer, Change, ChunkRecord, NodeState, Page, Query, Standing, Verdict};
+use crate::service::ring::chunk_store::{CatalogOpened, Head, Held, Inventory, Label, Labelled, Relabel, Survey, Tidy};
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::part_log::PartId;
 use crate::time::Time;
-use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The prefix of all keys that the reconciler reads.
-const PREFIX: &[u8] = b"ring/";
-/// Number of map entries that are read per request.
-const PAGE: u32 = 500;
-/// Timeout for reading a page. After that, the read is retried.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a watch waits for a change.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// The shorter watch timeout that is used while the reconciler catches up with the map.
-const SOON: Duration = Duration::from_millis(300);
-/// Delay before a failed request is retried.
-const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// Maximum number of concurrent store actions.
-const BUSY_MAX: usize = 32;
-/// Timeout of a call to the part store.
-const HOLDER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Number of pushes that are compared at once.
+const BATCH: usize = 256;
 
-/// The state of a push in the map. If several keys refer to a push, the greatest state counts.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum ContentState {
-    /// The push has been in progress since this time, in milliseconds since 1970.
-    Pending(u64),
-    /// A former content of a file, which can be restored until this time.
-    Was(u64),
-    Is,
+/// Maximum number of pushes that wait. A scan finds the others.
+const DOUBTFUL_MAX: usize = 50_000;
+
+/// Pause between two questions for changes, so that many pushes share one batch.
+const WATCH_PAUSE: Duration = Duration::from_millis(20);
+
+/// The first and the longest delay before a push is looked at again.
+const AGAIN_AFTER: Duration = Duration::from_millis(500);
+const AGAIN_AFTER_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scan {
+    Extents(Option<PushId>),
+    Chunks(Option<PushId>),
+    /// The last pushes are being compared.
+    Ending,
 }
 
-/// The action to apply to the local parts of a push.
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum StoreAction {
-    Commit(Box<FileManifest>),
-    Retire(Box<FileManifest>),
-    Drop,
-}
-
-/// The last command that was sent to the part store for an action.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum SentCommand {
-    Commit,
-    Abort,
-    Retire,
-    Purge,
-}
-
-/// An action that the part store is executing.
-#[derive(Clone)]
-pub struct Doing {
-    push: PushId,
-    op: StoreAction,
-    told: SentCommand,
-}
-
-/// The result of a request to the map.
-pub(super) enum MapUpdate {
-    Page(ReadResult<KeyPage>),
-    Watched(Option<MapChanges>),
-    Nothing,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-enum SyncStage {
-    /// Lists the entries of the local replica.
+#[derive(Default)]
+enum Step {
     #[default]
-    Listing,
-    /// Reads the cluster's current index. Without a majority the reconciler stays in this stage:
-    /// files remain readable, and no parts are removed.
-    Confirming,
-    Watching,
+    Idle,
+    /// After a failure, until the next tick.
+    Resting,
+    Starting,
+    Scanning,
+    Surveying(Vec<PushId>),
+    Inspecting(Vec<PushId>, Vec<Held>),
+    Labelling(Vec<PushId>),
 }
 
-/// The reconciler's view of the map, and its pending actions.
+/// A push whose fetch or deletion has failed.
+#[derive(Default)]
+struct Retry {
+    at: Option<Time>,
+    tries: u32,
+    /// The number of chunks of a current file that are missing.
+    missing: usize,
+}
+
+/// See the module.
 #[derive(Default)]
 pub(super) struct Reconciler {
-    /// Map keys, each with the push that it refers to.
-    pub(super) keys: BTreeMap<Bytes, (PushId, ContentState)>,
-    claims: BTreeMap<PushId, BTreeMap<Bytes, ContentState>>,
-    /// Pushes that the current map reply has changed. `manifests` stores their manifests.
-    touched: BTreeSet<PushId>,
-    manifests: BTreeMap<PushId, FileManifest>,
-    todo: BTreeMap<PushId, StoreAction>,
-    busy: BTreeSet<PushId>,
-    /// Map keys whose values this program cannot read.
-    unreadable: BTreeSet<Bytes>,
-    /// Pushes that are dropped when this node has read all entries, unless an entry then refers to them.
-    spared: BTreeSet<PushId>,
-    /// Pushes that were staged at startup. They are compared with the map when the listing is complete.
-    staged: BTreeSet<PushId>,
-    /// Pushes that reserved space in this incarnation, with the log index that registered each one. A push that is
-    /// missing from the map after that index has ended, even if its parts arrived later.
-    pub(super) prepared: BTreeMap<PushId, u64>,
-    /// The list's last key so far.
-    after: Option<Bytes>,
-    stage: SyncStage,
-    /// The watch continues after this index.
-    from: u64,
-    /// This index covers all writes that were acknowledged before this incarnation started.
-    through: u64,
-    /// A request to the map is pending.
-    waits: bool,
-    again_at: Time,
-    /// An inventory request to the part store is pending.
-    counting: bool,
-    inventory: bool,
-    caught_up: bool,
+    step: Step,
+    /// The index that a majority has confirmed after the start.
+    confirmed: Option<u64>,
+    /// All changes up to this index are known.
+    watched: u64,
+    doubtful: BTreeSet<PushId>,
+    /// Pushes with chunks here that are not stored yet, or not known to be.
+    open: BTreeSet<PushId>,
+    /// Open pushes with a put that no survey has covered yet.
+    unsurveyed: BTreeSet<PushId>,
+    open_checked_at: Time,
+    retries: BTreeMap<PushId, Retry>,
+    scan: Option<Scan>,
+    next_scan: Option<Time>,
+    has_seen_short_extent: bool,
+    has_warned: bool,
 }
 
 impl Reconciler {
-    /// Returns the number of queued and running actions.
-    pub(super) fn waiting(&self) -> usize {
-        self.todo.len() + self.busy.len()
+    pub(super) fn len(&self) -> usize {
+        self.doubtful.len()
     }
 
-    pub(super) fn caught_up(&self) -> bool {
-        self.caught_up
+    pub(super) fn is_current(&self) -> bool {
+        self.confirmed.is_some()
     }
 
-    /// Whether this node has read all entries, so that a content without an entry is garbage.
-    pub(super) fn sees_all(&self) -> bool {
-        self.caught_up && self.unreadable.is_empty()
+    pub(super) fn has_open_pushes(&self) -> bool {
+        !self.open.is_empty()
     }
 
-    /// Whether the map has a file, an older content or a push in progress with this id.
-    pub(super) fn knows(&self, push: PushId) -> bool {
-        self.claims.contains_key(&push)
+    /// Returns how many chunks of current files wait for another attempt.
+    pub(super) fn missing(&self) -> usize {
+        self.retries.values().filter(|retry| retry.at.is_some()).map(|retry| retry.missing).sum()
     }
 
-    /// Moves a content that the map does not know to `old/`.
-    pub(super) fn set_aside(&mut self, manifest: FileManifest) {
-        if !self.knows(manifest.push) {
-            self.todo.insert(manifest.push, StoreAction::Retire(Box::new(manifest)));
+    /// Returns whether an extent with too few holders was seen since the last call.
+    pub(super) fn take_short_extent(&mut self) -> bool {
+        std::mem::take(&mut self.has_seen_short_extent)
+    }
+
+    /// A put of this push has begun or ended. Both count, because the store does not list a chunk that waits for its sync.
+    pub(super) fn receives(&mut self, push: PushId) {
+        self.unsurveyed.insert(push);
+        self.open.insert(push);
+    }
+
+    /// Compares this push with the catalog, or all.
+    pub(super) fn check(&mut self, push: Option<PushId>, now: Time) {
+        match push {
+            Some(push) if self.doubtful.len() < DOUBTFUL_MAX => _ = self.doubtful.insert(push),
+            _ => self.scan_at(now),
         }
     }
 
-    /// Removes a content that the map does not know from this node's disk.
-    pub(super) fn remove(&mut self, push: PushId) {
-        if !self.knows(push) {
-            self.todo.insert(push, StoreAction::Drop);
+    fn scan_at(&mut self, time: Time) {
+        self.next_scan = Some(self.next_scan.map_or(time, |planned| planned.min(time)));
+    }
+
+    /// Compares the push again after a delay, which doubles with each failure.
+    pub(super) fn check_later(&mut self, push: PushId, now: Time) {
+        if self.retries.len() >= DOUBTFUL_MAX {
+            return self.scan_at(now + AGAIN_AFTER_MAX);
+        }
+        let retry = self.retries.entry(push).or_default();
+        if retry.at.is_none() {
+            retry.at = Some(now + (AGAIN_AFTER * (1 << retry.tries.min(10))).min(AGAIN_AFTER_MAX));
+            retry.tries += 1;
         }
     }
 
-    /// Returns the state of a push in the map, or `None` if no key refers to it.
-    fn standing(&self, push: PushId) -> Option<ContentState> {
-        self.claims.get(&push)?.values().copied().max()
+    pub(super) fn tick(&mut self, now: Time) {
+        if let Step::Resting = self.step {
+            self.step = Step::Idle;
+        }
+        if now.since(self.open_checked_at) >= AGAIN_AFTER {
+            self.open_checked_at = now;
+            self.doubtful.extend(&self.open);
+            let due = self.retries.iter_mut().filter_map(|(push, it)| it.at.take_if(|at| *at <= now).map(|_| *push));
+            self.doubtful.extend(due);
+        }
     }
 
-    fn set(&mut self, key: Bytes, now: Option<(PushId, ContentState)>) {
-        let before = match now {
-            Some(now) => self.keys.insert(key.clone(), now),
-            None => self.keys.remove(&key),
-        };
-        if let Some((push, _)) = before {
-            self.touched.insert(push);
-            if let Some(claims) = self.claims.get_mut(&push) {
-                claims.remove(&key);
-                if claims.is_empty() {
-                    self.claims.remove(&push);
+    // --- changes ---
+
+    pub(super) fn watch(&self, env: &mut Env<'_, '_, impl Host>) {
+        env.query(Query::Changes(self.watched), Consistency::Stale, Asker::Watch);
+    }
+
+    pub(super) fn watched(&mut self, found: Found, env: &mut Env<'_, '_, impl Host>) {
+        let mut pause = WATCH_PAUSE;
+        match found {
+            Some((Answer::Changes(Some((changes, through))), _)) => {
+                self.watched = through;
+                pause = if changes.len() < 1000 { pause } else { Duration::ZERO };
+                if changes.contains(&Change::Overview) {
+                    env.query(Query::Overview, Consistency::Stale, Asker::Nobody);
+                }
+                for change in changes {
+                    if let Change::Extent(push) = change {
+                        self.check(Some(push), env.now());
+                    }
                 }
             }
+            Some((_, applied)) => {
+                self.watched = applied;
+                self.scan_at(env.now());
+            }
+            None => {}
         }
-        if let Some((push, standing)) = now {
-            self.touched.insert(push);
-            self.claims.entry(push).or_default().insert(key, standing);
-        }
+        env.cx.set_timer(Timer::Watch, pause);
     }
 
-    fn read(&mut self, key: &Bytes, value: Option<&Bytes>, written: u64) {
-        let manifest = |prefix: &[u8], value: &Bytes| FileManifest::decode(prefix, key, value, written);
-        self.unreadable.remove(key);
-        let (found, pending) = match value {
-            None => return self.set(key.clone(), None),
-            Some(value) if key.starts_with(FILES) => (manifest(FILES, value), false),
-            Some(value) if key.starts_with(OLD) => (manifest(OLD, value), false),
-            Some(value) if key.starts_with(PUSHES) => (FileManifest::decode_whole(value), true),
-            Some(_) => return,
-        };
-        let manifest = match found {
-            Ok(manifest) => manifest,
-            Err(wrong) => {
-                log::error!(target: "nodewright::ring", "{}, and no parts are deleted", unreadable(key, wrong));
-                self.unreadable.insert(key.clone());
-                return;
-            }
-        };
-        let standing = match manifest.state {
-            _ if pending => ContentState::Pending(manifest.mtime_ms),
-            ManifestState::Live => ContentState::Is,
-            ManifestState::Deleted { until_ms } => ContentState::Was(until_ms),
-        };
-        self.set(key.clone(), Some((manifest.push, standing)));
-        if !pending {
-            self.manifests.insert(manifest.push, manifest);
-        }
-    }
-}
+    // --- steps ---
 
-impl RingMember {
-    /// Starts the reconciler by requesting the part store's inventory.
-    pub(super) fn start_reconciling(&mut self, cx: Cx<'_, '_>) {
-        self.following.counting = true;
-        cx.call(part_store::Inventory, cx.now() + HOLDER_TIMEOUT, Signal::Inventory);
-    }
-
-    fn list(&mut self, cx: Cx<'_, '_>) {
-        let following = &mut self.following;
-        following.waits = true;
-        let prefix = Bytes::from_static(PREFIX);
-        let wish = match following.stage {
-            SyncStage::Listing => {
-                MetadataRequest::List { prefix, after: following.after.clone(), limit: PAGE, level: Consistency::Stale }
-            }
-            SyncStage::Confirming => {
-                MetadataRequest::List { prefix, after: None, limit: 1, level: Consistency::Linearizable }
-            }
-            SyncStage::Watching => MetadataRequest::Watch(following.from),
-        };
-        let timeout = match (following.stage, following.caught_up) {
-            (SyncStage::Watching, true) => WATCH_TIMEOUT,
-            (SyncStage::Watching, false) => SOON,
-            _ => PAGE_TIMEOUT,
-        };
-        self.send_metadata_request(MetadataCaller::Follow, wish, timeout, cx);
-    }
-
-    /// Handles the map's reply to a list or watch request.
-    pub(super) fn followed(&mut self, followed: MapUpdate, cx: Cx<'_, '_>) {
-        self.following.waits = false;
-        match followed {
-            MapUpdate::Page(ReadResult { applied, .. }) if self.following.stage == SyncStage::Confirming => {
-                self.following.through = applied;
-                self.following.stage = SyncStage::Watching;
-            }
-            MapUpdate::Page(ReadResult { applied, value: KeyPage { entries, more } }) => {
-                let following = &mut self.following;
-                if following.after.is_none() {
-                    following.from = applied;
-                }
-                following.after = entries.last().map(|entry| entry.key.clone()).or(following.after.take());
-                if !more {
-                    following.stage = SyncStage::Confirming;
-                }
-                for entry in &entries {
-                    self.entry(&entry.key, Some(&entry.value), entry.version, cx);
-                }
-                if !more {
-                    self.topology.seen(None, 0);
-                }
-            }
-            MapUpdate::Watched(Some(MapChanges::Changes { changes, through })) => {
-                self.following.from = through;
-                for change in &changes {
-                    self.entry(&change.key, change.value.as_ref(), change.index, cx);
-                }
-            }
-            MapUpdate::Watched(Some(MapChanges::Gone { .. })) => {
-                // The watch has missed changes. List the map again, and then check all pushes that were known.
-                let staged = std::mem::take(&mut self.following.staged);
-                let keys = std::mem::take(&mut self.following.keys);
-                self.following.staged = staged.into_iter().chain(keys.into_values().map(|(push, _)| push)).collect();
-                self.following.claims.clear();
-                self.following.unreadable.clear();
-                (self.following.stage, self.following.after) = (SyncStage::Listing, None);
-                self.following.caught_up = false;
-            }
-            // The watch timed out, so no keys have changed up to the confirmed index.
-            MapUpdate::Watched(None) => self.following.from = self.following.from.max(self.following.through),
-            MapUpdate::Nothing => {
-                self.following.again_at = cx.now() + AGAIN_AFTER;
-                return;
-            }
-        }
-        self.plan_actions(cx);
-        let following = &mut self.following;
-        let seen = following.stage == SyncStage::Watching && following.from >= following.through;
-        if seen && !following.caught_up {
-            following.caught_up = true;
-            // A push is registered before its bytes are sent, so a missing entry was deleted permanently.
-            for push in std::mem::take(&mut following.staged) {
-                if following.standing(push).is_none() {
-                    following.todo.insert(push, StoreAction::Drop);
-                }
-            }
-            self.check_inventory(cx);
-        }
-        self.work(cx);
-        self.list(cx);
-    }
-
-    fn entry(&mut self, key: &Bytes, value: Option<&Bytes>, version: u64, cx: Cx<'_, '_>) {
-        if key == TOPOLOGY {
-            if self.topology.seen(value, version) && self.following.caught_up {
-                self.check_inventory(cx);
-            }
-            if self.topology.is_unreadable() {
-                log::error!(target: "nodewright::ring", "{}", unreadable(key, ManifestError::Damaged));
-            }
-            return self.topology_changed(cx);
-        }
-        if key == REBALANCE {
-            return self.rebalance.seen(value, version);
-        }
-        self.following.read(key, value, version);
-    }
-
-    /// Queues an action for each push that the last map reply has changed.
-    fn plan_actions(&mut self, cx: Cx<'_, '_>) {
-        let me = cx.me().node;
-        let following = &mut self.following;
-        let manifests = std::mem::take(&mut following.manifests);
-        for push in std::mem::take(&mut following.touched) {
-            let op = match (following.standing(push), manifests.get(&push)) {
-                (None, _) => StoreAction::Drop,
-                (Some(ContentState::Pending(_)), _) | (_, None) => continue,
-                (Some(_), Some(manifest)) if !manifest.placement.contains(&me) => continue,
-                (Some(ContentState::Was(_)), Some(manifest)) => StoreAction::Retire(Box::new(manifest.clone())),
-                (Some(ContentState::Is), Some(manifest)) => StoreAction::Commit(Box::new(manifest.clone())),
-            };
-            following.todo.insert(push, op);
-        }
-    }
-
-    /// Starts queued actions. Only actions for different pushes run concurrently.
-    fn work(&mut self, cx: Cx<'_, '_>) {
-        let following = &mut self.following;
-        if !following.inventory {
+    /// Starts the next step, unless one is under way.
+    pub(super) fn advance(&mut self, fetches: &Fetches, env: &mut Env<'_, '_, impl Host>) {
+        if !matches!(self.step, Step::Idle)
+            || env.it.log == 0
+            || !env.it.topology.overview().is_open
+            || fetches.is_busy()
+        {
             return;
         }
-        if following.sees_all() {
-            std::mem::take(&mut following.spared).into_iter().for_each(|push| following.remove(push));
+        let deadline = env.now() + time_for(0);
+        if self.confirmed.is_none() {
+            self.step = Step::Starting;
+            return env.query(Query::Overview, Consistency::Linearizable, Asker::Reconciler);
         }
-        let free = BUSY_MAX.saturating_sub(following.busy.len());
-        let next: Vec<PushId> =
-            following.todo.keys().filter(|push| !following.busy.contains(push)).take(free).copied().collect();
-        for push in next {
-            let Some(op) = self.following.todo.remove(&push) else { continue };
-            if op == StoreAction::Drop && !self.following.sees_all() {
-                self.following.spared.insert(push);
-                continue;
+        if self.scan == Some(Scan::Ending) && self.doubtful.len() < BATCH && self.doubtful.is_subset(&self.open) {
+            self.scan = None;
+            env.cx.call_and_forget(Tidy::End, deadline);
+        }
+        if self.scan.is_none_or(|scan| scan == Scan::Ending) && self.next_scan.take_if(|at| *at <= env.now()).is_some()
+        {
+            self.scan = Some(Scan::Extents(None));
+            env.cx.call_and_forget(Tidy::Begin, deadline);
+        }
+        self.step = match self.scan.filter(|_| self.doubtful.len() < BATCH) {
+            Some(Scan::Extents(after)) => {
+                env.query(Query::Extents(after), Consistency::Stale, Asker::Reconciler);
+                Step::Scanning
             }
-            self.following.busy.insert(push);
-            let first = if op == StoreAction::Drop { SentCommand::Abort } else { SentCommand::Commit };
-            self.tell(push, op, first, cx);
-        }
+            Some(Scan::Chunks(after)) => {
+                env.cx.call(Inventory { after, limit: 1000 }, deadline, |held| Signal::Surveyed(held.ok()));
+                Step::Scanning
+            }
+            _ if self.doubtful.is_empty() => Step::Idle,
+            _ => {
+                let pushes = Vec::from_iter(std::iter::from_fn(|| self.doubtful.pop_first()).take(BATCH));
+                pushes.iter().for_each(|push| _ = self.unsurveyed.remove(push));
+                env.cx.call(Survey(pushes.clone()), deadline, |held| Signal::Surveyed(held.ok()));
+                Step::Surveying(pushes)
+            }
+        };
     }
 
-    fn tell(&mut self, push: PushId, op: StoreAction, told: SentCommand, cx: Cx<'_, '_>) {
-        let deadline = cx.now() + HOLDER_TIMEOUT;
-        let doing = Doing { push, op, told };
-        match (told, &doing.op) {
-            (SentCommand::Commit, StoreAction::Commit(manifest) | StoreAction::Retire(manifest)) => {
-                let commit = part_store::CommitPush(manifest.clone());
-                cx.call(commit, deadline, |parts| Signal::Followed(doing, parts));
-            }
-            (SentCommand::Retire, _) => {
-                cx.call(part_store::Retire(push), deadline, |done| Signal::Followed(doing, done.map(|()| 0)));
-            }
-            (SentCommand::Purge, _) => {
-                cx.call(part_store::Purge(push), deadline, |done| Signal::Followed(doing, done.map(|()| 0)));
-            }
-            (SentCommand::Abort | SentCommand::Commit, _) => {
-                cx.call(part_store::Abort(push), deadline, |done| Signal::Followed(doing, done.map(|()| 0)));
-            }
+    fn failed(&mut self, step: Step) {
+        if let Step::Surveying(pushes) | Step::Inspecting(pushes, _) | Step::Labelling(pushes) = step {
+            self.doubtful.extend(pushes);
         }
+        self.step = Step::Resting;
     }
 
-    /// Handles the part store's reply to a command. For a commit, `answer` is the number of local parts.
-    pub(super) fn follow_answered(&mut self, doing: Doing, answer: Result<u16, PartCallError>, cx: Cx<'_, '_>) {
-        let Doing { push, op, told } = doing;
-        match (answer, told, &op) {
-            (Err(PartCallError::NoAnswer(_)), ..) => {
-                // Retry, unless a newer action is already queued.
-                self.following.busy.remove(&push);
-                self.following.todo.entry(push).or_insert(op);
-                self.following.again_at = cx.now() + AGAIN_AFTER;
-                return;
+    /// Takes an answer of the local store.
+    pub(super) fn surveyed(&mut self, held: Option<Vec<Held>>, env: &mut Env<'_, '_, impl Host>) {
+        match (std::mem::take(&mut self.step), held) {
+            (step, None) => self.failed(step),
+            (Step::Scanning, Some(held)) => {
+                self.scan = Some(held.last().map_or(Scan::Ending, |last| Scan::Chunks(Some(last.id.push))));
+                self.doubtful.extend(held.iter().map(|it| it.id.push));
             }
-            (Ok(_), SentCommand::Commit, StoreAction::Retire(_)) => {
-                return self.tell(push, op, SentCommand::Retire, cx);
-            }
-            (Err(PartCallError::Refused(PartStoreError::State(PushState::Yes))), SentCommand::Abort, _) => {
-                return self.tell(push, op, SentCommand::Retire, cx);
-            }
-            (Ok(_), SentCommand::Retire, StoreAction::Drop) => return self.tell(push, op, SentCommand::Purge, cx),
-            (Ok(parts), SentCommand::Commit, StoreAction::Commit(manifest)) => {
-                let should = manifest.parts_of(cx.me().node, &self.holding(manifest)).len();
-                if usize::from(parts) < should {
-                    self.check_inventory(cx);
-                }
+            (Step::Surveying(pushes), Some(held)) => {
+                // A file without a record was put before this incarnation began, or was never acknowledged.
+                let unrecorded =
+                    |part| ChunkRecord { part, log: env.it.log, since: self.confirmed.unwrap_or(u64::MAX) };
+                let chunks = held.iter().map(|it| it.record.unwrap_or_else(|| unrecorded(it.id))).collect();
+                let query = Query::Inspect { node: env.me(), log: env.it.log, pushes: pushes.clone(), chunks };
+                env.query(query, Consistency::Stale, Asker::Reconciler);
+                self.step = Step::Inspecting(pushes, held);
             }
             _ => {}
         }
-        self.following.busy.remove(&push);
-        self.work(cx);
     }
 
-    /// Handles the part store's inventory at the start of this node.
-    pub(super) fn has_inventory(&mut self, stock: Result<Vec<StoredPartInfo>, PartCallError>, cx: Cx<'_, '_>) {
-        self.following.counting = false;
-        let Ok(stock) = stock else {
-            self.following.again_at = cx.now() + AGAIN_AFTER;
-            return;
-        };
-        let staged = stock.into_iter().filter(|part| part.place == PartLocation::Stage && part.version.is_none());
-        self.following.staged.extend(staged.map(|part| part.id.push));
-        self.following.inventory = true;
-        self.list(cx);
-    }
-
-    /// Returns whether the content is current or can still be restored.
-    pub(super) fn is_wanted(&self, push: PushId) -> bool {
-        matches!(self.following.standing(push), Some(ContentState::Is | ContentState::Was(_)))
-    }
-
-    /// Returns whether the content is the current content of its file.
-    pub(super) fn is_current(&self, push: PushId) -> bool {
-        self.following.standing(push) == Some(ContentState::Is)
-    }
-
-    /// Handles a part that arrived late: hides or deletes it if its content is no longer current.
-    pub(super) fn reconcile_again(&mut self, manifest: FileManifest, cx: Cx<'_, '_>) {
-        let push = manifest.push;
-        let op = match self.following.standing(push) {
-            None => StoreAction::Drop,
-            Some(ContentState::Was(_)) => StoreAction::Retire(Box::new(manifest)),
-            Some(_) => return,
-        };
-        self.following.todo.entry(push).or_insert(op);
-        self.work(cx);
-    }
-
-    pub(super) fn following_tick(&mut self, cx: Cx<'_, '_>) {
-        if cx.now() < self.following.again_at {
-            return;
-        }
-        if !self.following.inventory {
-            if !self.following.counting {
-                self.start_reconciling(cx);
+    pub(super) fn found(
+        &mut self,
+        found: Found,
+        fetches: &mut Fetches,
+        collector: &mut Collector,
+        env: &mut Env<'_, '_, impl Host>,
+    ) {
+        match (std::mem::take(&mut self.step), found) {
+            (Step::Starting, Some((_, applied))) => {
+                (self.confirmed, self.watched) = (Some(applied), applied);
+                env.cx.publish(CatalogOpened { since: applied });
+                self.scan_at(env.now());
+                self.watch(env);
             }
-            return;
-        }
-        if !self.following.waits {
-            self.list(cx);
-        }
-        let following = &mut self.following;
-        let (known, from) = (std::mem::take(&mut following.prepared), following.from);
-        for (push, begun) in known {
-            match following.standing(push) {
-                None if following.stage == SyncStage::Watching && from >= begun => {
-                    following.todo.insert(push, StoreAction::Drop);
+            (Step::Scanning, Some((Answer::Extents(Page { rows, has_more }), _))) => {
+                let last = rows.last().filter(|_| has_more).map(|(_, extent)| extent.push);
+                self.scan = Some(last.map_or(Scan::Chunks(None), |last| Scan::Extents(Some(last))));
+                let own = rows.iter().filter(|(_, it)| it.chunks.iter().any(|chunk| chunk.holders.contains(&env.me())));
+                self.doubtful.extend(own.map(|(_, extent)| extent.push));
+            }
+            (Step::Inspecting(pushes, held), Some((Answer::Inspect(standings, verdicts), applied))) => {
+                // The store has listed the chunks in the order of the pushes.
+                let mut chunks = held.into_iter().zip(verdicts).peekable();
+                let mut labels = Vec::new();
+                for (&push, standing) in pushes.iter().zip(standings) {
+                    let here = Vec::from_iter(std::iter::from_fn(|| chunks.next_if(|(held, _)| held.id.push == push)));
+                    let is_collecting = self.collect(push, (&standing, applied), &here, collector, env);
+                    let is_fetching = self.repair(push, (&standing, applied), &here, fetches, env);
+                    if !is_collecting && !is_fetching {
+                        self.retries.remove(&push);
+                    }
+                    labels.push(labelled(push, standing, env));
                 }
-                None | Some(ContentState::Pending(_)) => _ = following.prepared.insert(push, begun),
-                Some(_) => {}
+                let relabel = Relabel { log: env.it.log, pushes: labels };
+                env.cx.call(relabel, env.cx.now() + TIMEOUT, |done| Signal::Surveyed(done.ok().map(|()| Vec::new())));
+                self.step = Step::Labelling(pushes);
+            }
+            (step, _) => self.failed(step),
+        }
+    }
+
+    /// Acts on the verdicts of a push's chunks. Returns whether a chunk will be deleted.
+    fn collect(
+        &mut self,
+        push: PushId,
+        (standing, applied): (&Option<Standing>, u64),
+        here: &[(Held, Verdict)],
+        collector: &mut Collector,
+        env: &Env<'_, '_, impl Host>,
+    ) -> bool {
+        let (mut is_open, mut deletes) = (self.unsurveyed.contains(&push), false);
+        for (held, verdict) in here {
+            let proof = match (verdict, standing) {
+                (Verdict::Garbage, _) if !held.is_whole => {
+                    collector.add_now(held.id, held.mark);
+                    continue;
+                }
+                (Verdict::Garbage, _) => None,
+                // The fetch of an incomplete chunk ends by itself.
+                (Verdict::Surplus(holders), Some(Standing { extent, .. }))
+                    if held.is_whole || held.record.is_none() =>
+                {
+                    let head = Head {
+                        record: ChunkRecord { part: held.id, log: env.it.log, since: applied },
+                        layout: extent.layout,
+                    };
+                    let digest = extent.chunk(held.id.part).map(|chunk| chunk.digest).unwrap_or_default();
+                    Some(Proof { head, digest, holders: holders.clone() })
+                }
+                (Verdict::OtherLog, None) if !std::mem::replace(&mut self.has_warned, true) => {
+                    let advice = "because its log was lost: use NODE REBUILD";
+                    log::warn!(target: "nodewright::ring", "{}: the ring does not know some files on this node's disk, {advice}", env.cx.me());
+                    continue;
+                }
+                _ => {
+                    is_open |= matches!((verdict, standing), (Verdict::TooEarly, _) | (Verdict::Needed, None));
+                    collector.remove(held.id);
+                    continue;
+                }
+            };
+            deletes = true;
+            if !collector.add(held.id, held.mark, proof, env) {
+                self.scan_at(env.now() + AGAIN_AFTER_MAX);
             }
         }
-        self.work(cx);
+        _ = if is_open { self.open.insert(push) } else { self.open.remove(&push) };
+        deletes
     }
+
+    /// Fetches the missing chunks of a push, and gives restored chunks the present log. Returns whether there are any.
+    fn repair(
+        &mut self,
+        push: PushId,
+        (standing, applied): (&Option<Standing>, u64),
+        here: &[(Held, Verdict)],
+        fetches: &mut Fetches,
+        env: &mut Env<'_, '_, impl Host>,
+    ) -> bool {
+        let Some(Standing { name, extent, file }) = standing else { return false };
+        let (topology, mut wanted) = (&env.it.topology, Vec::new());
+        let copies = topology.present().count().min(extent.copies.into());
+        for (part, chunk) in (1..).zip(&extent.chunks) {
+            self.has_seen_short_extent |= chunk.holders.len() < copies;
+            let found = here.iter().find(|(held, _)| held.id == PartId { push, part } && held.is_whole);
+            let is_holder = chunk.holders.contains(&env.me()) && topology.state(env.me()) != NodeState::Left;
+            if found.map_or(is_holder, |(_, verdict)| *verdict == Verdict::OtherLog) {
+                // After a failure, any node may have a copy: a former holder keeps it until the holders confirm theirs.
+                let all = self.retries.contains_key(&push).then(|| topology.overview().nodes.iter().map(|it| it.node));
+                let others = all.into_iter().flatten().filter(|node| !chunk.holders.contains(node));
+                let sources = chunk.holders.iter().copied().chain(others).collect();
+                wanted.push(Fetch { extent: extent.clone(), part, since: applied, sources, rate: None });
+            }
+        }
+        let (count, retry) = (wanted.len(), self.retries.get_mut(&push));
+        let is_due = retry.as_ref().is_none_or(|retry| retry.at.is_none());
+        retry.into_iter().for_each(|retry| retry.missing = if file.is_some() { count } else { 0 });
+        for fetch in wanted.into_iter().filter(|_| is_due) {
+            let name = file.as_ref().map(|_| name.part_file(fetch.part, extent.layout.parts()));
+            fetches.add(fetch, Reason::Repair(name), env);
+        }
+        count > 0
+    }
+}
+
+fn labelled(push: PushId, standing: Option<Standing>, env: &Env<'_, '_, impl Host>) -> Labelled {
+    let Some(Standing { name, extent, file: Some(file) }) = standing else {
+        return Labelled { push, label: None, shown: Vec::new() };
+    };
+    let role = |(part, holders): (u16, &Vec<_>)| Some((part, holders.iter().position(|it| *it == env.me())? == 0));
+    let own = Vec::from_iter((1..).zip(extent.chunks.iter().map(|chunk| &chunk.holders)).filter_map(role));
+    let is_whole = file.extents.len() == 1;
+    let label = (!own.is_empty()).then_some(Label { log: env.it.log, name, file });
+    Labelled { push, label, shown: if is_whole { own } else { Vec::new() } }
 }

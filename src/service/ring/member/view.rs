@@ -1,6 +1,6 @@
 //! The reply formats of the commands that read files.
 
-use crate::service::ring::manifest::FileManifest;
+use crate::service::ring::catalog::File;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ChunkName;
 use crate::service::ring::text::client_replies::RangeHeader;
@@ -22,8 +22,8 @@ pub(super) enum RingView {
 
 impl RingView {
     /// Returns offset and length.
-    pub(super) fn bytes(&self, manifest: &FileManifest) -> Result<(u64, u64), RequestError> {
-        let (size, parts) = (manifest.cuts.size(), manifest.cuts.parts());
+    pub(super) fn bytes(&self, file: &File) -> Result<(u64, u64), RequestError> {
+        let (size, parts) = (file.content.size, u16::try_from(file.parts().count()).unwrap_or(0));
         match self {
             RingView::Whole => Ok((0, size)),
             RingView::Range(offset, _) if *offset > size => {
@@ -33,7 +33,11 @@ impl RingView {
             RingView::Chunk(chunk) | RingView::CountedChunk(chunk)
                 if (1..=parts).contains(&chunk.part) && chunk.parts == parts =>
             {
-                Ok((manifest.cuts.start(chunk.part), manifest.cuts.bytes(chunk.part)))
+                Ok(file
+                    .parts()
+                    .nth(usize::from(chunk.part) - 1)
+                    .map(|part| (part.start, part.bytes))
+                    .unwrap_or_default())
             }
             RingView::Chunk(_) | RingView::CountedChunk(_) => Err(error_with_code(
                 ErrorCode::NotFound,
@@ -43,10 +47,10 @@ impl RingView {
     }
 
     /// Returns the header of `length` bytes; `next` is the address of the next node.
-    pub(super) fn header(&self, length: u64, manifest: &FileManifest, next: &str) -> Option<RingReply> {
+    pub(super) fn header(&self, length: u64, file: &File, next: &str) -> Option<RingReply> {
         match self {
             RingView::Whole => None,
-            RingView::Range(..) => Some(RingReply::Ranged(RangeHeader::of(length, manifest))),
+            RingView::Range(..) => Some(RingReply::Ranged(RangeHeader::of(length, file))),
             RingView::Chunk(chunk) => Some(reply::chunk(next, length, chunk).into()),
             RingView::CountedChunk(_) => Some(Bytes::copy_from_slice(&length.to_be_bytes()).into()),
         }

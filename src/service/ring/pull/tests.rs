@@ -2,6 +2,7 @@ use super::super::hashing::{FileHasher, PartHasher};
 use super::super::manifest::tests::manifest;
 use super::super::part_layout::{BLOCK_BYTES, PartLayout};
 use super::*;
+use crate::service::ring::manifest::FileManifest;
 use proptest::prelude::*;
 
 /// What is planted into a pull.
@@ -21,15 +22,13 @@ enum Copy {
     Other,
     /// Empty, under the right name and list.
     Empty,
-    Quarantined,
     Absent,
     /// Answers the part query, but fails all block requests.
     Dies,
     Dead,
 }
 
-const COPIES: [Copy; 8] =
-    [Copy::Right, Copy::Flipped, Copy::Other, Copy::Empty, Copy::Quarantined, Copy::Absent, Copy::Dies, Copy::Dead];
+const COPIES: [Copy; 7] = [Copy::Right, Copy::Flipped, Copy::Other, Copy::Empty, Copy::Absent, Copy::Dies, Copy::Dead];
 
 struct Ring {
     manifest: FileManifest,
@@ -76,12 +75,8 @@ impl Ring {
         let mut sums = PartHasher::new(&self.manifest.cuts, part);
         sums.push(&listed);
         let sums = sums.finish();
-        let place = match self.copies[&(part, node)] {
-            Copy::Absent => return None,
-            Copy::Quarantined => PartLocation::Quarantine,
-            _ => PartLocation::Content,
-        };
-        Some(PartInfo { place, bytes: listed.len() as u64, digest: part_digest(&sums), sums, checked_ms: None })
+        let info = PartInfo { bytes: listed.len() as u64, sums, checked_ms: None };
+        (self.copies[&(part, node)] != Copy::Absent).then_some(info)
     }
 
     /// Whether the part can be read.
@@ -103,7 +98,7 @@ fn pull(
     bug: Option<Bug>,
     rng: &mut impl FnMut(usize) -> usize,
 ) -> (Vec<u8>, Option<Unavailable>, BTreeSet<FaultReport>) {
-    let mut pull = Pull::new(ring.manifest.clone(), &members(), offset, length);
+    let mut pull = Pull::new(&super::super::first_ring::file(&ring.manifest, members()).extents[0], offset, length);
     pull.planted = bug;
     let mut asks: Vec<(u16, NodeId)> = pull.part_queries().collect();
     let (mut fetches, mut out, mut reports) = (Vec::new(), Vec::new(), BTreeSet::new());
@@ -213,7 +208,7 @@ fn what_stands_before_a_lost_part_is_read() {
 #[test]
 fn who_has_not_answered_yet_may_have_it() {
     let ring = Ring::new(30, true, &[Copy::Flipped, Copy::Right]);
-    let mut pull = Pull::new(ring.manifest.clone(), &members(), 0, 10);
+    let mut pull = Pull::new(&super::super::first_ring::file(&ring.manifest, members()).extents[0], 0, 10);
     let asks: Vec<(u16, NodeId)> = pull.part_queries().collect();
     assert_eq!(asks.len(), 2, "the owner and a backup of part 1");
     let (bad, right) = match ring.copies[&asks[0]] {

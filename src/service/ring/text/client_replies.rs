@@ -2,9 +2,12 @@
 
 use super::super::durability::Durability;
 use super::super::name::percent_decode;
-use super::reply::{CSV_HEADER, ErrorCode, effect, explanation};
+use super::request_error::{ErrorCode, effect, explanation};
 use crate::error::Effect;
 use thiserror::Error;
+
+/// The first line of `FILE LIST`.
+pub const CSV_HEADER: &str = "name,start,size,version,parts,copies,mtime,root\n";
 
 /// An error reply, or a reply that cannot be parsed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -271,13 +274,30 @@ mod tests {
     fn what_nodes_write_is_read() {
         for name in ["a", "a,\"b\" ", " OK", "OK", "OK after=x", "ERR x", "\"", "ä,"] {
             let file = manifest(name, 3, 16 << 20, &[1, 2, 3, 4, 5]);
-            let row = ListLine::Row(FileRow::of(&file, "7000".into()));
+            let row = ListLine::Row(FileRow {
+                name: file.name.to_string(),
+                start: "7000".into(),
+                size: 9,
+                version: 3,
+                parts: 3,
+                copies: 2,
+                mtime_ms: 7,
+                root: "aa".into(),
+            });
             assert_eq!(ListLine::read(row.to_string().trim_end_matches('\n')), Ok(row));
         }
         let file = manifest("a", 3, 16 << 20, &[1, 2, 3, 4, 5]);
+        let file = crate::service::ring::first_ring::file(&file, Default::default());
         let stat = FileStat::of(&file);
         assert_eq!(FileStat::read(stat.to_string().trim_end()), Ok(stat));
-        let pushed = PushReceipt::of(&file, 2, Durability::Strict);
+        let pushed = PushReceipt {
+            size: 9,
+            chunks: 3,
+            root: "aa".into(),
+            version: 3,
+            copies: 2,
+            durability: Durability::Strict,
+        };
         let lines: Vec<String> = pushed.to_string().lines().map(str::to_owned).collect();
         assert_eq!(PushReceipt::read(&lines), Ok(pushed));
         assert!(PushReceipt::read(&lines[..2]).is_err(), "without its last line");

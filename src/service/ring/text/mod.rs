@@ -28,7 +28,7 @@
 //! | `NODE HEAL` | `OK network healed`, `ERR heal walk canceled`, `ERR heal walk timed out` |
 //! | `NODE REBUILD` | `OK files=<n>`: the number of files restored from this node's disk, after a majority of the nodes lost their logs. Files that the ring knows are unchanged |
 //! | `NODE WHATIF <port>,<port>` | `files=<n> unreadable=<n> bytes=<n> degraded=<n>`, `OK` |
-//! | `NODE REBALANCE [<bytes per second>\|stop\|status]` | `OK state=<none\|running\|done\|stopped> moved=<files> bytes=<n> left=<files> rate=<n>`: the request is stored, and the log leader moves the files. A moved file gets a higher version |
+//! | `NODE REBALANCE [<bytes per second>\|stop\|status]` | `OK state=<none\|running\|done\|stopped> moved=<files> bytes=<n> left=<files> rate=<n>`: the request is stored, and the log leader moves the files. A moved file keeps its version and its parts |
 //! | `NODE DRAIN <address>` | `OK`: the node has left, and all its parts have their copies on other nodes. `ERR BUSY <n> parts are left ...` after 20 s: ask again. `ERR CONFLICT`: too few nodes would remain, nothing was changed |
 //! | `NODE FORGET <address>` | `OK`: the node has left. `ERR CONFLICT` as for `NODE DRAIN` |
 //! | `NETMAP GET` | `<port>=Alive` or `<port>=Dead` for each node, sorted by the port's text, or `(empty)`; `OK` |
@@ -69,6 +69,7 @@ mod parse;
 mod parser;
 pub mod reply;
 mod request;
+mod request_error;
 #[cfg(test)]
 mod tests;
 

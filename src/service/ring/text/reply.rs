@@ -1,22 +1,20 @@
 //! Replies of a node. A client on a connection gets them as text, in which every line ends with LF. A caller inside the
 //! process gets them as values.
 
-use super::super::durability::Durability;
+use super::super::catalog::{File, Refusal};
 use super::super::hashing::Hash;
-use super::super::manifest::{FileManifest, ManifestError, ManifestState};
 use super::super::netmap::Netmap;
 use super::super::rebalance::{RebalanceState, RebalanceStatus};
 use super::super::what_if::AvailabilitySummary;
 use super::client_replies::{FileRow, FileStat, ListLine, PushReceipt, RangeHeader};
 use super::request::{ChunkName, escaped};
-use crate::error::Effect;
 use crate::id::NodeId;
 use bytes::Bytes;
 use std::fmt::{self, Write};
-use thiserror::Error;
 
-/// The first line of `FILE LIST`.
-pub const CSV_HEADER: &str = "name,start,size,version,parts,copies,mtime,root\n";
+pub use super::client_replies::CSV_HEADER;
+pub(crate) use super::request_error::explanation;
+pub use super::request_error::{ErrorCode, RequestError, UNKNOWN, effect, error, error_with_code};
 
 /// A reply, or a piece of a long one.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -35,109 +33,6 @@ pub enum RingReply {
     Error(RequestError),
     /// Bytes of a file, or a reply that has no type of its own.
     Bytes(Bytes),
-}
-
-/// These words are in the text of every error after which a request may have had an effect.
-pub const UNKNOWN: &str = "not known whether";
-
-/// Returns whether a request that failed with this error text took effect.
-pub fn effect(text: &str) -> Effect {
-    if text.contains(UNKNOWN) { Effect::Unknown } else { Effect::NotDone }
-}
-
-/// The reason why a request failed. [`RequestError::effect`] returns whether the request took effect.
-#[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub struct RequestError {
-    /// For programs; the errors of the first protocol version have none.
-    pub code: Option<ErrorCode>,
-    /// For people, in one line.
-    pub text: String,
-}
-
-/// Why a request failed, for programs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
-pub enum ErrorCode {
-    /// Too few nodes answer. The text says whether the request may have had an effect.
-    Unavailable,
-    /// The file has another version.
-    Conflict,
-    /// The node has too many requests: try again.
-    Busy,
-    /// The disks are full.
-    Full,
-    /// There is no such file.
-    NotFound,
-    /// The range is not in the file.
-    Range,
-    /// The token is missing or wrong.
-    Auth,
-}
-
-impl ErrorCode {
-    /// All codes.
-    pub const ALL: [ErrorCode; 7] = [
-        ErrorCode::Unavailable,
-        ErrorCode::Conflict,
-        ErrorCode::Busy,
-        ErrorCode::Full,
-        ErrorCode::NotFound,
-        ErrorCode::Range,
-        ErrorCode::Auth,
-    ];
-
-    pub(super) fn text(self) -> &'static str {
-        match self {
-            ErrorCode::Unavailable => "UNAVAILABLE",
-            ErrorCode::Conflict => "CONFLICT",
-            ErrorCode::Busy => "BUSY",
-            ErrorCode::Full => "FULL",
-            ErrorCode::NotFound => "NOT-FOUND",
-            ErrorCode::Range => "RANGE",
-            ErrorCode::Auth => "AUTH",
-        }
-    }
-}
-
-/// An error without a code.
-pub fn error(text: &str) -> RequestError {
-    RequestError { code: None, text: text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect() }
-}
-
-/// An error with a code.
-pub fn error_with_code(code: ErrorCode, text: &str) -> RequestError {
-    RequestError { code: Some(code), ..error(text) }
-}
-
-impl RequestError {
-    /// Returns whether the request took effect.
-    pub fn effect(&self) -> Effect {
-        effect(&self.text)
-    }
-
-    /// The line `ERR <text>` or `ERR <CODE> <text>`, with its end.
-    pub(crate) fn line(&self) -> String {
-        format!("ERR {self}\n")
-    }
-}
-
-/// Returns what a person needs to understand an error whose wording the protocol fixes. Empty for all other errors.
-pub(crate) fn explanation(text: &str) -> &'static str {
-    match text.split_whitespace().collect::<Vec<_>>()[..] {
-        ["UNAVAILABLE", "part", _, "holders", ..] => {
-            ": no node that answers has this part of the file. `nodewright status` says which nodes to start"
-        }
-        _ => "",
-    }
-}
-
-impl fmt::Display for RequestError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(code) = self.code {
-            write!(f, "{} ", code.text())?;
-        }
-        f.write_str(&self.text)
-    }
 }
 
 impl RingReply {
@@ -179,14 +74,6 @@ impl From<&'static str> for RingReply {
     }
 }
 
-impl PushReceipt {
-    /// The reply to a push that was committed.
-    pub(crate) fn of(manifest: &FileManifest, copies: u8, durability: Durability) -> Self {
-        let (size, chunks, root) = (manifest.cuts.size(), manifest.cuts.parts().into(), hex(&manifest.root));
-        PushReceipt { size, chunks, root, version: manifest.version, copies: copies.into(), durability }
-    }
-}
-
 impl fmt::Display for PushReceipt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let PushReceipt { size, chunks, root, version, copies, durability } = self;
@@ -198,8 +85,8 @@ impl fmt::Display for PushReceipt {
 
 impl RangeHeader {
     /// `length` bytes of a file.
-    pub fn of(length: u64, manifest: &FileManifest) -> Self {
-        RangeHeader { length, size: manifest.cuts.size(), version: manifest.version }
+    pub fn of(length: u64, file: &File) -> Self {
+        RangeHeader { length, size: file.content.size, version: file.content.version }
     }
 }
 
@@ -211,16 +98,15 @@ impl fmt::Display for RangeHeader {
 
 impl FileStat {
     /// The state of a file.
-    pub(crate) fn of(manifest: &FileManifest) -> Self {
-        let FileManifest { version, cuts, root, replication_factor: copies, mtime_ms, state, .. } = manifest;
+    pub(crate) fn of(file: &File) -> Self {
         FileStat {
-            size: cuts.size(),
-            root: hex(root),
-            version: *version,
-            parts: cuts.parts().into(),
-            copies: (*copies).into(),
-            mtime_ms: *mtime_ms,
-            deleted: *state != ManifestState::Live,
+            size: file.content.size,
+            root: hex(&file.content.root),
+            version: file.content.version,
+            parts: file.parts().count() as u64,
+            copies: file.copies().into(),
+            mtime_ms: file.content.mtime_ms,
+            deleted: false,
         }
     }
 }
@@ -230,23 +116,6 @@ impl fmt::Display for FileStat {
         let FileStat { size, root, version, parts, copies, mtime_ms, deleted } = self;
         let state = if *deleted { "deleted" } else { "live" };
         writeln!(f, "OK {size} {root} v{version} parts={parts} copies={copies} mtime={mtime_ms} state={state}")
-    }
-}
-
-impl FileRow {
-    /// The row of a file; `start` is the port of the node with its first part.
-    pub(crate) fn of(manifest: &FileManifest, start: String) -> Self {
-        let FileManifest { name, version, cuts, root, replication_factor: copies, mtime_ms, .. } = manifest;
-        FileRow {
-            name: name.as_str().to_owned(),
-            start,
-            size: cuts.size(),
-            version: *version,
-            parts: cuts.parts().into(),
-            copies: (*copies).into(),
-            mtime_ms: *mtime_ms,
-            root: hex(root),
-        }
     }
 }
 
@@ -272,27 +141,25 @@ pub fn unconfirmed() -> RequestError {
     error_with_code(ErrorCode::Unavailable, text)
 }
 
-/// The answer to a request that needs the map entry `key`, which this program cannot read.
-pub fn unreadable(key: &[u8], why: ManifestError) -> RequestError {
-    let cause = match why {
-        ManifestError::Newer(format) => format!("was written by a newer version (format {format})"),
-        ManifestError::Damaged | ManifestError::Misplaced => "was written by a newer version or another program".into(),
-    };
-    error(&format!("the entry '{}' {cause}: use a newer program. Its data is kept", String::from_utf8_lossy(key)))
+pub fn not_found() -> RequestError {
+    error_with_code(ErrorCode::NotFound, "file not found")
 }
 
-/// The answer to `NODE DRAIN` while only parts of old contents are left, the last of which expires in `time_ms`.
-pub(crate) fn old_parts_left(left: usize, time_ms: u64) -> RingReply {
-    let text = format!(
-        "{left} parts are left of deleted, overwritten or moved files, which stay for another {}: keep the node \
-         running, and repeat NODE DRAIN until the answer is OK",
-        crate::words::duration(time_ms.max(1000))
-    );
-    error_with_code(ErrorCode::Busy, &text).into()
+/// The answer to a request whose command the catalog has refused.
+pub fn refused(why: &Refusal) -> RequestError {
+    match why {
+        Refusal::NotFound => not_found(),
+        Refusal::Version(_) | Refusal::NothingBefore => error_with_code(ErrorCode::Conflict, &why.to_string()),
+        Refusal::Full { .. } => {
+            let remedy = "Delete files, or raise ring.catalog_bytes_max with `nodewright limits`";
+            error_with_code(ErrorCode::Full, &format!("{why}: nothing was stored. {remedy}"))
+        }
+        _ => error_with_code(ErrorCode::Unavailable, &format!("{why}: nothing was stored, try again")),
+    }
 }
 
 /// The answer to `NODE DRAIN` while `left` parts lack a copy on another node.
-pub fn parts_left(left: usize) -> RingReply {
+pub fn parts_left(left: u64) -> RingReply {
     let text = format!(
         "{left} parts are left that have too few copies on other nodes: keep the node running, and repeat NODE DRAIN \
          until the answer is OK. The node takes no new files, and copying goes on"
@@ -355,11 +222,11 @@ pub fn walk(ports: &[String]) -> String {
 }
 
 /// The answer to `FILE MANIFEST`.
-pub fn manifest(manifest: &FileManifest, port: impl Fn(NodeId) -> String) -> String {
-    let parts = (1..=manifest.cuts.parts()).zip(manifest.placement.iter().zip(&manifest.digests));
-    lines(parts.map(|(part, (slot, digest))| {
-        let (start, size) = (manifest.cuts.start(part), manifest.cuts.bytes(part));
-        format!("part {part} start={start} size={size} digest={} slot={}", hex(digest), port(*slot))
+pub fn manifest(file: &File, port: impl Fn(NodeId) -> String) -> String {
+    lines((1..).zip(file.parts()).map(|(number, part): (u64, _)| {
+        let (digest, owner) =
+            (hex(&part.chunk.digest), part.chunk.holders.first().copied().map(&port).unwrap_or_default());
+        format!("part {number} start={} size={} digest={digest} slot={owner}", part.start, part.bytes)
     }))
 }
 

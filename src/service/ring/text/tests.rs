@@ -245,13 +245,22 @@ fn a_line_has_a_limit() {
 
 #[test]
 fn answers_are_lines() {
-    let mut file = manifest("a,\"b\" ", 3, 16 << 20, &[1, 2, 3, 4, 5]);
+    let file = super::super::first_ring::file(&manifest("a", 3, 16 << 20, &[1, 2, 3, 4, 5]), Default::default());
+    let (size, version, copies, durability) = (16 << 20, 3, 2, Durability::Group);
     let root = "aa".repeat(32);
     let stored = format!("STORED 16777216 {root} v3 copies=2 durability=group\n");
     let pushed = format!("FILE 16777216 bytes split into 5 chunks and distributed\n{stored}OK\n");
-    assert_eq!(PushReceipt::of(&file, 2, Durability::Group).to_string(), pushed, "the last line is OK alone");
+    assert_eq!(
+        PushReceipt { size, chunks: 5, root: root.clone(), version, copies, durability }.to_string(),
+        pushed,
+        "the last line is OK alone"
+    );
     let row = format!("\"a,\"\"b\"\" \",7000,16777216,3,5,2,1700000000123,{root}\n");
-    assert_eq!(ListLine::Row(FileRow::of(&file, "7000".into())).to_string(), row);
+    let (name, start, mtime_ms) = ("a,\"b\" ".into(), "7000".into(), file.content.mtime_ms);
+    assert_eq!(
+        ListLine::Row(FileRow { name, start, size, version, parts: 5, copies, mtime_ms, root }).to_string(),
+        row
+    );
     assert!(reply::CSV_HEADER.starts_with("name,start,size"));
     assert_eq!(reply::error("two\nlines").line(), "ERR two lines\n");
     assert_eq!(reply::error_with_code(ErrorCode::Unavailable, "no quorum").line(), "ERR UNAVAILABLE no quorum\n");
@@ -264,8 +273,7 @@ fn answers_are_lines() {
     assert_eq!(ListLine::End(Some(b"-".to_vec())).to_string(), "OK after=%2D\n");
     assert_eq!(RangeHeader::of(5, &file).to_string(), "OK 5 of 16777216 v3\n");
     assert_eq!(reply::chunk("h:1", 7, &chunk("a")), "FILE RESP-CHUNK h:1 7 a.part-002-of-003\n");
-    file.state = super::super::manifest::ManifestState::Deleted { until_ms: 1 };
-    assert!(FileStat::of(&file).to_string().ends_with(" v3 parts=5 copies=2 mtime=1700000000123 state=deleted\n"));
+    assert!(FileStat::of(&file).to_string().ends_with(" v3 parts=5 copies=2 mtime=1700000000123 state=live\n"));
     let parts = reply::manifest(&file, |node| format!("{}", 7000 + node.0));
     assert!(parts.starts_with("part 1 start=0 size=4194304 digest=0000") && parts.ends_with("slot=7005\nOK\n"));
     assert_eq!(reply::what_if(&Default::default()), "files=0 unreadable=0 bytes=0 degraded=0\nOK\n");

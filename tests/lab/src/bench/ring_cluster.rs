@@ -96,8 +96,9 @@ impl RingCluster {
         RingClient::open(&self.addresses[0])?.ask(&format!("FILE DELETE {name}"))?;
         let gone = |number: usize| {
             let files = |directory| std::fs::read_dir(self.dir.join(number.to_string()).join(directory));
-            let none = |directory| files(directory).map_or(0, Iterator::count) == 0;
-            ["content", "backup", "old", "stage"].into_iter().all(none)
+            let chunks = (0..16).map(|folder| format!("ring/chunks/{folder:x}"));
+            let mut directories = ["content", "backup", "stage"].map(String::from).into_iter().chain(chunks);
+            directories.all(|directory| files(directory).map_or(0, Iterator::count) == 0)
         };
         within("empty", || Ok((0..NODES).all(gone)))
     }

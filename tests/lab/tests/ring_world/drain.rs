@@ -57,13 +57,15 @@ fn a_drain_says_how_many_parts_are_left_until_all_copies_are_elsewhere() {
 }
 
 #[test]
-fn a_drain_that_waits_for_the_undo_time_says_so() {
+fn a_drain_also_moves_what_an_undo_needs() {
     let mut ring = RingWorld::start(4, &Config { min_part: 1 << 20, ..Config::default() });
     ring.store(0, "replaced", b"older");
     ring.store(0, "replaced", b"newer");
-    let answer = ring.text(1, "NODE DRAIN alpha\n");
-    assert!(answer.starts_with("ERR BUSY 2 parts are left of deleted, overwritten or moved files"), "{answer}");
-    assert!(answer.contains(" min"), "{answer}");
+    assert_eq!(ring.text(1, "NODE DRAIN beta\n"), "OK\n");
+    assert_eq!(ring.text(2, "NODE DRAIN alpha\n"), "OK\n");
+    ring.crash(&[0, 1]);
+    ring.until(2, "FILE UNDO replaced\n", |answer| answer.starts_with("OK"));
+    assert_eq!(ring.text(3, "FILE PULL replaced\n"), "older");
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! A ring of nodes in a simulated world, and clients that use its text protocol.
 
+mod conversion;
+mod dead;
 mod drain;
 mod majority;
 mod returns;
 mod room;
 mod settings;
-mod unreadable;
 mod votes;
 
 use bytes::Bytes;
@@ -13,8 +14,9 @@ use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::replicated_log::{Config as LogConfig, ReadStatus, ReplicaStatus, ReplicatedLog};
 use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
+use nodewright::service::ring::catalog::{self, Catalog};
+use nodewright::service::ring::chunk_store::{ChunkStore, Inventory};
 use nodewright::service::ring::member::{Config, RingMember, Talk};
-use nodewright::service::ring::part_store::{Inventory, PartStore};
 use nodewright::sim::{CallTicket, NodeIndex, World};
 use std::time::Duration;
 
@@ -31,17 +33,21 @@ fn stack(config: Config) -> ComponentStack {
     stack_with(config, LogConfig::default)
 }
 
-fn stack_with(config: Config, log: fn() -> LogConfig) -> ComponentStack {
+fn stack_with(config: Config, log: impl Fn() -> LogConfig + Send + Sync + 'static) -> ComponentStack {
     let log = move || {
         let small = LogConfig { segment_bytes: 1 << 20, snapshot_bytes: 1 << 20, ..log() };
-        ReplicatedLog::new(small.machine(CHANNEL, || Box::new(MapState::default())))
+        ReplicatedLog::new(
+            small
+                .machine(CHANNEL, || Box::new(MapState::default()))
+                .machine(catalog::CHANNEL, || Box::new(Catalog::default())),
+        )
     };
     ComponentStack {
         factories: vec![
             Factory::new(|| Detector::new(detector::Config::phi(8.0, Duration::from_millis(200)))),
             Factory::new(log),
             Factory::new(ReplicatedMap::default),
-            Factory::new(PartStore::default),
+            Factory::new(ChunkStore::default),
             Factory::new(move || RingMember::new(config.clone())),
         ],
     }
@@ -73,7 +79,10 @@ impl RingWorld {
 
     /// How many parts a node stores, in whatever folder.
     pub(crate) fn parts(&mut self, node: usize) -> usize {
-        self.world.call(NodeIndex(node), Inventory, DEADLINE).expect("an answer").len()
+        self.world
+            .call(NodeIndex(node), Inventory { after: None, limit: usize::MAX }, DEADLINE)
+            .expect("an answer")
+            .len()
     }
 
     /// Waits until the first node reports `nodes` nodes as alive.

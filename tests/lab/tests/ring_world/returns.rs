@@ -34,7 +34,7 @@ fn a_rebuild_on_a_returning_node_changes_no_file() {
         }
     }
     ring.world.run_for(UNDO * 2);
-    assert_eq!(ring.parts(2), 0, "the one file that is there was pushed to the two other nodes");
+    assert_eq!(ring.parts(2), 2, "only the third copy of the two parts of the current file");
 }
 
 #[test]

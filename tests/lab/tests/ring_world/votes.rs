@@ -99,7 +99,7 @@ fn a_vote_that_the_majority_needs_stays_and_the_answer_is_not_ok() {
 #[test]
 fn dead_members_are_forgotten_only_while_each_part_has_another_copy() {
     let log = || {
-        let forget_after = Some(Duration::from_secs(10));
+        let forget_after = Some(Duration::from_secs(30));
         super::LogConfig { forget_after, asks_before_forgetting: true, ..Default::default() }
     };
     let mut ring = RingWorld { world: super::World::new(7) };

@@ -107,6 +107,19 @@ impl Changes {
         }
     }
 
+    /// Gives all nodes the new program at once. Files pause while any node runs the older one.
+    pub fn upgrade_all(&self, world: &mut World) {
+        locked(&self.operator).mixes_levels = false;
+        let levels = locked(&self.operator).levels.clone();
+        for node in (0..levels.len()).filter(|node| levels[*node] < LEVEL_MAX).map(NodeIndex) {
+            if world.is_up(node) {
+                world.crash(node);
+                world.restart(node, true);
+            }
+        }
+        world.run_for(millis(4000));
+    }
+
     /// Checks the property "equal replays" for each state machine, and counts the changes that have happened.
     pub fn judge(&self, world: &mut World, counts: &mut EventCounts) -> Result<(), Violation> {
         counts.extend(locked(&self.operator).counts.clone());

@@ -9,8 +9,9 @@ use nodewright::protocol::replicated_log::{self as log, ReplicatedLog};
 use nodewright::protocol::replicated_map::{self as map, MapState};
 use nodewright::service::documents::{self, DocumentState, DocumentStore, RunCommand, StoreCommand};
 use nodewright::service::overview::{ClusterMonitor, Composition, Config, Mutant};
+use nodewright::service::ring::catalog::{self, Catalog};
+use nodewright::service::ring::chunk_store::ChunkStore;
 use nodewright::service::ring::member::{self, RingMember, Talk};
-use nodewright::service::ring::part_store::PartStore;
 use nodewright::service::sharing::directory::{self, CreateCircle, Directory, DirectoryState};
 use nodewright::service::sharing::invitation::InvitationDraft;
 use nodewright::sim::{NodeIndex, World};
@@ -35,6 +36,7 @@ pub fn start(world: &mut World, nodes: usize, copies: u8, tasks: bool, mutant: O
 fn stack(world: &mut World, name: &str, copies: u8, tasks: bool, mutant: Option<Mutant>) -> ComponentStack {
     let log = log::Config { segment_bytes: 16384, snapshot_bytes: 20_000, ..log::Config::default() }
         .machine(map::CHANNEL, || Box::new(MapState::default()))
+        .machine(catalog::CHANNEL, || Box::new(Catalog::default()))
         .machine(documents::CHANNEL, || Box::new(DocumentState::new(Default::default())))
         .machine(directory::CHANNEL, || Box::new(DirectoryState::default()));
     let mut stack = stego::stack(name, None);
@@ -53,7 +55,7 @@ fn stack(world: &mut World, name: &str, copies: u8, tasks: bool, mutant: Option<
     let overview = Config { sources: sources::of(&has), has, ..Config::default() };
     stack
         .with(|| DocumentStore::new(Default::default()))
-        .with(|| PartStore::planted(None))
+        .with(ChunkStore::default)
         .with(move || RingMember::new(member::Config { copies, min_part: PART_BYTES as u64, ..Default::default() }))
         .with(move || Directory::new(directory.clone()))
         .with(move || ClusterMonitor::new(overview.clone()))

@@ -2,9 +2,10 @@
 
 use super::{RingRun, millis};
 use bytes::Bytes;
-use nodewright::service::ring::manifest::FileManifest;
+use nodewright::protocol::replicated_log::Consistency;
+use nodewright::service::ring::catalog::{self, Answer, Query};
+use nodewright::service::ring::chunk_store;
 use nodewright::service::ring::member::Talk;
-use nodewright::service::ring::part_store;
 use nodewright::sim::check::Violation;
 use nodewright::sim::{NodeIndex, World};
 
@@ -22,6 +23,8 @@ pub(super) const SAME_LIST: &str = "one list";
 pub(super) const NOTHING_STAGED: &str = "nothing is left in stage";
 /// Deleted files do not come back, and leave the disks after the undo time.
 pub(super) const NOTHING_RETURNS: &str = "deleted files are gone";
+/// Each node has only the chunks that the catalog gives it.
+pub(super) const NO_GARBAGE: &str = "no garbage remains";
 /// Every part has its copies, and they are right.
 pub(super) const REDUNDANT: &str = "copies are whole";
 /// Requests get a reply.
@@ -52,25 +55,42 @@ pub(super) fn judge(run: &mut RingRun<'_>) -> Result<(), Violation> {
             return Err(Violation::new(NOTHING_STAGED, format!("{node:?}: {staged}")));
         }
     }
-    if run.short_undo {
-        deleted(&mut run.world, &nodes, &rows)?;
-    }
+    collected(run, &nodes, &rows)?;
     match run.users.wrong.take() {
         Some(wrong) => Err(wrong),
         None => Ok(()),
     }
 }
 
-/// Checks that the parts of deleted files are gone from all disks after the undo time.
-fn deleted(world: &mut World, nodes: &[NodeIndex], rows: &[ListedFile]) -> Result<(), Violation> {
-    for node in nodes {
-        let contents = world.call(*node, part_store::Contents, millis(5000));
-        let Ok(contents) = contents else {
-            return Err(Violation::new(TERMINATION, format!("{node:?}: the holder does not answer: {contents:?}")));
+/// Checks that the chunks of failed pushes and of moves leave the disks, and those of deleted files after the undo time.
+fn collected(run: &mut RingRun<'_>, nodes: &[NodeIndex], rows: &[ListedFile]) -> Result<(), Violation> {
+    let mut found = Ok(());
+    for _ in 0..12 {
+        found = nodes.iter().try_for_each(|node| garbage(run, *node, rows));
+        if found.is_ok() {
+            break;
+        }
+        run.run_for(millis(10_000));
+    }
+    found
+}
+
+fn garbage(run: &mut RingRun<'_>, node: NodeIndex, rows: &[ListedFile]) -> Result<(), Violation> {
+    let silent = |error| Violation::new(TERMINATION, format!("{node:?}: {error}"));
+    let (me, all) = (run.world.incarnation(node).node, chunk_store::Inventory { after: None, limit: usize::MAX });
+    for held in run.world.call(node, all, millis(5000)).map_err(silent)? {
+        let question = catalog::question(&Query::Extent(held.id.push), Consistency::Linearizable);
+        let answer = catalog::answer(&run.world.call(node, question, millis(5000)).map_err(silent)?.reply);
+        let Answer::Extent(Some((name, extent)), _) = answer else {
+            return Err(Violation::new(NO_GARBAGE, format!("{node:?} still has {held:?}: {answer:?}")));
         };
-        let listed = |content: &&FileManifest| rows.iter().any(|row| row.name == content.name.as_str());
-        if let Some(content) = contents.iter().find(|content| !listed(content)) {
-            return Err(Violation::new(NOTHING_RETURNS, format!("{node:?} still stores {content:?}")));
+        if run.short_undo && rows.iter().all(|row| row.name != name.as_str()) {
+            return Err(Violation::new(NOTHING_RETURNS, format!("{node:?} still stores {name:?}")));
+        }
+        // A surplus copy stays as long as a holder lacks its own.
+        let is_holder = extent.chunk(held.id.part).is_some_and(|chunk| chunk.holders.contains(&me));
+        if !is_holder && !may_be_lost(run, name.as_str()) {
+            return Err(Violation::new(NO_GARBAGE, format!("{node:?} still has {held:?} of {extent:?}")));
         }
     }
     Ok(())

@@ -21,8 +21,9 @@ use nodewright::component::{ComponentStack, Factory};
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::replicated_log::Config as LogConfig;
 use nodewright::protocol::replicated_map::{CHANNEL, MapState, ReplicatedMap};
+use nodewright::service::ring::catalog::{self, Catalog};
+use nodewright::service::ring::chunk_store::{self, ChunkStore};
 use nodewright::service::ring::member::{Config, Mutant, RingMember};
-use nodewright::service::ring::part_store::{self, PartStore};
 use nodewright::sim::check::Violation;
 use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, SurvivingDisk, World};
 use std::ops::RangeInclusive;
@@ -52,29 +53,25 @@ const GOALS: [Goal; 11] = [
     Goal { what: "all crashed at once", by: CRASHING },
 ];
 
-/// A mutant of the ring member or of its part store.
+/// A mutant of the ring member or of its chunk store.
 #[derive(Clone, Copy)]
 pub(super) enum RingMutant {
     Member(Mutant),
-    Holder(part_store::Mutant),
+    Holder(chunk_store::Mutant),
 }
 
 const MUTANTS: [(PlantedBug, RingMutant); 3] = [
     (
-        PlantedBug {
-            name: "todays-ring",
-            property: judge::READABLE,
-            about: "who holds a part is computed from today's ring, not from the file's own",
-        },
-        RingMutant::Member(Mutant::TodaysRing),
+        PlantedBug { name: "never-settles", property: judge::NO_GARBAGE, about: "a push that has failed stays open" },
+        RingMutant::Member(Mutant::NeverSettles),
     ),
     (
         PlantedBug {
             name: "ack-before-sync",
-            property: judge::NOTHING_STAGED,
-            about: "a holder acknowledges a part before it is synced",
+            property: judge::READABLE,
+            about: "a holder acknowledges a chunk before it is synced",
         },
-        RingMutant::Holder(part_store::Mutant::AckBeforeSync),
+        RingMutant::Holder(chunk_store::Mutant::PackUnsynced),
     ),
     (
         PlantedBug {
@@ -96,14 +93,24 @@ fn stack(bug: Option<RingMutant>, copies: u8, undo: Duration, changes: &Changes)
         None => (None, None),
     };
     let log = LogConfig { segment_bytes: 16384, snapshot_bytes: 20_000, ..LogConfig::default() };
-    let config = Config { copies, undo, mutant: member, ..Config::default() };
+    let config = Config { copies, undo, repair_after: Some(millis(2000)), mutant: member, ..Config::default() };
     let detector = detector::Config::phi(8.0, millis(200));
     ComponentStack {
         factories: vec![
             Factory::new(move || Detector::new(detector)),
-            changes.log(log.machine(CHANNEL, || Box::new(MapState::default()))),
+            changes.log(
+                log.machine(CHANNEL, || Box::new(MapState::default()))
+                    .machine(catalog::CHANNEL, || Box::new(Catalog::default())),
+            ),
             Factory::new(ReplicatedMap::default),
-            Factory::new(move || PartStore::planted(holder)),
+            Factory::new(move || {
+                ChunkStore::new(chunk_store::Config {
+                    pack_bytes: 40_000,
+                    visible_parts: true,
+                    mutant: holder,
+                    ..Default::default()
+                })
+            }),
             Factory::new(move || RingMember::new(config.clone())),
         ],
     }
@@ -180,7 +187,8 @@ impl<'a> RingRun<'a> {
         if let Some(late) = late {
             world.crash(late);
         }
-        world.run_for(millis(4000));
+        world.run_for(millis(2000));
+        changes.upgrade_all(&mut world);
         let mut users = RingUsers::new(setup.nodes);
         users.first(&mut world, late);
         world.set_faults(drawn);
@@ -248,7 +256,7 @@ impl<'a> RingRun<'a> {
             return;
         }
         let nth = self.world.rng().usize(0..64);
-        let rotted = self.world.call(self.rots, part_store::Rot(nth), millis(200));
+        let rotted = self.world.call(self.rots, chunk_store::Rot(nth), millis(200));
         self.rotted += u64::from(rotted == Ok(true));
         // A node that crashes before it answers may have damaged the part.
         self.may_be_rotten |= rotted != Ok(false);

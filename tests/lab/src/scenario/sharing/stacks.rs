@@ -7,8 +7,9 @@ use nodewright::node::sharing::copies_in_ring;
 use nodewright::protocol::failure_detector::{self as detector, Detector};
 use nodewright::protocol::replicated_log::{self as log};
 use nodewright::protocol::replicated_map::{self as map, MapState, ReplicatedMap};
+use nodewright::service::ring::catalog::{self, Catalog};
+use nodewright::service::ring::chunk_store::ChunkStore;
 use nodewright::service::ring::member::{self, RingMember};
-use nodewright::service::ring::part_store::PartStore;
 use nodewright::service::sharing::directory::{self, CreateCircle, Directory, DirectoryState};
 use nodewright::service::sharing::invitation::InvitationDraft;
 use nodewright::service::sharing::peer::{self, PictureCodec, Profile, Publish, SharingPeer};
@@ -62,6 +63,7 @@ pub fn start_cluster(
     };
     let log = log::Config { segment_bytes: 16384, snapshot_bytes: 12_000, ..log::Config::default() }
         .machine(map::CHANNEL, || Box::new(MapState::default()))
+        .machine(catalog::CHANNEL, || Box::new(Catalog::default()))
         .machine(directory::CHANNEL, move || Box::new(state()));
     for name in &NAMES[..nodes] {
         let (log, entropy) = (log.clone(), entropy(world));
@@ -76,7 +78,7 @@ pub fn start_cluster(
             Factory::new(|| Detector::new(detector::Config::phi(8.0, millis(200)))),
             changes.log(log),
             Factory::new(ReplicatedMap::default),
-            Factory::new(|| PartStore::planted(None)),
+            Factory::new(ChunkStore::default),
             Factory::new(|| RingMember::new(member::Config { min_part: PIECE_BYTES.into(), ..Default::default() })),
             Factory::new(move || Directory::new(config.clone())),
         ];
@@ -84,6 +86,7 @@ pub fn start_cluster(
     }
     let draft = InvitationDraft::for_new_circle(1000, Duration::MAX, &mut entropy(world));
     let (cluster, circle) = world.call(NodeIndex(0), CreateCircle(draft.terms), millis(30_000))?;
+    changes.upgrade_all(world);
     Ok(draft.finish(NAMES[..nodes].iter().map(ToString::to_string).collect(), cluster, circle))
 }
 

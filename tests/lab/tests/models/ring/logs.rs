@@ -2,9 +2,10 @@
 
 use nodewright::id::{Incarnation, NodeId};
 use nodewright::service::ring::catalog::{
-    Answer, Catalog, Chunk, ChunkRecord, Command, Content, Extent, File, FirstRing, Labels, Mutant, NewFile, NodeState,
-    Outcome, PartMove, Query, RingNode, Settlement, Verdict,
+    Answer, Catalog, Chunk, ChunkRecord, Command, Content, Extent, File, FirstFile, Labels, Mutant, NewFile, NodeState,
+    Outcome, PartMove, Place, Query, RingNode, Settlement, Verdict,
 };
+use nodewright::service::ring::first_ring;
 use nodewright::service::ring::manifest::{FileManifest, ManifestState, Origin, PushId};
 use nodewright::service::ring::name::FileName;
 use nodewright::service::ring::part_layout::PartLayout;
@@ -100,8 +101,17 @@ impl Logs {
             state: ManifestState::Live,
             origin: Origin::default(),
         };
-        let (nodes, files) = (ids(7).into_iter().map(node).collect(), placement.map(manifest).into_iter().collect());
-        let catalog = Catalog::continuing(FirstRing { nodes, files, ..FirstRing::default() }, 1).planted(mutant);
+        let first = |it: &FileManifest| FirstFile {
+            name: it.name.clone(),
+            file: first_ring::file(it, ids(set_of(&it.placement) & !left).into_iter().collect()),
+            place: Place::Current,
+        };
+        let (nodes, files) =
+            (ids(7).into_iter().map(node).collect(), placement.map(manifest).iter().map(first).collect());
+        let mut catalog = Catalog::default().planted(mutant);
+        for command in [Command::Import(files), Command::Open { nodes, rebalance: Default::default() }] {
+            catalog.perform(1, command).expect("the catalog is new");
+        }
         self.add(Replica { catalog, index: 1, prefixes: vec![], entries: vec![], holders: None, moves: vec![] })
     }
 
@@ -144,8 +154,8 @@ impl Logs {
 impl Replica {
     fn judge(&self, node: usize, (log, since): Record) -> Option<Nodes> {
         let chunks = vec![ChunkRecord { part: part(), log: log.into(), since: since.into() }];
-        let query = Query::Judge { node: NodeId(node as u64), log: 1, chunks };
-        let Some(Answer::Judge(verdicts)) = self.catalog.answer(self.index.into(), &query) else { panic!() };
+        let query = Query::Inspect { node: NodeId(node as u64), log: 1, pushes: vec![], chunks };
+        let Some(Answer::Inspect(_, verdicts)) = self.catalog.answer(self.index.into(), &query) else { panic!() };
         match &verdicts[0] {
             Verdict::OtherLog | Verdict::TooEarly | Verdict::Needed => None,
             Verdict::Surplus(holders) => Some(set_of(holders)),

@@ -64,7 +64,7 @@ const RIVAL_MOVES: Scope = Scope { copies: 1, moves: 2, ..PUSH };
 const MOVE_OF_A_COPY: Scope = Scope { moves: 1, losses: 2, ..PUSH };
 const LOST_LOG: Scope = Scope { nodes: 2, copies: 1, moves: 1, deletions: 1, loses_log: true, ..PUSH };
 const SWITCH: Scope = Scope { copies: 1, moves: 1, first_ring: Some(0b011), ..PUSH };
-const SWITCH_WITHOUT_HOLDER: Scope = Scope { first_ring: Some(0b001), ..SWITCH };
+const SWITCH_OF_A_LEAVING_NODE: Scope = Scope { first_ring: Some(0b001), ..SWITCH };
 
 /// A deletion that a verdict has allowed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -291,7 +291,7 @@ fn search(scope: Scope) -> (usize, Option<(&'static str, Vec<Step>)>) {
 
 #[test]
 fn no_order_of_events_loses_a_chunk_or_leaves_garbage() {
-    let mut scopes = vec![UNDO, MOVES, RIVAL_MOVES, MOVE_OF_A_COPY, LOST_LOG, SWITCH, SWITCH_WITHOUT_HOLDER];
+    let mut scopes = vec![UNDO, MOVES, RIVAL_MOVES, MOVE_OF_A_COPY, LOST_LOG, SWITCH, SWITCH_OF_A_LEAVING_NODE];
     if super::is_full() {
         scopes.extend([
             Scope { moves: 3, losses: 3, deletions: 1, ..MOVES },
@@ -320,7 +320,6 @@ pub fn rows() -> Vec<Row> {
         (HELD, planted(Mutant::IgnoresMove, MOVES)),
         (KEPT, planted(Mutant::SkipsConfirmations, MOVE_OF_A_COPY)),
         (KEPT, planted(Mutant::SkipsConfirmations, SWITCH)),
-        (KEPT, planted(Mutant::TrustsNoHolders, SWITCH_WITHOUT_HOLDER)),
         (HELD, planted(Mutant::StoresEndedPush, PUSH)),
         (HELD, planted(Mutant::FinishesAnyMove, RIVAL_MOVES)),
         (KEPT, planted(Mutant::RestoresAgain, LOST_LOG)),
@@ -342,5 +341,5 @@ pub fn rows() -> Vec<Row> {
 #[test]
 fn the_removal_of_each_condition_is_found() {
     // `rows` panics at a bug that breaks no property, or another one than expected.
-    assert_eq!(rows().len(), 14);
+    assert_eq!(rows().len(), 13);
 }

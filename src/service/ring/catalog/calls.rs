@@ -1,0 +1,38 @@
+//! Commands and queries as calls of the replicated log.
+
+use super::command::{Command, Outcome, Refusal};
+use super::query::{Answer, Query};
+use crate::codec::put_head;
+use crate::id::Kind;
+use crate::protocol::replicated_log::{self as log, Consistency, Propose};
+use serde::Serialize;
+
+/// The catalog's channel in the log.
+pub const CHANNEL: Kind = Kind::of("ring.catalog");
+
+pub(super) fn encoded(value: &impl Serialize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    put_head(&mut bytes, value);
+    bytes
+}
+
+pub fn proposal(command: &Command) -> Propose {
+    Propose { channel: CHANNEL, command: encoded(command).into(), key: None }
+}
+
+/// Decodes the reply to a [`proposal`].
+///
+/// # Errors
+/// The catalog has refused the command.
+pub fn outcome(reply: &[u8]) -> Result<Outcome, Refusal> {
+    postcard::from_bytes(reply).unwrap_or(Err(Refusal::Invalid))
+}
+
+pub fn question(query: &Query, level: Consistency) -> log::Query {
+    log::Query { channel: CHANNEL, query: encoded(query).into(), level }
+}
+
+/// Decodes the reply to a [`question`].
+pub fn answer(reply: &[u8]) -> Answer {
+    postcard::from_bytes(reply).unwrap_or(Answer::Invalid)
+}

@@ -1,0 +1,326 @@
+//! The component: passes calls and results of the disk to the machines, and performs their effects.
+
+use super::adoption::Adoption;
+use super::ballast::Ballast;
+use super::call::{
+    Ask, CatalogOpened, Config, Delete, Held, Inventory, Label, ReadLabels, Relabel, Request, Response, Survey, Tidy,
+};
+use super::call::{StoreCallError, StoreError};
+use super::compaction::Compaction;
+use super::disk::{Effects, Waiter};
+use super::names::Names;
+use super::reads::{Reads, read_record};
+use super::record::{Place, Record};
+use super::shelf::Shelf;
+use super::start::{Start, Started};
+use super::writes::{Put, Writes};
+use crate::component::{
+    Answers, Call, Context, DiskDone, DiskOp, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, Token,
+};
+use crate::error::{CallError, Fault};
+use crate::event::EventType;
+use crate::service::ring::durability::GROUP_TIMEOUT;
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::part_log::PartId;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::time::Duration;
+
+/// The component's name.
+pub const NAME: &str = "ring_holder";
+
+/// Interval of compactions, and of new attempts after a full disk.
+const CHORES_EVERY: Duration = Duration::from_secs(1);
+
+/// The component's timers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Timer {
+    /// Syncs the chunks that were acknowledged at the level `group`.
+    Group,
+    Chores,
+}
+
+/// A call that waits for one disk operation, which the component has started itself.
+enum Waiting {
+    Machine(Waiter),
+    /// The visible names are made. So the caller cannot run ahead of the disk.
+    Relabel(Reply<Relabel>),
+    Label(Reply<ReadLabels>, PushId, Place),
+}
+
+/// The component that keeps the chunks of one node. See [the module](super).
+#[derive(Default)]
+pub struct ChunkStore {
+    config: Config,
+    start: Start,
+    has_started: bool,
+    adoption: Adoption,
+    /// See [`CatalogOpened`].
+    opened: Option<u64>,
+    shelf: Shelf,
+    writes: Writes,
+    reads: Reads,
+    names: Names,
+    compaction: Compaction,
+    ballast: Ballast,
+    effects: Effects,
+    waiting: BTreeMap<Token, Waiting>,
+}
+
+type Cx<'a, 'b> = &'a mut Context<'b, ChunkStore>;
+
+impl ChunkStore {
+    pub fn new(config: Config) -> Self {
+        ChunkStore { config, writes: Writes::new(config), ..ChunkStore::default() }
+    }
+
+    fn disk_done(&mut self, waiter: Waiter, result: io::Result<DiskDone>) -> Result<(), Fault> {
+        let ChunkStore { shelf, effects, .. } = self;
+        let bytes = |done| if let DiskDone::Read(bytes) = done { bytes } else { Bytes::new() };
+        let mut outcome = Ok(());
+        match waiter {
+            Waiter::Start => {
+                if let Some(Started { shelf, names, adoption }) = self.start.disk_done(result, effects)? {
+                    (self.shelf, self.names, self.adoption, self.has_started) = (shelf, names, adoption, true);
+                    self.ballast = Ballast::new(self.config.ballast_bytes, &mut self.effects);
+                }
+            }
+            Waiter::Adoption => match result {
+                Err(error) if error.kind() != ErrorKind::NotFound => outcome = Err(error),
+                result => self.adoption.disk_done(&result.map(bytes).unwrap_or_default(), shelf, effects)?,
+            },
+            Waiter::Nobody => {}
+            Waiter::IfPresent if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) => {}
+            Waiter::Required | Waiter::IfPresent => outcome = result.map(drop),
+            Waiter::Write(number) => self.writes.disk_done(number, result.map(drop), shelf, effects),
+            Waiter::Read(number) => outcome = self.reads.disk_done(number, result.map(bytes), shelf, effects),
+            Waiter::Batch => {
+                let was_compacting = shelf.is_compacting();
+                outcome = shelf.disk_done(result.map(drop), effects);
+                if was_compacting && !shelf.is_paused() {
+                    self.compaction.begin(shelf, effects);
+                }
+            }
+            Waiter::Compaction => self.compaction.disk_done(result.map(bytes), shelf, effects),
+            Waiter::Names => self.names.disk_done(&result.map(bytes).unwrap_or_default(), effects),
+            Waiter::Ballast if result.is_ok() => self.ballast.created(),
+            Waiter::Ballast => self.ballast.give_up(effects),
+        }
+        outcome.map_err(|error| Fault::Broken(format!("the disk of the chunks has failed: {error}")))
+    }
+
+    fn chores(&mut self, cx: Cx<'_, '_>) {
+        cx.set_timer(Timer::Chores, CHORES_EVERY);
+        if self.has_started {
+            self.shelf.resume();
+            self.compaction.begin(&self.shelf, &mut self.effects);
+            // The ballast would take the room of the compaction.
+            if self.ballast.is_gone() && self.shelf.packs().worth_compacting().is_none() {
+                self.ballast.create(&mut self.effects);
+            }
+        }
+    }
+
+    fn perform_effects(&mut self, cx: Cx<'_, '_>) {
+        if std::mem::take(&mut self.effects.lacks_room) {
+            self.ballast.give_up(&mut self.effects);
+        }
+        for (op, waiter) in self.effects.operations.drain(..) {
+            self.waiting.insert(cx.disk(op), Waiting::Machine(waiter));
+        }
+        for (reply, outcome) in self.effects.answers.drain(..) {
+            reply.send(outcome.map_err(StoreCallError::from), cx);
+        }
+    }
+
+    fn held(&self, push: PushId) -> impl Iterator<Item = Held> {
+        self.shelf.index().held(push).chain(self.writes.held(push))
+    }
+}
+
+impl NetComponent for ChunkStore {
+    const NAME: &'static str = NAME;
+    type Message = ();
+    type Signal = Timer;
+
+    fn manifest(&self) -> Manifest {
+        Manifest {
+            provides: vec![NAME],
+            subscribes: vec![EventType::of::<CatalogOpened>()],
+            restart_policy: RestartPolicy::RestartNode,
+            uses_node_directory: true,
+            guarantee: "an acknowledged chunk survives every crash",
+            ..Manifest::new(NAME)
+        }
+    }
+
+    fn is_ready(&self) -> bool {
+        self.has_started && self.adoption.is_done()
+    }
+
+    fn handle(&mut self, input: Input<'_, Self>, cx: Cx<'_, '_>) -> Result<(), Fault> {
+        match input {
+            Input::Started(_) => {
+                self.start = Start::new(self.config, &mut self.effects);
+                self.chores(cx);
+            }
+            Input::Disk { token, result } => match (self.waiting.remove(&token), result) {
+                (Some(Waiting::Machine(waiter)), result) => self.disk_done(waiter, result)?,
+                (Some(Waiting::Relabel(reply)), _) => reply.send(Ok(()), cx),
+                (Some(Waiting::Label(reply, push, place)), Ok(DiskDone::Read(bytes))) => {
+                    let record = Record::read(place.pack, place.offset, &bytes);
+                    let label = if let Some((_, Record::Label(_, label))) = record { Some(label) } else { None };
+                    reply.send(Ok(Some((push, label))), cx);
+                }
+                (Some(Waiting::Label(reply, ..)), _) => reply.send(Err(CallError::Failed("a read failed".into())), cx),
+                (None, _) => {}
+            },
+            Input::Event(event) => self.opened = event.get().map(|it: &CatalogOpened| it.since).or(self.opened),
+            Input::Signal(Timer::Group) => self.shelf.sync_group(&mut self.effects),
+            Input::Signal(Timer::Chores) => self.chores(cx),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, cx: Cx<'_, '_>) -> Result<(), Fault> {
+        if self.effects.lacks_room {
+            self.perform_effects(cx);
+        }
+        self.adoption.advance(self.opened, &mut self.shelf, &mut self.effects);
+        self.shelf.flush(&mut self.effects);
+        if self.shelf.waits_for_group_sync() && !cx.has_timer(&Timer::Group) {
+            cx.set_timer(Timer::Group, GROUP_TIMEOUT);
+        }
+        self.perform_effects(cx);
+        Ok(())
+    }
+
+    fn inspect(&self, into: &mut Inspection) {
+        into.row("chunks", self.shelf.index().len());
+        into.row("staged", self.writes.len());
+        into.row("packs", self.shelf.packs().len());
+        into.row("disk full", self.ballast.is_gone());
+    }
+}
+
+/// Declares the reply and the error of each call.
+macro_rules! calls {
+    ($($call:ty => $reply:ty, $error:ty;)*) => {$(
+        impl Call for $call {
+            type To = ChunkStore;
+            type Reply = $reply;
+            type Error = $error;
+        }
+    )*};
+}
+
+calls! {
+    Ask => (Response, Bytes), StoreCallError;
+    Survey => Vec<Held>, CallError;
+    Inventory => Vec<Held>, CallError;
+    Delete => Vec<PartId>, CallError;
+    Relabel => (), CallError;
+    ReadLabels => Option<(PushId, Option<Label>)>, CallError;
+    Tidy => (), CallError;
+}
+
+impl Answers<Ask> for ChunkStore {
+    fn answer(&mut self, Ask(request, bytes): Ask, reply: Reply<Ask>, _: Cx<'_, '_>) {
+        let ChunkStore { shelf, effects, .. } = self;
+        match request {
+            Request::Put { offset: 0, .. } if self.ballast.is_gone() => effects.answer(reply, Err(StoreError::Full)),
+            Request::Put { head, offset, seal } => {
+                self.names.doubt(Some(head.id().push));
+                self.writes.put(Put { head, offset, bytes, seal, reply }, shelf, effects);
+            }
+            request => {
+                match &request {
+                    Request::Scrub { id, .. } => self.names.doubt(Some(id.push)),
+                    Request::Keep { head, name: Some(name), .. } => {
+                        self.adoption.take_unlisted(name, head, shelf, effects)
+                    }
+                    _ => {}
+                }
+                self.reads.begin(request, reply, shelf, effects);
+            }
+        }
+    }
+}
+
+impl Answers<Survey> for ChunkStore {
+    fn answer(&mut self, Survey(pushes): Survey, reply: Reply<Survey>, cx: Cx<'_, '_>) {
+        reply.send(Ok(pushes.into_iter().flat_map(|push| self.held(push)).collect()), cx);
+    }
+}
+
+impl Answers<Inventory> for ChunkStore {
+    fn answer(&mut self, Inventory { after, limit }: Inventory, reply: Reply<Inventory>, cx: Cx<'_, '_>) {
+        let index = self.shelf.index();
+        let pushes = std::iter::successors(index.next_push(after), |push| index.next_push(Some(*push)));
+        reply.send(Ok(pushes.take(limit).flat_map(|push| index.held(push)).collect()), cx);
+    }
+}
+
+impl Answers<Delete> for ChunkStore {
+    fn answer(&mut self, Delete(mut chunks): Delete, reply: Reply<Delete>, cx: Cx<'_, '_>) {
+        let ChunkStore { shelf, writes, effects, .. } = self;
+        chunks.retain(|&(id, mark)| !writes.delete(id, mark, effects) && !shelf.delete(id, mark, effects));
+        reply.send(Ok(chunks.into_iter().map(|(id, _)| id).collect()), cx);
+    }
+}
+
+impl Answers<Relabel> for ChunkStore {
+    fn answer(&mut self, Relabel { log, pushes }: Relabel, reply: Reply<Relabel>, cx: Cx<'_, '_>) {
+        let before = self.effects.operations.len();
+        for labelled in pushes {
+            self.names.set(&labelled, self.shelf.index(), &mut self.effects);
+            self.shelf.set_label(labelled.push, labelled.label, log);
+        }
+        if self.effects.operations.len() == before {
+            return reply.send(Ok(()), cx);
+        }
+        self.perform_effects(cx);
+        let behind_all = cx.disk(DiskOp::List { name: "ring".into() });
+        self.waiting.insert(behind_all, Waiting::Relabel(reply));
+    }
+}
+
+impl Answers<ReadLabels> for ChunkStore {
+    fn answer(&mut self, ReadLabels(after): ReadLabels, reply: Reply<ReadLabels>, cx: Cx<'_, '_>) {
+        match self.shelf.index().next_label(after) {
+            Some((push, place)) => {
+                _ = self.waiting.insert(cx.disk(read_record(place)), Waiting::Label(reply, push, place))
+            }
+            None => reply.send(Ok(None), cx),
+        }
+    }
+}
+
+impl Answers<Tidy> for ChunkStore {
+    fn answer(&mut self, tidy: Tidy, reply: Reply<Tidy>, cx: Cx<'_, '_>) {
+        match tidy {
+            Tidy::Begin => self.names.doubt(None),
+            Tidy::End => self.names.remove_unclaimed(&mut self.effects),
+        }
+        reply.send(Ok(()), cx);
+    }
+}
+
+#[cfg(feature = "lab")]
+calls! { super::call::Rot => bool, CallError; }
+
+#[cfg(feature = "lab")]
+impl Answers<super::call::Rot> for ChunkStore {
+    fn answer(&mut self, super::call::Rot(nth): super::call::Rot, reply: Reply<super::call::Rot>, cx: Cx<'_, '_>) {
+        let Some((id, chunk)) = self.shelf.index().nth_chunk(nth) else { return reply.send(Ok(false), cx) };
+        let (name, offset) = match chunk.has_file {
+            true => (super::disk::chunk_path(id), 1000),
+            false => (super::packs::pack_path(chunk.place.pack), u64::from(chunk.place.offset + chunk.place.bytes - 1)),
+        };
+        self.effects.disk(DiskOp::WriteAt { name: name.clone(), offset, bytes: vec![0xA5].into() }, Waiter::Nobody);
+        self.effects.disk(DiskOp::Sync { name }, Waiter::Required);
+        reply.send(Ok(true), cx);
+    }
+}

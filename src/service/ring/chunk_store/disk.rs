@@ -1,0 +1,84 @@
+//! The effects of the store's machines: disk operations and answers. The component performs them in this order.
+
+use super::call::StoreError;
+use super::call::{Ask, Response};
+use crate::component::{DiskOp, Reply};
+use crate::service::ring::part_log::PartId;
+use bytes::Bytes;
+use std::io::{self, ErrorKind};
+
+/// Chunks of at least this many bytes have a file of their own.
+pub(super) const LARGE_BYTES: u64 = 64 << 10;
+
+/// The number of folders for large chunks.
+pub(super) const FOLDERS: u64 = 16;
+
+pub(super) const STAGE: &str = "stage";
+
+pub(super) type Outcome = Result<(Response, Bytes), StoreError>;
+
+/// Who waits for a disk operation.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Waiter {
+    /// Nobody, but a failure restarts the node.
+    Required,
+    /// As `Required`, but the file may be gone.
+    IfPresent,
+    Nobody,
+    Start,
+    Adoption,
+    /// The put with this number.
+    Write(u64),
+    /// The read with this number.
+    Read(u64),
+    /// The write of a batch of records, and then its sync.
+    Batch,
+    Compaction,
+    Names,
+    Ballast,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Effects {
+    pub(super) operations: Vec<(DiskOp, Waiter)>,
+    pub(super) answers: Vec<(Reply<Ask>, Outcome)>,
+    /// A write has found the disk full.
+    pub(super) lacks_room: bool,
+}
+
+impl Effects {
+    pub(super) fn disk(&mut self, op: DiskOp, waiter: Waiter) {
+        self.operations.push((op, waiter));
+    }
+
+    pub(super) fn answer(&mut self, reply: Reply<Ask>, outcome: Result<Response, StoreError>) {
+        self.answers.push((reply, outcome.map(|response| (response, Bytes::new()))));
+    }
+
+    /// Converts the error of a write, and notes a full disk.
+    pub(super) fn refusal(&mut self, error: &io::Error) -> StoreError {
+        let is_full = error.kind() == ErrorKind::StorageFull;
+        self.lacks_room |= is_full;
+        if is_full { StoreError::Full } else { StoreError::Disk(error.to_string()) }
+    }
+}
+
+pub(super) fn folder(number: u64) -> String {
+    format!("ring/chunks/{:x}", number % FOLDERS)
+}
+
+/// Returns the path of a large chunk in `folder`.
+pub(super) fn path_in(folder: &str, id: PartId) -> String {
+    format!("{folder}/{}.{}", id.push, id.part)
+}
+
+pub(super) fn chunk_path(id: PartId) -> String {
+    path_in(&folder(id.push.number), id)
+}
+
+/// Parses the file name of a large chunk.
+pub(super) fn chunk_id(name: &str) -> Option<PartId> {
+    let (push, part) = name.rsplit_once('.')?;
+    Some(PartId { push: push.parse().ok()?, part: part.parse().ok()? })
+}

@@ -1,0 +1,65 @@
+//! The chunk store keeps the chunks of one node.
+//!
+//! ```text
+//!   ring/FORMAT                    the version of this folder
+//!   ring/packs/000001.pack         append-only: all records, with the bytes of chunks below 64 KiB
+//!   ring/packs/000001.index        the records of a closed pack without their bytes; can be rebuilt from the pack
+//!   ring/chunks/f/<push>.<part>    larger chunks, in 16 folders
+//!   stage/<push>.<part>            a larger chunk that is being written
+//!   quarantine/<push>.<part>       a larger chunk that was found damaged
+//!   content/ backup/               chunks under the names of their files; no download reads them
+//!   unlisted/                      parts of the first ring without a record, until a file needs them
+//!   ballast                        reserves space for deletions on a full disk
+//! ```
+//!
+//! **Guarantee.** A chunk that was acknowledged with strict durability survives every crash, provided that the disk keeps
+//! the promises of [`DiskOp`](crate::component::DiskOp). All chunks that arrive during one sync share the next.
+//!
+//! **Failures.** On a full disk, chunks are refused until the ballast fits again. A failed write refuses only its chunks.
+//! A failed sync is never repeated: the node restarts, and begins a new pack.
+//!
+//! **Bounds.** A chunk needs about 130 bytes of memory. At most 256 chunks are incomplete, and at most 32 MiB wait for a pack.
+//!
+//! # Decisions
+//!
+//! - A record is deleted by a later record that names its place. That one is needed exactly as long as the pack of the first.
+//! - Of two records of one chunk, the older counts. The newer may come from a write whose sync has failed. So a put that
+//!   replaces a record answers only when the deletion of the older is synced.
+//! - The place of its record is the [`Mark`] that protects a chunk from an outdated deletion: each put and each
+//!   confirmation writes a new record.
+//!
+//! | file | content |
+//! |---|---|
+//! | `component` `call` `disk` | the component, its calls, and its effects |
+//! | `writes` `reads` | chunks that arrive; reading and verifying |
+//! | `shelf` `index` `packs` `record` | recorded chunks: the steps of a change, the index in memory, the files, the format |
+//! | `start` `adoption` `compaction` `names` `ballast` | the start; folders of the first ring; freeing space; visible names; the full disk |
+
+mod component;
+
+mod call;
+mod disk;
+
+mod reads;
+mod writes;
+
+mod index;
+mod packs;
+mod record;
+mod shelf;
+
+mod adoption;
+mod ballast;
+mod compaction;
+mod names;
+mod start;
+
+pub use call::{
+    Ask, CatalogOpened, Config, Delete, Head, Held, Inventory, Label, Labelled, Mark, PartInfo, ReadLabels, Relabel,
+    Request, Response, Seal, StoreCallError, StoreError, Survey, Tidy,
+};
+#[cfg(feature = "lab")]
+pub use call::{Mutant, Rot, ScrubResult};
+pub use component::{ChunkStore, NAME};
+#[cfg(feature = "cli")]
+pub use {adoption::FIRST_LOG, packs::PACKS, start::FORMAT};

@@ -1,0 +1,195 @@
+//! Reads chunks, and verifies them against their hashes.
+
+use super::call::{Ask, Head, Mark, Request, Response};
+use super::call::{PartInfo, ScrubResult, StoreError};
+use super::disk::{Effects, Waiter, chunk_path};
+use super::packs::pack_path;
+use super::record::{Chunk, Place, Record};
+use super::shelf::Shelf;
+use crate::component::{DiskOp, Reply};
+use crate::service::ring::durability::Durability;
+use crate::service::ring::hashing::{Hash, PartHasher, part_digest};
+use crate::service::ring::part_layout::BLOCK_BYTES;
+use crate::service::ring::part_log::PartId;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+
+pub(super) fn read_record(place: Place) -> DiskOp {
+    DiskOp::Read { name: pack_path(place.pack), offset: place.offset.into(), bytes: place.bytes.into() }
+}
+
+/// What a request waits for.
+enum Step {
+    Record(Place),
+    /// The bytes of a [`Request::Read`].
+    Bytes,
+    /// The next block of a file that must have this digest.
+    Block(Head, Hash, Box<PartHasher>),
+    /// The sync of a verified file.
+    Sync(Chunk),
+}
+
+struct Reading {
+    id: PartId,
+    mark: Mark,
+    request: Request,
+    reply: Reply<Ask>,
+}
+
+/// See the module. A chunk is pinned while it is verified.
+#[derive(Default)]
+pub(super) struct Reads {
+    open: BTreeMap<u64, (Reading, Step)>,
+    numbered: u64,
+}
+
+impl Reading {
+    fn verifies(&self) -> bool {
+        matches!(self.request, Request::Keep { .. } | Request::Scrub { .. })
+    }
+
+    fn end(self, outcome: Result<(Response, Bytes), StoreError>, shelf: &mut Shelf, effects: &mut Effects) {
+        if self.verifies() {
+            shelf.unpin(self.id);
+        }
+        effects.answers.push((self.reply, outcome));
+    }
+
+    /// Removes the chunk, of which so many `bytes` were read.
+    fn end_damaged(self, bytes: u64, shelf: &mut Shelf, effects: &mut Effects) {
+        log::warn!(target: "nodewright::ring_holder", "part {} of {} is damaged", self.id.part, self.id.push);
+        shelf.quarantine(self.id, self.mark, effects);
+        let outcome = match self.request {
+            Request::Scrub { .. } => Ok((Response::Scrubbed(ScrubResult { bytes, is_intact: false }), Bytes::new())),
+            _ => Err(StoreError::Unknown),
+        };
+        self.end(outcome, shelf, effects);
+    }
+
+    /// Ends the verification of an intact chunk, whose file is synced.
+    fn end_intact(self, mut chunk: Chunk, shelf: &mut Shelf, effects: &mut Effects) {
+        let mut response = Response::Done;
+        if let Request::Scrub { at_ms, .. } = self.request {
+            shelf.set_checked(self.id, at_ms);
+            chunk.checked_ms = at_ms;
+            response = Response::Scrubbed(ScrubResult { bytes: chunk.head.bytes(), is_intact: true });
+            // A new record for each scrub would write all small chunks again.
+            if chunk.inline.is_some() {
+                return self.end(Ok((response, Bytes::new())), shelf, effects);
+            }
+        }
+        shelf.unpin(self.id);
+        shelf.put(chunk, Durability::Strict, (self.reply, response));
+    }
+}
+
+impl Reads {
+    fn wait(&mut self, reading: Reading, op: DiskOp, step: Step, effects: &mut Effects) {
+        self.numbered += 1;
+        self.open.insert(self.numbered, (reading, step));
+        effects.disk(op, Waiter::Read(self.numbered));
+    }
+
+    /// Begins any request but a put.
+    pub(super) fn begin(&mut self, request: Request, reply: Reply<Ask>, shelf: &mut Shelf, effects: &mut Effects) {
+        let id = match request {
+            Request::Put { head, .. } | Request::Keep { head, .. } => head.id(),
+            Request::Has(id) | Request::Read { id, .. } | Request::Scrub { id, .. } => id,
+        };
+        let reading = Reading { id, mark: shelf.index().mark(id), request, reply };
+        if reading.verifies() {
+            shelf.pin(id);
+        }
+        let chunk = shelf.index().chunk(id);
+        let has_file = chunk.map_or(shelf.index().is_unrecorded(id), |chunk| chunk.has_file);
+        match (reading.request.clone(), chunk) {
+            (Request::Keep { head, digest, .. }, _) if has_file => self.verify_file(reading, head, digest, effects),
+            (Request::Read { offset, bytes, .. }, Some(_)) if has_file => {
+                let read = DiskOp::Read { name: chunk_path(id), offset, bytes: bytes.min(BLOCK_BYTES) };
+                self.wait(reading, read, Step::Bytes, effects);
+            }
+            (_, Some(chunk)) => self.wait(reading, read_record(chunk.place), Step::Record(chunk.place), effects),
+            (_, None) => reading.end(Err(StoreError::Unknown), shelf, effects),
+        }
+    }
+
+    fn verify_file(&mut self, reading: Reading, head: Head, digest: Hash, effects: &mut Effects) {
+        let sums = Box::new(PartHasher::new(&head.layout, reading.id.part));
+        self.next_block(reading, head, digest, sums, effects);
+    }
+
+    fn next_block(&mut self, reading: Reading, head: Head, digest: Hash, sums: Box<PartHasher>, effects: &mut Effects) {
+        let read = DiskOp::Read { name: chunk_path(reading.id), offset: sums.taken(), bytes: BLOCK_BYTES };
+        self.wait(reading, read, Step::Block(head, digest, sums), effects);
+    }
+
+    /// Continues the request that waits under this number.
+    ///
+    /// # Errors
+    /// A sync has failed.
+    pub(super) fn disk_done(
+        &mut self,
+        number: u64,
+        result: io::Result<Bytes>,
+        shelf: &mut Shelf,
+        effects: &mut Effects,
+    ) -> io::Result<()> {
+        let Some((reading, step)) = self.open.remove(&number) else { return Ok(()) };
+        // A missing file is damaged, as an empty one is.
+        let result = result.or_else(|it| if it.kind() == ErrorKind::NotFound { Ok(Bytes::new()) } else { Err(it) });
+        match (step, result) {
+            (Step::Sync(chunk), result) => result.map(|_| reading.end_intact(chunk, shelf, effects))?,
+            (_, Err(error)) => reading.end(Err(StoreError::Disk(error.to_string())), shelf, effects),
+            (Step::Bytes, Ok(bytes)) => reading.end(Ok((Response::Done, bytes)), shelf, effects),
+            (Step::Record(place), Ok(bytes)) => match Record::read(place.pack, place.offset, &bytes) {
+                Some((_, Record::Chunk(chunk))) => self.record_read(reading, chunk, shelf, effects),
+                _ => {
+                    shelf.lose_record(reading.id, reading.mark);
+                    reading.end(Err(StoreError::Unknown), shelf, effects);
+                }
+            },
+            (Step::Block(head, digest, mut sums), Ok(block)) => {
+                sums.push(&block);
+                let taken = sums.taken();
+                if taken < head.bytes() && !block.is_empty() {
+                    self.next_block(reading, head, digest, sums, effects);
+                    return Ok(());
+                }
+                let chunk = Chunk { head, checked_ms: 0, sums: sums.finish(), inline: None };
+                if part_digest(&chunk.sums) == digest && taken == head.bytes() {
+                    self.wait(reading, DiskOp::Sync { name: chunk_path(head.id()) }, Step::Sync(chunk), effects);
+                } else {
+                    reading.end_damaged(taken, shelf, effects);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn record_read(&mut self, reading: Reading, chunk: Chunk, shelf: &mut Shelf, effects: &mut Effects) {
+        let recorded = part_digest(&chunk.sums);
+        let (head, digest) = match reading.request {
+            Request::Keep { head, digest, .. } => (head, digest),
+            Request::Scrub { .. } => (chunk.head, recorded),
+            Request::Read { offset, bytes, .. } => {
+                let all = chunk.inline.unwrap_or_default();
+                let [start, end] = [offset, offset.saturating_add(bytes)].map(|at| at.min(all.len() as u64) as usize);
+                return reading.end(Ok((Response::Done, all.slice(start..end))), shelf, effects);
+            }
+            Request::Has(_) | Request::Put { .. } => {
+                let checked_ms = shelf.index().chunk(reading.id).map(|it| it.checked_ms).filter(|at_ms| *at_ms > 0);
+                let info = PartInfo { bytes: chunk.head.bytes(), sums: chunk.sums, checked_ms };
+                return reading.end(Ok((Response::Held(info), Bytes::new())), shelf, effects);
+            }
+        };
+        let Some(bytes) = &chunk.inline else { return self.verify_file(reading, head, digest, effects) };
+        let mut sums = PartHasher::new(&head.layout, reading.id.part);
+        sums.push(bytes);
+        if part_digest(&sums.finish()) == digest {
+            reading.end_intact(Chunk { head, ..chunk }, shelf, effects);
+        } else {
+            reading.end_damaged(bytes.len() as u64, shelf, effects);
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! Numbers the requests to all nodes, and ends each with exactly one delivery.
+
+use super::message::{Message, Request};
+use super::signal::{Asker, Delivery, Heard, Host, Source};
+use crate::component::{Context, Lane, PeerRole, Time, To};
+use crate::id::{Incarnation, NodeId};
+use crate::service::ring::chunk_store;
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+
+struct Open {
+    node: NodeId,
+    /// `None` for this node.
+    incarnation: Option<Incarnation>,
+    asker: Asker,
+    until: Time,
+    /// The asker has a choice, so it need not wait for a suspected node.
+    is_impatient: bool,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct ChunkClient {
+    numbered: u64,
+    open: BTreeMap<u64, Open>,
+    /// Requests to this node.
+    own: VecDeque<(Source, Request, Bytes)>,
+    deliveries: VecDeque<Delivery>,
+}
+
+fn lane(bytes: &Bytes) -> Lane {
+    if bytes.is_empty() { Lane::Control } else { Lane::Bulk }
+}
+
+impl ChunkClient {
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(super) fn ask(
+        &mut self,
+        node: NodeId,
+        (request, bytes): (Request, Bytes),
+        asker: Asker,
+        until: Time,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        self.numbered += 1;
+        let incarnation = cx.members().get(node).map(|peer| peer.incarnation).filter(|_| node != cx.me().node);
+        let is_impatient = match &request {
+            Request::Store(chunk_store::Request::Put { offset, seal, .. }) => {
+                *offset == 0 && (seal.is_some() || bytes.is_empty())
+            }
+            request => matches!(request, Request::Fetch(_) | Request::Store(chunk_store::Request::Keep { .. })),
+        };
+        self.open.insert(self.numbered, Open { node, incarnation, asker, until, is_impatient });
+        match incarnation {
+            Some(to) => {
+                _ = cx.send_with(To::Incarnation(to), lane(&bytes), &Message::Ask(self.numbered, request), &bytes)
+            }
+            None if node == cx.me().node => self.own.push_back(((None, self.numbered), request, bytes)),
+            None => self.end(self.numbered, None),
+        }
+    }
+
+    /// Takes an answer from the node that was asked.
+    pub(super) fn answered(&mut self, (from, number): Source, heard: Heard) {
+        if self.open.get(&number).is_some_and(|open| open.incarnation == from) {
+            self.end(number, heard);
+        }
+    }
+
+    /// Answers a request of any member.
+    pub(super) fn answer(&mut self, source: Source, heard: Heard, cx: &mut Context<'_, impl Host>) {
+        match (source, heard) {
+            ((None, _), heard) => self.answered(source, heard),
+            ((Some(to), number), Some(result))
+                if cx.members().current(to).is_some_and(|it| it.role != PeerRole::Client) =>
+            {
+                let bytes = result.as_ref().map(|(_, bytes)| bytes.clone()).unwrap_or_default();
+                let answer = Message::Answer(number, result.map(|(response, _)| response));
+                cx.send_with(To::Incarnation(to), lane(&bytes), &answer, &bytes);
+            }
+            _ => {}
+        }
+    }
+
+    fn end(&mut self, number: u64, heard: Heard) {
+        if let Some(Open { asker, node, .. }) = self.open.remove(&number) {
+            self.deliveries.push_back(Delivery { asker, node, heard });
+        }
+    }
+
+    fn end_all(&mut self, is_over: impl Fn(&Open) -> bool) {
+        let over = self.open.extract_if(.., |_, open| is_over(open));
+        self.deliveries.extend(over.map(|(_, Open { asker, node, .. })| Delivery { asker, node, heard: None }));
+    }
+
+    pub(super) fn peer_ended(&mut self, incarnation: Incarnation) {
+        self.end_all(|open| open.incarnation == Some(incarnation));
+    }
+
+    pub(super) fn expire(&mut self, now: Time, is_suspected: impl Fn(NodeId) -> bool) {
+        self.end_all(|open| open.until <= now || open.is_impatient && is_suspected(open.node));
+    }
+
+    pub(super) fn next_own(&mut self) -> Option<(Source, Request, Bytes)> {
+        self.own.pop_front()
+    }
+
+    pub(super) fn next_delivery(&mut self) -> Option<Delivery> {
+        self.deliveries.pop_front()
+    }
+}

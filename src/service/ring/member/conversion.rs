@@ -1,0 +1,158 @@
+//! Opens the catalog of a new ring, or fills it with the files that the first ring has in the replicated map.
+//!
+//! ```text
+//!   raise the cluster level -> Import each page of keys -> Open -> delete the keys
+//! ```
+//!
+//! Above level 1, no program of the first ring takes part in the log, so its keys no longer change. Each step can be
+//! repeated by the next leader: the catalog skips a file that it has, and refuses all imports once it is open. Files pause until then.
+
+use super::env::{Env, TIMEOUT};
+use super::signal::{Asker, Decided, Host, Signal};
+use crate::error::CallError;
+use crate::protocol::replicated_log::{Consistency, LevelRequest, LevelStatus};
+use crate::protocol::replicated_map::{Commit, KeyPage, List, ReadResult, Transaction};
+use crate::service::ring::catalog::{Command, LEVEL, Query};
+use crate::service::ring::first_ring::{self, Imported, PREFIX};
+use crate::time::Time;
+use bytes::Bytes;
+use std::time::Duration;
+
+/// Number of keys in one `Import`, and in one deletion.
+const PAGE: u32 = 128;
+
+/// Pause after a failure.
+const PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+enum Step {
+    #[default]
+    Level,
+    /// Reads the nodes, which decide the holders.
+    Nodes,
+    Files,
+    Opening,
+    Deleting,
+    Done,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Conversion {
+    step: Step,
+    is_waiting: bool,
+    rests_until: Time,
+    imported: Imported,
+    /// The last key that was read.
+    after: Option<Bytes>,
+    obstacle: Option<String>,
+}
+
+impl Conversion {
+    /// Returns why the catalog cannot be opened now.
+    pub(super) fn obstacle(&self) -> Option<&str> {
+        self.obstacle.as_deref()
+    }
+
+    pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        if self.is_waiting || env.now() < self.rests_until || env.it.topology.applied() == 0 {
+            return;
+        }
+        if env.it.topology.overview().is_open && !matches!(self.step, Step::Deleting | Step::Done) {
+            *self = Conversion { step: Step::Deleting, ..Conversion::default() };
+        }
+        let deadline = env.now() + TIMEOUT;
+        let list = |prefix: &'static [u8], after| List {
+            prefix: prefix.into(),
+            after,
+            limit: PAGE,
+            level: Consistency::Linearizable,
+        };
+        let keys = |page: Result<_, CallError>| Signal::Keys(page.ok().map(|it: ReadResult<_>| it.value));
+        match self.step {
+            Step::Level => env.cx.call(LevelRequest::Read, deadline, Signal::Level),
+            Step::Done => return,
+            _ if !env.it.leads => return,
+            Step::Nodes => env.cx.call(list(first_ring::TOPOLOGY, None), deadline, keys),
+            Step::Files | Step::Deleting => env.cx.call(list(PREFIX, self.after.clone()), deadline, keys),
+            Step::Opening => env.propose(&self.imported.opening(), Asker::Conversion),
+        }
+        self.is_waiting = true;
+    }
+
+    /// Begins anew after a pause.
+    fn fail(&mut self, obstacle: Option<String>, now: Time) {
+        if let Some(why) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
+            log::warn!(target: "nodewright::ring", "files pause until the ring is converted: {why}");
+        }
+        *self = Conversion { rests_until: now + PAUSE, obstacle, ..Conversion::default() };
+    }
+
+    pub(super) fn level(&mut self, status: Result<LevelStatus, CallError>, env: &mut Env<'_, '_, impl Host>) {
+        let status = match status {
+            Ok(status) => status,
+            Err(error) => return self.fail(Some(error.to_string()), env.now()),
+        };
+        let behind = status.nodes.iter().filter(|node| node.level_max < Some(LEVEL));
+        let behind = Vec::from_iter(behind.map(|node| node.name.clone()));
+        match status.level {
+            Some(LEVEL..) => (self.step, self.is_waiting) = (Step::Nodes, false),
+            Some(_) if !behind.is_empty() => {
+                let names = crate::words::list(&behind, "and");
+                let why = format!(
+                    "start {names} with this version, or run `nodewright cluster remove` for a node that is gone"
+                );
+                self.fail(Some(why), env.now());
+            }
+            Some(_) if env.it.leads => {
+                env.cx.call(LevelRequest::Raise { accept_limits: false }, env.cx.now() + 2 * TIMEOUT, Signal::Level);
+            }
+            _ => {
+                *self =
+                    Conversion { rests_until: env.now() + PAUSE / 10, obstacle: status.doubt, ..Conversion::default() }
+            }
+        }
+    }
+
+    pub(super) fn listed(&mut self, page: Option<KeyPage>, env: &mut Env<'_, '_, impl Host>) {
+        let Some(KeyPage { entries, more }) = page else { return self.fail(None, env.now()) };
+        self.is_waiting = false;
+        if let Step::Nodes = self.step {
+            return match self.imported.read(&entries, env.wall_ms()) {
+                Ok(_) => (self.step, self.obstacle) = (Step::Files, None),
+                Err(why) => self.fail(Some(why), env.now()),
+            };
+        }
+        self.after = entries.last().map(|entry| entry.key.clone());
+        if let Step::Deleting = self.step {
+            let own = entries.into_iter().filter(|entry| first_ring::is_own_key(&entry.key));
+            let transaction = own.fold(Transaction::default(), |all, entry| all.delete(entry.key));
+            if !transaction.operations.is_empty() {
+                // Keys that stay after a failure do no harm, and the next leader or start deletes them.
+                env.cx.call_and_forget(Commit { transaction, key: None }, env.cx.now() + TIMEOUT);
+            }
+            return self.step = if more { Step::Deleting } else { Step::Done };
+        }
+        self.step = if more { Step::Files } else { Step::Opening };
+        match self.imported.read(&entries, env.wall_ms()) {
+            Ok(files) if files.is_empty() => {}
+            Ok(files) => {
+                self.is_waiting = true;
+                env.propose(&Command::Import(files), Asker::Conversion);
+            }
+            Err(why) => self.fail(Some(why), env.now()),
+        }
+    }
+
+    pub(super) fn decided(&mut self, decided: &Decided, env: &mut Env<'_, '_, impl Host>) {
+        match decided {
+            Ok(_) => env.query(Query::Overview, Consistency::Stale, Asker::Conversion),
+            Err(_) => self.fail(None, env.now()),
+        }
+    }
+
+    /// The topology shows the last command.
+    pub(super) fn found(&mut self) {
+        self.is_waiting = false;
+    }
+}

@@ -1,0 +1,148 @@
+//! What all machines of a member share, and their way to the catalog and to other nodes.
+
+use super::chunk_client::ChunkClient;
+use super::config::Config;
+use super::connections::Connections;
+use super::memory::Memory;
+use super::message::Request;
+use super::signal::{Asker, ClientId, Failure, Host, OpenQuery, Signal};
+use super::topology::Topology;
+use crate::component::{Context, Time};
+use crate::error::Effect;
+use crate::id::NodeId;
+use crate::protocol::replicated_log::Consistency;
+use crate::service::ring::catalog::{self, Command, Query};
+use crate::service::ring::chunk_store;
+use crate::service::ring::netmap::NodeStatus;
+use crate::service::ring::text::reply::{ErrorCode, RequestError, error_with_code, unconfirmed};
+use bytes::Bytes;
+use std::time::Duration;
+
+/// How long a command or a query waits for the log.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(8);
+
+/// A read that no majority confirms within this time is sent again.
+const CONFIRMED_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The state that the machines share.
+#[derive(Default)]
+pub(super) struct Shared {
+    pub(super) config: Config,
+    /// The address at which clients reach this node.
+    pub(super) address: String,
+    /// The id of the log; 0 until it is known.
+    pub(super) log: u64,
+    pub(super) leads: bool,
+    pub(super) topology: Topology,
+    pub(super) clients: Connections,
+    pub(super) memory: Memory,
+    pub(super) nodes: ChunkClient,
+}
+
+/// The shared state and the context of one run of inputs.
+pub(super) struct Env<'a, 'b, C: Host> {
+    pub(super) it: &'a mut Shared,
+    pub(super) cx: &'a mut Context<'b, C>,
+}
+
+/// Returns the time in which a node reads or writes so many bytes, even beside other work.
+pub(super) fn time_for(bytes: u64) -> Duration {
+    Duration::from_secs(60 + (bytes >> 20))
+}
+
+impl<C: Host> Env<'_, '_, C> {
+    pub(super) fn now(&self) -> Time {
+        self.cx.now()
+    }
+
+    pub(super) fn me(&self) -> NodeId {
+        self.cx.me().node
+    }
+
+    pub(super) fn wall_ms(&self) -> u64 {
+        (self.it.config.wall_ms)(self.now())
+    }
+
+    pub(super) fn undo_ms(&self) -> u64 {
+        self.it.config.undo.as_millis() as u64
+    }
+
+    pub(super) fn status(&self, node: NodeId) -> NodeStatus {
+        self.it.topology.status(node, self.me(), self.now(), self.cx.members())
+    }
+
+    /// Returns whether new chunks may be placed on `node`.
+    pub(super) fn takes(&self, node: NodeId) -> bool {
+        self.status(node) == NodeStatus::Alive
+    }
+
+    pub(super) fn ask(&mut self, node: NodeId, request: Request, asker: Asker, timeout: Duration) {
+        self.it.nodes.ask(node, (request, Bytes::new()), asker, self.cx.now() + timeout, self.cx);
+    }
+
+    pub(super) fn ask_store(
+        &mut self,
+        node: NodeId,
+        request: chunk_store::Request,
+        bytes: Bytes,
+        asker: Asker,
+        timeout: Duration,
+    ) {
+        self.it.nodes.ask(node, (Request::Store(request), bytes), asker, self.cx.now() + timeout, self.cx);
+    }
+
+    /// A client inside the process learns the reason for a failure before its own deadline.
+    fn deadline(&self, asker: Asker) -> Time {
+        let own = match asker {
+            Asker::Push(id, ..)
+            | Asker::Pull(id, _)
+            | Asker::FileCommand(id)
+            | Asker::Audit(id, _)
+            | Asker::NodeCommand(id) => self.it.clients.deadline(id),
+            _ => None,
+        };
+        own.into_iter().fold(self.now() + TIMEOUT, Time::min)
+    }
+
+    /// Proposes a command once. The outcome arrives as [`Signal::Decided`].
+    pub(super) fn propose(&mut self, command: &Command, asker: Asker) {
+        self.cx.call(catalog::proposal(command), self.deadline(asker), move |result| {
+            let decided = match result {
+                Ok(done) => catalog::outcome(&done.reply).map(|it| (it, done.index)).map_err(Failure::Refused),
+                Err(error) if error.effect() == Effect::NotDone => Err(Failure::NotDone),
+                Err(_) => Err(Failure::Unknown),
+            };
+            Signal::Decided(asker, decided)
+        });
+    }
+
+    /// Asks this node's replica. The answer arrives as [`Signal::Found`].
+    pub(super) fn query(&mut self, query: Query, level: Consistency, asker: Asker) {
+        self.repeat(Box::new(OpenQuery { query, level, asker, until: self.deadline(asker) }));
+    }
+
+    /// Asks with the consistency of the client's request.
+    pub(super) fn query_for(&mut self, id: ClientId, query: Query, asker: Asker) {
+        self.query(query, self.it.clients.level(id), asker);
+    }
+
+    pub(super) fn repeat(&mut self, open: Box<OpenQuery>) {
+        let is_confirmed = open.level == Consistency::Linearizable;
+        let deadline = if is_confirmed { open.until.min(self.now() + CONFIRMED_TIMEOUT) } else { open.until };
+        self.cx.call(catalog::question(&open.query, open.level), deadline, move |result| {
+            Signal::Found(open, deadline, result.ok().map(|it| (catalog::answer(&it.reply), it.applied)))
+        });
+    }
+
+    /// Returns the error for a client's read that the catalog did not answer.
+    pub(super) fn unread(&self, id: ClientId) -> RequestError {
+        match self.it.clients.level(id) {
+            Consistency::Stale => unavailable("this node is still reading its log: nothing was read, try again"),
+            _ => unconfirmed(),
+        }
+    }
+}
+
+pub(super) fn unavailable(text: &str) -> RequestError {
+    error_with_code(ErrorCode::Unavailable, text)
+}

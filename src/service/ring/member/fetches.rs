@@ -1,0 +1,216 @@
+//! Gets the chunks that this node must hold: for repairs, and as the target of moves.
+//!
+//! ```text
+//!   is it on this disk already? -> find a source -> verify and put each block -> seal
+//! ```
+//!
+//! **Guarantee.** A fetched chunk equals the pushed chunk, and is synced. The catalog's digest verifies the hashes of the
+//! blocks, and these verify each block. The store checks the digest again.
+
+use super::env::{Env, time_for};
+use super::message::Fetch;
+use super::signal::{Asked, Asker, Heard, Host, Source};
+use super::sources;
+use crate::id::NodeId;
+use crate::service::ring::catalog::ChunkRecord;
+use crate::service::ring::chunk_store::{Head, Request, Response, Seal, StoreError};
+use crate::service::ring::durability::Durability;
+use crate::service::ring::hashing::Hash;
+use crate::service::ring::part_layout::BLOCK_BYTES;
+use crate::service::ring::part_log::PartId;
+use crate::service::ring::pull::{AHEAD_MAX, Pull, PullOutput};
+use crate::time::Time;
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Maximum number of chunks that are fetched at once, and of their bytes in memory.
+const RUNNING_MAX: usize = 128;
+const RUNNING_BYTES_MAX: u64 = 16 << 20;
+
+/// Further moves are refused while so many chunks wait, and the reconciler pauses.
+const WAITING_MAX: usize = 4096;
+
+/// Who wants a chunk.
+pub(super) enum Reason {
+    /// The reconciler. A current file gives the name of its part file: see [`Request::Keep`].
+    Repair(Option<String>),
+    Move(Source),
+}
+
+struct Running {
+    fetch: Fetch,
+    reason: Reason,
+    head: Head,
+    digest: Hash,
+    /// `None` while the local store looks for the chunk.
+    pull: Option<Pull>,
+    offset: u64,
+    /// A request to the local store is open.
+    is_writing: bool,
+    began: Time,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Fetches {
+    waiting: VecDeque<(Fetch, Reason)>,
+    running: BTreeMap<u64, Running>,
+    numbered: u64,
+    /// The repairs that wait or run.
+    repairs: BTreeSet<PartId>,
+    /// The chunks whose fetch has ended, with whether they are here.
+    ended: Vec<(PartId, bool)>,
+    fetched: u64,
+}
+
+fn id_of(fetch: &Fetch) -> PartId {
+    PartId { push: fetch.extent.push, part: fetch.part }
+}
+
+impl Fetches {
+    pub(super) fn is_busy(&self) -> bool {
+        self.waiting.len() >= WAITING_MAX
+    }
+
+    pub(super) fn repairs(&self) -> usize {
+        self.repairs.len()
+    }
+
+    /// Returns how many chunks this incarnation has repaired.
+    pub(super) fn fetched(&self) -> u64 {
+        self.fetched
+    }
+
+    pub(super) fn take_ended(&mut self) -> Vec<(PartId, bool)> {
+        std::mem::take(&mut self.ended)
+    }
+
+    pub(super) fn add(&mut self, fetch: Fetch, reason: Reason, env: &mut Env<'_, '_, impl Host>) {
+        match reason {
+            Reason::Move(source) if self.is_busy() || env.it.log == 0 || fetch.extent.chunk(fetch.part).is_none() => {
+                env.it.nodes.answer(source, Some(Err(StoreError::Busy)), env.cx);
+            }
+            Reason::Repair(_) if !self.repairs.insert(id_of(&fetch)) => {}
+            reason => self.waiting.push_back((fetch, reason)),
+        }
+    }
+
+    /// Starts waiting fetches, as far as there is room.
+    pub(super) fn start(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        while !self.waiting.is_empty() && self.running.len() < RUNNING_MAX {
+            let memory: u64 = self.running.values().map(|it| it.head.bytes().min(AHEAD_MAX as u64 * BLOCK_BYTES)).sum();
+            // The store takes one put of a chunk at a time.
+            let is_free = |fetch: &Fetch| self.running.values().all(|it| it.head.record.part != id_of(fetch));
+            let next = self.waiting.iter().position(|(fetch, _)| is_free(fetch)).filter(|_| memory < RUNNING_BYTES_MAX);
+            let Some((fetch, reason)) = next.and_then(|at| self.waiting.remove(at)) else { return };
+            let head = Head {
+                record: ChunkRecord { part: id_of(&fetch), log: env.it.log, since: fetch.since },
+                layout: fetch.extent.layout,
+            };
+            let digest = fetch.extent.chunk(fetch.part).map(|chunk| chunk.digest).unwrap_or_default();
+            let name = if let Reason::Repair(name) = &reason { name.clone() } else { None };
+            self.numbered += 1;
+            let (keep, asker) = (Request::Keep { head, digest, name }, Asker::Fetch(self.numbered, None));
+            env.ask_store(env.me(), keep, Bytes::new(), asker, time_for(head.bytes()));
+            let running =
+                Running { fetch, reason, head, digest, pull: None, offset: 0, is_writing: true, began: env.now() };
+            self.running.insert(self.numbered, running);
+        }
+    }
+
+    pub(super) fn heard(
+        &mut self,
+        number: u64,
+        asked: Option<Asked>,
+        node: NodeId,
+        heard: Heard,
+        env: &mut Env<'_, '_, impl Host>,
+    ) {
+        let Some(running) = self.running.get_mut(&number) else { return };
+        let push = running.fetch.extent.push;
+        match (asked, &mut running.pull, heard) {
+            (Some(asked), Some(pull), heard) => sources::hear((pull, push), (asked, node, heard), false, env),
+            (_, None, Some(Err(StoreError::Unknown))) => running.find_sources(number, env),
+            (_, Some(_), Some(Ok(_))) if running.offset < running.head.bytes() => running.is_writing = false,
+            (.., Some(Ok(_))) => return self.end(number, Ok(()), env),
+            (.., heard) => return self.end(number, Err(heard.and_then(Result::err).unwrap_or(StoreError::Busy)), env),
+        }
+        self.advance(number, env);
+    }
+
+    fn advance(&mut self, number: u64, env: &mut Env<'_, '_, impl Host>) {
+        if self.running.get_mut(&number).is_some_and(|running| !running.advance(number, env)) {
+            self.end(number, Err(StoreError::Unknown), env);
+        }
+    }
+
+    fn end(&mut self, number: u64, result: Result<(), StoreError>, env: &mut Env<'_, '_, impl Host>) {
+        let Some(Running { reason, head, pull, offset, .. }) = self.running.remove(&number) else { return };
+        if result.is_err() && offset > 0 {
+            // A put behind the end is refused, and a refusal discards the bytes so far.
+            let put = Request::Put { head, offset: u64::MAX, seal: None };
+            env.ask_store(env.me(), put, Bytes::new(), Asker::Nobody, time_for(0));
+        }
+        match reason {
+            Reason::Repair(_) => {
+                self.repairs.remove(&head.record.part);
+                self.fetched += u64::from(result.is_ok() && pull.is_some());
+                self.ended.push((head.record.part, result.is_ok()));
+            }
+            Reason::Move(source) => {
+                // The move may have ended meanwhile.
+                self.ended.push((head.record.part, true));
+                env.it.nodes.answer(source, Some(result.map(|()| (Response::Done, Bytes::new()))), env.cx);
+            }
+        }
+    }
+
+    /// Continues the fetches that wait for their rate.
+    pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        Vec::from_iter(self.running.keys().copied()).into_iter().for_each(|number| self.advance(number, env));
+    }
+}
+
+impl Running {
+    fn find_sources(&mut self, number: u64, env: &mut Env<'_, '_, impl Host>) {
+        let (mut extent, part) = (self.fetch.extent.clone(), self.fetch.part);
+        let sources = Vec::from_iter(self.fetch.sources.iter().copied().filter(|node| *node != env.me()));
+        extent.chunks.iter_mut().for_each(|chunk| chunk.holders.clone_from(&sources));
+        let pull = self.pull.insert(Pull::new(&extent, extent.layout.start(part), self.head.bytes()));
+        #[cfg(feature = "lab")]
+        if planted!(env.it.config.mutant, RepairsUnverified) {
+            pull.believe();
+        }
+        sources::find(pull, extent.push, |asked| Asker::Fetch(number, Some(asked)), env);
+        self.is_writing = false;
+    }
+
+    /// Reads ahead, and puts the next block. Returns false if no source is left.
+    fn advance(&mut self, number: u64, env: &mut Env<'_, '_, impl Host>) -> bool {
+        let Some(pull) = &mut self.pull else { return true };
+        sources::read_ahead((pull, self.fetch.extent.push), AHEAD_MAX, |asked| Asker::Fetch(number, Some(asked)), env);
+        let allowed = self.fetch.rate.map(|rate| (rate as f64 * env.now().since(self.began).as_secs_f64()) as u64);
+        let bytes = match pull.plan() {
+            _ if self.is_writing || allowed.is_some_and(|bytes| self.offset > bytes) => return true,
+            Some(Err(_)) if !pull.has_begun() => return false,
+            _ => match pull.take() {
+                PullOutput::Bytes(bytes) => bytes,
+                PullOutput::Done => Bytes::new(),
+                PullOutput::Later => return true,
+                PullOutput::Lost(_) => return false,
+            },
+        };
+        let (head, offset) = (self.head, self.offset);
+        (self.offset, self.is_writing) = (offset + bytes.len() as u64, true);
+        let seal =
+            (self.offset >= head.bytes()).then_some(Seal { digest: self.digest, durability: Durability::Strict });
+        env.ask_store(
+            env.me(),
+            Request::Put { head, offset, seal },
+            bytes,
+            Asker::Fetch(number, None),
+            time_for(offset / 16),
+        );
+        true
+    }
+}

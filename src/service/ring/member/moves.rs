@@ -1,0 +1,376 @@
+//! On the log's leader: gives chunks other holders, at a limited rate.
+//!
+//! ```text
+//!   a page of extents -> choose -> Move -> each target fetches the chunk -> Moved -> former holders collect
+//! ```
+//!
+//! | cause | chunks that move | targets |
+//! |---|---|---|
+//! | a holder drains, has left, or is away; a push got too few copies | those with one reachable copy, then the others | the next live nodes without a copy |
+//! | `NODE REBALANCE` | those whose holder has more bytes than another node, even after the move | the node with the fewest bytes |
+//!
+//! Without a source or a target, the holders stay. Nothing moves while half of the nodes are away, and a rebalance pauses
+//! while any member is down or full. Two leaders are harmless: the newer `Move` of a part outdates the older.
+
+use super::env::{Env, time_for};
+use super::message::{Fetch, Request};
+use super::signal::{Asker, Decided, Found, Host};
+use crate::id::NodeId;
+use crate::protocol::replicated_log::Consistency;
+use crate::service::ring::catalog::{Answer, Command, Extent, NodeState, Outcome, Page, PartMove, Query};
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::netmap::NodeStatus;
+use crate::service::ring::part_log::PartId;
+use crate::service::ring::rebalance::{RebalanceState, RebalanceStatus, USUAL_RATE};
+use crate::time::Time;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+/// Maximum number of parts in one `Move`.
+const BATCH: usize = 500;
+
+/// Pause after a pass that has left work.
+const PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// Ends the moves of earlier leaders, which keep their targets from collecting and from leaving.
+    Cancel,
+    /// Repairs only the chunks with one reachable copy.
+    Urgent,
+    Repair,
+    Rebalance,
+}
+
+/// One look at all extents.
+struct Pass {
+    kind: Kind,
+    todo: VecDeque<Extent>,
+    /// The push behind which the next page begins; `None` after the last page.
+    next_page: Option<Option<PushId>>,
+    /// The bytes of each member, with the moves of this pass.
+    loads: BTreeMap<NodeId, u64>,
+    /// The number of extents that should have moved and have not.
+    left: u64,
+    has_moved: bool,
+}
+
+struct Planned {
+    change: PartMove,
+    extent: Extent,
+    /// The number of targets that have not answered.
+    open: usize,
+    has_failed: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+enum Step {
+    #[default]
+    Idle,
+    Listing,
+    Beginning,
+    /// The index of the `Move`.
+    Fetching(u64),
+    Finishing,
+    /// Saves the progress of the rebalance.
+    Saving,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Moves {
+    pass: Option<Pass>,
+    step: Step,
+    batch: Vec<Planned>,
+    /// Tells the answers of this step from those of earlier ones.
+    round: u64,
+    /// The nodes, their states and whether they take chunks, at the start of the last repair.
+    repaired_for: Vec<(NodeId, NodeState, bool)>,
+    /// No pass begins before this time, and no batch before the next one.
+    rests_until: Time,
+    next_batch: Time,
+    /// Files and bytes that the status of the rebalance does not count yet.
+    unsaved: (u64, u64),
+    moved: u64,
+}
+
+impl Moves {
+    /// Returns how many parts this incarnation has moved.
+    pub(super) fn moved(&self) -> u64 {
+        self.moved
+    }
+
+    pub(super) fn is_repairing(&self) -> bool {
+        self.pass.as_ref().is_some_and(|pass| matches!(pass.kind, Kind::Urgent | Kind::Repair))
+    }
+
+    /// Makes the next pass look at all extents, although no node has changed.
+    pub(super) fn repair_again(&mut self) {
+        self.repaired_for.clear();
+    }
+
+    fn asker(&mut self, step: Step) -> Asker {
+        (self.step, self.round) = (step, self.round + 1);
+        Asker::Move(self.round, 0)
+    }
+
+    fn rest(&mut self, now: Time) {
+        (self.pass, self.step, self.rests_until) = (None, Step::Idle, now + PAUSE);
+        self.batch.clear();
+        self.repair_again();
+    }
+
+    pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        let is_ordered = env.it.topology.overview().rebalance.state == RebalanceState::Running;
+        let is_stopped = !is_ordered && self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance);
+        if !env.it.leads || is_stopped {
+            *self = Moves { round: self.round + 1, moved: self.moved, ..Moves::default() };
+        }
+        if !env.it.leads || self.step != Step::Idle || env.now() < self.rests_until.max(self.next_batch) {
+            return;
+        }
+        if self.unsaved != (0, 0) {
+            return self.save(None, env);
+        }
+        if self.pass.is_none() {
+            self.pass = self.next_kind(env).map(|kind| Pass::new(kind, env));
+        }
+        let Some(pass) = &mut self.pass else { return };
+        let rate =
+            if pass.kind == Kind::Rebalance { env.it.topology.overview().rebalance.rate.max(1) } else { USUAL_RATE };
+        let mut bytes = 0;
+        while self.batch.len() < BATCH
+            && bytes <= rate / 4
+            && let Some(extent) = pass.todo.pop_front()
+        {
+            for change in pass.choose(&extent, env) {
+                bytes += extent.layout.bytes(change.part.part)
+                    * change.to.iter().filter(|it| !change.from.contains(it)).count() as u64;
+                self.batch.push(Planned { change, extent: extent.clone(), open: 0, has_failed: false });
+            }
+        }
+        if !self.batch.is_empty() {
+            self.next_batch =
+                env.now() + Duration::from_secs_f64(bytes as f64 / rate as f64).min(Duration::from_secs(60));
+            let command = Command::Move(self.batch.iter().map(|it| it.change.clone()).collect());
+            env.propose(&command, self.asker(Step::Beginning));
+        } else if let Some(after) = pass.next_page.take() {
+            let query = if pass.kind == Kind::Cancel { Query::Moves(None) } else { Query::Extents(after) };
+            env.query(query, Consistency::Stale, self.asker(Step::Listing));
+        } else {
+            self.end_pass(env);
+        }
+    }
+
+    fn next_kind(&mut self, env: &Env<'_, '_, impl Host>) -> Option<Kind> {
+        let (topology, overview) = (&env.it.topology, env.it.topology.overview());
+        let nodes = Vec::from_iter(overview.nodes.iter().map(|it| (it.node, it.state, env.takes(it.node))));
+        let away = topology.present().filter(|it| it.state == NodeState::Away).count();
+        // A push that had begun before a drain can give the node new chunks.
+        let is_draining =
+            nodes.iter().any(|(node, state, _)| *state == NodeState::Draining && topology.chunks(*node) > 0);
+        let is_ordered =
+            overview.rebalance.state == RebalanceState::Running && topology.present().all(|it| env.takes(it.node));
+        if overview.moves > 0 {
+            Some(Kind::Cancel)
+        } else if 2 * away >= topology.present().count() {
+            None
+        } else if nodes != self.repaired_for || is_draining {
+            self.repaired_for = nodes;
+            Some(Kind::Urgent)
+        } else {
+            is_ordered.then_some(Kind::Rebalance)
+        }
+    }
+
+    fn end_pass(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        let Some(Pass { kind, left, has_moved, .. }) = self.pass.take() else { return };
+        if left > 0 && kind != Kind::Urgent {
+            self.rest(env.now());
+        }
+        match kind {
+            Kind::Urgent => self.pass = Some(Pass::new(Kind::Repair, env)),
+            // Only a pass without a move shows that the loads are even.
+            Kind::Rebalance if left > 0 || !has_moved => return self.save(Some(left), env),
+            _ => {}
+        }
+        // The next pass must begin with the totals after this one.
+        env.query(Query::Overview, Consistency::Stale, self.asker(Step::Listing));
+        self.next_batch = self.next_batch.max(env.now() + PAUSE / 20);
+    }
+
+    /// Stores the progress of the rebalance, and at the end of a pass how many files are `left`.
+    fn save(&mut self, left: Option<u64>, env: &mut Env<'_, '_, impl Host>) {
+        let from = env.it.topology.overview().rebalance.clone();
+        if from.state != RebalanceState::Running {
+            return self.unsaved = (0, 0);
+        }
+        let state = if left == Some(0) { RebalanceState::Done } else { from.state };
+        let (moved, bytes) = (from.moved + self.unsaved.0, from.bytes + self.unsaved.1);
+        let to = RebalanceStatus { state, moved, bytes, left: left.unwrap_or(from.left), rate: from.rate };
+        env.propose(&Command::SetRebalance { from, to }, self.asker(Step::Saving));
+    }
+
+    pub(super) fn found(&mut self, round: u64, found: Found, env: &mut Env<'_, '_, impl Host>) {
+        if round != self.round {
+            return;
+        }
+        self.step = Step::Idle;
+        match (found.map(|(answer, _)| answer), &mut self.pass) {
+            (Some(Answer::Extents(Page { rows, has_more })), Some(pass)) => {
+                pass.next_page = rows.last().filter(|_| has_more).map(|(_, extent)| Some(extent.push));
+                pass.todo.extend(rows.into_iter().map(|(_, extent)| extent));
+            }
+            (Some(Answer::Moves(page)), _) => {
+                let unchanged =
+                    page.rows.into_iter().map(|it| PartMove { part: it.part, to: it.from.clone(), from: it.from });
+                env.propose(&Command::Move(unchanged.collect()), self.asker(Step::Finishing));
+            }
+            (Some(_), _) => {}
+            (None, _) => self.rest(env.now()),
+        }
+    }
+
+    pub(super) fn decided(&mut self, round: u64, decided: Decided, env: &mut Env<'_, '_, impl Host>) {
+        match (self.step, decided) {
+            _ if round != self.round => {}
+            (Step::Saving, decided) => {
+                self.unsaved = if decided.is_ok() { (0, 0) } else { self.unsaved };
+                env.query(Query::Overview, Consistency::Stale, self.asker(Step::Listing));
+            }
+            (Step::Beginning, Ok((Outcome::Parts(begun), index))) => {
+                self.fetch(&BTreeSet::from_iter(begun), index, env)
+            }
+            (_, Ok((Outcome::Parts(moved), _))) => {
+                self.count(&BTreeSet::from_iter(moved));
+                self.step = Step::Idle;
+            }
+            _ => self.rest(env.now()),
+        }
+    }
+
+    fn fetch(&mut self, begun: &BTreeSet<PartId>, index: u64, env: &mut Env<'_, '_, impl Host>) {
+        let is_rebalance = self.pass.as_ref().is_some_and(|pass| pass.kind == Kind::Rebalance);
+        let rate = if is_rebalance { env.it.topology.overview().rebalance.rate.max(1) } else { USUAL_RATE };
+        self.asker(Step::Fetching(index));
+        for (at, Planned { change: PartMove { part, from, to }, extent, open, has_failed }) in
+            self.batch.iter_mut().enumerate()
+        {
+            *has_failed = !begun.contains(part);
+            // The end of a drain promises verified copies, so then the other holders must confirm theirs.
+            let confirms = from.iter().any(|node| env.it.topology.state(*node) == NodeState::Draining);
+            let is_asked =
+                |node: &&NodeId| !from.contains(node) || confirms && env.it.topology.state(**node) == NodeState::Member;
+            let bytes = extent.layout.bytes(part.part);
+            for node in Vec::from_iter(to.iter().filter(is_asked).filter(|_| !*has_failed).copied()) {
+                let fetch = Fetch {
+                    extent: extent.clone(),
+                    part: part.part,
+                    since: index,
+                    sources: from.clone(),
+                    rate: Some(rate),
+                };
+                let timeout = time_for(bytes) + Duration::from_secs(bytes / rate);
+                env.ask(node, Request::Fetch(fetch), Asker::Move(self.round, at), timeout);
+                *open += 1;
+            }
+        }
+        self.finish(env);
+    }
+
+    pub(super) fn heard(&mut self, (round, at): (u64, usize), has_copy: bool, env: &mut Env<'_, '_, impl Host>) {
+        if let Some(planned) = self.batch.get_mut(at).filter(|_| round == self.round) {
+            planned.open -= 1;
+            planned.has_failed |= !has_copy && !planted!(env.it.config.mutant, MovesBlindly);
+            self.finish(env);
+        }
+    }
+
+    fn finish(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        if let Step::Fetching(begun) = self.step
+            && self.batch.iter().all(|planned| planned.open == 0)
+        {
+            let parts = self.batch.iter().filter(|it| !it.has_failed).map(|it| it.change.part).collect();
+            env.propose(&Command::Moved { begun, parts }, self.asker(Step::Finishing));
+        }
+    }
+
+    /// Ends a batch, of which these parts have `moved`.
+    fn count(&mut self, moved: &BTreeSet<PartId>) {
+        let batch = std::mem::take(&mut self.batch);
+        let Some(pass) = &mut self.pass else { return };
+        for parts in batch.chunk_by(|one, other| one.extent.push == other.extent.push) {
+            let done = Vec::from_iter(parts.iter().map(|it| it.change.part).filter(|part| moved.contains(part)));
+            pass.left += u64::from(done.len() < parts.len());
+            pass.has_moved |= !done.is_empty();
+            self.moved += done.len() as u64;
+            if pass.kind == Kind::Rebalance && !done.is_empty() {
+                let bytes: u64 = done.iter().map(|id| parts[0].extent.layout.bytes(id.part)).sum();
+                self.unsaved = (self.unsaved.0 + 1, self.unsaved.1 + bytes);
+            }
+        }
+    }
+}
+
+impl Pass {
+    fn new(kind: Kind, env: &Env<'_, '_, impl Host>) -> Self {
+        let topology = &env.it.topology;
+        let load = |node| (node, topology.overview().chunks.get(&node).map_or(0, |held| held.bytes));
+        let loads = topology.ring().into_iter().map(load).collect();
+        Pass { kind, todo: VecDeque::new(), next_page: Some(None), loads, left: 0, has_moved: false }
+    }
+
+    fn choose(&mut self, extent: &Extent, env: &Env<'_, '_, impl Host>) -> Vec<PartMove> {
+        let mut changes = Vec::new();
+        for (part, chunk) in (1..).zip(&extent.chunks) {
+            let to = match self.kind {
+                Kind::Rebalance => self.balanced(&chunk.holders, extent.layout.bytes(part)),
+                kind => repaired(&chunk.holders, extent, kind == Kind::Urgent, env),
+            };
+            let change = |to| PartMove { part: PartId { push: extent.push, part }, from: chunk.holders.clone(), to };
+            changes.extend(to.filter(|to| *to != chunk.holders).map(change));
+        }
+        changes
+    }
+
+    /// Moves one copy to the node with the fewest bytes, if that makes the loads more even.
+    fn balanced(&mut self, holders: &[NodeId], bytes: u64) -> Option<Vec<NodeId>> {
+        let (&target, &least) =
+            self.loads.iter().filter(|(node, _)| !holders.contains(node)).min_by_key(|(_, load)| **load)?;
+        let at = holders
+            .iter()
+            .position(|node| self.loads.get(node).is_some_and(|load| bytes > 0 && *load > least + bytes))?;
+        self.loads.entry(holders[at]).and_modify(|load| *load -= bytes);
+        self.loads.insert(target, least + bytes);
+        Some([&holders[..at], &[target], &holders[at + 1..]].concat())
+    }
+}
+
+/// Returns the holders that a chunk should have in today's ring.
+fn repaired(
+    holders: &[NodeId],
+    extent: &Extent,
+    only_urgent: bool,
+    env: &Env<'_, '_, impl Host>,
+) -> Option<Vec<NodeId>> {
+    let topology = &env.it.topology;
+    let wanted = topology.present().count().min(extent.copies.into());
+    let mut to = Vec::from_iter(holders.iter().copied().filter(|node| topology.state(*node) == NodeState::Member));
+    let reachable = holders.iter().filter(|node| env.status(**node) != NodeStatus::Dead).count();
+    if to.len() == holders.len() && to.len() >= wanted || reachable == 0 || only_urgent && reachable > 1 {
+        return None;
+    }
+    // Each push begins its search at another node, so that the chunks of one node spread over all others.
+    let mut ring = Vec::from_iter(topology.present().filter(|it| it.state == NodeState::Member).map(|it| it.node));
+    ring.retain(|node| !holders.contains(node) && env.takes(*node));
+    let first = (extent.push.number as usize).checked_rem(ring.len()).unwrap_or(0);
+    ring.rotate_left(first);
+    let missing = wanted.saturating_sub(to.len());
+    to.extend(ring.into_iter().take(missing));
+    // A copy that finds no new place stays where it is.
+    let stays = holders.iter().filter(|node| matches!(topology.state(**node), NodeState::Away | NodeState::Draining));
+    let missing = wanted.saturating_sub(to.len());
+    to.extend(stays.take(missing));
+    let is_unchanged = to.len() == holders.len() && to.iter().all(|node| holders.contains(node));
+    (!to.is_empty() && !is_unchanged).then_some(to)
+}

@@ -1,0 +1,274 @@
+//! Commands about the nodes: their states and order, drain, forget and rebalance.
+//!
+//! **Drain.** The node gets no new chunks, and the leader [moves](super::moves) the old ones. The node leaves when the
+//! catalog has none on it, and no push to it is open. Its vote goes last: a node that is switched off with its vote counts as
+//! crashed. Each step can be repeated. A node keeps its vote if other services share the log.
+//!
+//! **`NODE NEXT`** with a node that was started separately joins two rings. The node with the higher address joins the other
+//! one; otherwise two nodes that get each other's address at the same time would swap rings. A component cannot restart its
+//! node: the program does so when it sees a [`Meeting`].
+
+use super::env::{Env, TIMEOUT, unavailable};
+use super::message::Request;
+use super::signal::{Asker, ClientId, Decided, Failure, Found, Heard, Host, Signal};
+use super::sources::HAS_TIMEOUT;
+use crate::error::CallError;
+use crate::event::Event;
+use crate::id::NodeId;
+use crate::protocol::replicated_log::{Consistency, ReadStatus, RemoveMember, ReplicaStatus};
+use crate::service::ring::catalog::{Answer, Command, NodeChange, NodeState, Query};
+use crate::service::ring::netmap::{Netmap, NodeStatus, place_of};
+use crate::service::ring::text::reply::{self, ErrorCode, RingReply, error, error_with_code};
+use crate::service::ring::text::{RebalanceRate, RingRequest};
+use crate::time::Time;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// After this time, the client of a drain learns how many parts are left.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Time in which an invited node has to become a member.
+const JOINED_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A request to connect two rings. Published only by nodes that [may join](super::Config::may_join).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Meeting {
+    /// Invite the node at this address to join this ring, by sending it `NODE NEXT` with the local address.
+    Invite(String),
+    /// Stop this node, delete its empty ring, and join the ring of this address.
+    Join(String),
+}
+
+impl Event for Meeting {
+    const NAME: &'static str = "ring.meeting";
+}
+
+enum Goal {
+    /// This node comes directly before the one with this address.
+    Next(String),
+    /// This node joins the ring of this address, if its own ring has no files.
+    Join(String),
+    Drain(NodeId),
+    Forget(NodeId),
+    Rebalance(RebalanceRate),
+    /// Only the reply is left, when this node has read the change.
+    Say(String),
+    /// The node has left the ring, and is leaving the log.
+    Vote(NodeId),
+}
+
+struct Running {
+    goal: Goal,
+    until: Time,
+    /// The next tick looks at the catalog again.
+    rests: bool,
+}
+
+/// See the module. Each step begins with the newest overview, so a step that another change has overtaken is just repeated.
+#[derive(Default)]
+pub(super) struct NodeCommands(BTreeMap<ClientId, Running>);
+
+fn look(id: ClientId, env: &mut Env<'_, '_, impl Host>) {
+    env.query(Query::Overview, Consistency::Linearizable, Asker::NodeCommand(id));
+}
+
+/// Answers a request from what this node knows. Returns `None` for all other requests.
+pub(super) fn describe(request: &RingRequest, env: &Env<'_, '_, impl Host>) -> Option<RingReply> {
+    let (topology, me) = (&env.it.topology, env.me());
+    Some(match request {
+        RingRequest::Ping => "PONG\n".into(),
+        RingRequest::Status => reply::status(&env.it.address, topology.next(me)).into(),
+        RingRequest::Netmap { all } => {
+            let states = topology.present().map(|it| (topology.port(it.node), env.status(it.node)));
+            reply::netmap(&Netmap(states.collect()), *all).into()
+        }
+        RingRequest::Discover if topology.next(me).is_some() => "OK\n".into(),
+        RingRequest::Walk if topology.present().count() > 1 => {
+            let mut ring = topology.ring();
+            let own = ring.iter().position(|node| *node == me).unwrap_or(0);
+            ring.rotate_left(own);
+            reply::walk(&Vec::from_iter(ring.into_iter().map(|node| topology.port(node)))).into()
+        }
+        RingRequest::Discover | RingRequest::Walk => error("no next hop set").into(),
+        _ => return None,
+    })
+}
+
+impl NodeCommands {
+    pub(super) fn begin(&mut self, id: ClientId, request: RingRequest, env: &mut Env<'_, '_, impl Host>) {
+        let (topology, own) = (&env.it.topology, &env.it.address);
+        let node =
+            |text: &str| topology.named(text).or_else(|| topology.left(text)).ok_or_else(|| topology.unnamed(text));
+        let goal = match request {
+            RingRequest::Drain(address) => node(&address).map(Goal::Drain),
+            RingRequest::Forget(address) => node(&address).map(Goal::Forget),
+            RingRequest::Rebalance(rate) => Ok(Goal::Rebalance(rate)),
+            RingRequest::Next(address) if topology.named(&address).is_some() => Ok(Goal::Next(address)),
+            RingRequest::Next(address) if !env.it.config.may_join => Err(format!(
+                "no node of this ring is at {address} (nothing was changed). A node that was started separately has a ring \
+                 of its own: start it with --join {own}"
+            )),
+            RingRequest::Next(address) if place_of(&address) > place_of(own) => {
+                env.cx.publish(Meeting::Invite(address.clone()));
+                Ok(Goal::Next(address))
+            }
+            RingRequest::Next(address) if topology.ring() == [env.me()] => Ok(Goal::Join(address)),
+            RingRequest::Next(address) => {
+                Err(format!("{address} is not in this ring, and {own} cannot leave it: other nodes need it"))
+            }
+            other => Err(format!("{other} is not supported here")),
+        };
+        match goal {
+            Ok(goal) => {
+                let until = env.now() + if let Goal::Next(_) = goal { JOINED_TIMEOUT } else { DRAIN_TIMEOUT };
+                self.0.insert(id, Running { goal, until, rests: false });
+                look(id, env);
+            }
+            Err(why) => env.it.clients.answer(id, error(&why)),
+        }
+    }
+
+    pub(super) fn end(&mut self, id: ClientId, reply: impl Into<RingReply>, env: &mut Env<'_, '_, impl Host>) {
+        self.0.remove(&id);
+        env.it.clients.answer(id, reply);
+    }
+
+    /// Takes the next step. The topology already has the overview that was `found`.
+    pub(super) fn found(&mut self, id: ClientId, found: &Found, env: &mut Env<'_, '_, impl Host>) {
+        let Some(running) = self.0.get_mut(&id) else { return };
+        let reply = match (found, &running.goal) {
+            (_, Goal::Say(text)) => Some(text.clone().into()),
+            (Some((Answer::Overview(_), _)), _) => running.step(id, env),
+            _ => Some(running.unknown()),
+        };
+        reply.into_iter().for_each(|reply| self.end(id, reply, env));
+    }
+
+    pub(super) fn decided(&mut self, id: ClientId, decided: &Decided, env: &mut Env<'_, '_, impl Host>) {
+        let Some(running) = self.0.get_mut(&id) else { return };
+        match (decided, &running.goal) {
+            (Ok(_), Goal::Next(address)) => running.goal = Goal::Say(format!("OK next={address}\n")),
+            (Ok(_), Goal::Rebalance(rate)) => {
+                let before = &env.it.topology.overview().rebalance;
+                running.goal = Goal::Say(reply::rebalanced(before.apply_request(*rate).as_ref().unwrap_or(before)));
+            }
+            (Ok(_), _) => {}
+            (Err(Failure::Refused(_)), _) if env.now() < running.until => return running.rests = true,
+            _ => {
+                let reply = running.unknown();
+                return self.end(id, reply, env);
+            }
+        }
+        look(id, env);
+    }
+
+    /// Takes the answer of a draining node without chunks. A node that does not answer cannot finish a push.
+    pub(super) fn heard(&mut self, id: ClientId, node: NodeId, heard: &Heard, env: &mut Env<'_, '_, impl Host>) {
+        match (self.0.get_mut(&id), heard) {
+            (Some(running), Some(Err(_))) if env.now() < running.until => running.rests = true,
+            (Some(_), Some(Err(_))) => self.end(id, reply::parts_left(1), env),
+            (Some(_), _) => env.propose(&Command::SetNode(node, NodeChange::Drained), Asker::NodeCommand(id)),
+            (None, _) => {}
+        }
+    }
+
+    /// A replica that applies its own removal answers no call any more. Only its event shows the success.
+    pub(super) fn was_removed(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        let me = env.me();
+        for (id, _) in self.0.extract_if(.., |_, it| matches!(it.goal, Goal::Vote(node) if node == me)) {
+            env.it.clients.answer(id, "OK\n");
+        }
+    }
+
+    pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        self.0.retain(|id, _| env.it.clients.is_open(*id));
+        self.0
+            .iter_mut()
+            .filter_map(|(id, it)| std::mem::take(&mut it.rests).then_some(*id))
+            .for_each(|id| look(id, env));
+    }
+}
+
+impl Running {
+    /// Returns the reply, or starts the next step.
+    fn step(&mut self, id: ClientId, env: &mut Env<'_, '_, impl Host>) -> Option<RingReply> {
+        let (topology, has_time) = (&env.it.topology, env.now() < self.until);
+        let command = match &self.goal {
+            Goal::Next(address) => match topology.named(address) {
+                Some(next) => Command::SetNode(env.me(), NodeChange::Precede(next)),
+                None => {
+                    self.rests = true;
+                    let text = format!("{address} did not join this ring within {JOINED_TIMEOUT:?}: its log says why");
+                    return (!has_time).then(|| unavailable(&text).into());
+                }
+            },
+            Goal::Join(address) if topology.overview().chunks.is_empty() => {
+                env.cx.publish(Meeting::Join(address.clone()));
+                return Some(format!("OK next={address}\n").into());
+            }
+            Goal::Join(address) => {
+                let text = format!(
+                    "this node has files, and cannot leave its ring for that of {address}: nothing was changed"
+                );
+                return Some(error_with_code(ErrorCode::Conflict, &text).into());
+            }
+            Goal::Rebalance(rate) => {
+                let from = topology.overview().rebalance.clone();
+                let Some(to) = from.apply_request(*rate) else { return Some(reply::rebalanced(&from).into()) };
+                Command::SetRebalance { from, to }
+            }
+            &(Goal::Drain(node) | Goal::Forget(node)) => return self.remove(id, node, env),
+            Goal::Say(_) | Goal::Vote(_) => return None,
+        };
+        env.propose(&command, Asker::NodeCommand(id));
+        None
+    }
+
+    fn remove(&mut self, id: ClientId, node: NodeId, env: &mut Env<'_, '_, impl Host>) -> Option<RingReply> {
+        let (topology, copies, asker) = (&env.it.topology, env.it.config.copies, Asker::NodeCommand(id));
+        let (nodes, parts) = (topology.present().count(), topology.chunks(node));
+        match (topology.state(node), &self.goal) {
+            (NodeState::Left, _) => {
+                self.goal = Goal::Vote(node);
+                remove_vote(id, node, env);
+            }
+            (NodeState::Member | NodeState::Away, _) if nodes <= usize::from(copies) => {
+                return Some(reply::too_few_nodes(nodes, copies).into());
+            }
+            (_, Goal::Forget(_)) => env.propose(&Command::SetNode(node, NodeChange::Forget), asker),
+            (NodeState::Member | NodeState::Away, _) => env.propose(&Command::SetNode(node, NodeChange::Drain), asker),
+            _ if parts > 0 && env.now() >= self.until => return Some(reply::parts_left(parts)),
+            _ if parts > 0 => self.rests = true,
+            _ if env.status(node) == NodeStatus::Dead => {
+                env.propose(&Command::SetNode(node, NodeChange::Drained), asker)
+            }
+            _ => env.ask(node, Request::IsSettled, asker, HAS_TIMEOUT),
+        }
+        None
+    }
+
+    fn unknown(&self) -> RingReply {
+        match self.goal {
+            Goal::Drain(_) => reply::drain_unknown(),
+            Goal::Rebalance(_) => unavailable("no quorum: it is not known whether the request was stored"),
+            Goal::Join(_) => reply::unconfirmed(),
+            _ => unavailable("no quorum: it is not known whether the ring's order was changed; repeat the request"),
+        }
+        .into()
+    }
+}
+
+fn remove_vote(id: ClientId, node: NodeId, env: &mut Env<'_, '_, impl Host>) {
+    let deadline = env.now() + TIMEOUT;
+    if !env.it.config.shares_log {
+        let reply =
+            |done: Result<(), CallError>| done.map_or_else(|_| reply::vote_unknown().into(), |()| "OK\n".into());
+        return env.cx.call(RemoveMember { node }, deadline, move |done| Signal::Vote(id, reply(done)));
+    }
+    let is_member =
+        move |status: &ReplicaStatus| status.voters.iter().chain(&status.learners).any(|it| it.node == node);
+    env.cx.call(ReadStatus, deadline, move |status| match status {
+        Ok(status) if status.group != 0 && !is_member(&status) => Signal::Vote(id, "OK\n".into()),
+        _ => Signal::Vote(id, reply::still_votes(node).into()),
+    });
+}

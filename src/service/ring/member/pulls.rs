@@ -1,0 +1,170 @@
+//! Sends files to clients, one extent after the other. The read of an extent is planned before its first byte is sent,
+//! and each block is verified ([`pull`](crate::service::ring::pull)). Data is written as fast as the client reads it.
+
+use super::env::{Env, unavailable};
+use super::memory::RESUMES_WITH_BYTES;
+use super::signal::{Asked, Asker, ClientId, Found, Heard, Host};
+use super::sources;
+use super::view::RingView;
+use crate::id::NodeId;
+use crate::service::ring::catalog::{Answer, File, Query};
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::name::FileName;
+use crate::service::ring::part_layout::BLOCK_BYTES;
+use crate::service::ring::pull::{Pull, PullOutput, Unavailable};
+use crate::service::ring::text::reply::{RequestError, RingReply};
+use std::collections::BTreeMap;
+
+struct Download {
+    name: FileName,
+    view: RingView,
+    /// `None` until the catalog has answered.
+    file: Option<File>,
+    /// The offset of the next byte, and the end of the range.
+    range: (u64, u64),
+    /// The extent that is being read.
+    pull: Option<(Pull, PushId)>,
+    /// Sent before the first byte.
+    header: Option<RingReply>,
+    has_begun: bool,
+    /// Set while the catalog is asked again: the chunk may have moved during the read.
+    lost: Option<Unavailable>,
+}
+
+/// How a download ends.
+enum End {
+    Done,
+    /// Only before the first byte.
+    Refused(RequestError),
+    Lost(Unavailable),
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Pulls(BTreeMap<ClientId, Download>);
+
+impl Pulls {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn begin(&mut self, id: ClientId, name: FileName, view: RingView, env: &mut Env<'_, '_, impl Host>) {
+        env.query_for(id, Query::File(name.clone()), Asker::Pull(id, None));
+        let download =
+            Download { name, view, file: None, range: (0, 0), pull: None, header: None, has_begun: false, lost: None };
+        self.0.insert(id, download);
+    }
+
+    pub(super) fn found(&mut self, id: ClientId, found: Found, env: &mut Env<'_, '_, impl Host>) {
+        match self.0.get_mut(&id).map(|download| download.found(id, found, env)) {
+            Some(Err(end)) => self.end(id, end, env),
+            _ => self.advance(id, env),
+        }
+    }
+
+    pub(super) fn heard(&mut self, id: ClientId, answer: (Asked, NodeId, Heard), env: &mut Env<'_, '_, impl Host>) {
+        if let Some((pull, push)) = self.0.get_mut(&id).and_then(|download| download.pull.as_mut()) {
+            sources::hear((pull, *push), answer, true, env);
+            self.advance(id, env);
+        }
+    }
+
+    /// Requests more blocks, and sends as many bytes as the client accepts.
+    pub(super) fn advance(&mut self, id: ClientId, env: &mut Env<'_, '_, impl Host>) {
+        let Some(download) = self.0.get_mut(&id) else { return };
+        if let Some(end) = if env.it.clients.is_open(id) { download.advance(id, env) } else { Some(End::Done) } {
+            self.end(id, end, env);
+        }
+    }
+
+    fn end(&mut self, id: ClientId, end: End, env: &mut Env<'_, '_, impl Host>) {
+        let Some(download) = self.0.remove(&id) else { return };
+        env.it.memory.release(id);
+        match end {
+            End::Done => download.header.into_iter().for_each(|header| env.it.clients.write(id, header)),
+            End::Refused(why) => env.it.clients.write(id, why),
+            // An error text after the first bytes would look like content.
+            End::Lost(lost) if download.has_begun => env.it.clients.cut(id, &lost.to_string()),
+            End::Lost(Unavailable { part, parts, holders }) => {
+                let holders = Vec::from_iter(holders.iter().map(|node| env.it.topology.port(*node)));
+                env.it.clients.write(id, unavailable(&format!("part {part}/{parts} holders {}", holders.join(","))));
+            }
+        }
+        env.it.clients.end(id, download.view == RingView::Whole);
+    }
+
+    /// Suspends the reads that wait for their clients, if other transfers wait for memory.
+    pub(super) fn tick(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        let is_short = env.it.memory.is_short();
+        for (id, download) in self.0.iter_mut().filter(|(id, _)| is_short && env.it.clients.room(**id) == 0) {
+            env.it.memory.release(*id);
+            download.pull.iter_mut().for_each(|(pull, _)| pull.release());
+        }
+    }
+}
+
+impl Download {
+    fn found(&mut self, id: ClientId, found: Found, env: &Env<'_, '_, impl Host>) -> Result<(), End> {
+        let file = match found {
+            Some((Answer::File(file), _)) => file.ok_or_else(|| self.view.not_found(&self.name)),
+            _ => Err(env.unread(id)),
+        };
+        let file = match (self.lost.take(), file, &self.file) {
+            (None, file, _) => file.map_err(End::Refused)?,
+            (_, Ok(file), Some(before))
+                if file != *before && (!self.has_begun || file.content.root == before.content.root) =>
+            {
+                file
+            }
+            (Some(lost), ..) => return Err(End::Lost(lost)),
+        };
+        if !self.has_begun && !(self.file.is_some() && planted!(env.it.config.mutant, OldLength)) {
+            let (offset, length) = self.view.bytes(&file).map_err(End::Refused)?;
+            // In a ring of one node, the next node is the node itself.
+            let next = env.it.topology.next(env.me()).unwrap_or(&env.it.address);
+            (self.range, self.header) = ((offset, offset + length), self.view.header(length, &file, next));
+        }
+        self.file = Some(file);
+        Ok(())
+    }
+
+    fn advance(&mut self, id: ClientId, env: &mut Env<'_, '_, impl Host>) -> Option<End> {
+        let (file, asker) = (self.file.as_ref().filter(|_| self.lost.is_none())?, |asked| Asker::Pull(id, Some(asked)));
+        loop {
+            let (next, end) = self.range;
+            let Some((start, extent)) = file.extent_at(next).filter(|_| next < end) else { return Some(End::Done) };
+            let is_suspended = self.pull.is_some() && !env.it.memory.is_running(id);
+            if is_suspended && env.it.clients.room(id) < RESUMES_WITH_BYTES.min(end - next)
+                || !env.it.memory.admit(id, extent.layout.size())
+            {
+                return None;
+            }
+            let (pull, push) = self.pull.get_or_insert_with(|| {
+                let pull = Pull::new(extent, next - start, end - next);
+                sources::find(&pull, extent.push, asker, env);
+                (pull, extent.push)
+            });
+            sources::read_ahead((pull, *push), (env.it.memory.bytes_per_transfer() / BLOCK_BYTES) as usize, asker, env);
+            let output = match (pull.plan(), env.it.clients.room(id)) {
+                (None, _) if !self.has_begun => return None,
+                (Some(Err(lost)), _) if !pull.has_begun() => PullOutput::Lost(lost),
+                (_, 0) => return None,
+                (_, room) => pull.take_up_to(room),
+            };
+            match output {
+                PullOutput::Bytes(bytes) => {
+                    (self.range.0, self.has_begun) = (next + bytes.len() as u64, true);
+                    self.header.take().into_iter().for_each(|header| env.it.clients.write(id, header));
+                    env.it.clients.write(id, bytes);
+                }
+                PullOutput::Later => return None,
+                PullOutput::Done => self.pull = None,
+                PullOutput::Lost(lost) => {
+                    (self.pull, self.lost) = (None, Some(lost));
+                    env.query_for(id, Query::File(self.name.clone()), Asker::Pull(id, None));
+                    return None;
+                }
+            }
+        }
+    }
+}

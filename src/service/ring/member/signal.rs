@@ -1,0 +1,140 @@
+//! The inputs that the member's machines cause, and who waits for them.
+
+use super::message::Message;
+use crate::component::{NetComponent, Time};
+use crate::error::CallError;
+use crate::id::{Incarnation, NodeId};
+use crate::protocol::replicated_log::{Consistency, LevelStatus, ReplicaStatus};
+use crate::protocol::replicated_map::KeyPage;
+use crate::service::ring::catalog::{Answer, Outcome, Query, Refusal};
+use crate::service::ring::chunk_store::{Held, Label, Response, StoreError};
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::part_log::PartId;
+use crate::service::ring::pull;
+use crate::service::ring::text::reply::RingReply;
+use bytes::Bytes;
+
+/// The component in which the machines run.
+pub(super) trait Host: NetComponent<Signal = Signal, Message = Message> {}
+
+/// One request of one client.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct ClientId {
+    pub(super) connection: u64,
+    pub(super) request: u64,
+}
+
+/// A request that a read has sent to a holder.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Asked {
+    Has(PartId),
+    Block(PushId, pull::Fetch),
+}
+
+/// Who waits for the answer of the catalog, or of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Asker {
+    /// The number of the push, and the end of the bytes that the request brings.
+    Push(ClientId, u64, u64),
+    /// The `Register` from this number on.
+    Entry(u64),
+    Settlement,
+    Pull(ClientId, Option<Asked>),
+    FileCommand(ClientId),
+    /// The number tells the requests of one audit apart.
+    Audit(ClientId, usize),
+    NodeCommand(ClientId),
+    Watch,
+    Reconciler,
+    /// The number of the fetch; `None` for a request to the local store.
+    Fetch(u64, Option<Asked>),
+    Collector(PartId),
+    /// The number of the leader's batch, and the position of a part in it.
+    Move(u64, usize),
+    Steward,
+    Clock,
+    Conversion,
+    Overview,
+    Nobody,
+}
+
+/// The answer of a node with its bytes; `None` if the node has not answered.
+pub(super) type Heard = Option<Result<(Response, Bytes), StoreError>>;
+
+/// Why a command has no outcome.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Failure {
+    Refused(Refusal),
+    /// The log has not taken the command.
+    NotDone,
+    Unknown,
+}
+
+/// The outcome of a command, with the index of its entry.
+pub(super) type Decided = Result<(Outcome, u64), Failure>;
+
+/// The answer to a query, with the index of the state; `None` if there was none in time.
+pub(super) type Found = Option<(Answer, u64)>;
+
+/// A query that is repeated until its time is over.
+#[derive(Clone)]
+pub struct OpenQuery {
+    pub(super) query: Query,
+    pub(super) level: Consistency,
+    pub(super) asker: Asker,
+    pub(super) until: Time,
+}
+
+/// The member that has sent a request, with the request's number. `None` is this node.
+pub(super) type Source = (Option<Incarnation>, u64);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Timer {
+    /// Checks deadlines.
+    Tick,
+    /// Asks for the catalog's next changes.
+    Watch,
+}
+
+/// A push whose chunks a request may have changed.
+#[derive(Clone, Copy)]
+pub enum Touched {
+    ByPut(PushId),
+    ByRepair(PushId),
+}
+
+/// Timers, and answers of other components.
+pub enum Signal {
+    Timer(Timer),
+    Decided(Asker, Decided),
+    /// The time is the deadline of this attempt.
+    Found(Box<OpenQuery>, Time, Found),
+    /// The local store has answered a member's request.
+    Served(Source, Option<Touched>, Heard),
+    LogStatus(Result<ReplicaStatus, CallError>),
+    /// The log has answered the last step of a drain or forget.
+    Vote(ClientId, RingReply),
+    Label(ClientId, Result<Option<(PushId, Option<Label>)>, CallError>),
+    /// The store has answered the reconciler.
+    Surveyed(Option<Vec<Held>>),
+    /// The store has kept these chunks, or has not answered.
+    NotDeleted(Vec<PartId>),
+    /// The next chunks for the background scrub.
+    Unscrubbed(Option<Vec<Held>>),
+    Level(Result<LevelStatus, CallError>),
+    /// A page of the first ring's keys; an empty one after a deletion.
+    Keys(Option<KeyPage>),
+}
+
+/// An answer of a node that waits for its machine.
+pub(super) struct Delivery {
+    pub(super) asker: Asker,
+    pub(super) node: NodeId,
+    pub(super) heard: Heard,
+}
+
+impl From<Timer> for Signal {
+    fn from(timer: Timer) -> Self {
+        Signal::Timer(timer)
+    }
+}

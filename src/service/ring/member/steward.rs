@@ -1,0 +1,193 @@
+//! Keeps the catalog's nodes and its clock up to date. Each node enters itself; the log's leader does the rest.
+//!
+//! - A node that leaves the log leaves the ring, whoever has removed it. A node that joins the log with a new directory
+//!   enters the ring, even if an earlier node with its name has left.
+//! - A node that stays dead is marked *away*, so that other nodes get its chunks. A new leader counts from zero.
+//! - The log forgets a dead member only when that holds no chunk any more. Until then, its return makes files readable.
+
+use super::env::{Env, TIMEOUT};
+use super::signal::{Asker, Decided, Host};
+use crate::id::{Incarnation, NodeId};
+use crate::lifetime::{Measured, Stopwatch};
+use crate::protocol::replicated_log::{Consistency, LogMembers, RemoveMember};
+use crate::service::ring::catalog::{Command, NodeChange, NodeState, Query, RingNode};
+use crate::service::ring::netmap::NodeStatus;
+use crate::time::Time;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The pushes of an entry node end when it has been dead for this time.
+const ORPHANED_AFTER: Duration = Duration::from_secs(15);
+
+/// Interval between two entries that advance the catalog's clock.
+const CLOCK_EVERY: Duration = Duration::from_millis(800);
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Steward {
+    is_proposing: bool,
+    members: BTreeSet<NodeId>,
+    /// Nodes that were members of the log during this incarnation, and are no more.
+    gone: BTreeSet<NodeId>,
+    /// The index at which this incarnation has joined the log as a new replica, until it is a member of the ring.
+    joined_at: Option<u64>,
+    has_entered: bool,
+    /// What an operator has asked for: whether the node has left.
+    ordered: BTreeMap<NodeId, bool>,
+    /// The dead members that the log wants to forget.
+    overdue: BTreeSet<NodeId>,
+    dead_since: BTreeMap<NodeId, Time>,
+    /// The voters of the log, without those that a warning has named since the voters last changed.
+    unreported_voters: BTreeSet<NodeId>,
+    stopwatch: Stopwatch,
+    measured: Option<Measured>,
+    next_pass: Time,
+}
+
+impl Steward {
+    pub(super) fn follow(&mut self, log: &LogMembers) {
+        self.gone.extend(std::mem::replace(&mut self.members, log.nodes.clone()));
+        self.gone.retain(|node| !log.nodes.contains(node));
+        self.joined_at = log.joined_at;
+    }
+
+    pub(super) fn follow_voters(&mut self, voters: impl Iterator<Item = NodeId>) {
+        self.unreported_voters = voters.collect();
+    }
+
+    pub(super) fn order(&mut self, node: NodeId, has_left: bool) {
+        self.ordered.insert(node, has_left);
+    }
+
+    pub(super) fn overdue(&mut self, nodes: &BTreeSet<NodeId>, env: &mut Env<'_, '_, impl Host>) {
+        let topology = &env.it.topology;
+        let is_empty = |node: &&NodeId| topology.state(**node) != NodeState::Member && topology.chunks(**node) == 0;
+        match nodes.iter().find(is_empty).filter(|_| topology.overview().is_open) {
+            // The next event names the member again if the removal fails.
+            Some(&node) => env.cx.call_and_forget(RemoveMember { node }, env.cx.now() + TIMEOUT),
+            None if !nodes.is_subset(&self.overdue) => {
+                let why = "their files have copies elsewhere: start them, or see `nodewright cluster remove --force`";
+                log::warn!(target: "nodewright::ring", "the members that are down are not forgotten until {why}");
+            }
+            None => {}
+        }
+        self.overdue.extend(nodes);
+    }
+
+    /// Takes the outcome of a command. The next command waits for the overview that shows it.
+    pub(super) fn decided(env: &mut Env<'_, '_, impl Host>) {
+        env.query(Query::Overview, Consistency::Stale, Asker::Steward);
+    }
+
+    pub(super) fn found(&mut self) {
+        self.is_proposing = false;
+    }
+
+    pub(super) fn passed(&mut self, decided: &Decided) {
+        match self.measured.take().filter(|_| decided.is_ok()) {
+            Some(measured) => self.stopwatch.counted(measured),
+            None => self.stopwatch.restart(),
+        }
+    }
+
+    /// Proposes the next change. The replica must be current: one that replays its log sees states that are long undone.
+    pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        let is_dead = |node: &NodeId| env.it.leads && env.status(*node) == NodeStatus::Dead;
+        let dead = Vec::from_iter(env.it.topology.overview().nodes.iter().map(|it| it.node).filter(is_dead));
+        self.dead_since =
+            dead.into_iter().map(|node| (node, self.dead_since.get(&node).copied().unwrap_or(env.now()))).collect();
+        self.overdue.retain(|node| self.dead_since.contains_key(node));
+        self.warn_of_votes(env);
+        self.advance_clock(env);
+        if !self.is_proposing
+            && let Some(command) =
+                self.own_change(env).or_else(|| self.ordered_change(env)).or_else(|| self.leader_change(env))
+        {
+            self.is_proposing = true;
+            env.propose(&command, Asker::Steward);
+        }
+    }
+
+    fn own_change(&mut self, env: &Env<'_, '_, impl Host>) -> Option<Command> {
+        let enters = match env.it.topology.get(env.me()) {
+            Some(own) if own.state == NodeState::Left => self.joined_at.is_some() && !self.has_entered,
+            Some(own) => {
+                // The leader may still have to mark the earlier node of this name.
+                self.has_entered |= self.joined_at.is_some_and(|index| env.it.topology.applied() >= index);
+                own.address != env.it.address
+            }
+            None => true,
+        };
+        enters.then(|| Command::SetNode(env.me(), NodeChange::Enter(env.it.address.clone())))
+    }
+
+    fn ordered_change(&mut self, env: &Env<'_, '_, impl Host>) -> Option<Command> {
+        let topology = &env.it.topology;
+        let done = |has_left| if has_left { [NodeState::Left; 2] } else { [NodeState::Member, NodeState::Away] };
+        self.ordered
+            .retain(|node, has_left| topology.get(*node).is_some_and(|it| !done(*has_left).contains(&it.state)));
+        let (node, has_left) = self.ordered.first_key_value()?;
+        let RingNode { address, state, .. } = topology.get(*node)?;
+        let change = match (has_left, state) {
+            (true, _) => NodeChange::Forget,
+            (false, NodeState::Draining) => NodeChange::Stay,
+            (false, _) => NodeChange::Enter(address.clone()),
+        };
+        Some(Command::SetNode(*node, change))
+    }
+
+    fn leader_change(&mut self, env: &Env<'_, '_, impl Host>) -> Option<Command> {
+        let topology = &env.it.topology;
+        self.gone.retain(|node| topology.state(*node) != NodeState::Left);
+        let is_dead_for = |node, time| self.dead_since.get(&node).is_some_and(|since| env.now().since(*since) >= time);
+        let change = |RingNode { node, state, .. }: &RingNode| {
+            let is_overdue =
+                self.overdue.contains(node) || env.it.config.repair_after.is_some_and(|time| is_dead_for(*node, time));
+            let change = match state {
+                _ if self.gone.contains(node) => NodeChange::Forget,
+                NodeState::Member if is_overdue => NodeChange::Away,
+                NodeState::Away if env.status(*node).plain() == NodeStatus::Alive && !topology.is_suspected(*node) => {
+                    NodeChange::Back
+                }
+                _ => return None,
+            };
+            Some(Command::SetNode(*node, change))
+        };
+        let is_orphaned = |entry: &&Incarnation| {
+            let present = if entry.node == env.me() {
+                Some(env.cx.me())
+            } else {
+                env.cx.members().get(entry.node).map(|it| it.incarnation)
+            };
+            present.is_some_and(|it| it.number > entry.number) || is_dead_for(entry.node, ORPHANED_AFTER)
+        };
+        let revoke = || topology.overview().entries.iter().find(is_orphaned).map(|entry| Command::Revoke(*entry));
+        env.it.leads.then(|| topology.overview().nodes.iter().find_map(change).or_else(revoke))?
+    }
+
+    fn advance_clock(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        match env.it.topology.overview().clock.filter(|_| env.it.leads) {
+            _ if self.measured.is_some() => {}
+            None => self.stopwatch.restart(),
+            Some(clock) if env.now() >= self.next_pass => {
+                let Measured { clock, passed, .. } = *self.measured.insert(self.stopwatch.measure(clock, env.now()));
+                self.next_pass = env.now() + CLOCK_EVERY;
+                env.propose(&Command::Pass { clock, passed }, Asker::Clock);
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Warns of each node that has left the ring, but has a vote and does not answer.
+    fn warn_of_votes(&mut self, env: &Env<'_, '_, impl Host>) {
+        for RingNode { node, address, .. } in env.it.topology.former().filter(|_| !env.it.config.shares_log) {
+            if self.dead_since.contains_key(node) && self.unreported_voters.remove(node) {
+                log::warn!(
+                    target: "nodewright::ring",
+                    "{address} has left the ring but still votes, so the ring survives fewer crashes: unless its removal is \
+                     still running, run `nodewright ring forget {address}`"
+                );
+            }
+        }
+    }
+}
