@@ -109,6 +109,7 @@ fn files(node: &Running) -> Result<(u64, Vec<String>), CallError> {
     if node.plan().component(chunk_store::NAME).is_none() {
         return Ok((whole, partial));
     }
+    let me = node.incarnation().node;
     // The store answers when a ring of an earlier release is converted, here only in memory.
     let chunks = node.call(Inventory { after: None, limit: usize::MAX }, TIMEOUT)?;
     let (here, mut after) = (BTreeSet::from_iter(chunks.iter().map(|held| held.id)), Vec::new());
@@ -116,7 +117,8 @@ fn files(node: &Running) -> Result<(u64, Vec<String>), CallError> {
         let reply = node.call(catalog::question(&Query::Files(after), Consistency::Linearizable), TIMEOUT)?.reply;
         let Answer::Files(page) = catalog::answer(&reply) else { return Err(CallError::Failed("no list".into())) };
         for (name, file) in &page.rows {
-            match file.parts().all(|part| here.contains(&part.id)) {
+            // No download reads a copy that has moved away, although it stays on the disk for a while.
+            match file.parts().all(|part| here.contains(&part.id) && part.chunk.holders.contains(&me)) {
                 true => whole += 1,
                 false => partial.push(name.to_string()),
             }

@@ -19,7 +19,7 @@ from typing import Any
 import cloud
 import releases
 from cloud import SECRET, Addresses, own_host
-from programs import TOKEN, UNANSWERED, Folder, exchange, request, until
+from programs import TOKEN, UNANSWERED, Folder, NotYet, exchange, request, until
 from releases import TODAY
 
 PICTURE, VIEWS = "counted.png", 20
@@ -123,7 +123,14 @@ class Upgrade:
     def check_pause(self) -> None:
         """A client and `status` learn why files pause, and which node is left."""
         link = self.nodes.links[0]
-        until("the pause is explained", lambda: "n3 with this version" in exchange(link, f"{LOGIN}FILE STAT a\n"))
+
+        def stat() -> str:
+            try:
+                return exchange(link, f"{LOGIN}FILE STAT a\n")
+            except NotYet as refusal:
+                return str(refusal)
+
+        until("the pause is explained", lambda: "start n3 with this version" in stat())
         until(
             "the status tells the pause",
             lambda: "Files pause" in str(self.folder.run("status", "--json", "--at", link, *SECRET, program=TODAY)),

@@ -154,7 +154,8 @@ def disaster(operator: Operator) -> None:
     assert said["collections"] == {"notes": len(documents)}, (said, len(documents))
     listed = {json.loads(line)["name"] for line in operator.client("ring list --json", 7400).stdout.splitlines()}
     readable = {file for file in listed if clients.has_file(host, file)}
-    assert (len(readable), listed - readable) == (said["whole_files"], set(said["partial_files"])), said
+    unexpected = (listed - readable) ^ set(said["partial_files"])
+    assert not unexpected and len(readable) == said["whole_files"], (said, len(readable), unexpected)
     print(f"        as the dry run said; {len(clients.documents - documents)} acknowledged documents are missing")
     for file in said["partial_files"]:
         assert operator.client(f"ring rm {file}", 7400).returncode == 0

@@ -118,7 +118,8 @@ impl Download {
             }
             (Some(lost), ..) => return Err(End::Lost(lost)),
         };
-        if !self.has_begun && !(self.file.is_some() && planted!(env.it.config.mutant, OldLength)) {
+        let keeps_range = self.has_begun || self.file.is_some() && planted!(env.it.config.mutant, OldLength);
+        if !keeps_range {
             let (offset, length) = self.view.bytes(&file).map_err(End::Refused)?;
             // In a ring of one node, the next node is the node itself.
             let next = env.it.topology.next(env.me()).unwrap_or(&env.it.address);

@@ -4,6 +4,7 @@ mod conversion;
 mod dead;
 mod drain;
 mod majority;
+mod overwritten;
 mod returns;
 mod room;
 mod settings;
