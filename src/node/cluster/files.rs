@@ -49,6 +49,11 @@ pub(super) fn mark(node: &Running, id: NodeId, has_left: bool) -> Result<(), Cal
 
 /// Moves the parts off a node. Returns what is left to do after `timeout`, or after the ring's first report.
 pub(super) fn drain(node: &Running, id: NodeId, timeout: Duration) -> Result<Option<String>, CallError> {
+    // Until the catalog is open, nobody knows which files the node has.
+    if has_files(node) && node.call(ReadMemberStatus, LOCAL_TIMEOUT)?.members.is_empty() {
+        std::thread::sleep(PAUSE);
+        return Ok(Some("its files cannot be copied until all nodes run this version".into()));
+    }
     if !nodes(node)?.contains_key(&id) {
         return Ok(None);
     }

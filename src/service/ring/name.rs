@@ -138,6 +138,7 @@ impl FileName {
     }
 
     /// Returns whether the map key contains the whole name.
+    #[cfg(any(test, feature = "lab"))]
     pub(crate) fn fits_in_map_key(&self) -> bool {
         self.0.len() <= MAP_HEAD_BYTES
     }

@@ -66,6 +66,7 @@ impl PartLayout {
     }
 
     /// Returns whether the split is exact to the byte.
+    #[cfg(feature = "lab")]
     pub fn is_exact(&self) -> bool {
         self.exact
     }

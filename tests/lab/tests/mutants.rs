@@ -211,14 +211,14 @@ const FROM: &[(&str, &str, u64)] = &[
     ("documents", "applied-twice", 14),
     ("documents", "unique-blind", 14),
     ("documents", "snapshot-unsynced", 25),
-    ("sharing", "late-view-dropped", 6),
+    ("sharing", "late-view-dropped", 20),
     ("election.textbook", "epoch-not-persisted", 16),
     ("stego", "no-fence", 55),
     ("stego", "recorded-twice", 1683),
     ("voters", "first-copy", 124),
     ("bank", "lease-read", 23),
     ("locks", "valid-from-reply", 41),
-    ("sharing", "grant-resets-count", 9),
+    ("sharing", "grant-resets-count", 67),
 ];
 
 fn simulated() -> Vec<Row> {

@@ -100,7 +100,7 @@ impl Conversion {
             Some(_) if !behind.is_empty() => {
                 let names = crate::words::list(&behind, "and");
                 let why = format!(
-                    "start {names} with this version, or run `nodewright cluster remove` for a node that is gone"
+                    "start {names} with this version, or run `nodewright cluster remove --force` for a node that is gone"
                 );
                 self.fail(Some(why), env.now());
             }

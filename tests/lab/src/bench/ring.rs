@@ -15,7 +15,6 @@
 //! - Allocating each block cost the baseline entry node a quarter of its throughput: page faults cost more than
 //!   hashing. It now reuses buffers, and decryption and writing run on separate threads. The bottleneck on both sides
 //!   is copying between sockets and the page cache, rather than hashing or encryption.
-//! - Small files are limited by syncs. Commits that wait for the same log sync therefore share their directory syncs.
 //! - The entry node buffers a pushed byte about four times: as read, encrypted for two replicas, and queued for disk.
 //!   A pulled byte is buffered about three times. Freed memory stays in the allocator's arenas, one per few threads.
 //!   16 streams used 245 MiB with a window of 4 MiB each, and still 130 MiB with a shared window of 12 MiB.

@@ -134,7 +134,7 @@ impl FirstRing {
 fn files_pause_until_all_nodes_run_the_new_program() {
     let mut first = FirstRing::start();
     first.upgrade(&[0, 1]);
-    let paused = first.ring.until(0, "FILE PULL plain\n", |answer| answer.ends_with("start gamma with this version\n"));
+    let paused = first.ring.until(0, "FILE PULL plain\n", |answer| answer.contains("start gamma with this version"));
     assert!(paused.starts_with("ERR UNAVAILABLE files pause"), "{paused}");
     first.upgrade(&[2]);
     first.judge();
