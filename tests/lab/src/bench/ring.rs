@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | `ring push`, `ring push strict` | one client, one file; strict syncs | same hops, encryption, hash, files, syncs |
 //! | `ring pull` | the same file, verified, through the gateway | the same, through a relay |
-//! | `ring small group`, `ring small strict` | 16 clients, 1 KiB files, two parts of two copies | the same files and syncs, and bare group commit |
+//! | `ring small group`, `ring small strict` | 16 clients, 1 KiB files, two parts of two copies | a file for each copy, and bare group commit |
 //! | `ring memory ...` | peak resident memory of a node | 100 MiB |
 //! | `ring kill to readable` | time from kill -9 until a file is read, and until all copies exist | none |
 //!
