@@ -38,7 +38,7 @@ const UNLISTED: &str = "unlisted";
 /// The folders with parts.
 pub(super) const FOLDERS: [&str; 5] = [STAGE, "old", "content", "backup", UNLISTED];
 
-/// What `parts.log` says.
+/// The records of `parts.log`.
 #[derive(Default)]
 struct Recorded {
     scanner: Scanner,

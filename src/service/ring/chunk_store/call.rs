@@ -47,7 +47,7 @@ pub enum Mutant {
     FileUnsynced,
     /// The folder of a large chunk is not synced.
     FolderUnsynced,
-    /// What is to be synced soon is never.
+    /// Chunks with group durability are never synced.
     GroupForgotten,
     /// A chunk is recorded whatever its bytes are.
     IgnoresDigest,
@@ -82,7 +82,7 @@ pub struct Seal {
     pub durability: Durability,
 }
 
-/// What any member may ask of a chunk store.
+/// A request of a ring member to a chunk store.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Writes the next bytes of a chunk. Offset 0 begins anew, and reserves the space. A refusal discards all bytes.
@@ -201,7 +201,7 @@ pub struct Inventory {
 #[derive(Clone, Debug)]
 pub struct Delete(pub Vec<(PartId, Mark)>);
 
-/// What a rebuild needs to know about a current file.
+/// The name and the description of a current file, kept on disk for a rebuild.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Label {
     /// The id of the log that has the file.
@@ -210,7 +210,7 @@ pub struct Label {
     pub file: File,
 }
 
-/// What the catalog says about a push.
+/// The label and the visible parts of a push, according to the catalog.
 #[derive(Clone, Debug)]
 pub struct Labelled {
     pub push: PushId,
@@ -227,7 +227,7 @@ pub struct Relabel {
     pub pushes: Vec<Labelled>,
 }
 
-/// Returns the next push behind this one that has a label, with that label unless it is damaged.
+/// Returns the first labelled push after the given push, and its label. A damaged label is `None`.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadLabels(pub Option<PushId>);
 

@@ -1,4 +1,4 @@
-//! The effects of the store's machines: disk operations and answers. The component performs them in this order.
+//! The effects of the store's machines: disk operations and answers. The component performs the effects in order.
 
 use super::call::StoreError;
 use super::call::{Ask, Response};

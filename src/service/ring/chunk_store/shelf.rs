@@ -349,7 +349,7 @@ impl Shelf {
         }
     }
 
-    /// Returns whether this label is the one that is wanted.
+    /// Returns whether `stamp` belongs to the wanted label of `push`.
     fn takes_label(&mut self, push: PushId, stamp: u64) -> bool {
         let wanted = self.new_labels.get(&push).copied().flatten();
         if wanted.is_none_or(|wanted| wanted == stamp) {

@@ -82,7 +82,7 @@ pub(super) struct Moves {
     pass: Option<Pass>,
     step: Step,
     batch: Vec<Planned>,
-    /// Tells the answers of this step from those of earlier ones.
+    /// Numbers the steps, so that late answers to earlier steps are ignored.
     round: u64,
     /// The nodes, their states and whether they take chunks, at the start of the last repair.
     repaired_for: Vec<(NodeId, NodeState, bool)>,

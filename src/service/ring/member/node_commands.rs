@@ -44,7 +44,7 @@ impl Event for Meeting {
 }
 
 enum Goal {
-    /// This node comes directly before the one with this address.
+    /// Places the local node directly before the given address in the ring.
     Next(String),
     /// This node joins the ring of this address, if its own ring has no files.
     Join(String),

@@ -76,7 +76,7 @@ struct Push {
     /// The body of a small file.
     body: Vec<u8>,
     placed: Option<Placed>,
-    /// Nodes that could not take this push.
+    /// Nodes that failed to store a chunk of the push.
     avoided: BTreeSet<NodeId>,
     /// Why the last of these nodes could not.
     last_error: Option<RequestError>,

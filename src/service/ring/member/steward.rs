@@ -90,7 +90,7 @@ impl Steward {
         }
     }
 
-    /// Proposes the next change. The replica must be current: one that replays its log sees states that are long undone.
+    /// Proposes the next change. The replica must be current, because a replay of the log shows outdated states.
     pub(super) fn advance(&mut self, env: &mut Env<'_, '_, impl Host>) {
         let is_dead = |node: &NodeId| env.it.leads && env.status(*node) == NodeStatus::Dead;
         let dead = Vec::from_iter(env.it.topology.overview().nodes.iter().map(|it| it.node).filter(is_dead));
