@@ -118,9 +118,32 @@ pub fn put_head<T: Serialize + ?Sized>(out: &mut Vec<u8>, head: &T) {
     // Writing to a Vec fails only if the value cannot be serialized. The header is then sent empty, and every
     // receiver counts it as malformed.
     let at = out.len();
-    if postcard::to_io(head, &mut *out).is_err() {
+    if postcard::serialize_with_flavor(head, Appending(out)).is_err() {
         log::error!("cannot serialize a message header of type {}", std::any::type_name::<T>());
         out.truncate(at);
+    }
+}
+
+/// Appends to a vector. A hash arrives byte by byte, and `postcard::to_io` would copy a slice for each byte.
+struct Appending<'v>(&'v mut Vec<u8>);
+
+impl postcard::ser_flavors::Flavor for Appending<'_> {
+    type Output = ();
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0.push(byte);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<()> {
+        Ok(())
     }
 }
 

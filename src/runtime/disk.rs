@@ -17,7 +17,9 @@
 use super::disk_reserve::{Reserve, lacks_room};
 use crate::component::{DiskDone, DiskOp, RESERVED, check_name};
 use crate::transport::private;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+use rustix::buffer::spare_capacity;
+use rustix::io::{pread, retry_on_intr};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -265,18 +267,15 @@ fn allocate(file: &File, bytes: u64) -> io::Result<()> {
 pub(super) fn read(file: &File, offset: u64, bytes: u64) -> io::Result<Bytes> {
     let left = file.metadata()?.len().saturating_sub(offset);
     let wanted = left.min(bytes).min(DiskOp::READ_BYTES_MAX) as usize;
-    let mut buffer = BytesMut::zeroed(wanted);
-    let mut got = 0;
-    while got < wanted {
-        match file.read_at(&mut buffer[got..], offset + got as u64) {
-            Ok(0) => break,
-            Ok(more) => got += more,
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
+    let mut buffer = Vec::with_capacity(wanted);
+    while buffer.len() < wanted {
+        let at = offset + buffer.len() as u64;
+        if retry_on_intr(|| pread(file, spare_capacity(&mut buffer), at))? == 0 {
+            break;
         }
     }
-    buffer.truncate(got);
-    Ok(buffer.freeze())
+    buffer.truncate(wanted);
+    Ok(buffer.into())
 }
 
 /// Lists a directory's files, sorted by name. A missing directory gives an empty list.

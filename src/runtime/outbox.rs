@@ -293,7 +293,11 @@ impl Outbox for ComponentOutbox<'_> {
     }
 
     fn reply(&mut self, to: ReplyTo, value: Erased) {
-        self.defer(PendingEffect::Answer(to, Ok(value)));
+        // As items, the answers for one component arrive together, and wake its thread once.
+        self.defer(match self.live.index(to.component).filter(|_| to.component != ReplyTo::USER) {
+            Some(caller) => PendingEffect::Item(caller, ErasedInput::Reply { token: to.token, value: Ok(value) }),
+            None => PendingEffect::Answer(to, Ok(value)),
+        });
     }
 
     fn publish(&mut self, event: AnyEvent) {

@@ -13,7 +13,8 @@ use crate::component::{StreamInput, StreamOp};
 use crate::connection_limit::ConnectionId;
 use crate::id::Kind;
 use crate::transport::{ClientConnection, PlainBytes};
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes};
+use rustix::net::SendFlags;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,6 +33,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of one read, in bytes. Also limited by the granted credit.
 const READ_BYTES: u64 = 256 << 10;
+/// A read of fewer bytes is copied out of its buffer, and a write of fewer bytes needs no other thread.
+const SHORT_BYTES: usize = 16 << 10;
 /// Bytes that are encrypted and written at once.
 const SEALED_BYTES: usize = 64 << 10;
 
@@ -50,6 +53,15 @@ pub(super) struct ClientEnd {
 }
 
 impl ClientEnd {
+    /// Writes a short reply without waiting, if the writer thread has nothing to write before it. Returns how many bytes
+    /// the socket has taken. The writer thread gets the rest, and reports any error.
+    fn send_at_once(&self, bytes: &[u8]) -> usize {
+        if bytes.len() >= SHORT_BYTES || self.writable < WRITABLE_BYTES || self.connection.session.is_some() {
+            return 0;
+        }
+        rustix::net::send(&self.connection.socket, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL).unwrap_or(0)
+    }
+
     /// Resets the connection: the client learns that the data is not complete. The reset is sent when both threads have
     /// ended, which takes at most [`WRITE_TIMEOUT`].
     fn reset(self) {
@@ -223,11 +235,16 @@ impl ActiveIncarnation {
             StreamOp::Write(bytes) if end.finished_here || bytes.len() as u64 > end.writable => {
                 self.cut_stream(table, key, "the component wrote more than its write credit");
             }
-            StreamOp::Write(bytes) => {
+            StreamOp::Write(mut bytes) => {
+                let sent = end.send_at_once(&bytes);
+                bytes.advance(sent);
                 end.writable -= bytes.len() as u64;
-                if let Some(writer) = &end.writer {
+                if let Some(writer) = end.writer.as_ref().filter(|_| !bytes.is_empty()) {
                     // If the writer has ended, it has reset the stream or is about to.
                     let _ = writer.send(bytes);
+                }
+                if sent > 0 {
+                    self.stream_input(key, StreamInput::Writable(sent as u64));
                 }
             }
             StreamOp::Grant(bytes) => end.credit.grant(bytes),
@@ -294,11 +311,17 @@ fn read_loop(
     mut first: Bytes,
 ) {
     let mut connection = PlainBytes(&connection.socket, connection.session.as_deref());
+    let mut buffer = Vec::new();
     while let Some(granted) = credit.wait() {
         let wanted = granted.min(READ_BYTES) as usize;
         let chunk = if first.is_empty() {
-            let mut buffer = BytesMut::zeroed(wanted);
-            connection.read(&mut buffer).map(|got| buffer.freeze().slice(..got))
+            if buffer.len() < wanted {
+                buffer = vec![0; wanted];
+            }
+            connection.read(&mut buffer[..wanted]).map(|got| match got < SHORT_BYTES {
+                true => Bytes::copy_from_slice(&buffer[..got]),
+                false => Bytes::from(std::mem::take(&mut buffer)).slice(..got),
+            })
         } else {
             Ok(first.split_to(wanted.min(first.len())))
         };
