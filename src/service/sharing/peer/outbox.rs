@@ -47,7 +47,7 @@ impl<T> CommandOutbox<T> {
     }
 
     pub(super) fn push(&mut self, action: Option<Action>, deadline: Time, then: T) {
-        if self.queued.len() == QUEUED_MAX {
+        if self.queued.len() >= QUEUED_MAX {
             return self.fail(then, Refusal::Busy.into());
         }
         self.queued.push_back(QueuedCommand { action, deadline, then });
@@ -62,7 +62,11 @@ impl<T> CommandOutbox<T> {
     pub(super) fn next_request(&mut self, session: u64, cluster: ExchangeKey, me: &Identity) -> Option<PeerRequest> {
         // The directory has forgotten the old session, so a repetition could be applied twice.
         if let Some((lost, _)) = self.sent.take_if(|(_, sent_in)| *sent_in != session) {
-            self.fail(lost.then, SharingError::Unknown);
+            match lost.action {
+                Some(_) => self.fail(lost.then, SharingError::Unknown),
+                // A question for the position changes nothing.
+                None => self.queued.push_front(lost),
+            }
         }
         if self.sent.is_none() {
             self.sent = Some((self.queued.pop_front()?, session));
@@ -132,6 +136,15 @@ mod tests {
         assert_eq!(send(&mut outbox, 7), Some(1));
         assert_eq!(outbox.next_ended(0, Time(11)), Some(("second", Err(SharingError::Unreachable))));
         assert_eq!((outbox.next_ended(0, Time(11)), send(&mut outbox, 7)), (None, Some(1)));
+    }
+
+    #[test]
+    fn a_refresh_is_repeated_in_another_session() {
+        let mut outbox = CommandOutbox::new();
+        outbox.push(None, Time(10), "refresh");
+        [7, 8].into_iter().for_each(|session| _ = send(&mut outbox, session));
+        outbox.answer(Ok(None), 5, Time(1));
+        assert_eq!(outbox.next_ended(5, Time(2)), Some(("refresh", Ok(None))));
     }
 
     #[test]
