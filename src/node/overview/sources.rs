@@ -94,13 +94,14 @@ fn tasks(deadline: Time, cx: Cx<'_, '_>) {
 
 #[cfg(feature = "ring")]
 mod ring {
-    use crate::id::NodeId;
+    use crate::id::{Incarnation, NodeId};
     use crate::protocol::replicated_log::Consistency;
     use crate::service::overview::{
-        Cx, Fact, FileList, FileSource, InventoryRequest, ListedFile, RepairProgress, RingFacts, Signal,
+        Cx, Fact, FileList, FileSource, InventoryPage, InventoryRequest, ListedFile, RepairProgress, RingFacts, Signal,
     };
     use crate::service::ring::catalog::{self, Answer, File, Query};
     use crate::service::ring::chunk_store::{Held, Inventory};
+    use crate::service::ring::manifest::PushId;
     use crate::service::ring::member::{MemberStatus, ReadMemberStatus};
     use crate::service::ring::name::FileName;
     use crate::time::Time;
@@ -110,6 +111,8 @@ mod ring {
 
     pub(super) const FILE_SOURCE: FileSource = FileSource { list, inventory };
     const TIMEOUT: Duration = Duration::from_secs(2);
+    /// Number of pushes in one message: about 100 kB.
+    const PUSHES_PER_PAGE: usize = 2000;
 
     pub(super) fn member(deadline: Time, cx: Cx<'_, '_>) {
         super::probe(
@@ -151,12 +154,18 @@ mod ring {
         Some(FileList { files: page.rows.iter().map(describe).collect(), next })
     }
 
-    fn inventory(request: InventoryRequest, cx: Cx<'_, '_>) {
+    fn inventory(request: InventoryRequest, after: Option<(Incarnation, u64)>, cx: Cx<'_, '_>) {
         let intact = |Held { id, is_whole, checked_ms, .. }| {
             is_whole.then_some(((id.push.incarnation, id.push.number, id.part), checked_ms))
         };
-        cx.call(Inventory { after: None, limit: usize::MAX }, cx.now() + TIMEOUT, move |parts| {
-            Signal::Inventory(request, parts.ok().map(|parts| parts.into_iter().filter_map(intact).collect()))
+        let page = move |held: Vec<Held>| {
+            let is_full = held.chunk_by(|a, b| a.id.push == b.id.push).count() == PUSHES_PER_PAGE;
+            let next = held.last().filter(|_| is_full).map(|last| (last.id.push.incarnation, last.id.push.number));
+            InventoryPage { parts: held.into_iter().filter_map(intact).collect(), next }
+        };
+        let after = after.map(|(incarnation, number)| PushId { incarnation, number });
+        cx.call(Inventory { after, limit: PUSHES_PER_PAGE }, cx.now() + TIMEOUT, move |held| {
+            Signal::Inventory(request, held.ok().map(page))
         });
     }
 }

@@ -1,15 +1,20 @@
 //! Compares the list of files with the inventories of the nodes.
 //!
 //! The list is read first. A file is listed only after its copies are stored, so a new file never seems to lack copies.
+//!
+//! **Cost.** A file with six copies needs about 70 bytes beside its name. Files whose copies are on the same nodes form a
+//! group, so a tally costs the same for a million files as for a thousand.
 
 use super::elapsed_ms;
 use super::report::{Inventory, PartKey, Route};
 use super::survey::{Standing, Survey};
 use super::values::{CopiesPage, FileCopies, FileCounts, Health, PartCopy};
-use crate::id::NodeId;
+use crate::id::{Incarnation, NodeId};
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
+use std::sync::Arc;
 
 /// Maximum number of files in a [`CopiesPage`].
 const PAGE_MAX: usize = 1000;
@@ -33,7 +38,47 @@ pub struct FileList {
 struct CountedCopy {
     node: NodeId,
     is_stored: bool,
-    checked_at_ms: Option<u64>,
+}
+
+/// The wanted number of copies of a file, and the nodes of each part.
+type Placement = (usize, Vec<Vec<NodeId>>);
+
+/// A copy that its node lists: the second of its last check since 1970, or [`NEVER`].
+type Check = NonZeroU32;
+
+const NEVER: Check = Check::MAX;
+
+struct CountedFile {
+    /// The end of its name in [`Census::names`].
+    name_end: usize,
+    bytes: u64,
+    placement: u32,
+    /// The position of its first copy in [`Census::copies`].
+    first_copy: u32,
+}
+
+/// The parts of one push.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct CountedPush {
+    number: u64,
+    file: u32,
+    /// The position of its first part among those of the file.
+    first_part: u32,
+}
+
+/// Files of one placement that lack the same copies.
+struct Group {
+    wanted: usize,
+    parts: Vec<Vec<CountedCopy>>,
+    files: u64,
+    bytes: u64,
+}
+
+/// The checks of all copies on one node.
+#[derive(Default)]
+struct NodeChecks {
+    unchecked: u64,
+    oldest_at_ms: Option<u64>,
 }
 
 #[derive(Default)]
@@ -44,10 +89,18 @@ pub(super) struct Census {
     pub nodes: BTreeMap<NodeId, u64>,
     /// Nodes whose inventory is incomplete.
     pub awaited: Vec<Route>,
-    /// Each file with the range of its parts in `copies`.
-    files: BTreeMap<String, (ListedFile, std::ops::Range<usize>)>,
-    copies: Vec<Vec<CountedCopy>>,
-    positions: BTreeMap<PartKey, usize>,
+    /// The names of all files, in their order.
+    names: String,
+    files: Vec<CountedFile>,
+    copies: Vec<Option<Check>>,
+    parts: u64,
+    placements: Vec<Arc<Placement>>,
+    numbers: BTreeMap<Arc<Placement>, u32>,
+    /// By entry node. Sorted from the first inventory on, and dropped after the last.
+    pushes: BTreeMap<Incarnation, Vec<CountedPush>>,
+    is_sorted: bool,
+    groups: Vec<Group>,
+    checks: BTreeMap<NodeId, NodeChecks>,
 }
 
 /// The files that depend on one node.
@@ -72,29 +125,87 @@ impl Census {
         Census { id, started, nodes, awaited, ..Census::default() }
     }
 
+    /// Adds the next files in the order of their names.
     pub fn add_files(&mut self, files: Vec<ListedFile>) {
-        for mut file in files {
-            let first = self.copies.len();
-            for (key, nodes) in std::mem::take(&mut file.parts) {
-                self.positions.insert(key, self.copies.len());
-                let missing = |node| CountedCopy { node, is_stored: false, checked_at_ms: None };
-                self.copies.push(nodes.into_iter().map(missing).collect());
+        for ListedFile { name, bytes, wanted, parts } in files {
+            let (file, first_copy) = (self.files.len() as u32, self.copies.len() as u32);
+            for (first_part, ((entry, number, part), nodes)) in (0..).zip(&parts) {
+                if *part == 1 {
+                    self.pushes.entry(*entry).or_default().push(CountedPush { number: *number, file, first_part });
+                }
+                self.copies.extend(nodes.iter().map(|_| None));
+                self.parts += 1;
             }
-            self.files.insert(std::mem::take(&mut file.name), (file, first..self.copies.len()));
+            let placement = Arc::new((wanted, parts.into_iter().map(|(_, nodes)| nodes).collect()));
+            let placement = *self.numbers.entry(placement).or_insert_with_key(|new| {
+                self.placements.push(new.clone());
+                self.placements.len() as u32 - 1
+            });
+            self.names.push_str(&name);
+            self.files.push(CountedFile { name_end: self.names.len(), bytes, placement, first_copy });
         }
     }
 
     pub fn add_inventory(&mut self, node: NodeId, parts: Inventory, more: bool) {
+        if !std::mem::replace(&mut self.is_sorted, true) {
+            self.pushes.values_mut().for_each(|pushes| pushes.sort_unstable());
+        }
         for (key, checked_at_ms) in parts {
-            let Some(position) = self.positions.get(&key) else { continue };
-            for copy in self.copies[*position].iter_mut().filter(|copy| copy.node == node) {
-                *copy = CountedCopy { node, is_stored: true, checked_at_ms };
-            }
+            let Some(position) = self.position(key, node).filter(|at| self.copies[*at].is_none()) else { continue };
+            let second = |at_ms: u64| Check::new((at_ms / 1000) as u32).unwrap_or(Check::MIN);
+            self.copies[position] = Some(checked_at_ms.map_or(NEVER, second));
+            let checks = self.checks.entry(node).or_default();
+            checks.unchecked += u64::from(checked_at_ms.is_none());
+            checks.oldest_at_ms = checks.oldest_at_ms.into_iter().chain(checked_at_ms).min();
         }
         self.awaited.retain(|route| more || route.node != node);
         if self.awaited.is_empty() {
-            self.positions.clear();
+            self.pushes.clear();
+            self.groups = self.groups();
         }
+    }
+
+    /// Returns the position of a node's copy of a part, if the node should have one.
+    fn position(&self, (entry, number, part): PartKey, node: NodeId) -> Option<usize> {
+        let pushes = self.pushes.get(&entry)?;
+        let push = &pushes[pushes.binary_search_by_key(&number, |push| push.number).ok()?];
+        let file = &self.files[push.file as usize];
+        let (before, rest) =
+            self.placement(file).1.split_at_checked(push.first_part as usize + usize::from(part.checked_sub(1)?))?;
+        let within = rest.first()?.iter().position(|holder| *holder == node)?;
+        Some(file.first_copy as usize + before.iter().map(Vec::len).sum::<usize>() + within)
+    }
+
+    fn placement(&self, file: &CountedFile) -> &Placement {
+        &self.placements[file.placement as usize]
+    }
+
+    fn name(&self, file: usize) -> &str {
+        &self.names[file.checked_sub(1).map_or(0, |before| self.files[before].name_end)..self.files[file].name_end]
+    }
+
+    /// Returns the checks of a file's copies, part after part.
+    fn checks_of(&self, file: &CountedFile) -> &[Option<Check>] {
+        &self.copies[file.first_copy as usize..][..self.placement(file).1.iter().map(Vec::len).sum()]
+    }
+
+    fn parts_of(&self, file: &CountedFile) -> Vec<Vec<CountedCopy>> {
+        let mut checks = self.checks_of(file).iter();
+        let mut copy =
+            |node: &NodeId| CountedCopy { node: *node, is_stored: checks.next().is_some_and(Option::is_some) };
+        self.placement(file).1.iter().map(|nodes| nodes.iter().map(&mut copy).collect()).collect()
+    }
+
+    fn groups(&self) -> Vec<Group> {
+        let mut groups = BTreeMap::new();
+        for file in &self.files {
+            let missing =
+                Vec::from_iter(self.checks_of(file).iter().enumerate().filter(|it| it.1.is_none()).map(|it| it.0));
+            let first = || Group { wanted: self.placement(file).0, parts: self.parts_of(file), files: 0, bytes: 0 };
+            let group = groups.entry((file.placement, missing)).or_insert_with(first);
+            (group.files, group.bytes) = (group.files + 1, group.bytes + file.bytes);
+        }
+        groups.into_values().collect()
     }
 
     /// Returns whether the census has the inventories of all `nodes`. A restarted node may have lost its disk.
@@ -104,7 +215,7 @@ impl Census {
 
     /// Returns the time between two counts. The time grows with the work of a count.
     fn interval_ms(&self) -> u64 {
-        (self.copies.len() as u64 / 4).clamp(500, 30_000)
+        (self.parts / 4).clamp(500, 30_000)
     }
 
     pub fn is_due(&self, now: Time) -> bool {
@@ -118,49 +229,56 @@ impl Census {
     pub fn tally(&self, survey: &Survey<'_>) -> FileTally {
         let mut tally = FileTally::default();
         let mut fewest = None;
-        for (file, parts) in self.files.values() {
-            let parts = &self.copies[parts.clone()];
-            let copies = parts.iter().map(|part| tally.add_part(part, file.wanted, survey)).min().unwrap_or(0);
+        for group @ Group { parts, files, bytes, .. } in &self.groups {
+            let copies = parts.iter().map(|part| tally.add_part(part, group, survey)).min().unwrap_or(0);
             fewest = Some(fewest.unwrap_or(copies).min(copies));
-            tally.counts.files += 1;
-            tally.counts.bytes += file.bytes;
-            tally.counts.unreadable_files += u64::from(copies == 0);
+            tally.counts.files += files;
+            tally.counts.bytes += bytes;
+            tally.counts.unreadable_files += files * u64::from(copies == 0);
             for (node, is_lasting) in needed_nodes(parts, survey) {
                 let dependence = tally.depend_on.entry(node).or_default();
-                dependence.files += 1;
+                dependence.files += files;
                 dependence.is_lasting |= is_lasting;
             }
         }
+        let checks = || self.checks.iter().filter(|(node, _)| survey.has_answered(**node)).map(|(_, checks)| checks);
+        tally.counts.unchecked_copies = checks().map(|it| it.unchecked).sum();
+        tally.counts.oldest_check_at_ms = checks().filter_map(|it| it.oldest_at_ms).min();
         tally.counts.fewest_copies = fewest.unwrap_or(0) as u64;
         tally.counts.age_ms = elapsed_ms(self.started, survey.now);
         tally
     }
 
     pub fn page(&self, after: &str, limit: usize, survey: &Survey<'_>) -> CopiesPage {
-        use std::ops::Bound::{Excluded, Unbounded};
-        let mut rest = self.files.range::<str, _>((Excluded(after), Unbounded));
-        let files = rest.by_ref().take(limit.min(PAGE_MAX)).map(|(name, (file, parts))| {
-            let parts = &self.copies[parts.clone()];
+        let is_passed = |file: &CountedFile| self.files.element_offset(file).is_some_and(|at| self.name(at) <= after);
+        let mut rest = self.files.partition_point(is_passed)..self.files.len();
+        let files = rest.by_ref().take(limit.min(PAGE_MAX)).map(|at| {
+            let file = &self.files[at];
+            let (parts, wanted, mut checks) =
+                (&self.parts_of(file), self.placement(file).0, self.checks_of(file).iter());
             let copies = parts.iter().map(|part| known(part, survey).count()).min().unwrap_or(0);
-            let describe = |copy: &CountedCopy| PartCopy {
+            let mut describe = |copy: &CountedCopy| PartCopy {
                 node: survey.name(copy.node),
                 stored: (survey.has_answered(copy.node) && self.nodes.contains_key(&copy.node))
                     .then_some(copy.is_stored),
-                checked_at_ms: copy.checked_at_ms,
+                checked_at_ms: checks
+                    .next()
+                    .and_then(|it| it.filter(|it| *it != NEVER))
+                    .map(|it| u64::from(it.get()) * 1000),
             };
             let lost_with: BTreeSet<_> = needed_nodes(parts, survey).keys().map(|node| survey.name(*node)).collect();
             FileCopies {
-                name: name.clone(),
+                name: self.name(at).into(),
                 bytes: file.bytes,
                 health: match copies {
                     0 => Health::Down,
-                    _ if copies < file.wanted => Health::Look,
+                    _ if copies < wanted => Health::Look,
                     _ => Health::Well,
                 },
-                wanted: file.wanted as u64,
+                wanted: wanted as u64,
                 copies: copies as u64,
                 lost_with: lost_with.into_iter().collect(),
-                parts: parts.iter().map(|part| part.iter().map(describe).collect()).collect(),
+                parts: parts.iter().map(|part| part.iter().map(&mut describe).collect()).collect(),
             }
         });
         CopiesPage { files: files.collect(), more: rest.next().is_some(), age_ms: elapsed_ms(self.started, survey.now) }
@@ -168,18 +286,13 @@ impl Census {
 }
 
 impl FileTally {
-    /// Returns the number of known copies of the part.
-    fn add_part(&mut self, part: &[CountedCopy], wanted: usize, survey: &Survey<'_>) -> usize {
-        let (counts, mut copies) = (&mut self.counts, 0);
-        for copy in known(part, survey) {
-            copies += 1;
-            counts.unchecked_copies += u64::from(copy.checked_at_ms.is_none());
-            counts.oldest_check_at_ms = counts.oldest_check_at_ms.into_iter().chain(copy.checked_at_ms).min();
-        }
-        counts.parts += 1;
-        counts.short_parts += u64::from(copies < wanted);
+    /// Counts a part of all files of a group. Returns the number of its known copies.
+    fn add_part(&mut self, part: &[CountedCopy], group: &Group, survey: &Survey<'_>) -> usize {
+        let copies = known(part, survey).count();
+        self.counts.parts += group.files;
+        self.counts.short_parts += group.files * u64::from(copies < group.wanted);
         for copy in part.iter().filter(|copy| copies == 0 && !survey.has_answered(copy.node)) {
-            *self.missed.entry(copy.node).or_default() += 1;
+            *self.missed.entry(copy.node).or_default() += group.files;
         }
         copies
     }

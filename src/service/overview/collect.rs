@@ -4,7 +4,7 @@
 
 use super::census::{Census, FileList};
 use super::component::{Caller, ClusterMonitor, Cx, Timer};
-use super::report::{Content, Inventory, InventoryRequest, Message, Route};
+use super::report::{Content, InventoryPage, InventoryRequest, Message, Route};
 use super::survey::Survey;
 use super::values::{ClusterVerdict, Situation};
 use super::{describe, elapsed_ms};
@@ -20,8 +20,6 @@ const REPORTS_TIMEOUT: Duration = Duration::from_millis(400);
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// A census without progress for this time is dropped. A large census continues after the answer, for later callers.
 const CENSUS_TIMEOUT: Duration = Duration::from_secs(3);
-/// Number of parts in one message: about 300 kB.
-const PARTS_PER_MESSAGE: usize = 10_000;
 
 impl ClusterMonitor {
     /// Adds a caller to the running collection, or starts a collection.
@@ -101,11 +99,12 @@ impl ClusterMonitor {
         }
     }
 
-    pub(super) fn send_inventory(&mut self, request: InventoryRequest, parts: &Inventory, cx: Cx<'_, '_>) {
-        let (InventoryRequest { asker, census }, mut chunks) = (request, parts.chunks(PARTS_PER_MESSAGE));
-        let last = chunks.next_back().unwrap_or_default();
-        for (chunk, more) in chunks.map(|chunk| (chunk, true)).chain([(last, false)]) {
-            self.send(asker, Content::Inventory { census, parts: chunk.to_vec(), more }, cx);
+    /// Sends a page of the local parts, and reads the next one.
+    pub(super) fn send_inventory(&mut self, request: InventoryRequest, page: InventoryPage, cx: Cx<'_, '_>) {
+        let InventoryPage { parts, next } = page;
+        self.send(request.asker, Content::Inventory { census: request.census, parts, more: next.is_some() }, cx);
+        if let (Some(source), Some(_)) = (self.config.sources.files, next) {
+            (source.inventory)(request, next, cx);
         }
     }
 
@@ -200,7 +199,7 @@ impl ClusterMonitor {
             Content::Report { .. } => {}
             Content::AskInventory { census } => {
                 if let Some(source) = self.config.sources.files {
-                    (source.inventory)(InventoryRequest { asker: back, census }, cx);
+                    (source.inventory)(InventoryRequest { asker: back, census }, None, cx);
                 }
             }
             Content::Inventory { census: id, parts, more } => {

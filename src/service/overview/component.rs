@@ -4,14 +4,16 @@ use super::census::{Census, FileList};
 use super::contacts::Contacts;
 use super::elapsed_ms;
 use super::history::{HISTORY_BYTES_MAX, History, Totals};
-use super::report::{Content, Fact, Inventory, InventoryRequest, Message, NodeReport, Route, ServiceFacts, Shortage};
+use super::report::{
+    Content, Fact, InventoryPage, InventoryRequest, Message, NodeReport, Route, ServiceFacts, Shortage,
+};
 use super::round::Round;
 use super::survey::Composition;
 use super::values::{ComponentOverview, Health, MachineUsage, Overview, Situation, TimelineEvent};
 use crate::component::{Context, EndReason, Input, Inspection, Manifest, NetComponent, PeerChange, Suspicion};
 use crate::error::Fault;
 use crate::event::{AnyEvent, EventType};
-use crate::id::NodeId;
+use crate::id::{Incarnation, NodeId};
 use crate::protocol::election::{LeaderElected, LeaderLost};
 use crate::time::Time;
 use bytes::Bytes;
@@ -35,8 +37,8 @@ pub(super) type Caller = Box<dyn FnOnce(&ClusterMonitor, &Overview, Cx<'_, '_>) 
 pub struct FileSource {
     /// Reads a page of files, from a state that includes the log index. The outcome is [`Signal::Files`].
     pub list: fn(census: u64, after: Option<Bytes>, index: u64, members: BTreeSet<NodeId>, Cx<'_, '_>),
-    /// Lists the local parts. The outcome is [`Signal::Inventory`].
-    pub inventory: fn(InventoryRequest, Cx<'_, '_>),
+    /// Lists a page of the local parts, behind a push. The outcome is [`Signal::Inventory`].
+    pub inventory: fn(InventoryRequest, after: Option<(Incarnation, u64)>, Cx<'_, '_>),
 }
 
 /// The calls to the other services of the node.
@@ -84,7 +86,7 @@ pub enum Signal {
     Fact(Time, Option<Fact>),
     /// A page of files for the census with this id.
     Files(u64, Option<FileList>),
-    Inventory(InventoryRequest, Option<Inventory>),
+    Inventory(InventoryRequest, Option<InventoryPage>),
 }
 
 impl From<Timer> for Signal {
@@ -334,7 +336,7 @@ impl NetComponent for ClusterMonitor {
             Input::Signal(Signal::Timer(Timer::Census)) => self.counting = None,
             Input::Signal(Signal::Fact(deadline, fact)) => self.add_fact(deadline, fact, cx),
             Input::Signal(Signal::Files(census, page)) => self.files_listed(census, page, cx),
-            Input::Signal(Signal::Inventory(request, Some(parts))) => self.send_inventory(request, &parts, cx),
+            Input::Signal(Signal::Inventory(request, Some(page))) => self.send_inventory(request, page, cx),
             _ => {}
         }
         Ok(())

@@ -38,7 +38,7 @@ mod verdict;
 pub use calls::{REQUEST, ReadCopies, ReadHistory, ReadOverview, route};
 pub use census::{FileList, ListedFile};
 pub use component::{ClusterMonitor, Config, Cx, FileSource, Host, NAME, Probe, Signal, Sources};
-pub use report::{BudgetUse, Fact, InventoryRequest, LogFacts, RingFacts, Shortage};
+pub use report::{BudgetUse, Fact, InventoryPage, InventoryRequest, LogFacts, RingFacts, Shortage};
 pub use survey::Composition;
 pub use values::{
     ClusterHistory, ClusterVerdict, CollectionOverview, ComponentOverview, CopiesPage, DocumentsOverview, FileCopies,

@@ -142,6 +142,13 @@ impl Route {
     }
 }
 
+/// The parts of some pushes.
+pub struct InventoryPage {
+    pub parts: Inventory,
+    /// The push after which the next page begins, unless this page is the last.
+    pub next: Option<(Incarnation, u64)>,
+}
+
 /// Identifies the receiver of an inventory.
 #[derive(Copy, Clone)]
 pub struct InventoryRequest {

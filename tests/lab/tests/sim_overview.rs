@@ -100,6 +100,20 @@ fn each_half_describes_its_own_side() {
 }
 
 #[test]
+fn the_count_of_copies_is_right_across_the_pages_of_list_and_inventories() {
+    let mut world = cloud(3, 2);
+    let before = ask_after(&mut world, 1000, ALPHA).files.and_then(|files| files.counts).expect("counted").files;
+    for client in 0..100 {
+        let pushes = String::from_iter((0..21).map(|file| format!("FILE PUSH 1 {client}-{file}\nx")));
+        let _unread = world.call_later(BETA, Talk(pushes.into()), millis(90_000));
+    }
+    let counts = ask_after(&mut world, 5000, ALPHA).files.and_then(|files| files.counts).expect("counted");
+    assert_eq!((counts.files - before, counts.short_parts, counts.unchecked_copies), (2100, 0, 2 * counts.parts));
+    let page = world.call(ALPHA, ReadCopies { after: "99-8".into(), limit: 1 }, millis(600)).expect("counted");
+    assert_eq!((page.files[0].name.as_str(), page.files[0].copies), ("99-9", 2));
+}
+
+#[test]
 fn copies_count_only_if_they_answer_and_are_intact() {
     let mut world = cloud(3, 2);
     let first_file = |world: &mut World| {
