@@ -139,6 +139,14 @@ fn the_ring_stands_beside_bare_processes() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
+fn a_ring_of_many_files_has_its_figures() {
+    let figures = [bench(&["ring-growth", "--files", "200"]), bench(&["ring-refill", "--files", "200"])].concat();
+    assert_eq!(figures.len(), 7, "{figures:?}");
+    assert!(figures.iter().all(|figure| figure["ratio"].as_f64().is_some_and(|ratio| ratio > 0.0)), "{figures:?}");
+}
+
+#[test]
 fn the_median_stands_in_the_middle() {
     assert_eq!(median(vec![3.0, 1.0, 2.0]), 2.0);
     assert!(median(Vec::new()).is_nan());

@@ -37,6 +37,9 @@
 //! | `snapshot ...` | memory and entries from one snapshot to the next; the longest write; elections | the size of the state; the median write; snapshots |
 //! | `tls read` `tls write` | 16 clients of the REST API of one node, with TLS and kept connections | the same without TLS |
 //! | `ring ...` | files pushed to and pulled from five processes | bare processes that do the same work: see `ring` |
+//! | `SeaweedFS: small files`, `small files beside earlier` | 16 clients push 1 KiB to three nodes, strict | that store with two synced copies, if installed; `--earlier` |
+//! | `ring refill` | files per second that a node with an empty disk gets back | the same for `--earlier`, or else the rate of pushes |
+//! | `ring growth ..` | pushes, memory, a page of the list and a restart with `--files`; inodes and disk space | a ring of a tenth; the files and their size |
 //! | `sharing look` | from the call to the decrypted picture | two bare log writes and one decryption |
 //! | `sharing grants` `sharing views` | whole peers, over TCP, on a cloud of three nodes | bare group commit |
 //! | `sharing memory` | a peer process that lists all pictures | a peer process without pictures |
@@ -127,6 +130,12 @@ enum BenchCommand {
     /// Pushes and pulls on a ring of five processes, memory per node, and the time to read a file after a node is
     /// killed.
     Ring,
+    /// Pushes of small files, compared with SeaweedFS if it is installed, and with `--earlier`.
+    RingPeers,
+    /// Time in which a node with an empty disk gets its copies of many small files back.
+    RingRefill,
+    /// Pushes, memory, disk space and restart of a ring with a million small files.
+    RingGrowth,
     /// Time of a look at a picture, grants and views per second, and the memory of a peer.
     Sharing,
     /// Cost of watchers, speed of tabs, headlines and forms, and size of the assets. Needs Chromium.
@@ -173,12 +182,15 @@ pub struct Args {
     /// Number of documents for `docs-find`, `growth` and `snapshot`, and for the newest ten in `docs`
     #[arg(long, default_value_t = 1_000_000)]
     documents: u64,
-    /// The command `nodewright-lab` of an earlier version, as a baseline of `request`, `growth` and `growth-writes`
+    /// The command `nodewright-lab` of an earlier version, as a baseline of `request`, `growth`, `growth-writes`, `ring-peers` and `ring-refill`
     #[arg(long, value_name = "PROGRAM")]
     earlier: Option<std::path::PathBuf>,
     /// Number of pictures for `sharing`
     #[arg(long, default_value_t = 10_000)]
     pictures: usize,
+    /// Number of files; default: 20,000 for `ring-refill`, a million for `ring-growth`
+    #[arg(long, value_parser = clap::value_parser!(u64).range(10..))]
+    files: Option<u64>,
     /// File size for `ring` in MiB; the large file is eight times this size
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u64).range(1..=65_536))]
     file_mib: u64,
@@ -321,6 +333,9 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
             BenchCommand::Snapshot => bench.snapshot(args.size.unwrap_or(256) as usize, args.documents, &show)?,
             BenchCommand::Tls => bench.tls(args.size.unwrap_or(256) as usize, &show)?,
             BenchCommand::Ring => bench.ring(args.file_mib << 20, args.kills.min(10), args.json, &show)?,
+            BenchCommand::RingPeers => bench.ring_peers(args.earlier.as_deref(), &show)?,
+            BenchCommand::RingRefill => show(bench.ring_refill(args.files.unwrap_or(20_000), args.earlier.as_deref())?),
+            BenchCommand::RingGrowth => bench.ring_growth(args.files.unwrap_or(1_000_000), &show)?,
             BenchCommand::Sharing => {
                 bench.sharing(args.clients.last().map_or(64, |count| 2.max(*count)), args.pictures, &show)?
             }

@@ -7,7 +7,7 @@
 //! | `ring pull` | the same file, verified, through the gateway | the same, through a relay |
 //! | `ring small group`, `ring small strict` | 16 clients, 1 KiB files, two parts of two copies | a file for each copy, and bare group commit |
 //! | `ring memory ...` | peak resident memory of a node | 100 MiB |
-//! | `ring kill to readable` | time from kill -9 until a file is read, and until all copies exist | none |
+//! | `ring kill to readable` | time from kill -9 of a follower or of the leader until a file is read, and until all copies exist | none |
 //!
 //! After each large push, the file is deleted from all disks. Dirty pages are written back outside the measured time.
 //! Otherwise each side would pay for the pages of the other side. Findings on two cores:
@@ -190,39 +190,42 @@ fn resident(figure: String, cluster: &RingCluster, clients: usize) -> Measuremen
     }
 }
 
-/// Kills the nodes in turn and measures the time until a whole file is read through the gateway.
+/// Kills a follower and the leader in turn, and measures the time until a whole file is read through the gateway.
 /// Then restarts the node, as the supervisor would, and measures the time until all copies are available.
 fn killed(kills: usize, terminal: &Terminal, json: bool) -> io::Result<()> {
     let mut cluster = RingCluster::start(Durability::Strict, 0)?;
     RingClient::open(&cluster.at_gateway)?.push("file", READ_BYTES)?;
-    let (mut readable, mut whole) = (Vec::new(), Vec::new());
-    for kill in 0..kills {
+    let (mut readable, mut after_election, mut whole) = (Vec::new(), Vec::new(), Vec::new());
+    for (kill, is_leader) in (0..kills).flat_map(|kill| [(kill, false), (kill, true)]) {
         terminal.progress(&format!("ring kill to readable: kill {} of {kills}", kill + 1));
         cluster.ready()?;
         all_copies(&cluster)?;
+        let node = (cluster.leader()? + if is_leader { 0 } else { 1 + kill % (NODES - 1) }) % NODES;
         let begun = Instant::now();
-        cluster.kill(kill % NODES)?;
+        cluster.kill(node)?;
         within("readable", || RingClient::open(&cluster.at_gateway)?.pull("file", READ_BYTES).map(|()| true))?;
-        readable.push(begun.elapsed().as_nanos() as u64);
+        if is_leader { &mut after_election } else { &mut readable }.push(begun.elapsed().as_nanos() as u64);
         std::thread::sleep(RESPAWN_AFTER.saturating_sub(begun.elapsed())); // the supervisor's own wait
-        cluster.start_node(kill % NODES)?;
+        cluster.start_node(node)?;
         all_copies(&cluster)?;
-        whole.push(begun.elapsed().as_nanos() as u64);
+        whole.extend((!is_leader).then(|| begun.elapsed().as_nanos() as u64));
     }
     terminal.progress_done();
     readable.sort_unstable();
     let ms = |nanos: u64| nanos as f64 / 1e6;
     let middle = median(readable.iter().map(|it| ms(*it)).collect());
     let redundant = median(whole.iter().map(|it| ms(*it)).collect());
+    let leader = median(after_election.iter().map(|it| ms(*it)).collect());
     let most = ms(quantile(&readable, 1.0));
     if json {
         terminal.json(&json!({
             "figure": "ring kill to readable", "value": middle, "unit": "ms", "p50_us": middle * 1e3,
             "p99_us": ms(quantile(&readable, 0.99)) * 1e3, "most_ms": most, "redundant_ms": redundant,
+            "leader_ms": leader,
             "nodes": NODES, "clients": 1, "runs": readable.len(),
         }));
     } else {
-        terminal.line(&format!("ring kill to readable: {middle:.0} ms after a node is killed a file is read whole (median of {kills}, {most:.0} ms at most), {redundant:.0} ms after it all copies are there"));
+        terminal.line(&format!("ring kill to readable: {middle:.0} ms after a follower is killed a file is read whole (median of {kills}, {most:.0} ms at most; the leader: {leader:.0} ms), {redundant:.0} ms after it all copies are there"));
     }
     Ok(())
 }

@@ -78,6 +78,22 @@ impl RingCluster {
         self.nodes[number].take().map_or(Ok(()), |mut node| node.kill())
     }
 
+    /// Returns the node that leads the log.
+    pub(super) fn leader(&self) -> io::Result<usize> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command
+            .args(["status", "--json", "--at", &self.addresses[0], "--secret-file"])
+            .arg(self.dir.join("cluster.secret"));
+        let mut leader = None;
+        within("led", || {
+            let overview: serde_json::Value = serde_json::from_slice(&command.output()?.stdout)?;
+            let leading = overview["nodes"].as_array().into_iter().flatten().find(|node| node["leads"] == true);
+            leader = leading.and_then(|node| self.addresses.iter().position(|address| node["name"] == **address));
+            Ok(leader.is_some())
+        })?;
+        Ok(leader.unwrap_or_default())
+    }
+
     /// Waits until every node sees all nodes as alive and can read the map.
     pub(super) fn ready(&self) -> io::Result<()> {
         for address in &self.addresses {

@@ -5,12 +5,16 @@
 //! | `ours` `etcd` `mongodb` | the servers, each with the smallest client that speaks its native protocol |
 //! | `peers` | the same work for all three |
 //! | `growth` | a store at its full size |
+//! | `ring` `seaweedfs` `files` | the same for small files: the servers, and the work |
 
 mod etcd;
+mod files;
 mod growth;
 mod mongodb;
 mod ours;
 mod peers;
+mod ring;
+mod seaweedfs;
 
 use super::process_use::ProcessUse;
 use std::io;
