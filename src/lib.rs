@@ -224,14 +224,18 @@ pub mod documents {
 /// The ring's file store: large files in parts, with copies on several nodes.
 ///
 /// [`Ring`](ring::Ring) are the settings for [`Node::has_ring`], and [`RingHandle`](ring::RingHandle) reads and writes
-/// files in a running node. Other programs use the text protocol on the node's port. Needs the feature `ring`.
+/// files in a running node. Other programs use a [`Client`](ring::Client). Needs the feature `ring`.
 #[cfg(feature = "ring")]
 pub mod ring {
     pub use crate::inside::node::{Durability, Ring, RingError, RingHandle};
+    pub use crate::inside::service::ring::client::FolderEntry;
     pub use crate::inside::service::ring::member::ConnectionReset;
     pub use crate::inside::service::ring::name::{FileName, NameError};
+    pub use crate::inside::service::ring::text::ClientError;
     pub use crate::inside::service::ring::text::client_replies::{FileRow, FileStat, PushReceipt};
     pub use crate::inside::service::ring::text::reply::{ErrorCode, RequestError};
+    pub use crate::ring_client::{Client, Download, PushOptions};
+    pub use crate::tls::{TlsError, TrustedRoots};
 }
 
 /// Steganography: hides texts and files in images, in this process or by a service of several nodes.
@@ -332,6 +336,8 @@ mod http;
 #[cfg(feature = "pages")]
 #[cfg(feature = "lab")]
 pub mod http;
+#[cfg(feature = "ring")]
+mod ring_client;
 #[cfg(all(feature = "http", feature = "ring"))]
 #[cfg(not(feature = "lab"))]
 mod ring_gateway;

@@ -2,18 +2,15 @@
 
 use super::options::GatewayLimits;
 use crate::http::BearerToken;
+use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
 use crate::service::ring::text::client_replies::accepted;
+use crate::service::ring::text::{ClientError, RingRequest};
 use bytes::{Bytes, BytesMut};
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
-
-/// Maximum length of a reply line, in bytes. Large enough for a row with a quoted and escaped name of 1,024 bytes.
-const LINE_BYTES_MAX: usize = 16 << 10;
-/// Size of the read buffer, in bytes.
-pub(super) const BLOCK_BYTES: usize = 256 << 10;
+use tokio::time::{Instant, timeout, timeout_at};
 
 pub(super) struct NodeConnection {
     pub(super) node: String,
@@ -85,18 +82,19 @@ impl NodeConnection {
         }
     }
 
-    /// Reads lines until `last` returns true, or only the first line if that is an error. Fails beyond `most` lines.
-    pub(super) async fn lines(&mut self, most: usize, last: impl Fn(&str) -> bool) -> io::Result<Vec<String>> {
-        let mut lines = Vec::new();
+    /// Sends a request without a body, and reads the lines of its reply `within` that time.
+    pub(super) async fn ask(&mut self, request: &RingRequest, within: Duration) -> Result<Vec<String>, ClientError> {
+        self.say(format!("{request}\n")).await.map_err(|error| broken(request, false, &self.node, error))?;
+        self.reply(request, within).await
+    }
+
+    /// Reads the lines of the reply to a request that was sent whole.
+    pub(super) async fn reply(&mut self, request: &RingRequest, within: Duration) -> Result<Vec<String>, ClientError> {
+        let (mut reply, until) = (ReplyLines::to(request), Instant::now() + within);
         loop {
-            let line = self.line().await?;
-            let ends = last(&line) || lines.is_empty() && line.starts_with("ERR ");
-            lines.push(line);
-            if ends {
+            let line = timeout_at(until, self.line()).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+            if let Some(lines) = reply.add(line.map_err(|error| broken(request, true, &self.node, error))?)? {
                 return Ok(lines);
-            }
-            if lines.len() > most {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "the reply has too many lines"));
             }
         }
     }

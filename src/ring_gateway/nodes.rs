@@ -3,16 +3,15 @@
 use super::node_connection::NodeConnection;
 use super::options::GatewayLimits;
 use crate::http::BearerToken;
+use crate::service::ring::name::FileName;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::rendezvous::ranked;
+use crate::service::ring::text::{ClientError, RingRequest};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
-
-/// Maximum number of nodes that are tracked.
-const NODES_MAX: usize = 1024;
 
 pub(super) struct Nodes {
     /// Configured addresses, which are never removed.
@@ -42,12 +41,12 @@ impl Nodes {
 
     /// Returns the nodes in the order in which to try them, live nodes first. Nodes in the same state are ranked by the
     /// file name, or by a counter if `name` is `None`.
-    pub(super) fn order(&self, name: Option<&[u8]>) -> Vec<String> {
+    pub(super) fn order(&self, name: Option<&FileName>) -> Vec<String> {
         let turn = self.turn.fetch_add(1, Ordering::Relaxed).to_le_bytes();
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let mut all: Vec<String> = seen.states.keys().cloned().collect();
         all.extend(self.named.iter().filter(|node| !seen.states.contains_key(*node)).cloned());
-        let mut order = ranked(name.unwrap_or(&turn), all);
+        let mut order = ranked(name.map_or(&turn, |name| name.as_str().as_bytes()), all);
         // Try nodes with an unknown state before nodes that are known to be down.
         order.sort_by_key(|node| match seen.states.get(node) {
             Some(NodeStatus::Alive) => 0,
@@ -59,10 +58,11 @@ impl Nodes {
         order
     }
 
-    /// Connects to the first node in `order` that answers.
-    pub(super) async fn open(&self, order: impl IntoIterator<Item = String>) -> Result<NodeConnection, String> {
+    /// Connects to the first node in `order` that answers. Removes the nodes that it has tried.
+    pub(super) async fn open(&self, order: &mut Vec<String>) -> Result<NodeConnection, ClientError> {
         let mut whys = Vec::new();
-        for node in order {
+        while !order.is_empty() {
+            let node = order.remove(0);
             match NodeConnection::open(&node, self.token.as_ref(), &self.limits).await {
                 Ok(link) => return Ok(link),
                 Err(why) => {
@@ -72,7 +72,8 @@ impl Nodes {
                 }
             }
         }
-        Err(format!("no node answers ({})", if whys.is_empty() { "none is known".into() } else { whys.join("; ") }))
+        let whys = if whys.is_empty() { "none is known".into() } else { whys.join("; ") };
+        Err(ClientError::Unreachable(format!("no node answers ({whys})")))
     }
 
     /// Marks `node` as suspect until the next poll, and triggers that poll.
@@ -104,11 +105,9 @@ impl Nodes {
                 self.seen.lock().unwrap_or_else(PoisonError::into_inner).states.insert(node, NodeStatus::Suspect);
                 continue;
             };
-            let lines = async {
-                link.say("NETMAP GET-ALL\n").await?;
-                link.lines(NODES_MAX, |line| line == "OK").await
+            let Ok(lines) = link.ask(&RingRequest::Netmap { all: true }, self.limits.answer_timeout).await else {
+                continue;
             };
-            let Ok(Ok(lines)) = tokio::time::timeout(self.limits.answer_timeout, lines).await else { continue };
             match Netmap::from_lines(lines.iter().map(String::as_str)) {
                 Ok(netmap) => return self.learn(&node, netmap),
                 Err(why) => log::warn!(target: "nodewright::ring_gateway", "cannot read the netmap from {node}: {why}"),
@@ -147,11 +146,11 @@ mod tests {
     #[test]
     fn the_living_come_first_in_the_order_of_the_name() {
         let nodes = nodes(&["h:7000", "h:7001", "h:7002"]);
-        let before = nodes.order(Some(b"a"));
+        let before = nodes.order(FileName::from_bytes(b"a").ok().as_ref());
         nodes.learn("h:7000", Netmap::from_entries("7000=Alive,7001=Alive,7002=Alive").expect("a map"));
-        assert_eq!(nodes.order(Some(b"a")), before);
+        assert_eq!(nodes.order(FileName::from_bytes(b"a").ok().as_ref()), before);
         nodes.failed(&before[0]);
-        assert_eq!(nodes.order(Some(b"a")), [&before[1..], &before[..1]].concat());
+        assert_eq!(nodes.order(FileName::from_bytes(b"a").ok().as_ref()), [&before[1..], &before[..1]].concat());
         let firsts: std::collections::BTreeSet<_> = (0..100).map(|_| nodes.order(None).remove(0)).collect();
         assert_eq!(firsts.len(), 2, "without a name they take turns");
     }
@@ -161,7 +160,7 @@ mod tests {
         let nodes = nodes(&["one:7000", "two:7001"]);
         let map = "7000=Dead,7001=Alive,7002=Alive,three:9=Joining";
         nodes.learn("two:7001", Netmap::from_entries(map).expect("a map"));
-        let order = nodes.order(Some(b"a"));
+        let order = nodes.order(FileName::from_bytes(b"a").ok().as_ref());
         assert_eq!(order[..2].iter().collect::<std::collections::BTreeSet<_>>().len(), 2);
         assert!(order[..2].contains(&"two:7001".into()) && order[..2].contains(&"two:7002".into()), "{order:?}");
         assert!(order[2..].contains(&"one:7000".into()) && order[2..].contains(&"three:9".into()), "{order:?}");

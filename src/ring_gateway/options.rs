@@ -25,8 +25,8 @@ pub struct GatewayLimits {
     pub connect_timeout: Duration,
     /// Timeout for a node's reply, excluding file transfers. Default: 75 s, because a heal may take 60 s.
     pub answer_timeout: Duration,
-    /// Maximum size of an HTTP body without a declared length, in bytes. The body is buffered in memory, because a push
-    /// must begin with its size. Default: 256 KiB.
+    /// An HTTP body without a declared length is buffered up to so many bytes. A longer one becomes a stream.
+    /// Default: 256 KiB.
     pub unsized_body_bytes: usize,
 }
 

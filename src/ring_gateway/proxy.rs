@@ -2,15 +2,15 @@
 
 use super::failover_read::FailoverRead;
 use super::first_line::{first_line, split_line};
-use super::node_connection::{BLOCK_BYTES, NodeConnection};
-use super::node_request::{GatewayError, is_harmless, name_of};
+use super::node_connection::NodeConnection;
 use super::options::GatewayLimits;
 use super::state::GatewayState;
 use crate::http::server::connections::AcceptedConnection;
 use crate::http::server::socket::{Socket, linger, send};
+use crate::service::ring::client::{BLOCK_BYTES, ReadPosition};
 use crate::service::ring::name::FileName;
-use crate::service::ring::text::reply::{ErrorCode, error, error_with_code};
-use crate::service::ring::text::{AfterError, InvalidRequest, RingRequest, SIZE_MAX, parse};
+use crate::service::ring::text::reply::{ErrorCode, RequestError, error, error_with_code};
+use crate::service::ring::text::{AfterError, ClientError, InvalidRequest, RingRequest, SIZE_MAX, parse};
 use bytes::{Bytes, BytesMut};
 use socket2::SockRef;
 use std::future::pending;
@@ -40,9 +40,7 @@ pub(super) async fn serve(
         Ok(RingRequest::Pull(name)) => pull(client, name, connection, shared).await,
         // A node would not close this connection: it received requests of the gateway before this line.
         Err(InvalidRequest { text, then: AfterError::CloseIfFirst | AfterError::Close }) => {
-            send(&mut client, error(&text).line().as_bytes()).await?;
-            linger(&mut client).await;
-            Ok(())
+            refuse(client, error(&text)).await
         }
         request => pipe(client, said, request.ok(), connection, shared).await,
     }
@@ -77,10 +75,15 @@ async fn pull(
     connection: &AcceptedConnection,
     shared: &Arc<GatewayState>,
 ) -> io::Result<()> {
-    let mut reading = match FailoverRead::begin(shared.nodes.clone(), name, 0, SIZE_MAX).await {
-        Ok(reading) => reading,
-        Err(trouble) => return refuse(client, &trouble).await,
-    };
+    let mut reading =
+        match FailoverRead::begin(shared.nodes.clone(), ReadPosition::new(name, (0, SIZE_MAX), None)).await {
+            Ok(reading) => reading,
+            Err(trouble) if trouble.code() == Some(ErrorCode::NotFound) => {
+                return refuse(client, error("file not found")).await;
+            }
+            Err(ClientError::Refused(refused)) => return refuse(client, refused).await,
+            Err(trouble) => return refuse(client, unavailable(&trouble)).await,
+        };
     loop {
         match reading.next().await {
             Ok(None) => break,
@@ -96,13 +99,12 @@ async fn pull(
     Ok(())
 }
 
+fn unavailable(why: &dyn std::fmt::Display) -> RequestError {
+    error_with_code(ErrorCode::Unavailable, &why.to_string())
+}
+
 /// Sends an error reply and closes the connection.
-async fn refuse(mut client: Socket, trouble: &GatewayError) -> io::Result<()> {
-    let error = match trouble {
-        trouble if trouble.code() == Some(ErrorCode::NotFound) => error("file not found"),
-        GatewayError::Refused(refused) => error(&refused.to_string()),
-        trouble => error_with_code(ErrorCode::Unavailable, &trouble.to_string()),
-    };
+async fn refuse(mut client: Socket, error: RequestError) -> io::Result<()> {
     send(&mut client, error.line().as_bytes()).await?;
     linger(&mut client).await;
     Ok(())
@@ -143,18 +145,17 @@ async fn pipe(
     shared: &Arc<GatewayState>,
 ) -> io::Result<()> {
     let nodes = &shared.nodes;
-    let mut order = nodes.order(request.as_ref().and_then(name_of));
+    let mut order = nodes.order(request.as_ref().and_then(RingRequest::name));
     // An invalid request has no effect, so it is safe to repeat.
     // Only the first line was checked. Any further byte may belong to a push or a deletion.
-    let whole = request.as_ref().is_none_or(is_harmless) && split_line(&said).1.is_empty();
+    let whole = request.as_ref().is_none_or(RingRequest::is_repeatable) && split_line(&said).1.is_empty();
     let mut replay = RequestReplay { said: BytesMut::from(&said[..]), ended: false, whole };
     loop {
-        let link = match nodes.open(order.clone()).await {
+        let link = match nodes.open(&mut order).await {
             Ok(link) => link,
-            Err(why) => return refuse(client, &GatewayError::Nobody(why)).await,
+            Err(nobody) => return refuse(client, unavailable(&nobody)).await,
         };
         let node = link.node.clone();
-        order.drain(..=order.iter().position(|other| *other == node).unwrap_or(0));
         match converse(&mut client, link, &mut replay, connection, &shared.limits).await {
             ProxyEnd::Done => {
                 linger(&mut client).await;
@@ -164,7 +165,7 @@ async fn pipe(
                 nodes.failed(&node);
                 if !replay.whole {
                     let why = format!("{node} failed before it answered ({why}): it is not known whether it was done");
-                    return refuse(client, &GatewayError::Nobody(why)).await;
+                    return refuse(client, unavailable(&why)).await;
                 }
             }
             ProxyEnd::Broken(why) => {

@@ -272,6 +272,14 @@ fn commands_and_http_do_what_they_say() {
     let (head, _) = http(gateway, &format!("{chunked}\r\nX-File-Size: 9"), b"3\r\nabc\r\n0\r\n\r\n");
     assert!(head.starts_with("http/1.1 400"), "a body that is shorter than it should be stores nothing: {head}");
     assert_eq!(netcat(gateway, b"FILE PULL p\n"), b"abcdefg");
+    let long = [format!("{:x}\r\n", content.len()).as_bytes(), &content, b"\r\n"].concat();
+    let (head, _) = http(gateway, chunked, &long);
+    assert!(head.starts_with("http/1.1 400") && netcat(gateway, b"FILE PULL p\n") == b"abcdefg", "{head}");
+    let (head, _) = http(gateway, chunked, &[&long[..], b"0\r\n\r\n"].concat());
+    assert!(head.contains(&format!("etag: \"{root}\"")) && netcat(gateway, b"FILE PULL p\n") == content, "{head}");
+    let (_, body) = http(gateway, "GET /files?delimiter=/ HTTP/1.1", b"");
+    let page: Value = serde_json::from_slice(&body).expect("JSON");
+    assert_eq!((page["folders"][0].as_str(), page["files"][0]["name"].as_str()), (Some("dir/"), Some("p")));
     let (head, _) = http(gateway, "PUT /files/p HTTP/1.1\r\nIf-None-Match: *\r\nContent-Length: 1", b"x");
     assert!(head.starts_with("http/1.1 412"), "{head}");
     let (_, body) = http(gateway, "GET /files?limit=1 HTTP/1.1", b"");

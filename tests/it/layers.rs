@@ -30,6 +30,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("transport", 4),
     ("sim", 4),
     ("http", 4),
+    ("ring_client", 4),
     ("ring_gateway", 4),
     ("tls", 4),
     ("node", 5),
@@ -42,6 +43,7 @@ const LAYERS: &[(&str, u8)] = &[
 /// Allowed imports within layer 4. The ring's gateway is a front of the HTTP server.
 const NEIGHBOURS: &[(&str, &str)] = &[
     ("runtime", "transport"),
+    ("ring_client", "tls"),
     ("ring_gateway", "http"),
     ("ring_gateway", "tls"),
     ("http", "tls"),

@@ -4,13 +4,13 @@ use super::archive::{self, Reader, Verified, progress_bar};
 use super::folder::{OpenFolder, TIMEOUT, folder_failed, new_group};
 use crate::cli::CliError;
 use crate::cli::input_file::InputFile;
-use crate::cli::ring::Uploader;
 use crate::cli::terminal::Terminal;
 use crate::error::CallError;
 use crate::id::NodeId;
 use crate::node::{Ring, Running};
 use crate::protocol::replicated_log::{self as log, Consistency, ImageHead};
 use crate::protocol::replicated_map::{Transaction, TxnOutcome};
+use crate::ring_client::{Client, PushOptions};
 use crate::runtime::UNFINISHED_RESTORE;
 use crate::service::ring::catalog::{self, Answer, Command, Query};
 use crate::words::{ago, counted, size};
@@ -136,10 +136,11 @@ fn build(
         }
     })?;
     terminal.progress_done();
-    let uploader = Uploader::new(&folder.address(), TIMEOUT, terminal);
+    let ring = Client::new([folder.address()]).timeout(TIMEOUT);
     let bar = progress_bar("restoring files", backup.totals.file_bytes, json);
     while let Some((file, content)) = reader.next_file().map_err(unreadable)? {
-        if uploader.store(&file.name, file.size, bar.wrap_read(content))? != file.root {
+        let stored = ring.push_from(&file.name, bar.wrap_read(content), PushOptions::default().size(file.size));
+        if stored.map_err(|why| CliError::failed(format!("{}: {why}", file.name)))?.root != file.root {
             return Err(CliError::failed(format!("{:?} has another hash than in the backup", file.name)));
         }
     }

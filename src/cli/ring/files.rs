@@ -1,17 +1,15 @@
 //! The commands `list`, `rm`, `undo`, `stat` and `explain`.
 
-use super::push::name;
-use super::target::{RingArgs, RingTarget};
+use super::target::{RingArgs, RingTarget, name};
 use crate::cli::CliError;
 use crate::cli::escape::for_spreadsheet;
 use crate::cli::several::Outcomes;
 use crate::cli::terminal::{Colour, Terminal};
-use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine, version};
-use crate::service::ring::text::{ListRequest, RingRequest};
+use crate::ring_client::prefix_of;
+use crate::service::ring::client::FolderEntry;
+use crate::service::ring::text::RingRequest;
+use crate::service::ring::text::client_replies::{FileRow, FileStat, version};
 use serde_json::json;
-
-/// Number of rows per request.
-const PAGE: u32 = 500;
 
 /// List files
 #[derive(clap::Args)]
@@ -19,6 +17,8 @@ const PAGE: u32 = 500;
 Examples:
   nodewright ring list
   nodewright ring list photos/ --json
+  nodewright ring list --by-folder photos
+      Only the files and folders directly in photos/
   nodewright ring list --csv > files.csv
   nodewright ring list --after photos/z --limit 100")]
 pub(super) struct ListArgs {
@@ -28,7 +28,10 @@ pub(super) struct ListArgs {
     /// Only list names that sort after this name
     #[arg(long, default_value = "")]
     after: String,
-    /// Maximum number of files to list
+    /// Take the prefix for a folder, and show each folder in it as one row
+    #[arg(long, short = 'd')]
+    by_folder: bool,
+    /// Maximum number of rows to list
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
     /// Print CSV for spreadsheets; a name that looks like a formula gets an apostrophe
@@ -38,64 +41,42 @@ pub(super) struct ListArgs {
     at: RingArgs,
 }
 
-/// Lists files page by page, and calls `each` for every file until it returns false.
-pub(super) fn pages(
-    target: &RingTarget<'_>,
-    prefix: &str,
-    after: &str,
-    mut each: impl FnMut(FileRow) -> bool,
-) -> Result<(), CliError> {
-    let mut after = after.as_bytes().to_vec();
-    loop {
-        let listing = ListRequest { prefix: prefix.into(), after, limit: PAGE };
-        let last = |line: &str| matches!(ListLine::read(line), Ok(ListLine::End(_)) | Err(_));
-        let mut next = None;
-        for line in target.ask(&target.reading(RingRequest::ListPage(listing)), last)? {
-            match target.well(ListLine::read(&line))? {
-                ListLine::Header => {}
-                ListLine::Row(row) => {
-                    if !each(row) {
-                        return Ok(());
-                    }
-                }
-                ListLine::End(end) => next = end,
-            }
-        }
-        match next {
-            Some(next) => after = next,
-            None => return Ok(()),
-        }
-    }
-}
-
 pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    let mut left = args.limit.unwrap_or(u64::MAX);
-    let mut first = true;
+    let prefix = if args.by_folder { prefix_of(&args.prefix) } else { args.prefix.clone() };
     if args.csv {
         // Without the byte order mark, Excel misreads all names outside of ASCII.
         terminal.line("\u{feff}name,start,size,version,parts,copies,mtime_ms,root");
     }
-    pages(&target, &args.prefix, &args.after, |row| {
-        let FileRow { name, start, size, version, parts, copies, mtime_ms, root } = row;
-        if args.at.json {
-            terminal.json(&json!({ "name": name, "start": start, "size": size, "version": version, "parts": parts,
-                "copies": copies, "mtime_ms": mtime_ms, "root": root }));
-        } else if args.csv {
-            let [name, start] = [name, start].map(|text| for_spreadsheet(&text));
-            terminal.line(&format!("{name},{start},{size},{version},{parts},{copies},{mtime_ms},{root}"));
-        } else {
-            if first {
-                let head =
-                    format!("{:>14}  {:>7}  {:>5}  {:>6}  {:>5}  name", "bytes", "version", "parts", "copies", "start");
-                terminal.line(&terminal.paint(Colour::Dim, &head));
-            }
-            terminal.line(&format!("{size:>14}  {version:>7}  {parts:>5}  {copies:>6}  {start:>5}  {name}"));
+    let entries = target.client.entries(&prefix, &args.after, args.by_folder);
+    for (number, entry) in (0..args.limit.unwrap_or(u64::MAX)).zip(entries).take_while(|_| !terminal.has_failed()) {
+        let entry = target.well(entry)?;
+        if number == 0 && !args.at.json && !args.csv {
+            let head =
+                format!("{:>14}  {:>7}  {:>5}  {:>6}  {:>5}  name", "bytes", "version", "parts", "copies", "start");
+            terminal.line(&terminal.paint(Colour::Dim, &head));
         }
-        first = false;
-        left -= 1;
-        left > 0 && !terminal.has_failed()
-    })
+        match entry {
+            FolderEntry::File(row) => show_file(row, args, terminal),
+            FolderEntry::Folder(name) if args.at.json => terminal.json(&json!({ "name": name, "folder": true })),
+            FolderEntry::Folder(name) if args.csv => terminal.line(&format!("{},,,,,,,", for_spreadsheet(&name))),
+            FolderEntry::Folder(name) => terminal.line(&format!("{:>14}{:33}{name}", "folder", "")),
+        }
+    }
+    Ok(())
+}
+
+fn show_file(row: FileRow, args: &ListArgs, terminal: &Terminal) {
+    let FileRow { name, start, size, version, parts, copies, mtime_ms, root } = row;
+    if args.at.json {
+        terminal.json(&json!({ "name": name, "start": start, "size": size, "version": version, "parts": parts,
+            "copies": copies, "mtime_ms": mtime_ms, "root": root }));
+    } else if args.csv {
+        let [name, start] = [name, start].map(|text| for_spreadsheet(&text));
+        terminal.line(&format!("{name},{start},{size},{version},{parts},{copies},{mtime_ms},{root}"));
+    } else {
+        terminal.line(&format!("{size:>14}  {version:>7}  {parts:>5}  {copies:>6}  {start:>5}  {name}"));
+    }
 }
 
 /// Delete files; `undo` can restore them for a limited time
@@ -173,7 +154,7 @@ pub(super) struct StatArgs {
 pub(super) fn stat(args: &StatArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
     let name = name(&args.name)?;
-    let stat = target.well(FileStat::read(&target.ask_line(&RingRequest::Stat(name.clone()))?))?;
+    let stat = target.well(target.client.stat(name.as_str()))?;
     let FileStat { size, root, version, parts, copies, mtime_ms, deleted } = stat;
     if args.at.json {
         terminal.json(&json!({ "name": name.as_str(), "size": size, "root": root, "version": version, "parts": parts,
@@ -205,7 +186,7 @@ impl PartCopy {
 
 /// Returns the location and state of all copies of a file's parts.
 pub(super) fn copies(target: &RingTarget<'_>, text: &str) -> Result<Vec<PartCopy>, CliError> {
-    let lines = target.ask(&target.reading(RingRequest::Explain(name(text)?)), |line| line == "OK")?;
+    let lines = target.well(target.client.read(RingRequest::Explain(name(text)?)))?;
     let read = |line: &String| {
         let mut fields = line.strip_prefix("part ")?.split(' ').map(str::to_owned);
         let (part, role, port, state) = (fields.next()?.parse().ok()?, fields.next()?, fields.next()?, fields.next()?);

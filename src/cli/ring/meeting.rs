@@ -1,9 +1,10 @@
 //! Connects rings that were started separately, when a client sends `NODE NEXT`.
 
-use super::connection::{RingClientError, RingConnection};
 use crate::cli::CliError;
 use crate::node::Running;
+use crate::ring_client::Client;
 use crate::service::ring::chunk_store::PACKS;
+use crate::service::ring::client::AGAIN_AFTER;
 use crate::service::ring::member::Meeting;
 use crate::service::ring::text::RingRequest;
 use std::os::unix::process::CommandExt;
@@ -14,8 +15,6 @@ use std::time::{Duration, Instant};
 
 /// How long an invited node may take to start and to answer.
 const INVITED_TIMEOUT: Duration = Duration::from_secs(30);
-/// Delay before an invitation is repeated.
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// Delay before the node stops, so that the client receives its reply.
 const ANSWERED_BEFORE: Duration = Duration::from_millis(200);
 
@@ -42,11 +41,10 @@ pub(super) fn watch(running: &Running, own: String, token: Option<String>) -> Ar
 /// Asks another node to join this ring. Tries again while that node starts.
 fn invite(address: &str, own: &str, token: Option<&str>) {
     let until = Instant::now() + INVITED_TIMEOUT;
+    let client = token.into_iter().fold(Client::new([address]).timeout(INVITED_TIMEOUT), Client::token);
     loop {
-        let talk = RingConnection::open(address, token, INVITED_TIMEOUT)
-            .map_err(|error| RingClientError::Nobody(error.to_string()));
-        match talk.and_then(|mut talk| talk.ask(&RingRequest::Next(own.to_owned()), |_| true)) {
-            Err(trouble) if trouble.may_pass() && Instant::now() < until => std::thread::sleep(AGAIN_AFTER),
+        match client.ask_once(&RingRequest::Next(own.to_owned())) {
+            Err(trouble) if trouble.is_temporary() && Instant::now() < until => std::thread::sleep(AGAIN_AFTER),
             Err(why) => return log::warn!("{address} does not join the ring of {own}: {why}"),
             Ok(_) => return,
         }

@@ -5,16 +5,16 @@
 //! | `serve` `up` `gateway` | one member; a ring of processes; one port in front of the ring |
 //! | `ouroboros_compat` | `set-network` and `run`, with the flags of OuroborosFS |
 //! | `meeting` | connects nodes that were started separately |
-//! | `target` `connection` | chooses a node; client connection for the text protocol |
-//! | `push` `pull` | verified upload and download; an interrupted pull resumes |
+//! | `target` | makes the client, and turns its errors into exit statuses |
+//! | `push` `pull` `transfer` | upload and download of single files; the steps that they share with folders |
+//! | `push_folders` `pull_folder` `parallel` | the same with `-r`; their workers, progress bar and sum |
 //! | `files` | list, rm, undo, stat, explain |
 //! | `nodes` | heal, scrub, what-if, drain, forget, rebuild, topology |
 //! | `rebalance` | moves files to nodes that joined later |
 //! | `status` | the ring as a picture |
 //!
-//! Commands that do not run a server are clients of the text protocol. They connect to a node or to a gateway.
+//! Commands that do not run a server use [`Client`](crate::ring::Client). They connect to a node or to a gateway.
 
-mod connection;
 mod files;
 #[cfg(feature = "http")]
 mod gateway;
@@ -22,12 +22,16 @@ mod join;
 mod meeting;
 mod nodes;
 pub(super) mod ouroboros_compat;
+mod parallel;
 mod pull;
+mod pull_folder;
 mod push;
+mod push_folders;
 mod rebalance;
 mod serve;
 mod status;
 mod target;
+mod transfer;
 mod up;
 
 use super::CliError;
@@ -42,6 +46,7 @@ Examples:
       Five nodes as processes of this machine, and a gateway; Ctrl-C ends them
   nodewright ring push photo.jpg --at 127.0.0.1:8000
   nodewright ring pull photo.jpg --at 127.0.0.1:8000
+  nodewright ring push -r photos
   nodewright ring status --at 127.0.0.1:8000
       Show node states, backups and missing parts
   printf 'FILE PULL photo.jpg\\n' | nc 127.0.0.1 8000 > photo.jpg
@@ -104,5 +109,3 @@ pub(crate) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         RingCommand::Rebalance(args) => rebalance::run(args, terminal),
     }
 }
-
-pub(super) use push::Uploader;

@@ -1,7 +1,6 @@
 //! Commands that inspect and maintain the nodes of a ring.
 
-use super::push::name;
-use super::target::{RingArgs, RingTarget};
+use super::target::{RingArgs, RingTarget, name};
 use crate::cli::CliError;
 use crate::cli::terminal::{Colour, Terminal};
 use crate::service::ring::text::RingRequest;
@@ -20,12 +19,12 @@ pub(super) struct TopologyArgs {
 /// Returns each node with its successor in the ring.
 pub(super) fn hops(target: &RingTarget<'_>) -> Result<Vec<(String, String)>, CliError> {
     // A ring of one node refuses the walk.
-    if let [only, _ok] = &target.ask(&RingRequest::Netmap { all: true }, |line| line == "OK")?[..]
+    if let [only, _ok] = &target.ask(&RingRequest::Netmap { all: true })?[..]
         && let Some((port, _)) = only.split_once('=')
     {
         return Ok(vec![(port.to_owned(), port.to_owned())]);
     }
-    let lines = target.ask(&RingRequest::Walk, |line| line == "OK")?;
+    let lines = target.ask(&RingRequest::Walk)?;
     let hop = |line: &String| line.split_once("->").map(|(from, to)| (from.to_owned(), to.to_owned()));
     Ok(lines.iter().filter_map(hop).collect())
 }
@@ -113,7 +112,7 @@ pub(super) struct WhatifArgs {
 
 pub(super) fn whatif(args: &WhatifArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    let lines = target.ask(&RingRequest::WhatIf(args.ports.clone()), |line| line == "OK")?;
+    let lines = target.ask(&RingRequest::WhatIf(args.ports.clone()))?;
     let line = lines.first().cloned().unwrap_or_default();
     if args.at.json {
         told(&target, &line);

@@ -1,27 +1,20 @@
 //! `nodewright ring pull`: downloads a file.
 
-use super::connection::{BLOCK_BYTES, RingClientError};
-use super::push::{name, progress};
-use super::target::{RingArgs, RingTarget};
+use super::parallel::FolderArgs;
+use super::pull_folder::{self, TargetFolder};
+use super::target::{RingArgs, RingTarget, name};
+use super::transfer::{download, fetched_json, progress};
 use crate::cli::CliError;
-use crate::cli::output_file::{Destination, OutputFile, publish, unwritten};
-use crate::cli::scratch_file;
+use crate::cli::output_file::{Destination, OutputFile, unwritten};
 use crate::cli::terminal::Terminal;
+use crate::ring_client::{prefix_of, unchanged};
+use crate::service::ring::client::BLOCK_BYTES;
 use crate::service::ring::name::FileName;
-use crate::service::ring::text::RingRequest;
-use crate::service::ring::text::client_replies::{FileStat, RangeHeader};
-use indicatif::ProgressBar;
-use serde_json::json;
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use crate::service::ring::text::client_replies::FileStat;
+use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
-/// Delay between two attempts.
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
-
-/// Fetch a file
+/// Fetch a file or a folder
 #[derive(clap::Args)]
 #[command(after_help = "\
 The file gets its final name when it is complete and its BLAKE3 hash matches. Until then it is named
@@ -30,13 +23,20 @@ NAME.<root>.partial. Repeat the command to resume an interrupted download.
 Examples:
   nodewright ring pull photo.jpg
   nodewright ring pull photos/2026/cat.jpg --output cat.jpg
-  nodewright ring pull docs.tar --output - | tar x")]
+  nodewright ring pull docs.tar --output - | tar x
+  nodewright ring pull -r photos/2026 --output last-year
+      photos/2026/cat.jpg becomes last-year/cat.jpg. Equal files are skipped; '.' is the whole ring")]
 pub(super) struct Args {
-    /// The file's name in the ring
+    /// The file's name in the ring, or with -r a folder's
     name: String,
     /// Output file, a folder, or '-' for standard output; default: the last segment of the name, in the current directory
     #[arg(long, short)]
     output: Option<PathBuf>,
+    #[command(flatten)]
+    folder: FolderArgs,
+    /// With -r: replace local files that have other content
+    #[arg(long, requires = "recursive")]
+    overwrite: bool,
     /// Read even without a majority of the nodes; the file may then be outdated or reported as missing
     #[arg(long)]
     stale: bool,
@@ -45,6 +45,9 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
+    if args.folder.recursive {
+        return run_folder(args, terminal);
+    }
     let name = name(&args.name)?;
     let own = || PathBuf::from(args.name.rsplit('/').find(|part| !part.is_empty()).unwrap_or("file"));
     let output = match &args.output {
@@ -54,28 +57,40 @@ pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
         None if own().as_os_str() == "-" => "./-".into(),
         None => own(),
     };
-    let target = args.at.find(terminal)?;
-    let target = if args.stale { target.accepting_older() } else { target };
-    let mut pull = Download { target: &target, name: &name, until: Instant::now() + target.timeout };
+    let target = find(args, terminal)?;
     let unusable = |error| CliError::failed(format!("{}: {error} (nothing was done)", output.display()));
     let stat = match Destination::open(&output).map_err(unusable)? {
-        Destination::Stream(stream) => match pull.fill_stream(OutputFile::stream(stream)) {
-            Err(RingClientError::Output(error)) => return Err(unwritten(&output, &error)),
-            stat => stat,
-        },
-        Destination::File(path) => pull.fill_file(&path),
+        Destination::Stream(stream) => fill_stream(&target, &name, OutputFile::stream(stream), &output)?,
+        Destination::File(path) => target.well(unchanged(|| {
+            let stat = target.client.stat(name.as_str())?;
+            let bar = progress(Some(stat.size), &name, target.json);
+            download(&target.client, (&name, &stat), &path, |bytes| bar.set_position(bytes)).map(|()| stat)
+        }))?,
     };
-    let FileStat { size, root, version, .. } = target.well(stat)?;
-    if output.as_os_str() == "-" {
-        return Ok(());
-    }
-    if args.at.json {
-        let told = json!({ "name": name.as_str(), "file": output.to_string_lossy(), "size": size, "root": root, "version": version });
-        terminal.json(&told);
-    } else {
-        terminal.line(&format!("{} fetched: {size} bytes, version {version}, {root}", output.display()));
+    if output.as_os_str() != "-" {
+        let FileStat { size, root, version, .. } = &stat;
+        let text = format!("{} fetched: {size} bytes, version {version}, {root}", output.display());
+        terminal.report(target.json, &fetched_json(&name, &output, &stat), &text);
     }
     Ok(())
+}
+
+fn find<'t>(args: &Args, terminal: &'t Terminal) -> Result<RingTarget<'t>, CliError> {
+    args.at.find(terminal).map(|target| if args.stale { target.accepting_older() } else { target })
+}
+
+fn run_folder(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
+    let prefix = prefix_of(&args.name);
+    if !prefix.is_empty() {
+        name(&prefix)?;
+    }
+    if args.output.as_ref().is_some_and(|output| output.as_os_str() == "-") {
+        return Err(CliError::usage("a folder cannot go to standard output (nothing was done): name a folder"));
+    }
+    let own = Path::new(prefix.rsplit('/').find(|part| !part.is_empty()).unwrap_or("."));
+    let folder =
+        TargetFolder { path: args.output.as_deref().unwrap_or(own), prefix: &prefix, overwrites: args.overwrite };
+    pull_folder::run(&find(args, terminal)?, &folder, &args.folder)
 }
 
 /// Returns the path for a download into `folder`. The user has not named a file there, so none is replaced.
@@ -89,167 +104,18 @@ fn in_folder(folder: &Path, name: &Path) -> Result<PathBuf, CliError> {
     }
 }
 
-struct Download<'a> {
-    target: &'a RingTarget<'a>,
-    name: &'a FileName,
-    /// Deadline for retries; extended whenever data arrives.
-    until: Instant,
-}
-
-/// Reason why an attempt failed.
-enum PullError {
-    /// An error, after which the download may be able to resume.
-    Trouble(RingClientError),
-    /// The file was overwritten during the download.
-    Changed,
-}
-
-impl<T: Into<RingClientError>> From<T> for PullError {
-    fn from(trouble: T) -> Self {
-        PullError::Trouble(trouble.into())
+fn fill_stream(
+    target: &RingTarget<'_>,
+    name: &FileName,
+    mut out: impl Write,
+    path: &Path,
+) -> Result<FileStat, CliError> {
+    let (mut file, mut block) = (target.well(target.client.open(name.as_str()))?, vec![0; BLOCK_BYTES]);
+    let bar = progress(Some(file.stat().size), name, target.json);
+    while let read @ 1.. = target.well(file.next(&mut block))? {
+        out.write_all(&block[..read]).map_err(|error| unwritten(path, &error))?;
+        bar.inc(read as u64);
     }
-}
-
-impl Download<'_> {
-    fn stat(&self) -> Result<FileStat, RingClientError> {
-        let lines = self.target.talk()?.ask(&self.target.reading(RingRequest::Stat(self.name.clone())), |_| true)?;
-        Ok(FileStat::read(lines.first().map_or("", String::as_str))?)
-    }
-
-    /// Waits before a retry. Returns the error if it is permanent or the deadline has passed.
-    fn again(&self, trouble: RingClientError) -> Result<(), RingClientError> {
-        if !trouble.may_pass() || Instant::now() > self.until {
-            return Err(trouble);
-        }
-        std::thread::sleep(AGAIN_AFTER);
-        Ok(())
-    }
-
-    fn fill_file(&mut self, output: &Path) -> Result<FileStat, RingClientError> {
-        loop {
-            let stat = match self.stat() {
-                Ok(stat) => stat,
-                Err(trouble) => {
-                    self.again(trouble)?;
-                    continue;
-                }
-            };
-            match self.whole(&stat, output) {
-                Ok(()) => return Ok(stat),
-                Err(PullError::Changed) => {
-                    self.again(RingClientError::Nobody("the file changes all the time".into()))?
-                }
-                Err(PullError::Trouble(trouble)) => self.again(trouble)?,
-            }
-        }
-    }
-
-    /// Makes one attempt to download the file, resuming a partial download.
-    fn whole(&mut self, stat: &FileStat, output: &Path) -> Result<(), PullError> {
-        let here = |path: &Path, error: io::Error| {
-            PullError::Trouble(RingClientError::Here(format!("{}: {error}", path.display())))
-        };
-        let ending = format!(".{}.partial", stat.root.get(..16).unwrap_or(&stat.root));
-        let (partial, no_link) =
-            (scratch_file::with_ending(output, &ending), rustix::fs::OFlags::NOFOLLOW.bits() as i32);
-        let opened = OpenOptions::new().read(true).append(true).create(true).custom_flags(no_link).open(&partial);
-        let mut file = opened.map_err(|error| here(&partial, error))?;
-        let bar = progress(stat.size, self.name, self.target.json);
-        let mut hash = blake3::Hasher::new();
-        let mut had = hash_all(&mut file, &mut hash).map_err(|error| here(&partial, error))?;
-        bar.inc(had);
-        if had < stat.size {
-            let write = |bytes: &[u8]| file.write_all(bytes).map_err(|error| here(&partial, error));
-            had = self.stream(stat, had, &bar, &mut hash, write)?;
-        }
-        bar.finish_and_clear();
-        if had != stat.size || hash.finalize().to_hex().as_str() != stat.root {
-            // The partial file is corrupt, so resuming it would fail again.
-            std::fs::remove_file(&partial).map_err(|error| here(&partial, error))?;
-            return Err(PullError::Trouble(RingClientError::Wrong(format!(
-                "{}: the download does not match its hash ({}); nothing is kept",
-                self.name, stat.root
-            ))));
-        }
-        publish(&file, &partial, output).map_err(|error| here(output, error))
-    }
-
-    fn fill_stream(&mut self, mut out: impl Write) -> Result<FileStat, RingClientError> {
-        let mut hash = blake3::Hasher::new();
-        let mut stat = self.stat();
-        while let Err(trouble) = stat {
-            self.again(trouble)?;
-            stat = self.stat();
-        }
-        let stat = stat?;
-        let bar = progress(stat.size, self.name, self.target.json);
-        let mut had = 0;
-        while had < stat.size {
-            let mut write = |bytes: &[u8]| {
-                let written = out.write_all(bytes).map_err(RingClientError::Output);
-                had += bytes.len() as u64;
-                written.map_err(PullError::Trouble)
-            };
-            let from = bar.position();
-            match self.stream(&stat, from, &bar, &mut hash, &mut write) {
-                Ok(_) => {}
-                Err(PullError::Trouble(trouble)) => self.again(trouble)?,
-                Err(PullError::Changed) => {
-                    let why = format!("{} was overwritten while it was read", self.name);
-                    return Err(RingClientError::Wrong(why));
-                }
-            }
-        }
-        bar.finish_and_clear();
-        out.flush().map_err(RingClientError::Output)?;
-        if hash.finalize().to_hex().as_str() != stat.root {
-            return Err(RingClientError::Wrong(format!("{}: the download does not match its hash", self.name)));
-        }
-        Ok(stat)
-    }
-
-    /// Downloads from the offset `had` to the end. Returns the new offset.
-    fn stream(
-        &mut self,
-        stat: &FileStat,
-        mut had: u64,
-        bar: &ProgressBar,
-        hash: &mut blake3::Hasher,
-        mut write: impl FnMut(&[u8]) -> Result<(), PullError>,
-    ) -> Result<u64, PullError> {
-        let mut talk = self.target.talk()?;
-        let length = stat.size - had;
-        let request = RingRequest::Get { offset: had, length, name: self.name.clone() };
-        let line = talk.ask(&self.target.reading(request), |_| true)?;
-        let ranged = RangeHeader::read(line.first().map_or("", String::as_str))?;
-        if (ranged.version, ranged.length) != (stat.version, length) {
-            return Err(PullError::Changed);
-        }
-        let mut block = vec![0; BLOCK_BYTES];
-        while had < stat.size {
-            let most = (stat.size - had).min(BLOCK_BYTES as u64) as usize;
-            let broken = |error| RingClientError::Broken { error, unknown: false };
-            let read = talk.bytes(&mut block[..most]).map_err(broken)?;
-            write(&block[..read])?;
-            hash.update(&block[..read]);
-            had += read as u64;
-            bar.set_position(had);
-            self.until = Instant::now() + self.target.timeout;
-        }
-        Ok(had)
-    }
-}
-
-/// Hashes the rest of `file`. Returns the number of bytes read.
-fn hash_all(file: &mut File, hash: &mut blake3::Hasher) -> io::Result<u64> {
-    let (mut block, mut had) = (vec![0; BLOCK_BYTES], 0);
-    loop {
-        match file.read(&mut block)? {
-            0 => return Ok(had),
-            read => {
-                hash.update(&block[..read]);
-                had += read as u64;
-            }
-        }
-    }
+    out.flush().map_err(|error| unwritten(path, &error))?;
+    Ok(file.stat().clone())
 }

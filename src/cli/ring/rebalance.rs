@@ -15,7 +15,7 @@ const LOOK: Duration = Duration::from_millis(500);
 #[derive(clap::Args)]
 #[command(after_help = "\
 The rebalance continues even if this command or the node that moves the files stops. Files stay readable all the time.
-A moved file gets a new version. Files with a change that can still be undone are moved later.
+A moved file keeps its version.
 
 Examples:
   nodewright ring rebalance --rate 100000000

@@ -1,6 +1,6 @@
 //! `nodewright ring status`: draws the state of the ring.
 
-use super::files::{PartCopy, copies, pages};
+use super::files::{PartCopy, copies};
 use super::nodes::hops;
 use super::target::{RingArgs, RingTarget};
 use crate::cli::CliError;
@@ -52,7 +52,7 @@ struct FileTotals {
 
 pub(super) fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    let lines = target.ask(&RingRequest::Netmap { all: true }, |line| line == "OK")?;
+    let lines = target.ask(&RingRequest::Netmap { all: true })?;
     let map = Netmap::from_lines(lines.iter().map(String::as_str)).map_err(CliError::failed)?;
     let order = order(&hops(&target)?, &map);
     // Use stale reads: the status matters most when no majority is up.
@@ -112,14 +112,14 @@ fn order(hops: &[(String, String)], map: &Netmap) -> Vec<String> {
 
 fn look(target: &RingTarget<'_>, most: u64) -> Result<FileTotals, CliError> {
     let (mut found, mut names) = (FileTotals::default(), Vec::new());
-    pages(target, "", "", |row| {
+    for row in target.client.list("") {
+        let row = target.well(row)?;
         found.files += 1;
         found.bytes += row.size;
         if (names.len() as u64) < most {
             names.push(row.name);
         }
-        true
-    })?;
+    }
     for name in names {
         match copies(target, &name) {
             Ok(copies) => found.count(&name, &copies),

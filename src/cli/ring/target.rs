@@ -1,27 +1,22 @@
-//! Finds the nodes that a command sends its requests to.
+//! Makes the client of a command, and turns its errors into exit statuses.
 
-use super::connection::{RingClientError, RingConnection};
 use crate::cli::CliError;
 use crate::cli::terminal::Terminal;
 use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
 use crate::cli::values::duration;
-use crate::service::ring::text::RingRequest;
-use crate::service::ring::text::reply::REMOVED;
-use crate::tls::Endpoint;
+use crate::error::Effect;
+use crate::ring_client::Client;
+use crate::service::ring::name::FileName;
+use crate::service::ring::text::reply::ErrorCode;
+use crate::service::ring::text::{ClientError, RingRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// File in a ring's directory that lists the nodes.
 const RING_FILE: &str = "ring.json";
-/// Delay before all addresses are tried again.
-const AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// Time in which a node must tell that it was removed.
-const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Location of the ring, and request options
 #[derive(clap::Args, Clone, Debug)]
@@ -77,15 +72,9 @@ impl RingFile {
 
 /// A client for the nodes of a ring.
 pub(super) struct RingTarget<'t> {
-    addresses: Vec<Endpoint>,
-    token: Option<String>,
-    pub(super) timeout: Duration,
+    pub(super) client: Client,
     pub(super) json: bool,
     pub(super) terminal: &'t Terminal,
-    /// Whether reads use the local state of one node instead of a majority.
-    stale: bool,
-    /// The addresses in the order in which they are tried.
-    order: OnceLock<Vec<Endpoint>>,
 }
 
 impl RingArgs {
@@ -100,111 +89,74 @@ impl RingArgs {
             None if self.at.is_empty() => vec!["127.0.0.1:8000".into(), "127.0.0.1:7000".into()],
             None => self.at.clone(),
         };
-        let token = token(self.token_file.as_ref())?;
-        let roots = self.tls.roots()?;
-        Ok(RingTarget {
-            addresses: addresses.iter().map(|address| Endpoint::new(address, roots.as_ref())).collect(),
-            token,
-            timeout: self.timeout,
-            json: self.json,
-            terminal,
-            stale: false,
-            order: OnceLock::new(),
-        })
+        let client = token(self.token_file.as_ref())?.into_iter().fold(Client::new(addresses), Client::token);
+        let client = self.tls.roots()?.into_iter().fold(client, Client::trust).timeout(self.timeout);
+        Ok(RingTarget { client, json: self.json, terminal })
     }
 }
 
-impl<'t> RingTarget<'t> {
-    /// Returns a client without progress bars for a node in this process.
-    pub(super) fn local(address: &str, timeout: Duration, terminal: &'t Terminal) -> Self {
-        let addresses = vec![Endpoint::new(address, None)];
-        RingTarget { addresses, token: None, timeout, json: true, terminal, stale: false, order: OnceLock::new() }
-    }
-
+impl RingTarget<'_> {
     /// Accepts answers that may be older than the newest files, and need no majority.
     #[must_use]
     pub(super) fn accepting_older(self) -> Self {
-        RingTarget { stale: true, ..self }
-    }
-
-    /// Marks `request` as a stale read, if stale reads are accepted. `request` must be a request that reads files.
-    pub(super) fn reading(&self, request: RingRequest) -> RingRequest {
-        if self.stale { RingRequest::Stale(Box::new(request)) } else { request }
-    }
-
-    /// Connects to the first address that answers.
-    pub(super) fn talk(&self) -> Result<RingConnection, RingClientError> {
-        let (mut whys, mut may_pass) = (Vec::new(), false);
-        for address in self.order.get_or_init(|| self.ordered()) {
-            match RingConnection::open_at(address, self.token.as_deref(), self.timeout) {
-                Ok(talk) => return Ok(talk),
-                Err(why) => {
-                    let is_denied = why.kind() == ErrorKind::PermissionDenied && why.to_string().starts_with("AUTH");
-                    may_pass |= why.kind() != ErrorKind::InvalidData && !is_denied;
-                    whys.push(format!("{address}: {why}"));
-                }
-            }
-        }
-        if !may_pass && !whys.is_empty() {
-            return Err(RingClientError::Here(format!("{} (nothing was done)", whys.join("; "))));
-        }
-        Err(RingClientError::Nobody(format!("nobody answers ({})", whys.join("; "))))
-    }
-
-    /// Puts the first node that answers in front, and the silent ones before it last. Leaves out nodes that were removed.
-    /// A paused or removed node accepts connections, so only a request shows its state. The last address always stays.
-    fn ordered(&self) -> Vec<Endpoint> {
-        let (mut rest, mut silent) = (&self.addresses[..], Vec::new());
-        while let [address, _, ..] = rest {
-            // A connection of its own, because a gateway chooses the node by the first request.
-            let talk = RingConnection::open_at(address, self.token.as_deref(), PING_TIMEOUT);
-            match talk.ok().map(|mut talk| talk.ask(&RingRequest::Ping, |_| true)) {
-                None | Some(Err(RingClientError::Broken { .. })) => silent.push(address.clone()),
-                Some(Err(refusal)) if refusal.to_string().contains(REMOVED) => {}
-                Some(_) => break,
-            }
-            rest = &rest[1..];
-        }
-        [rest, &silent].concat()
+        RingTarget { client: self.client.stale(), ..self }
     }
 
     /// Sends an idempotent request. Retries after temporary errors until the timeout expires.
-    pub(super) fn ask(&self, request: &RingRequest, last: impl Fn(&str) -> bool) -> Result<Vec<String>, CliError> {
-        let until = Instant::now() + self.timeout;
-        loop {
-            let lines = self.talk().and_then(|mut talk| talk.ask(request, &last));
-            match lines {
-                Err(trouble) if trouble.may_pass() && Instant::now() < until => std::thread::sleep(AGAIN_AFTER),
-                lines => return lines.map_err(|trouble| self.failed(&trouble)),
-            }
-        }
+    pub(super) fn ask(&self, request: &RingRequest) -> Result<Vec<String>, CliError> {
+        self.well(self.client.ask(request))
     }
 
     /// Like `ask`, for a request with a one-line reply.
     pub(super) fn ask_line(&self, request: &RingRequest) -> Result<String, CliError> {
-        Ok(self.ask(request, |_| true)?.pop().unwrap_or_default())
+        Ok(self.ask(request)?.concat())
     }
 
     /// Sends a request that modifies the ring. Never retries.
     pub(super) fn change(&self, request: &RingRequest) -> Result<String, CliError> {
-        let line = self.talk().and_then(|mut talk| talk.ask(request, |_| true));
-        let mut lines = line.map_err(|trouble| self.failed(&trouble))?;
-        Ok(lines.pop().unwrap_or_default())
+        Ok(self.well(self.client.ask_once(request))?.concat())
     }
 
-    /// Converts `trouble` to a command error. In JSON mode, prints the error and leaves the message empty.
-    pub(super) fn failed(&self, trouble: &RingClientError) -> CliError {
-        let status = trouble.status();
-        if self.json {
-            let problem = json!({ "code": trouble.code(), "message": trouble.to_string(), "state": trouble.state() });
-            self.terminal.json(&json!({ "problem": problem }));
-            return CliError { status, message: String::new() };
+    /// Converts `error` to a command error. In JSON mode, prints the error, with the `name` of its file if the command
+    /// has several, and leaves the message empty.
+    pub(super) fn failed(&self, error: &ClientError, name: Option<&str>) -> CliError {
+        let (status, code) = status_and_code(error);
+        if !self.json {
+            return CliError { status, message: error.to_string() };
         }
-        CliError { status, message: trouble.to_string() }
+        let mut told = json!({ "problem": { "code": code, "message": error.to_string(), "state": error.effect() } });
+        name.into_iter().for_each(|name| told["name"] = name.into());
+        self.terminal.json(&told);
+        CliError { status, message: String::new() }
     }
 
     /// Returns the answer, or converts its error to a command error with the matching exit status.
-    pub(super) fn well<T, E: Into<RingClientError>>(&self, answer: Result<T, E>) -> Result<T, CliError> {
-        answer.map_err(|error| self.failed(&error.into()))
+    pub(super) fn well<T>(&self, answer: Result<T, ClientError>) -> Result<T, CliError> {
+        answer.map_err(|error| self.failed(&error, None))
     }
+}
+
+/// Parses a file name for the ring.
+pub(super) fn name(text: &str) -> Result<FileName, CliError> {
+    FileName::from_bytes(text.as_bytes())
+        .map_err(|error| CliError::usage(format!("'{}': {error}", text.escape_debug())))
+}
+
+/// Returns the exit status for an error, and its code in JSON.
+fn status_and_code(error: &ClientError) -> (u8, &'static str) {
+    let (status, code) = match (error, error.code()) {
+        (ClientError::Unreachable(_), _) => (4, "unreachable"),
+        (ClientError::Broken { .. }, _) => (4, "broken"),
+        (ClientError::Damaged(_) | ClientError::Changed, _) => (1, "damaged"),
+        (ClientError::Local(_) | ClientError::Denied(_) | ClientError::Name(_), _) => (1, "here"),
+        (_, Some(ErrorCode::Unavailable)) => (4, "unavailable"),
+        (_, Some(ErrorCode::Busy)) => (4, "busy"),
+        (_, Some(ErrorCode::NotFound)) => (5, "no_file"),
+        (_, Some(ErrorCode::Conflict)) => (1, "conflict"),
+        (_, Some(ErrorCode::Full)) => (1, "full"),
+        (_, Some(ErrorCode::Range)) => (1, "range"),
+        (_, Some(ErrorCode::Auth)) => (1, "auth"),
+        (_, None) => (1, "refused"),
+    };
+    (if error.effect() == Effect::Unknown { 3 } else { status }, code)
 }

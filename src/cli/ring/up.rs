@@ -10,7 +10,6 @@
 //! Only a process that has exited is restarted. A paused or unresponsive process still holds the lock on its
 //! directory, so no second process is started for it.
 
-use super::connection::RingConnection;
 use super::target::RingFile;
 use crate::cli::CliError;
 use crate::cli::pages::{self, ChildPage};
@@ -18,6 +17,7 @@ use crate::cli::serving::stop_requests;
 use crate::cli::supervise::{self, ChildEvent, Restart, Supervisor, keep};
 use crate::cli::terminal::{Colour, Terminal};
 use crate::cli::values::{duration, show};
+use crate::ring_client::Client;
 use crate::service::ring::durability::Durability;
 use crate::service::ring::netmap::{Netmap, NodeStatus};
 use crate::service::ring::text::{ListRequest, RingRequest};
@@ -366,9 +366,9 @@ impl RingProcesses<'_> {
 
 /// Returns the node's netmap, if the node can also list files.
 fn netmap_if_serving(node: SocketAddr, token: Option<&str>) -> Option<Netmap> {
-    let mut talk = RingConnection::open(&node.to_string(), token, READY_TIMEOUT).ok()?;
-    let lines = talk.ask(&RingRequest::Netmap { all: true }, |line| line == "OK").ok()?;
-    let listing = ListRequest { prefix: Vec::new(), after: Vec::new(), limit: 1 };
-    talk.ask(&RingRequest::ListPage(listing), |line| line.starts_with("OK")).ok()?;
+    let client = token.into_iter().fold(Client::new([node.to_string()]).timeout(READY_TIMEOUT), Client::token);
+    let lines = client.ask_once(&RingRequest::Netmap { all: true }).ok()?;
+    let listing = ListRequest { prefix: Vec::new(), after: Vec::new(), limit: 1, by_folder: false };
+    client.ask_once(&RingRequest::ListPage(listing)).ok()?;
     Netmap::from_lines(lines.iter().map(String::as_str)).ok()
 }

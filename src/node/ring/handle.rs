@@ -150,12 +150,12 @@ impl RingHandle {
         after: Vec<u8>,
     ) -> Result<(Vec<FileRow>, Option<Vec<u8>>), RingError> {
         let (mut rows, mut next) = (Vec::new(), None);
-        let page = ListRequest { prefix: prefix.as_bytes().to_vec(), after, limit: PAGE };
+        let page = ListRequest { prefix: prefix.as_bytes().to_vec(), after, limit: PAGE, by_folder: false };
         for reply in self.all(RingRequest::ListPage(page), Bytes::new())? {
             let RingReply::Listed(lines) = reply else { return Err(unexpected(&reply)) };
             for line in lines {
                 match line {
-                    ListLine::Header => {}
+                    ListLine::Header | ListLine::Folder(_) => {}
                     ListLine::Row(row) => rows.push(row),
                     ListLine::End(end) => next = end,
                 }

@@ -177,6 +177,7 @@ impl Part for RingPart {
         let Some((ring, call)) = &self.added else { return };
         let usual = member::Config::default();
         let config = member::Config {
+            extent_bytes: usual.extent_bytes,
             address: node.reached_at.clone(),
             wall_ms: Arc::new(assembly.driver().wall_ms()),
             copies: ring.copies,

@@ -1,15 +1,16 @@
 //! Downloads, deletes and lists files.
 
 use super::super::failover_read::FailoverRead;
-use super::super::node_request::{GatewayError, ask, ask_line};
+use super::super::node_request::{ask, ask_line};
 use super::super::state::GatewayState;
 use super::problem::{GatewayProblem, HttpResult};
 use super::range::{ByteRange, wanted};
 use super::replies::{ResponseBody, json, whole};
+use crate::service::ring::client::{FolderEntry, ListPage, ReadPosition};
 use crate::service::ring::name::{FileName, percent_decode};
-use crate::service::ring::text::client_replies::{FileRow, FileStat, ListLine, ReplyError, version};
+use crate::service::ring::text::client_replies::{FileRow, FileStat, version};
 use crate::service::ring::text::reply::ErrorCode;
-use crate::service::ring::text::{ExpectedVersion, ListRequest, RingRequest as Line};
+use crate::service::ring::text::{ClientError, ExpectedVersion, ListRequest, RingRequest as Line};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use http_body_util::channel::{Channel, Sender};
@@ -24,14 +25,9 @@ const TRIES_MAX: u32 = 5;
 /// Maximum number of rows per page.
 const PAGE_MAX: u32 = 1000;
 
-/// Returns the metadata of a file. A deleted file counts as not found.
-pub(super) async fn stat(shared: &GatewayState, name: &FileName) -> Result<FileStat, GatewayError> {
-    let stat = FileStat::read(&ask_line(&shared.nodes, &Line::Stat(name.clone())).await?)?;
-    if stat.deleted {
-        let text = format!("NOT-FOUND {name}");
-        return Err(ReplyError::Refused { code: Some(ErrorCode::NotFound), text }.into());
-    }
-    Ok(stat)
+/// Returns the metadata of a file.
+pub(super) async fn stat(shared: &GatewayState, name: &FileName) -> Result<FileStat, ClientError> {
+    FileStat::read(&ask_line(&shared.nodes, &Line::Stat(name.clone())).await?)
 }
 
 /// Returns the `ETag` for a root hash.
@@ -96,19 +92,21 @@ pub(super) async fn get(shared: &Arc<GatewayState>, name: FileName, request: &Pa
         if request.method == Method::HEAD || length == 0 {
             return Ok(headed(status, &stat, Some((offset, length)), whole(Bytes::new())));
         }
-        let reading = FailoverRead::begin(shared.nodes.clone(), name.clone(), offset, length).await?;
-        // A mismatch means that the file was overwritten after `stat`: try again.
-        if (reading.version(), reading.size()) == (stat.version, stat.size) {
-            let (sender, body) = Channel::new(1);
-            tokio::spawn(pass_on(reading, sender));
-            return Ok(headed(status, &stat, Some((offset, length)), body.boxed_unsync()));
-        }
+        let position = ReadPosition::new(name.clone(), (offset, length), Some(stat.version));
+        let reading = match FailoverRead::begin(shared.nodes.clone(), position).await {
+            // The file was overwritten after `stat`.
+            Err(ClientError::Changed) => continue,
+            reading => reading?,
+        };
+        let (sender, body) = Channel::new(1);
+        tokio::spawn(pass_on(reading, sender));
+        return Ok(headed(status, &stat, Some((offset, length)), body.boxed_unsync()));
     }
-    Err(GatewayError::Changed.into())
+    Err(ClientError::Changed.into())
 }
 
 /// Streams the file as the response body. A failure aborts the connection before `Content-Length` is reached.
-async fn pass_on(mut reading: FailoverRead, mut sender: Sender<Bytes, GatewayError>) {
+async fn pass_on(mut reading: FailoverRead, mut sender: Sender<Bytes, ClientError>) {
     loop {
         match reading.next().await {
             Ok(Some(bytes)) => {
@@ -158,11 +156,8 @@ fn headed(
 /// The text protocol has no conditional delete. So a push between the check and the delete is deleted, too.
 pub(super) async fn delete(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap) -> HttpResult {
     expected(shared, &name, headers).await?;
-    match ask_line(&shared.nodes, &Line::Delete(name)).await {
-        Ok(line) => Ok(json(StatusCode::OK, &json!({ "version": version(&line)? }))),
-        Err(trouble @ GatewayError::Broken { .. }) => Err(GatewayProblem::unknown(&trouble)),
-        Err(trouble) => Err(trouble.into()),
-    }
+    let line = ask_line(&shared.nodes, &Line::Delete(name)).await?;
+    Ok(json(StatusCode::OK, &json!({ "version": version(&line)? })))
 }
 
 fn row(row: &FileRow) -> Value {
@@ -171,24 +166,13 @@ fn row(row: &FileRow) -> Value {
         "mtime_ms": mtime_ms, "root": root })
 }
 
-/// Returns one page of files, and the name after which the next page begins.
-async fn page(shared: &GatewayState, listing: ListRequest) -> Result<(Vec<FileRow>, Option<Vec<u8>>), GatewayError> {
-    let last = |line: &str| matches!(ListLine::read(line), Ok(ListLine::End(_)) | Err(_));
-    let lines = ask(&shared.nodes, &Line::ListPage(listing), last).await?;
-    let (mut rows, mut after) = (Vec::new(), None);
-    for line in &lines {
-        match ListLine::read(line)? {
-            ListLine::Header => {}
-            ListLine::Row(row) => rows.push(row),
-            ListLine::End(end) => after = end,
-        }
-    }
-    Ok((rows, after))
+async fn page(shared: &GatewayState, listing: ListRequest) -> Result<ListPage, ClientError> {
+    ListPage::read(&ask(&shared.nodes, &Line::ListPage(listing)).await?.0)
 }
 
 pub(super) async fn list(shared: &Arc<GatewayState>, query: &str) -> HttpResult {
     let wrong = |why: String| GatewayProblem::new(StatusCode::BAD_REQUEST, "query", why);
-    let mut listing = ListRequest { prefix: Vec::new(), after: Vec::new(), limit: PAGE_MAX };
+    let mut listing = ListRequest { prefix: Vec::new(), after: Vec::new(), limit: PAGE_MAX, by_folder: false };
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         let value = percent_decode(value.replace('+', " ").as_bytes());
@@ -196,17 +180,29 @@ pub(super) async fn list(shared: &Arc<GatewayState>, query: &str) -> HttpResult 
         match key {
             "prefix" => listing.prefix = value,
             "after" => listing.after = value,
+            "delimiter" if value == b"/" || value.is_empty() => listing.by_folder = !value.is_empty(),
+            "delimiter" => return Err(wrong("delimiter: only / is possible".into())),
             "limit" => {
                 let number = std::str::from_utf8(&value).ok().and_then(|text| text.parse().ok());
                 let limit: u32 = number.filter(|limit| *limit > 0).ok_or_else(|| wrong("limit: a number".into()))?;
                 listing.limit = limit.min(PAGE_MAX);
             }
-            _ => return Err(wrong(format!("'{key}' is none of prefix, after, limit"))),
+            _ => return Err(wrong(format!("'{key}' is none of prefix, after, limit, delimiter"))),
         }
     }
-    let (rows, after) = page(shared, listing).await?;
-    let after = after.map(|name| String::from_utf8_lossy(&name).into_owned());
-    Ok(json(StatusCode::OK, &json!({ "files": rows.iter().map(row).collect::<Vec<_>>(), "after": after })))
+    let (by_folder, ListPage { entries, after }) = (listing.by_folder, page(shared, listing).await?);
+    let (mut files, mut folders) = (Vec::new(), Vec::new());
+    for entry in entries {
+        match entry {
+            FolderEntry::File(file) => files.push(row(&file)),
+            FolderEntry::Folder(name) => folders.push(name),
+        }
+    }
+    let mut body = json!({ "files": files, "after": after.map(|name| String::from_utf8_lossy(&name).into_owned()) });
+    if by_folder {
+        body["folders"] = folders.into();
+    }
+    Ok(json(StatusCode::OK, &body))
 }
 
 /// A file as the dashboard of OuroborosFS reads it: `start` is a number.
@@ -220,18 +216,20 @@ fn old_row(file: &FileRow) -> Value {
 
 /// Streams all files as one JSON array, page by page.
 pub(super) fn all(shared: &Arc<GatewayState>) -> Response<ResponseBody> {
-    let (mut sender, body) = Channel::<Bytes, GatewayError>::new(1);
+    let (mut sender, body) = Channel::<Bytes, ClientError>::new(1);
     let shared = shared.clone();
     tokio::spawn(async move {
         let mut after = Vec::new();
         let mut before = "[";
         loop {
-            let (rows, next) = match page(&shared, ListRequest { prefix: Vec::new(), after, limit: PAGE_MAX }).await {
+            let listing = ListRequest { prefix: Vec::new(), after, limit: PAGE_MAX, by_folder: false };
+            let ListPage { entries, after: next } = match page(&shared, listing).await {
                 Ok(page) => page,
                 Err(trouble) => return sender.abort(trouble),
             };
             let mut text = String::new();
-            for file in &rows {
+            for entry in &entries {
+                let FolderEntry::File(file) = entry else { continue };
                 text.push_str(before);
                 text.push_str(&old_row(file).to_string());
                 before = ",";

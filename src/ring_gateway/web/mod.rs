@@ -5,14 +5,13 @@
 //! | `GET`, `HEAD /files/<name>` | the file; `Range` of one range (206, 416), `If-Range`; its BLAKE3 root is the `ETag`, so `If-None-Match` (304) |
 //! | `PUT`, `POST /files/<name>` | stores the body; `If-None-Match: *` only where nothing is, `If-Match: "<root>"` only over that; 412 otherwise |
 //! | `DELETE /files/<name>` | deletes it |
-//! | `GET /files?prefix=&after=&limit=` | `{"files":[..],"after":<name or null>}` |
+//! | `GET /files?prefix=&after=&limit=` | `{"files":[..],"after":<name or null>}`; with `delimiter=/` also `"folders":[..]` |
 //! | `GET /netmap` | `{"7000":"Alive",..}`, five states |
 //! | `GET /health` | 200 while a node is alive |
 //! | `GET /api/nodes`, `/netmap/get`; `GET /api/files`, `/file/list`; `POST /api/upload`, `/file/push` with `X-Filename`; `GET /file/pull/<name>`; `POST /network/heal` | as the original's gateway has them |
 //!
-//! Names are percent-encoded in paths. A push must begin with its size, and nothing is spooled. A body is streamed if
-//! `Content-Length` or `X-File-Size` declares its length. Other bodies are buffered up to 256 KiB; larger ones get
-//! status 411. If a body differs from its declared length, nothing is stored.
+//! Names are percent-encoded in paths. Nothing is spooled. If a body breaks off, or differs from the length in
+//! `Content-Length` or `X-File-Size`, nothing is stored.
 //!
 //! Requests of web pages are refused, except from the origins in
 //! [`GatewayOptions::origins`](super::GatewayOptions::origins) (CORS, with preflight requests).

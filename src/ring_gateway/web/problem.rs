@@ -1,10 +1,9 @@
 //! Error responses in JSON.
 
-use super::super::node_request::GatewayError;
 use super::replies::{ResponseBody, json};
 use crate::error::Effect;
 use crate::http::server::auth::AccessError;
-use crate::service::ring::text::client_replies::ReplyError;
+use crate::service::ring::text::ClientError;
 use crate::service::ring::text::reply::ErrorCode;
 use hyper::{Response, StatusCode, header};
 use serde_json::json;
@@ -30,15 +29,6 @@ impl GatewayProblem {
     pub(super) fn range(size: u64) -> Self {
         let message = format!("the range is not in the file, which has {size} bytes");
         GatewayProblem { size: Some(size), ..GatewayProblem::new(StatusCode::RANGE_NOT_SATISFIABLE, "range", message) }
-    }
-
-    /// Creates the error for a request with an unknown outcome.
-    pub(super) fn unknown(trouble: &GatewayError) -> Self {
-        let message = format!("whether it was done is not known: {trouble}");
-        GatewayProblem {
-            state: Effect::Unknown,
-            ..GatewayProblem::new(StatusCode::GATEWAY_TIMEOUT, "unknown", message)
-        }
     }
 
     pub(super) fn into_response(self) -> Response<ResponseBody> {
@@ -74,30 +64,27 @@ impl From<AccessError> for GatewayProblem {
     }
 }
 
-impl From<GatewayError> for GatewayProblem {
-    fn from(trouble: GatewayError) -> Self {
-        if matches!(&trouble, GatewayError::Refused(error) if error.effect() == Effect::Unknown) {
-            return GatewayProblem::unknown(&trouble);
+impl From<ClientError> for GatewayProblem {
+    fn from(trouble: ClientError) -> Self {
+        if trouble.effect() == Effect::Unknown {
+            let message = format!("whether it was done is not known: {trouble}");
+            return GatewayProblem {
+                state: Effect::Unknown,
+                ..GatewayProblem::new(StatusCode::GATEWAY_TIMEOUT, "unknown", message)
+            };
         }
         let (status, code) = match (&trouble, trouble.code()) {
-            (GatewayError::Client(_), _) => (StatusCode::BAD_REQUEST, "request"),
+            (ClientError::Local(_), _) => (StatusCode::BAD_REQUEST, "request"),
             (_, Some(ErrorCode::NotFound)) => (StatusCode::NOT_FOUND, "no_file"),
             (_, Some(ErrorCode::Conflict)) => (StatusCode::PRECONDITION_FAILED, "conflict"),
             (_, Some(ErrorCode::Full)) => (StatusCode::INSUFFICIENT_STORAGE, "full"),
             (_, Some(ErrorCode::Range)) => (StatusCode::RANGE_NOT_SATISFIABLE, "range"),
             (_, Some(ErrorCode::Auth)) => (StatusCode::BAD_GATEWAY, "auth"),
             (_, Some(ErrorCode::Busy)) => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
-            (GatewayError::Refused(ReplyError::Refused { code: None, .. }), _) => (StatusCode::BAD_REQUEST, "refused"),
-            (GatewayError::Refused(ReplyError::Odd(_)), _) => (StatusCode::BAD_GATEWAY, "odd"),
-            (GatewayError::Changed, _) => (StatusCode::CONFLICT, "changed"),
+            (ClientError::Refused(_), None) => (StatusCode::BAD_REQUEST, "refused"),
+            (ClientError::Changed, _) => (StatusCode::CONFLICT, "changed"),
             _ => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
         };
         GatewayProblem::new(status, code, trouble.to_string())
-    }
-}
-
-impl From<ReplyError> for GatewayProblem {
-    fn from(answer: ReplyError) -> Self {
-        GatewayError::Refused(answer).into()
     }
 }

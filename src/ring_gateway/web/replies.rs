@@ -1,13 +1,13 @@
 //! Response bodies.
 
-use super::super::node_request::GatewayError;
+use crate::service::ring::text::ClientError;
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::{Response, StatusCode, header};
 use serde::Serialize;
 
-pub(super) type ResponseBody = UnsyncBoxBody<Bytes, GatewayError>;
+pub(super) type ResponseBody = UnsyncBoxBody<Bytes, ClientError>;
 
 /// Creates a response body from bytes in memory.
 pub(super) fn whole(bytes: impl Into<Bytes>) -> ResponseBody {

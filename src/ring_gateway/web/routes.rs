@@ -83,7 +83,7 @@ fn netmap(map: Netmap, shown: impl Fn(NodeStatus) -> NodeStatus) -> hyper::Respo
 
 /// Fetches the current netmap from a node, reduced to the states `Alive` and `Dead`.
 async fn fresh(shared: &Arc<GatewayState>) -> HttpResult {
-    let lines = ask(&shared.nodes, &Line::Netmap { all: false }, |line| line == "OK").await?;
+    let (lines, _) = ask(&shared.nodes, &Line::Netmap { all: false }).await?;
     let map = Netmap::from_lines(lines.iter().map(String::as_str));
     let map = map.map_err(|why| GatewayProblem::new(StatusCode::BAD_GATEWAY, "odd", why))?;
     Ok(netmap(map, NodeStatus::plain))

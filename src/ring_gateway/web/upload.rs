@@ -1,22 +1,22 @@
 //! File uploads.
 
 use super::super::node_connection::NodeConnection;
-use super::super::node_request::GatewayError;
+use super::super::options::GatewayLimits;
 use super::super::state::GatewayState;
 use super::files::{expected, stat, tag};
 use super::problem::{GatewayProblem, HttpResult};
 use super::replies::json;
+use crate::service::ring::client::{broken, frame_head};
 use crate::service::ring::name::FileName;
-use crate::service::ring::text::client_replies::{OK, PushReceipt, accepted};
+use crate::service::ring::text::client_replies::{PushReceipt, accepted};
 use crate::service::ring::text::reply::ErrorCode;
-use crate::service::ring::text::{ExpectedVersion, RingRequest as Line, SIZE_MAX};
+use crate::service::ring::text::{ClientError, ExpectedVersion, RingRequest as Line, SIZE_MAX};
 use axum::body::{Body, HttpBody};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::header::{self, HeaderMap};
 use hyper::{Request, StatusCode};
 use serde_json::json;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -24,9 +24,6 @@ use tokio::time::timeout;
 /// Time limit for reading the rest of a rejected body. Closing while the client still sends would reset the connection
 /// and discard the response.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Lines of the reply to a push.
-const PUSHED_LINES: usize = 3;
 
 pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Request<Body>) -> HttpResult {
     let (head, mut body) = request.into_parts();
@@ -43,34 +40,17 @@ pub(super) async fn put(shared: &Arc<GatewayState>, name: FileName, request: Req
 async fn store(shared: &Arc<GatewayState>, name: FileName, headers: &HeaderMap, body: &mut Body) -> HttpResult {
     check_plain(headers)?;
     let expected = expected(shared, &name, headers).await?;
-    let stall = shared.limits.stall_timeout;
     let (size, early) = match declared(headers, body)? {
-        Some(size) => (size, Bytes::new()),
-        None => {
-            let held = hold(body, shared.limits.unsized_body_bytes, stall).await?;
-            (held.len() as u64, held)
-        }
+        Some(size) => (Some(size), Bytes::new()),
+        None => hold(body, &shared.limits).await?,
     };
     // A client that creates a file gets 201. Versions do not tell this: they are positions in the log.
     let is_new = match &expected {
         Some(expected) => *expected == ExpectedVersion::Nothing,
         None => stat(shared, &name).await.is_err_and(|trouble| trouble.code() == Some(ErrorCode::NotFound)),
     };
-    let line = match expected {
-        Some(expected) => Line::PushIf { expected, size, name: name.clone() },
-        None => Line::Push { size, name: name.clone() },
-    };
-    let order = shared.nodes.order(Some(name.as_str().as_bytes()));
-    let mut link = shared.nodes.open(order).await.map_err(GatewayError::Nobody)?;
-    let mut sent = UploadRest { size, bytes: 0 };
-    let within = shared.limits.answer_timeout;
-    let pushed = push(&mut link, &line, early, body, &mut sent, stall, within).await.map_err(|trouble| {
-        match trouble {
-            // Only a completely sent push can have taken effect.
-            GatewayError::Broken { .. } if sent.is_whole() => GatewayProblem::unknown(&trouble),
-            trouble => trouble.into(),
-        }
-    })?;
+    let mut link = shared.nodes.open(&mut shared.nodes.order(Some(&name))).await?;
+    let pushed = push(&mut link, &Line::push(name.clone(), size, expected), (early, body), &shared.limits).await?;
     let PushReceipt { size, root, version, copies, durability, .. } = pushed;
     let told = json!({
         "name": name.as_str(), "size": size, "root": root, "version": version, "copies": copies,
@@ -127,15 +107,15 @@ fn declared(headers: &HeaderMap, body: &Body) -> Result<Option<u64>, GatewayProb
     }
 }
 
-/// The next bytes of a body.
-async fn next(body: &mut Body, within: Duration) -> Result<Option<Bytes>, GatewayError> {
+/// Returns the next bytes of a body, at least one. An empty frame would end a stream.
+async fn next(body: &mut Body, within: Duration) -> Result<Option<Bytes>, ClientError> {
     loop {
         match timeout(within, body.frame()).await {
-            Err(_) => return Err(GatewayError::Client(format!("no body data arrived for {within:?}"))),
+            Err(_) => return Err(ClientError::Local(format!("no body data arrived for {within:?}"))),
             Ok(None) => return Ok(None),
-            Ok(Some(Err(error))) => return Err(GatewayError::Client(format!("cannot read the body: {error}"))),
+            Ok(Some(Err(error))) => return Err(ClientError::Local(format!("cannot read the body: {error}"))),
             Ok(Some(Ok(frame))) => {
-                if let Ok(bytes) = frame.into_data() {
+                if let Some(bytes) = frame.into_data().ok().filter(|bytes| !bytes.is_empty()) {
                     return Ok(Some(bytes));
                 }
             }
@@ -143,75 +123,62 @@ async fn next(body: &mut Body, within: Duration) -> Result<Option<Bytes>, Gatewa
     }
 }
 
-/// Buffers a body without a declared length, up to `most` bytes.
-async fn hold(body: &mut Body, most: usize, stall: Duration) -> Result<Bytes, GatewayProblem> {
+/// Reads the start of a body without a declared length. Also returns the length, if the body ends soon.
+async fn hold(body: &mut Body, limits: &GatewayLimits) -> Result<(Option<u64>, Bytes), ClientError> {
     let mut held = BytesMut::new();
-    while let Some(bytes) = next(body, stall).await? {
-        if held.len() + bytes.len() > most {
-            let why = format!(
-                "a body of more than {most} bytes needs its length beforehand: Content-Length, or X-File-Size with a chunked one"
-            );
-            return Err(GatewayProblem::new(StatusCode::LENGTH_REQUIRED, "length", why));
+    while held.len() <= limits.unsized_body_bytes {
+        match next(body, limits.stall_timeout).await? {
+            Some(bytes) => held.extend_from_slice(&bytes),
+            None => return Ok((Some(held.len() as u64), held.freeze())),
         }
-        held.extend_from_slice(&bytes);
     }
-    Ok(held.freeze())
+    Ok((None, held.freeze()))
 }
 
-/// Number of bytes of a push that were sent, and its total size.
-struct UploadRest {
-    size: u64,
-    bytes: u64,
-}
-
-impl UploadRest {
-    fn is_whole(&self) -> bool {
-        self.bytes == self.size
-    }
-}
-
-/// Sends a push and reads its receipt. Holds back the last chunk until the body has ended with the declared length.
+/// Sends a push and reads its receipt. The node gets the last bytes only when the body has ended as it should.
 async fn push(
     link: &mut NodeConnection,
     line: &Line,
-    early: Bytes,
-    body: &mut Body,
-    sent: &mut UploadRest,
-    stall: Duration,
-    within: Duration,
-) -> Result<PushReceipt, GatewayError> {
-    let node = link.node.clone();
-    let broken = |error: io::Error| GatewayError::Broken { node: node.clone(), error };
-    link.say(format!("{line}\n")).await.map_err(broken)?;
-    let mut held = early;
+    (mut held, body): (Bytes, &mut Body),
+    limits: &GatewayLimits,
+) -> Result<PushReceipt, ClientError> {
+    let (node, is_stream, mut sent) = (link.node.clone(), matches!(line, Line::PushStream { .. }), 0);
+    let lost = |error| broken(line, false, &node, error);
+    // The line alone completes an empty file.
+    if !is_stream && line.body() == 0 {
+        return match next(body, limits.stall_timeout).await? {
+            None => PushReceipt::read(&link.ask(line, limits.answer_timeout).await?),
+            Some(_) => Err(ClientError::Local("the body is longer than 0 bytes".into())),
+        };
+    }
+    link.say(format!("{line}\n")).await.map_err(lost)?;
     loop {
         // A node may reject the push before it has received the whole body.
         let more = tokio::select! {
             biased;
-            more = next(body, stall) => more?,
             answer = link.line() => {
-                accepted(&answer.map_err(broken)?)?;
-                return Err(GatewayError::Client("the node answered before the upload was complete".into()));
+                accepted(&answer.map_err(lost)?)?;
+                return Err(ClientError::Local("the node answered before the upload was complete".into()));
             }
+            more = next(body, limits.stall_timeout) => more?,
         };
-        let Some(more) = more else { break };
-        if sent.bytes + held.len() as u64 + more.len() as u64 > sent.size {
-            return Err(GatewayError::Client(format!("the body is longer than {} bytes", sent.size)));
+        sent += held.len() as u64;
+        let (got, size) = (sent + more.as_ref().map_or(0, |more| more.len() as u64), line.body());
+        if !is_stream && got > size {
+            return Err(ClientError::Local(format!("the body is longer than {size} bytes")));
         }
-        let before = std::mem::replace(&mut held, more);
-        sent.bytes += before.len() as u64;
-        link.say(&before).await.map_err(broken)?;
+        if more.is_none() && got < size {
+            return Err(ClientError::Local(format!("the body is shorter than it should be: {got} of {size} bytes")));
+        }
+        if is_stream {
+            link.say(frame_head(held.len())).await.map_err(lost)?;
+        }
+        link.say(&held).await.map_err(lost)?;
+        let Some(more) = more else { break };
+        held = more;
     }
-    if sent.bytes + held.len() as u64 != sent.size {
-        let got = sent.bytes + held.len() as u64;
-        return Err(GatewayError::Client(format!(
-            "the body is shorter than it should be: {got} of {} bytes",
-            sent.size
-        )));
+    if is_stream {
+        link.say(frame_head(0)).await.map_err(lost)?;
     }
-    sent.bytes = sent.size;
-    link.say(&held).await.map_err(broken)?;
-    let lines = timeout(within, link.lines(PUSHED_LINES, |line| line == OK)).await;
-    let lines = lines.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(broken)?;
-    Ok(PushReceipt::read(&lines)?)
+    PushReceipt::read(&link.reply(line, limits.answer_timeout).await?)
 }

@@ -165,6 +165,14 @@ impl FileHasher {
         self.at
     }
 
+    /// Returns the digest of the present part, as if that part ended after the bytes so far.
+    pub fn finish_part(mut self) -> Hash {
+        if self.cuts.piece_at(self.at).is_some_and(|piece| piece.skip > 0) {
+            self.part.push(&self.block.finalize_non_root());
+        }
+        self.part.finish()
+    }
+
     /// The root and the digests of all parts; `None` if bytes are missing.
     pub fn finish(mut self) -> Option<(Hash, Vec<Hash>)> {
         if self.at < self.cuts.size() {

@@ -66,10 +66,12 @@
 //! | the data of the releases up to c7e58cf: in the map, and on a node's disk | [`first_ring`], [`manifest`], [`part_log`] |
 //! | text formats of the node states | [`netmap`] |
 //! | the text protocol: all requests and replies | [`text`] |
+//! | what all clients decide alike: the end of a reply, its effect, where a download continues | [`client`] |
 //! | the component that runs the ring on a node | [`member`] |
 
 pub mod catalog;
 pub mod chunk_store;
+pub mod client;
 pub mod durability;
 pub mod first_ring;
 #[cfg(feature = "lab")]

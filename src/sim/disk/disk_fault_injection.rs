@@ -91,6 +91,17 @@ impl World {
         self.nodes[node.0].storage.perform(component, write, &mut self.disk_rng).is_ok()
     }
 
+    /// Removes the files in one folder of a component, as an operator's mistake would. `""` is the component's directory.
+    #[cfg(feature = "lab")]
+    pub fn remove_files(&mut self, node: NodeIndex, component: Kind, folder: &str) {
+        let mut perform = |op| self.nodes[node.0].storage.perform(component, op, &mut self.disk_rng);
+        if let Ok(crate::component::DiskDone::List(files)) = perform(DiskOp::List { name: folder.into() }) {
+            let paths = files.into_iter().map(|(file, _)| format!("{folder}/{file}").trim_start_matches('/').into());
+            let ops = paths.map(|name| DiskOp::Remove { name }).chain([DiskOp::SyncDir { name: folder.into() }]);
+            ops.for_each(|op| _ = perform(op));
+        }
+    }
+
     /// Performs a component's disk operation.
     pub(in crate::sim) fn disk_op(&mut self, node: usize, cell: usize, token: Token, op: DiskOp) {
         let component = self.nodes[node].cells[cell].kind;

@@ -1,7 +1,9 @@
 //! Tests a ring of real processes with `netcat`-style clients, kills, damaged files and forbidden requests.
 
+mod client;
 mod cluster;
 mod faults;
+mod folders;
 mod interrupted;
 mod members;
 mod old_verbs;

@@ -68,7 +68,7 @@ pub use query::{
 };
 #[cfg(feature = "lab")]
 pub use state::Mutant;
-pub use state::{BYTES_MAX, Catalog, LEVEL};
+pub use state::{BYTES_MAX, Catalog, LEVEL, USUAL_BUDGET};
 
 #[cfg(test)]
 mod tests;

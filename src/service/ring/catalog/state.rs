@@ -30,8 +30,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The name of the catalog's budget among the limits of the log. Default: 1 GiB.
+/// The name of the catalog's budget among the limits of the log.
 pub const BYTES_MAX: &str = "ring.catalog_bytes_max";
+/// The default of that budget, in bytes.
+pub const USUAL_BUDGET: u64 = 1 << 30;
 /// The cluster level that all commands need.
 pub const LEVEL: u8 = 2;
 
@@ -105,7 +107,7 @@ impl Default for Catalog {
             files: Files::default(),
             extents: Extents::default(),
             uploads: Uploads::default(),
-            bytes_max: 1 << 30,
+            bytes_max: USUAL_BUDGET,
             changes: Changes::default(),
             undecodable: 0,
             refused_for_room: 0,

@@ -86,6 +86,7 @@ pub struct Seal {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Writes the next bytes of a chunk. Offset 0 begins anew, and reserves the space. A refusal discards all bytes.
+    /// The put with the seal may shorten a large chunk that is the only part, but not to a small one.
     Put { head: Head, offset: u64, seal: Option<Seal> },
     /// Verifies a chunk that is here, and then acts as a strict put of it. If the chunk is unknown, the file with
     /// this `name` in `unlisted/` may be it.

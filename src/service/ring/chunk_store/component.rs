@@ -15,7 +15,8 @@ use super::shelf::Shelf;
 use super::start::{Start, Started};
 use super::writes::{Put, Writes};
 use crate::component::{
-    Answers, Call, Context, DiskDone, DiskOp, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, Token,
+    Answers, Call, Context, DiskDone, DiskOp, Input, Inspection, Manifest, NetComponent, Reply, RestartPolicy, RunMode,
+    Token,
 };
 use crate::error::{CallError, Fault};
 use crate::event::EventType;
@@ -150,6 +151,8 @@ impl NetComponent for ChunkStore {
             subscribes: vec![EventType::of::<CatalogOpened>()],
             restart_policy: RestartPolicy::RestartNode,
             uses_node_directory: true,
+            // Its longest usual step hashes one block. For small chunks, waking a thread costs more than the step.
+            run_mode: RunMode::Inline,
             guarantee: "an acknowledged chunk survives every crash",
             ..Manifest::new(NAME)
         }

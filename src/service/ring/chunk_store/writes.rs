@@ -139,12 +139,24 @@ impl Writes {
 
     fn write(&mut self, Put { head, offset, bytes, seal, reply }: Put, shelf: &mut Shelf, effects: &mut Effects) {
         let id = head.id();
-        let Some(chunk) = self.incomplete.get_mut(&id).filter(|it| it.head == head && !it.is_sealed) else {
+        let is_shorter = |begun: &Head| {
+            let is_one_part = (begun.layout.parts(), head.layout.parts()) == (1, 1);
+            is_one_part
+                && begun.record == head.record
+                && (offset.max(LARGE_BYTES)..begun.bytes()).contains(&head.bytes())
+        };
+        let is_same = |it: &Incomplete| it.head == head || seal.is_some() && is_shorter(&it.head);
+        let Some(chunk) = self.incomplete.get_mut(&id).filter(|it| is_same(it) && !it.is_sealed) else {
             return effects.answer(reply, Err(StoreError::Unknown));
         };
         let taken = chunk.sums.taken();
         if offset != taken || bytes.len() as u64 > head.bytes() - taken {
             return self.refuse(id, reply, StoreError::OutOfOrder(taken), effects);
+        }
+        if std::mem::replace(&mut chunk.head, head) != head {
+            // A verification takes a file that is longer than its chunk for damaged.
+            let shorten = DiskOp::Allocate { name: path_in(STAGE, id), bytes: head.bytes() };
+            return self.wait(id, shorten, Step::Allocation(Put { head, offset, bytes, seal, reply }), effects);
         }
         chunk.sums.push(&bytes);
         chunk.is_sealed = seal.is_some();
@@ -201,7 +213,7 @@ impl Writes {
                 self.refuse(id, step.into_reply(), why, effects);
             }
             (Step::Allocation(put), Ok(())) => {
-                if put.head.bytes() > RESERVED_BYTES {
+                if put.head.bytes() > RESERVED_BYTES && put.offset == 0 {
                     effects.disk(allocate(RESERVED_BYTES), Waiter::Nobody);
                 }
                 self.write(put, shelf, effects);

@@ -26,11 +26,12 @@ pub(super) struct ChunkClient {
     /// Requests to this node.
     own: VecDeque<(Source, Request, Bytes)>,
     deliveries: VecDeque<Delivery>,
+    /// The messages of this run, each with whether it is bulk data.
+    outgoing: Vec<(Incarnation, bool, Message, Bytes)>,
 }
 
-fn lane(bytes: &Bytes) -> Lane {
-    if bytes.is_empty() { Lane::Control } else { Lane::Bulk }
-}
+/// A message with more bytes takes the lane for bulk data.
+const SHORT_BYTES: usize = 4096;
 
 impl ChunkClient {
     pub(super) fn len(&self) -> usize {
@@ -47,6 +48,9 @@ impl ChunkClient {
     ) {
         self.numbered += 1;
         let incarnation = cx.members().get(node).map(|peer| peer.incarnation).filter(|_| node != cx.me().node);
+        // The pieces of a large chunk must not overtake each other.
+        let is_piece = matches!(&request, Request::Store(chunk_store::Request::Put { seal: None, .. }));
+        let is_bulk = bytes.len() > SHORT_BYTES || is_piece && !bytes.is_empty();
         let is_impatient = match &request {
             Request::Store(chunk_store::Request::Put { offset, seal, .. }) => {
                 *offset == 0 && (seal.is_some() || bytes.is_empty())
@@ -55,9 +59,7 @@ impl ChunkClient {
         };
         self.open.insert(self.numbered, Open { node, incarnation, asker, until, is_impatient });
         match incarnation {
-            Some(to) => {
-                _ = cx.send_with(To::Incarnation(to), lane(&bytes), &Message::Ask(self.numbered, request), &bytes)
-            }
+            Some(to) => self.outgoing.push((to, is_bulk, Message::Ask(self.numbered, request), bytes)),
             None if node == cx.me().node => self.own.push_back(((None, self.numbered), request, bytes)),
             None => self.end(self.numbered, None),
         }
@@ -78,10 +80,22 @@ impl ChunkClient {
                 if cx.members().current(to).is_some_and(|it| it.role != PeerRole::Client) =>
             {
                 let bytes = result.as_ref().map(|(_, bytes)| bytes.clone()).unwrap_or_default();
-                let answer = Message::Answer(number, result.map(|(response, _)| response));
-                cx.send_with(To::Incarnation(to), lane(&bytes), &answer, &bytes);
+                self.outgoing.push((
+                    to,
+                    bytes.len() > SHORT_BYTES,
+                    Message::Answer(number, result.map(|(response, _)| response)),
+                    bytes,
+                ));
             }
             _ => {}
+        }
+    }
+
+    /// Sends the messages of this run. Sorted by receiver, they share a block, and so one encryption and one write.
+    pub(super) fn send(&mut self, cx: &mut Context<'_, impl Host>) {
+        self.outgoing.sort_by_key(|(to, is_bulk, ..)| (*to, *is_bulk));
+        for (to, is_bulk, message, bytes) in self.outgoing.drain(..) {
+            cx.send_with(To::Incarnation(to), if is_bulk { Lane::Bulk } else { Lane::Control }, &message, &bytes);
         }
     }
 

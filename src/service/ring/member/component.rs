@@ -32,7 +32,7 @@ use crate::protocol::membership::VoterSet;
 use crate::protocol::replicated_log::{
     Consistency, LogLeader, LogMembers, MembersOverdue, REMOVED, ReadStatus, ReplicaDisabled,
 };
-use crate::service::ring::catalog::{Answer, NodeState, Query};
+use crate::service::ring::catalog::{Answer, NodeState, Query, USUAL_BUDGET};
 use crate::service::ring::chunk_store::{self, Ask, Response, StoreCallError, StoreError};
 use crate::service::ring::text::reply::{RingReply, removed};
 use crate::service::ring::text::{RequestParser, RingRequest};
@@ -130,8 +130,11 @@ impl Machines {
         }
         match request {
             _ if !is_open => env.it.clients.answer(id, unavailable("no quorum: nothing was done")),
-            RingRequest::Push { size, name } => self.pushes.begin(id, (name, size, None), env),
-            RingRequest::PushIf { expected, size, name } => self.pushes.begin(id, (name, size, Some(expected)), env),
+            RingRequest::Push { size, name } => self.pushes.begin(id, (name, Some(size), None), env),
+            RingRequest::PushIf { expected, size, name } => {
+                self.pushes.begin(id, (name, Some(size), Some(expected)), env)
+            }
+            RingRequest::PushStream { expected, name } => self.pushes.begin(id, (name, None, expected), env),
             RingRequest::Pull(name) => self.pulls.begin(id, name, RingView::Whole, env),
             RingRequest::Get { offset, length, name } => {
                 self.pulls.begin(id, name, RingView::Range(offset, length), env)
@@ -431,6 +434,7 @@ impl Machines {
                 break;
             }
         }
+        env.it.nodes.send(env.cx);
         for output in env.it.clients.take_outputs() {
             match output {
                 Output::Stream(id, op) => env.cx.stream(id, op),
@@ -463,7 +467,8 @@ impl NetComponent for RingMember {
             guarantee: "an acknowledged file is synced in all its copies and committed by a majority; a read \
                         returns the pushed bytes, or the connection is reset; writes need a majority, and so do \
                         reads unless the client accepts older content",
-            memory_ceiling: Some(|_| MEMORY_BYTES_MAX),
+            // The index of the chunk store is about as large as the catalog.
+            memory_ceiling: Some(|_| MEMORY_BYTES_MAX + 2 * USUAL_BUDGET),
             ..Manifest::new(NAME)
         }
     }

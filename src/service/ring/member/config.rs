@@ -25,6 +25,8 @@ pub struct Config {
     pub durability: Durability,
     /// Maximum file size, in bytes.
     pub size_max: u64,
+    /// The length of the first extents of a stream, in bytes; more than 256 KiB. Default: 64 MiB.
+    pub extent_bytes: u64,
     /// How long deleted and overwritten contents can be restored. Default: 10 min.
     pub undo: Duration,
     /// The time after which other nodes get the chunks of a node that stays dead. Default: 10 min.
@@ -50,6 +52,7 @@ impl Default for Config {
             exact: false,
             durability: Durability::Strict,
             size_max: super::super::text::SIZE_MAX,
+            extent_bytes: 64 << 20,
             undo: Duration::from_secs(600),
             repair_after: Some(Duration::from_secs(600)),
             access: ClientAccess::default(),
@@ -73,4 +76,8 @@ pub enum Mutant {
     MovesBlindly,
     /// A read that switches to a newer version of its file keeps the length of the old version.
     OldLength,
+    /// The incomplete chunks of a push that has ended are never deleted.
+    KeepsIncomplete,
+    /// A stream that breaks off is stored as far as it came.
+    StoresBrokenStream,
 }

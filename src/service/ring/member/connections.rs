@@ -59,6 +59,8 @@ pub(super) enum Body {
     End,
     /// The client's input has ended within the body.
     Broken,
+    /// A frame is invalid, for this reason.
+    Invalid(String),
     Later,
 }
 
@@ -394,6 +396,7 @@ impl Connections {
         }
         match client.parse() {
             Some(ParsedInput::Body(bytes)) => Body::Bytes(bytes),
+            Some(ParsedInput::Refused(refused)) => Body::Invalid(refused.text),
             Some(_) => {
                 client.state = State::Busy;
                 Body::End
@@ -425,6 +428,7 @@ impl Connections {
     pub(super) fn end(&mut self, id: ClientId, closes: bool) {
         let Some((client, _)) = self.get_mut(id) else { return };
         client.parser.skip_body();
+        let closes = closes || client.parser.is_closed();
         client.state = if closes { State::Closing } else { State::Line };
         if let (Wire::Stream(_, counted), false) = (&client.wire, closes) {
             let counted = *counted;

@@ -40,8 +40,8 @@ impl FileCommands {
             RingRequest::Undo(name) => return env.propose(&Command::Undo { name, undo_ms }, asker),
             RingRequest::Stat(name) => (Query::File(name), Running::Stat),
             RingRequest::Manifest(name) => (Query::File(name), Running::Manifest),
-            RingRequest::ListPage(ListRequest { prefix, after, limit }) => {
-                list(ListQuery { prefix, after, limit, ..ListQuery::default() }, true)
+            RingRequest::ListPage(ListRequest { prefix, after, limit, by_folder }) => {
+                list(ListQuery { prefix, after, limit, delimiter: if by_folder { "/" } else { "" }.into() }, true)
             }
             _ => list(ListQuery { limit: PAGE, ..ListQuery::default() }, false),
         };
@@ -81,11 +81,16 @@ impl FileCommands {
         // An error has to be the first line of its answer, so the header waits for the first page.
         let mut lines = Vec::from_iter((!list.has_begun).then_some(ListLine::Header));
         for row in page.rows {
-            let Listed::File { name, version, size, root, mtime_ms, start, parts, copies } = row else { continue };
-            let (name, start) = (String::from(name), start.map(|node| env.it.topology.port(node)).unwrap_or_default());
-            list.query.after = name.clone().into_bytes();
-            let (root, copies) = (hex(&root), copies.into());
-            lines.push(ListLine::Row(FileRow { name, start, size, version, parts, copies, mtime_ms, root }));
+            let (name, line) = match row {
+                Listed::Folder(name) => (name.clone(), ListLine::Folder(name)),
+                Listed::File { name, version, size, root, mtime_ms, start, parts, copies } => {
+                    let (name, root, copies) = (String::from(name), hex(&root), copies.into());
+                    let start = start.map(|node| env.it.topology.port(node)).unwrap_or_default();
+                    (name.clone(), ListLine::Row(FileRow { name, start, size, version, parts, copies, mtime_ms, root }))
+                }
+            };
+            list.query.after = name.into_bytes();
+            lines.push(line);
         }
         lines.extend(list.is_page.then(|| ListLine::End(page.has_more.then(|| list.query.after.clone()))));
         env.it.clients.write(id, RingReply::Listed(lines));

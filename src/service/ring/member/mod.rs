@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `component` `signal` `env` `config` | the order of the machines; their inputs; what they share; settings |
 //! | `connections` `caller` `memory` | clients: requests, replies and flow control; clients in the process; their memory |
-//! | `pushes` `entry` | receives files; the numbers and the registration of this node's pushes |
+//! | `pushes` `puts` `stream` `entry` | receives files; sends their chunks; files of unknown length; the numbers of this node's pushes |
 //! | `pulls` `view` `sources` | sends files; the formats of the replies; reads from the holders |
 //! | `file_commands` `audits` `node_commands` | stat, list, delete; explain, scrub, rebuild; order, drain, rebalance |
 //! | `reconciler` `fetches` `collector` `scrubber` | makes this disk match the catalog: fetches, deletes and verifies chunks |
@@ -22,6 +22,8 @@ mod memory;
 
 mod entry;
 mod pushes;
+mod puts;
+mod stream;
 
 mod pulls;
 mod sources;

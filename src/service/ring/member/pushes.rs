@@ -7,76 +7,64 @@
 //!
 //! Until the bytes of a large file flow, a full or silent holder is left out, and the push begins anew. A push that fails
 //! is only settled: each holder deletes its chunks when it sees that in the catalog.
+//!
+//! A [`Stream`] repeats these steps for each extent. It gathers first, so it knows whether the extent is small.
 
 use super::connections::Body;
 use super::entry::Entry;
-use super::env::{Env, TIMEOUT, time_for, unavailable};
+use super::env::{Env, TIMEOUT, unavailable};
 use super::memory::GRANTED_BYTES_MAX;
+use super::puts::{Length, Puts, WINDOW};
 use super::signal::{Asker, ClientId, Decided, Failure, Found, Heard, Host};
+use super::stream::Stream;
 use crate::id::NodeId;
 use crate::protocol::replicated_log::Consistency;
-use crate::service::ring::catalog::{
-    Answer, Chunk, ChunkRecord, Command, Extent, Labels, NewFile, Outcome, Query, Refusal,
-};
-use crate::service::ring::chunk_store::{Head, Request, Seal, StoreError};
-use crate::service::ring::hashing::{FileHasher, Hash};
-use crate::service::ring::manifest::PushId;
+use crate::service::ring::catalog::{Answer, Command, Labels, NewFile, Outcome, Query, Refusal};
+use crate::service::ring::chunk_store::StoreError;
+use crate::service::ring::hashing::Hash;
 use crate::service::ring::name::FileName;
-use crate::service::ring::part_layout::PartLayout;
-use crate::service::ring::part_log::PartId;
-use crate::service::ring::placement::{choose_nodes, replica_nodes};
 use crate::service::ring::text::ExpectedVersion;
 use crate::service::ring::text::client_replies::PushReceipt;
 use crate::service::ring::text::reply::{ErrorCode, RequestError, RingReply, error, error_with_code, hex, refused};
 use crate::time::Time;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-/// Maximum bytes of one push that are granted, buffered, or not yet written on all holders.
-const WINDOW: u64 = 4 << 20;
 
 /// A file of at most so many bytes is received whole before its holders are chosen.
 const SMALL_BYTES: u64 = 256 << 10;
-
-/// Timeout of a put. A timeout fails the push.
-const HOLDER_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     /// Waits for the version of the file, so that a conflict is reported before the body.
     Looking,
-    /// Receives the body of a small file.
+    /// Receives the body of a small file, or the start of a stream's next extent.
     Gathering,
     /// Waits for this node's registration, until this time.
     Placing(Time),
     Reserving,
     Streaming,
     Sealing,
+    /// Waits for the catalog to add an extent of a stream.
+    Adding,
     Storing,
-}
-
-/// The chunks of one attempt.
-struct Placed {
-    extent: Extent,
-    since: u64,
-    sums: FileHasher,
-    root: Hash,
-    /// The number of unanswered puts, by the end of their bytes. All puts without bytes count under 0.
-    open: BTreeMap<u64, usize>,
-    /// All bytes before this offset are written on all holders.
-    written: u64,
 }
 
 struct Push {
     name: FileName,
-    size: u64,
     expected: Option<ExpectedVersion>,
     stage: Stage,
-    /// The body of a small file.
+    /// The length of the present extent. That of a large extent of a stream is only a limit.
+    size: u64,
+    /// The bytes of a small extent.
     body: Vec<u8>,
-    placed: Option<Placed>,
-    /// Nodes that failed to store a chunk of the push.
+    stream: Option<Box<Stream>>,
+    /// The present attempt.
+    puts: Option<Puts>,
+    root: Hash,
+    /// The number of parts that are sealed, and the fewest holders of any.
+    parts: u64,
+    copies: u64,
+    /// Nodes that failed to store a chunk of the present extent.
     avoided: BTreeSet<NodeId>,
     /// Why the last of these nodes could not.
     last_error: Option<RequestError>,
@@ -96,27 +84,38 @@ impl Pushes {
         self.all.len()
     }
 
+    /// Begins a push, without a size of a stream.
     pub(super) fn begin(
         &mut self,
         id: ClientId,
-        (name, size, expected): (FileName, u64, Option<ExpectedVersion>),
+        (name, size, expected): (FileName, Option<u64>, Option<ExpectedVersion>),
         env: &mut Env<'_, '_, impl Host>,
     ) {
         let size_max = env.it.config.size_max;
-        if size > size_max {
+        if size.is_some_and(|size| size > size_max) {
             let text = format!("invalid size for FILE PUSH: at most {size_max} bytes are allowed");
             return env.it.clients.answer(id, error(&text));
         }
-        let stage = match size > SMALL_BYTES {
-            true if expected.is_some() => Stage::Looking,
-            true => Stage::Placing(env.now() + TIMEOUT),
-            false => Stage::Gathering,
+        let mut push = Push {
+            name,
+            expected,
+            stage: Stage::Looking,
+            size: size.unwrap_or(env.it.config.extent_bytes),
+            body: Vec::new(),
+            stream: size.is_none().then(Box::default),
+            puts: None,
+            root: Hash::default(),
+            parts: 0,
+            copies: u64::MAX,
+            avoided: BTreeSet::new(),
+            last_error: None,
         };
-        if stage == Stage::Looking {
-            env.query(Query::File(name.clone()), Consistency::Linearizable, Asker::Push(id, 0, 0));
+        if expected.is_some() && push.size > SMALL_BYTES {
+            env.query(Query::File(push.name.clone()), Consistency::Linearizable, Asker::Push(id, 0, 0));
+        } else {
+            push.stage = push.first_stage(env.now());
         }
-        let (body, avoided) = (Vec::new(), BTreeSet::new());
-        self.all.insert(id, Push { name, size, expected, stage, body, placed: None, avoided, last_error: None });
+        self.all.insert(id, push);
         self.advance(id, env);
     }
 
@@ -143,8 +142,9 @@ impl Pushes {
     }
 
     fn end(&mut self, id: ClientId, reply: RingReply, is_settled: bool, env: &mut Env<'_, '_, impl Host>) {
-        if let Some(placed) = self.all.remove(&id).and_then(|push| push.placed) {
-            self.entry.end(placed.extent.push.number, is_settled);
+        if let Some(Push { puts, stream, .. }) = self.all.remove(&id) {
+            puts.into_iter().for_each(|puts| self.entry.end(puts.extent().push.number, is_settled));
+            stream.and_then(|it| it.upload()).into_iter().for_each(|upload| self.entry.end(upload.number, false));
         }
         env.it.memory.release(id);
         env.it.clients.answer(id, reply);
@@ -153,7 +153,7 @@ impl Pushes {
     pub(super) fn found(&mut self, id: ClientId, found: Found, env: &mut Env<'_, '_, impl Host>) {
         self.step(id, env, |push, _, env| {
             let Some((Answer::File(file), _)) = found else { return Err(unavailable("no quorum: nothing was stored")) };
-            push.stage = Stage::Placing(env.now() + TIMEOUT);
+            push.stage = push.first_stage(env.now());
             Refusal::check_version(push.expected, file.map(|it| it.content.version)).map_err(|why| conflict(&why))
         });
     }
@@ -167,14 +167,20 @@ impl Pushes {
         env: &mut Env<'_, '_, impl Host>,
     ) {
         self.step(id, env, |push, entry, env| {
-            let Some(placed) = push.placed.as_mut().filter(|it| it.extent.push.number == number) else { return Ok(()) };
+            let Some(puts) = push.puts.as_mut().filter(|it| it.extent().push.number == number) else { return Ok(()) };
             let (port, has_choice) = (
                 |env: &Env<'_, '_, _>| env.it.topology.port(node),
                 push.size <= SMALL_BYTES || push.stage == Stage::Reserving,
             );
             let (why, is_left_out) = match heard {
                 Some(Ok(_)) => {
-                    placed.answered(end);
+                    puts.answered(end);
+                    return Ok(());
+                }
+                // The rest of a stream may be much shorter than its limit.
+                Some(Err(StoreError::TooLarge)) if push.stream.is_some() && push.size / 4 > SMALL_BYTES => {
+                    push.size /= 4;
+                    push.place_again(entry, env.now());
                     return Ok(());
                 }
                 Some(Err(StoreError::Full)) => {
@@ -198,35 +204,47 @@ impl Pushes {
                 }
             };
             push.avoided.insert(node);
-            if !(has_choice && is_left_out) || push.avoided.len() > placed.extent.chunks.len() {
+            let attempts = puts.extent().chunks.len().max(puts.extent().copies.into());
+            if !(has_choice && is_left_out) || push.avoided.len() > attempts {
                 return Err(why);
             }
-            entry.end(number, false);
-            (push.placed, push.stage, push.last_error) = (None, Stage::Placing(env.now() + TIMEOUT), Some(why));
+            push.last_error = Some(why);
+            push.place_again(entry, env.now());
             Ok(())
         });
     }
 
-    /// Takes the outcome of the `Store` of the attempt `number`.
+    /// Takes the outcome of the command that ends the push with this `number`, or completes its upload.
     pub(super) fn decided(&mut self, id: ClientId, number: u64, decided: Decided, env: &mut Env<'_, '_, impl Host>) {
-        let Some(Push { size, placed: Some(Placed { extent, root, .. }), .. }) = self.all.get(&id) else { return };
+        let Some(push) = self.all.get(&id) else { return };
         let is_settled = matches!(decided, Ok(_) | Err(Failure::Refused(_)));
         let reply = match decided {
+            Ok(_) if push.stage == Stage::Adding => {
+                return self.step(id, env, |push, entry, env| {
+                    entry.end(number, true);
+                    push.begin_next_extent(env);
+                    Ok(())
+                });
+            }
             Ok((Outcome::Version(version), _)) => RingReply::Pushed(PushReceipt {
-                size: *size,
-                chunks: extent.chunks.len() as u64,
-                root: hex(root),
+                size: push.stream.as_ref().map_or(push.size, |stream| stream.size()),
+                chunks: push.parts,
+                root: hex(&push.root()),
                 version,
-                copies: extent.chunks.len().min(extent.copies.into()) as u64,
+                copies: push.copies,
                 durability: env.it.config.durability,
             }),
             Err(Failure::Refused(Refusal::PushEnded)) => {
                 self.entry.was_revoked(number);
-                unavailable("the push took too long and was aborted: nothing was stored").into()
+                aborted().into()
             }
+            Err(Failure::Refused(Refusal::NoUpload)) => aborted().into(),
             Err(Failure::Refused(why @ (Refusal::Version(_) | Refusal::NotFound))) => conflict(&why).into(),
             Err(Failure::Refused(why)) => refused(&why).into(),
-            Err(Failure::NotDone) => unavailable("no quorum: nothing was stored").into(),
+            // Whatever became of an extent, the upload ends.
+            Err(failure) if failure == Failure::NotDone || push.stage == Stage::Adding => {
+                unavailable("no quorum: nothing was stored").into()
+            }
             _ => unavailable("no quorum: it is not known whether the file was stored; ask FILE STAT").into(),
         };
         self.end(id, reply, is_settled, env);
@@ -248,7 +266,7 @@ impl Pushes {
         self.entry.tick(env);
         let is_short = env.it.memory.is_short();
         for (id, push) in &self.all {
-            let is_idle = push.placed.as_ref().is_none_or(|it| it.open.is_empty()) && env.it.clients.credit(*id) > 0;
+            let is_idle = push.puts.as_ref().is_none_or(Puts::is_answered) && env.it.clients.credit(*id) > 0;
             match push.stage {
                 Stage::Placing(_) => env.it.clients.wake(*id),
                 Stage::Streaming | Stage::Gathering if is_short && is_idle => env.it.memory.release(*id),
@@ -262,33 +280,58 @@ fn conflict(why: &Refusal) -> RequestError {
     error_with_code(ErrorCode::Conflict, &why.to_string())
 }
 
+fn aborted() -> RequestError {
+    unavailable("the push took too long and was aborted: nothing was stored")
+}
+
 impl Push {
+    fn first_stage(&self, now: Time) -> Stage {
+        if self.size <= SMALL_BYTES || self.stream.is_some() { Stage::Gathering } else { Stage::Placing(now + TIMEOUT) }
+    }
+
+    fn root(&self) -> Hash {
+        self.stream.as_ref().map_or(self.root, |stream| stream.root())
+    }
+
+    /// Gives the present attempt up.
+    fn place_again(&mut self, entry: &mut Entry, now: Time) {
+        self.puts.take().into_iter().for_each(|puts| entry.end(puts.extent().push.number, false));
+        self.stage = Stage::Placing(now + TIMEOUT);
+    }
+
+    fn begin_next_extent(&mut self, env: &Env<'_, '_, impl Host>) {
+        self.size = self.stream.as_ref().map_or(0, |stream| stream.extent_bytes(env.it.config.extent_bytes));
+        (self.stage, self.puts, self.body) = (Stage::Gathering, None, Vec::new());
+        self.avoided.clear();
+    }
+
     fn advance(&mut self, id: ClientId, entry: &mut Entry, env: &mut Env<'_, '_, impl Host>) -> Step {
         loop {
-            let is_answered = self.placed.as_ref().is_some_and(|placed| placed.open.is_empty());
+            let is_answered = self.puts.as_ref().is_some_and(Puts::is_answered);
             let stage = self.stage;
             self.stage = match stage {
-                Stage::Gathering if self.receive(id, env)? => Stage::Placing(env.now() + TIMEOUT),
+                Stage::Gathering if self.receive(id, env)? => {
+                    self.complete(id, env).unwrap_or(Stage::Placing(env.now() + TIMEOUT))
+                }
                 Stage::Placing(until) => match entry.begin(env) {
-                    Some((number, since)) => {
-                        self.place(id, number, since, env).inspect_err(|_| entry.end(number, false))?
-                    }
+                    Some(begun) => self.place(id, begun, env).inspect_err(|_| entry.end(begun.0, false))?,
                     None if env.now() < until => return Ok(()),
                     None => return Err(unavailable("no quorum: nothing was stored")),
                 },
                 Stage::Reserving if is_answered => Stage::Streaming,
-                Stage::Streaming if self.receive(id, env)? => self.seal(id, None, env)?,
-                Stage::Sealing if is_answered => self.store(id, entry, env),
+                Stage::Streaming if self.receive(id, env)? => self.seal(None, env)?,
+                Stage::Sealing if is_answered => self.store(id, entry, env).ok_or_else(aborted)?,
                 _ => return Ok(()),
             };
         }
     }
 
-    /// Takes the bytes that the client has sent. Returns whether the body is complete, and all its puts are answered.
+    /// Takes the bytes that the client has sent. Returns whether the stage has all its bytes, and their puts are answered.
     fn receive(&mut self, id: ClientId, env: &mut Env<'_, '_, impl Host>) -> Result<bool, RequestError> {
         loop {
-            let under_way = self.placed.as_ref().map_or(0, |it| it.sums.taken() - it.written);
-            let has_all = self.placed.as_ref().is_some_and(|it| it.sums.taken() == self.size);
+            let under_way = self.puts.as_ref().map_or(0, Puts::under_way);
+            let is_exhausted = self.stream.as_ref().is_some_and(|stream| stream.is_exhausted());
+            let has_all = self.puts.as_ref().is_some_and(|puts| puts.left() == 0 || is_exhausted);
             // A client inside the process has sent everything, and needs no credit.
             if under_way >= WINDOW || has_all && under_way > 0 {
                 return Ok(false);
@@ -297,12 +340,29 @@ impl Push {
             let may_wait = env.it.clients.credit(id) > 0 && !env.it.memory.is_running(id);
             let runs = !may_wait && env.it.memory.admit(id, self.size);
             let room = WINDOW.min(env.it.memory.bytes_per_transfer()).saturating_sub(under_way).min(GRANTED_BYTES_MAX);
-            match (env.it.clients.body(id, if runs { room } else { 0 }), &mut self.placed) {
+            let room = if runs { room } else { 0 };
+            if let Some(stream) = &mut self.stream {
+                stream.fill(id, room, env)?;
+                match &mut self.puts {
+                    Some(_) if has_all => return Ok(true),
+                    Some(_) if stream.waiting() == 0 && !stream.has_ended() => return Ok(false),
+                    Some(puts) => puts.forward(stream.take(puts.left().min(WINDOW)), env),
+                    None if stream.waiting() > SMALL_BYTES || !stream.has_ended() => {
+                        return Ok(stream.waiting() > SMALL_BYTES);
+                    }
+                    None => {
+                        (self.size, self.body) = (stream.waiting(), stream.take(SMALL_BYTES).into());
+                        return Ok(true);
+                    }
+                }
+                continue;
+            }
+            match (env.it.clients.body(id, room), &mut self.puts) {
                 (Body::Bytes(bytes), None) => self.body.extend_from_slice(&bytes),
-                (Body::Bytes(bytes), Some(placed)) => placed.forward(id, bytes, env),
+                (Body::Bytes(bytes), Some(puts)) => puts.forward(bytes, env),
                 (Body::End, _) => return Ok(true),
                 (Body::Later, _) => return Ok(false),
-                (Body::Broken, _) => {
+                (Body::Broken | Body::Invalid(_), _) => {
                     return Err(error(&format!("the body ended before its {} bytes: nothing was stored", self.size)));
                 }
             }
@@ -312,11 +372,10 @@ impl Push {
     fn place(
         &mut self,
         id: ClientId,
-        number: u64,
-        since: u64,
+        begun: (u64, u64),
         env: &mut Env<'_, '_, impl Host>,
     ) -> Result<Stage, RequestError> {
-        let (config, mut ring) = (&env.it.config, env.it.topology.ring());
+        let mut ring = env.it.topology.ring();
         let own = ring.iter().position(|node| *node == env.me()).unwrap_or(0);
         ring.rotate_left(own);
         ring.retain(|node| env.takes(*node) && !self.avoided.contains(node));
@@ -326,104 +385,54 @@ impl Push {
                 .take()
                 .unwrap_or_else(|| unavailable("no node that accepts files is known yet")));
         }
-        let width = PartLayout::part_count(self.size, ring.len() as u16, config.min_part).max(config.copies.into());
-        // Files with fewer parts than nodes take turns, so that they spread over all nodes.
-        let first = if usize::from(width) < ring.len() { (number - 1) as usize % ring.len() } else { 0 };
-        let slots = choose_nodes(&ring, ring[first], width, |_| true);
-        let (layout, all) =
-            (PartLayout::new(self.size, slots.len() as u16, config.exact), slots.iter().copied().collect());
-        let chunk = |part| Chunk { digest: Hash::default(), holders: replica_nodes(&slots, part, config.copies, &all) };
-        let (push, chunks) = (PushId { incarnation: env.cx.me(), number }, (1..=layout.parts()).map(chunk).collect());
-        let extent = Extent { push, layout, chunks, copies: config.copies };
-        let (sums, root) = (FileHasher::new(layout), Hash::default());
-        let placed = self.placed.insert(Placed { extent, since, sums, root, open: BTreeMap::new(), written: 0 });
-        if self.size <= SMALL_BYTES {
-            placed.sums.push(&self.body, |_| {});
-            return self.seal(id, Some(self.body.clone().into()), env);
+        let is_small = self.size <= SMALL_BYTES;
+        let length = if is_small || self.stream.is_none() { Length::Exactly } else { Length::AtMost };
+        let puts = self.puts.insert(Puts::new(id, begun, length(self.size), &ring, env));
+        if is_small {
+            return self.seal(Some(self.body.clone().into()), env);
         }
-        (1..=layout.parts()).for_each(|part| placed.put(id, (part, 0), Bytes::new(), None, 0, env));
+        puts.reserve(env);
         Ok(Stage::Reserving)
     }
 
-    /// Sends the digests, for a small file with its `body`.
-    fn seal(
-        &mut self,
-        id: ClientId,
-        body: Option<Bytes>,
-        env: &mut Env<'_, '_, impl Host>,
-    ) -> Result<Stage, RequestError> {
+    /// Sends the digests, for a small extent with its `body`.
+    fn seal(&mut self, body: Option<Bytes>, env: &mut Env<'_, '_, impl Host>) -> Result<Stage, RequestError> {
         let incomplete = || error("the body is incomplete: nothing was stored");
-        let placed = self.placed.as_mut().ok_or_else(incomplete)?;
-        let layout = placed.extent.layout;
-        let (root, digests) =
-            std::mem::replace(&mut placed.sums, FileHasher::new(layout)).finish().ok_or_else(incomplete)?;
-        placed.root = root;
-        for (part, digest) in (1..).zip(digests) {
-            placed.extent.chunks[usize::from(part) - 1].digest = digest;
-            let (offset, bytes) = match &body {
-                Some(body) => (0, body.slice(layout.start(part) as usize..layout.start(part + 1) as usize)),
-                None => (layout.bytes(part), Bytes::new()),
-            };
-            placed.put(id, (part, offset), bytes, Some(Seal { digest, durability: env.it.config.durability }), 0, env);
+        let puts = self.puts.as_mut().ok_or_else(incomplete)?;
+        match body {
+            None if self.stream.is_some() => puts.seal_here(env),
+            body => self.root = puts.seal(body, env).ok_or_else(incomplete)?,
         }
         Ok(Stage::Sealing)
     }
 
-    fn store(&self, id: ClientId, entry: &Entry, env: &mut Env<'_, '_, impl Host>) -> Stage {
-        if let Some(Placed { extent, root, .. }) = &self.placed {
-            let (name, number, labels) = (self.name.clone(), extent.push.number, Labels::default());
-            let (mtime_ms, undo_ms) = (env.wall_ms(), env.undo_ms());
-            let file = NewFile { name, root: *root, mtime_ms, labels, expected: self.expected, undo_ms };
-            let store = Command::Store { file, extent: extent.clone(), settlement: entry.settlement(number) };
-            env.propose(&store, Asker::Push(id, number, 0));
-        }
-        Stage::Storing
-    }
-}
-
-impl Placed {
-    /// Sends one put to each holder of a part. The answers count under `end`.
-    fn put(
-        &mut self,
-        id: ClientId,
-        (part, offset): (u16, u64),
-        bytes: Bytes,
-        seal: Option<Seal>,
-        end: u64,
-        env: &mut Env<'_, '_, impl Host>,
-    ) {
-        let Extent { push, layout, .. } = self.extent;
-        let head =
-            Head { record: ChunkRecord { part: PartId { push, part }, log: env.it.log, since: self.since }, layout };
-        // The seal of a large chunk waits for the sync of all its bytes.
-        let timeout = if seal.is_some() && offset > 0 { time_for(offset / 16) } else { HOLDER_TIMEOUT };
-        for node in self.extent.chunk(part).into_iter().flat_map(|chunk| &chunk.holders) {
-            *self.open.entry(end).or_default() += 1;
-            env.ask_store(
-                *node,
-                Request::Put { head, offset, seal },
-                bytes.clone(),
-                Asker::Push(id, push.number, end),
-                timeout,
-            );
-        }
+    /// Gives the sealed extent to the catalog. Returns `None` if this node's pushes were revoked.
+    fn store(&mut self, id: ClientId, entry: &mut Entry, env: &mut Env<'_, '_, impl Host>) -> Option<Stage> {
+        let extent = self.puts.as_ref()?.extent().clone();
+        let number = extent.push.number;
+        self.parts += extent.chunks.len() as u64;
+        self.copies = extent.chunks.iter().map(|chunk| chunk.holders.len() as u64).fold(self.copies, u64::min);
+        let (command, stage) = match &mut self.stream {
+            Some(stream) if stream.upload().is_some() || !stream.is_exhausted() => {
+                (stream.add((&self.name, extent), entry, env)?, Stage::Adding)
+            }
+            _ => {
+                (Command::Store { file: self.file(env), extent, settlement: entry.settlement(number) }, Stage::Storing)
+            }
+        };
+        env.propose(&command, Asker::Push(id, number, 0));
+        Some(stage)
     }
 
-    /// Hashes the next bytes of the body, and sends them to their holders.
-    fn forward(&mut self, id: ClientId, mut bytes: Bytes, env: &mut Env<'_, '_, impl Host>) {
-        let layout = self.extent.layout;
-        while let Some(part) = layout.part_at(self.sums.taken()).filter(|_| !bytes.is_empty()) {
-            let offset = self.sums.taken() - layout.start(part);
-            let piece = bytes.split_to((layout.bytes(part) - offset).min(bytes.len() as u64).min(WINDOW) as usize);
-            self.sums.push(&piece, |_| {});
-            self.put(id, (part, offset), piece, None, self.sums.taken(), env);
-        }
+    /// Completes the upload of a stream, if all its bytes are in extents.
+    fn complete(&self, id: ClientId, env: &mut Env<'_, '_, impl Host>) -> Option<Stage> {
+        let stream = self.stream.as_ref().filter(|_| self.size == 0)?;
+        env.propose(&stream.complete(self.file(env))?, Asker::Push(id, stream.upload()?.number, 0));
+        Some(Stage::Storing)
     }
 
-    fn answered(&mut self, end: u64) {
-        self.open.entry(end).and_modify(|count| *count -= 1);
-        while let Some(first) = self.open.first_entry().filter(|first| *first.get() == 0) {
-            self.written = self.written.max(first.remove_entry().0);
-        }
+    fn file(&self, env: &Env<'_, '_, impl Host>) -> NewFile {
+        let (name, labels, mtime_ms, undo_ms) = (self.name.clone(), Labels::default(), env.wall_ms(), env.undo_ms());
+        NewFile { name, root: self.root(), mtime_ms, labels, expected: self.expected, undo_ms }
     }
 }

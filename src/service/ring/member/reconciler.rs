@@ -306,6 +306,7 @@ impl Reconciler {
         let (mut is_open, mut deletes) = (self.unsurveyed.contains(&push), false);
         for (held, verdict) in here {
             let proof = match (verdict, standing) {
+                (Verdict::Garbage, _) if !held.is_whole && planted!(env.it.config.mutant, KeepsIncomplete) => continue,
                 (Verdict::Garbage, _) if !held.is_whole => {
                     collector.add_now(held.id, held.mark);
                     continue;
@@ -358,7 +359,9 @@ impl Reconciler {
             self.has_seen_short_extent |= chunk.holders.len() < copies;
             let found = here.iter().find(|(held, _)| held.id == PartId { push, part } && held.is_whole);
             let is_holder = chunk.holders.contains(&env.me()) && topology.state(env.me()) != NodeState::Left;
-            if found.map_or(is_holder, |(_, verdict)| *verdict == Verdict::OtherLog) {
+            // A surplus file without a record may be the last copy. Only a verified chunk is served.
+            let is_unrecorded = here.iter().any(|(held, _)| held.id == PartId { push, part } && held.record.is_none());
+            if found.map_or(is_holder || is_unrecorded, |(_, verdict)| *verdict == Verdict::OtherLog) {
                 // After a failure, any node may have a copy: a former holder keeps it until the holders confirm theirs.
                 let all = self.retries.contains_key(&push).then(|| topology.overview().nodes.iter().map(|it| it.node));
                 let others = all.into_iter().flatten().filter(|node| !chunk.holders.contains(node));

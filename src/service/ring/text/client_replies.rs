@@ -2,38 +2,14 @@
 
 use super::super::durability::Durability;
 use super::super::name::percent_decode;
-use super::request_error::{ErrorCode, effect, explanation};
-use crate::error::Effect;
-use thiserror::Error;
+use super::client_error::ClientError;
+use super::request_error::{ErrorCode, RequestError};
 
 /// The first line of `FILE LIST`.
 pub const CSV_HEADER: &str = "name,start,size,version,parts,copies,mtime,root\n";
 
-/// An error reply, or a reply that cannot be parsed.
-#[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub enum ReplyError {
-    /// The node replied with an error.
-    #[error("{text}{}", explanation(.text))]
-    Refused {
-        /// The error code, if the reply has one.
-        code: Option<ErrorCode>,
-        /// The text after `ERR `.
-        text: String,
-    },
-    /// The reply has an unexpected format.
-    #[error("unexpected reply '{0}'")]
-    Odd(String),
-}
-
-impl ReplyError {
-    /// Returns whether the request took effect.
-    pub fn effect(&self) -> Effect {
-        match self {
-            ReplyError::Refused { text, .. } => effect(text),
-            ReplyError::Odd(_) => Effect::Unknown,
-        }
-    }
-}
+/// The empty columns behind the name of a folder.
+pub(super) const FOLDER_COLUMNS: &str = ",,,,,,,";
 
 /// The reply to `FILE STAT`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -91,6 +67,8 @@ pub enum ListLine {
     Header,
     /// A file.
     Row(FileRow),
+    /// The common start of some names. It ends with `/`.
+    Folder(String),
     /// The end of the page. If more files follow, contains the name after which the next page starts.
     End(Option<Vec<u8>>),
 }
@@ -102,22 +80,22 @@ pub const OK: &str = "OK";
 ///
 /// # Errors
 /// Fails if the line starts with `ERR `.
-pub fn accepted(line: &str) -> Result<&str, ReplyError> {
+pub fn accepted(line: &str) -> Result<&str, ClientError> {
     let Some(text) = line.strip_prefix("ERR ") else { return Ok(line) };
-    let first = text.split(' ').next().unwrap_or_default();
-    let mut code = ErrorCode::ALL.into_iter().find(|code| code.text() == first);
-    if text == "file not found" {
-        code = Some(ErrorCode::NotFound);
-    }
-    Err(ReplyError::Refused { code, text: text.to_owned() })
+    let (first, rest) = text.split_once(' ').unwrap_or((text, ""));
+    let (code, text) = match ErrorCode::ALL.into_iter().find(|code| code.text() == first) {
+        Some(code) => (Some(code), rest),
+        None => ((text == "file not found").then_some(ErrorCode::NotFound), text),
+    };
+    Err(RequestError { code, text: text.to_owned() }.into())
 }
 
-fn odd(line: &str) -> ReplyError {
-    ReplyError::Odd(line.chars().take(100).collect())
+fn odd(line: &str) -> ClientError {
+    ClientError::Unexpected(line.chars().take(100).collect())
 }
 
 /// Splits a line at spaces, after its first word `start`. Each field starts with the key of its position.
-fn fields<const N: usize>(line: &str, start: &str, keys: [&str; N]) -> Result<[String; N], ReplyError> {
+fn fields<const N: usize>(line: &str, start: &str, keys: [&str; N]) -> Result<[String; N], ClientError> {
     let given = accepted(line)?.split_once(' ').filter(|(word, _)| *word == start);
     let given = given.ok_or_else(|| odd(line))?.1;
     let values: Option<Vec<String>> =
@@ -125,7 +103,7 @@ fn fields<const N: usize>(line: &str, start: &str, keys: [&str; N]) -> Result<[S
     values.and_then(|values| values.try_into().ok()).ok_or_else(|| odd(line))
 }
 
-fn number(text: &str, line: &str) -> Result<u64, ReplyError> {
+fn number(text: &str, line: &str) -> Result<u64, ClientError> {
     text.parse().map_err(|_| odd(line))
 }
 
@@ -134,7 +112,7 @@ impl FileStat {
     ///
     /// # Errors
     /// Fails if the line is an error reply or has an unexpected format.
-    pub(crate) fn read(line: &str) -> Result<Self, ReplyError> {
+    pub(crate) fn read(line: &str) -> Result<Self, ClientError> {
         let [size, root, version, parts, copies, mtime, state] =
             fields(line, OK, ["", "", "v", "parts=", "copies=", "mtime=", "state="])?;
         let of = |text: &str| number(text, line);
@@ -155,7 +133,7 @@ impl PushReceipt {
     ///
     /// # Errors
     /// The node refused the push, or the lines are not a reply to a push.
-    pub(crate) fn read(lines: &[String]) -> Result<Self, ReplyError> {
+    pub(crate) fn read(lines: &[String]) -> Result<Self, ClientError> {
         let first = accepted(lines.first().map_or("", String::as_str))?;
         let [_, stored, last] = lines else { return Err(odd(first)) };
         let [_size, _bytes, _split, _into, chunks] = fields(first, "FILE", ["", "bytes", "split", "into", ""])?;
@@ -181,7 +159,7 @@ impl RangeHeader {
     ///
     /// # Errors
     /// Fails if the line is an error reply or has an unexpected format.
-    pub(crate) fn read(line: &str) -> Result<Self, ReplyError> {
+    pub(crate) fn read(line: &str) -> Result<Self, ClientError> {
         let [length, _of, size, version] = fields(line, OK, ["", "of", "", "v"])?;
         let of = |text: &str| number(text, line);
         Ok(RangeHeader { length: of(&length)?, size: of(&size)?, version: of(&version)? })
@@ -192,7 +170,7 @@ impl RangeHeader {
 ///
 /// # Errors
 /// Fails if the line is an error reply or has an unexpected format.
-pub fn version(line: &str) -> Result<u64, ReplyError> {
+pub fn version(line: &str) -> Result<u64, ClientError> {
     let [version] = fields(line, OK, ["v"])?;
     number(&version, line)
 }
@@ -202,12 +180,15 @@ impl ListLine {
     ///
     /// # Errors
     /// Fails if the line is an error reply or has an unexpected format.
-    pub(crate) fn read(line: &str) -> Result<Self, ReplyError> {
+    pub(crate) fn read(line: &str) -> Result<Self, ClientError> {
         if line == CSV_HEADER.trim_end() {
             return Ok(ListLine::Header);
         }
         if let Some(row) = FileRow::read(line) {
             return Ok(ListLine::Row(row));
+        }
+        if let Some([name]) = line.strip_suffix(FOLDER_COLUMNS).and_then(columns).as_deref() {
+            return Ok(ListLine::Folder(name.clone()));
         }
         match (accepted(line)?, line.strip_prefix("OK after=")) {
             ("OK", _) => Ok(ListLine::End(None)),
@@ -220,6 +201,13 @@ impl ListLine {
 }
 
 impl FileRow {
+    /// Splits the row into the name, and what `FILE STAT` would answer.
+    #[cfg(feature = "cli")]
+    pub(crate) fn into_stat(self) -> (String, FileStat) {
+        let FileRow { name, size, version, parts, copies, mtime_ms, root, .. } = self;
+        (name, FileStat { size, root, version, parts, copies, mtime_ms, deleted: false })
+    }
+
     /// Parses a row. Additional columns at the end are ignored.
     pub(crate) fn read(line: &str) -> Option<Self> {
         let mut columns = columns(line)?.into_iter();
@@ -305,6 +293,7 @@ mod tests {
         assert_eq!(RangeHeader::read(ranged.to_string().trim_end()), Ok(ranged));
         for line in [
             ListLine::Header,
+            ListLine::Folder("ERR a,\"b/".into()),
             ListLine::End(None),
             ListLine::End(Some(b"a b".to_vec())),
             ListLine::End(Some(b"-".to_vec())),
@@ -317,7 +306,7 @@ mod tests {
     #[test]
     fn refusals_and_nonsense_are_told_apart() {
         let code = |line: &str| match FileStat::read(line) {
-            Err(ReplyError::Refused { code, .. }) => code,
+            Err(ClientError::Refused(refusal)) => refusal.code,
             other => panic!("{other:?}"),
         };
         assert_eq!(code("ERR file not found"), Some(ErrorCode::NotFound));
@@ -326,8 +315,8 @@ mod tests {
             assert_eq!(code(error_with_code(known, "why").line().trim_end()), Some(known));
         }
         for odd in ["", "OK", "OK 1", "OK x y vz parts=1 copies=1 mtime=1 state=live", "PONG", "\"", "OK after=%z"] {
-            assert!(matches!(FileStat::read(odd), Err(ReplyError::Odd(_))), "{odd}");
-            assert!(matches!(RangeHeader::read(odd), Err(ReplyError::Odd(_))), "{odd}");
+            assert!(matches!(FileStat::read(odd), Err(ClientError::Unexpected(_))), "{odd}");
+            assert!(matches!(RangeHeader::read(odd), Err(ClientError::Unexpected(_))), "{odd}");
         }
     }
 }

@@ -37,8 +37,10 @@
 //! | `TOPOLOGY WALK` | `<port>-><port>` for each hop, `OK`; `ERR no next hop set`, `ERR walk canceled`, `ERR walk timeout` |
 //! | `FILE LIST` | a CSV ([`reply::CSV_HEADER`]), and closes |
 //! | `FILE LIST <prefix> <after> <limit>` | the same CSV, then `OK`, or `OK after=<name>` where more follow. Both names percent-encoded, `-` for none |
+//! | `FILE LIST-DIR [<prefix> <after> <limit>]` | the same page. All names with a further `/` behind the prefix give one row, with the name up to that `/` and empty columns |
 //! | `FILE PUSH <size> <name>`, then the bytes | `FILE <size> bytes split into <n> chunks and distributed`, `STORED <size> <root> v<version> copies=<n> durability=<level>`, `OK` |
 //! | `FILE PUSH-IF <version\|none> <size> <name>`, then the bytes | the same, or `ERR CONFLICT <text>` |
+//! | `stream` in place of `<size>`, then frames | the same. A frame is a line with its length, and so many bytes. The length 0 completes the file. Empty lines before a length are ignored |
 //! | `FILE PULL <name>` | the bytes, and closes; `ERR file not found` |
 //! | `FILE GET <offset> <length> <name>` | `OK <length> of <size> v<version>`, then `<length>` bytes |
 //! | `FILE STAT <name>` | `OK <size> <root> v<version> parts=<n> copies=<n> mtime=<ms> state=<state>` |
@@ -60,10 +62,14 @@
 //! |---|---|
 //! | first line of the connection, without a noun and verb of the table | the connection is closed. HTTP requests of web pages end here |
 //! | push with a valid size and a wrong name | the body is skipped |
-//! | push with an invalid size or version | the connection is closed, because the end of the body is unknown |
+//! | push with an invalid size or version; stream with a wrong name or frame | the connection is closed, because the end of the body is unknown |
 //! | `AUTH` with a wrong token | the connection is closed |
 //! | every other line | the next line is read |
+//!
+//! A stream has no verb of its own, because a node of an earlier release would read the frames after an unknown verb as
+//! requests. After an invalid size, it closes the connection.
 
+mod client_error;
 pub mod client_replies;
 mod parse;
 mod parser;
@@ -73,6 +79,7 @@ mod request_error;
 #[cfg(test)]
 mod tests;
 
+pub use client_error::ClientError;
 pub use parse::parse;
 pub use parser::{HEADER_BYTES_MAX, ParsedInput, RequestParser};
 pub use request::{

@@ -48,6 +48,7 @@ fn stale(line: &[u8]) -> Parsed {
         request @ (RingRequest::Stat(_) | RingRequest::Manifest(_) | RingRequest::Explain(_)) => {
             Ok(RingRequest::Stale(request.into()))
         }
+        RingRequest::PushStream { .. } => Err(InvalidRequest::close(WRONG)),
         request => Err(InvalidRequest { text: WRONG.into(), then: AfterError::SkipBody(request.body()) }),
     }
 }
@@ -105,12 +106,10 @@ fn topology(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
 
 fn file(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
     match verb {
-        b"LIST" => list(rest),
-        b"PUSH" => {
-            let (size, rest) = sized("FILE PUSH", rest)?;
-            let name = named("FILE PUSH", rest, size)?;
-            Ok(RingRequest::Push { size, name })
-        }
+        b"LIST" if rest.is_none_or(<[u8]>::is_empty) => Ok(RingRequest::List),
+        b"LIST" => list("FILE LIST", rest, false),
+        b"LIST-DIR" => list("FILE LIST-DIR", rest, true),
+        b"PUSH" => push("FILE PUSH", rest, None),
         b"PUSH-IF" => {
             let (expected, rest) = field(rest.unwrap_or_default());
             let expected = match expected {
@@ -118,10 +117,7 @@ fn file(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
                 version => number(version).map(ExpectedVersion::Version),
             };
             let wrong = || InvalidRequest::close("invalid version for FILE PUSH-IF: a number, or none");
-            let expected = expected.ok_or_else(wrong)?;
-            let (size, rest) = sized("FILE PUSH-IF", rest)?;
-            let name = named("FILE PUSH-IF", rest, size)?;
-            Ok(RingRequest::PushIf { expected, size, name })
+            push("FILE PUSH-IF", rest, Some(expected.ok_or_else(wrong)?))
         }
         b"GET" => {
             let (offset, rest) = field(rest.unwrap_or_default());
@@ -148,8 +144,8 @@ fn file(verb: &[u8], rest: Option<&[u8]>) -> Parsed {
     }
 }
 
-fn list(rest: Option<&[u8]>) -> Parsed {
-    let Some(rest) = rest.filter(|rest| !rest.is_empty()) else { return Ok(RingRequest::List) };
+fn list(verb: &str, rest: Option<&[u8]>, by_folder: bool) -> Parsed {
+    let rest = rest.filter(|rest| !rest.is_empty()).unwrap_or(b"-");
     let fields: Vec<&[u8]> = rest.split(|byte| *byte == b' ').collect();
     let name = |at: usize| match fields.get(at).copied() {
         None | Some(b"-") => Some(Vec::new()),
@@ -162,11 +158,11 @@ fn list(rest: Option<&[u8]>) -> Parsed {
     };
     match (name(0), name(1), limit, fields.len()) {
         (Some(prefix), Some(after), Some(limit), 1..=3) => {
-            Ok(RingRequest::ListPage(ListRequest { prefix, after, limit }))
+            Ok(RingRequest::ListPage(ListRequest { prefix, after, limit, by_folder }))
         }
-        _ => Err(InvalidRequest::line(
-            "FILE LIST expects no arguments, or <prefix> <after> <limit>: names percent-encoded, - for none",
-        )),
+        _ => Err(InvalidRequest::line(format!(
+            "{verb} expects no arguments, or <prefix> <after> <limit>: names percent-encoded, - for none"
+        ))),
     }
 }
 
@@ -179,7 +175,7 @@ fn field(line: &[u8]) -> (&[u8], Option<&[u8]>) {
 }
 
 /// Parses a number that consists only of digits.
-fn number(text: &[u8]) -> Option<u64> {
+pub(super) fn number(text: &[u8]) -> Option<u64> {
     let digits = !text.is_empty() && text.iter().all(u8::is_ascii_digit);
     std::str::from_utf8(text).ok().filter(|_| digits)?.parse().ok()
 }
@@ -214,12 +210,17 @@ fn address(verb: &str, rest: Option<&[u8]>) -> Result<String, InvalidRequest> {
     }
 }
 
-/// Reads the size of a push. Without a valid size the end of the body is unknown: the connection is closed, so that the
-/// bytes of a file are never read as requests.
-fn sized<'a>(verb: &str, rest: Option<&'a [u8]>) -> Result<(u64, Option<&'a [u8]>), InvalidRequest> {
+/// Reads the size and the name of a push. Without a valid size the end of the body is unknown: the connection is closed,
+/// so that the bytes of a file are never read as requests.
+fn push(verb: &str, rest: Option<&[u8]>, expected: Option<ExpectedVersion>) -> Parsed {
     let (size, rest) = field(rest.unwrap_or_default());
+    if size.eq_ignore_ascii_case(b"stream") {
+        let name = named(verb, rest, 0).map_err(|refused| InvalidRequest::close(refused.text))?;
+        return Ok(RingRequest::push(name, None, expected));
+    }
     let size = number(size).filter(|size| *size <= SIZE_MAX);
-    Ok((size.ok_or_else(|| InvalidRequest::close(format!("invalid size for {verb}")))?, rest))
+    let size = size.ok_or_else(|| InvalidRequest::close(format!("invalid size for {verb}")))?;
+    Ok(RingRequest::push(named(verb, rest, size)?, Some(size), expected))
 }
 
 /// Reads the rest of a line as a file name. `body` is the number of bytes that follow the line, which are skipped if the

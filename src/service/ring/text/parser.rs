@@ -1,6 +1,6 @@
 //! Parses a client's byte stream into requests and bodies, regardless of chunk boundaries.
 
-use super::parse::parse;
+use super::parse::{number, parse};
 use super::request::{AfterError, InvalidRequest, RingRequest};
 use bytes::{Buf, Bytes};
 
@@ -38,6 +38,11 @@ enum ParserState {
     Line,
     Body(u64),
     Skip(u64),
+    /// Within a stream: the rest of a frame, or 0 before the length of the next one.
+    Frames {
+        left: u64,
+        is_skipped: bool,
+    },
     Closed,
 }
 
@@ -70,8 +75,15 @@ impl RequestParser {
                     bytes.advance(skipped);
                     self.state = ParserState::Skip(left - skipped as u64);
                 }
+                ParserState::Frames { left: left @ 1.., is_skipped } => {
+                    let body = bytes.split_to(fitting(left, bytes));
+                    self.state = ParserState::Frames { left: left - body.len() as u64, is_skipped };
+                    if !is_skipped {
+                        return Some(ParsedInput::Body(body));
+                    }
+                }
                 ParserState::Closed => bytes.clear(),
-                ParserState::Line => {
+                ParserState::Line | ParserState::Frames { .. } => {
                     let end = bytes.iter().position(|byte| *byte == b'\n');
                     let length = end.map_or(bytes.len(), |end| end + 1);
                     if self.line.len() + length > HEADER_BYTES_MAX {
@@ -81,8 +93,14 @@ impl RequestParser {
                         return Some(ParsedInput::Refused(InvalidRequest::close(text)));
                     }
                     self.line.extend_from_slice(&bytes.split_to(length));
-                    if end.is_some() {
-                        return Some(self.line_ends());
+                    match (end, self.state) {
+                        (None, _) => {}
+                        (_, ParserState::Frames { is_skipped, .. }) => {
+                            if let Some(end) = self.length_ends(is_skipped) {
+                                return Some(end);
+                            }
+                        }
+                        _ => return Some(self.line_ends()),
                     }
                 }
             }
@@ -94,12 +112,18 @@ impl RequestParser {
         (self.state == ParserState::Line && !self.line.is_empty()).then(|| self.line_ends())
     }
 
-    /// Returns the remaining length of the current body, in bytes.
+    /// Returns how many bytes the current body can still have.
     pub fn body_left(&self) -> Option<u64> {
         match self.state {
             ParserState::Body(left) => Some(left),
+            ParserState::Frames { is_skipped: false, .. } => Some(u64::MAX),
             _ => None,
         }
+    }
+
+    /// Returns whether the parser has lost its place, and ignores all further input.
+    pub fn is_closed(&self) -> bool {
+        self.state == ParserState::Closed
     }
 
     /// Returns whether the parser waits for the first byte of a new line.
@@ -109,9 +133,11 @@ impl RequestParser {
 
     /// Skips the rest of the current body, without returning [`ParsedInput::BodyEnds`].
     pub fn skip_body(&mut self) {
-        if let ParserState::Body(left) = self.state {
-            self.state = ParserState::Skip(left);
-        }
+        self.state = match self.state {
+            ParserState::Body(left) => ParserState::Skip(left),
+            ParserState::Frames { left, .. } => ParserState::Frames { left, is_skipped: true },
+            state => state,
+        };
     }
 
     /// Returns the number of buffered bytes.
@@ -122,10 +148,33 @@ impl RequestParser {
 
     /// Returns the request as an item, and prepares to read the body of a push.
     fn begins(&mut self, request: RingRequest) -> ParsedInput {
-        if matches!(request, RingRequest::Push { .. } | RingRequest::PushIf { .. }) {
-            self.state = ParserState::Body(request.body());
-        }
+        self.state = match request {
+            RingRequest::Push { size, .. } | RingRequest::PushIf { size, .. } => ParserState::Body(size),
+            RingRequest::PushStream { .. } => ParserState::Frames { left: 0, is_skipped: false },
+            _ => ParserState::Line,
+        };
         ParsedInput::Request(request)
+    }
+
+    /// Takes the line before a frame. Returns an item if the stream ends here.
+    fn length_ends(&mut self, is_skipped: bool) -> Option<ParsedInput> {
+        let line = std::mem::take(&mut self.line);
+        // An empty line keeps the connection open while the client's source is silent.
+        match number(Some(line.trim_ascii()).filter(|length| !length.is_empty())?) {
+            Some(0) => {
+                self.state = ParserState::Line;
+                (!is_skipped).then_some(ParsedInput::BodyEnds)
+            }
+            Some(left) => {
+                self.state = ParserState::Frames { left, is_skipped };
+                None
+            }
+            None => {
+                self.state = ParserState::Closed;
+                let text = "a frame must begin with its length on a line of its own: nothing was stored";
+                Some(ParsedInput::Refused(InvalidRequest::close(text)))
+            }
+        }
     }
 
     fn line_ends(&mut self) -> ParsedInput {

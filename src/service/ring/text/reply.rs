@@ -6,7 +6,7 @@ use super::super::hashing::Hash;
 use super::super::netmap::Netmap;
 use super::super::rebalance::{RebalanceState, RebalanceStatus};
 use super::super::what_if::AvailabilitySummary;
-use super::client_replies::{FileRow, FileStat, ListLine, PushReceipt, RangeHeader};
+use super::client_replies::{FOLDER_COLUMNS, FileRow, FileStat, ListLine, PushReceipt, RangeHeader};
 use super::request::{ChunkName, escaped};
 use crate::id::NodeId;
 use bytes::Bytes;
@@ -128,6 +128,7 @@ impl fmt::Display for ListLine {
                 let (name, start) = (quoted(name), quoted(start));
                 writeln!(f, "{name},{start},{size},{version},{parts},{copies},{mtime_ms},{root}")
             }
+            ListLine::Folder(name) => writeln!(f, "{}{FOLDER_COLUMNS}", quoted(name)),
             ListLine::End(None) => writeln!(f, "OK"),
             ListLine::End(Some(name)) => writeln!(f, "OK after={}", escaped(name)),
         }

@@ -35,6 +35,8 @@ pub struct ListRequest {
     pub after: Vec<u8>,
     /// Maximum number of names in the page.
     pub limit: u32,
+    /// Whether all names with a further `/` behind the prefix give one row for their folder.
+    pub by_folder: bool,
 }
 
 /// The argument of `NODE REBALANCE`: how fast files are moved to the current ring.
@@ -78,6 +80,11 @@ pub enum RingRequest {
     PushIf {
         expected: ExpectedVersion,
         size: u64,
+        name: FileName,
+    },
+    /// A push of unknown length, whose body comes in frames.
+    PushStream {
+        expected: Option<ExpectedVersion>,
         name: FileName,
     },
     Pull(FileName),
@@ -140,7 +147,36 @@ impl InvalidRequest {
 }
 
 impl RingRequest {
-    /// How many bytes follow the line.
+    /// Returns the push of a file with this size, which may be unknown.
+    pub(crate) fn push(name: FileName, size: Option<u64>, expected: Option<ExpectedVersion>) -> Self {
+        match (size, expected) {
+            (None, expected) => RingRequest::PushStream { expected, name },
+            (Some(size), None) => RingRequest::Push { size, name },
+            (Some(size), Some(expected)) => RingRequest::PushIf { expected, size, name },
+        }
+    }
+
+    /// Returns whether the request may be sent again, also to another node, after an unknown outcome.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        use RingRequest::{Delete, Drain, Forget, Next, Push, PushIf, PushStream, Rebuild, Undo};
+        let changes_file = matches!(self, Push { .. } | PushIf { .. } | PushStream { .. } | Delete(_) | Undo(_));
+        !changes_file && !matches!(self, Next(_) | Drain(_) | Forget(_) | Rebuild)
+    }
+
+    /// Returns the file that the request is about.
+    #[cfg(feature = "http")]
+    pub(crate) fn name(&self) -> Option<&FileName> {
+        use RingRequest::{Delete, Explain, Get, Manifest, Pull, Push, PushIf, PushStream, Scrub, Stat, Undo};
+        match self {
+            Push { name, .. } | PushIf { name, .. } | PushStream { name, .. } | Get { name, .. } => Some(name),
+            Pull(name) | Stat(name) | Manifest(name) | Explain(name) | Delete(name) | Undo(name) => Some(name),
+            Scrub(name) => name.as_ref(),
+            Self::GetChunk(chunk) | Self::GetBackupChunk(chunk) | Self::GetChunkForBackup(chunk) => Some(&chunk.name),
+            _ => None,
+        }
+    }
+
+    /// How many bytes follow the line, not counting frames.
     pub fn body(&self) -> u64 {
         match self {
             RingRequest::Push { size, .. } | RingRequest::PushIf { size, .. } => *size,
@@ -187,11 +223,16 @@ impl fmt::Display for RingRequest {
             RingRequest::Discover => f.write_str("NETMAP DISCOVER"),
             RingRequest::Walk => f.write_str("TOPOLOGY WALK"),
             RingRequest::List => f.write_str("FILE LIST"),
-            RingRequest::ListPage(ListRequest { prefix, after, limit }) => {
-                write!(f, "FILE LIST {} {} {limit}", field(prefix), field(after))
+            RingRequest::ListPage(ListRequest { prefix, after, limit, by_folder }) => {
+                let verb = if *by_folder { "LIST-DIR" } else { "LIST" };
+                write!(f, "FILE {verb} {} {} {limit}", field(prefix), field(after))
             }
             RingRequest::Push { size, name } => write!(f, "FILE PUSH {size} {name}"),
             RingRequest::PushIf { expected, size, name } => write!(f, "FILE PUSH-IF {expected} {size} {name}"),
+            RingRequest::PushStream { expected: None, name } => write!(f, "FILE PUSH stream {name}"),
+            RingRequest::PushStream { expected: Some(expected), name } => {
+                write!(f, "FILE PUSH-IF {expected} stream {name}")
+            }
             RingRequest::Pull(name) => write!(f, "FILE PULL {name}"),
             RingRequest::Get { offset, length, name } => write!(f, "FILE GET {offset} {length} {name}"),
             RingRequest::Stat(name) => write!(f, "FILE STAT {name}"),

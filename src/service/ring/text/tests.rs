@@ -37,7 +37,7 @@ fn heard(input: &[u8], chunk: usize) -> Vec<ParsedInput> {
 #[test]
 fn every_verb_is_read() {
     let list = |prefix: &[u8], after: &[u8], limit| {
-        RingRequest::ListPage(ListRequest { prefix: prefix.into(), after: after.into(), limit })
+        RingRequest::ListPage(ListRequest { prefix: prefix.into(), after: after.into(), limit, by_folder: false })
     };
     let rows: Vec<(&str, RingRequest)> = vec![
         ("AUTH s3cret", RingRequest::Auth("s3cret".into())),
@@ -69,6 +69,12 @@ fn every_verb_is_read() {
             "FILE PUSH-IF 12 3 a",
             RingRequest::PushIf { expected: ExpectedVersion::Version(12), size: 3, name: name("a") },
         ),
+        ("FILE PUSH stream a b", RingRequest::PushStream { expected: None, name: name("a b") }),
+        ("FILE PUSH-IF none STREAM a", RingRequest::push(name("a"), None, Some(ExpectedVersion::Nothing))),
+        (
+            "FILE LIST-DIR",
+            RingRequest::ListPage(ListRequest { prefix: Vec::new(), after: Vec::new(), limit: 1000, by_folder: true }),
+        ),
         ("FILE PULL -rf", RingRequest::Pull(name("-rf"))),
         ("FILE GET 5 10 a b", RingRequest::Get { offset: 5, length: 10, name: name("a b") }),
         ("FILE STAT a", RingRequest::Stat(name("a"))),
@@ -91,6 +97,26 @@ fn every_verb_is_read() {
         assert_eq!(parse(line.as_bytes()), Ok(request.clone()), "{line}");
         assert_eq!(parse(request.to_string().as_bytes()), Ok(request), "{line}: as it is printed");
     }
+}
+
+#[test]
+fn only_the_length_zero_completes_a_stream_and_its_frames_are_never_requests() {
+    let (begun, ping) = (RingRequest::push(name("a"), None, None), ParsedInput::Request(RingRequest::Ping));
+    let (begun, body) = (ParsedInput::Request(begun), ParsedInput::Body("hi0\nNODE PING\n".into()));
+    let frames = "FILE PUSH stream a\n2\nhi\n\r\n12\r\n0\nNODE PING\n";
+    for chunk in [1, 7, 100] {
+        let after = |rest: &str| heard(format!("{frames}{rest}").as_bytes(), chunk);
+        assert_eq!(after("0\nNODE PING\n"), [begun.clone(), body.clone(), ParsedInput::BodyEnds, ping.clone()]);
+        assert_eq!(after("0"), [begun.clone(), body.clone()], "a further digit might have followed");
+        assert!(matches!(&after("-1\nNODE PING\n")[2..], [ParsedInput::Refused(it)] if it.then == AfterError::Close));
+    }
+    for line in ["FILE PUSH stream ../a", "STALE FILE PUSH stream a"] {
+        assert_eq!(parse(line.as_bytes()).map_err(|it| it.then), Err(AfterError::Close), "{line}");
+    }
+    let (mut parser, mut input) = (RequestParser::default(), Bytes::from(format!("{frames}0\nNODE STATUS\n")));
+    parser.read(&mut input);
+    parser.skip_body();
+    assert_eq!(parser.read(&mut input), Some(ParsedInput::Request(RingRequest::Status)));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{DEADLINE, LogConfig, NAMES, RingWorld, stack_with};
 use nodewright::id::{Incarnation, Kind, NodeId};
-use nodewright::protocol::replicated_log::Consistency;
+use nodewright::protocol::replicated_log::{Consistency, LevelRequest};
 use nodewright::protocol::replicated_map::{Commit, List, Transaction};
 use nodewright::service::ring::chunk_store::NAME;
 use nodewright::service::ring::first_ring::TOPOLOGY;
@@ -158,6 +158,30 @@ fn a_crash_after_any_disk_operation_of_the_conversion_loses_nothing() {
         first.upgrade(if operations % 2 == 0 { &[0, 1, 2] } else { &[0] });
         first.judge();
     }
+}
+
+#[test]
+fn a_node_that_is_down_at_the_switch_converts_its_folder_after_its_return() {
+    let mut first = FirstRing::start();
+    first.upgrade(&[0, 1, 2]);
+    while first.ring.world.call(NodeIndex(0), LevelRequest::Read, DEADLINE).expect("an answer").level < Some(2) {}
+    let late = (first.ring.leader() + 1) % 3;
+    first.ring.crash(&[late]);
+    first.ring.until((late + 1) % 3, "FILE STAT plain\n", |answer| answer.starts_with("OK"));
+    first.ring.world.run_for(Duration::from_secs(60));
+    first.ring.restart(&[late]);
+    first.judge();
+}
+
+#[test]
+fn a_node_whose_drain_was_running_at_the_switch_keeps_its_parts_until_others_have_them() {
+    let mut first = FirstRing::start();
+    let nodes = [0, 1, 2].map(|node| (NodeId::from_name(NAMES[node]), NAMES[node], node == 2));
+    first.put(TOPOLOGY.into(), postcard::to_stdvec(&nodes[..]).expect("is encoded"));
+    first.upgrade(&[0, 1, 2]);
+    first.ring.world.run_for(Duration::from_secs(120));
+    assert_eq!((first.ring.chunks(), first.ring.parts(2)), (12, 0));
+    assert_eq!(first.ring.text(0, "FILE PULL plain\n"), CONTENTS[0].1);
 }
 
 #[test]

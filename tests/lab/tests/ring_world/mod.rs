@@ -5,9 +5,11 @@ mod dead;
 mod drain;
 mod majority;
 mod overwritten;
+mod races;
 mod returns;
 mod room;
 mod settings;
+mod streams;
 mod votes;
 
 use bytes::Bytes;
@@ -156,6 +158,17 @@ impl RingWorld {
             assert!(self.world.now() < until, "{request:?}: {answer}");
             self.world.run_for(Duration::from_millis(200));
         }
+    }
+
+    /// Returns how many chunks all running nodes have, also incomplete ones.
+    pub(crate) fn chunks(&mut self) -> usize {
+        let running = Vec::from_iter(self.world.all().filter(|node| self.world.is_up(*node)));
+        let staged = |world: &mut World, node| world.inspect_row(node, "ring_holder", "staged")?.parse::<usize>().ok();
+        running.into_iter().map(|node| self.parts(node.0) + staged(&mut self.world, node).expect("a number")).sum()
+    }
+
+    pub(crate) fn leader(&mut self) -> usize {
+        (0..self.world.len()).find(|node| self.log(*node).leads).expect("one leads")
     }
 
     pub(crate) fn crash(&mut self, nodes: &[usize]) {

@@ -39,11 +39,13 @@ struct RingScenario;
 
 const CRASHING: &[FaultClass] = &[FaultClass::Crash];
 
-const GOALS: [Goal; 11] = [
+const GOALS: [Goal; 13] = [
     Goal { what: "log_leader", by: &[] },
     Goal { what: "pushes acknowledged", by: &[] },
     Goal { what: "pushes refused", by: &[FaultClass::Crash, FaultClass::Partition] },
     Goal { what: "pushes unknown", by: CRASHING },
+    Goal { what: "pushes broken off", by: &[] },
+    Goal { what: "streams of several extents", by: &[] },
     Goal { what: "reads", by: &[] },
     Goal { what: "deletions", by: &[] },
     Goal { what: "brought back", by: &[] },
@@ -60,7 +62,7 @@ pub(super) enum RingMutant {
     Holder(chunk_store::Mutant),
 }
 
-const MUTANTS: [(PlantedBug, RingMutant); 3] = [
+const MUTANTS: [(PlantedBug, RingMutant); 5] = [
     (
         PlantedBug { name: "never-settles", property: judge::NO_GARBAGE, about: "a push that has failed stays open" },
         RingMutant::Member(Mutant::NeverSettles),
@@ -81,9 +83,25 @@ const MUTANTS: [(PlantedBug, RingMutant); 3] = [
         },
         RingMutant::Member(Mutant::OldLength),
     ),
+    (
+        PlantedBug {
+            name: "keeps-incomplete",
+            property: judge::NOTHING_STAGED,
+            about: "the incomplete chunks of a failed push are never deleted",
+        },
+        RingMutant::Member(Mutant::KeepsIncomplete),
+    ),
+    (
+        PlantedBug {
+            name: "stores-broken-stream",
+            property: judge::NO_CREATION,
+            about: "a stream that breaks off is stored as far as it came",
+        },
+        RingMutant::Member(Mutant::StoresBrokenStream),
+    ),
 ];
 
-const PLANTED: [PlantedBug; 3] = [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0];
+const PLANTED: [PlantedBug; 5] = [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0];
 
 /// Returns the components of a ring node, tuned for short runs.
 fn stack(bug: Option<RingMutant>, copies: u8, undo: Duration, changes: &Changes) -> ComponentStack {
@@ -93,7 +111,8 @@ fn stack(bug: Option<RingMutant>, copies: u8, undo: Duration, changes: &Changes)
         None => (None, None),
     };
     let log = LogConfig { segment_bytes: 16384, snapshot_bytes: 20_000, ..LogConfig::default() };
-    let config = Config { copies, undo, repair_after: Some(millis(2000)), mutant: member, ..Config::default() };
+    let (repair_after, extent_bytes) = (Some(millis(2000)), users::EXTENT_BYTES as u64);
+    let config = Config { copies, undo, repair_after, extent_bytes, mutant: member, ..Config::default() };
     let detector = detector::Config::phi(8.0, millis(200));
     ComponentStack {
         factories: vec![

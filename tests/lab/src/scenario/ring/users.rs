@@ -12,6 +12,15 @@ const FILES: [&str; 4] = ["a", "b c", "d/e", ".f"];
 /// Timeout of a user's request.
 const TIMEOUT: Duration = Duration::from_secs(40);
 
+/// The length of a stream's extents.
+pub(super) const EXTENT_BYTES: usize = 300_000;
+
+fn streamed(file: &str, content: &[u8]) -> Vec<u8> {
+    let frames =
+        content.chunks(100_001).chain([&[][..]]).flat_map(|it| [format!("{}\n", it.len()).into(), it.to_vec()]);
+    [format!("FILE PUSH stream {file}\n").into_bytes()].into_iter().chain(frames).collect::<Vec<_>>().concat()
+}
+
 /// A content that somebody pushed.
 #[derive(Clone)]
 pub(super) struct PushedContent {
@@ -91,7 +100,8 @@ impl RingUsers {
     }
 
     fn push(&mut self, world: &mut World, at: NodeIndex, file: &'static str) {
-        let sizes = [0, 1, 2, 3, 700, 30_000, if world.rng().u32(0..8) == 0 { 5_300_000 } else { 50 }];
+        let large = [5_300_000, 2 * EXTENT_BYTES, 2 * EXTENT_BYTES + 9, 3 * EXTENT_BYTES - 9, 50, 50, 50, 50];
+        let sizes = [0, 1, 2, 3, 700, 30_000, large[world.rng().usize(0..large.len())]];
         let size = sizes[world.rng().usize(0..sizes.len())];
         // Number each content, so that a read shows which push it came from.
         let number: usize = self.contents.values().map(Vec::len).sum();
@@ -100,8 +110,18 @@ impl RingUsers {
         for (byte, own) in content.iter_mut().zip(number.to_le_bytes()) {
             *byte = own;
         }
-        let mut bytes = format!("FILE PUSH {size} {file}\n").into_bytes();
-        bytes.extend_from_slice(&content);
+        let is_stream = size < 5_000_000 && world.rng().bool();
+        let mut bytes = match is_stream {
+            true => streamed(file, &content),
+            false => [format!("FILE PUSH {size} {file}\n").as_bytes(), &content].concat(),
+        };
+        if size > 30_000 && world.rng().u32(0..4) == 0 {
+            bytes.truncate(bytes.len() - 1000);
+            self.counted("pushes broken off");
+        }
+        if is_stream && size > EXTENT_BYTES {
+            self.counted("streams of several extents");
+        }
         let all = self.contents.entry(file).or_default();
         all.push(PushedContent { bytes: content.into(), acknowledged: None });
         let nth = all.len() - 1;

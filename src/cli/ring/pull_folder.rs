@@ -1,0 +1,120 @@
+//! `nodewright ring pull -r`: fetches the files of a folder that this machine does not have yet.
+//!
+//! **Guarantee.** Nothing is written outside the target folder, whatever names the ring has: a name becomes a path only
+//! segment by segment, and no symbolic link below the target folder is followed.
+
+use super::parallel::{self, Done, FolderArgs, Job, Share};
+use super::target::RingTarget;
+use super::transfer::{download, fetched_json, has_root, local};
+use crate::cli::CliError;
+use crate::ring_client::{Client, unchanged};
+use crate::service::ring::name::FileName;
+use crate::service::ring::text::ClientError;
+use crate::service::ring::text::client_replies::FileStat;
+use crate::service::ring::text::reply::{ErrorCode, error_with_code};
+use std::borrow::Cow;
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+/// A file of the ring's list.
+struct Listed {
+    name: String,
+    stat: FileStat,
+}
+
+impl Job for Listed {
+    fn name(&self) -> Cow<'_, str> {
+        self.name.as_str().into()
+    }
+
+    fn bytes(&self) -> u64 {
+        self.stat.size
+    }
+}
+
+/// Where the files go.
+pub(super) struct TargetFolder<'a> {
+    pub(super) path: &'a Path,
+    /// The start of all names, which their paths leave out.
+    pub(super) prefix: &'a str,
+    /// Whether files with other content are replaced.
+    pub(super) overwrites: bool,
+}
+
+pub(super) fn run(target: &RingTarget<'_>, folder: &TargetFolder<'_>, args: &FolderArgs) -> Result<(), CliError> {
+    let rows = target.client.list(folder.prefix).map(|row| row.map(|row| row.into_stat()));
+    let files =
+        target.well(rows.map(|row| row.map(|(name, stat)| Listed { name, stat })).collect::<Result<Vec<_>, _>>())?;
+    if files.is_empty() && !folder.prefix.is_empty() {
+        let advice = "`nodewright ring list --by-folder` shows the folders, and a single file needs no -r";
+        let text = format!("no name begins with '{}' (nothing was done): {advice}", folder.prefix);
+        return target.well(Err(error_with_code(ErrorCode::NotFound, &text).into()));
+    }
+    let unusable = |error| local(folder.path, format!("no folder can be made here: {error} (nothing was done)"));
+    target.well(fs::create_dir_all(folder.path).map_err(unusable))?;
+    // Ctrl-C needs no handler: a repeated command continues the partial files.
+    parallel::run(
+        (target, args),
+        (&files, "fetched"),
+        || false,
+        |file, share| folder.fetch(&target.client, file, share),
+    )
+}
+
+impl TargetFolder<'_> {
+    fn fetch(&self, client: &Client, file: &Listed, share: &Share<'_>) -> Result<Done, ClientError> {
+        let name = FileName::from_bytes(file.name.as_bytes())?;
+        let path = self.prepare(&name)?;
+        let told = |stat: &FileStat| fetched_json(&name, &path, stat);
+        let here = |error| local(&path, error);
+        let is_equal = match path.symlink_metadata() {
+            Err(error) if error.kind() == ErrorKind::NotFound => None,
+            Err(error) => return Err(here(error)),
+            // Some programs mark a folder by an empty file with its name.
+            Ok(_) if file.name.ends_with('/') && file.stat.size == 0 => Some(true),
+            Ok(about) if !about.is_file() => {
+                return Err(local(&path, "this is a folder or a link, and stays as it is"));
+            }
+            Ok(about) if about.len() != file.stat.size => Some(false),
+            Ok(_) => Some(File::open(&path).and_then(|it| has_root(it, &file.stat.root)).map_err(here)?),
+        };
+        match is_equal {
+            Some(true) => {
+                let mut told = told(&file.stat);
+                told["skipped"] = true.into();
+                Ok(Done::Equal(told))
+            }
+            Some(false) if !self.overwrites => {
+                Err(local(&path, "it has other content, and stays: --overwrite replaces it"))
+            }
+            _ => {
+                let mut listed = Some(file.stat.clone());
+                unchanged(|| {
+                    let stat = listed.take().map_or_else(|| client.stat(name.as_str()), Ok)?;
+                    download(client, (&name, &stat), &path, |bytes| share.reach(bytes))?;
+                    Ok(Done::Transferred(told(&stat)))
+                })
+            }
+        }
+    }
+
+    /// Returns the path of a file, and makes the folders above it.
+    fn prepare(&self, name: &FileName) -> Result<PathBuf, ClientError> {
+        // A valid name has no `.` and `..`. But with an empty segment, two names would share a path.
+        let rest =
+            name.as_str().strip_prefix(self.prefix).filter(|rest| !rest.starts_with('/') && !rest.contains("//"));
+        let no_path = || ClientError::Local(format!("'{name}' is no path: pull it alone, with --output FILE"));
+        let (mut path, mut segments) = (self.path.to_path_buf(), rest.ok_or_else(no_path)?.split('/'));
+        let last = segments.next_back().unwrap_or_default();
+        for segment in segments {
+            path.push(segment);
+            let made = fs::create_dir(&path);
+            if !path.symlink_metadata().is_ok_and(|about| about.is_dir()) {
+                let why = made.err().filter(|error| error.kind() != ErrorKind::AlreadyExists).map(|it| it.to_string());
+                return Err(local(&path, why.as_deref().unwrap_or("a file or a link stands in place of this folder")));
+            }
+        }
+        Ok(path.join(last))
+    }
+}

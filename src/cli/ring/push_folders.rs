@@ -1,0 +1,176 @@
+//! `nodewright ring push -r`: stores the files of folders that the ring does not have yet.
+
+use super::parallel::{self, Done, FolderArgs, Job, Share};
+use super::target::RingTarget;
+use super::transfer::{has_root, local, skipped_json, stored_json};
+use crate::cli::CliError;
+use crate::cli::input_file::InputFile;
+use crate::cli::serving::stop_requests;
+use crate::error::Effect;
+use crate::ring_client::{Client, PushOptions, prefix_of};
+use crate::service::ring::client::AGAIN_AFTER;
+use crate::service::ring::name::FileName;
+use crate::service::ring::text::ClientError;
+use crate::service::ring::text::client_replies::FileStat;
+use std::borrow::Cow;
+use std::fs::{self, Metadata};
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// A local file, or a folder that cannot be read.
+struct Found {
+    path: PathBuf,
+    /// Its name in the ring, or why it cannot be stored.
+    name: Result<FileName, Box<str>>,
+    bytes: u64,
+    /// The ring's file of that name, if it has the same size.
+    stored: Option<Box<FileStat>>,
+}
+
+impl Job for Found {
+    fn name(&self) -> Cow<'_, str> {
+        self.name.as_ref().map_or_else(|_| self.path.to_string_lossy(), |name| name.as_str().into())
+    }
+
+    fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}
+
+/// Stores each path under its name. The files of a folder get that name and `/` in front, unless it is empty.
+pub(super) fn run(
+    target: &RingTarget<'_>,
+    tops: &[(&Path, PathBuf)],
+    args: &FolderArgs,
+    timeout: Duration,
+) -> Result<(), CliError> {
+    let mut files = Vec::new();
+    for (path, name) in tops {
+        let about = fs::metadata(path)
+            .map_err(|error| CliError::usage(format!("{}: {error} (nothing was done)", path.display())))?;
+        walk((path.to_path_buf(), name.clone(), Ok(about)), &mut files, target);
+    }
+    files.sort_by(|a, b| a.name.cmp(&b.name));
+    files.dedup_by(|a, b| a.path == b.path && a.name == b.name);
+    if let Some([first, second]) = files.array_windows().find(|[a, b]| a.name.is_ok() && a.name == b.name) {
+        let (name, first, second) = (first.name(), first.path.display(), second.path.display());
+        return Err(CliError::usage(format!(
+            "{first} and {second} would both be '{name}' (nothing was done): add --keep-paths, or push each with --name"
+        )));
+    }
+    for (path, name) in tops {
+        let name = name.to_string_lossy();
+        match path.is_dir() {
+            true => compare(&prefix_of(&name), &mut files, target)?,
+            false => compare(&name, &mut files, target)?,
+        }
+    }
+    target.terminal.progress_done();
+    let stops = stop_requests(false)?;
+    let work = |file: &Found, share: &Share<'_>| store(&target.client, file, (&stops, timeout), share);
+    parallel::run((target, args), (&files, "stored"), || !stops.is_empty(), work)
+}
+
+/// Adds all regular files below a path. Links are not followed: they could lead out of the folder, or in a circle.
+fn walk(top: (PathBuf, PathBuf, io::Result<Metadata>), files: &mut Vec<Found>, target: &RingTarget<'_>) {
+    let mut open = vec![top];
+    while let Some((path, name, about)) = open.pop() {
+        let mut enter = || -> io::Result<()> {
+            for entry in fs::read_dir(&path)? {
+                open.push(entry.map(|it| (it.path(), name.join(it.file_name()), it.metadata()))?);
+            }
+            Ok(())
+        };
+        let (name, bytes) = match about {
+            Ok(about) if about.is_dir() => match enter() {
+                Ok(()) => continue,
+                Err(error) => (Err(error.to_string()), 0),
+            },
+            Ok(about) if about.is_file() => (
+                FileName::from_bytes(name.as_os_str().as_bytes()).map_err(|why| format!("{why}; rename it")),
+                about.len(),
+            ),
+            Ok(about) => {
+                let what = if about.is_symlink() { "a symbolic link" } else { "no regular file" };
+                target.terminal.progress_done();
+                target.terminal.note(&format!("{} is left out: it is {what}", path.display()));
+                continue;
+            }
+            Err(error) => (Err(error.to_string()), 0),
+        };
+        files.push(Found { path, name: name.map_err(Into::into), bytes, stored: None });
+        if files.len().is_multiple_of(10_000) && !target.json {
+            target.terminal.progress(&format!("{} files found", files.len()));
+        }
+    }
+}
+
+/// Notes which of the sorted `files` the ring has with the same size.
+fn compare(prefix: &str, files: &mut [Found], target: &RingTarget<'_>) -> Result<(), CliError> {
+    let named = files.partition_point(|file| file.name.is_ok());
+    for row in target.client.list(prefix) {
+        let (name, stat) = target.well(row)?.into_stat();
+        if let Ok(at) = files[..named].binary_search_by(|file| (*file.name()).cmp(&name))
+            && files[at].bytes == stat.size
+        {
+            files[at].stored = Some(stat.into());
+        }
+    }
+    Ok(())
+}
+
+fn store(
+    client: &Client,
+    file: &Found,
+    (stops, timeout): (&flume::Receiver<()>, Duration),
+    share: &Share<'_>,
+) -> Result<Done, ClientError> {
+    let name = file.name.as_ref().map_err(|why| local(&file.path, why))?;
+    let open =
+        || InputFile::open(&file.path).map(|input| input.until(stops)).map_err(|it| ClientError::Local(it.message));
+    let is_equal = |stat: &FileStat| has_root(open()?, &stat.root).map_err(|error| local(&file.path, error));
+    if let Some(stat) = &file.stored
+        && is_equal(stat)?
+    {
+        return Ok(Done::Equal(skipped_json(name, stat)));
+    }
+    let mut first_failure = None;
+    loop {
+        let input = open()?;
+        let options = input.length().into_iter().fold(PushOptions::default(), PushOptions::size);
+        let error = match client.push_from(name.as_str(), Counted { input, bytes: 0, share }, options) {
+            Ok(receipt) => return Ok(Done::Transferred(stored_json(name, &receipt))),
+            Err(error) => error,
+        };
+        if !error.is_temporary() || first_failure.get_or_insert_with(Instant::now).elapsed() >= timeout {
+            return Err(error);
+        }
+        std::thread::sleep(AGAIN_AFTER);
+        // A second version of the same bytes would displace the content that an undo can bring back.
+        if error.effect() == Effect::Unknown {
+            match client.stat(name.as_str()) {
+                Ok(stat) if is_equal(&stat)? => return Ok(Done::Equal(skipped_json(name, &stat))),
+                Err(silent) if silent.is_temporary() => return Err(error),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Shows on the progress bar how much of an input was read.
+struct Counted<'s, R> {
+    input: R,
+    bytes: u64,
+    share: &'s Share<'s>,
+}
+
+impl<R: Read> Read for Counted<'_, R> {
+    fn read(&mut self, block: &mut [u8]) -> io::Result<usize> {
+        let read = self.input.read(block)?;
+        self.bytes += read as u64;
+        self.share.reach(self.bytes);
+        Ok(read)
+    }
+}

@@ -1,0 +1,112 @@
+//! A blocking connection to a node or a gateway.
+
+use crate::service::ring::client::{BLOCK_BYTES, LINE_BYTES_MAX, ReplyLines, broken};
+use crate::service::ring::text::{ClientError, RingRequest};
+use crate::tls::{BlockingStream, Endpoint};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::Duration;
+
+/// Connect timeout for each address.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// See the module.
+pub(super) struct Connection {
+    /// The endpoint, as the user has written it.
+    address: String,
+    stream: BufReader<Box<dyn BlockingStream>>,
+    /// The same socket, below TLS.
+    socket: TcpStream,
+}
+
+impl Connection {
+    /// Connects, and authenticates if `token` is given. `timeout` limits each read and write.
+    ///
+    /// # Errors
+    /// The error is temporary unless the token or the certificate is wrong.
+    pub(super) fn open(endpoint: &Endpoint, token: Option<&str>, timeout: Duration) -> Result<Self, ClientError> {
+        let mut connection = Self::connect(endpoint, timeout).map_err(|error| match error.kind() {
+            ErrorKind::InvalidData => ClientError::Denied(format!("{endpoint}: {error}")),
+            _ => ClientError::Unreachable(format!("{endpoint}: {error}")),
+        })?;
+        let Some(token) = token else { return Ok(connection) };
+        if token.contains(char::is_control) {
+            return Err(ClientError::Denied("the token must be one line".into()));
+        }
+        match connection.ask(&RingRequest::Auth(token.into())) {
+            Ok(_) => Ok(connection),
+            Err(ClientError::Broken { cause, .. }) => Err(ClientError::Unreachable(cause)),
+            Err(error) if error.is_temporary() => Err(ClientError::Unreachable(format!("{endpoint}: {error}"))),
+            Err(error) => Err(ClientError::Denied(format!("{endpoint}: {error}"))),
+        }
+    }
+
+    fn connect(endpoint: &Endpoint, timeout: Duration) -> io::Result<Self> {
+        let mut connected = Err(ErrorKind::NotFound.into());
+        for address in endpoint.address().to_socket_addrs()? {
+            connected = connected.or_else(|_| TcpStream::connect_timeout(&address, CONNECT_TIMEOUT));
+        }
+        // The system refuses a timeout of zero.
+        let (socket, timeout) = (connected?, Some(timeout.max(Duration::from_millis(1))));
+        socket.set_nodelay(true)?;
+        socket.set_read_timeout(timeout)?;
+        socket.set_write_timeout(timeout)?;
+        let stream = BufReader::with_capacity(BLOCK_BYTES / 8, endpoint.prepare(socket.try_clone()?)?);
+        Ok(Connection { address: endpoint.to_string(), stream, socket })
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
+    pub(super) fn say(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let stream = self.stream.get_mut();
+        stream.write_all(bytes).and_then(|()| stream.flush()).map_err(timed_out)
+    }
+
+    /// Returns whether the other side has sent something, or has closed. Never waits.
+    pub(super) fn has_spoken(&mut self) -> bool {
+        let looked = self.socket.set_nonblocking(true).and_then(|()| self.stream.fill_buf().map(drop));
+        let is_silent = looked.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        self.socket.set_nonblocking(false).is_err() || !is_silent
+    }
+
+    /// Sends a request without a body, and reads the lines of its reply.
+    pub(super) fn ask(&mut self, request: &RingRequest) -> Result<Vec<String>, ClientError> {
+        self.say(format!("{request}\n").as_bytes()).map_err(|error| broken(request, false, &self.address, error))?;
+        self.reply(request, true)
+    }
+
+    /// Reads the lines of a reply. `is_whole` says whether all of the request was sent.
+    pub(super) fn reply(&mut self, request: &RingRequest, is_whole: bool) -> Result<Vec<String>, ClientError> {
+        let mut reply = ReplyLines::to(request);
+        loop {
+            let line = self.line().map_err(|error| broken(request, is_whole, &self.address, error))?;
+            if let Some(lines) = reply.add(line)? {
+                return Ok(lines);
+            }
+        }
+    }
+
+    fn line(&mut self) -> io::Result<String> {
+        let mut line = Vec::new();
+        (&mut self.stream).take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line).map_err(timed_out)?;
+        if line.pop() != Some(b'\n') {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        Ok(String::from_utf8_lossy(&line).trim_end_matches('\r').to_owned())
+    }
+
+    /// Reads the next bytes of a body into `block`, which is not empty.
+    pub(super) fn bytes(&mut self, block: &mut [u8]) -> io::Result<usize> {
+        match self.stream.read(block).map_err(timed_out)? {
+            0 => Err(ErrorKind::UnexpectedEof.into()),
+            read => Ok(read),
+        }
+    }
+}
+
+/// A socket reports its timeouts as `WouldBlock`.
+fn timed_out(error: io::Error) -> io::Error {
+    if error.kind() == ErrorKind::WouldBlock { ErrorKind::TimedOut.into() } else { error }
+}

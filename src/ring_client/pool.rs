@@ -1,0 +1,153 @@
+//! Chooses the node for each request, repeats requests, and keeps idle connections.
+
+use super::connection::Connection;
+use crate::error::Effect;
+use crate::service::ring::client::AGAIN_AFTER;
+use crate::service::ring::text::reply::{ErrorCode, REMOVED};
+use crate::service::ring::text::{ClientError, RingRequest};
+use crate::tls::{Endpoint, TrustedRoots};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// Time in which a node must answer a ping, if there are other addresses.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// An older idle connection is not used again: a firewall may have dropped it without a sign.
+const IDLE_MAX: Duration = Duration::from_secs(5);
+
+/// Maximum number of idle connections.
+const CONNECTIONS_MAX: usize = 64;
+
+/// The settings of a client.
+#[derive(Clone)]
+pub(super) struct Settings {
+    pub(super) addresses: Vec<String>,
+    pub(super) roots: Option<TrustedRoots>,
+    pub(super) token: Option<String>,
+    pub(super) timeout: Duration,
+    pub(super) is_stale: bool,
+}
+
+/// See the module. All clones of a client share one.
+pub(super) struct Pool {
+    settings: Settings,
+    /// The lock is never held during a request.
+    state: Mutex<State>,
+}
+
+struct State {
+    /// A node that has failed moves to the end.
+    endpoints: Vec<Endpoint>,
+    /// The order in which they are tried; `None` until pings have decided it.
+    order: Option<Vec<Endpoint>>,
+    idle: Vec<(Connection, Instant)>,
+}
+
+impl Pool {
+    pub(super) fn new(settings: Settings) -> Self {
+        let endpoints = settings.addresses.iter().map(|it| Endpoint::new(it, settings.roots.as_ref())).collect();
+        Pool { settings, state: Mutex::new(State { endpoints, order: None, idle: Vec::new() }) }
+    }
+
+    pub(super) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Marks a request that reads files as stale, if the client accepts that.
+    pub(super) fn reading(&self, request: RingRequest) -> RingRequest {
+        if self.settings.is_stale { RingRequest::Stale(Box::new(request)) } else { request }
+    }
+
+    /// Repeats `attempt` after temporary errors without an effect, until the timeout has passed.
+    pub(super) fn retry<T>(&self, mut attempt: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+        let begun = Instant::now();
+        loop {
+            match attempt() {
+                Err(error) if error.is_temporary() && error.effect() == Effect::NotDone => {
+                    if begun.elapsed() >= self.settings.timeout {
+                        return Err(error);
+                    }
+                    std::thread::sleep(AGAIN_AFTER);
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Runs one request on a connection to any node.
+    pub(super) fn with<T>(
+        &self,
+        talk: impl FnOnce(&mut Connection) -> Result<T, ClientError>,
+    ) -> Result<T, ClientError> {
+        let mut connection = self.take()?;
+        let result = talk(&mut connection);
+        self.give_back(connection, result.as_ref().err());
+        result
+    }
+
+    /// Returns an idle connection, or connects to the first address that answers.
+    pub(super) fn take(&self) -> Result<Connection, ClientError> {
+        while let Some((mut connection, since)) = self.state().idle.pop() {
+            if since.elapsed() < IDLE_MAX && !connection.has_spoken() {
+                return Ok(connection);
+            }
+        }
+        let (mut reasons, mut is_denied) = (Vec::new(), true);
+        for endpoint in self.order() {
+            match Connection::open(&endpoint, self.settings.token.as_deref(), self.settings.timeout) {
+                Ok(connection) => return Ok(connection),
+                Err(ClientError::Denied(why)) => reasons.push(why),
+                Err(error) => {
+                    is_denied = false;
+                    reasons.push(if let ClientError::Unreachable(why) = error { why } else { error.to_string() });
+                }
+            }
+        }
+        // A node that was left out may be back.
+        self.state().order = None;
+        Err(match reasons.join("; ") {
+            reasons if reasons.is_empty() => ClientError::Local("the client has no address (nothing was done)".into()),
+            reasons if is_denied => ClientError::Denied(reasons),
+            reasons => ClientError::Unreachable(format!("nobody answers ({reasons})")),
+        })
+    }
+
+    /// Ends a request that has failed with this error, or whose reply was read to its end.
+    pub(super) fn give_back(&self, connection: Connection, error: Option<&ClientError>) {
+        let mut state = self.state();
+        match error.filter(|error| error.code() != Some(ErrorCode::NotFound)) {
+            None if state.idle.len() < CONNECTIONS_MAX => state.idle.push((connection, Instant::now())),
+            Some(error) if error.is_temporary() => {
+                state.endpoints.sort_by_key(|endpoint| endpoint.to_string() == connection.address());
+                state.order = None;
+                state.idle.clear();
+            }
+            _ => {}
+        }
+    }
+
+    /// Puts the first node that answers in front, and the silent ones before it last. Leaves out nodes that were removed.
+    /// A paused or removed node accepts connections, so only a request shows its state. The last address always stays.
+    fn order(&self) -> Vec<Endpoint> {
+        let endpoints = match &*self.state() {
+            State { order: Some(order), .. } => return order.clone(),
+            State { endpoints, .. } => endpoints.clone(),
+        };
+        let (mut rest, mut silent) = (&endpoints[..], Vec::new());
+        while let [endpoint, _, ..] = rest {
+            // A connection of its own, because a gateway chooses the node by the first request.
+            let connection = Connection::open(endpoint, self.settings.token.as_deref(), PING_TIMEOUT);
+            match connection.ok().map(|mut connection| connection.ask(&RingRequest::Ping)) {
+                None | Some(Err(ClientError::Broken { .. })) => silent.push(endpoint.clone()),
+                Some(Err(refusal)) if refusal.to_string().contains(REMOVED) => {}
+                Some(_) => break,
+            }
+            rest = &rest[1..];
+        }
+        self.state().order.insert([rest, &silent].concat()).clone()
+    }
+}

@@ -1,0 +1,162 @@
+//! Sends one file. A push is never repeated here, because its input is gone.
+
+use super::connection::Connection;
+use super::pool::Pool;
+use crate::service::ring::client::{BLOCK_BYTES, frame_head};
+use crate::service::ring::name::FileName;
+use crate::service::ring::text::client_replies::PushReceipt;
+use crate::service::ring::text::{ClientError, ExpectedVersion, RingRequest};
+use std::io::{self, ErrorKind, Read};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+/// Interval of the empty lines that keep a stream open while its input is silent. A node waits 30 s.
+const KEEP_OPEN_EVERY: Duration = Duration::from_secs(2);
+
+/// The options of [`Client::push_from`](super::Client::push_from). By default, the input is read to its end, and replaces
+/// any file of that name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct PushOptions {
+    size: Option<u64>,
+    expected: Option<ExpectedVersion>,
+}
+
+impl PushOptions {
+    /// Stores exactly the first `bytes` of the input. A file that cannot fit is then refused before it is sent.
+    #[must_use]
+    pub fn size(self, bytes: u64) -> Self {
+        PushOptions { size: Some(bytes), ..self }
+    }
+
+    /// Stores the file only over this version. Otherwise the push fails with the code `Conflict`.
+    #[must_use]
+    pub fn if_version(self, version: u64) -> Self {
+        PushOptions { expected: Some(ExpectedVersion::Version(version)), ..self }
+    }
+
+    /// Stores the file only if no file has its name. Otherwise the push fails with the code `Conflict`.
+    #[must_use]
+    pub fn if_absent(self) -> Self {
+        PushOptions { expected: Some(ExpectedVersion::Nothing), ..self }
+    }
+}
+
+/// The input of a push, with the hash of what was read.
+struct Source<'n, R> {
+    name: &'n FileName,
+    input: R,
+    hash: blake3::Hasher,
+}
+
+impl<R: Read> Source<'_, R> {
+    /// Appends at most `bytes_max` to `block`, with one read. Returns their number.
+    fn read(&mut self, block: &mut Vec<u8>, bytes_max: usize) -> Result<usize, ClientError> {
+        let start = block.len();
+        block.resize(start + bytes_max, 0);
+        let read = loop {
+            match self.input.read(&mut block[start..]) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                read => break read.map_err(|error| self.failed(format!(": {error}")))?,
+            }
+        };
+        block.truncate(start + read);
+        self.hash.update(&block[start..]);
+        Ok(read)
+    }
+
+    fn failed(&self, how: String) -> ClientError {
+        ClientError::Local(format!("{}{how} (nothing was done)", self.name))
+    }
+}
+
+/// Stores `input`, and compares the ring's hash with that of the input.
+pub(super) fn push(
+    pool: &Pool,
+    name: &FileName,
+    input: impl Read,
+    options: PushOptions,
+) -> Result<PushReceipt, ClientError> {
+    let (mut source, mut start, mut size) =
+        (Source { name, input, hash: blake3::Hasher::new() }, Vec::new(), options.size);
+    // An input that ends soon is an ordinary push.
+    while size.is_none() && start.len() <= BLOCK_BYTES {
+        size = (source.read(&mut start, BLOCK_BYTES / 4)? == 0).then_some(start.len() as u64);
+    }
+    let request = RingRequest::push(name.clone(), size, options.expected);
+    let receipt = pool.with(|connection| {
+        let line = format!("{request}\n");
+        let is_whole = match size {
+            Some(size) => send_body(connection, [line.as_bytes(), &start].concat(), size, &mut source)?,
+            None => {
+                send_frames(connection, &[(line + &frame_head(start.len())).as_bytes(), &start].concat(), &mut source)?
+            }
+        };
+        // The node may have sent its reason before the connection broke.
+        PushReceipt::read(&connection.reply(&request, is_whole)?)
+    });
+    let own = source.hash.finalize().to_hex();
+    match receipt {
+        Ok(receipt) if receipt.root != own.as_str() => {
+            Err(ClientError::Unexpected(format!("{name}: the ring has {}, and {own} was sent", receipt.root)))
+        }
+        Err(ClientError::Refused(mut why)) if size.is_none() && why.text.starts_with("invalid size") => {
+            why.text = "this ring is too old for a file of unknown length: upgrade it, or state the size".into();
+            Err(why.into())
+        }
+        receipt => receipt,
+    }
+}
+
+/// Sends `block` and the rest of a body. Returns whether all was sent; otherwise the node has refused or is gone.
+fn send_body(
+    connection: &mut Connection,
+    mut block: Vec<u8>,
+    size: u64,
+    source: &mut Source<'_, impl Read>,
+) -> Result<bool, ClientError> {
+    loop {
+        let left = size - source.hash.count();
+        if left > 0 && source.read(&mut block, left.min(BLOCK_BYTES as u64) as usize)? == 0 {
+            return Err(source.failed(format!(" ended {left} bytes early")));
+        }
+        let (is_sent, is_last) = (connection.say(&block).is_ok(), source.hash.count() == size);
+        if is_last || !is_sent || connection.has_spoken() {
+            return Ok(is_last && is_sent);
+        }
+        block.clear();
+    }
+}
+
+/// Sends `first` and the frames of a stream. Returns as [`send_body`] does.
+fn send_frames(
+    connection: &mut Connection,
+    first: &[u8],
+    source: &mut Source<'_, impl Read>,
+) -> Result<bool, ClientError> {
+    // The lock keeps an empty line out of a frame.
+    let connection = Mutex::new(connection);
+    let say = |bytes: &[u8]| -> io::Result<()> {
+        let mut connection = connection.lock().unwrap_or_else(PoisonError::into_inner);
+        if connection.has_spoken() { Err(ErrorKind::ConnectionAborted.into()) } else { connection.say(bytes) }
+    };
+    if say(first).is_err() {
+        return Ok(false);
+    }
+    let has_ended = std::thread::scope(|scope| {
+        let (_running, ended) = flume::bounded::<()>(0);
+        let is_due = move || ended.recv_timeout(KEEP_OPEN_EVERY) == Err(flume::RecvTimeoutError::Timeout);
+        scope.spawn(move || while is_due() && say(b"\n").is_ok() {});
+        let mut block = Vec::new();
+        while source.read(&mut block, BLOCK_BYTES)? > 0 {
+            block.splice(..0, frame_head(block.len()).bytes());
+            if say(&block).is_err() {
+                return Ok(false);
+            }
+            block.clear();
+        }
+        Ok::<bool, ClientError>(true)
+    })?;
+    // Only now: behind the last frame, an empty line would be a request.
+    Ok(has_ended && say(frame_head(0).as_bytes()).is_ok())
+}

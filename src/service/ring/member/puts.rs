@@ -1,0 +1,162 @@
+//! Sends the chunks of one extent to their holders, and counts the answers.
+
+use super::env::{Env, time_for};
+use super::signal::{Asker, ClientId, Host};
+use crate::id::NodeId;
+use crate::service::ring::catalog::{Chunk, ChunkRecord, Extent};
+use crate::service::ring::chunk_store::{Head, Request, Seal};
+use crate::service::ring::hashing::{FileHasher, Hash};
+use crate::service::ring::manifest::PushId;
+use crate::service::ring::part_layout::PartLayout;
+use crate::service::ring::part_log::PartId;
+use crate::service::ring::placement::{choose_nodes, replica_nodes};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Maximum bytes of one push that are granted, buffered, or not yet written on all holders.
+pub(super) const WINDOW: u64 = 4 << 20;
+
+/// Timeout of a put. A timeout fails the push.
+const HOLDER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The length of an extent, in bytes.
+#[derive(Clone, Copy)]
+pub(super) enum Length {
+    Exactly(u64),
+    /// The extent has one part, which may end early.
+    AtMost(u64),
+}
+
+/// See the module.
+pub(super) struct Puts {
+    client: ClientId,
+    extent: Extent,
+    since: u64,
+    sums: FileHasher,
+    /// The number of unanswered puts, by the end of their bytes. All puts without bytes count under 0.
+    open: BTreeMap<u64, usize>,
+    /// All bytes before this offset are written on all holders.
+    written: u64,
+}
+
+impl Puts {
+    /// Chooses the holders of the push with this `number` from `ring`, which is not empty. `since` justifies the chunks.
+    pub(super) fn new(
+        client: ClientId,
+        (number, since): (u64, u64),
+        length: Length,
+        ring: &[NodeId],
+        env: &Env<'_, '_, impl Host>,
+    ) -> Self {
+        let config = &env.it.config;
+        let parts = match length {
+            Length::Exactly(size) => PartLayout::part_count(size, ring.len() as u16, config.min_part),
+            Length::AtMost(_) => 1,
+        };
+        let width = parts.max(config.copies.into());
+        // Extents with fewer parts than nodes take turns, so that they spread over all nodes.
+        let first = if usize::from(width) < ring.len() { (number - 1) as usize % ring.len() } else { 0 };
+        let slots = choose_nodes(ring, ring[first], width, |_| true);
+        let layout = match length {
+            Length::Exactly(size) => PartLayout::new(size, slots.len() as u16, config.exact),
+            Length::AtMost(size) => PartLayout::new(size, 1, false),
+        };
+        let all = slots.iter().copied().collect();
+        let chunk = |part| Chunk { digest: Hash::default(), holders: replica_nodes(&slots, part, config.copies, &all) };
+        let (push, chunks) = (PushId { incarnation: env.cx.me(), number }, (1..=layout.parts()).map(chunk).collect());
+        let extent = Extent { push, layout, chunks, copies: config.copies };
+        Puts { client, extent, since, sums: FileHasher::new(layout), open: BTreeMap::new(), written: 0 }
+    }
+
+    pub(super) fn extent(&self) -> &Extent {
+        &self.extent
+    }
+
+    pub(super) fn is_answered(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Returns how many bytes are sent, but not written on all holders yet.
+    pub(super) fn under_way(&self) -> u64 {
+        self.sums.taken() - self.written
+    }
+
+    /// Returns how many more bytes the extent takes.
+    pub(super) fn left(&self) -> u64 {
+        self.extent.layout.size() - self.sums.taken()
+    }
+
+    /// Asks the holders to reserve the space.
+    pub(super) fn reserve(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        (1..=self.extent.layout.parts()).for_each(|part| self.put((part, 0), Bytes::new(), None, 0, env));
+    }
+
+    /// Hashes the next bytes, and sends them to their holders.
+    pub(super) fn forward(&mut self, mut bytes: Bytes, env: &mut Env<'_, '_, impl Host>) {
+        let layout = self.extent.layout;
+        while let Some(part) = layout.part_at(self.sums.taken()).filter(|_| !bytes.is_empty()) {
+            let offset = self.sums.taken() - layout.start(part);
+            let piece = bytes.split_to((layout.bytes(part) - offset).min(bytes.len() as u64).min(WINDOW) as usize);
+            self.sums.push(&piece, |_| {});
+            self.put((part, offset), piece, None, self.sums.taken(), env);
+        }
+    }
+
+    /// Sends the digests, and returns the root. A small extent gets its `body` with them. Of a large one, all bytes must
+    /// be written, because a seal could overtake them. Returns `None` if bytes are missing.
+    pub(super) fn seal(&mut self, body: Option<Bytes>, env: &mut Env<'_, '_, impl Host>) -> Option<Hash> {
+        self.sums.push(body.as_deref().unwrap_or_default(), |_| {});
+        let (root, digests) = std::mem::replace(&mut self.sums, FileHasher::new(self.extent.layout)).finish()?;
+        self.send_seals(digests, body, env);
+        Some(root)
+    }
+
+    /// Ends an extent of [`Length::AtMost`] after the bytes so far, which must all be written.
+    pub(super) fn seal_here(&mut self, env: &mut Env<'_, '_, impl Host>) {
+        self.extent.layout = PartLayout::new(self.sums.taken(), 1, false);
+        let digest = std::mem::replace(&mut self.sums, FileHasher::new(self.extent.layout)).finish_part();
+        self.send_seals(vec![digest], None, env);
+    }
+
+    fn send_seals(&mut self, digests: Vec<Hash>, body: Option<Bytes>, env: &mut Env<'_, '_, impl Host>) {
+        let layout = self.extent.layout;
+        for (part, digest) in (1..).zip(digests) {
+            self.extent.chunks[usize::from(part) - 1].digest = digest;
+            let (offset, bytes) = match &body {
+                Some(body) => (0, body.slice(layout.start(part) as usize..layout.start(part + 1) as usize)),
+                None => (layout.bytes(part), Bytes::new()),
+            };
+            self.put((part, offset), bytes, Some(Seal { digest, durability: env.it.config.durability }), 0, env);
+        }
+    }
+
+    /// Sends one put to each holder of a part. The answers count under `end`.
+    fn put(
+        &mut self,
+        (part, offset): (u16, u64),
+        bytes: Bytes,
+        seal: Option<Seal>,
+        end: u64,
+        env: &mut Env<'_, '_, impl Host>,
+    ) {
+        let Extent { push, layout, .. } = self.extent;
+        let head =
+            Head { record: ChunkRecord { part: PartId { push, part }, log: env.it.log, since: self.since }, layout };
+        // The seal of a large chunk waits for the sync of all its bytes.
+        let timeout = if seal.is_some() && offset > 0 { time_for(offset / 16) } else { HOLDER_TIMEOUT };
+        let asker = Asker::Push(self.client, push.number, end);
+        for node in self.extent.chunk(part).into_iter().flat_map(|chunk| &chunk.holders) {
+            *self.open.entry(end).or_default() += 1;
+            env.ask_store(*node, Request::Put { head, offset, seal }, bytes.clone(), asker, timeout);
+        }
+    }
+
+    /// Takes a holder's answer to a put whose bytes end at `end`.
+    pub(super) fn answered(&mut self, end: u64) {
+        self.open.entry(end).and_modify(|count| *count -= 1);
+        while let Some(first) = self.open.first_entry().filter(|first| *first.get() == 0) {
+            self.written = self.written.max(first.remove_entry().0);
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! The errors of a client on a connection.
+
+use super::super::name::NameError;
+use super::request_error::{ErrorCode, RequestError, UNKNOWN, explanation};
+use crate::error::Effect;
+
+/// The reason why a request of a ring's client has failed. [`ClientError::effect`] returns whether it took effect.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ClientError {
+    /// The file name is invalid.
+    #[error("{0} (nothing was done)")]
+    Name(#[from] NameError),
+    /// No node answers. The text has the reason for each address.
+    #[error("{0} (nothing was done)")]
+    Unreachable(String),
+    /// The token or the certificate is wrong at each address.
+    #[error("{0} (nothing was done)")]
+    Denied(String),
+    /// A node has refused the request, or could not finish it.
+    #[error("{0}{why}", why = explanation(&ToString::to_string(.0)))]
+    Refused(#[from] RequestError),
+    /// The connection broke or stalled during the request.
+    #[error("the connection broke: {cause} ({})", outcome(*.effect))]
+    #[non_exhaustive]
+    Broken {
+        /// The address, and the error of the system.
+        cause: String,
+        /// Unknown if the node may have got a whole request that changes something.
+        effect: Effect,
+    },
+    /// The file was replaced while it was read.
+    #[error("the file has changed while it was read")]
+    Changed,
+    /// The bytes of a transfer differ from their hash.
+    #[error("{0}")]
+    Damaged(String),
+    /// The server does not speak the ring's protocol.
+    #[error("unexpected reply '{0}'")]
+    Unexpected(String),
+    /// The caller's own data could not be read or written. The ring is unchanged.
+    #[error("{0}")]
+    Local(String),
+}
+
+fn outcome(effect: Effect) -> String {
+    if effect == Effect::Unknown { format!("it is {UNKNOWN} it was done") } else { "nothing was done".into() }
+}
+
+impl ClientError {
+    /// Returns whether the request took effect.
+    pub fn effect(&self) -> Effect {
+        match self {
+            ClientError::Refused(error) => error.effect(),
+            ClientError::Broken { effect, .. } => *effect,
+            ClientError::Unexpected(_) => Effect::Unknown,
+            _ => Effect::NotDone,
+        }
+    }
+
+    /// Returns the code with which a node has refused the request, such as [`ErrorCode::NotFound`].
+    pub fn code(&self) -> Option<ErrorCode> {
+        if let ClientError::Refused(error) = self { error.code } else { None }
+    }
+
+    /// Returns whether the same request may succeed later, or at another node. Repeating a change is safe only if its
+    /// [effect](ClientError::effect) is *not done*.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, ClientError::Unreachable(_) | ClientError::Broken { .. })
+            || matches!(self.code(), Some(ErrorCode::Unavailable | ErrorCode::Busy))
+    }
+}
