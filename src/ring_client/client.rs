@@ -55,7 +55,14 @@ impl Client {
     /// for TLS.
     pub fn new<A: Into<String>>(addresses: impl IntoIterator<Item = A>) -> Self {
         let (addresses, timeout) = (addresses.into_iter().map(Into::into).collect(), Duration::from_secs(30));
-        Client(Arc::new(Pool::new(Settings { addresses, roots: None, token: None, timeout, is_stale: false })))
+        Client(Arc::new(Pool::new(Settings {
+            addresses,
+            roots: None,
+            token: None,
+            timeout,
+            is_stale: false,
+            waits_for_parts: true,
+        })))
     }
 
     fn with(self, change: impl FnOnce(&mut Settings)) -> Self {
@@ -76,7 +83,8 @@ impl Client {
         self.with(|it| it.roots = Some(roots))
     }
 
-    /// Sets the time limit for retries, and for a connection without progress. A transfer may take longer. Default: 30 s.
+    /// Sets the time after which a connection without progress is given up, and for which a request is repeated from
+    /// its first failure on. A transfer may take longer. Default: 30 s.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         self.with(|it| it.timeout = timeout)
@@ -173,6 +181,12 @@ impl Client {
     /// The time for undo is over; by default, it is 10 minutes. For other errors, see [`ClientError::effect`].
     pub fn undo(&self, name: &str) -> Result<u64, ClientError> {
         version(&self.ask(&RingRequest::Undo(checked(name)?))?.concat())
+    }
+
+    /// Lets a read fail at once if a part has no copy that answers.
+    #[cfg(feature = "cli")]
+    pub(crate) fn without_waiting_for_parts(self) -> Self {
+        self.with(|it| it.waits_for_parts = false)
     }
 
     /// Sends a request without a body once, and returns the lines of its reply.

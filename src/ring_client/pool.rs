@@ -26,6 +26,8 @@ pub(super) struct Settings {
     pub(super) token: Option<String>,
     pub(super) timeout: Duration,
     pub(super) is_stale: bool,
+    /// Whether a read is repeated while a part has no copy that answers.
+    pub(super) waits_for_parts: bool,
 }
 
 /// See the module. All clones of a client share one.
@@ -62,13 +64,15 @@ impl Pool {
         if self.settings.is_stale { RingRequest::Stale(Box::new(request)) } else { request }
     }
 
-    /// Repeats `attempt` after temporary errors without an effect, until the timeout has passed.
+    /// Repeats `attempt` after temporary errors without an effect, until the timeout has passed. The time counts from the
+    /// first error, because a stalled connection has used up as much.
     pub(super) fn retry<T>(&self, mut attempt: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
-        let begun = Instant::now();
+        let mut first_error = None;
         loop {
             match attempt() {
                 Err(error) if error.is_temporary() && error.effect() == Effect::NotDone => {
-                    if begun.elapsed() >= self.settings.timeout {
+                    let is_over = first_error.get_or_insert_with(Instant::now).elapsed() >= self.settings.timeout;
+                    if is_over || error.lacks_part() && !self.settings.waits_for_parts {
                         return Err(error);
                     }
                     std::thread::sleep(AGAIN_AFTER);

@@ -2,7 +2,8 @@
 
 use super::connection::Connection;
 use super::pool::Pool;
-use crate::service::ring::client::{BLOCK_BYTES, frame_head};
+use crate::error::Effect;
+use crate::service::ring::client::{BLOCK_BYTES, broken, frame_head};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::PushReceipt;
 use crate::service::ring::text::{ClientError, ExpectedVersion, RingRequest};
@@ -23,7 +24,8 @@ pub struct PushOptions {
 }
 
 impl PushOptions {
-    /// Stores exactly the first `bytes` of the input. A file that cannot fit is then refused before it is sent.
+    /// Stores exactly the first `bytes` of the input. A file that cannot fit is then refused before it is sent. Unlike
+    /// an input of unknown length, this one must never be silent for 30 s.
     #[must_use]
     pub fn size(self, bytes: u64) -> Self {
         PushOptions { size: Some(bytes), ..self }
@@ -93,7 +95,13 @@ pub(super) fn push(
             }
         };
         // The node may have sent its reason before the connection broke.
-        PushReceipt::read(&connection.reply(&request, is_whole)?)
+        match connection.reply(&request, is_whole) {
+            // A gateway cannot tell how much of the request its node has got.
+            Err(error) if !is_whole && error.effect() == Effect::Unknown => {
+                Err(broken(&request, false, connection.address(), "the node has failed during the upload"))
+            }
+            reply => PushReceipt::read(&reply?),
+        }
     });
     let own = source.hash.finalize().to_hex();
     match receipt {
@@ -101,7 +109,7 @@ pub(super) fn push(
             Err(ClientError::Unexpected(format!("{name}: the ring has {}, and {own} was sent", receipt.root)))
         }
         Err(ClientError::Refused(mut why)) if size.is_none() && why.text.starts_with("invalid size") => {
-            why.text = "this ring is too old for a file of unknown length: upgrade it, or state the size".into();
+            why.text = "this ring is too old for a file of unknown length: upgrade it, or push a regular file".into();
             Err(why.into())
         }
         receipt => receipt,

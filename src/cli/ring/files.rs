@@ -1,11 +1,12 @@
 //! The commands `list`, `rm`, `undo`, `stat` and `explain`.
 
-use super::target::{RingArgs, RingTarget, name};
+use super::parallel::{self, Done, FolderArgs, Listed};
+use super::part_copy::PartCopy;
+use super::target::{RingArgs, RingTarget, folder_prefix, name};
 use crate::cli::CliError;
 use crate::cli::escape::for_spreadsheet;
 use crate::cli::several::Outcomes;
 use crate::cli::terminal::{Colour, Terminal};
-use crate::ring_client::prefix_of;
 use crate::service::ring::client::FolderEntry;
 use crate::service::ring::text::RingRequest;
 use crate::service::ring::text::client_replies::{FileRow, FileStat, version};
@@ -43,7 +44,7 @@ pub(super) struct ListArgs {
 
 pub(super) fn list(args: &ListArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
-    let prefix = if args.by_folder { prefix_of(&args.prefix) } else { args.prefix.clone() };
+    let prefix = if args.by_folder { folder_prefix(&args.prefix)? } else { args.prefix.clone() };
     if args.csv {
         // Without the byte order mark, Excel misreads all names outside of ASCII.
         terminal.line("\u{feff}name,start,size,version,parts,copies,mtime_ms,root");
@@ -84,17 +85,23 @@ fn show_file(row: FileRow, args: &ListArgs, terminal: &Terminal) {
 #[command(after_help = "\
 Examples:
   nodewright ring rm photo.jpg
-  nodewright ring undo photo.jpg")]
+  nodewright ring undo photo.jpg
+  nodewright ring rm -r photos/2025")]
 pub(super) struct RmArgs {
-    /// The files' names
+    /// The names of files, or with -r of folders
     #[arg(required = true)]
     names: Vec<String>,
+    #[command(flatten)]
+    folder: FolderArgs,
     #[command(flatten)]
     at: RingArgs,
 }
 
 pub(super) fn rm(args: &RmArgs, terminal: &Terminal) -> Result<(), CliError> {
     let target = args.at.find(terminal)?;
+    if args.folder.recursive {
+        return rm_folders(args, &target);
+    }
     let names = args.names.iter().map(|text| name(text)).collect::<Result<Vec<_>, _>>()?;
     let mut outcomes = Outcomes::new(names.len(), "file");
     for name in names {
@@ -108,6 +115,26 @@ pub(super) fn rm(args: &RmArgs, terminal: &Terminal) -> Result<(), CliError> {
         }
     }
     outcomes.finish("deleted", "`nodewright ring list` shows what is left")
+}
+
+fn rm_folders(args: &RmArgs, target: &RingTarget<'_>) -> Result<(), CliError> {
+    let mut files = Vec::new();
+    for folder in &args.names {
+        // An empty variable in a script must not empty the ring.
+        let whole = || CliError::usage(format!("'{folder}' is the whole ring (nothing was done): name its folders"));
+        let prefix = Some(folder_prefix(folder)?).filter(|prefix| !prefix.is_empty()).ok_or_else(whole)?;
+        files.append(&mut Listed::in_folder(target, &prefix)?);
+    }
+    files.sort_by(|a, b| a.name.cmp(&b.name));
+    files.dedup_by(|a, b| a.name == b.name);
+    parallel::run(
+        (target, &args.folder),
+        (&files, "deleted"),
+        || false,
+        |Listed { name, .. }, _| {
+            Ok(Done::Changed(json!({ "name": name, "done": "deleted", "version": target.client.delete(name)? })))
+        },
+    )
 }
 
 fn changed(target: &RingTarget<'_>, name: &str, what: &str, version: u64) {
@@ -167,33 +194,10 @@ pub(super) fn stat(args: &StatArgs, terminal: &Terminal) -> Result<(), CliError>
     Ok(())
 }
 
-/// One copy of a part, as reported by `FILE EXPLAIN`.
-pub(super) struct PartCopy {
-    pub(super) part: u64,
-    pub(super) role: String,
-    pub(super) port: String,
-    pub(super) state: String,
-    verified: String,
-}
-
-#[cfg(test)]
-impl PartCopy {
-    pub(super) fn new(part: u64, role: &str, port: &str, state: &str) -> Self {
-        let (role, port, state) = (role.into(), port.into(), state.into());
-        PartCopy { part, role, port, state, verified: "never".into() }
-    }
-}
-
 /// Returns the location and state of all copies of a file's parts.
 pub(super) fn copies(target: &RingTarget<'_>, text: &str) -> Result<Vec<PartCopy>, CliError> {
     let lines = target.well(target.client.read(RingRequest::Explain(name(text)?)))?;
-    let read = |line: &String| {
-        let mut fields = line.strip_prefix("part ")?.split(' ').map(str::to_owned);
-        let (part, role, port, state) = (fields.next()?.parse().ok()?, fields.next()?, fields.next()?, fields.next()?);
-        let verified = fields.next()?.strip_prefix("verified=")?.to_owned();
-        Some(PartCopy { part, role, port, state, verified })
-    };
-    Ok(lines.iter().filter_map(read).collect())
+    Ok(lines.iter().filter_map(|line| PartCopy::read(line)).collect())
 }
 
 /// Show which nodes store the parts of a file

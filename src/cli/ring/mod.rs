@@ -8,7 +8,7 @@
 //! | `target` | makes the client, and turns its errors into exit statuses |
 //! | `push` `pull` `transfer` | upload and download of single files; the steps that they share with folders |
 //! | `push_folders` `pull_folder` `parallel` | the same with `-r`; their workers, progress bar and sum |
-//! | `files` | list, rm, undo, stat, explain |
+//! | `files` `part_copy` | list, rm, undo, stat, explain; the copies of a part |
 //! | `nodes` | heal, scrub, what-if, drain, forget, rebuild, topology |
 //! | `rebalance` | moves files to nodes that joined later |
 //! | `status` | the ring as a picture |
@@ -23,6 +23,7 @@ mod meeting;
 mod nodes;
 pub(super) mod ouroboros_compat;
 mod parallel;
+mod part_copy;
 mod pull;
 mod pull_folder;
 mod push;
@@ -51,8 +52,8 @@ Examples:
       Show node states, backups and missing parts
   printf 'FILE PULL photo.jpg\\n' | nc 127.0.0.1 8000 > photo.jpg
 
-Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node is reachable, or too few
-nodes answer (not done), 5 there is no such file")]
+Exit status: 0 done, 1 refused (not done), 2 wrong usage, 3 unknown whether done, 4 no node is reachable, too few
+nodes answer, or a part has no copy that answers (not done), 5 there is no such file")]
 pub(crate) struct Args {
     #[command(subcommand)]
     what: RingCommand,

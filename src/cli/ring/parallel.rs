@@ -1,38 +1,71 @@
-//! Transfers many files at once, with one progress bar and one sum.
+//! Works on many files at once, with one progress bar and one sum.
 
 use super::target::RingTarget;
 use super::transfer::progress;
 use crate::cli::CliError;
 use crate::cli::several::Outcomes;
 use crate::service::ring::text::ClientError;
-use crate::service::ring::text::reply::ErrorCode;
+use crate::service::ring::text::client_replies::FileStat;
+use crate::service::ring::text::reply::{ErrorCode, error_with_code};
 use crate::words::{counted, number, size};
 use indicatif::ProgressBar;
 use serde_json::Value;
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// Options for folders
 #[derive(clap::Args)]
 pub(super) struct FolderArgs {
-    /// Take folders with everything in them, and skip files that are equal
+    /// Take folders with everything in them
     #[arg(long, short)]
     pub(super) recursive: bool,
-    /// Number of files that are transferred at once; default: 16
+    /// Number of files at once; default: 16
     #[arg(long, short, requires = "recursive", value_name = "N", value_parser = clap::value_parser!(u8).range(1..=64))]
     jobs: Option<u8>,
 }
 
-/// A file that is to be transferred.
+/// A file that a command works on.
 pub(super) trait Job: Sync {
     /// The name by which the user knows the file.
-    fn name(&self) -> std::borrow::Cow<'_, str>;
+    fn name(&self) -> Cow<'_, str>;
     fn bytes(&self) -> u64;
+}
+
+/// A file of the ring's list.
+pub(super) struct Listed {
+    pub(super) name: String,
+    pub(super) stat: FileStat,
+}
+
+impl Listed {
+    /// Returns the files whose names begin with `prefix`, sorted. A folder without files does not exist.
+    pub(super) fn in_folder(target: &RingTarget<'_>, prefix: &str) -> Result<Vec<Self>, CliError> {
+        let listed = |(name, stat)| Listed { name, stat };
+        let files: Vec<_> =
+            target.well(target.client.list(prefix).map(|row| Ok(listed(row?.into_stat()))).collect())?;
+        if files.is_empty() && !prefix.is_empty() {
+            let advice = "`nodewright ring list --by-folder` shows the folders, and a single file needs no -r";
+            let text = format!("no name begins with '{prefix}' (nothing was done): {advice}");
+            return target.well(Err(error_with_code(ErrorCode::NotFound, &text).into()));
+        }
+        Ok(files)
+    }
+}
+
+impl Job for Listed {
+    fn name(&self) -> Cow<'_, str> {
+        self.name.as_str().into()
+    }
+
+    fn bytes(&self) -> u64 {
+        self.stat.size
+    }
 }
 
 /// What became of a file, with its line for `--json`.
 pub(super) enum Done {
-    Transferred(Value),
+    Changed(Value),
     Equal(Value),
 }
 
@@ -51,7 +84,7 @@ impl Share<'_> {
     }
 }
 
-/// Runs `work` for all jobs until `is_stopped`, and reports the outcomes. `verb` is "stored" or "fetched".
+/// Runs `work` for all jobs until `is_stopped`, and reports the outcomes. `verb` is a word such as "stored".
 pub(super) fn run<J: Job>(
     (target, args): (&RingTarget<'_>, &FolderArgs),
     (jobs, verb): (&[J], &str),
@@ -86,7 +119,7 @@ pub(super) fn run<J: Job>(
             }
             let name = job.name();
             let told = match outcomes.add(&name, done.map_err(|error| target.failed(&error, Some(&name)))) {
-                Ok(Done::Transferred(told)) => {
+                Ok(Done::Changed(told)) => {
                     (files, bytes) = (files + 1, bytes + job.bytes());
                     told
                 }
@@ -106,20 +139,19 @@ pub(super) fn run<J: Job>(
     });
     bar.finish_and_clear();
     if !target.json {
-        target.terminal.line(&format!("{} {verb} ({}), {} equal", counted(files, "file"), size(bytes), number(equal)));
+        let equal = if equal > 0 { format!(", {} equal", number(equal)) } else { String::new() };
+        target.terminal.line(&format!("{} {verb} ({}){equal}", counted(files, "file"), size(bytes)));
     }
     match is_stopped() {
         true => {
             Err(CliError::interrupted(format!("interrupted: {}; repeat the command to continue", outcomes.sum("done"))))
         }
-        false => outcomes.finish("done", "repeat the command to continue"),
+        false => outcomes.finish("done", "remove the causes, and repeat the command"),
     }
 }
 
-/// Returns whether the other files would fail in the same way. A part without a copy concerns only its file.
+/// Returns whether the other files would fail in the same way.
 fn concerns_all(error: &ClientError) -> bool {
-    let lacks_part = matches!(error, ClientError::Refused(why) if why.text.starts_with("part "));
-    error.is_temporary() && !lacks_part
-        || matches!(error, ClientError::Denied(_))
-        || error.code() == Some(ErrorCode::Auth)
+    let is_denied = matches!(error, ClientError::Denied(_)) || error.code() == Some(ErrorCode::Auth);
+    is_denied || error.is_temporary() && !error.lacks_part()
 }

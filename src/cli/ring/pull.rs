@@ -2,12 +2,12 @@
 
 use super::parallel::FolderArgs;
 use super::pull_folder::{self, TargetFolder};
-use super::target::{RingArgs, RingTarget, name};
+use super::target::{RingArgs, RingTarget, folder_prefix, name};
 use super::transfer::{download, fetched_json, progress};
 use crate::cli::CliError;
 use crate::cli::output_file::{Destination, OutputFile, unwritten};
 use crate::cli::terminal::Terminal;
-use crate::ring_client::{prefix_of, unchanged};
+use crate::ring_client::unchanged;
 use crate::service::ring::client::BLOCK_BYTES;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::client_replies::FileStat;
@@ -80,10 +80,7 @@ fn find<'t>(args: &Args, terminal: &'t Terminal) -> Result<RingTarget<'t>, CliEr
 }
 
 fn run_folder(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
-    let prefix = prefix_of(&args.name);
-    if !prefix.is_empty() {
-        name(&prefix)?;
-    }
+    let prefix = folder_prefix(&args.name)?;
     if args.output.as_ref().is_some_and(|output| output.as_os_str() == "-") {
         return Err(CliError::usage("a folder cannot go to standard output (nothing was done): name a folder"));
     }
@@ -97,6 +94,10 @@ fn run_folder(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
 fn in_folder(folder: &Path, name: &Path) -> Result<PathBuf, CliError> {
     let path = folder.join(name);
     match path.symlink_metadata() {
+        Ok(about) if about.is_dir() => Err(CliError::failed(format!(
+            "{} is a folder (nothing was done): name a file with --output",
+            path.display()
+        ))),
         Ok(_) => {
             Err(CliError::failed(format!("{0} exists (nothing was done): --output {0} replaces it", path.display())))
         }

@@ -3,7 +3,7 @@
 //! **Guarantee.** Nothing is written outside the target folder, whatever names the ring has: a name becomes a path only
 //! segment by segment, and no symbolic link below the target folder is followed.
 
-use super::parallel::{self, Done, FolderArgs, Job, Share};
+use super::parallel::{self, Done, FolderArgs, Listed, Share};
 use super::target::RingTarget;
 use super::transfer::{download, fetched_json, has_root, local};
 use crate::cli::CliError;
@@ -11,27 +11,10 @@ use crate::ring_client::{Client, unchanged};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::client_replies::FileStat;
-use crate::service::ring::text::reply::{ErrorCode, error_with_code};
-use std::borrow::Cow;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-
-/// A file of the ring's list.
-struct Listed {
-    name: String,
-    stat: FileStat,
-}
-
-impl Job for Listed {
-    fn name(&self) -> Cow<'_, str> {
-        self.name.as_str().into()
-    }
-
-    fn bytes(&self) -> u64 {
-        self.stat.size
-    }
-}
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Where the files go.
 pub(super) struct TargetFolder<'a> {
@@ -43,23 +26,28 @@ pub(super) struct TargetFolder<'a> {
 }
 
 pub(super) fn run(target: &RingTarget<'_>, folder: &TargetFolder<'_>, args: &FolderArgs) -> Result<(), CliError> {
-    let rows = target.client.list(folder.prefix).map(|row| row.map(|row| row.into_stat()));
-    let files =
-        target.well(rows.map(|row| row.map(|(name, stat)| Listed { name, stat })).collect::<Result<Vec<_>, _>>())?;
-    if files.is_empty() && !folder.prefix.is_empty() {
-        let advice = "`nodewright ring list --by-folder` shows the folders, and a single file needs no -r";
-        let text = format!("no name begins with '{}' (nothing was done): {advice}", folder.prefix);
-        return target.well(Err(error_with_code(ErrorCode::NotFound, &text).into()));
-    }
+    let files = Listed::in_folder(target, folder.prefix)?;
     let unusable = |error| local(folder.path, format!("no folder can be made here: {error} (nothing was done)"));
     target.well(fs::create_dir_all(folder.path).map_err(unusable))?;
+    let (hasty, has_waited) = (target.client.clone().without_waiting_for_parts(), AtomicBool::new(false));
+    let fetch = |file: &Listed, share: &Share<'_>| {
+        if is_also_folder(&file.name, &files) {
+            let advice = "pull it alone with --output FILE, or delete one of them";
+            return Err(ClientError::Local(format!("'{}' is also a folder in the ring: {advice}", file.name)));
+        }
+        // Nodes that were missing for a whole timeout are not awaited again for each further file.
+        let client = if has_waited.load(Ordering::Relaxed) { &hasty } else { &target.client };
+        folder
+            .fetch(client, file, share)
+            .inspect_err(|error| _ = has_waited.fetch_or(error.lacks_part(), Ordering::Relaxed))
+    };
     // Ctrl-C needs no handler: a repeated command continues the partial files.
-    parallel::run(
-        (target, args),
-        (&files, "fetched"),
-        || false,
-        |file, share| folder.fetch(&target.client, file, share),
-    )
+    parallel::run((target, args), (&files, "fetched"), || false, fetch)
+}
+
+fn is_also_folder(name: &str, sorted: &[Listed]) -> bool {
+    let prefix = format!("{name}/");
+    sorted.get(sorted.partition_point(|file| file.name < prefix)).is_some_and(|next| next.name.starts_with(&prefix))
 }
 
 impl TargetFolder<'_> {
@@ -93,7 +81,7 @@ impl TargetFolder<'_> {
                 unchanged(|| {
                     let stat = listed.take().map_or_else(|| client.stat(name.as_str()), Ok)?;
                     download(client, (&name, &stat), &path, |bytes| share.reach(bytes))?;
-                    Ok(Done::Transferred(told(&stat)))
+                    Ok(Done::Changed(told(&stat)))
                 })
             }
         }

@@ -3,7 +3,7 @@
 use super::parallel::FolderArgs;
 use super::push_folders;
 use super::target::{RingArgs, RingTarget, name};
-use super::transfer::{has_root, progress, skipped_json, stored_json};
+use super::transfer::{has_root, is_readable, progress, skipped_json, stored_json};
 use crate::cli::CliError;
 use crate::cli::input_file::InputFile;
 use crate::cli::serving::stop_requests;
@@ -41,7 +41,7 @@ pub(super) struct Args {
     /// The files; '-' is standard input
     #[arg(required = true)]
     files: Vec<PathBuf>,
-    /// Name in the ring, for a single file or folder; default: the last segment of its path
+    /// Name in the ring, for a single file or folder; default: the last segment of its path, none for . and ..
     #[arg(long)]
     name: Option<String>,
     /// Use each file's path as its name in the ring, not only the last segment
@@ -132,8 +132,9 @@ fn store(target: &RingTarget<'_>, mut input: InputFile, name: &FileName, args: &
             return Ok(());
         }
     }
-    let size = args.size.or(input.length());
-    let options = size.into_iter().fold(args.if_version.unwrap_or_default(), PushOptions::size);
+    // A pipe is a stream even with `--size`, because only a stream may be silent for long.
+    let (length, size) = (input.length().filter(|_| args.size.is_none()), args.size.or(input.length()));
+    let options = length.into_iter().fold(args.if_version.unwrap_or_default(), PushOptions::size);
     let input: Box<dyn Read> = match args.size {
         Some(size) => Box::new(Exactly::new(input, size).map_err(unreadable)?),
         None => Box::new(input),
@@ -152,12 +153,11 @@ fn stored_alike(target: &RingTarget<'_>, input: &mut InputFile, name: &FileName)
     let stat =
         target.client.ask_once(&RingRequest::Stat(name.clone())).and_then(|lines| FileStat::read(&lines.concat()));
     let Some(stat) = stat.ok().filter(|stat| Some(stat.size) == input.length()) else { return Ok(None) };
-    let is_alike = has_root(&mut *input, &stat.root)?;
+    let is_alike = has_root(&mut *input, &stat.root)? && is_readable(&target.client, name, &stat) == Ok(true);
     input.rewind().map(|()| is_alike.then_some(stat))
 }
 
-/// An input whose size the user has stated. Its last bytes are returned only if nothing follows, so the ring never
-/// completes a file that was cut off.
+/// An input whose size the user has stated. Any other size is an error, so the ring never completes a file that was cut off.
 struct Exactly<R> {
     input: R,
     left: u64,
@@ -180,6 +180,9 @@ impl<R: Read> Exactly<R> {
 impl<R: Read> Read for Exactly<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.input.by_ref().take(self.left).read(buffer)?;
+        if length == 0 && self.left > 0 && !buffer.is_empty() {
+            return Err(io::Error::other(format!("the input ended {} bytes early", self.left)));
+        }
         self.left -= length as u64;
         self.check_end().map(|()| length)
     }

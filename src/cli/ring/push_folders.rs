@@ -2,7 +2,7 @@
 
 use super::parallel::{self, Done, FolderArgs, Job, Share};
 use super::target::RingTarget;
-use super::transfer::{has_root, local, skipped_json, stored_json};
+use super::transfer::{has_root, is_readable, local, one_line, skipped_json, stored_json};
 use crate::cli::CliError;
 use crate::cli::input_file::InputFile;
 use crate::cli::serving::stop_requests;
@@ -12,6 +12,7 @@ use crate::service::ring::client::AGAIN_AFTER;
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::ClientError;
 use crate::service::ring::text::client_replies::FileStat;
+use serde_json::json;
 use std::borrow::Cow;
 use std::fs::{self, Metadata};
 use std::io::{self, Read};
@@ -31,7 +32,7 @@ struct Found {
 
 impl Job for Found {
     fn name(&self) -> Cow<'_, str> {
-        self.name.as_ref().map_or_else(|_| self.path.to_string_lossy(), |name| name.as_str().into())
+        self.name.as_ref().map_or_else(|_| one_line(&self.path).into(), |name| name.as_str().into())
     }
 
     fn bytes(&self) -> u64 {
@@ -95,7 +96,10 @@ fn walk(top: (PathBuf, PathBuf, io::Result<Metadata>), files: &mut Vec<Found>, t
             Ok(about) => {
                 let what = if about.is_symlink() { "a symbolic link" } else { "no regular file" };
                 target.terminal.progress_done();
-                target.terminal.note(&format!("{} is left out: it is {what}", path.display()));
+                match target.json {
+                    true => target.terminal.json(&json!({ "file": path.to_string_lossy(), "left_out": what })),
+                    false => target.terminal.note(&format!("{} is left out: it is {what}", one_line(&path))),
+                }
                 continue;
             }
             Err(error) => (Err(error.to_string()), 0),
@@ -107,12 +111,21 @@ fn walk(top: (PathBuf, PathBuf, io::Result<Metadata>), files: &mut Vec<Found>, t
     }
 }
 
-/// Notes which of the sorted `files` the ring has with the same size.
+/// Notes which of the sorted `files` the ring has with the same size. Warns of names that become both file and folder.
 fn compare(prefix: &str, files: &mut [Found], target: &RingTarget<'_>) -> Result<(), CliError> {
     let named = files.partition_point(|file| file.name.is_ok());
     for row in target.client.list(prefix) {
         let (name, stat) = target.well(row)?.into_stat();
-        if let Ok(at) = files[..named].binary_search_by(|file| (*file.name()).cmp(&name))
+        let find = |name: &str| files[..named].binary_search_by(|file| (*file.name()).cmp(name));
+        let below = format!("{name}/");
+        let is_folder_here =
+            files[..named].get(find(&below).unwrap_or_else(|at| at)).is_some_and(|it| it.name().starts_with(&below));
+        if is_folder_here || name.match_indices('/').any(|(end, _)| find(&name[..end]).is_ok()) {
+            let effect =
+                "`pull -r` cannot restore a file and a folder of one name: delete it with `nodewright ring rm`";
+            target.terminal.note(&format!("the ring keeps '{name}', which this folder no longer has. {effect}"));
+        }
+        if let Ok(at) = find(&name)
             && files[at].bytes == stat.size
         {
             files[at].stored = Some(stat.into());
@@ -133,6 +146,7 @@ fn store(
     let is_equal = |stat: &FileStat| has_root(open()?, &stat.root).map_err(|error| local(&file.path, error));
     if let Some(stat) = &file.stored
         && is_equal(stat)?
+        && is_readable(client, name, stat)?
     {
         return Ok(Done::Equal(skipped_json(name, stat)));
     }
@@ -141,7 +155,7 @@ fn store(
         let input = open()?;
         let options = input.length().into_iter().fold(PushOptions::default(), PushOptions::size);
         let error = match client.push_from(name.as_str(), Counted { input, bytes: 0, share }, options) {
-            Ok(receipt) => return Ok(Done::Transferred(stored_json(name, &receipt))),
+            Ok(receipt) => return Ok(Done::Changed(stored_json(name, &receipt))),
             Err(error) => error,
         };
         if !error.is_temporary() || first_failure.get_or_insert_with(Instant::now).elapsed() >= timeout {
@@ -151,7 +165,9 @@ fn store(
         // A second version of the same bytes would displace the content that an undo can bring back.
         if error.effect() == Effect::Unknown {
             match client.stat(name.as_str()) {
-                Ok(stat) if is_equal(&stat)? => return Ok(Done::Equal(skipped_json(name, &stat))),
+                Ok(stat) if is_equal(&stat)? && is_readable(client, name, &stat)? => {
+                    return Ok(Done::Equal(skipped_json(name, &stat)));
+                }
                 Err(silent) if silent.is_temporary() => return Err(error),
                 _ => {}
             }

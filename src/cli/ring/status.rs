@@ -1,7 +1,8 @@
 //! `nodewright ring status`: draws the state of the ring.
 
-use super::files::{PartCopy, copies};
+use super::files::copies;
 use super::nodes::hops;
+use super::part_copy::PartCopy;
 use super::target::{RingArgs, RingTarget};
 use crate::cli::CliError;
 use crate::cli::terminal::{Colour, Terminal};
@@ -189,7 +190,7 @@ mod tests {
     use super::*;
 
     fn copy(part: u64, role: &str, port: &str, state: &str) -> PartCopy {
-        PartCopy::new(part, role, port, state)
+        PartCopy::read(&format!("part {part} {role} {port} {state} verified=never")).expect("a copy")
     }
 
     #[test]

@@ -6,7 +6,7 @@ use crate::cli::tls::ClientTlsArgs;
 use crate::cli::token::token;
 use crate::cli::values::duration;
 use crate::error::Effect;
-use crate::ring_client::Client;
+use crate::ring_client::{Client, prefix_of};
 use crate::service::ring::name::FileName;
 use crate::service::ring::text::reply::ErrorCode;
 use crate::service::ring::text::{ClientError, RingRequest};
@@ -122,7 +122,9 @@ impl RingTarget<'_> {
     pub(super) fn failed(&self, error: &ClientError, name: Option<&str>) -> CliError {
         let (status, code) = status_and_code(error);
         if !self.json {
-            return CliError { status, message: error.to_string() };
+            let advice =
+                if error.code() == Some(ErrorCode::Auth) { ": name the ring's token with --token-file" } else { "" };
+            return CliError { status, message: format!("{error}{advice}") };
         }
         let mut told = json!({ "problem": { "code": code, "message": error.to_string(), "state": error.effect() } });
         name.into_iter().for_each(|name| told["name"] = name.into());
@@ -140,6 +142,12 @@ impl RingTarget<'_> {
 pub(super) fn name(text: &str) -> Result<FileName, CliError> {
     FileName::from_bytes(text.as_bytes())
         .map_err(|error| CliError::usage(format!("'{}': {error}", text.escape_debug())))
+}
+
+/// Parses the name of a folder, and returns the start of the names of its files.
+pub(super) fn folder_prefix(text: &str) -> Result<String, CliError> {
+    let prefix = prefix_of(text);
+    if prefix.is_empty() { Ok(prefix) } else { name(&prefix).map(String::from) }
 }
 
 /// Returns the exit status for an error, and its code in JSON.

@@ -1,12 +1,14 @@
 //! The steps that transfers of single files and of folders share.
 
+use super::part_copy::PartCopy;
 use crate::cli::output_file::publish;
 use crate::cli::scratch_file;
 use crate::ring_client::Client;
 use crate::service::ring::client::BLOCK_BYTES;
 use crate::service::ring::name::FileName;
-use crate::service::ring::text::ClientError;
 use crate::service::ring::text::client_replies::{FileStat, PushReceipt};
+use crate::service::ring::text::reply::ErrorCode;
+use crate::service::ring::text::{ClientError, RingRequest};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use serde_json::{Value, json};
 use std::fmt::Display;
@@ -29,7 +31,24 @@ pub(super) fn progress(total: Option<u64>, what: impl Display, json: bool) -> Pr
 
 /// Returns the error for a file of this machine.
 pub(super) fn local(path: &Path, why: impl Display) -> ClientError {
-    ClientError::Local(format!("{}: {why}", path.display()))
+    ClientError::Local(format!("{}: {why}", one_line(path)))
+}
+
+/// Returns a path for a message. A line break in it must not look like a further message.
+pub(super) fn one_line(path: &Path) -> String {
+    path.to_string_lossy().replace('\n', "\\n")
+}
+
+/// Returns whether each part of a file has a copy that answers. An equal hash in the list does not prove that.
+pub(super) fn is_readable(client: &Client, name: &FileName, stat: &FileStat) -> Result<bool, ClientError> {
+    let lines = match client.ask(&RingRequest::Explain(name.clone())) {
+        Err(error) if error.code() == Some(ErrorCode::NotFound) => return Ok(false),
+        lines => lines?,
+    };
+    let copies = Vec::from_iter(lines.iter().filter_map(|line| PartCopy::read(line)));
+    let parts = copies.chunk_by(|a, b| a.part == b.part).filter(|part| part.iter().any(|copy| copy.state == "there"));
+    // A part whose holders have all left has no line.
+    Ok(parts.count() as u64 == stat.parts)
 }
 
 /// Returns whether the rest of `input` has the hash `root`.
@@ -68,7 +87,12 @@ pub(super) fn download(
                 if had == 0 || matches!(error, ClientError::Damaged(_) | ClientError::Changed) {
                     fs::remove_file(&partial).map_err(here)?;
                 }
-                return Err(error);
+                return Err(match error {
+                    ClientError::Damaged(why) => {
+                        ClientError::Damaged(format!("{why}; the partial file was removed, so repeat the command"))
+                    }
+                    error => error,
+                });
             }
         }
     }

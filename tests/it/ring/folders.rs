@@ -59,7 +59,7 @@ fn a_folder_goes_there_and_back_and_a_second_run_skips_equal_files() {
     symlink("..", desk.dir.join("photos/circle")).expect("a link");
     assert!(desk.run("push photos", 2).contains("add -r"));
     let first = desk.run("push -r photos/", 0);
-    assert!(first.starts_with("4 files stored (1.0 MB), 0 equal") && first.contains("circle is left out"), "{first}");
+    assert!(first.starts_with("4 files stored (1.0 MB)\n") && first.contains("circle is left out"), "{first}");
     assert!(desk.run("pull -r photos --output copy", 0).starts_with("4 files fetched"));
     for (path, content) in files {
         assert!(desk.read(&format!("copy/{path}")).as_deref() == Some(content), "{path}");
@@ -77,6 +77,39 @@ fn a_folder_goes_there_and_back_and_a_second_run_skips_equal_files() {
     assert_eq!(desk.read("copy/-").as_deref(), Some(&b"new"[..]));
     assert_eq!(desk.run("pull -r . --json", 0).matches("\"skipped\":true").count(), 4);
     desk.run("pull -r phot", 5);
+
+    desk.ring.stores(0, "photos-2/kept", b"content");
+    desk.run("rm -r photos /", 2);
+    assert!(desk.run("rm -r photos", 0).starts_with("4 files deleted"));
+    assert_eq!(desk.run("list --json", 0).lines().count(), 1);
+}
+
+#[test]
+fn a_file_that_the_ring_has_lost_stops_no_pull_and_is_stored_again() {
+    let mut desk = Desk::new();
+    desk.write("d/lost", &content(MIB));
+    desk.write("d/small", b"content");
+    desk.run("push -r d", 0);
+    desk.ring.kill(0);
+    for folder in ["ring/chunks", "content"] {
+        let _ = fs::remove_dir_all(desk.ring.dir(0).join(folder)); // the visible name may not exist yet
+    }
+    desk.ring.spawn(0);
+    desk.ring.until(0, "FILE EXPLAIN d/lost\n", |copies| copies.contains(" missing "));
+    assert!(desk.run("pull -r d --output copy --timeout 5s --jobs 1", 4).contains("1 of 2 files done, 1 failed"));
+    assert!(desk.run("push -r d", 0).starts_with("1 file stored (1.0 MB), 1 equal"));
+    assert!(desk.run("pull -r d --output copy", 0).starts_with("1 file fetched"));
+}
+
+#[test]
+fn a_name_that_is_both_file_and_folder_is_reported() {
+    let desk = Desk::new();
+    desk.ring.stores(0, "d/a/old", b"content");
+    desk.ring.stores(0, "d/b", b"content");
+    ["d/a", "d/b/new"].iter().for_each(|path| desk.write(path, b"content"));
+    assert_eq!(desk.run("push -r d", 0).matches("the ring keeps ").count(), 2);
+    assert_eq!(desk.run("pull -r d --output copy", 1).matches("is also a folder").count(), 2);
+    assert!(desk.read("copy/a/old").is_some() && desk.read("copy/b/new").is_some());
 }
 
 #[test]

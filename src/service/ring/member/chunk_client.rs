@@ -55,6 +55,7 @@ impl ChunkClient {
             Request::Store(chunk_store::Request::Put { offset, seal, .. }) => {
                 *offset == 0 && (seal.is_some() || bytes.is_empty())
             }
+            Request::Store(chunk_store::Request::Has(_)) => matches!(asker, Asker::Audit(..)),
             request => matches!(request, Request::Fetch(_) | Request::Store(chunk_store::Request::Keep { .. })),
         };
         self.open.insert(self.numbered, Open { node, incarnation, asker, until, is_impatient });

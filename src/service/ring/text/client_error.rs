@@ -69,4 +69,9 @@ impl ClientError {
         matches!(self, ClientError::Unreachable(_) | ClientError::Broken { .. })
             || matches!(self.code(), Some(ErrorCode::Unavailable | ErrorCode::Busy))
     }
+
+    /// Returns whether a part of one file has no copy that answers. Other requests may well succeed at the same node.
+    pub(crate) fn lacks_part(&self) -> bool {
+        matches!(self, ClientError::Refused(why) if why.code == Some(ErrorCode::Unavailable) && why.text.starts_with("part "))
+    }
 }

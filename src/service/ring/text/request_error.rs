@@ -92,7 +92,8 @@ impl RequestError {
 pub(crate) fn explanation(text: &str) -> &'static str {
     match text.split_whitespace().collect::<Vec<_>>()[..] {
         ["UNAVAILABLE", "part", _, "holders", ..] => {
-            ": no node that answers has this part of the file. `nodewright status` says which nodes to start"
+            ": no node that answers has this part of the file. `nodewright status` says which nodes to start; \
+             if all run, the part is lost, and the file must be pushed again"
         }
         _ => "",
     }
