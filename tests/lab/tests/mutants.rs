@@ -51,6 +51,7 @@ const PROPERTIES: &[&str] = &[
     "ring: what is listed can be read",
     "ring: nothing is left in stage",
     "ring: no wrong byte",
+    "ring: no garbage remains",
     "ring: copies are what was pushed",
     "catalog: a stored chunk keeps a copy",
     "catalog: without a loss, each holder has its copy",
@@ -214,14 +215,17 @@ const FROM: &[(&str, &str, u64)] = &[
     ("documents", "applied-twice", 14),
     ("documents", "unique-blind", 14),
     ("documents", "snapshot-unsynced", 25),
-    ("sharing", "late-view-dropped", 20),
+    ("ring", "stores-broken-stream", 207),
+    ("ring", "never-settles", 63),
+    ("ring", "ack-before-sync", 20),
+    ("sharing", "late-view-dropped", 23),
     ("election.textbook", "epoch-not-persisted", 16),
     ("stego", "no-fence", 55),
     ("stego", "recorded-twice", 1683),
     ("voters", "first-copy", 124),
     ("bank", "lease-read", 23),
     ("locks", "valid-from-reply", 41),
-    ("sharing", "grant-resets-count", 67),
+    ("sharing", "grant-resets-count", 78),
 ];
 
 fn simulated() -> Vec<Row> {
@@ -271,6 +275,12 @@ fn every_property_has_a_planted_bug_that_it_catches() {
     let unknown: Vec<_> =
         rows.iter().filter(|row| !PROPERTIES.contains(&row.property)).map(|row| row.property).collect();
     assert!(unknown.is_empty(), "not in the list of properties: {unknown:?}");
+}
+
+#[test]
+fn each_simulated_bug_breaks_a_property_of_the_list() {
+    let unknown: Vec<_> = SIMULATED.iter().filter(|(property, ..)| !PROPERTIES.contains(property)).collect();
+    assert!(unknown.is_empty(), "{unknown:?}");
 }
 
 #[test]

@@ -20,7 +20,7 @@ fn acknowledged_files_are_there_and_copies_are_repaired() {
 #[test]
 fn a_world_destroys_fewer_copies_than_a_part_has() {
     let scenario = find("ring").expect("shipped");
-    let batch = seeds("sim_ring::a_world_destroys_fewer_copies_than_a_part_has", 6..7)
+    let batch = seeds("sim_ring::a_world_destroys_fewer_copies_than_a_part_has", 2..3)
         .must_happen(&["disks kept because of unreported damage"]);
     let run = batch.start_with(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None));
     if let Err(failure) = run {

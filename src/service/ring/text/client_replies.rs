@@ -1,5 +1,6 @@
 //! Typed replies, and how clients read them from text. [`reply`](super::reply) writes them.
 
+use super::super::catalog::File;
 use super::super::durability::Durability;
 use super::super::name::percent_decode;
 use super::client_error::ClientError;
@@ -108,6 +109,19 @@ fn number(text: &str, line: &str) -> Result<u64, ClientError> {
 }
 
 impl FileStat {
+    /// The state of a file.
+    pub(crate) fn of(file: &File) -> Self {
+        FileStat {
+            size: file.content.size,
+            root: blake3::Hash::from(file.content.root).to_string(),
+            version: file.content.version,
+            parts: file.parts().count() as u64,
+            copies: file.copies().into(),
+            mtime_ms: file.content.mtime_ms,
+            deleted: false,
+        }
+    }
+
     /// Parses the reply line.
     ///
     /// # Errors
@@ -155,6 +169,11 @@ impl PushReceipt {
 }
 
 impl RangeHeader {
+    /// `length` bytes of a file.
+    pub fn of(length: u64, file: &File) -> Self {
+        RangeHeader { length, size: file.content.size, version: file.content.version }
+    }
+
     /// Parses the header line.
     ///
     /// # Errors

@@ -83,31 +83,9 @@ impl fmt::Display for PushReceipt {
     }
 }
 
-impl RangeHeader {
-    /// `length` bytes of a file.
-    pub fn of(length: u64, file: &File) -> Self {
-        RangeHeader { length, size: file.content.size, version: file.content.version }
-    }
-}
-
 impl fmt::Display for RangeHeader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "OK {} of {} v{}", self.length, self.size, self.version)
-    }
-}
-
-impl FileStat {
-    /// The state of a file.
-    pub(crate) fn of(file: &File) -> Self {
-        FileStat {
-            size: file.content.size,
-            root: hex(&file.content.root),
-            version: file.content.version,
-            parts: file.parts().count() as u64,
-            copies: file.copies().into(),
-            mtime_ms: file.content.mtime_ms,
-            deleted: false,
-        }
     }
 }
 

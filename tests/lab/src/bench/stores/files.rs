@@ -14,7 +14,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// With these flags, a small file has only as many parts as copies.
-const FEW_PARTS: &[&str] = &["--min-part", "64k"];
+const FEW_PARTS: &[&str] = &["--min-part", "65536"];
 
 /// A refill is complete when so many files, evenly chosen, have all their copies.
 const SAMPLES: u64 = 200;

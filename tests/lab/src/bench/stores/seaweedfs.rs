@@ -7,8 +7,12 @@ use std::collections::btree_map::Entry;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
+use std::time::Duration;
 
 pub(super) const PROGRAM: &str = "weed";
+
+/// A new master takes its first writes, and may then refuse all for 15 s.
+const WARM_UP: Duration = Duration::from_secs(25);
 
 pub(super) struct SeaweedFs {
     master: String,
@@ -32,6 +36,8 @@ impl SeaweedFs {
         };
         let servers = (0..=volumes).map(start).collect::<io::Result<_>>()?;
         let store = SeaweedFs { master: all[0].clone(), _servers: servers, _folder: folder };
+        once_up(|| store.connect()?.store())?;
+        std::thread::sleep(WARM_UP);
         once_up(|| store.connect()?.store()).map(|()| store)
     }
 
