@@ -23,7 +23,39 @@ pub enum Encoding {
     SelfDescribing,
 }
 
+/// A value cannot be encoded or decoded. The text continues a sentence about the value: "the message cannot be ...".
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum EncodingError {
+    /// The value's `Serialize` has failed, or the value would not arrive as it is.
+    #[error("cannot be encoded: {0}")]
+    Encode(String),
+    /// The bytes are no value of the type.
+    #[error("cannot be decoded: {0}")]
+    Decode(String),
+}
+
 impl Encoding {
+    /// Encodes a value, for components that carry users' values in their own messages.
+    ///
+    /// # Errors
+    /// The value cannot be encoded, or a receiver would decode another value.
+    #[inline]
+    pub fn to_bytes<T: Serialize + DeserializeOwned>(self, value: &T) -> Result<Vec<u8>, EncodingError> {
+        let bytes = self.encode(value).map_err(EncodingError::Encode)?;
+        check_arrival(self, value, &bytes).map_err(EncodingError::Encode)?;
+        Ok(bytes)
+    }
+
+    /// Decodes the result of [`Encoding::to_bytes`].
+    ///
+    /// # Errors
+    /// The bytes are no value of the type `T`.
+    #[inline]
+    pub fn from_bytes<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, EncodingError> {
+        self.decode(bytes).map_err(EncodingError::Decode)
+    }
+
     #[inline]
     pub(crate) fn encode<T: Serialize>(self, value: &T) -> Result<Vec<u8>, String> {
         match self {

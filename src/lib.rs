@@ -31,6 +31,8 @@
 //! | have a leader | [`Node::has_election`] | [guide::library] |
 //! | have the same order of commands on all nodes | [`Node::has_replicated_log`] | [guide::replicated_log] |
 //! | replicate my own state | [`machine::StateMachine`] | [guide::state_machines] |
+//! | spread work over the nodes by keys | [`actor::Actor`] | [guide::actors] |
+//! | publish and subscribe by name | [`topic::Topic`] | [guide::topics] |
 //! | store documents | [`Node::has_documents`] | [guide::documents] |
 //! | store files | [`Node::has_ring`] | [guide::ring] |
 //! | hide data in images | [`stego::embed`] | [guide::steganography] |
@@ -50,11 +52,14 @@
 // A build with fewer features leaves shared helpers unused.
 #![cfg_attr(not(feature = "default"), allow(dead_code, unnameable_types))]
 
+// Actors and topics name the crate as its users do.
+extern crate self as nodewright;
+
 use deprecated::inside;
 
 pub use bytes::Bytes;
 pub use component::{Undecodable, Unsent};
-pub use encoding::Encoding;
+pub use encoding::{Encoding, EncodingError};
 pub use error::CallError;
 #[cfg(feature = "cloud")]
 pub use inside::node::Cloud;
@@ -93,9 +98,9 @@ pub mod prelude {
 pub mod overview {
     pub use crate::inside::service::overview::{
         ClusterHistory, ClusterVerdict, CollectionOverview, ComponentOverview, CopiesPage, DocumentsOverview,
-        FileCopies, FileCounts, FilesOverview, Health, Hearing, HistoryPoint, HistorySpan, MachineUsage, MayStop,
-        NodeOverview, Overview, PartCopy, RepairProgress, Situation, StopAdvice, TaskCounts, TasksOverview,
-        TimelineEvent,
+        FileCopies, FileCounts, FilesOverview, Gauges, Health, Hearing, HistoryPoint, HistorySpan, MachineUsage,
+        MayStop, NodeGauges, NodeOverview, Overview, PartCopy, RepairProgress, Situation, StopAdvice, TaskCounts,
+        TasksOverview, TimelineEvent,
     };
 }
 
@@ -108,7 +113,7 @@ pub mod overview {
 pub mod machine {
     pub use crate::inside::node::{MachineCheck, MachineHandle, check_machine as check};
     pub use crate::inside::protocol::own_machines::{
-        Applied, Committed, MachineStopped, OwnMachines, Propose, Read, StateMachine,
+        Applied, Committed, MachineStopped, OwnMachines, Propose, Read, StateMachine, decode_whole,
     };
     pub use crate::inside::protocol::replicated_log::{Consistency, IdempotencyKey};
 }
@@ -362,12 +367,16 @@ pub mod transport;
 with_old_paths!(node);
 #[cfg(feature = "lab")]
 pub mod node;
-// L6: the command
+// L6: what stands on the public API, and the command
+#[cfg(feature = "actors")]
+pub mod actor;
 #[cfg(all(feature = "cli", not(feature = "lab")))]
 mod cli;
 #[cfg(all(feature = "cli", feature = "lab"))]
 pub mod cli;
+mod extensions;
 pub mod guide;
+pub mod topic;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use cli::main as command;

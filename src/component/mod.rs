@@ -59,7 +59,8 @@ pub use members::{EndReason, Members, Peer, PeerChange, PeerRole, Suspicion};
 pub use plan::{InclusionReason, Plan, Planned};
 pub use stack::ComponentStack;
 pub(crate) use task::{BoxedTask, TaskLimit};
-pub(crate) use typed::{Typed, panic_text, with_type};
+pub use typed::panic_text;
+pub(crate) use typed::{Typed, with_type};
 pub use wiring::{WiringFault, WiringReport};
 
 #[cfg(feature = "lab")]

@@ -13,8 +13,8 @@ pub(crate) fn with_type<T: 'static>(value: &dyn Typed) -> Option<&T> {
     (value as &dyn Any).downcast_ref()
 }
 
-/// Returns the message of a panic.
-pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
+/// Returns the message of a panic that [`std::panic::catch_unwind`] has caught, for components that run users' code.
+pub fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().copied().or(panic.downcast_ref::<String>().map(String::as_str));
     text.unwrap_or("without a message").to_owned()
 }

@@ -9,6 +9,8 @@
 //! | agree on one order, or on keys and values | [replicated_log] |
 //! | replicate my own state | [state_machines] |
 //! | use locks and leases, or run a job on one node | [map] |
+//! | spread work over the nodes by keys | [actors] |
+//! | publish and subscribe by name | [topics] |
 //! | store documents | [documents], [from_mongodb] |
 //! | store files | [ring] |
 //! | hide data in images | [steganography] |
@@ -47,5 +49,5 @@ guide_pages! {
     map demo library guarantees documents ring steganography sharing cloud simulator configuration operation security
     overview pages limits benchmarks features glossary from_distri from_rust_net from_cloudp2p from_ouroborosfs
     messages from_mongodb replicated_log upgrading
-    state_machines recipes
+    state_machines recipes actors topics
 }

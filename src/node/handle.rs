@@ -185,6 +185,8 @@ pub(super) fn missing(component: &str) -> CallError {
         "steganography" => ".has_steganography(..)",
         "overview" => ".has_overview()",
         "election" => ".has_election(RankBy::Id)",
+        "topics" => ".has_topics(..)",
+        _ if component.starts_with("actor.") => ".has_actors(..)",
         _ => ".has_component(..)",
     };
     CallError::Refused(format!("this node has no {component}: add it with {builder_call}"))

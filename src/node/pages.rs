@@ -11,7 +11,7 @@ use crate::error::CallError;
 use crate::http::BearerToken;
 use crate::http::pages::{ClusterPage, ClusterSource, PageServer, Site, TOKEN_FILE, page_token};
 use crate::http::server::origins::WebOrigin;
-use crate::service::overview::{ClusterHistory, CopiesPage, HistorySpan, Overview};
+use crate::service::overview::{ClusterHistory, CopiesPage, HistorySpan, NodeGauges, Overview};
 use crate::settings::Wrong;
 use crate::tls::ServerCertificate;
 use std::io;
@@ -250,6 +250,10 @@ impl ClusterSource for Running {
 
     fn overview(&self) -> Result<Overview, CallError> {
         Running::overview(self)
+    }
+
+    fn gauges(&self) -> Vec<NodeGauges> {
+        self.last_gauges().unwrap_or_default()
     }
 
     fn history(&self, span: HistorySpan) -> Result<ClusterHistory, CallError> {

@@ -5,7 +5,7 @@ use super::check::{CheckedSettings, DirectoryAccess, MEMBERS};
 use super::compose::ComposedNode;
 use super::error::{StartError, refused};
 use super::part::Serve;
-use super::running::{LaterRunning, Running, StartedNode};
+use super::running::{LaterRunning, LeaveStep, Running, StartedNode};
 use super::send_path::SendPath;
 use super::{callback_host, callback_watchdog};
 use crate::component::WiringReport;
@@ -26,6 +26,7 @@ pub struct BoundNode {
     composed: ComposedNode,
     binding: super::handle::HandleBinding,
     later: LaterRunning,
+    before_leave: Vec<LeaveStep>,
     name: String,
     /// Where clients reach the node's services, to be filled in.
     reached_at: std::sync::Arc<std::sync::OnceLock<String>>,
@@ -95,6 +96,7 @@ impl Node {
             composed,
             binding: self.binding,
             later: self.later,
+            before_leave: self.before_leave,
             name: self.name,
             reached_at,
             servers,
@@ -150,6 +152,7 @@ impl BoundNode {
             stats,
             clocks,
             name: self.name,
+            before_leave: self.before_leave,
             #[cfg(feature = "pages")]
             serving: std::sync::Mutex::default(),
         });

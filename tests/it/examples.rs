@@ -56,6 +56,12 @@ fn bank() {
     assert!(include_str!("../../examples/bank.rs").lines().count() <= 80, "a durable service takes at most 80 lines");
 }
 
+#[cfg(feature = "actors")]
+#[test]
+fn carts() {
+    check("carts", "delta sees 1 item in cart 7\nall carts have 200 items\ngamma hears: cart 7 bought {\"milk\": 1,");
+}
+
 #[test]
 fn election() {
     check("election", "continues the job");

@@ -34,6 +34,9 @@ const LAYERS: &[(&str, u8)] = &[
     ("ring_gateway", 4),
     ("tls", 4),
     ("node", 5),
+    ("actor", 6),
+    ("topic", 6),
+    ("extensions", 6),
     ("cli", 6),
     ("deprecated", 6),
     ("guide", 6),
@@ -52,6 +55,12 @@ const NEIGHBOURS: &[(&str, &str)] = &[
 
 /// Modules of layer 4 that may use protocols: they answer for the document store, and judge recorded runs.
 const KNOWS_PROTOCOLS: &[&[&str]] = &[&["http"], &["sim", "recorded"]];
+
+/// Modules that name the crate only as its users do. `tests/outside` compiles them in another crate.
+const ON_THE_PUBLIC_API: &[&str] = &["actor", "topic"];
+
+/// Modules that only the feature `lab` opens, or that exist only for old programs.
+const PRIVATE: &[&str] = &["cli", "codec", "node", "protocol", "runtime", "service", "transport"];
 
 /// Paths that only drivers and higher layers may use.
 const DRIVERS_ONLY: &[(&str, &str)] = &[
@@ -267,6 +276,13 @@ fn faults(module: &[&str], source: &str) -> Vec<String> {
                 _ => {}
             }
         }
+        if ON_THE_PUBLIC_API.contains(&module[0]) {
+            let leaves_module = from_root(module, &path).is_some_and(|to| to.first().is_some_and(|to| to != module[0]));
+            let public = path.strip_prefix("nodewright::").and_then(|rest| rest.split("::").next());
+            if leaves_module || public.is_some_and(|name| PRIVATE.contains(&name)) {
+                fault("use only the public API: what is missing there, add for everybody".into());
+            }
+        }
         if own <= 3 {
             let path = path.replacen("core::", "std::", 1);
             for (forbidden, why) in DRIVERS_ONLY.iter().filter(|_| !VALUES.contains(&path.as_str())) {
@@ -351,6 +367,8 @@ fn planted_imports_are_caught() {
     check(&["runtime"], "use crate::protocol::delivery::Delivery;", &["no protocol but"]);
     check(&["service", "stego"], "use crate::service::ring::Ring;", &["never import each other"]);
     check(&["id"], "pub use crate::deprecated::id::*; use crate::deprecated::sim::*;", &["deprecated::sim"]);
+    check(&["actor", "seat"], "use crate::component::Time;", &["only the public API"]);
+    check(&["topic"], "use super::node::Node; use nodewright::protocol::link;", &["public API", "public API"]);
     check(&["stranger"], "", &["which layer is `stranger`?"]);
 }
 

@@ -1,6 +1,8 @@
 //! Integration tests, one binary.
 #![allow(clippy::print_stdout, reason = "tests say how many seeds and states they saw")]
 
+#[cfg(feature = "actors")]
+mod actors;
 mod advisories;
 #[cfg(feature = "cli")]
 mod cli_cluster;
@@ -117,6 +119,7 @@ mod sim_wal;
 mod stego_service;
 #[cfg(all(feature = "cli", feature = "cloud", feature = "tls"))]
 mod tls;
+mod topics;
 mod transport;
 mod typed_calls;
 #[cfg(feature = "documents")]

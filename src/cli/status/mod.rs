@@ -7,7 +7,7 @@ use super::cluster_args::{ClusterArgs, unanswered};
 use super::terminal::Terminal;
 use crate::error::CallError;
 use crate::node::NodeClient;
-use crate::service::overview::{Health, Overview, Situation};
+use crate::service::overview::{Health, NodeGauges, Overview, Situation};
 use crate::transport::Security;
 use serde_json::json;
 
@@ -95,12 +95,14 @@ struct Cluster {
     addresses: Vec<String>,
     security: Security,
     client: Option<NodeClient>,
+    /// Those that came with the last overview.
+    gauges: Vec<NodeGauges>,
 }
 
 impl Cluster {
     fn locate(args: &Args) -> Result<Self, CliError> {
         let (addresses, security) = args.cluster.locate()?;
-        Ok(Cluster { addresses, security, client: None })
+        Ok(Cluster { addresses, security, client: None, gauges: Vec::new() })
     }
 
     /// Asks the connected node. After a failure, the next call connects again.
@@ -109,27 +111,38 @@ impl Cluster {
             Some(client) => client,
             None => NodeClient::connect(&self.addresses, self.security.clone())?.timeout(Duration::from_secs(5)),
         };
-        let overview = client.overview()?;
-        self.client = Some(client);
+        let (overview, gauges) = client.overview_with_gauges()?;
+        (self.client, self.gauges) = (Some(client), gauges);
         Ok(overview)
     }
 
     /// Returns the overview as text, with the cluster level if the node knows levels.
     fn show(&mut self, overview: &Overview, json: bool, terminal: &Terminal) -> String {
-        #[cfg(feature = "replicated_log")]
-        if let Some(levels) = self.client.as_mut().and_then(|client| client.level_status().ok()) {
-            #[derive(serde::Serialize)]
-            struct WithLevels<'a> {
-                #[serde(flatten)]
-                overview: &'a Overview,
-                levels: crate::protocol::replicated_log::LevelStatus,
-            }
-            return match json {
-                true => serde_json::to_string(&WithLevels { overview, levels }).unwrap_or_default(),
-                false => format!("{}\n\n{}", tables::overview(overview, terminal), super::levels::describe(&levels)),
-            };
+        #[derive(serde::Serialize)]
+        struct Status<'a> {
+            #[serde(flatten)]
+            overview: &'a Overview,
+            #[cfg(feature = "replicated_log")]
+            #[serde(skip_serializing_if = "Option::is_none")]
+            levels: Option<crate::protocol::replicated_log::LevelStatus>,
+            #[serde(skip_serializing_if = "<[_]>::is_empty")]
+            gauges: &'a [NodeGauges],
         }
-        if json { serde_json::to_string(overview).unwrap_or_default() } else { tables::overview(overview, terminal) }
+        let status = Status {
+            overview,
+            #[cfg(feature = "replicated_log")]
+            levels: self.client.as_mut().and_then(|client| client.level_status().ok()),
+            gauges: &self.gauges,
+        };
+        if json {
+            return serde_json::to_string(&status).unwrap_or_default();
+        }
+        let text = tables::overview(overview, status.gauges, terminal);
+        #[cfg(feature = "replicated_log")]
+        if let Some(levels) = &status.levels {
+            return format!("{text}\n\n{}", super::levels::describe(levels));
+        }
+        text
     }
 
     /// Asks at least twice, because the first request starts the measurement of round trips and the count of copies.

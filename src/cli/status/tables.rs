@@ -1,12 +1,12 @@
 //! Formats an overview as text.
 
 use crate::cli::terminal::{Colour, Terminal};
-use crate::service::overview::{FileCopies, Health, NodeOverview, Overview};
+use crate::service::overview::{FileCopies, GaugeTable, Health, NodeGauges, NodeOverview, Overview};
 use crate::words::{ago, counted, duration, list, number, sentences, size};
 
 const EVENTS_SHOWN: usize = 6;
 
-pub(super) fn overview(overview: &Overview, terminal: &Terminal) -> String {
+pub(super) fn overview(overview: &Overview, gauges: &[NodeGauges], terminal: &Terminal) -> String {
     let verdict = &overview.verdict;
     let colour = match verdict.health {
         Health::Well => Colour::Green,
@@ -27,6 +27,9 @@ pub(super) fn overview(overview: &Overview, terminal: &Terminal) -> String {
     };
     sections.push(table(&names, overview.nodes.iter().map(hears).collect()));
     sections.extend(services(overview));
+    sections.extend(GaugeTable::of(gauges).into_iter().map(|GaugeTable { title, columns, rows }| {
+        format!("{}:\n{}", printable(&title), table(&columns.iter().map(String::as_str).collect::<Vec<_>>(), rows))
+    }));
     let events = overview.events.iter().take(EVENTS_SHOWN);
     let events = events.map(|event| vec![ago(overview.at_ms.saturating_sub(event.at_ms)), event.text.clone()]);
     sections.push(table(&["When", "What happened"], events.collect()));

@@ -31,7 +31,7 @@ use limits::Limits;
 use super::Parts;
 use super::callbacks::Callbacks;
 use super::handle::{HandleBinding, NodeHandle};
-use super::running::LaterRunning;
+use super::running::{LaterRunning, LeaveStep};
 use super::sender::NodeSender;
 use super::services::Handlers;
 use crate::component::{Manifest, RequestedComponent, WiringFault};
@@ -103,6 +103,7 @@ pub struct Node {
     pub(in crate::node) later: LaterRunning,
     pub(in crate::node) binding: HandleBinding,
     pub(in crate::node) handlers: Handlers,
+    pub(in crate::node) before_leave: Vec<LeaveStep>,
     pub(in crate::node) limits: Limits,
     /// Where clients reach the node's services, as soon as its port is known.
     pub(in crate::node) reached_at: Arc<OnceLock<String>>,
@@ -168,6 +169,7 @@ impl Node {
             later: LaterRunning::default(),
             binding: HandleBinding::default(),
             handlers: Handlers::default(),
+            before_leave: Vec::new(),
             limits: Limits::default(),
             reached_at: Arc::default(),
             started_together: 0,
@@ -195,6 +197,13 @@ impl Node {
     pub(in crate::node) fn bad(&mut self, call: impl Into<String>, problem: impl Display, fix: impl Into<String>) {
         let (call, problem, fix) = (call.into(), problem.to_string(), fix.into());
         self.faults.push(WiringFault::BadValue { call, problem, fix });
+    }
+
+    /// Rejects a setting of your own service. [`Node::plan`] and [`Node::start`] then fail, and report it among all other
+    /// mistakes. `call` is the wrong call, and `fix` an example of a right one.
+    pub fn reject(&mut self, call: impl Into<String>, problem: impl Display, fix: impl Into<String>) -> &mut Self {
+        self.bad(call, problem, fix);
+        self
     }
 
     /// Returns the node's name.

@@ -1,5 +1,7 @@
 //! The members of a cluster. The log decides who is a member, and the ring follows.
 
+use super::super::builder::Node;
+use super::super::handle::NodeHandle;
 use super::super::running::Running;
 use super::files;
 use super::messages::LOCAL_TIMEOUT;
@@ -63,6 +65,20 @@ pub fn named<'a>(members: &'a [ClusterMember], text: &str) -> Result<&'a Cluster
     }
 }
 
+impl Node {
+    /// Adds a step to [`Running::leave`], in which your own service hands its work to other nodes.
+    ///
+    /// The steps run in the order of these calls, on the thread that leaves, while the node is still a member. Each
+    /// gets the remaining timeout. After an error, the node stays; a later `leave` runs all steps again.
+    pub fn before_leave(
+        &mut self,
+        step: impl Fn(&NodeHandle, Duration) -> Result<(), CallError> + Send + Sync + 'static,
+    ) -> &mut Self {
+        self.before_leave.push(Box::new(step));
+        self
+    }
+}
+
 impl Running {
     /// Returns the members of the replicated log and of the ring, sorted by name. The call needs no majority, so the
     /// list can be outdated.
@@ -119,8 +135,9 @@ impl Running {
         }
     }
 
-    /// Removes this node from its cluster for good, as [`Running::remove_member`] does, and stops it. A node that only
-    /// [stops](Running::stop) stays a member, and counts as failed. Without a replicated log, this call only stops.
+    /// Removes this node from its cluster for good, as [`Running::remove_member`] does, and stops it. First it hands its
+    /// actors over, and runs the other steps of [`Node::before_leave`]. A node that only [stops](Running::stop) stays a
+    /// member, and counts as failed. Without a replicated log, this call only runs the steps and stops.
     ///
     /// ```no_run
     /// # let node = nodewright::Node::new("delta", 0, 8).join(["127.0.0.1:7001"]).has_replicated_log("data").start()?;
@@ -131,8 +148,21 @@ impl Running {
     /// # Errors
     /// As [`Running::remove_member`]. The node keeps running then.
     pub fn leave(&self, timeout: Duration) -> Result<(), CallError> {
-        if self.requires(crate::protocol::replicated_log::NAME).is_ok() && !self.is_removed() {
-            self.remove_member(&self.incarnation().node.to_string(), timeout)?;
+        let (me, until) = (self.incarnation().node, Instant::now() + timeout);
+        let left = || until.saturating_duration_since(Instant::now());
+        let has_log = self.requires(crate::protocol::replicated_log::NAME).is_ok();
+        let is_member = has_log && !self.is_removed();
+        if is_member && !self.node.before_leave.is_empty() {
+            // A node that may not leave must keep its work.
+            let members = self.latest_members(timeout)?;
+            let own = members.iter().find(|member| member.id == me);
+            own.map_or(Ok(()), |own| check_majority(&members, own)).map_err(CallError::Refused)?;
+        }
+        if is_member || !has_log {
+            self.node.before_leave.iter().try_for_each(|step| step(&self.node.node_handle, left()))?;
+        }
+        if is_member {
+            self.remove_member(&me.to_string(), left())?;
         }
         self.stop();
         Ok(())

@@ -105,6 +105,8 @@ fn purpose(component: &str) -> &'static str {
         "services" => "runs your handlers",
         "app" => "runs your callbacks",
         "overview" => "collects this overview",
+        "topics" => "brings published messages to their subscribers",
+        _ if component.starts_with("actor.") => "finds, runs and moves actors",
         _ if component.parse::<crate::protocol::delivery::Delivery>().is_ok() => "delivers broadcasts",
         _ => "",
     }

@@ -11,8 +11,8 @@ use crate::error::CallError;
 use crate::protocol::delivery::Guarantee;
 use crate::protocol::request;
 use crate::service::overview::{
-    ClusterHistory, ClusterMonitor, Composition, Config, CopiesPage, HistorySpan, Overview, REQUEST, ReadCopies,
-    ReadHistory, ReadOverview, route,
+    ClusterHistory, ClusterMonitor, Composition, Config, CopiesPage, HistorySpan, NodeGauges, Overview, REQUEST,
+    ReadCopies, ReadGauges, ReadHistory, ReadOverview, route,
 };
 use host::ThisMachine;
 use std::sync::Arc;
@@ -82,6 +82,21 @@ impl Running {
         self.call(ReadOverview, TIMEOUT)
     }
 
+    /// Collects the [`Gauges`](crate::overview::Gauges) of all nodes that answer, sorted by kind, name and node. Blocks
+    /// like [`Running::overview`].
+    ///
+    /// # Errors
+    /// As [`Running::overview`].
+    pub fn gauges(&self) -> Result<Vec<NodeGauges>, CallError> {
+        self.overview()?;
+        self.last_gauges()
+    }
+
+    /// Returns the gauges that came with the last overview.
+    pub(super) fn last_gauges(&self) -> Result<Vec<NodeGauges>, CallError> {
+        self.call(ReadGauges, TIMEOUT)
+    }
+
     /// Returns the samples that this incarnation of the node has taken.
     ///
     /// # Errors
@@ -106,7 +121,22 @@ impl NodeClient {
     /// # Errors
     /// As [`NodeClient::send_data`].
     pub fn overview(&mut self) -> Result<Overview, CallError> {
-        postcard::from_bytes(&self.ask(REQUEST, Vec::new(), &[])?).map_err(undecodable)
+        self.overview_with_gauges().map(|(overview, _)| overview)
+    }
+
+    /// Returns [`Running::gauges`] of the connected node.
+    ///
+    /// # Errors
+    /// As [`NodeClient::send_data`].
+    pub fn gauges(&mut self) -> Result<Vec<NodeGauges>, CallError> {
+        self.overview_with_gauges().map(|(_, gauges)| gauges)
+    }
+
+    pub(crate) fn overview_with_gauges(&mut self) -> Result<(Overview, Vec<NodeGauges>), CallError> {
+        let answer = self.ask(REQUEST, Vec::new(), &[])?;
+        let (overview, rest) = postcard::take_from_bytes(&answer).map_err(undecodable)?;
+        // Released versions send no gauges.
+        Ok((overview, postcard::from_bytes(rest).unwrap_or_default()))
     }
 
     /// Returns [`Running::copies`] of the connected node, for up to 1,000 files.

@@ -55,9 +55,13 @@ pub(super) struct StartedNode {
     pub(in crate::node) stats: StatsCollector,
     pub(in crate::node) clocks: Clocks,
     pub(in crate::node) name: String,
+    pub(in crate::node) before_leave: Vec<LeaveStep>,
     #[cfg(feature = "pages")]
     pub(in crate::node) serving: std::sync::Mutex<super::web_servers::WebServers>,
 }
+
+/// What a service does before its node leaves the cluster, within a timeout.
+pub(super) type LeaveStep = Box<dyn Fn(&NodeHandle, std::time::Duration) -> Result<(), CallError> + Send + Sync>;
 
 /// The running node, for built-in handlers that are created before the start. Only handlers keep a clone, and they are
 /// dropped when the node stops. So the node does not keep itself alive.

@@ -1,7 +1,7 @@
 //! The calls with which handles and users' components reach a machine.
 
 use super::digest::Digest;
-use super::fields::decode_whole;
+use super::fields::try_whole;
 use super::machine::{Applied, StateMachine};
 use crate::encoding::to_described;
 use crate::protocol::replicated_log::{Consistency, FencingToken, IdempotencyKey};
@@ -23,7 +23,7 @@ impl<M: StateMachine> Propose<M> {
         let checked = || {
             let (bytes, digest) = (to_described(command)?, Digest::of(command)?.content);
             // Once it is committed, a command that cannot be decoded would stop the machine.
-            match Digest::of(&decode_whole::<M::Command>(&bytes)?)?.content == digest {
+            match Digest::of(&try_whole::<M::Command>(&bytes)?)?.content == digest {
                 true => Ok((bytes, digest)),
                 false => Err("it is another value after decoding".to_string()),
             }

@@ -1,12 +1,21 @@
 //! Decodes a value unless that drops a field. A replica that ignored a newer program's field would differ silently.
 
-use crate::encoding::{from_described, to_described};
+use crate::encoding::{EncodingError, from_described, to_described};
 use ciborium::Value;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Decodes `bytes`. Unknown fields must be empty: none, false, zero, or without elements.
-pub(super) fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+/// Decodes a [self-describing](crate::Encoding::SelfDescribing) value that will be stored again, such as a state.
+///
+/// # Errors
+/// The bytes are no value of the type `T`, or have a field that `T` would drop. Unknown fields must be empty: none,
+/// false, zero, or without elements.
+pub fn decode_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
+    try_whole(bytes).map_err(EncodingError::Decode)
+}
+
+/// As [`decode_whole`], with only the cause as its error.
+pub(super) fn try_whole<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let value: T = from_described(bytes)?;
     let again = to_described(&value)?;
     // A hash map changes the order of the bytes, but not their sum.

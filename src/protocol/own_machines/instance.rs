@@ -1,7 +1,7 @@
 //! Runs a user's code, with its types erased and its panics caught.
 
 use super::digest::Digest;
-use super::fields::decode_whole;
+use super::fields::try_whole;
 use super::machine::{Applied, StateMachine};
 use crate::component::{Typed, panic_text};
 use crate::encoding::to_described;
@@ -85,7 +85,7 @@ pub(super) trait Instance: Typed + Send {
 impl<M: StateMachine> Instance for M {
     fn run(&mut self, at: Applied, command: &[u8]) -> Result<Result<Vec<u8>, String>, String> {
         guarded("apply", || {
-            let command = decode_whole(command).map_err(|why| format!("cannot decode the command: {why}"))?;
+            let command = try_whole(command).map_err(|why| format!("cannot decode the command: {why}"))?;
             Ok(to_described(&self.apply(at, command)))
         })
     }

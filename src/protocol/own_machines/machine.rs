@@ -41,7 +41,7 @@ pub trait StateMachine: Serialize + DeserializeOwned + Send + 'static {
     fn restore(snapshot: &mut dyn io::Read) -> io::Result<Self> {
         let mut bytes = Vec::new();
         snapshot.read_to_end(&mut bytes)?;
-        fields::decode_whole(&bytes).map_err(io::Error::other)
+        fields::try_whole(&bytes).map_err(io::Error::other)
     }
 }
 

@@ -36,6 +36,7 @@ mod slot;
 pub use calls::{Committed, Propose, Read};
 pub use component::{MachineStopped, OwnMachines};
 pub(crate) use digest::content_hash;
+pub use fields::decode_whole;
 pub use host::MachineHost;
 pub(crate) use instance::guarded;
 pub use instance::{MachineType, MachineTypes};

@@ -179,7 +179,9 @@ pub const KEY_SUPERSEDED: &str = "a later write of this client has replaced the 
 /// The text of [`CallError::Refused`](crate::error::CallError) for a command whose [`FencingToken`] is outdated.
 pub const LOCK_LOST: &str = "the lock of this fencing token has ended (nothing was changed): take the lock again";
 /// Maximum number of replicas in a group.
-const MEMBERS_MAX: usize = 64;
+const MEMBERS_MAX: usize = 256;
+/// The same at level 1, whose programs reject a snapshot with more.
+const FIRST_MEMBERS_MAX: usize = 64;
 /// Maximum number of voters in a group. Further replicas are learners.
 pub const VOTERS_MAX: usize = 5;
 /// Indexes and terms at or above this limit are invalid.

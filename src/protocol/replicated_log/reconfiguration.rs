@@ -132,7 +132,8 @@ fn act(wish: &ReconfigRequest, me: u64, state: &ReplicatedState, engine: &Engine
             if removed.contains(&me) {
                 return ReconfigAction::Nothing; // the leader's own replica cannot be replaced
             }
-            if state.members.len() >= super::MEMBERS_MAX {
+            let members_max = if state.rules().level == 1 { super::FIRST_MEMBERS_MAX } else { super::MEMBERS_MAX };
+            if state.members.len() >= members_max {
                 return ReconfigAction::Nothing;
             }
             ReconfigAction::Change(ConfChange { learners: vec![*member], removed, ..ConfChange::default() })

@@ -2,6 +2,7 @@
 
 use super::component::{ClusterMonitor, Cx, NAME};
 use super::elapsed_ms;
+use super::gauges::NodeGauges;
 use super::values::{ClusterHistory, CopiesPage, HistorySpan, Overview};
 use crate::component::{Answers, AnyCall, Call, Reply};
 use crate::error::CallError;
@@ -9,13 +10,17 @@ use crate::id::Kind;
 use crate::protocol::request::{ComponentRoute, HandlerReply, Request};
 use crate::time::Time;
 
-/// Name of the request for an [`Overview`]. With the parameter `copies_after`, the answer is a [`CopiesPage`].
+/// Name of the request for an [`Overview`], which the gauges follow. With the parameter `copies_after`, the answer is a
+/// [`CopiesPage`].
 pub const REQUEST: &str = "nodewright.overview";
 /// Maximum number of callers that wait for one collection.
 const CALLERS_MAX: usize = 1024;
 
 /// Collects the state of all nodes.
 pub struct ReadOverview;
+
+/// Reads the gauges of the last collection.
+pub struct ReadGauges;
 
 /// Reads the local samples.
 pub struct ReadHistory(pub HistorySpan);
@@ -44,6 +49,7 @@ macro_rules! calls {
 }
 
 calls!(ReadOverview => Overview, ReadHistory => ClusterHistory, ReadCopies => CopiesPage, ClientRequest => HandlerReply);
+calls!(ReadGauges => Vec<NodeGauges>);
 
 impl ClusterMonitor {
     fn after_collection<Q: Call<Error = CallError>>(
@@ -81,6 +87,12 @@ impl Answers<ReadCopies> for ClusterMonitor {
     }
 }
 
+impl Answers<ReadGauges> for ClusterMonitor {
+    fn answer(&mut self, _: ReadGauges, reply: Reply<ReadGauges>, cx: Cx<'_, '_>) {
+        reply.send(Ok(self.gauges.clone()), cx);
+    }
+}
+
 impl Answers<ReadHistory> for ClusterMonitor {
     fn answer(&mut self, ReadHistory(span): ReadHistory, reply: Reply<ReadHistory>, cx: Cx<'_, '_>) {
         let start_ms = self.wall_ms(cx.now()).saturating_sub(elapsed_ms(Time::ZERO, cx.now()));
@@ -95,7 +107,7 @@ impl Answers<ClientRequest> for ClusterMonitor {
         self.after_collection(reply, cx, move |monitor, overview, cx| {
             let encoded = match after {
                 Some(after) => postcard::to_stdvec(&monitor.copies(&after, usize::MAX, cx)?),
-                None => postcard::to_stdvec(overview),
+                None => postcard::to_stdvec(&(overview, &monitor.gauges)),
             };
             encoded.map(|bytes| HandlerReply::Done(bytes.into())).map_err(|error| CallError::Failed(error.to_string()))
         });

@@ -4,6 +4,7 @@
 
 use super::census::{Census, FileList};
 use super::component::{Caller, ClusterMonitor, Cx, Timer};
+use super::gauges::NodeGauges;
 use super::report::{Content, InventoryPage, InventoryRequest, Message, Route};
 use super::survey::Survey;
 use super::values::{ClusterVerdict, Situation};
@@ -127,6 +128,11 @@ impl ClusterMonitor {
         overview.events = self.history.events.iter().cloned().collect();
         overview.components = self.config.host.as_ref().map(|host| host.components()).unwrap_or_default();
         overview.nodes.iter().for_each(|node| self.history.add_state(&node.name, node.health));
+        let reports = self.round.fresh().map(|received| &received.report);
+        let gauges = reports
+            .flat_map(|it| it.gauges.iter().map(|gauges| NodeGauges { node: it.name.clone(), gauges: gauges.clone() }));
+        self.gauges = gauges.collect();
+        self.gauges.sort_by_cached_key(|it| (it.gauges.kind.clone(), it.gauges.name.clone(), it.node.clone()));
         for caller in std::mem::take(&mut self.callers) {
             caller(self, &overview, cx);
         }
@@ -170,7 +176,9 @@ impl ClusterMonitor {
         };
         self.messages_sent += 1;
         let body = match &message.content {
-            Content::Report { report, .. } => postcard::to_stdvec(&(report.shortage, &report.certificate_warning)).ok(),
+            Content::Report { report, .. } => {
+                postcard::to_stdvec(&(report.shortage, &report.certificate_warning, &report.gauges)).ok()
+            }
             _ => None,
         };
         cx.send_with(To::Incarnation(peer.incarnation), lane, message, &body.unwrap_or_default());

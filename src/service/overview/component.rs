@@ -3,6 +3,7 @@
 use super::census::{Census, FileList};
 use super::contacts::Contacts;
 use super::elapsed_ms;
+use super::gauges::{GAUGES_MAX, Gauges, NodeGauges};
 use super::history::{HISTORY_BYTES_MAX, History, Totals};
 use super::report::{
     Content, Fact, InventoryPage, InventoryRequest, Message, NodeReport, Route, ServiceFacts, Shortage,
@@ -124,6 +125,8 @@ pub struct ClusterMonitor {
     /// The situation and the nodes of the latest verdict, and the start of that situation.
     pub(super) situation: Option<(Situation, Vec<String>, Time)>,
     pub(super) messages_sent: u64,
+    /// The gauges of the nodes that have answered in the last collection.
+    pub(super) gauges: Vec<NodeGauges>,
 }
 
 impl ClusterMonitor {
@@ -259,6 +262,11 @@ impl ClusterMonitor {
     }
 
     fn event(&mut self, event: &AnyEvent, cx: Cx<'_, '_>) {
+        if let Some(new) = event.get::<Gauges>().map(Gauges::limited) {
+            let own = &mut self.identity.gauges;
+            own.retain(|old| (&old.kind, &old.name) != (&new.kind, &new.name));
+            return own.extend((own.len() < GAUGES_MAX).then_some(new));
+        }
         if let Some(elected) = event.get::<LeaderElected>() {
             self.identity.has_won_election = elected.leader == cx.me();
         } else if event.get::<LeaderLost>().is_some_and(|lost| lost.leader == cx.me()) {
@@ -302,6 +310,7 @@ impl NetComponent for ClusterMonitor {
                 EventType::of::<Suspicion>(),
                 EventType::of::<LeaderElected>(),
                 EventType::of::<LeaderLost>(),
+                EventType::of::<Gauges>(),
             ],
             guarantee: "answers within 500 ms; votes and copies count only if their node has answered",
             memory_ceiling: Some(|_| HISTORY_BYTES_MAX),
@@ -322,7 +331,10 @@ impl NetComponent for ClusterMonitor {
             }
             Input::Message { from, mut head, body, .. } if !from.node.is_client() => {
                 if let Content::Report { report, .. } = &mut head.content {
-                    (report.shortage, report.certificate_warning) = postcard::from_bytes(&body).unwrap_or_default();
+                    let (warnings, rest) = postcard::take_from_bytes(&body).unwrap_or_default();
+                    (report.shortage, report.certificate_warning) = warnings;
+                    let gauges: Vec<Gauges> = postcard::from_bytes(rest).unwrap_or_default();
+                    report.gauges = gauges.iter().take(GAUGES_MAX).map(Gauges::limited).collect();
                 }
                 self.receive(from.node, head, cx);
             }

@@ -13,7 +13,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `values` | the results |
+//! | `values` `gauges` | the results; the numbers that other components publish |
 //! | `report` | the facts that nodes exchange |
 //! | `component` `calls` | inputs and callers |
 //! | `collect` `round` `census` | the steps of a collection; the reports; the copies of files |
@@ -27,6 +27,7 @@ mod collect;
 mod component;
 mod contacts;
 mod describe;
+mod gauges;
 mod history;
 mod report;
 mod round;
@@ -35,9 +36,10 @@ mod survey;
 mod values;
 mod verdict;
 
-pub use calls::{REQUEST, ReadCopies, ReadHistory, ReadOverview, route};
+pub use calls::{REQUEST, ReadCopies, ReadGauges, ReadHistory, ReadOverview, route};
 pub use census::{FileList, ListedFile};
 pub use component::{ClusterMonitor, Config, Cx, FileSource, Host, NAME, Probe, Signal, Sources};
+pub use gauges::{GaugeTable, Gauges, NodeGauges};
 pub use report::{BudgetUse, Fact, InventoryPage, InventoryRequest, LogFacts, RingFacts, Shortage};
 pub use survey::Composition;
 pub use values::{

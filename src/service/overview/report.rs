@@ -34,6 +34,9 @@ values! {
         /// Travels in the body, too.
         #[serde(skip)]
         pub certificate_warning: Option<String>,
+        /// Follows in the body.
+        #[serde(skip)]
+        pub gauges: Vec<super::gauges::Gauges>,
     }
 
     /// A node's view of one peer.

@@ -17,7 +17,7 @@ fn directory(name: &str) -> PathBuf {
 }
 
 /// Returns the status and the body.
-fn get(url: &str, token: &str) -> (u16, String) {
+pub fn get(url: &str, token: &str) -> (u16, String) {
     let (host, path) = url.trim().trim_start_matches("http://").split_once('/').expect("a URL");
     let mut stream = TcpStream::connect(host).expect("listens");
     stream.set_read_timeout(Some(DEADLINE)).expect("a socket");

@@ -47,6 +47,28 @@ fn rates_stand_beside_their_rooflines() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs a release build")]
+fn actors_stand_beside_requests_messages_and_machines() {
+    let figures = bench(&["actors", "--actors", "50000"]);
+    check(&figures[0], "actors 64 B ask", "us");
+    check(&figures[1], "actors 64 B ask, short handler", "us");
+    check(&figures[2], "actors 64 B tell", "1/s");
+    check(&figures[3], "actors 64 B ask, 64 clients", "1/s");
+    assert_eq!(figures[4]["figure"], "actors 256 B durable, 64 clients");
+    check(&figures[5], "actors memory, 50000 live", "B");
+}
+
+/// The benchmark fails if a call fails, or if the sum is wrong.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
+fn carts_keep_their_sum_while_processes_join_die_pause_and_leave() {
+    let figures = bench(&["actors-growth", "--grow-to", "6,5,8"]);
+    let sum = figures.iter().find(|it| it["figure"] == "actors sum of all carts").expect("a figure");
+    assert!(sum["value"].as_f64() > Some(0.0) && sum["value"] == sum["roofline"], "{sum:?}");
+    assert_eq!(figures.len(), 10, "{figures:?}");
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "needs a release build")]
 fn round_trips_stand_beside_ping_pongs() {
     let uniform = bench(&["uniform"]);
     check(&uniform[0], "uniform 64 B", "1/s");

@@ -12,6 +12,7 @@ mod mutants;
 mod recorded;
 mod ring_world;
 mod sharing_directory;
+mod sim_actors;
 mod sim_bank;
 mod sim_delivery;
 mod sim_detector;

@@ -99,6 +99,12 @@ const PROPERTIES: &[&str] = &[
     "locks: tokens rise",
     "locks: no lease ends early",
     "locks: leases of the dead end",
+    "actors: linearizability",
+    "actors: durability",
+    "actors: exactly once",
+    "actors: order of a sender",
+    "actors: timers fire",
+    "actors: every call ends",
     "voters: uniform agreement",
     "steering: moves are a tenure apart",
     "steering: an advantage lasts before a move",
@@ -198,6 +204,13 @@ const SIMULATED: &[(&str, &str, &str)] = &[
     ("locks: no lease ends early", "locks", "renewal-unchecked"),
     ("locks: no lease ends early", "locks", "valid-from-reply"),
     ("locks: leases of the dead end", "locks", "never-expires"),
+    ("actors: linearizability", "actors", "fence-ignored"),
+    ("actors: durability", "actors", "answers-early"),
+    ("actors: exactly once", "actors", "outcomes-forgotten"),
+    ("actors: exactly once", "actors", "keys-forgotten"),
+    ("actors: order of a sender", "actors", "resends-reversed"),
+    ("actors: timers fire", "actors", "timers-forgotten"),
+    ("actors: every call ends", "actors", "nobody-watches"),
 ];
 
 /// Most seeds that a bug may take.

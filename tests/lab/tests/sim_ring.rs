@@ -27,3 +27,11 @@ fn a_world_destroys_fewer_copies_than_a_part_has() {
         panic!("{failure}");
     }
 }
+
+/// In this world, a compaction moves a needless chunk each time before its wait for deletion ends.
+#[test]
+fn compactions_do_not_keep_garbage() {
+    let scenario = find("ring").expect("shipped");
+    let batch = seeds("sim_ring::compactions_do_not_keep_garbage", 97_191_423_945_509..97_191_423_945_510);
+    batch.start_with(Setup::default(), scenario.smallest()).explore(|setup| scenario.run(setup, None)).unwrap();
+}

@@ -1,9 +1,9 @@
 //! The overview in the text format of Prometheus. An unknown or old value has no sample.
 
 use crate::http::pages::page::PageReply;
-use crate::service::overview::{Health, Hearing, MayStop, NodeOverview, Overview};
+use crate::service::overview::{Health, Hearing, MayStop, NodeGauges, NodeOverview, Overview};
 
-pub(super) fn reply(overview: &Overview, sharing: &[(&str, u64)]) -> PageReply {
+pub(super) fn reply(overview: &Overview, sharing: &[(&str, u64)], gauges: &[NodeGauges]) -> PageReply {
     let mut metrics = Metrics::default();
     metrics.cluster(overview);
     for node in &overview.nodes {
@@ -14,6 +14,12 @@ pub(super) fn reply(overview: &Overview, sharing: &[(&str, u64)]) -> PageReply {
         let kind = name.to_lowercase().replace(' ', "_");
         metrics.count("sharing", "Records of picture sharing in all circles.", &[("kind", &kind)], *count);
     }
+    for NodeGauges { node, gauges } in gauges {
+        for (name, value) in &gauges.values {
+            let labels = [("node", node.as_str()), ("name", &gauges.name)];
+            metrics.count(&format!("{}_{name}", gauges.kind), "Published by the service.", &labels, *value);
+        }
+    }
     let text: String = metrics.families.into_values().collect();
     PageReply::Content(200, "text/plain; version=0.0.4; charset=utf-8", text.into())
 }
@@ -21,20 +27,21 @@ pub(super) fn reply(overview: &Overview, sharing: &[(&str, u64)]) -> PageReply {
 #[derive(Default)]
 struct Metrics {
     /// The lines of each metric. The format demands that they stand together.
-    families: std::collections::BTreeMap<&'static str, String>,
+    families: std::collections::BTreeMap<String, String>,
 }
 
 impl Metrics {
-    fn gauge(&mut self, name: &'static str, help: &str, labels: &[(&str, &str)], value: Option<f64>) {
+    fn gauge(&mut self, name: &str, help: &str, labels: &[(&str, &str)], value: Option<f64>) {
         let Some(value) = value else { return };
         let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
         let labels: Vec<_> = labels.iter().map(|(label, text)| format!("{label}=\"{}\"", escape(text))).collect();
         let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(",")) };
-        let head = || format!("# HELP nodewright_{name} {help}\n# TYPE nodewright_{name} gauge\n");
-        *self.families.entry(name).or_insert_with(head) += &format!("nodewright_{name}{labels} {value}\n");
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
+        let head = || format!("# HELP nodewright_{name} {help}\n# TYPE nodewright_{name} {kind}\n");
+        *self.families.entry(name.into()).or_insert_with(head) += &format!("nodewright_{name}{labels} {value}\n");
     }
 
-    fn count(&mut self, name: &'static str, help: &str, labels: &[(&str, &str)], value: u64) {
+    fn count(&mut self, name: &str, help: &str, labels: &[(&str, &str)], value: u64) {
         self.gauge(name, help, labels, Some(value as f64));
     }
 

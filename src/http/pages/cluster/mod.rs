@@ -11,7 +11,7 @@ mod services;
 use super::markup::{Html, html};
 use super::page::{Asset, Page, PageReply, PageRequest, PageView, Sky};
 use crate::error::CallError;
-use crate::service::overview::{ClusterHistory, ClusterVerdict, CopiesPage, Health, HistorySpan, Overview};
+use crate::service::overview::{ClusterHistory, ClusterVerdict, CopiesPage, Health, HistorySpan, NodeGauges, Overview};
 use crate::words::duration;
 use serde_json::json;
 use std::time::Duration;
@@ -25,6 +25,10 @@ pub trait ClusterSource: Send + Sync {
     fn name(&self) -> &str;
     /// Collects the state of all nodes.
     fn overview(&self) -> Result<Overview, CallError>;
+    /// Returns the gauges that came with the last overview.
+    fn gauges(&self) -> Vec<NodeGauges> {
+        Vec::new()
+    }
     /// Returns the past as the node has observed it.
     fn history(&self, span: HistorySpan) -> Result<ClusterHistory, CallError>;
     /// Returns at most `limit` files whose names follow `after`.
@@ -64,6 +68,7 @@ impl Page for ClusterPage {
             past::charts(&history),
             past::events(&overview),
             services::sections(&overview, &self.0.sharing()),
+            services::gauges(&self.0.gauges()),
             services::components(&overview),
             Html::data(&json!({ "nodes": nodes::drawing(&overview), "past": past::drawing(&history) })),
         ];
@@ -78,7 +83,9 @@ impl Page for ClusterPage {
         let history = |span| self.0.history(span).map(|history| PageReply::json(200, &json!(history)));
         let reply = match request.path.as_str() {
             "/cluster.json" => self.0.overview().map(|overview| PageReply::json(200, &json!(overview))),
-            "/metrics" => self.0.overview().map(|overview| metrics::reply(&overview, &self.0.sharing())),
+            "/metrics" => {
+                self.0.overview().map(|overview| metrics::reply(&overview, &self.0.sharing(), &self.0.gauges()))
+            }
             "/history.json" => match request.query.get("span") {
                 None | Some("15m") => history(HistorySpan::Seconds),
                 Some("24h") => history(HistorySpan::Minutes),

@@ -1,8 +1,10 @@
-//! The sections *Documents*, *Files*, *Image tasks*, *Picture sharing* and *Inside*.
+//! The sections *Documents*, *Files*, *Image tasks*, *Picture sharing* and *Inside*, and those of gauges.
 
 use super::cells;
 use crate::http::pages::{Html, html};
-use crate::service::overview::{DocumentsOverview, FilesOverview, Health, Overview, TasksOverview};
+use crate::service::overview::{
+    DocumentsOverview, FilesOverview, GaugeTable, Health, NodeGauges, Overview, TasksOverview,
+};
 use crate::words::{ago, counted, number, size};
 
 pub(super) fn sections(overview: &Overview, sharing_counts: &[(&str, u64)]) -> Html {
@@ -68,6 +70,21 @@ fn sharing(counts: &[(&str, u64)]) -> Html {
     let rows: Vec<_> = counts.iter().map(|(name, count)| (*name, number(*count))).collect();
     let sentence = "The nodes count views. They cannot read pictures, titles or names.";
     html!("<section><h2>Picture sharing</h2><p>{}</p>{}</section>", sentence, facts(&rows))
+}
+
+pub(super) fn gauges(all: &[NodeGauges]) -> Html {
+    let section = |GaugeTable { title, columns, rows }: GaugeTable| {
+        let row = |cells: &Vec<String>| {
+            let numbers = cells[2..].iter().map(|cell| html!(r#"<td class="num">{}</td>"#, cell));
+            html!(r#"<tr><th scope="row">{}</th><td>{}</td>{}</tr>"#, cells[0], cells[1], numbers.collect::<Html>())
+        };
+        let columns: Vec<String> =
+            (0..).zip(columns).map(|(at, it)| if at < 2 { it } else { format!("#{it}") }).collect();
+        let columns: Vec<&str> = columns.iter().map(String::as_str).collect();
+        let table = cells::table("names", &title, &columns, rows.iter().map(row).collect());
+        html!(r#"<section class="wide"><h2>{}</h2>{}</section>"#, title, table)
+    };
+    GaugeTable::of(all).into_iter().map(section).collect()
 }
 
 pub(super) fn components(overview: &Overview) -> Html {

@@ -8,7 +8,7 @@ use crate::service::ring::hashing::Hash;
 use crate::service::ring::part_log::PartId;
 use crate::time::Time;
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// How long a chunk stays for running downloads, unless the time for undo is shorter.
@@ -39,6 +39,9 @@ pub(super) struct Collector {
     condemned: Vec<(PartId, Mark)>,
     /// Chunks that need a new verdict.
     spared: Vec<PartId>,
+    /// Chunks that have waited, but whose mark was outdated then. Each compaction changes marks, so a second wait could
+    /// end in the same way.
+    overdue: BTreeSet<PartId>,
 }
 
 impl Collector {
@@ -50,7 +53,10 @@ impl Collector {
     pub(super) fn add(&mut self, id: PartId, mark: Mark, proof: Option<Proof>, env: &Env<'_, '_, impl Host>) -> bool {
         let has_room = self.queue.len() < WAITING_MAX;
         if has_room && self.verdicts.insert(id, (mark, proof.map(Box::new))).is_none() {
-            self.queue.push_back((env.now() + KEPT_FOR.min(env.it.config.undo), id));
+            match self.overdue.remove(&id) {
+                true => self.queue.push_front((env.now(), id)),
+                false => self.queue.push_back((env.now() + KEPT_FOR.min(env.it.config.undo), id)),
+            }
         }
         has_room
     }
@@ -63,6 +69,16 @@ impl Collector {
     /// The chunk is needed again. Its verdict would still be safe, but would cost a new fetch.
     pub(super) fn remove(&mut self, id: PartId) {
         self.verdicts.remove(&id);
+        self.overdue.remove(&id);
+    }
+
+    /// The store has kept these chunks. They need a new verdict, but no new wait.
+    pub(super) fn not_deleted(&mut self, ids: Vec<PartId>) {
+        if self.overdue.len() >= WAITING_MAX {
+            self.overdue.clear();
+        }
+        self.overdue.extend(&ids);
+        self.spared.extend(ids);
     }
 
     pub(super) fn heard(&mut self, id: PartId, has_copy: bool) {

@@ -338,7 +338,7 @@ impl Machines {
             Signal::Vote(id, reply) => self.node_commands.end(id, reply, env),
             Signal::Label(id, label) => self.audits.label(id, label, env),
             Signal::Surveyed(held) => self.reconciler.surveyed(held, env),
-            Signal::NotDeleted(ids) => ids.into_iter().for_each(|id| self.reconciler.check_later(id.push, now)),
+            Signal::NotDeleted(ids) => self.collector.not_deleted(ids),
             Signal::Unscrubbed(held) => held.into_iter().for_each(|held| self.scrubber.listed(&held, env)),
             Signal::Level(status) => self.conversion.level(status, env),
             Signal::Keys(page) => self.conversion.listed(page, env),

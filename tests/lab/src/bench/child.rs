@@ -54,6 +54,12 @@ impl ReceiveCounter {
         self.sum.store(self.sum.load(Ordering::Relaxed).wrapping_add(sum), Ordering::Relaxed);
     }
 
+    /// Counts one message, from any thread.
+    pub(super) fn add_shared(&self, sequence: u64) {
+        self.sum.fetch_add(sequence, Ordering::Relaxed);
+        self.received.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Answers `mark`: messages received, the sum of their sequence numbers,
     /// nanoseconds since the start.
     pub(super) fn mark(&self) -> String {

@@ -55,12 +55,8 @@ impl MeshCluster {
 
     /// Starts the nodes with the laboratory of any version.
     pub(super) fn start_program(program: &Path, plan: &ClusterOptions) -> io::Result<MeshCluster> {
-        let ports = free_ports(plan.nodes)?;
-        let dir = std::env::temp_dir().join(format!("nodewright-bench-{}-{}", std::process::id(), ports[0]));
-        std::fs::create_dir_all(&dir)?;
-        let mut cluster = MeshCluster { nodes: Vec::new(), dir };
-        let secret = cluster.dir.join("cluster.secret");
-        ClusterSecret::generate().and_then(|made| made.create(&secret)).map_err(io::Error::other)?;
+        let (mut cluster, ports) = MeshCluster::prepare(plan.nodes)?;
+        let secret = cluster.secret();
         let ports = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
         let mut started = Vec::new();
         for index in 0..plan.nodes {
@@ -82,6 +78,20 @@ impl MeshCluster {
             cluster.nodes.push(child.ready()?);
         }
         Ok(cluster)
+    }
+
+    /// Makes the directory and the secret of a cluster that has no nodes yet. Returns it with a port for each node.
+    pub(super) fn prepare(nodes: usize) -> io::Result<(MeshCluster, Vec<u16>)> {
+        let ports = free_ports(nodes)?;
+        let dir = std::env::temp_dir().join(format!("nodewright-bench-{}-{}", std::process::id(), ports[0]));
+        std::fs::create_dir_all(&dir)?;
+        let cluster = MeshCluster { nodes: Vec::new(), dir };
+        ClusterSecret::generate().and_then(|made| made.create(&cluster.secret())).map_err(io::Error::other)?;
+        Ok((cluster, ports))
+    }
+
+    pub(super) fn secret(&self) -> PathBuf {
+        self.dir.join("cluster.secret")
     }
 
     /// Returns the directory with the nodes' files.

@@ -9,7 +9,7 @@ pub struct Measurement {
     pub figure: String,
     /// In `unit`: the median of the rounds.
     pub value: f64,
-    /// `1/s`, `B/s`, `us`, `ms`, `kB`, `MiB`, `times`, or `%` of one core.
+    /// `1/s`, `B/s`, `us`, `ms`, `B`, `kB`, `MiB`, `times`, or `%` of one core.
     pub unit: &'static str,
     /// The baseline, in the same unit: the median of the rounds.
     pub roofline: f64,

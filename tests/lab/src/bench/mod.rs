@@ -20,6 +20,11 @@
 //! | `stego service` | images of 800x600 through one server, assigned, done and acknowledged; per second of the server's cores | the library alone, per second of its core |
 //! | `stego service 2 workers` | the same with two workers, in wall-clock time | twice the rate of one worker |
 //! | `machine` | the same for commands of a user's state machine | `log`, in turn |
+//! | `actors ask`, `actors tell` | a call to an actor on another node | a request with the same kind of handler; typed messages, one call each |
+//! | `actors ask, 64 clients`, `actors durable` | asks per second; calls that store 256 B on three nodes | one client; `machine` |
+//! | `actors memory` | bytes for each live actor, beside its state | the same with a tenth of the actors |
+//! | `actors longest call` | while nodes join, are killed, are paused and leave | the longest call before that, or the lease |
+//! | `idle node`, `simulated idle` | the cost of a large cluster with actors | the same with three nodes |
 //! | `stego assignments` | tasks assigned by the leader of three and acknowledged, two entries of the log each | bare group commit, two of three synced |
 //! | `docs write` `docs read` `docs batch` | clients on the leader of three nodes | bare group commit, same sizes |
 //! | `etcd: docs ..` `MongoDB: docs ..` | clients in another process, over HTTP, on the leader of three nodes | three members of that store, if installed |
@@ -49,6 +54,7 @@
 //! Each message is passed separately to a callback, which counts it and adds up the sequence numbers.
 //! A run fails if the count or the sum reveals a lost or duplicate message.
 
+mod actors;
 mod child;
 mod children;
 mod clients;
@@ -111,6 +117,10 @@ enum BenchCommand {
     Log,
     /// Commands of a user's state machine per second from 1, 16 and 64 clients, compared with `log`.
     Machine,
+    /// Asks, tells and durable calls of actors, compared with requests, messages and `machine`; memory of live actors.
+    Actors,
+    /// Actors under load while the cluster grows and shrinks, with a kill and a pause; the cost of large clusters.
+    ActorsGrowth,
     /// Steganography: embedding and extraction compared with a memory copy, and processing of whole images.
     Stego,
     /// Document writes, reads, batches and claims on three processes; sorts, large documents and array indexes.
@@ -185,6 +195,12 @@ pub struct Args {
     /// The command `nodewright-lab` of an earlier version, as a baseline of `request`, `growth`, `growth-writes`, `ring-peers` and `ring-refill`
     #[arg(long, value_name = "PROGRAM")]
     earlier: Option<std::path::PathBuf>,
+    /// Number of live actors for `actors`
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(10..))]
+    actors: u64,
+    /// Largest clusters for `actors-growth`: processes under load, idle processes, simulated nodes
+    #[arg(long, value_delimiter = ',', num_args = 1, default_value = "12,32,200", value_parser = clap::value_parser!(u16).range(5..=256))]
+    grow_to: Vec<u16>,
     /// Number of pictures for `sharing`
     #[arg(long, default_value_t = 10_000)]
     pictures: usize,
@@ -230,6 +246,8 @@ enum ChildCommand {
     RingRelay { node: u16 },
     /// A node with a document store
     Docs(docs_node::Args),
+    /// A node with actors
+    Actors(actors::node::Args),
     /// A node
     Node(node::Args),
 }
@@ -246,6 +264,7 @@ pub fn run_child(args: &ChildArgs) -> Result<(), CliError> {
         ChildCommand::Docs(args) => docs_node::run(args),
         ChildCommand::Ring(args) => plain_ring::node(args.clone()),
         ChildCommand::RingRelay { node } => plain_ring::relay(*node),
+        ChildCommand::Actors(args) => actors::node::run(args),
         ChildCommand::Node(args) => node::run(args),
     };
     done.map_err(CliError::failed)
@@ -303,6 +322,12 @@ pub fn run(args: &Args, terminal: &Terminal) -> Result<(), CliError> {
                 for clients in [1, 16, 64] {
                     show(bench.machine(size, clients)?);
                 }
+            }
+            BenchCommand::Actors => bench.actors(size, args.actors, &show)?,
+            BenchCommand::ActorsGrowth => {
+                let sizes = <[u16; 3]>::try_from(&args.grow_to[..]);
+                let sizes = sizes.map_err(|_| io::Error::other("--grow-to takes three numbers, such as 12,32,200"))?;
+                bench.actors_growth(sizes.map(usize::from), &show)?;
             }
             BenchCommand::Stego => {
                 for figure in &stego::FIGURES {

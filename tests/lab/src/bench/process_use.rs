@@ -21,6 +21,10 @@ impl ProcessUse {
         Ok(times.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS_PER_SECOND)
     }
 
+    pub(super) fn threads(self) -> io::Result<u64> {
+        self.number("status", "Threads:")
+    }
+
     pub(super) fn resident_bytes(self) -> io::Result<u64> {
         Ok(self.number("status", "VmRSS:")? << 10)
     }

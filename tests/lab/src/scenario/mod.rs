@@ -17,6 +17,7 @@
 //! | `bank` | a user's state machine, by `machine::check` |
 //! | `map` | compare-and-set, reads and lists of the replicated map |
 //! | `locks` | leases, locks and fenced writes |
+//! | `actors` | durable actors, while nodes come and go |
 //! | `leader_balancer` | the log's leader by load |
 //! | `stego` | the steganography service: tasks, leaders, crashed servers |
 //! | `sharing` | counted views on several devices |
@@ -30,6 +31,7 @@
 //! The planted bugs ([`PlantedBug`]) are for a person who wants to see a failure
 //! and for the tests that must catch them.
 
+mod actors;
 mod bank;
 mod block_sender;
 pub mod changes;
@@ -124,6 +126,7 @@ pub fn scenarios() -> Vec<Box<dyn Scenario>> {
     all.extend(bank::scenarios());
     all.extend(map::scenarios());
     all.extend(locks::scenarios());
+    all.extend(actors::scenarios());
     all.extend(leader_balancer::scenarios());
     all.extend(voters::scenarios());
     all.extend(ring::scenarios());

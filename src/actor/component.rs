@@ -1,0 +1,538 @@
+//! The component for one type of actors: connects the sender, the owner, the seat and the pool with the node.
+
+use super::LOG;
+use super::definition::{Actor, FullName};
+use super::ledger::Handover;
+use super::owner::{Address, MAIL_BYTES_MAX, Owner};
+use super::placement::{HostId, Place, Placement};
+use super::pool::{Pool, SLICE};
+use super::registry::{Command, Registry};
+use super::seat::{Seat, Step};
+use super::sender::{CALL_BYTES_MAX, Ended, Envelope, Sender};
+use super::settings::Actors;
+use super::storage::{Clock, STAGED_BYTES_MAX};
+use super::tells::{TellFailed, Tells};
+use super::wire::{Batch, Outbox, RequestHead, records};
+use nodewright::component::{
+    Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, Reply, RestartPolicy, RunMode,
+    Time, To, Token,
+};
+use nodewright::error::Fault;
+use nodewright::event::EventType;
+use nodewright::id::Incarnation;
+use nodewright::machine::{Committed, Consistency, Propose, Read};
+use nodewright::map::calls::{AcquireLease, HeldLease};
+use nodewright::overview::Gauges;
+use nodewright::{Bytes, CallError, NodeHandle, Suspicion};
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time between two looks at the placement: usually, and while a call or a move waits for a change.
+const TICK: Duration = Duration::from_millis(100);
+const QUICK_TICK: Duration = Duration::from_millis(10);
+/// The timeout of one attempt with the log.
+const ATTEMPT: Duration = Duration::from_secs(3);
+/// The wait for another host's lock begins anew after this time, because that host may no longer be the next.
+const WATCH_TIME: Duration = Duration::from_secs(60);
+/// Tells that follow each other within this time share a batch, up to a number.
+const LINGER: Duration = Duration::from_millis(1);
+const LINGERING_MAX: usize = 256;
+/// No request goes to a peer that has not acknowledged so many bytes.
+const UNACKNOWLEDGED_MAX: u64 = 16 << 20;
+/// A hand-over ends when no request has arrived for this time, so that all senders know the new owners.
+const QUIET_TIME: Duration = Duration::from_millis(400);
+
+type Cx<'a, 'b, A> = &'a mut Context<'b, ActorHost<A>>;
+type Proposed = Result<Committed<Result<Vec<u16>, String>>, CallError>;
+
+/// Defines a call of [`ActorHost`].
+macro_rules! call {
+    ($(#[$doc:meta])* $name:ident($($field:ty)?) -> $reply:ty) => {
+        $(#[$doc])*
+        pub(super) struct $name<A>($(pub(super) $field,)? pub(super) PhantomData<fn(A)>);
+
+        impl<A: Actor> Call for $name<A> {
+            type To = ActorHost<A>;
+            type Reply = $reply;
+            type Error = CallError;
+        }
+    };
+}
+
+call! { #[doc = "Asks or tells. The reply is the encoded answer."] Submit(Envelope) -> Bytes }
+call! { #[doc = "Waits for the tells so far."] Flush() -> () }
+call! { #[doc = "Ends this node's time as a host."] HandOver() -> () }
+call! { #[doc = "A task has finished a turn."] Wake() -> () }
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Alarm {
+    Tick,
+    Deadline,
+    ActorTimer,
+    Linger,
+    Stall,
+}
+
+pub(super) enum Signal {
+    Alarm(Alarm),
+    /// The placement if it has changed, and the size of the ledger.
+    Polled(Result<(Option<Placement>, u64), CallError>),
+    Locked(Result<Option<HeldLease>, CallError>),
+    /// A command of the seat, or of the storage, with the time of its proposal.
+    Seated(Time, Proposed),
+    Stored(Time, Proposed),
+    /// The wait for a host's lock has ended; with `true`, its lease has ended.
+    Watched(HostId, bool),
+    Opened((u16, u64), Result<(Option<Place>, Handover), CallError>),
+    Loaded(Vec<Address>, Option<Vec<Option<Bytes>>>),
+    JobEnded(Token, bool),
+}
+
+impl From<Alarm> for Signal {
+    fn from(alarm: Alarm) -> Self {
+        Signal::Alarm(alarm)
+    }
+}
+
+/// Who learns the outcome of a call.
+struct Waiter<A> {
+    reply: Option<Reply<Submit<A>>>,
+    /// The serial number of a tell.
+    tell: Option<u64>,
+}
+
+pub(super) struct ActorHost<A: Actor> {
+    settings: Arc<Actors<A>>,
+    node: NodeHandle,
+    placement: Placement,
+    clock: Clock,
+    seat: Seat,
+    sender: Sender<Waiter<A>>,
+    tells: Tells<Reply<Flush<A>>>,
+    owner: Owner<A>,
+    pool: Pool<A>,
+    unacknowledged: BTreeMap<Incarnation, u64>,
+    /// The times of the alarms `Deadline` and `ActorTimer`.
+    alarms: [Option<Time>; 2],
+    is_polling: bool,
+    /// The number of tells that wait for others; `None` if the next flush must send.
+    lingering: Option<usize>,
+    /// The handovers to read again at the next tick.
+    reopen: Vec<(u16, u64)>,
+    handing_over: Vec<Reply<HandOver<A>>>,
+    /// When this node has last been a host, or has got a request.
+    needed_at: Time,
+    /// The last published gauges, and the time and the count of messages for the next rate.
+    shown: (Option<Gauges>, Time, u64),
+}
+
+impl<A: Actor> ActorHost<A> {
+    pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle) -> Self {
+        let limits = settings.limits;
+        ActorHost {
+            pool: Pool::new(settings.clone(), node.clone()),
+            settings,
+            node,
+            placement: Placement::default(),
+            clock: Clock::default(),
+            seat: Seat::new(A::NAME, limits),
+            sender: Sender::new(limits),
+            tells: Tells::new(),
+            owner: Owner::new(limits),
+            unacknowledged: BTreeMap::new(),
+            alarms: [None; 2],
+            is_polling: false,
+            lingering: None,
+            reopen: Vec::new(),
+            handing_over: Vec::new(),
+            needed_at: Time::ZERO,
+            shown: (None, Time::ZERO, 0),
+        }
+    }
+
+    fn signal(&mut self, signal: Signal, cx: Cx<'_, '_, A>) {
+        let now = cx.now();
+        match signal {
+            Signal::Alarm(Alarm::Tick) => self.tick(cx),
+            Signal::Alarm(Alarm::Deadline) => {
+                self.alarms[0] = None;
+                // Each alarm looks at all calls, so near deadlines share one.
+                let next = self.sender.expire(now).map(|next| next.max(now + QUICK_TICK));
+                self.set_alarm(Alarm::Deadline, next, cx);
+            }
+            Signal::Alarm(Alarm::ActorTimer) => self.alarms[1] = None,
+            Signal::Alarm(Alarm::Linger | Alarm::Stall) => {}
+            Signal::Polled(polled) => {
+                self.is_polling = false;
+                if let Ok((placement, ledger_bytes)) = polled {
+                    self.owner.tidy(ledger_bytes, now);
+                    placement.into_iter().for_each(|placement| self.adopt(placement, cx));
+                }
+                self.advance_seat(cx);
+            }
+            Signal::Locked(outcome) => {
+                self.seat.locked(outcome, now);
+                self.advance_seat(cx);
+            }
+            Signal::Seated(proposed_at, outcome) => {
+                self.set_clock(proposed_at, &outcome);
+                self.seat.committed(outcome.map(|done| done.output.map(|_| done.at.index)), now);
+                self.poll(cx);
+            }
+            Signal::Stored(proposed_at, outcome) => {
+                self.set_clock(proposed_at, &outcome);
+                self.owner.stored(outcome.and_then(|done| done.output.map_err(CallError::Refused)), now);
+            }
+            Signal::Watched(host, true) => {
+                let depart = Propose::<Registry<A>>::new(&Command::Depart(host));
+                cx.call(depart, now + ATTEMPT, move |_| Signal::Watched(host, false));
+            }
+            Signal::Watched(host, false) => {
+                self.seat.watched(host);
+                self.poll(cx);
+            }
+            Signal::Opened(epoch, outcome) => self.opened(epoch, outcome, now),
+            Signal::Loaded(actors, states) => self.owner.loaded(actors, states),
+            Signal::JobEnded(job, is_slow) => self.pool.ended(job, is_slow),
+        }
+    }
+
+    fn tick(&mut self, cx: Cx<'_, '_, A>) {
+        let now = cx.now();
+        self.poll(cx);
+        self.owner.retry_loads();
+        std::mem::take(&mut self.reopen).into_iter().for_each(|epoch| read_handover(epoch, cx));
+        if !self.seat.is_vacant() {
+            self.needed_at = now;
+        }
+        let is_free = now.since(self.needed_at) >= QUIET_TIME;
+        for reply in self.handing_over.extract_if(.., |reply| is_free || reply.deadline() <= now) {
+            let why = "the node still hosts actors, and goes on handing them over: call again to wait";
+            reply.send(if is_free { Ok(()) } else { Err(CallError::Failed(why.into())) }, cx);
+        }
+        if now.since(self.shown.1) >= Duration::from_secs(1) {
+            self.show(cx);
+        }
+        let is_waiting = self.sender.is_waiting() || self.owner.is_moving();
+        cx.set_timer(Alarm::Tick, if is_waiting { QUICK_TICK } else { TICK });
+    }
+
+    fn show(&mut self, cx: Cx<'_, '_, A>) {
+        let [shards, live, handled, failed] = self.owner.counts();
+        let rate = (handled - self.shown.2) as f64 / cx.now().since(self.shown.1).as_secs_f64();
+        let gauges = Gauges::new("actors", A::NAME)
+            .with("shards", shards)
+            .with("live", live)
+            .with("messages_per_second", rate.round() as u64)
+            .with("messages_total", handled)
+            .with("failures_total", failed)
+            .with("open_calls", self.sender.len() as u64)
+            .with("stored_bytes", self.owner.stored_bytes());
+        if self.shown.0.as_ref() != Some(&gauges) {
+            cx.publish(gauges.clone());
+        }
+        self.shown = (Some(gauges), cx.now(), handled);
+    }
+
+    fn poll(&mut self, cx: Cx<'_, '_, A>) {
+        if std::mem::replace(&mut self.is_polling, true) {
+            return;
+        }
+        let known = self.placement.version();
+        let read = move |it: &Registry<A>| {
+            ((it.placement().version() > known).then(|| it.placement().clone()), it.ledger().bytes())
+        };
+        cx.call(Read::new(Consistency::Stale, read), cx.now() + ATTEMPT, Signal::Polled);
+    }
+
+    fn adopt(&mut self, placement: Placement, cx: Cx<'_, '_, A>) {
+        let (count, wanted) = (placement.places().len(), usize::from(self.settings.limits.shards));
+        if self.placement.places().is_empty() && count != wanted {
+            log::warn!(target: LOG, "the actors '{}' keep their {count} shards: the setting {wanted} has no effect", A::NAME);
+        }
+        self.placement = placement;
+        self.sender.reconsider(&self.placement);
+        self.check_seat(cx.now());
+    }
+
+    fn check_seat(&mut self, now: Time) {
+        if self.seat.check(&self.placement, now) {
+            self.owner.close_all();
+        }
+    }
+
+    fn advance_seat(&mut self, cx: Cx<'_, '_, A>) {
+        let now = cx.now();
+        self.check_seat(now);
+        let me = self.seat.tenancy().map(|(id, _)| id);
+        self.owner.follow(&self.placement, me, now);
+        self.owner.advance_moves(now);
+        let closed = me.map_or_else(Vec::new, |me| self.owner.unreleased(&self.placement, me));
+        let ttl = self.settings.limits.lease;
+        while let Some(step) = self.seat.step(cx.me(), &self.placement, &closed, now) {
+            match step {
+                Step::Lock(name) => cx.call(AcquireLease::try_lock(name, ttl), now + ttl + ATTEMPT, Signal::Locked),
+                Step::Propose(command, lease) => {
+                    let propose = Propose::<Registry<A>>::new(&command).fenced(&lease.token());
+                    cx.call(propose, now + ATTEMPT, move |outcome| Signal::Seated(now, outcome));
+                }
+                Step::Watch(host, lock) => cx.call(AcquireLease::lock(lock, ttl), now + WATCH_TIME, move |got| {
+                    Signal::Watched(host, matches!(got, Ok(Some(_))))
+                }),
+            }
+        }
+    }
+
+    fn set_clock(&mut self, proposed_at: Time, outcome: &Proposed) {
+        if let Ok(done) = outcome {
+            self.clock = Clock { machine: done.at.time, local: proposed_at };
+        }
+    }
+
+    fn opened(&mut self, (shard, epoch): (u16, u64), outcome: Result<(Option<Place>, Handover), CallError>, now: Time) {
+        let Ok((place, handover)) = outcome else {
+            return self.reopen.extend(self.owner.has(shard, epoch).then_some((shard, epoch)));
+        };
+        match (place.filter(|place| place.epoch == epoch), self.seat.tenancy()) {
+            (Some(place), Some((me, lease))) if place.owner == me => {
+                self.owner.open((shard, epoch), lease, handover, self.clock, now)
+            }
+            (Some(place), None) if self.seat.is_joining_as(place.owner) => self.reopen.push((shard, epoch)),
+            _ => self.owner.close(shard, epoch),
+        }
+    }
+
+    fn receive(&mut self, from: Incarnation, batch: Batch, body: &[u8], now: Time) {
+        match batch {
+            Batch::Requests => {
+                self.needed_at = now;
+                for (head, key, message) in records::<(RequestHead, &str, &[u8])>(body) {
+                    self.owner.receive(from, head, key, message, now);
+                }
+            }
+            Batch::Responses => records(body).for_each(|response| self.sender.receive(from, response)),
+        }
+    }
+
+    fn transmit(&mut self, batch: Batch, bodies: Vec<(Incarnation, Vec<u8>)>, cx: Cx<'_, '_, A>) {
+        for (to, body) in bodies {
+            if to == cx.me() {
+                self.receive(to, batch, &body, cx.now());
+            } else if cx.members().current(to).is_some() {
+                *self.unacknowledged.entry(to).or_default() +=
+                    cx.send_with(To::Incarnation(to), Lane::Data, &batch, &body);
+            }
+        }
+    }
+
+    fn send_requests(&mut self, cx: Cx<'_, '_, A>) {
+        let tells = self.lingering.replace(0);
+        if tells.is_some_and(|tells| tells < LINGERING_MAX) && cx.has_timer(&Alarm::Linger) {
+            self.lingering = tells;
+            return;
+        }
+        if tells.is_some_and(|tells| tells > 0) {
+            cx.set_timer(Alarm::Linger, LINGER);
+        }
+        let (me, members, mut out) = (cx.me(), cx.members(), Outbox::default());
+        let reach = |owner| {
+            let is_alive = owner == me || members.current(owner).is_some_and(|peer| peer.connected && !peer.suspected);
+            (is_alive, self.unacknowledged.get(&owner).is_none_or(|bytes| *bytes < UNACKNOWLEDGED_MAX))
+        };
+        self.sender.send(&self.placement, reach, cx.now(), &mut out);
+        self.transmit(Batch::Requests, out.take(), cx);
+    }
+
+    fn run_actors(&mut self, cx: Cx<'_, '_, A>) {
+        let now = cx.now();
+        self.collect_turns(now);
+        self.owner.fire_timers(now);
+        self.owner.advance_moves(now);
+        let turns = self.owner.turns(self.pool.waiting(), now);
+        self.pool.submit(turns);
+        if self.settings.limits.threads == 0 && self.pool.waiting() > 0 {
+            self.pool.job()();
+            self.collect_turns(now);
+            if self.pool.waiting() > 0 || self.owner.has_ready() {
+                cx.set_timer(Alarm::Stall, Duration::ZERO);
+            }
+        }
+        for _ in 0..self.pool.jobs_wanted(now) {
+            let job = cx.job(self.pool.job(), |job, is_slow| Signal::JobEnded(job, is_slow.unwrap_or(false)));
+            self.pool.started(job, now);
+        }
+        if self.pool.may_stall(now) && !cx.has_timer(&Alarm::Stall) {
+            cx.set_timer(Alarm::Stall, SLICE);
+        }
+        self.set_alarm(Alarm::ActorTimer, self.owner.next_timer(), cx);
+    }
+
+    fn collect_turns(&mut self, now: Time) {
+        for turn in self.pool.collect() {
+            if let Some(turn) = self.owner.collect(turn, now) {
+                // If the call fails, the next tick collects the turn.
+                let wake = self.node.call_async(Wake::<A>(PhantomData), ATTEMPT);
+                self.pool.suspend(turn, async move { drop(wake.await) });
+            }
+        }
+    }
+
+    fn call_log(&mut self, cx: Cx<'_, '_, A>) {
+        let now = cx.now();
+        self.owner.take_unopened().into_iter().for_each(|epoch| read_handover(epoch, cx));
+        let actors = self.owner.take_unloaded();
+        if !actors.is_empty() {
+            // This replica has applied the start of the epoch, and all that this node has stored since.
+            let wanted = actors.clone();
+            let read =
+                move |it: &Registry<A>| wanted.iter().map(|(shard, _, key)| it.ledger().state(*shard, key)).collect();
+            cx.call(Read::new(Consistency::Stale, read), now + ATTEMPT, |states| Signal::Loaded(actors, states.ok()));
+        }
+        if let Some(command) = self.owner.command(self.clock, now) {
+            cx.call(Propose::<Registry<A>>::new(&command), now + ATTEMPT, move |outcome| Signal::Stored(now, outcome));
+        }
+    }
+
+    fn answer_callers(&mut self, cx: Cx<'_, '_, A>) {
+        for Ended { waiter: Waiter { reply, tell }, key, result } in self.sender.take_ended() {
+            tell.into_iter().for_each(|serial| self.tells.end(serial, result.as_ref().err()));
+            if let (Some(_), Err(error)) = (tell, &result) {
+                log::debug!(target: LOG, "a tell to {} {key:?} has failed: {error}", A::NAME);
+                cx.publish(TellFailed { actor: A::NAME, key: key.into(), error: error.clone() });
+            }
+            reply.into_iter().for_each(|reply| reply.send(result.clone(), cx));
+        }
+        let now = cx.now();
+        self.tells
+            .complete(|reply| reply.deadline() < now)
+            .into_iter()
+            .for_each(|(reply, result)| reply.send(result, cx));
+    }
+
+    /// Lets an alarm ring at `at`, unless it rings earlier.
+    fn set_alarm(&mut self, alarm: Alarm, at: Option<Time>, cx: Cx<'_, '_, A>) {
+        let set = &mut self.alarms[usize::from(alarm == Alarm::ActorTimer)];
+        if let Some(at) = at.filter(|at| set.is_none_or(|set| *at < set)) {
+            *set = Some(at);
+            cx.set_timer(alarm, at.since(cx.now()));
+        }
+    }
+}
+
+fn read_handover<A: Actor>((shard, epoch): (u16, u64), cx: Cx<'_, '_, A>) {
+    let read =
+        move |it: &Registry<A>| (it.placement().places().get(usize::from(shard)).copied(), it.ledger().handover(shard));
+    cx.call(Read::new(Consistency::AtLeast(epoch), read), cx.now() + ATTEMPT, move |it| {
+        Signal::Opened((shard, epoch), it)
+    });
+}
+
+impl<A: Actor> Answers<Submit<A>> for ActorHost<A> {
+    fn answer(&mut self, Submit(envelope, _): Submit<A>, reply: Reply<Submit<A>>, cx: Cx<'_, '_, A>) {
+        let (is_tell, deadline, mut is_accepted) = (envelope.is_tell, reply.deadline(), false);
+        let opened = self.sender.open(envelope, deadline, |must_wait| {
+            is_accepted = is_tell && !must_wait;
+            Waiter { reply: (!is_accepted).then(|| reply.clone()), tell: is_tell.then(|| self.tells.begin()) }
+        });
+        self.lingering = self.lingering.filter(|_| is_accepted).map(|tells| tells + 1);
+        self.set_alarm(Alarm::Deadline, Some(deadline), cx);
+        if is_accepted || opened.is_err() {
+            reply.send(opened.map(|()| Bytes::new()).map_err(CallError::Refused), cx);
+        }
+    }
+}
+
+impl<A: Actor> Answers<Flush<A>> for ActorHost<A> {
+    fn answer(&mut self, _: Flush<A>, reply: Reply<Flush<A>>, cx: Cx<'_, '_, A>) {
+        self.lingering = None;
+        if let Err(reply) = self.tells.flush(reply) {
+            reply.send(Err(CallError::Refused("busy: too many flushes wait; try again later".into())), cx);
+        }
+    }
+}
+
+impl<A: Actor> Answers<HandOver<A>> for ActorHost<A> {
+    fn answer(&mut self, _: HandOver<A>, reply: Reply<HandOver<A>>, _: Cx<'_, '_, A>) {
+        self.seat.retire();
+        self.handing_over.push(reply);
+    }
+}
+
+impl<A: Actor> Answers<Wake<A>> for ActorHost<A> {
+    fn answer(&mut self, _: Wake<A>, reply: Reply<Wake<A>>, cx: Cx<'_, '_, A>) {
+        reply.send(Ok(()), cx);
+    }
+}
+
+impl<A: Actor> NetComponent for ActorHost<A> {
+    const NAME: &'static str = A::FULL_NAME;
+    type Message = Batch;
+    type Signal = Signal;
+
+    fn manifest(&self) -> Manifest {
+        Manifest {
+            requires: vec!["failure_detector"],
+            subscribes: vec![EventType::of::<Suspicion>()],
+            run_mode: RunMode::Inline,
+            // Owners recognise a repeated call by the sender's incarnation and its number.
+            restart_policy: RestartPolicy::RestartNode,
+            wants_credit: true,
+            job_threads: if self.settings.limits.hosts { self.settings.limits.threads } else { 0 },
+            guarantee: match self.settings.limits.is_durable {
+                true => "each key is linearizable, and an answered change is as durable as the log",
+                false => "a message is handled at most once; a state is lost when its actor rests, moves or fails",
+            },
+            memory_ceiling: Some(|_| (CALL_BYTES_MAX + MAIL_BYTES_MAX + STAGED_BYTES_MAX) as u64),
+            ..Manifest::new(Self::NAME)
+        }
+    }
+
+    /// The number of shards comes from the log.
+    fn is_ready(&self) -> bool {
+        !self.placement.places().is_empty()
+    }
+
+    fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        match input {
+            Input::Started(start) => {
+                self.seat.expect(start.voters);
+                self.tick(cx);
+            }
+            Input::Message { from, head, body } if !from.node.is_client() => self.receive(from, head, &body, cx.now()),
+            Input::Signal(signal) => self.signal(signal, cx),
+            Input::Credit { incarnation, bytes } => {
+                self.unacknowledged.entry(incarnation).and_modify(|open| *open = open.saturating_sub(bytes));
+            }
+            Input::Peer(PeerChange::Ended { incarnation, .. }) => _ = self.unacknowledged.remove(incarnation),
+            Input::Stop => self.owner.close_all(),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        self.check_seat(cx.now());
+        self.send_requests(cx);
+        self.run_actors(cx);
+        self.call_log(cx);
+        let responses = self.owner.take_responses();
+        self.transmit(Batch::Responses, responses, cx);
+        self.answer_callers(cx);
+        Ok(())
+    }
+
+    fn inspect(&self, into: &mut Inspection) {
+        let [shards, live, handled, failed] = self.owner.counts();
+        let role = if self.seat.tenancy().is_some() { "yes" } else { self.seat.last_error().unwrap_or("no") };
+        into.row("is a host", role);
+        into.row("hosts", self.placement.hosts().len());
+        into.row("moving shards", self.placement.places().iter().filter(|it| it.owner != it.destination).count());
+        into.row("shards", shards);
+        into.row("live actors", live);
+        into.row("handled", handled);
+        into.row("failed", failed);
+        into.row("open calls", self.sender.len());
+    }
+}

@@ -1,0 +1,125 @@
+//! The trait that users implement, and the context of one message.
+
+use nodewright::machine::IdempotencyKey;
+use nodewright::{Encoding, NodeHandle};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The state and the behaviour of one key.
+pub trait Actor: Sized + Send + 'static {
+    /// Names the type in the cluster: 1 to 48 letters, digits, `_` or `-`. It must never change.
+    const NAME: &'static str;
+    /// The encoding of messages and answers. It must be equal on all nodes. States are always self-describing.
+    const ENCODING: Encoding = Encoding::SelfDescribing;
+    /// What callers send; at most 1 MiB when encoded.
+    type Message: Serialize + DeserializeOwned + Send + 'static;
+    /// What callers get back; at most 1 MiB when encoded. Use a `Result` for messages that the actor rejects.
+    type Answer: Serialize + DeserializeOwned + Send + 'static;
+
+    /// Handles one message. Write it as an `async fn`. The next message of this key waits until it has returned.
+    ///
+    /// Up to its first wait, the function runs on one of the [actors' threads](super::Actors::threads), and may block
+    /// that thread. After a wait, it goes on as a [task of the node](NodeHandle::spawn), and must not block.
+    fn handle(
+        &mut self,
+        message: Self::Message,
+        cx: &mut ActorContext<Self>,
+    ) -> impl Future<Output = Self::Answer> + Send;
+}
+
+/// What an actor can know and do while it handles one message.
+///
+/// Timers and [`forget`](ActorContext::forget) take effect together with the new state. After a panic, they have none.
+#[non_exhaustive]
+pub struct ActorContext<A: Actor> {
+    key: Arc<str>,
+    message_id: IdempotencyKey,
+    node: NodeHandle,
+    wishes: Wishes<A::Message>,
+}
+
+/// The effects that a handler has asked for.
+pub(super) struct Wishes<M> {
+    pub(super) forgets: bool,
+    /// `None` cancels the timer.
+    pub(super) timers: Vec<(&'static str, Option<(Duration, M)>)>,
+}
+
+impl<A: Actor> ActorContext<A> {
+    /// Returns the key of this actor.
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Returns the node that runs the actor. Other actors are reached through it: `cx.node().actors::<Stock>()`.
+    pub fn node(&self) -> &NodeHandle {
+        &self.node
+    }
+
+    /// Identifies the message. If a failure makes a handler run again for one message, it gets the same id.
+    ///
+    /// Pass it to [`ask_with_key`](super::ActorHandle::ask_with_key), so that a call to another actor has one effect.
+    pub fn message_id(&self) -> IdempotencyKey {
+        self.message_id
+    }
+
+    /// Gives `message` to this actor once, no earlier than `after` from now. Replaces the actor's timer of that name.
+    ///
+    /// The timers of a durable actor are stored: they survive a rest, a move and a restart of all nodes.
+    pub fn set_timer(&mut self, name: &'static str, after: Duration, message: A::Message) {
+        self.wishes.timers.retain(|(other, _)| *other != name);
+        self.wishes.timers.push((name, Some((after, message))));
+    }
+
+    /// Cancels a timer, if it is set. Its message is never handled.
+    pub fn cancel_timer(&mut self, name: &'static str) {
+        self.wishes.timers.retain(|(other, _)| *other != name);
+        self.wishes.timers.push((name, None));
+    }
+
+    /// Deletes the state after this message, and cancels all timers. The next message starts a new actor.
+    pub fn forget(&mut self) {
+        self.wishes = Wishes { forgets: true, timers: Vec::new() };
+    }
+
+    pub(super) fn new(key: Arc<str>, message_id: IdempotencyKey, node: NodeHandle) -> Self {
+        ActorContext { key, message_id, node, wishes: Wishes { forgets: false, timers: Vec::new() } }
+    }
+
+    pub(super) fn into_wishes(self) -> Wishes<A::Message> {
+        self.wishes
+    }
+}
+
+impl<A: Actor> fmt::Debug for ActorContext<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ActorContext({} {:?})", A::NAME, self.key)
+    }
+}
+
+pub(super) const NAME_BYTES_MAX: usize = 48;
+const PREFIX: &str = "actor.";
+
+/// The name of the component and of the state machine for the actors `A`.
+pub(super) trait FullName: Actor {
+    const PADDED: &'static [u8; PREFIX.len() + NAME_BYTES_MAX] = &padded(Self::NAME);
+    const FULL_NAME: &'static str = match str::from_utf8(Self::PADDED.trim_ascii_end()) {
+        Ok(name) => name,
+        Err(_) => PREFIX, // the node refuses such a name at its start
+    };
+}
+
+impl<A: Actor> FullName for A {}
+
+const fn padded(name: &str) -> [u8; PREFIX.len() + NAME_BYTES_MAX] {
+    let mut bytes = [b' '; PREFIX.len() + NAME_BYTES_MAX];
+    let mut at = 0;
+    while at < bytes.len() && at < PREFIX.len() + name.len() {
+        bytes[at] = if at < PREFIX.len() { PREFIX.as_bytes()[at] } else { name.as_bytes()[at - PREFIX.len()] };
+        at += 1;
+    }
+    bytes
+}

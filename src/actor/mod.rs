@@ -1,0 +1,65 @@
+//! Actors by key: send to "cart 7", and the cluster finds, starts, moves and restores that actor.
+//!
+//! Implement [`Actor`], add it with [`Node::has_actors`](nodewright::Node::has_actors), and use it through an
+//! [`ActorHandle`]. [The guide](nodewright::guide::actors) has a complete program, the guarantees and the limits. Needs the
+//! feature `actors`.
+
+// This module uses only the public API of the crate.
+//
+//   handle -> sender --- requests --> owner -> shard -> pool -> turn (the user's code)
+//                ^                      |
+//                +----- responses ------+<- storage <-> registry (placement, ledger) <- seat
+//
+// A hash divides the keys into shards. The registry, a state machine on the log, gives each shard an owner and an epoch.
+// The ledger stores a change only with the shard's present epoch, and a durable actor answers only after that. So the
+// safety of durable actors depends on no clock. Leases only decide when the shards of a silent host move.
+
+mod component;
+mod definition;
+mod handle;
+mod ledger;
+mod memory;
+mod owner;
+mod placement;
+mod pool;
+mod registry;
+mod seat;
+mod sender;
+mod settings;
+mod shard;
+mod storage;
+mod tells;
+mod timers;
+mod turn;
+mod wire;
+
+pub use definition::{Actor, ActorContext};
+pub use handle::ActorHandle;
+pub use settings::Actors;
+pub use tells::TellFailed;
+
+#[cfg(test)]
+pub(crate) use {ledger::ShardWrite, registry::Command, wire::Batch, wire::RequestHead, wire::Response};
+
+/// The target of this module's log messages.
+const LOG: &str = "nodewright::actor";
+
+/// Bugs for the tests to catch.
+#[cfg(feature = "lab")]
+#[derive(Copy, Clone, PartialEq, Eq, Debug)]
+pub enum Mutant {
+    /// A former owner answers although the ledger has refused its change.
+    FenceIgnored,
+    /// The answer leaves before the state is stored.
+    AnswersEarly,
+    /// A new owner does not know which calls were handled.
+    OutcomesForgotten,
+    /// A new owner does not know the used idempotency keys.
+    KeysForgotten,
+    /// A new owner does not know the timers.
+    TimersForgotten,
+    /// The sender repeats its open calls in the wrong order.
+    ResendsReversed,
+    /// Nobody notices that a host has lost its lease.
+    NobodyWatches,
+}

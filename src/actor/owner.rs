@@ -1,0 +1,418 @@
+//! The shards that this node owns: admits requests, gives the actors their turns, and hands shards over.
+//!
+//! **Fairness.** Busy actors wait in one queue. After a turn, an actor with more messages goes to its end.
+//!
+//! **Moving.** A shard that must move is *held*: no turn begins. When its last turn has ended and is stored, the shard
+//! closes, and the senders take their waiting messages to the next owner. A running turn may wait for an actor that is
+//! held. So the hold is lifted briefly, after times that double.
+
+use super::definition::Actor;
+use super::ledger::Handover;
+use super::placement::{HostId, Placement};
+use super::settings::Limits;
+use super::shard::{Letter, Next, Shard, Source};
+use super::storage::{Change, Clock, Storage};
+use super::turn::{Tenure, Turn};
+use super::wire::{Outbox, Outcome, RequestHead, Ticket};
+use nodewright::component::Time;
+use nodewright::id::Incarnation;
+use nodewright::map::calls::HeldLease;
+use nodewright::{Bytes, CallError};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Maximum size of all mailboxes together.
+pub(super) const MAIL_BYTES_MAX: usize = 256 << 20;
+/// Maximum number of turns that wait for a thread, and of states in one read.
+const TURNS_MAX: usize = 1024;
+const FIRST_HOLD: Duration = Duration::from_millis(125);
+const LIFT: Duration = Duration::from_millis(20);
+/// After a hold of this length, the shard closes although turns are running.
+const HOLD_MAX: Duration = Duration::from_secs(16);
+
+/// Names an actor in one epoch of its shard.
+pub(super) type Address = (u16, u64, Arc<str>);
+
+struct Hold {
+    is_lifted: bool,
+    until: Time,
+    span: Duration,
+}
+
+pub(super) struct Owner<A> {
+    limits: Limits,
+    shards: Vec<Option<Shard<A>>>,
+    /// For each shard, the highest epoch that this node has ended.
+    closed: BTreeMap<u16, u64>,
+    /// The epochs for which the handover is not asked yet.
+    unopened: Vec<(u16, u64)>,
+    holds: BTreeMap<u16, Hold>,
+    ready: VecDeque<Address>,
+    /// Busy actors of the shards that are held, or not open yet.
+    parked: BTreeMap<u16, Vec<Address>>,
+    unloaded: Vec<Address>,
+    /// Their states could not be read.
+    unreadable: Vec<Address>,
+    /// The sums of [`Shard::load`].
+    live: usize,
+    mail_bytes: usize,
+    next_timer: Option<Time>,
+    rested_at: Time,
+    stored_bytes: u64,
+    handled: u64,
+    failed: u64,
+    changes: Vec<Change>,
+    storage: Storage,
+    responses: Outbox,
+}
+
+impl<A: Actor> Owner<A> {
+    pub(super) fn new(limits: Limits) -> Self {
+        let (shards, closed, unopened, holds, ready, parked, unloaded, unreadable, changes, storage, responses) =
+            Default::default();
+        let (live, mail_bytes, next_timer, rested_at, stored_bytes, handled, failed) = Default::default();
+        Owner {
+            limits,
+            shards,
+            closed,
+            unopened,
+            holds,
+            ready,
+            parked,
+            unloaded,
+            unreadable,
+            live,
+            mail_bytes,
+            next_timer,
+            rested_at,
+            stored_bytes,
+            handled,
+            failed,
+            changes,
+            storage,
+            responses,
+        }
+    }
+
+    /// Returns the numbers of shards, of live actors, of handled messages and of failed ones.
+    pub(super) fn counts(&self) -> [u64; 4] {
+        [
+            self.shards.iter().flatten().filter(|it| it.is_open()).count() as u64,
+            self.live as u64,
+            self.handled,
+            self.failed,
+        ]
+    }
+
+    pub(super) fn stored_bytes(&self) -> u64 {
+        self.stored_bytes
+    }
+
+    pub(super) fn is_moving(&self) -> bool {
+        !self.holds.is_empty()
+    }
+
+    pub(super) fn next_timer(&self) -> Option<Time> {
+        self.next_timer
+    }
+
+    pub(super) fn take_responses(&mut self) -> Vec<(Incarnation, Vec<u8>)> {
+        self.responses.take()
+    }
+
+    /// Returns the epochs whose handover must be read, for [`Owner::open`] or [`Owner::close`].
+    pub(super) fn take_unopened(&mut self) -> Vec<(u16, u64)> {
+        std::mem::take(&mut self.unopened)
+    }
+
+    /// Returns the actors whose states must be read, for [`Owner::loaded`].
+    pub(super) fn take_unloaded(&mut self) -> Vec<Address> {
+        std::mem::take(&mut self.unloaded)
+    }
+
+    /// Lists the epochs that this node has ended, but that the placement still gives to it.
+    pub(super) fn unreleased(&self, placement: &Placement, me: HostId) -> Vec<(u16, u64)> {
+        let is_mine = |shard: u16, epoch| {
+            placement.places().get(usize::from(shard)).is_some_and(|it| (it.owner, it.epoch) == (me, epoch))
+        };
+        self.closed.iter().map(|(shard, epoch)| (*shard, *epoch)).filter(|it| is_mine(it.0, it.1)).collect()
+    }
+
+    /// Begins, holds and ends epochs as the placement says.
+    pub(super) fn follow(&mut self, placement: &Placement, me: Option<HostId>, now: Time) {
+        for (shard, place) in (0..).zip(placement.places()) {
+            if Some(place.owner) != me {
+                // A sender may know a later epoch than this placement.
+                self.close(shard, place.epoch - u64::from(place.epoch > 0));
+            } else if self.begin(shard, place.epoch) && place.destination != place.owner {
+                self.holds.entry(shard).or_insert(Hold { is_lifted: false, until: now + FIRST_HOLD, span: FIRST_HOLD });
+            } else if self.holds.remove(&shard).is_some() {
+                self.unpark(shard);
+            }
+        }
+    }
+
+    pub(super) fn receive(&mut self, from: Incarnation, head: RequestHead, key: &str, message: &[u8], now: Time) {
+        let Ticket { shard, epoch, .. } = head.ticket;
+        let outcome = match self.begin(shard, epoch).then(|| self.refusal(shard, key, head.is_tell, now)) {
+            None => Outcome::Moved { may_be_done: false },
+            Some(Some(why)) => {
+                self.failed += 1;
+                Outcome::Refused(why)
+            }
+            Some(None) => {
+                let deadline = now + Duration::from_millis(head.timeout_ms.into());
+                let letter = Letter { source: Source::Call((from, head)), message: message.into(), deadline };
+                let busy = self.with(shard, |it, _| it.post(key, letter, now)).flatten();
+                return self.ready.extend(busy.map(|key| (shard, epoch, key)));
+            }
+        };
+        self.responses.respond(from, head.ticket, outcome);
+    }
+
+    pub(super) fn open(
+        &mut self,
+        (shard, epoch): (u16, u64),
+        lease: &HeldLease,
+        handover: Handover,
+        clock: Clock,
+        now: Time,
+    ) {
+        if self.shard(shard).is_some_and(|it| it.epoch() == epoch && !it.is_open()) {
+            self.with(shard, |it, _| it.open(Tenure::new(lease.clone()), handover, clock, now));
+            self.unpark(shard);
+        }
+    }
+
+    /// Ends all epochs of a shard up to `epoch`, and sends the waiting messages back.
+    pub(super) fn close(&mut self, number: u16, epoch: u64) {
+        let Some(slot) = self.shards.get_mut(usize::from(number)) else { return };
+        let Some(shard) = slot.take_if(|shard| shard.epoch() <= epoch) else { return };
+        self.closed.insert(number, shard.epoch());
+        self.holds.remove(&number);
+        self.parked.remove(&number);
+        let (live, mail_bytes) = shard.load();
+        (self.live, self.mail_bytes) = (self.live - live, self.mail_bytes - mail_bytes);
+        let unstored = self.storage.abandon(number).into_iter().map(|caller| (caller, true));
+        for ((sender, head), may_be_done) in unstored.chain(shard.close()) {
+            self.responses.respond(sender, head.ticket, Outcome::Moved { may_be_done });
+        }
+    }
+
+    /// Ends all epochs, because the lease has ended.
+    pub(super) fn close_all(&mut self) {
+        (0..self.shards.len() as u16).for_each(|shard| self.close(shard, u64::MAX));
+    }
+
+    /// Takes the stored states, or `None` if the read has failed.
+    pub(super) fn loaded(&mut self, actors: Vec<Address>, states: Option<Vec<Option<Bytes>>>) {
+        let Some(states) = states else { return self.unreadable.extend(actors) };
+        for ((shard, epoch, key), state) in actors.into_iter().zip(states) {
+            if self.has(shard, epoch) {
+                self.with(shard, |it, _| it.loaded(&key, state));
+                self.ready.push_back((shard, epoch, key));
+            }
+        }
+    }
+
+    pub(super) fn retry_loads(&mut self) {
+        self.ready.extend(self.unreadable.drain(..));
+    }
+
+    /// Returns whether [`Owner::turns`] has more to do.
+    pub(super) fn has_ready(&self) -> bool {
+        !self.ready.is_empty() && !self.storage.is_full()
+    }
+
+    /// Returns the turns that can begin, while `queued` turns wait for a thread.
+    pub(super) fn turns(&mut self, queued: usize, now: Time) -> VecDeque<Box<Turn<A>>> {
+        let mut turns = VecDeque::new();
+        while queued + turns.len() + self.unloaded.len() < TURNS_MAX
+            && !self.storage.is_full()
+            && let Some((shard, epoch, key)) = self.ready.pop_front()
+        {
+            let Some(found) = self.shard(shard).filter(|it| it.epoch() == epoch) else { continue };
+            if !found.is_open() || self.holds.get(&shard).is_some_and(|hold| !hold.is_lifted) {
+                self.parked.entry(shard).or_default().push((shard, epoch, key));
+                continue;
+            }
+            let is_full = self.stored_bytes > self.limits.stored_bytes;
+            match self.with(shard, |it, changes| it.next(key.clone(), is_full, now, changes)) {
+                Some(Next::Run(turn)) => turns.push_back(turn),
+                Some(Next::Load) => self.unloaded.push((shard, epoch, key)),
+                Some(Next::Nothing) | None => {}
+            }
+            self.pass_changes(now);
+        }
+        turns
+    }
+
+    /// Takes the results of a turn. Returns the turn if it is suspended.
+    pub(super) fn collect(&mut self, mut turn: Box<Turn<A>>, now: Time) -> Option<Box<Turn<A>>> {
+        let (shard, key) = (turn.place().0, turn.place().1.clone());
+        let epoch = self.shard(shard).filter(|it| it.owns(&turn))?.epoch();
+        self.with(shard, |it, changes| it.record(&key, turn.take_handled(), now, changes));
+        self.pass_changes(now);
+        if turn.is_suspended() {
+            return Some(turn);
+        }
+        if self.with(shard, |it, _| it.end_turn(&key, turn.into_state()))? {
+            self.ready.push_back((shard, epoch, key));
+        }
+        None
+    }
+
+    /// Returns the command to propose now. Its outcome goes to [`Owner::stored`].
+    pub(super) fn command(&mut self, clock: Clock, now: Time) -> Option<super::registry::Command> {
+        self.storage.command(clock, now)
+    }
+
+    /// Takes the shards that the ledger has refused, because they have another owner.
+    pub(super) fn stored(&mut self, fenced: Result<Vec<u16>, CallError>, now: Time) {
+        let fenced = match fenced {
+            Ok(_) if planted!(self.limits.mutant, FenceIgnored) => Vec::new(),
+            Ok(fenced) => fenced,
+            Err(error) => return self.storage.failed(error, now),
+        };
+        for Change { shard, epoch, caller, mut outcome, .. } in self.storage.stored() {
+            if fenced.contains(&shard) {
+                outcome = Outcome::Moved { may_be_done: true };
+                self.close(shard, epoch);
+            }
+            caller.into_iter().for_each(|(to, head)| self.responses.respond(to, head.ticket, outcome.clone()));
+        }
+    }
+
+    /// Closes the held shards that have become quiet, and lifts the other holds from time to time.
+    pub(super) fn advance_moves(&mut self, now: Time) {
+        for (number, mut hold) in std::mem::take(&mut self.holds) {
+            let is_quiet = !self.shard(number).is_some_and(Shard::has_turns) && !self.storage.has_changes_of(number);
+            if is_quiet || (now >= hold.until && hold.span >= HOLD_MAX && !hold.is_lifted) {
+                self.close(number, u64::MAX);
+                continue;
+            }
+            if now >= hold.until && hold.is_lifted {
+                hold = Hold { is_lifted: false, until: now + 2 * hold.span, span: 2 * hold.span };
+            } else if now >= hold.until {
+                (hold.is_lifted, hold.until) = (true, now + LIFT);
+                self.unpark(number);
+            }
+            self.holds.insert(number, hold);
+        }
+    }
+
+    /// Posts the messages of the timers that are due.
+    pub(super) fn fire_timers(&mut self, now: Time) {
+        if self.next_timer.take_if(|due| *due <= now).is_none() {
+            return;
+        }
+        for number in 0..self.shards.len() as u16 {
+            while let Some(shard) = self.shard(number)
+                && let Some((key, epoch)) =
+                    shard.next_timer().filter(|it| it.1 <= now).map(|it| (it.0.clone(), shard.epoch()))
+                && self.refusal(number, &key, true, now).is_none()
+            {
+                let busy = self.with(number, |it, _| it.fire_timer(now)).flatten();
+                self.ready.extend(busy.map(|key| (number, epoch, key)));
+            }
+        }
+        let next = self.shards.iter().flatten().filter_map(Shard::next_timer).map(|it| it.1).min();
+        // A timer that is still due waits for room.
+        self.next_timer = next.map(|due| if due <= now { now + LIFT } else { due });
+    }
+
+    /// Takes the size of the ledger, and puts idle actors to rest.
+    pub(super) fn tidy(&mut self, ledger_bytes: u64, now: Time) {
+        let keyed_bytes = || self.shards.iter().flatten().map(Shard::keyed_bytes).sum();
+        self.stored_bytes = if self.limits.is_durable { ledger_bytes } else { keyed_bytes() };
+        if now.since(self.rested_at) >= (self.limits.rest_after / 4).min(Duration::from_secs(30)) {
+            self.rested_at = now;
+            let before = (now - self.limits.rest_after).min(self.storage.stored_until());
+            (0..self.shards.len() as u16).for_each(|shard| _ = self.with(shard, |it, _| it.rest(before, now)));
+        }
+    }
+
+    /// Makes sure that the shard exists in this epoch. Returns `false` if the epoch is over.
+    fn begin(&mut self, number: u16, epoch: u64) -> bool {
+        if let Some(present) = self.shard(number).map(Shard::epoch).filter(|present| *present >= epoch) {
+            return present == epoch;
+        }
+        if self.closed.get(&number).is_some_and(|closed| *closed >= epoch) {
+            return false;
+        }
+        self.close(number, epoch);
+        self.shards.resize_with(self.shards.len().max(usize::from(number) + 1), || None);
+        self.shards[usize::from(number)] = Some(Shard::new(number, epoch, self.limits));
+        self.unopened.push((number, epoch));
+        true
+    }
+
+    /// Returns why a message finds no room. The windows of the senders limit the tells for one key.
+    fn refusal(&mut self, shard: u16, key: &str, is_tell: bool, now: Time) -> Option<String> {
+        let Limits { mailbox, live, .. } = self.limits;
+        match self.shard(shard)?.waiting(key) {
+            _ if self.mail_bytes >= MAIL_BYTES_MAX => {
+                Some("busy: the mailboxes of the actor's node are full; try again later".into())
+            }
+            Some(waiting) if waiting >= mailbox && !is_tell => {
+                Some(format!("busy: {waiting} messages wait for {key:?}; try again later"))
+            }
+            None if self.live >= live && !self.make_room(shard, now) => {
+                Some(format!("busy: the node of {key:?} has {live} live actors; add nodes, or raise `Actors::live`"))
+            }
+            _ => None,
+        }
+    }
+
+    /// Puts the idle durable actors of one shard to rest. Returns whether that has made room.
+    fn make_room(&mut self, first: u16, now: Time) -> bool {
+        let (before, count) = (self.storage.stored_until(), self.shards.len() as u16);
+        let mut shards = (first..count).chain(0..first);
+        self.limits.is_durable
+            && shards.any(|shard| {
+                self.with(shard, |it, _| it.has_idle().then(|| it.rest(before, now)));
+                self.live < self.limits.live
+            })
+    }
+
+    /// Responds at once, or when the change is stored.
+    fn pass_changes(&mut self, now: Time) {
+        for mut change in self.changes.drain(..) {
+            let is_done = matches!(change.outcome, Outcome::Done(_));
+            *(if is_done { &mut self.handled } else { &mut self.failed }) += 1;
+            let is_stored = self.limits.is_durable && (is_done || !change.timers.is_empty());
+            if let Some((to, head)) =
+                change.caller.take_if(|_| !is_stored || planted!(self.limits.mutant, AnswersEarly))
+            {
+                self.responses.respond(to, head.ticket, change.outcome.clone());
+            }
+            if is_stored {
+                self.storage.stage(change, now);
+            }
+        }
+    }
+
+    fn unpark(&mut self, shard: u16) {
+        self.ready.extend(self.parked.remove(&shard).into_iter().flatten());
+    }
+
+    pub(super) fn has(&self, shard: u16, epoch: u64) -> bool {
+        self.shard(shard).is_some_and(|it| it.epoch() == epoch)
+    }
+
+    fn shard(&self, number: u16) -> Option<&Shard<A>> {
+        self.shards.get(usize::from(number))?.as_ref()
+    }
+
+    /// Changes a shard, and keeps the sums and the next timer up to date.
+    fn with<T>(&mut self, number: u16, change: impl FnOnce(&mut Shard<A>, &mut Vec<Change>) -> T) -> Option<T> {
+        let shard = self.shards.get_mut(usize::from(number))?.as_mut()?;
+        let before = shard.load();
+        let result = change(shard, &mut self.changes);
+        let after = shard.load();
+        (self.live, self.mail_bytes) = (self.live + after.0 - before.0, self.mail_bytes + after.1 - before.1);
+        self.next_timer = self.next_timer.into_iter().chain(shard.next_timer().map(|it| it.1)).min();
+        Some(result)
+    }
+}

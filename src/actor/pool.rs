@@ -1,0 +1,142 @@
+//! Runs turns on a few threads.
+//!
+//! Jobs take turns from one queue, for a millisecond each. While handlers are short, one job runs many turns, which saves
+//! thread switches. When a job takes longer, further jobs take the turns behind it.
+
+use super::definition::Actor;
+use super::settings::Actors;
+use super::turn::Turn;
+use nodewright::NodeHandle;
+use nodewright::component::{Time, Token};
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// The time after which a job returns, and an actor makes way for others.
+pub(super) const SLICE: Duration = Duration::from_millis(1);
+/// The number of short turns that justify another thread.
+const TURNS_PER_JOB: usize = 256;
+
+pub(super) struct Pool<A: Actor> {
+    shared: Arc<Shared<A>>,
+    /// The running jobs, each with its start.
+    jobs: Vec<(Token, Time)>,
+    /// The number of turns in the queue, in jobs, and done by jobs.
+    unsettled: usize,
+    /// The last job has spent its time on few turns.
+    is_slow: bool,
+}
+
+/// The lock hands turns between the component, its jobs and its tasks. Nobody holds it while a turn runs.
+struct Shared<A: Actor> {
+    settings: Arc<Actors<A>>,
+    node: NodeHandle,
+    turns: Mutex<Turns<A>>,
+}
+
+struct Turns<A: Actor> {
+    waiting: VecDeque<Box<Turn<A>>>,
+    done: VecDeque<Box<Turn<A>>>,
+    /// Done by tasks.
+    resumed: VecDeque<Box<Turn<A>>>,
+}
+
+impl<A: Actor> Shared<A> {
+    fn turns(&self) -> MutexGuard<'_, Turns<A>> {
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<A: Actor> Pool<A> {
+    pub(super) fn new(settings: Arc<Actors<A>>, node: NodeHandle) -> Self {
+        let turns = Mutex::new(Turns { waiting: VecDeque::new(), done: VecDeque::new(), resumed: VecDeque::new() });
+        Pool { shared: Arc::new(Shared { settings, node, turns }), jobs: Vec::new(), unsettled: 0, is_slow: false }
+    }
+
+    pub(super) fn submit(&mut self, turns: VecDeque<Box<Turn<A>>>) {
+        self.unsettled += turns.len();
+        self.shared.turns().waiting.extend(turns);
+    }
+
+    pub(super) fn collect(&mut self) -> VecDeque<Box<Turn<A>>> {
+        let turns = &mut *self.shared.turns();
+        self.unsettled -= turns.done.len();
+        turns.done.append(&mut turns.resumed);
+        std::mem::take(&mut turns.done)
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.shared.turns().waiting.len()
+    }
+
+    /// Returns whether a slow handler could delay other turns, or their results, although a thread is free.
+    pub(super) fn may_stall(&self, now: Time) -> bool {
+        let has_fresh_job = self.jobs.iter().any(|(_, start)| now.since(*start) < SLICE);
+        self.unsettled > self.jobs.len() && (has_fresh_job || self.jobs.is_empty())
+    }
+
+    /// Returns the number of jobs to start.
+    pub(super) fn jobs_wanted(&self, now: Time) -> usize {
+        let fresh = self.jobs.iter().filter(|(_, start)| now.since(*start) < SLICE).count();
+        let wanted = match self.is_slow || fresh < self.jobs.len() {
+            true => self.waiting(),
+            false => self.waiting().div_ceil(TURNS_PER_JOB).saturating_sub(fresh),
+        };
+        wanted.min(self.shared.settings.limits.threads - self.jobs.len())
+    }
+
+    /// Returns the work of one job. Its result goes to [`Pool::ended`].
+    pub(super) fn job(&self) -> impl FnOnce() -> bool + Send + use<A> {
+        let shared = self.shared.clone();
+        move || {
+            let mut now = shared.node.now();
+            let (until, mut count) = (now + SLICE, 0);
+            let mut next = shared.turns().waiting.pop_front();
+            while let Some(mut turn) = next {
+                now = turn.run(&shared.settings, &shared.node, now, until);
+                count += 1;
+                let mut turns = shared.turns();
+                turns.done.push_back(turn);
+                next = if now <= until { turns.waiting.pop_front() } else { None };
+            }
+            now > until && count < 32
+        }
+    }
+
+    pub(super) fn started(&mut self, job: Token, now: Time) {
+        self.jobs.push((job, now));
+    }
+
+    pub(super) fn ended(&mut self, job: Token, is_slow: bool) {
+        self.jobs.retain(|(other, _)| *other != job);
+        self.is_slow = is_slow;
+    }
+
+    /// Continues a suspended turn as a task of the node. Afterwards the turn can be collected, and `wake` runs.
+    pub(super) fn suspend(&self, turn: Box<Turn<A>>, wake: impl Future<Output = ()> + Send + 'static) {
+        let mut parked = Parked { turn: Some(turn), shared: self.shared.clone() };
+        // A refused task is dropped, which returns the turn.
+        let _ = self.shared.node.spawn(async move {
+            if let Parked { turn: Some(turn), shared } = &mut parked {
+                std::future::poll_fn(|cx| turn.poll(&shared.settings, &shared.node, cx)).await;
+            }
+            drop(parked);
+            wake.await;
+        });
+    }
+}
+
+/// Returns a turn to the pool, however its task ends.
+struct Parked<A: Actor> {
+    turn: Option<Box<Turn<A>>>,
+    shared: Arc<Shared<A>>,
+}
+
+impl<A: Actor> Drop for Parked<A> {
+    fn drop(&mut self) {
+        if let Some(mut turn) = self.turn.take() {
+            turn.abort("it had to wait, but its node is stopping or has too many tasks");
+            self.shared.turns().resumed.push_back(turn);
+        }
+    }
+}

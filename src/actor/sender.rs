@@ -1,0 +1,283 @@
+//! The open calls of this node: routes them to the owners, and repeats them after a move.
+//!
+//! **Order.** The calls of one shard form a *lane*, and leave in the order of their numbers. A lane turns to a new owner
+//! only when the former owner has responded to all its calls, or seems to be gone.
+
+use super::placement::Placement;
+use super::settings::Limits;
+use super::wire::{Outbox, Outcome, RequestHead, Response, Ticket, hash};
+use nodewright::component::Time;
+use nodewright::id::Incarnation;
+use nodewright::{Bytes, CallError};
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+/// Limits of all open calls. From half of them on, tells wait.
+const CALLS_MAX: usize = 1 << 16;
+pub(super) const CALL_BYTES_MAX: usize = 64 << 20;
+/// Owners store the answers above a lane's floor, so one old call may not hold the floor for ever.
+const SPAN_MAX: u64 = 1 << 16;
+
+/// A message for an actor.
+pub(super) struct Envelope {
+    pub(super) key: Box<str>,
+    pub(super) message: Vec<u8>,
+    pub(super) idempotency_key: Option<u128>,
+    pub(super) is_tell: bool,
+    pub(super) timeout: Duration,
+}
+
+/// A call that has ended, with its waiter `W`.
+pub(super) struct Ended<W> {
+    pub(super) waiter: W,
+    pub(super) key: Box<str>,
+    pub(super) result: Result<Bytes, CallError>,
+}
+
+struct Open<W> {
+    envelope: Envelope,
+    key_hash: u64,
+    waiter: W,
+    deadline: Time,
+    is_sent: bool,
+    /// A former owner may have handled the call.
+    may_be_done: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Route {
+    owner: Incarnation,
+    epoch: u64,
+    is_durable: bool,
+    /// The owner takes no more requests.
+    is_closed: bool,
+}
+
+struct Lane<W> {
+    route: Option<Route>,
+    calls: BTreeMap<u64, Open<W>>,
+    next_number: u64,
+    /// No call from this number on is sent.
+    unsent_from: u64,
+    sent: usize,
+    /// Whether the lane is in [`Sender::listed`].
+    is_listed: bool,
+}
+
+pub(super) struct Sender<W> {
+    limits: Limits,
+    lanes: Vec<Lane<W>>,
+    /// The lanes that may have calls to send.
+    listed: Vec<u16>,
+    /// The number of open calls for each hash of a key.
+    per_key: HashMap<u64, usize>,
+    calls: usize,
+    bytes: usize,
+    ended: Vec<Ended<W>>,
+}
+
+impl<W> Sender<W> {
+    pub(super) fn new(limits: Limits) -> Self {
+        let (lanes, listed, ended) = (Vec::new(), Vec::new(), Vec::new());
+        Sender { limits, lanes, listed, per_key: HashMap::new(), calls: 0, bytes: 0, ended }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.calls
+    }
+
+    /// Returns whether calls wait for a new owner, or for a link.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.listed.is_empty()
+    }
+
+    pub(super) fn take_ended(&mut self) -> Vec<Ended<W>> {
+        std::mem::take(&mut self.ended)
+    }
+
+    /// Looks at all lanes again, after a change of the placement.
+    pub(super) fn reconsider(&mut self, placement: &Placement) {
+        let lane =
+            || Lane { route: None, calls: BTreeMap::new(), next_number: 0, unsent_from: 0, sent: 0, is_listed: false };
+        self.lanes.resize_with(placement.places().len(), lane);
+        (0..self.lanes.len() as u16).for_each(|shard| self.list(shard));
+    }
+
+    /// Opens a call. `waiter` learns whether the windows are so full that a tell must wait for its outcome.
+    ///
+    /// # Errors
+    /// The node or the key has too many open calls. The error is the reason.
+    pub(super) fn open(
+        &mut self,
+        envelope: Envelope,
+        deadline: Time,
+        waiter: impl FnOnce(bool) -> W,
+    ) -> Result<(), String> {
+        let key_hash = hash(envelope.key.as_bytes());
+        let shard = key_hash.checked_rem(self.lanes.len() as u64).ok_or("no node has ever hosted these actors")? as u16;
+        let lane = &mut self.lanes[usize::from(shard)];
+        let span = lane.calls.first_key_value().map_or(0, |(floor, _)| lane.next_number - floor);
+        if self.calls >= CALLS_MAX || self.bytes >= CALL_BYTES_MAX || (self.limits.is_durable && span >= SPAN_MAX) {
+            return Err("busy: this node has too many open calls to actors; try again later".into());
+        }
+        let for_key = self.per_key.entry(key_hash).or_default();
+        let is_key_full = *for_key >= self.limits.mailbox;
+        // Each task may bring one tell that waits. There are more tasks than a mailbox should take.
+        if is_key_full && (!envelope.is_tell || *for_key >= self.limits.mailbox + 1024) {
+            return Err(format!("busy: {for_key} messages of this node wait for {:?}; try again later", envelope.key));
+        }
+        let must_wait = is_key_full || self.calls >= CALLS_MAX / 2 || self.bytes >= CALL_BYTES_MAX / 2;
+        *for_key += 1;
+        self.calls += 1;
+        self.bytes += envelope.message.len();
+        let open = Open { envelope, key_hash, waiter: waiter(must_wait), deadline, is_sent: false, may_be_done: false };
+        lane.calls.insert(lane.next_number, open);
+        lane.next_number += 1;
+        self.list(shard);
+        Ok(())
+    }
+
+    /// Sends what can be sent. `reach` tells whether an owner seems to be alive, and whether its link has room.
+    pub(super) fn send(
+        &mut self,
+        placement: &Placement,
+        reach: impl Fn(Incarnation) -> (bool, bool),
+        now: Time,
+        out: &mut Outbox,
+    ) {
+        for shard in std::mem::take(&mut self.listed) {
+            let is_current = self.turn(shard, placement, |owner| reach(owner).0);
+            let lane = &mut self.lanes[usize::from(shard)];
+            let route = lane.route.filter(|route| is_current && !route.is_closed && reach(route.owner) == (true, true));
+            if let Some(route) = route {
+                let floor = lane.calls.keys().next().copied().unwrap_or(lane.next_number);
+                let mut unsent = lane.calls.range_mut(lane.unsent_from..);
+                let is_reversed = planted!(self.limits.mutant, ResendsReversed);
+                while let Some((number, call)) = if is_reversed { unsent.next_back() } else { unsent.next() } {
+                    let Envelope { key, message, idempotency_key, is_tell, .. } = &call.envelope;
+                    let head = RequestHead {
+                        ticket: Ticket { shard, epoch: route.epoch, number: *number },
+                        floor,
+                        timeout_ms: call.deadline.since(now).as_micros().div_ceil(1000) as u32,
+                        is_tell: *is_tell,
+                        is_repeat: call.may_be_done,
+                        idempotency_key: *idempotency_key,
+                    };
+                    out.request(route.owner, &head, key, message);
+                    call.is_sent = true;
+                    lane.sent += 1;
+                }
+                lane.unsent_from = lane.next_number;
+            }
+            // A lane that cannot send stays listed, so a change of a peer or of a link needs no call.
+            lane.is_listed = route.is_none() && !lane.calls.is_empty();
+            self.listed.extend(lane.is_listed.then_some(shard));
+        }
+    }
+
+    /// Turns a lane to the present owner, if it may. Returns whether the route is that of the placement.
+    fn turn(&mut self, shard: u16, placement: &Placement, is_alive: impl Fn(Incarnation) -> bool) -> bool {
+        let (lane, place) = (&mut self.lanes[usize::from(shard)], placement.places()[usize::from(shard)]);
+        match lane.route {
+            Some(route) if route.epoch == place.epoch => return true,
+            Some(route) if lane.sent > 0 && is_alive(route.owner) => return false,
+            Some(route) => {
+                let sent: Vec<u64> = lane.calls.iter().filter(|(_, call)| call.is_sent).map(|it| *it.0).collect();
+                sent.into_iter().for_each(|number| self.take_back(shard, number, true, route.is_durable));
+            }
+            None => {}
+        }
+        let (lane, owner) = (&mut self.lanes[usize::from(shard)], placement.hosts().get(&place.owner));
+        let epoch = place.epoch;
+        lane.route =
+            owner.map(|it| Route { owner: it.incarnation, epoch, is_durable: it.is_durable, is_closed: false });
+        lane.unsent_from = 0;
+        true
+    }
+
+    /// Keeps a sent call for the next owner, unless it could have two effects.
+    fn take_back(&mut self, shard: u16, number: u64, may_be_done: bool, is_durable: bool) {
+        let lane = &mut self.lanes[usize::from(shard)];
+        let Some(call) = lane.calls.get_mut(&number).filter(|call| call.is_sent) else { return };
+        if may_be_done && !is_durable {
+            let why = "the actor's node has failed, and the actor is not durable: it starts with a new state";
+            return self.end(shard, number, Err(CallError::PeerGone(why.into())));
+        }
+        (call.is_sent, call.may_be_done) = (false, call.may_be_done || may_be_done);
+        lane.sent -= 1;
+    }
+
+    pub(super) fn receive(&mut self, from: Incarnation, Response { ticket, outcome }: Response) {
+        let Ticket { shard, epoch, number } = ticket;
+        let Some(lane) = self.lanes.get_mut(usize::from(shard)) else { return };
+        // A former owner may say "refused" about a call that the present owner handles.
+        let Some(route) = lane.route.as_mut().filter(|route| (route.owner, route.epoch) == (from, epoch)) else {
+            return;
+        };
+        let result = match outcome {
+            Outcome::Done(answer) => Ok(answer),
+            Outcome::Refused(why) if lane.calls.get(&number).is_some_and(|it| it.may_be_done) => {
+                Err(CallError::Failed(why))
+            }
+            Outcome::Refused(why) => Err(CallError::Refused(why)),
+            Outcome::Failed(why) => Err(CallError::Failed(why)),
+            Outcome::Moved { may_be_done } => {
+                route.is_closed = true;
+                let is_durable = route.is_durable;
+                self.take_back(shard, number, may_be_done, is_durable);
+                return self.list(shard);
+            }
+        };
+        self.end(shard, number, result);
+    }
+
+    /// Ends the calls that are overdue, and returns the next deadline.
+    pub(super) fn expire(&mut self, now: Time) -> Option<Time> {
+        let (mut overdue, mut next) = (Vec::new(), None::<Time>);
+        for (shard, lane) in self.lanes.iter().enumerate() {
+            for (number, call) in &lane.calls {
+                match call.deadline {
+                    deadline if deadline <= now => {
+                        overdue.push((shard as u16, *number, call.timeout_error(lane.route)))
+                    }
+                    deadline => next = Some(next.map_or(deadline, |next| next.min(deadline))),
+                }
+            }
+        }
+        overdue.into_iter().for_each(|(shard, number, error)| self.end(shard, number, Err(error)));
+        next
+    }
+
+    fn end(&mut self, shard: u16, number: u64, result: Result<Bytes, CallError>) {
+        let lane = &mut self.lanes[usize::from(shard)];
+        let Some(Open { envelope, key_hash, waiter, is_sent, .. }) = lane.calls.remove(&number) else { return };
+        lane.sent -= usize::from(is_sent);
+        self.calls -= 1;
+        self.bytes -= envelope.message.len();
+        match self.per_key.get_mut(&key_hash) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => _ = self.per_key.remove(&key_hash),
+        }
+        self.ended.push(Ended { waiter, key: envelope.key, result });
+    }
+
+    fn list(&mut self, shard: u16) {
+        let lane = &mut self.lanes[usize::from(shard)];
+        if !lane.calls.is_empty() && !std::mem::replace(&mut lane.is_listed, true) {
+            self.listed.push(shard);
+        }
+    }
+}
+
+impl<W> Open<W> {
+    fn timeout_error(&self, route: Option<Route>) -> CallError {
+        let Envelope { key, timeout, .. } = &self.envelope;
+        let why = match route {
+            _ if self.is_sent || self.may_be_done => return CallError::TimedOut(*timeout),
+            None => "no node hosts these actors: start one",
+            Some(route) if route.is_closed => "its actor is moving: try again",
+            Some(_) => "its node does not answer, and its actor moves when the lease ends: try again",
+        };
+        CallError::Refused(format!("{key:?} was not reached within {timeout:?}, because {why}"))
+    }
+}

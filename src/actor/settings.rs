@@ -1,0 +1,174 @@
+//! The settings of one type of actors.
+
+use super::definition::{Actor, NAME_BYTES_MAX};
+use nodewright::{Encoding, EncodingError};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The settings for [`Node::has_actors`](nodewright::Node::has_actors).
+#[must_use]
+#[non_exhaustive]
+pub struct Actors<A> {
+    pub(super) start: Arc<dyn Fn(&str) -> A + Send + Sync>,
+    /// `None` unless the actors are durable.
+    pub(super) codec: Option<StateCodec<A>>,
+    pub(super) limits: Limits,
+}
+
+/// Only durable actors need serde, so the functions are chosen where that is known.
+pub(super) struct StateCodec<A> {
+    pub(super) encode: fn(&A) -> Result<Vec<u8>, EncodingError>,
+    pub(super) decode: fn(&[u8]) -> Result<A, EncodingError>,
+}
+
+/// The settings that do not depend on the type.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    pub(super) is_durable: bool,
+    pub(super) hosts: bool,
+    pub(super) shards: u16,
+    pub(super) lease: Duration,
+    pub(super) threads: usize,
+    pub(super) mailbox: usize,
+    pub(super) live: usize,
+    pub(super) rest_after: Duration,
+    pub(super) stored_bytes: u64,
+    #[cfg(feature = "lab")]
+    pub(super) mutant: Option<super::Mutant>,
+}
+
+impl<A: Actor> Actors<A> {
+    /// `start` returns the first state for a key. It runs again for that key until a message has changed a durable
+    /// state, so it should depend only on the key.
+    pub fn new(start: impl Fn(&str) -> A + Send + Sync + 'static) -> Self {
+        let limits = Limits {
+            is_durable: false,
+            hosts: true,
+            shards: 256,
+            lease: Duration::from_secs(5),
+            threads: 4,
+            mailbox: 1024,
+            live: 1_000_000,
+            rest_after: Duration::from_secs(120),
+            stored_bytes: 64 << 20,
+            #[cfg(feature = "lab")]
+            mutant: None,
+        };
+        Actors { start: Arc::new(start), codec: None, limits }
+    }
+
+    /// Stores each new state in the replicated log before the answer leaves. Without this, a state is lost when its
+    /// actor rests, moves or panics. Once a cluster has stored the type, only durable nodes can host it.
+    pub fn durable(mut self) -> Self
+    where
+        A: Serialize + DeserializeOwned,
+    {
+        let encode = |state: &A| Encoding::SelfDescribing.to_bytes(state);
+        self.codec = Some(StateCodec { encode, decode: nodewright::machine::decode_whole });
+        self.limits.is_durable = true;
+        self
+    }
+
+    /// Whether this node runs actors. With `false`, it only calls those of other nodes. Default: `true`.
+    pub fn hosts(mut self, hosts: bool) -> Self {
+        self.limits.hosts = hosts;
+        self
+    }
+
+    /// The number of shards: 1 to 4,096. Choose about ten for each host that the cluster may ever have. The first host
+    /// of a cluster fixes the number for good. Default: 256.
+    pub fn shards(mut self, shards: u16) -> Self {
+        self.limits.shards = shards;
+        self
+    }
+
+    /// How long the keys of a silent host wait before they move: 1 s to 1 h. A host also gives up its actors if the log
+    /// has no leader for three quarters of this time. Default: 5 s.
+    pub fn lease(mut self, lease: Duration) -> Self {
+        self.limits.lease = lease;
+        self
+    }
+
+    /// The number of threads that the actors of this type share: 0 to 256. Default: 4.
+    ///
+    /// With 0, a handler runs on the thread that brings its message, which saves a thread switch. Use that only for
+    /// short handlers that never block: all other messages from that peer wait for the handler.
+    pub fn threads(mut self, threads: usize) -> Self {
+        self.limits.threads = threads;
+        self
+    }
+
+    /// The number of messages that may wait for one actor: 1 to 16,384. Further asks are refused, and further tells
+    /// wait at their senders. Default: 1,024.
+    pub fn mailbox(mut self, messages: usize) -> Self {
+        self.limits.mailbox = messages;
+        self
+    }
+
+    /// The number of actors that this node keeps in memory. At the limit, idle durable actors rest early; otherwise,
+    /// messages for new keys are refused. Default: 1,000,000.
+    pub fn live(mut self, actors: usize) -> Self {
+        self.limits.live = actors;
+        self
+    }
+
+    /// The time without a message after which an actor leaves the memory. An actor that is not durable loses its state
+    /// then, so it stays while it has a timer. `Duration::MAX` means never. Default: 2 minutes.
+    pub fn rest_after(mut self, idle: Duration) -> Self {
+        self.limits.rest_after = idle;
+        self
+    }
+
+    /// The budget for the stored states, timers and idempotency keys of this type in the whole cluster. Above it,
+    /// messages fail if they would store more. Default: 64 MiB.
+    pub fn stored_bytes(mut self, bytes: u64) -> Self {
+        self.limits.stored_bytes = bytes;
+        self
+    }
+
+    /// Plants a bug.
+    #[cfg(feature = "lab")]
+    pub fn planted(mut self, mutant: Option<super::Mutant>) -> Self {
+        self.limits.mutant = mutant;
+        self
+    }
+
+    /// Returns each wrong setting as its call, its problem and a right call.
+    pub(super) fn mistakes(&self) -> impl Iterator<Item = (String, &'static str, &'static str)> + use<A> {
+        let Limits { shards, lease, threads, mailbox, live, .. } = self.limits;
+        let is_plain = A::NAME.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+        let checks = [
+            (
+                is_plain && (1..=NAME_BYTES_MAX).contains(&A::NAME.len()),
+                format!("Actor::NAME = {:?}", A::NAME),
+                "a name has 1 to 48 letters, digits, '_' or '-'",
+                "const NAME: &str = \"cart\";",
+            ),
+            ((1..=4096).contains(&shards), format!("Actors::shards({shards})"), "must be 1 to 4,096", ".shards(256)"),
+            (
+                (Duration::from_secs(1)..=Duration::from_secs(3600)).contains(&lease),
+                format!("Actors::lease({lease:?})"),
+                "must be 1 s to 1 h",
+                ".lease(Duration::from_secs(5))",
+            ),
+            (threads <= 256, format!("Actors::threads({threads})"), "must be 0 to 256", ".threads(4)"),
+            (
+                (1..=16_384).contains(&mailbox),
+                format!("Actors::mailbox({mailbox})"),
+                "must be 1 to 16,384",
+                ".mailbox(1024)",
+            ),
+            (live > 0, "Actors::live(0)".into(), "no actor could start", ".hosts(false)"),
+        ];
+        checks.into_iter().filter(|check| !check.0).map(|(_, call, problem, fix)| (call, problem, fix))
+    }
+}
+
+impl<A> fmt::Debug for Actors<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.limits.fmt(f)
+    }
+}

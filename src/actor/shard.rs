@@ -1,0 +1,310 @@
+//! The actors of one shard in one epoch, with their mailboxes.
+
+use super::definition::Actor;
+use super::ledger::Handover;
+use super::memory::Memory;
+use super::settings::Limits;
+use super::storage::{Caller, Change, Clock};
+use super::timers::{Timer, Timers};
+use super::turn::{Handled, Input, State, Tenure, Turn};
+use super::wire::{Outcome, mix};
+use nodewright::Bytes;
+use nodewright::component::Time;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+/// Maximum number of messages in one turn.
+const TURN_MESSAGES_MAX: usize = 256;
+/// Counted for each waiting message, beside its content.
+const LETTER_BYTES: usize = 192;
+
+/// A message in a mailbox.
+pub(super) struct Letter {
+    pub(super) source: Source,
+    pub(super) message: Arc<[u8]>,
+    pub(super) deadline: Time,
+}
+
+pub(super) enum Source {
+    Call(Caller),
+    Timer { name: Arc<str>, id: u128 },
+}
+
+/// What an actor with messages needs next.
+pub(super) enum Next<A: Actor> {
+    /// Its stored state, for [`Shard::loaded`].
+    Load,
+    Run(Box<Turn<A>>),
+    Nothing,
+}
+
+struct Slot<A> {
+    /// `None` until it is loaded, and during a turn.
+    state: Option<State<A>>,
+    /// Exists while the actor is *busy*: it has messages, and waits for a turn or has one.
+    mailbox: Option<Box<Mailbox>>,
+    used_at: Time,
+}
+
+#[derive(Default)]
+struct Mailbox {
+    letters: VecDeque<Letter>,
+    /// So many of the first letters are in the present turn.
+    taken: usize,
+}
+
+pub(super) struct Shard<A> {
+    number: u16,
+    epoch: u64,
+    limits: Limits,
+    /// `None` until the log has confirmed the epoch.
+    tenure: Option<Arc<Tenure>>,
+    /// The order of this map is never used, so a simulation stays repeatable.
+    actors: HashMap<Arc<str>, Slot<A>>,
+    busy: usize,
+    turns: usize,
+    mail_bytes: usize,
+    timers: Timers,
+    memory: Memory,
+}
+
+impl<A: Actor> Shard<A> {
+    pub(super) fn new(number: u16, epoch: u64, limits: Limits) -> Self {
+        let (actors, timers, memory) = Default::default();
+        Shard { number, epoch, limits, tenure: None, actors, busy: 0, turns: 0, mail_bytes: 0, timers, memory }
+    }
+
+    pub(super) fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.tenure.is_some()
+    }
+
+    pub(super) fn has_turns(&self) -> bool {
+        self.turns > 0
+    }
+
+    pub(super) fn has_idle(&self) -> bool {
+        self.actors.len() > self.busy
+    }
+
+    /// Returns the number of live actors, and the bytes in the mailboxes.
+    pub(super) fn load(&self) -> (usize, usize) {
+        (self.actors.len(), self.mail_bytes)
+    }
+
+    pub(super) fn keyed_bytes(&self) -> u64 {
+        self.memory.keyed_bytes()
+    }
+
+    /// Returns the number of waiting messages, or `None` if the actor is not live.
+    pub(super) fn waiting(&self, key: &str) -> Option<usize> {
+        Some(self.actors.get(key)?.mailbox.as_ref().map_or(0, |mailbox| mailbox.letters.len()))
+    }
+
+    pub(super) fn open(&mut self, tenure: Arc<Tenure>, mut handover: Handover, clock: Clock, now: Time) {
+        handover.senders.retain(|_, _| !planted!(self.limits.mutant, OutcomesForgotten));
+        handover.keyed.retain(|_, _| !planted!(self.limits.mutant, KeysForgotten));
+        handover.timers.retain(|_, _| !planted!(self.limits.mutant, TimersForgotten));
+        for ((key, name), timer) in std::mem::take(&mut handover.timers) {
+            let timer = Timer { id: timer.id, due: clock.to_local(timer.due_ms), message: timer.message };
+            self.timers.set((key.into(), name.into()), Some(timer));
+        }
+        (self.tenure, self.memory) = (Some(tenure), Memory::of(handover, now));
+    }
+
+    /// Adds a letter. Returns the key if the actor has become busy.
+    pub(super) fn post(&mut self, key: &str, letter: Letter, now: Time) -> Option<Arc<str>> {
+        self.mail_bytes += letter.bytes();
+        if let Some(mailbox) = self.actors.get_mut(key).and_then(|slot| slot.mailbox.as_mut()) {
+            mailbox.letters.push_back(letter);
+            return None;
+        }
+        let key: Arc<str> = key.into();
+        let state = (!self.limits.is_durable).then_some(State::New);
+        let slot = self.actors.entry(key.clone()).or_insert(Slot { state, mailbox: None, used_at: now });
+        slot.mailbox = Some(Box::new(Mailbox { letters: [letter].into(), taken: 0 }));
+        self.busy += 1;
+        Some(key)
+    }
+
+    /// Returns the key and the time of the next timer.
+    pub(super) fn next_timer(&self) -> Option<(&Arc<str>, Time)> {
+        self.timers.first().map(|(name, timer)| (&name.0, timer.due))
+    }
+
+    /// Posts the message of the next timer, as [`Shard::post`] does.
+    pub(super) fn fire_timer(&mut self, now: Time) -> Option<Arc<str>> {
+        let ((key, name), timer) = self.timers.first()?;
+        let (key, source) = (key.clone(), Source::Timer { name: name.clone(), id: timer.id });
+        let letter = Letter { source, message: timer.message[..].into(), deadline: Time(u64::MAX) };
+        self.timers.fire_first();
+        self.post(&key, letter, now)
+    }
+
+    pub(super) fn loaded(&mut self, key: &str, stored: Option<Bytes>) {
+        if let Some(slot) = self.actors.get_mut(key) {
+            slot.state = Some(stored.map_or(State::New, |bytes| State::Stored(Box::new(bytes))));
+        }
+    }
+
+    /// Prepares the turn of a busy actor. Letters that need no handler become `changes` at once.
+    pub(super) fn next(&mut self, key: Arc<str>, is_full: bool, now: Time, changes: &mut Vec<Change>) -> Next<A> {
+        loop {
+            let (Some(slot), Some(tenure)) = (self.actors.get_mut(&key), &self.tenure) else { return Next::Nothing };
+            let Some(mailbox) = &mut slot.mailbox else { return Next::Nothing };
+            let settled = match mailbox.letters.front() {
+                _ if slot.state.is_none() => return Next::Load,
+                None => {
+                    self.fall_idle(&key);
+                    return Next::Nothing;
+                }
+                Some(letter) if letter.is_plain() => None,
+                Some(Letter { source: Source::Call((sender, head)), message, .. }) => {
+                    let no_room = || Outcome::Refused("the actors have used their budget for idempotency keys".into());
+                    let refusal = (is_full && head.idempotency_key.is_some()).then(no_room);
+                    self.memory.recall(*sender, head, &key, message).or(refusal).map(Some)
+                }
+                // The actor has cancelled or replaced the timer since it fired.
+                Some(Letter { source: Source::Timer { id, .. }, .. }) => {
+                    self.timers.of(&key).all(|(_, timer)| timer.id != *id).then_some(None)
+                }
+            };
+            let Some(outcome) = settled else {
+                // The checks above depend on the letters before, so other letters than plain ones must come first.
+                let plain = mailbox.letters.iter().skip(1).take(TURN_MESSAGES_MAX - 1).take_while(|it| it.is_plain());
+                let inputs: VecDeque<Input> =
+                    mailbox.letters.front().into_iter().chain(plain).map(Letter::input).collect();
+                mailbox.taken = inputs.len();
+                self.turns += 1;
+                let state = slot.state.take().unwrap_or_default();
+                return Next::Run(Box::new(Turn::new(self.number, key, tenure.clone(), state, inputs, is_full)));
+            };
+            let Some(letter) = mailbox.letters.pop_front() else { continue };
+            slot.used_at = now;
+            self.mail_bytes -= letter.bytes();
+            changes.extend(outcome.map(|outcome| self.change(&key, letter.caller(), outcome)));
+        }
+    }
+
+    pub(super) fn owns(&self, turn: &Turn<A>) -> bool {
+        self.tenure.as_ref().is_some_and(|tenure| Arc::ptr_eq(tenure, turn.place().2))
+    }
+
+    /// Turns the results of a turn into `changes`.
+    pub(super) fn record(&mut self, key: &Arc<str>, results: Vec<Handled>, now: Time, changes: &mut Vec<Change>) {
+        let Some(mut mailbox) = self.actors.get_mut(key).and_then(|slot| slot.mailbox.take()) else { return };
+        for Handled { outcome, state, forgets, timers } in results {
+            let Some(letter) = mailbox.letters.pop_front() else { break };
+            mailbox.taken -= 1;
+            self.mail_bytes -= letter.bytes();
+            let mut change = self.change(key, letter.caller(), outcome);
+            change.state = if forgets { Some(None) } else { state.map(Some) };
+            match (letter.source, &change.outcome) {
+                // A corrected program may be able to read the message and the state, so the timer stays stored.
+                (Source::Timer { name, .. }, Outcome::Refused(why)) => {
+                    log::warn!(target: super::LOG, "the timer '{name}' of the actor {} {key:?} waits for a restart: {why}", A::NAME);
+                }
+                (Source::Timer { name, .. }, _) => change.timers.push((name, None)),
+                (Source::Call((_, head)), Outcome::Done(answer)) => {
+                    let remember = |id| self.memory.remember(key, id, &letter.message, answer.clone(), now);
+                    change.keyed = head.idempotency_key.map(remember);
+                }
+                (Source::Call(_), _) => {}
+            }
+            if forgets {
+                change.timers.extend(self.timers.of(key).map(|(name, _)| (name.clone(), None)));
+            }
+            change.timers.extend(timers);
+            for (name, timer) in &change.timers {
+                self.timers.set((key.clone(), name.clone()), timer.clone());
+            }
+            changes.push(change);
+        }
+        if let Some(slot) = self.actors.get_mut(key) {
+            (slot.mailbox, slot.used_at) = (Some(mailbox), now);
+        }
+    }
+
+    /// Ends a turn. Returns whether the actor is still busy.
+    pub(super) fn end_turn(&mut self, key: &str, state: State<A>) -> bool {
+        self.turns -= 1;
+        let Some(slot) = self.actors.get_mut(key) else { return false };
+        slot.state = Some(state);
+        let mailbox = slot.mailbox.as_mut().filter(|mailbox| !mailbox.letters.is_empty());
+        let is_busy = mailbox.map(|mailbox| mailbox.taken = 0).is_some();
+        if !is_busy {
+            self.fall_idle(key);
+        }
+        is_busy
+    }
+
+    /// Puts the idle actors to rest that were last used before `before`.
+    pub(super) fn rest(&mut self, before: Time, now: Time) {
+        let keeps_timer = |key: &Arc<str>| !self.limits.is_durable && self.timers.of(key).next().is_some();
+        self.actors.retain(|key, slot| slot.mailbox.is_some() || slot.used_at >= before || keeps_timer(key));
+        self.actors.shrink_to(2 * self.actors.len());
+        self.memory.expire(now);
+    }
+
+    /// Ends the epoch. Returns the callers that still wait, each with whether its handler may have begun.
+    pub(super) fn close(self) -> Vec<(Caller, bool)> {
+        let mailboxes = self.actors.values().filter_map(|slot| slot.mailbox.as_ref());
+        let letters =
+            mailboxes.flat_map(|it| it.letters.iter().enumerate().map(|(at, letter)| (letter, at < it.taken)));
+        let mut callers: Vec<_> = letters.filter_map(|(letter, is_taken)| Some((letter.caller()?, is_taken))).collect();
+        callers.sort_by_key(|((sender, head), _)| (*sender, head.ticket.number));
+        callers
+    }
+
+    fn fall_idle(&mut self, key: &str) {
+        let Some(slot) = self.actors.get_mut(key) else { return };
+        slot.mailbox = None;
+        self.busy -= 1;
+        // A durable actor stays until its deletion is stored, or a load would bring the old state back.
+        if !self.limits.is_durable && matches!(slot.state, Some(State::New)) {
+            self.actors.remove(key);
+        }
+    }
+
+    fn change(&self, key: &Arc<str>, caller: Option<Caller>, outcome: Outcome) -> Change {
+        let (shard, epoch, key) = (self.number, self.epoch, key.clone());
+        Change { shard, epoch, key, caller, outcome, state: None, timers: Vec::new(), keyed: None }
+    }
+}
+
+/// Turns that are still running stop at their next message or wait, also when the node restarts.
+impl<A> Drop for Shard<A> {
+    fn drop(&mut self) {
+        self.tenure.iter().for_each(|tenure| tenure.end());
+    }
+}
+
+impl Letter {
+    fn bytes(&self) -> usize {
+        LETTER_BYTES + self.message.len()
+    }
+
+    fn caller(&self) -> Option<Caller> {
+        if let Source::Call(caller) = self.source { Some(caller) } else { None }
+    }
+
+    /// Returns whether the letter is surely new.
+    fn is_plain(&self) -> bool {
+        matches!(&self.source, Source::Call((_, head)) if !head.is_repeat && head.idempotency_key.is_none())
+    }
+
+    fn input(&self) -> Input {
+        let (id, wants_answer) = match &self.source {
+            Source::Timer { id, .. } => (*id, false),
+            Source::Call((sender, head)) => {
+                let session = u128::from(mix(mix(sender.node.0) ^ sender.number.0));
+                let id = session << 64 | u128::from(head.ticket.shard) << 48 | u128::from(head.ticket.number);
+                (head.idempotency_key.unwrap_or(id), !head.is_tell)
+            }
+        };
+        Input { message: self.message.clone(), id, deadline: self.deadline, wants_answer }
+    }
+}

@@ -1,0 +1,188 @@
+//! Stores the changes of durable actors, in their order, and holds their answers back until then.
+//!
+//! One command is open at a time, and takes all changes that have arrived meanwhile. An answer without a change goes
+//! through a command too: only the log can confirm that this node still owns the shard.
+
+use super::LOG;
+use super::ledger::{Receipt, ScopedKey, ShardWrite, StoredTimer};
+use super::registry::Command;
+use super::timers::Timer;
+use super::wire::{Outcome, RequestHead, hash};
+use nodewright::component::Time;
+use nodewright::id::Incarnation;
+use nodewright::{Bytes, CallError};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A command takes changes up to this size, or one larger change.
+const COMMAND_BYTES: usize = 512 << 10;
+/// No turn begins while the changes have this size.
+pub(super) const STAGED_BYTES_MAX: usize = 16 << 20;
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+
+/// The sender of a message, and its request.
+pub(super) type Caller = (Incarnation, RequestHead);
+
+/// All effects of one message.
+pub(super) struct Change {
+    pub(super) shard: u16,
+    pub(super) epoch: u64,
+    pub(super) key: Arc<str>,
+    /// `None` for the message of a timer.
+    pub(super) caller: Option<Caller>,
+    pub(super) outcome: Outcome,
+    /// `Some(None)` deletes the state.
+    pub(super) state: Option<Option<Bytes>>,
+    pub(super) timers: Vec<(Arc<str>, Option<Timer>)>,
+    pub(super) keyed: Option<(ScopedKey, Receipt)>,
+}
+
+/// Converts between this node's time and that of the state machine, in which timers are stored.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Clock {
+    pub(super) machine: Duration,
+    pub(super) local: Time,
+}
+
+impl Clock {
+    pub(super) fn to_local(self, machine_ms: u64) -> Time {
+        self.local + Duration::from_millis(machine_ms).saturating_sub(self.machine)
+    }
+
+    fn to_machine_ms(self, local: Time) -> u64 {
+        // The time of the machine is rounded down, and a timer must not fire early.
+        (self.machine + local.since(self.local)).as_millis() as u64 + 2
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Storage {
+    /// Each change with its time and its size. The open command has the first `proposed` of them.
+    staged: VecDeque<(Change, Time, usize)>,
+    proposed: usize,
+    bytes: usize,
+    per_shard: BTreeMap<u16, usize>,
+    number: u64,
+    command: Option<Bytes>,
+    /// The earliest time for the next attempt.
+    retry_at: Time,
+    is_proposing: bool,
+    last_refusal: Option<String>,
+}
+
+impl Storage {
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes >= STAGED_BYTES_MAX
+    }
+
+    pub(super) fn has_changes_of(&self, shard: u16) -> bool {
+        self.per_shard.get(&shard).is_some_and(|count| *count > 0)
+    }
+
+    /// Returns a time before which all changes are in this node's replica.
+    pub(super) fn stored_until(&self) -> Time {
+        self.staged.front().map_or(Time(u64::MAX), |(_, at, _)| *at)
+    }
+
+    pub(super) fn stage(&mut self, change: Change, now: Time) {
+        let bytes = change.bytes();
+        self.bytes += bytes;
+        *self.per_shard.entry(change.shard).or_default() += 1;
+        self.staged.push_back((change, now, bytes));
+    }
+
+    /// Gives up the changes of a shard, and returns their callers. The open command may still store some of them.
+    pub(super) fn abandon(&mut self, shard: u16) -> Vec<Caller> {
+        if !self.has_changes_of(shard) {
+            return Vec::new();
+        }
+        self.per_shard.remove(&shard);
+        self.proposed = self.staged.iter().take(self.proposed).filter(|it| it.0.shard != shard).count();
+        let (given_up, kept): (VecDeque<_>, _) = self.staged.drain(..).partition(|it| it.0.shard == shard);
+        self.staged = kept;
+        self.bytes -= given_up.iter().map(|it| it.2).sum::<usize>();
+        given_up.into_iter().filter_map(|it| it.0.caller).collect()
+    }
+
+    /// Returns the command to propose now. Its outcome goes to [`Storage::stored`] or [`Storage::failed`].
+    pub(super) fn command(&mut self, clock: Clock, now: Time) -> Option<Command> {
+        if self.is_proposing || self.staged.is_empty() || now < self.retry_at {
+            return None;
+        }
+        if self.proposed == 0 {
+            self.number += 1;
+            let (mut writes, mut bytes) = (BTreeMap::<u16, ShardWrite>::new(), 0);
+            for (change, _, size) in &self.staged {
+                bytes += size;
+                if bytes > COMMAND_BYTES && self.proposed > 0 {
+                    break;
+                }
+                let (shard, epoch, number) = (change.shard, change.epoch, self.number);
+                change.add_to(
+                    writes.entry(shard).or_insert(ShardWrite { shard, epoch, number, ..ShardWrite::default() }),
+                    clock,
+                );
+                self.proposed += 1;
+            }
+            let writes: Vec<ShardWrite> = writes.into_values().collect();
+            self.command = Some(postcard::to_stdvec(&writes).expect("writes hold only plain values").into());
+        }
+        self.is_proposing = true;
+        self.command.clone().map(Command::Store)
+    }
+
+    /// Returns the changes of the command that the log has decided.
+    pub(super) fn stored(&mut self) -> Vec<Change> {
+        (self.is_proposing, self.command, self.last_refusal) = (false, None, None);
+        let decided = self.staged.drain(..std::mem::take(&mut self.proposed)).map(|(change, _, bytes)| {
+            self.bytes -= bytes;
+            self.per_shard.entry(change.shard).and_modify(|count| *count -= 1);
+            change
+        });
+        decided.collect()
+    }
+
+    pub(super) fn failed(&mut self, error: CallError, now: Time) {
+        (self.is_proposing, self.retry_at) = (false, now + RETRY_AFTER);
+        if let CallError::Refused(why) = error
+            && self.last_refusal.replace(why.clone()).as_ref() != Some(&why)
+        {
+            log::warn!(target: LOG, "durable actors cannot answer, because the log refuses their states: {why}");
+        }
+    }
+}
+
+impl Change {
+    /// Returns an upper bound of the encoded size.
+    fn bytes(&self) -> usize {
+        let timer = |(name, timer): &(Arc<str>, Option<Timer>)| {
+            64 + self.key.len() + name.len() + timer.as_ref().map_or(0, |timer| timer.message.len())
+        };
+        let answer = if let Outcome::Done(answer) = &self.outcome { answer.len() } else { 0 };
+        let state = self.state.as_ref().and_then(Option::as_ref).map_or(0, Bytes::len);
+        160 + self.key.len() + answer + state + self.timers.iter().map(timer).sum::<usize>()
+    }
+
+    fn add_to(&self, write: &mut ShardWrite, clock: Clock) {
+        write.states.extend(self.state.clone().map(|state| (self.key.to_string(), state)));
+        for (name, timer) in &self.timers {
+            let stored = timer.clone().map(|it| StoredTimer {
+                id: it.id,
+                due_ms: clock.to_machine_ms(it.due),
+                message: it.message,
+            });
+            write.timers.insert((self.key.to_string(), name.to_string()), stored);
+        }
+        write.keyed.extend(self.keyed.clone());
+        let (Some((sender, head)), Outcome::Done(answer)) = (&self.caller, &self.outcome) else { return };
+        // A read may simply run again, and its answer can be large.
+        if head.is_tell || self.state.is_some() || !self.timers.is_empty() {
+            // The record of the idempotency key has the answer already.
+            let answer = if self.keyed.is_some() { Bytes::new() } else { answer.clone() };
+            let (floor, receipts) = write.senders.entry(*sender).or_default();
+            *floor = head.floor.max(*floor);
+            receipts.push((head.ticket.number, Receipt { about: hash(self.key.as_bytes()), answer }));
+        }
+    }
+}

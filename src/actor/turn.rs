@@ -1,0 +1,299 @@
+//! One turn of one actor: runs the user's code for some messages, and catches its panics.
+
+use super::LOG;
+use super::definition::{Actor, ActorContext, Wishes};
+use super::settings::Actors;
+use super::timers::Timer;
+use super::wire::{BODY_BYTES_MAX, Outcome, hash};
+use nodewright::component::{Time, panic_text};
+use nodewright::map::calls::HeldLease;
+use nodewright::{Bytes, NodeHandle};
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker};
+
+/// Maximum size of what one message stores: state, answer and timers. A command of the log has 1 MiB.
+pub(super) const CHANGE_BYTES_MAX: usize = 900 << 10;
+
+/// This node's right to run the actors of one shard, in one epoch.
+pub(super) struct Tenure {
+    lease: HeldLease,
+    is_over: AtomicBool,
+}
+
+impl Tenure {
+    pub(super) fn new(lease: HeldLease) -> Arc<Self> {
+        Arc::new(Tenure { lease, is_over: AtomicBool::new(false) })
+    }
+
+    pub(super) fn end(&self) {
+        self.is_over.store(true, Ordering::Relaxed);
+    }
+
+    fn is_valid(&self, now: Time) -> bool {
+        !self.is_over.load(Ordering::Relaxed) && self.lease.is_valid(now)
+    }
+}
+
+/// The state of an actor between two turns.
+#[derive(Default)]
+pub(super) enum State<A> {
+    /// The next message starts the actor.
+    #[default]
+    New,
+    /// The box keeps this enum small: a node has a million of them.
+    Stored(Box<Bytes>),
+    Live {
+        actor: Box<A>,
+        is_stored: bool,
+    },
+}
+
+pub(super) struct Input {
+    pub(super) message: Arc<[u8]>,
+    pub(super) id: u128,
+    pub(super) deadline: Time,
+    pub(super) wants_answer: bool,
+}
+
+/// The result of one message.
+pub(super) struct Handled {
+    pub(super) outcome: Outcome,
+    /// The new encoded state of a durable actor, if it has changed.
+    pub(super) state: Option<Bytes>,
+    pub(super) forgets: bool,
+    pub(super) timers: Vec<(Arc<str>, Option<Timer>)>,
+}
+
+impl From<Outcome> for Handled {
+    fn from(outcome: Outcome) -> Self {
+        Handled { outcome, state: None, forgets: false, timers: Vec::new() }
+    }
+}
+
+type Returned<A> = (Box<A>, ActorContext<A>, <A as Actor>::Answer);
+
+/// A handler that has begun.
+struct Running<A: Actor> {
+    future: Pin<Box<dyn Future<Output = Returned<A>> + Send>>,
+    wants_answer: bool,
+    is_stored: bool,
+}
+
+pub(super) struct Turn<A: Actor> {
+    shard: u16,
+    key: Arc<str>,
+    tenure: Arc<Tenure>,
+    /// The budget of stored bytes is used up.
+    is_full: bool,
+    state: State<A>,
+    /// The encoded state of a durable actor before the next or the running message.
+    saved: Option<Bytes>,
+    inputs: VecDeque<Input>,
+    running: Option<Running<A>>,
+    handled: Vec<Handled>,
+}
+
+impl<A: Actor> Turn<A> {
+    pub(super) fn new(
+        shard: u16,
+        key: Arc<str>,
+        tenure: Arc<Tenure>,
+        state: State<A>,
+        inputs: VecDeque<Input>,
+        is_full: bool,
+    ) -> Self {
+        let handled = Vec::with_capacity(inputs.len());
+        Turn { shard, key, tenure, is_full, state, saved: None, inputs, running: None, handled }
+    }
+
+    pub(super) fn place(&self) -> (u16, &Arc<str>, &Arc<Tenure>) {
+        (self.shard, &self.key, &self.tenure)
+    }
+
+    /// Returns whether a handler waits for something. [`Turn::poll`] continues it.
+    pub(super) fn is_suspended(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Returns the results so far, in the order of the inputs.
+    pub(super) fn take_handled(&mut self) -> Vec<Handled> {
+        std::mem::take(&mut self.handled)
+    }
+
+    pub(super) fn into_state(self) -> State<A> {
+        self.state
+    }
+
+    /// Handles inputs until one waits or `until` has passed. Returns the present time.
+    pub(super) fn run(&mut self, settings: &Actors<A>, node: &NodeHandle, mut now: Time, until: Time) -> Time {
+        let mut stored_bytes = 0;
+        while self.tenure.is_valid(now)
+            && let Some(input) = self.inputs.pop_front()
+        {
+            match guarded(|| self.begin(settings, node, input, now)) {
+                Ok(running) => self.running = Some(running),
+                Err(why) => self.handled.push(Outcome::Refused(why).into()),
+            }
+            let is_pending = self.resume(settings, node, &mut Context::from_waker(Waker::noop())).is_pending();
+            stored_bytes += self.saved.as_ref().map_or(0, Bytes::len);
+            now = node.now();
+            if is_pending || now > until || stored_bytes > CHANGE_BYTES_MAX {
+                break;
+            }
+        }
+        now
+    }
+
+    /// Continues a suspended handler, unless the shard has left this node.
+    pub(super) fn poll(&mut self, settings: &Actors<A>, node: &NodeHandle, cx: &mut Context<'_>) -> Poll<()> {
+        if self.tenure.is_valid(node.now()) {
+            return self.resume(settings, node, cx);
+        }
+        self.running = None;
+        Poll::Ready(())
+    }
+
+    /// Ends a suspended handler that nobody will continue.
+    pub(super) fn abort(&mut self, why: &str) {
+        if let Some(running) = self.running.take() {
+            self.fail(why, running.is_stored);
+        }
+    }
+
+    fn begin(
+        &mut self,
+        settings: &Actors<A>,
+        node: &NodeHandle,
+        input: Input,
+        now: Time,
+    ) -> Result<Running<A>, String> {
+        if input.deadline <= now {
+            return Err("the actor was busy until the timeout: try again later".into());
+        }
+        let message =
+            A::ENCODING.from_bytes(&input.message).map_err(|why| format!("on the actor's node, the message {why}"))?;
+        // If one of the next steps fails, the state stays as it is.
+        match (&self.state, &settings.codec) {
+            (State::Live { .. }, _) => {}
+            (State::Stored(bytes), Some(codec)) => {
+                let actor = (codec.decode)(bytes).map_err(|why| format!("the stored state is kept, but {why}"))?;
+                self.state = State::Live { actor: Box::new(actor), is_stored: true };
+            }
+            _ => self.state = State::Live { actor: Box::new((settings.start)(&self.key)), is_stored: false },
+        }
+        if let (State::Live { actor, .. }, Some(codec), None) = (&self.state, &settings.codec, &self.saved) {
+            self.saved = Some((codec.encode)(actor).map_err(|why| format!("the state {why}"))?.into());
+        }
+        let State::Live { mut actor, is_stored } = std::mem::take(&mut self.state) else { unreachable!("set above") };
+        let mut cx = ActorContext::new(self.key.clone(), input.id, node.clone());
+        let future = Box::pin(async move {
+            let answer = actor.handle(message, &mut cx).await;
+            (actor, cx, answer)
+        });
+        Ok(Running { future, wants_answer: input.wants_answer, is_stored })
+    }
+
+    fn resume(&mut self, settings: &Actors<A>, node: &NodeHandle, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(mut running) = self.running.take() else { return Poll::Ready(()) };
+        let polled = guarded(|| match running.future.as_mut().poll(cx) {
+            Poll::Ready(returned) => self.finish(settings, node, returned, &running).map(Some),
+            Poll::Pending => Ok(None),
+        });
+        match polled {
+            Ok(Some(handled)) => self.handled.push(handled),
+            Ok(None) => self.running = Some(running),
+            Err(why) => self.fail(&why, running.is_stored),
+        }
+        if self.is_suspended() { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    fn finish(
+        &mut self,
+        settings: &Actors<A>,
+        node: &NodeHandle,
+        returned: Returned<A>,
+        running: &Running<A>,
+    ) -> Result<Handled, String> {
+        let (actor, cx, answer) = returned;
+        let message_id = cx.message_id();
+        let Wishes { forgets, timers: wished } = cx.into_wishes();
+        let answer = if running.wants_answer { encoded::<A>("the answer", &answer)? } else { Bytes::new() };
+        let (mut timers, mut timer_bytes) = (Vec::new(), 0);
+        for (name, wish) in wished {
+            let timer = wish.map(|(after, message)| {
+                let message = encoded::<A>("a timer's message", &message)?;
+                timer_bytes += name.len() + message.len();
+                Ok::<_, String>(Timer { id: timer_id(message_id, name), due: node.now() + after, message })
+            });
+            timers.push((name.into(), timer.transpose()?));
+        }
+        let mut state = None;
+        if let (Some(codec), Some(before)) = (&settings.codec, &self.saved) {
+            let after =
+                if forgets { Vec::new() } else { (codec.encode)(&actor).map_err(|why| format!("the state {why}"))? };
+            let bytes = after.len() + answer.len() + timer_bytes;
+            if bytes > CHANGE_BYTES_MAX {
+                return Err(format!(
+                    "state, answer and timers have {bytes} bytes, and the limit is {CHANGE_BYTES_MAX}"
+                ));
+            }
+            let has_changed = !forgets && after != *before;
+            let is_first = !running.is_stored && (has_changed || timer_bytes > 0);
+            if self.is_full && (is_first || after.len() > before.len()) {
+                return Err(
+                    "the stored actors have used their budget: forget some, or raise `Actors::stored_bytes`".into()
+                );
+            }
+            state = has_changed.then(|| Bytes::from(after));
+        }
+        (self.state, self.saved) = match forgets {
+            true => (State::New, None),
+            false => (
+                State::Live { actor, is_stored: running.is_stored || state.is_some() },
+                state.clone().or(self.saved.take()),
+            ),
+        };
+        Ok(Handled { outcome: Outcome::Done(answer), state, forgets, timers })
+    }
+
+    /// Returns to the state before the message, as far as it is stored.
+    fn fail(&mut self, why: &str, is_stored: bool) {
+        self.state = self.saved.take().filter(|_| is_stored).map_or(State::New, |it| State::Stored(Box::new(it)));
+        let then = if is_stored { "its stored state" } else { "its first state" };
+        let why = format!("the actor {} {:?} restarts from {then}: {why}", A::NAME, self.key);
+        log::warn!(target: LOG, "{why}");
+        self.handled.push(Outcome::Failed(why).into());
+    }
+}
+
+/// Encodes a message or an answer.
+pub(super) fn to_body<A: Actor>(
+    what: &str,
+    value: &(impl serde::Serialize + serde::de::DeserializeOwned),
+) -> Result<Vec<u8>, String> {
+    match A::ENCODING.to_bytes(value).map_err(|why| format!("{what} {why}"))? {
+        bytes if bytes.len() <= BODY_BYTES_MAX => Ok(bytes),
+        bytes => Err(format!("{what} has {} bytes, and the limit is {BODY_BYTES_MAX}", bytes.len())),
+    }
+}
+
+fn encoded<A: Actor>(
+    what: &str,
+    value: &(impl serde::Serialize + serde::de::DeserializeOwned),
+) -> Result<Bytes, String> {
+    to_body::<A>(what, value).map(Bytes::from)
+}
+
+/// A handler that runs again for one message gives its timers the same ids.
+fn timer_id(message_id: u128, name: &str) -> u128 {
+    let half = |salt: u8| u128::from(hash(&[&[salt], &message_id.to_le_bytes()[..], name.as_bytes()].concat()));
+    half(0) << 64 | half(1)
+}
+
+fn guarded<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| Err(format!("it panicked: {}", panic_text(&*panic))))
+}

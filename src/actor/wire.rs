@@ -1,0 +1,119 @@
+//! The messages between a sender and an owner.
+//!
+//! A message of the link is a [`Batch`], whose body holds records in postcard. Each request gets exactly one response,
+//! unless one of the two incarnations ends.
+
+use nodewright::Bytes;
+use nodewright::id::Incarnation;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Maximum size of an encoded message or answer.
+pub(super) const BODY_BYTES_MAX: usize = 1 << 20;
+/// A batch ends after the record that passes this size.
+const BATCH_BYTES: usize = 128 << 10;
+
+#[derive(Serialize, Deserialize, Clone, Copy)]
+pub enum Batch {
+    /// Pairs of a [`RequestHead`] and its key and message.
+    Requests,
+    Responses,
+}
+
+/// Names one attempt of a call. A sender numbers its calls in each shard.
+#[derive(Serialize, Deserialize, Clone, Copy)]
+pub struct Ticket {
+    pub shard: u16,
+    pub epoch: u64,
+    pub number: u64,
+}
+
+#[derive(Serialize, Deserialize, Clone, Copy)]
+pub struct RequestHead {
+    pub ticket: Ticket,
+    /// The sender's lowest open number in the shard. It never repeats a lower one.
+    pub floor: u64,
+    pub timeout_ms: u32,
+    pub is_tell: bool,
+    /// An earlier owner may have handled the call.
+    pub is_repeat: bool,
+    pub idempotency_key: Option<u128>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Response {
+    pub ticket: Ticket,
+    pub outcome: Outcome,
+}
+
+#[derive(Serialize, Deserialize, Clone)]
+pub enum Outcome {
+    /// The encoded answer; empty for a tell.
+    Done(Bytes),
+    /// The handler has not run.
+    Refused(String),
+    /// The handler has run, at least in part.
+    Failed(String),
+    /// This node takes no more requests of the shard in that epoch.
+    Moved { may_be_done: bool },
+}
+
+/// Serde would write a plain slice byte by byte.
+struct Raw<'a>(&'a [u8]);
+
+impl Serialize for Raw<'_> {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.0)
+    }
+}
+
+/// Lists the records of a body, up to the first malformed one.
+pub(super) fn records<'a, T: Deserialize<'a>>(mut body: &'a [u8]) -> impl Iterator<Item = T> {
+    std::iter::from_fn(move || {
+        let (record, rest) = postcard::take_from_bytes(body).ok()?;
+        body = rest;
+        Some(record)
+    })
+}
+
+/// Collects records in batches, for each receiver in their order.
+#[derive(Default)]
+pub(super) struct Outbox {
+    full: Vec<(Incarnation, Vec<u8>)>,
+    open: BTreeMap<Incarnation, Vec<u8>>,
+}
+
+impl Outbox {
+    pub(super) fn request(&mut self, to: Incarnation, head: &RequestHead, key: &str, message: &[u8]) {
+        self.put(to, &(head, key, Raw(message)));
+    }
+
+    pub(super) fn respond(&mut self, to: Incarnation, ticket: Ticket, outcome: Outcome) {
+        self.put(to, &Response { ticket, outcome });
+    }
+
+    pub(super) fn take(&mut self) -> Vec<(Incarnation, Vec<u8>)> {
+        self.full.extend(std::mem::take(&mut self.open));
+        std::mem::take(&mut self.full)
+    }
+
+    fn put(&mut self, to: Incarnation, record: &impl Serialize) {
+        let body = self.open.entry(to).or_insert_with(|| Vec::with_capacity(256));
+        *body = postcard::to_extend(record, std::mem::take(body)).expect("records hold only plain values");
+        if body.len() >= BATCH_BYTES {
+            self.full.extend(self.open.remove_entry(&to));
+        }
+    }
+}
+
+/// A hash that never changes, because it places stored keys: FNV-1a, and the last step of SplitMix64.
+pub(super) fn hash(bytes: &[u8]) -> u64 {
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    mix(bytes.iter().fold(0xcbf2_9ce4_8422_2325, step))
+}
+
+pub(super) fn mix(mut value: u64) -> u64 {
+    value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
+}

@@ -1,0 +1,350 @@
+//! The component: tells peers what this node subscribes to, and sends each message to the peers that want it.
+//!
+//! ```text
+//! subscriber                 publisher
+//!   Subscribe(topics)  -->                     the first one is also the greeting
+//!                      <--   Confirm(ages)     how long ago it last published without knowing
+//!                      <--   Published ..      or Skipped, after a full link
+//! ```
+
+use super::queue::{MissedReason, Writer};
+use super::subscribers::Subscribers;
+use nodewright::component::{
+    Answers, Call, Context, Input, Inspection, Lane, Manifest, NetComponent, PeerChange, PeerRole, Reply,
+    RestartPolicy, RunMode, Time, To,
+};
+use nodewright::error::Fault;
+use nodewright::event::{Event, EventType};
+use nodewright::id::Incarnation;
+use nodewright::overview::Gauges;
+use nodewright::{Bytes, CallError, Suspicion};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Maximum number of subscriptions of a node, and of remembered times of publishing.
+const TOPICS_MAX: usize = 16_384;
+/// A peer gets no messages while it has not acknowledged so many bytes.
+const UNACKNOWLEDGED_MAX: u64 = 16 << 20;
+/// After the start, calls wait at most this long for the greetings of the other nodes.
+const GREETING_TIME: Duration = Duration::from_secs(2);
+const TICK: Duration = Duration::from_millis(250);
+
+#[derive(Serialize, Deserialize)]
+pub enum Message {
+    Subscribe(Vec<String>),
+    /// For each topic, the microseconds since the last message that the subscriber did not get.
+    Confirm(Vec<(String, Option<u64>)>),
+    Unsubscribe(Vec<String>),
+    /// The body is the encoded message.
+    Published(String),
+    Skipped(Vec<(String, u64)>),
+    /// The node stops, and has sent everything.
+    Goodbye,
+}
+
+/// What the incarnations of a node share with its callbacks. The lock is never contended: it only makes that possible.
+#[derive(Default)]
+pub(super) struct Lasting {
+    subscribers: Mutex<Subscribers>,
+    /// A [`CallbacksDue`] is on its way.
+    is_ringing: AtomicBool,
+}
+
+impl Lasting {
+    pub(super) fn subscribers(&self) -> MutexGuard<'_, Subscribers> {
+        self.subscribers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The callbacks begin to read, so later entries need another event.
+    pub(super) fn answer_ring(&self) {
+        self.is_ringing.store(false, Ordering::SeqCst);
+    }
+}
+
+/// The queues of callbacks have entries.
+#[derive(Debug)]
+pub(super) struct CallbacksDue;
+
+impl Event for CallbacksDue {
+    const NAME: &'static str = "topic_callbacks_due";
+}
+
+pub(super) struct Publish(pub(super) String, pub(super) Bytes);
+pub(super) struct Subscribe(pub(super) String, pub(super) Writer);
+
+#[derive(Default)]
+struct Peer {
+    has_greeted: bool,
+    /// The subscribers know that nothing more may come, or the peer has said goodbye.
+    is_written_off: bool,
+    wants: BTreeSet<String>,
+    /// The topics of this node that the peer has not confirmed yet, each with the number of open requests.
+    unconfirmed: BTreeMap<String, u32>,
+    unacknowledged: u64,
+    skipped: BTreeMap<String, u64>,
+}
+
+pub(super) struct TopicHost {
+    lasting: Arc<Lasting>,
+    peers: BTreeMap<Incarnation, Peer>,
+    /// The number of greetings that end the wait after the start; `None` once it has ended.
+    awaited: Option<usize>,
+    started: Time,
+    subscribing: Vec<(String, Reply<Subscribe>)>,
+    published_at: BTreeMap<String, Time>,
+    /// The latest time that was dropped from `published_at`.
+    forgotten_at: Option<Time>,
+    published: u64,
+    sent: u64,
+    shown: Option<Gauges>,
+}
+
+type Cx<'a, 'b> = &'a mut Context<'b, TopicHost>;
+
+impl Peer {
+    fn send(&mut self, to: Incarnation, message: &Message, body: &[u8], cx: Cx<'_, '_>) {
+        self.unacknowledged += cx.send_with(To::Incarnation(to), Lane::Data, message, body);
+    }
+
+    fn subscribe(&mut self, to: Incarnation, topics: Vec<String>, cx: Cx<'_, '_>) {
+        topics.iter().for_each(|topic| *self.unconfirmed.entry(topic.clone()).or_default() += 1);
+        self.send(to, &Message::Subscribe(topics), &[], cx);
+    }
+
+    fn report_skipped(&mut self, to: Incarnation, cx: Cx<'_, '_>) {
+        if !self.skipped.is_empty() {
+            let skipped = std::mem::take(&mut self.skipped).into_iter().collect();
+            self.send(to, &Message::Skipped(skipped), &[], cx);
+        }
+    }
+}
+
+impl TopicHost {
+    pub(super) fn new(lasting: Arc<Lasting>) -> Self {
+        let (peers, started, subscribing, published_at, forgotten_at, published, sent, shown) = Default::default();
+        TopicHost {
+            lasting,
+            peers,
+            awaited: Some(1),
+            started,
+            subscribing,
+            published_at,
+            forgotten_at,
+            published,
+            sent,
+            shown,
+        }
+    }
+
+    fn receive(&mut self, from: Incarnation, message: Message, body: &Bytes, cx: Cx<'_, '_>) {
+        let (Some(peer), now) = (self.peers.get_mut(&from), cx.now()) else { return };
+        let mut subscribers = self.lasting.subscribers();
+        peer.is_written_off = matches!(message, Message::Goodbye);
+        match message {
+            Message::Subscribe(topics) => {
+                peer.has_greeted = true;
+                peer.wants.extend(topics.iter().take(2 * TOPICS_MAX - peer.wants.len()).cloned());
+                let age = |topic: &String| self.published_at.get(topic).copied().or(self.forgotten_at);
+                let ages =
+                    topics.into_iter().map(|topic| (age(&topic).map(|at| now.since(at).as_micros() as u64), topic));
+                peer.send(from, &Message::Confirm(ages.map(|(age, topic)| (topic, age)).collect()), &[], cx);
+            }
+            Message::Confirm(ages) => {
+                for (topic, age) in ages {
+                    if let Some(open) = peer.unconfirmed.remove(&topic).filter(|open| *open > 1) {
+                        peer.unconfirmed.insert(topic.clone(), open - 1);
+                    }
+                    if let Some(until) = age.and_then(|age| now.0.checked_sub(age.saturating_mul(1000))) {
+                        subscribers.miss(&topic, None, &MissedReason::Unknown, Time(until));
+                    }
+                }
+            }
+            Message::Unsubscribe(topics) => topics.iter().for_each(|topic| {
+                peer.wants.remove(topic);
+                peer.skipped.remove(topic);
+            }),
+            // A copy, because a slice would keep the whole block of the link in memory.
+            Message::Published(topic) => subscribers.deliver(&topic, &Bytes::copy_from_slice(body)),
+            Message::Skipped(counts) => {
+                counts
+                    .iter()
+                    .for_each(|(topic, count)| subscribers.miss(topic, Some(*count), &MissedReason::SlowLink, now));
+            }
+            Message::Goodbye => {}
+        }
+    }
+
+    /// Tells all subscribers: a failed node may have published to any topic.
+    fn write_off(&mut self, peer: Incarnation) {
+        if self
+            .peers
+            .get_mut(&peer)
+            .is_some_and(|it| it.has_greeted && !std::mem::replace(&mut it.is_written_off, true))
+        {
+            self.lasting.subscribers().miss_all(&MissedReason::NodeFailed);
+        }
+    }
+
+    fn tick(&mut self, cx: Cx<'_, '_>) {
+        cx.set_timer((), TICK);
+        let mut subscribers = self.lasting.subscribers();
+        let ended = subscribers.sweep();
+        for (to, peer) in self.peers.iter_mut().filter(|_| !ended.is_empty()) {
+            peer.send(*to, &Message::Unsubscribe(ended.clone()), &[], cx);
+        }
+        let gauges = Gauges::new("topics", "all")
+            .with("subscriptions", subscribers.len() as u64)
+            .with("published_total", self.published)
+            .with("sent_total", self.sent)
+            .with("missed_total", subscribers.missed());
+        if self.shown.replace(gauges.clone()).as_ref() != Some(&gauges) {
+            cx.publish(gauges);
+        }
+    }
+}
+
+impl Call for Publish {
+    type To = TopicHost;
+    type Reply = ();
+    type Error = CallError;
+}
+
+impl Answers<Publish> for TopicHost {
+    fn answer(&mut self, Publish(topic, body): Publish, reply: Reply<Publish>, cx: Cx<'_, '_>) {
+        if self.published_at.len() >= TOPICS_MAX {
+            self.forgotten_at = std::mem::take(&mut self.published_at).into_values().max();
+        }
+        self.published_at.insert(topic.clone(), cx.now());
+        self.published += 1;
+        self.lasting.subscribers().deliver(&topic, &body);
+        let message = Message::Published(topic.clone());
+        for (to, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.wants.contains(&topic)) {
+            if peer.unacknowledged >= UNACKNOWLEDGED_MAX {
+                *peer.skipped.entry(topic.clone()).or_default() += 1;
+            } else {
+                peer.send(*to, &message, &body, cx);
+                self.sent += 1;
+            }
+        }
+        reply.send(Ok(()), cx);
+    }
+}
+
+impl Call for Subscribe {
+    type To = TopicHost;
+    type Reply = ();
+    type Error = CallError;
+}
+
+impl Answers<Subscribe> for TopicHost {
+    fn answer(&mut self, Subscribe(topic, queue): Subscribe, reply: Reply<Subscribe>, cx: Cx<'_, '_>) {
+        let mut subscribers = self.lasting.subscribers();
+        if subscribers.len() >= TOPICS_MAX {
+            return reply
+                .send(Err(CallError::Refused(format!("this node has {TOPICS_MAX} subscriptions: drop some"))), cx);
+        }
+        if subscribers.add(&topic, queue, false) {
+            self.peers.iter_mut().for_each(|(to, peer)| peer.subscribe(*to, vec![topic.clone()], cx));
+        }
+        self.subscribing.push((topic, reply));
+    }
+}
+
+impl NetComponent for TopicHost {
+    const NAME: &'static str = "topics";
+    type Message = Message;
+    type Signal = ();
+
+    fn manifest(&self) -> Manifest {
+        Manifest {
+            requires: vec!["failure_detector"],
+            subscribes: vec![EventType::of::<Suspicion>()],
+            run_mode: RunMode::Inline,
+            // Peers greet an incarnation only once.
+            restart_policy: RestartPolicy::RestartNode,
+            wants_credit: true,
+            guarantee: "a subscriber gets the messages of each publisher in order and at most once, and is told of gaps",
+            memory_ceiling: Some(|peers| peers as u64 * UNACKNOWLEDGED_MAX),
+            ..Manifest::new(Self::NAME)
+        }
+    }
+
+    fn is_ready(&self) -> bool {
+        self.awaited.is_none()
+    }
+
+    fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        match input {
+            Input::Started(start) => {
+                self.awaited = Some(if start.voter { start.voters.saturating_sub(1) } else { start.voters.max(1) });
+                self.started = cx.now();
+                self.lasting.answer_ring();
+                self.lasting.subscribers().start(cx.now());
+                self.tick(cx);
+            }
+            Input::Signal(()) => self.tick(cx),
+            Input::Message { from, head, body } => self.receive(from, head, &body, cx),
+            Input::Peer(PeerChange::Known { incarnation, role, .. }) if *role != PeerRole::Client => {
+                let topics = self.lasting.subscribers().topics();
+                self.peers.entry(*incarnation).or_default().subscribe(*incarnation, topics, cx);
+            }
+            Input::Peer(PeerChange::Ended { incarnation, .. }) => {
+                self.write_off(*incarnation);
+                self.peers.remove(incarnation);
+            }
+            Input::Event(event) => event
+                .get::<Suspicion>()
+                .filter(|it| it.suspected)
+                .into_iter()
+                .for_each(|it| self.write_off(it.incarnation)),
+            Input::Credit { incarnation, bytes } => {
+                if let Some(peer) = self.peers.get_mut(&incarnation) {
+                    peer.unacknowledged = peer.unacknowledged.saturating_sub(bytes);
+                    if peer.unacknowledged < UNACKNOWLEDGED_MAX {
+                        peer.report_skipped(incarnation, cx);
+                    }
+                }
+            }
+            Input::Stop => {
+                for (to, peer) in &mut self.peers {
+                    peer.report_skipped(*to, cx);
+                    peer.send(*to, &Message::Goodbye, &[], cx);
+                }
+                self.lasting.subscribers().stop();
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
+        let (now, members, peers) = (cx.now(), cx.members(), &self.peers);
+        let have_greeted = |count: usize| peers.len() >= count && peers.values().all(|peer| peer.has_greeted);
+        self.awaited.take_if(|count| have_greeted(*count) || now.since(self.started) >= GREETING_TIME);
+        // A peer that does not confirm now reports later whether it has published meanwhile.
+        let is_awaited = |topic: &String| {
+            let answers = |to| members.current(to).is_some_and(|it| it.connected && !it.suspected);
+            peers.iter().any(|(to, peer)| peer.has_greeted && peer.unconfirmed.contains_key(topic) && answers(*to))
+        };
+        let mut subscribers = self.lasting.subscribers();
+        for (topic, reply) in
+            self.subscribing.extract_if(.., |(topic, reply)| reply.deadline() <= now || !is_awaited(topic))
+        {
+            subscribers.confirm(&topic, now);
+            reply.send(Ok(()), cx);
+        }
+        if subscribers.take_news() && !self.lasting.is_ringing.swap(true, Ordering::SeqCst) {
+            cx.publish(CallbacksDue);
+        }
+        Ok(())
+    }
+
+    fn inspect(&self, into: &mut Inspection) {
+        into.row("subscriptions", self.lasting.subscribers().len());
+        into.row("published", self.published);
+        into.row("sent to peers", self.sent);
+    }
+}

@@ -1,0 +1,69 @@
+//! Actors by key: in the simulator, and on threads where handlers block or programs are replaced.
+
+mod on_threads;
+mod simulated;
+
+use nodewright::actor::{Actor, ActorContext, Actors};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+const T: Duration = Duration::from_secs(60);
+const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
+
+#[derive(Serialize, Deserialize, Default)]
+struct List(Vec<u64>);
+
+#[derive(Serialize, Deserialize)]
+enum Order {
+    Push(u64),
+    Read,
+    PushAndPanic(u64),
+    /// Pushes a number after so many seconds.
+    Remind(u64, u64),
+    Cancel,
+    Forget,
+    /// Waits so many seconds.
+    Wait(u64),
+    /// Asks these keys in a chain, and pushes 1 if that has worked.
+    Chain(Vec<String>),
+    Fill(usize),
+    Ignore(String),
+}
+
+impl Actor for List {
+    const NAME: &str = "list";
+    type Message = Order;
+    type Answer = Vec<u64>;
+
+    async fn handle(&mut self, order: Order, cx: &mut ActorContext<Self>) -> Vec<u64> {
+        match order {
+            Order::Push(number) => self.0.push(number),
+            Order::Read | Order::Ignore(_) => {}
+            Order::PushAndPanic(number) => {
+                self.0.push(number);
+                cx.set_timer("reminder", Duration::ZERO, Order::Push(number));
+                panic!("my bug");
+            }
+            Order::Remind(number, after) => cx.set_timer("reminder", Duration::from_secs(after), Order::Push(number)),
+            Order::Cancel => cx.cancel_timer("reminder"),
+            Order::Forget => cx.forget(),
+            Order::Wait(seconds) => cx.node().sleep(Duration::from_secs(seconds)).await,
+            Order::Chain(mut keys) => {
+                if let Some(next) = keys.pop() {
+                    let timeout = Duration::from_secs(2 * keys.len() as u64 + 2);
+                    let asked = cx.node().actors::<List>().ask_async(&next, Order::Chain(keys), timeout);
+                    self.0.push(asked.await.is_ok().into());
+                }
+            }
+            Order::Fill(count) => {
+                self.0 = vec![u64::MAX; count];
+                return Vec::new();
+            }
+        }
+        self.0.clone()
+    }
+}
+
+fn lists() -> Actors<List> {
+    Actors::new(|_| List::default()).shards(24)
+}

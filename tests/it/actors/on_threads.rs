@@ -1,0 +1,149 @@
+use super::{List, NAMES, Order, T, lists};
+use crate::node_log::Directories;
+use nodewright::actor::{Actor, ActorContext, Actors};
+use nodewright::error::Effect;
+use nodewright::{Node, Running, start_together};
+use serde::{Deserialize, Serialize};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+fn node<A: Actor>(name: &str, dirs: &Directories, actors: Actors<A>) -> Node {
+    Node::new(name, 0, 8).has_replicated_log(dirs.path().join(name)).has_actors(actors).take()
+}
+
+#[test]
+fn no_call_fails_while_a_node_joins_and_leaves() {
+    let (dirs, is_done) = (Directories::new(), AtomicBool::new(false));
+    let nodes = start_together(NAMES.map(|name| node(name, &dirs, lists().durable()))).unwrap();
+    let push_until_done = |client: usize| {
+        let lists = nodes[client].actors::<List>();
+        for number in (0..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
+            let list = lists.ask(&format!("{client} {}", number % 32), Order::Push(number), T);
+            assert_eq!(list, Ok((number % 32..=number).step_by(32).collect()));
+        }
+    };
+    std::thread::scope(|scope| {
+        (0..3).for_each(|client| _ = scope.spawn(move || push_until_done(client)));
+        let address = nodes[0].local_addr().unwrap().to_string();
+        let delta = node("delta", &dirs, lists().durable()).join([address]).start().unwrap();
+        let has_worked = || {
+            std::thread::sleep(T / 1000);
+            let rows = delta.inspect().into_iter().find(|it| it.0 == "actor.list").unwrap().1.rows;
+            rows.iter().any(|(name, value)| name == "handled" && value.len() > 1)
+        };
+        let (has_worked, left) = ((0..1000).any(|_| has_worked()), delta.leave(T));
+        is_done.store(true, Ordering::Relaxed);
+        assert_eq!((has_worked, left), (true, Ok(())));
+    });
+    nodes.iter().for_each(Running::stop);
+}
+
+/// With `true`, blocks its thread until the channel has a message.
+struct Gate(flume::Receiver<()>);
+
+impl Actor for Gate {
+    const NAME: &str = "gate";
+    type Message = bool;
+    type Answer = ();
+
+    async fn handle(&mut self, blocks: bool, _: &mut ActorContext<Self>) {
+        if blocks {
+            self.0.recv_timeout(2 * T).unwrap();
+        }
+    }
+}
+
+#[test]
+fn handlers_that_block_leave_the_last_thread_to_the_others() {
+    let (dirs, (open, opened)) = (Directories::new(), flume::unbounded());
+    let node = node("alpha", &dirs, Actors::new(move |_| Gate(opened.clone())).threads(3)).start().unwrap();
+    let gates = node.actors::<Gate>();
+    ["a", "b", "a", "b"].iter().for_each(|key| gates.tell(key, true, 2 * T).unwrap());
+    (0..50).for_each(|key| gates.ask(&format!("key {key}"), false, T).unwrap());
+    (0..4).for_each(|_| open.send(()).unwrap());
+    assert_eq!(gates.flush(T), Ok(()));
+    node.stop();
+}
+
+/// Two versions of one actor. Only the second knows stars.
+#[derive(Serialize, Deserialize, Default)]
+struct Note<Stars> {
+    words: u32,
+    #[serde(flatten)]
+    more: Stars,
+}
+
+#[derive(Serialize, Deserialize, Default)]
+struct NoStars {}
+
+#[derive(Serialize, Deserialize, Default)]
+struct Stars {
+    #[serde(default)]
+    stars: u32,
+}
+
+impl Actor for Note<NoStars> {
+    const NAME: &str = "note";
+    type Message = ();
+    type Answer = u32;
+
+    async fn handle(&mut self, (): (), _: &mut ActorContext<Self>) -> u32 {
+        self.words += 1;
+        self.words
+    }
+}
+
+impl Actor for Note<Stars> {
+    const NAME: &str = "note";
+    type Message = ();
+    type Answer = (u32, u32);
+
+    async fn handle(&mut self, (): (), _: &mut ActorContext<Self>) -> (u32, u32) {
+        self.more.stars += 1;
+        (self.words, self.more.stars)
+    }
+}
+
+#[test]
+fn a_state_gains_a_field_that_an_older_program_does_not_drop() {
+    fn run<A: Actor + Default + Serialize + for<'a> Deserialize<'a>>(
+        dirs: &Directories,
+        message: A::Message,
+    ) -> Result<A::Answer, nodewright::CallError> {
+        let node = node("alpha", dirs, Actors::new(|_| A::default()).durable()).start().unwrap();
+        let answer = node.actors::<A>().ask("a", message, T);
+        node.stop();
+        answer
+    }
+    let dirs = Directories::new();
+    assert_eq!(run::<Note<NoStars>>(&dirs, ()), Ok(1));
+    assert_eq!(run::<Note<Stars>>(&dirs, ()), Ok((1, 1)));
+    let refusal = run::<Note<NoStars>>(&dirs, ()).unwrap_err();
+    assert!(refusal.effect() == Effect::NotDone && refusal.to_string().contains("`stars`"), "{refusal}");
+    assert_eq!(run::<Note<Stars>>(&dirs, ()), Ok((1, 2)));
+}
+
+#[cfg(all(feature = "cli", feature = "cloud"))]
+#[test]
+fn status_the_page_and_the_metrics_show_the_actors_of_each_node() {
+    let dirs = Directories::new();
+    let nodes = start_together(NAMES.map(|name| node(name, &dirs, lists()).has_pages("127.0.0.1:0").take())).unwrap();
+    (0..30).for_each(|key| _ = nodes[0].actors::<List>().ask(&format!("key {key}"), Order::Push(1), T).unwrap());
+    let sum = |name| nodes[1].gauges().unwrap().iter().filter_map(|it| it.gauges.get(name)).sum::<u64>();
+    let eventually = |holds: &dyn Fn() -> bool| (0..600).any(|_| holds() || (std::thread::sleep(T / 600), false).1);
+    assert!(eventually(&|| sum("messages_total") == 30 && sum("shards") == 24));
+
+    let token = std::fs::read_to_string(dirs.path().join("alpha/pages.token")).unwrap();
+    let get =
+        |path| crate::cluster_page::get(&format!("http://{}{path}", nodes[0].page_addr().unwrap()), token.trim()).1;
+    assert!(eventually(&|| get("/metrics").contains("nodewright_actors_shards{node=\"gamma\",name=\"list\"} 8\n")));
+    assert!(eventually(&|| get("/metrics").contains("# TYPE nodewright_actors_messages_total counter")));
+    assert!(eventually(&|| get("/").contains("<td>gamma</td><td class=\"num\">8</td>")));
+    let status = |more: &[&str]| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_nodewright"));
+        let output = command.args(["status", "--at", &nodes[0].local_addr().unwrap().to_string()]).args(more).output();
+        String::from_utf8(output.unwrap().stdout).unwrap().split_whitespace().collect::<Vec<_>>().join(" ")
+    };
+    assert!(eventually(&|| status(&[]).contains("list gamma 8 ")), "{}", status(&[]));
+    assert!(eventually(&|| status(&["--json"]).contains(r#""node":"gamma""#)));
+    nodes.iter().for_each(Running::stop);
+}

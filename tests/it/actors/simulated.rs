@@ -1,0 +1,220 @@
+use super::{List, NAMES, Order, T, lists};
+use nodewright::actor::{Actors, TellFailed};
+use nodewright::component::ComponentStack;
+use nodewright::error::Effect;
+use nodewright::sim::{NodeIndex, World};
+use nodewright::{CallError, Node};
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+const FIRST: NodeIndex = NodeIndex(0);
+
+fn stack(name: &str, actors: Actors<List>) -> ComponentStack {
+    Node::new(name, 0, 8).has_replicated_log(name).small_snapshots().has_actors(actors).stack().unwrap()
+}
+
+fn world(actors: impl Fn() -> Actors<List>) -> World {
+    let mut world = World::new(1);
+    NAMES.iter().for_each(|name| _ = world.add_node(name, stack(name, actors())));
+    world.run_for(5 * SECOND);
+    world
+}
+
+fn ask_at(world: &mut World, node: usize, key: &str, order: Order) -> Result<Vec<u64>, CallError> {
+    world.block_on(world.handle(NodeIndex(node)).actors::<List>().ask_async(key, order, T))
+}
+
+fn ask(world: &mut World, key: &str, order: Order) -> Result<Vec<u64>, CallError> {
+    ask_at(world, 0, key, order)
+}
+
+fn tell(world: &mut World, key: &str, order: Order) {
+    world.block_on(world.handle(FIRST).actors::<List>().tell_async(key, order, T)).unwrap();
+}
+
+fn flush(world: &mut World) -> Result<(), CallError> {
+    world.block_on(world.handle(FIRST).actors::<List>().flush_async(T))
+}
+
+fn rows(world: &mut World, row: &str) -> Vec<u64> {
+    world.all().map(|node| world.inspect_row(node, "actor.list", row).unwrap().parse().unwrap()).collect()
+}
+
+#[track_caller]
+fn fails(result: Result<Vec<u64>, CallError>, effect: Effect, text: &str) {
+    let error = result.unwrap_err();
+    assert!(error.effect() == effect && error.to_string().contains(text), "{error:?}");
+}
+
+#[test]
+fn tells_keep_their_order_beyond_a_full_mailbox_and_bypass_the_log() {
+    let mut world = world(|| lists().mailbox(8));
+    let applied = |world: &mut World| -> u64 {
+        world
+            .inspect_row(FIRST, "replicated_log", "committed, applied")
+            .unwrap()
+            .split_once(", ")
+            .unwrap()
+            .1
+            .parse()
+            .unwrap()
+    };
+    let before = applied(&mut world);
+    (0..900).for_each(|number| tell(&mut world, &format!("key {}", number % 9), Order::Push(number)));
+    assert_eq!(flush(&mut world), Ok(()));
+    for key in 0..9 {
+        assert_eq!(ask_at(&mut world, 2, &format!("key {key}"), Order::Read), Ok((key..900).step_by(9).collect()));
+    }
+    assert!(applied(&mut world) - before < 10);
+}
+
+#[test]
+fn a_join_moves_only_the_share_of_the_new_node() {
+    let mut world = world(lists);
+    let keys = || (0..200).map(|key| format!("key {key}"));
+    keys().for_each(|key| tell(&mut world, &key, Order::Push(1)));
+    flush(&mut world).unwrap();
+    assert_eq!(rows(&mut world, "shards"), [8, 8, 8]);
+    world.add_joiner("delta", stack("delta", lists()));
+    world.run_for(10 * SECOND);
+    assert_eq!(rows(&mut world, "shards"), [6, 6, 6, 6]);
+    // These actors are not durable, so exactly those that have moved are empty.
+    let moved = keys().filter(|key| ask(&mut world, key, Order::Read).unwrap().is_empty()).count();
+    assert!(moved > 0 && moved as u64 == rows(&mut world, "live actors")[3], "{moved}");
+}
+
+#[test]
+fn a_panic_restarts_one_actor_from_its_stored_state() {
+    for (is_durable, after) in [(true, vec![1]), (false, vec![])] {
+        let mut world = world(|| if is_durable { lists().durable().shards(1) } else { lists().shards(1) });
+        ["a", "b"].into_iter().for_each(|key| tell(&mut world, key, Order::Push(1)));
+        fails(ask(&mut world, "a", Order::PushAndPanic(2)), Effect::Unknown, "my bug");
+        tell(&mut world, "a", Order::PushAndPanic(3));
+        assert!(flush(&mut world).unwrap_err().to_string().contains("my bug"));
+        assert_eq!(flush(&mut world), Ok(()), "a failure is reported once");
+        world.run_for(SECOND);
+        assert_eq!(world.events::<TellFailed>(FIRST).map(|it| it.2.key.as_str()).collect::<Vec<_>>(), ["a"]);
+        assert_eq!((ask(&mut world, "a", Order::Read), ask(&mut world, "b", Order::Read)), (Ok(after), Ok(vec![1])));
+    }
+}
+
+#[test]
+fn states_timers_and_idempotency_keys_survive_a_rest_and_a_restart_of_all() {
+    let mut world = world(|| lists().durable().rest_after(2 * SECOND));
+    let push_once = |world: &mut World, node, number| {
+        world.block_on(world.handle(NodeIndex(node)).actors::<List>().ask_with_key_async(
+            "a",
+            7,
+            Order::Push(number),
+            T,
+        ))
+    };
+    assert_eq!(push_once(&mut world, 0, 1), Ok(vec![1]));
+    for key in ["a", "cancelled", "forgotten"] {
+        ask(&mut world, key, Order::Remind(2, 10)).unwrap();
+        ask(&mut world, key, Order::Remind(3, 30)).unwrap();
+    }
+    ask(&mut world, "cancelled", Order::Cancel).unwrap();
+    ask(&mut world, "forgotten", Order::Push(1)).unwrap();
+    ask(&mut world, "forgotten", Order::Forget).unwrap();
+    let set_at = world.now();
+    world.run_for(4 * SECOND);
+    assert_eq!(rows(&mut world, "live actors"), [0, 0, 0]);
+    world.all().for_each(|node| world.crash(node));
+    world.all().for_each(|node| world.restart(node, true));
+    assert_eq!(push_once(&mut world, 1, 1), Ok(vec![1]));
+    fails(push_once(&mut world, 2, 5), Effect::NotDone, "another message");
+    world.run_for(29 * SECOND - world.now().since(set_at));
+    assert_eq!(ask(&mut world, "a", Order::Read), Ok(vec![1]));
+    world.run_for(3 * SECOND);
+    let found = ["a", "cancelled", "forgotten"].map(|key| ask(&mut world, key, Order::Read).unwrap());
+    assert_eq!(found, [vec![1, 3], vec![], vec![]]);
+}
+
+#[test]
+fn the_keys_of_a_crashed_owner_answer_within_the_lease_and_a_second() {
+    // One of the three also leads the log.
+    for victim in 0..3 {
+        let (mut world, caller) = (world(|| lists().durable()), (victim + 1) % 3);
+        (0..20).for_each(|key| tell(&mut world, &format!("key {key}"), Order::Push(key)));
+        flush(&mut world).unwrap();
+        world.crash(NodeIndex(victim));
+        let crashed_at = world.now();
+        (0..20)
+            .for_each(|key| assert_eq!(ask_at(&mut world, caller, &format!("key {key}"), Order::Read), Ok(vec![key])));
+        let waited = world.now().since(crashed_at);
+        assert!(waited > SECOND && waited <= 6 * SECOND, "node {victim}: {waited:?}");
+    }
+}
+
+#[test]
+fn a_circle_of_asks_ends_with_a_timeout() {
+    let mut world = world(lists);
+    assert_eq!(ask(&mut world, "a", Order::Chain(vec!["a".into(), "b".into()])), Ok(vec![1]));
+    assert_eq!(ask(&mut world, "b", Order::Read), Ok(vec![0]));
+    assert_eq!(ask(&mut world, "self", Order::Chain(vec!["self".into()])), Ok(vec![0]));
+}
+
+#[test]
+fn a_full_mailbox_refuses_at_once_and_delays_no_other_key() {
+    let mut world = world(|| lists().shards(1).threads(1).mailbox(4));
+    (0..4).for_each(|_| tell(&mut world, "busy", Order::Wait(5)));
+    world.run_for(SECOND);
+    let begin = world.now();
+    (0..3).for_each(|node| fails(ask_at(&mut world, node, "busy", Order::Push(1)), Effect::NotDone, "busy"));
+    assert_eq!(ask(&mut world, "other", Order::Push(1)), Ok(vec![1]));
+    assert!(world.now().since(begin) < SECOND);
+    flush(&mut world).unwrap();
+    assert_eq!(ask(&mut world, "busy", Order::Read), Ok(vec![]));
+}
+
+#[test]
+fn at_the_limit_of_live_actors_only_durable_ones_make_room() {
+    let push = |world: &mut World, key| ask(world, key, Order::Push(1));
+    let mut plain = world(|| lists().shards(1).live(2));
+    assert_eq!(["a", "b"].map(|key| push(&mut plain, key)), [Ok(vec![1]), Ok(vec![1])]);
+    fails(push(&mut plain, "c"), Effect::NotDone, "Actors::live");
+    ask(&mut plain, "a", Order::Forget).unwrap();
+    assert_eq!(push(&mut plain, "c"), Ok(vec![1]));
+
+    let mut durable = world(|| lists().durable().shards(1).live(2));
+    assert_eq!(["a", "b", "c", "d", "a"].map(|key| push(&mut durable, key).unwrap().len()), [1, 1, 1, 1, 2]);
+    assert!(rows(&mut durable, "live actors").iter().sum::<u64>() <= 2);
+}
+
+#[test]
+fn what_is_too_large_changes_nothing() {
+    let mut world = world(|| lists().durable().stored_bytes(50_000));
+    ask(&mut world, "a", Order::Push(1)).unwrap();
+    fails(ask(&mut world, "", Order::Read), Effect::NotDone, "1 to 512");
+    fails(ask(&mut world, &"k".repeat(513), Order::Read), Effect::NotDone, "1 to 512");
+    fails(ask(&mut world, "a", Order::Ignore("x".repeat(1 << 20))), Effect::NotDone, "limit");
+    fails(ask(&mut world, "a", Order::Fill(120_000)), Effect::Unknown, "limit");
+    ask(&mut world, "large", Order::Fill(10_000)).unwrap();
+    world.run_for(SECOND);
+    fails(ask(&mut world, "a", Order::Push(2)), Effect::Unknown, "stored_bytes");
+    ask(&mut world, "large", Order::Forget).unwrap();
+    world.run_for(SECOND);
+    assert_eq!(ask(&mut world, "a", Order::Push(3)), Ok(vec![1, 3]));
+}
+
+#[test]
+fn a_node_that_would_not_store_hosts_no_durable_actor() {
+    let mut world = world(|| lists().durable());
+    let delta = world.add_joiner("delta", stack("delta", lists()));
+    world.run_for(10 * SECOND);
+    assert!(world.inspect_row(delta, "actor.list", "is a host").unwrap().contains("add `.durable()`"));
+    assert_eq!(rows(&mut world, "shards"), [8, 8, 8, 0]);
+    assert_eq!(ask_at(&mut world, 3, "a", Order::Push(1)), Ok(vec![1]));
+}
+
+#[test]
+fn mistakes_name_their_fix() {
+    let plan = Node::new("alpha", 0, 2).has_actors(lists().shards(0).lease(Duration::ZERO)).plan();
+    let report = plan.unwrap_err().to_string();
+    assert!(["shards(0)", "1 s to 1 h", "has_replicated_log"].iter().all(|it| report.contains(it)), "{report}");
+    fails(ask(&mut world(|| lists().hosts(false)), "a", Order::Read), Effect::NotDone, "a node that hosts them");
+    let mut world = World::new(1);
+    world.add_node("alpha", Node::new("alpha", 0, 2).stack().unwrap());
+    fails(ask(&mut world, "a", Order::Read), Effect::NotDone, ".has_actors(..)");
+}

@@ -1,0 +1,148 @@
+//! Topics, in the simulator and on threads.
+
+use nodewright::sim::{NodeIndex, World};
+use nodewright::topic::{Missed, MissedReason, Subscription, Topics};
+use nodewright::{Bytes, Node, Running, start_together};
+use serde::{Serialize, de::DeserializeOwned};
+use std::time::Duration;
+
+const T: Duration = Duration::from_secs(60);
+const SECOND: Duration = Duration::from_secs(1);
+const NAMES: [&str; 3] = ["alpha", "beta", "gamma"];
+const NODES: [NodeIndex; 3] = [NodeIndex(0), NodeIndex(1), NodeIndex(2)];
+
+fn world(seed: u64) -> World {
+    let mut world = World::new(seed);
+    for name in NAMES {
+        world.add_node(name, Node::new(name, 0, 2).has_topics(Topics::default()).stack().unwrap());
+    }
+    world
+}
+
+fn subscribe<M: Serialize + DeserializeOwned + 'static>(
+    world: &mut World,
+    node: usize,
+    topic: &str,
+) -> Subscription<M> {
+    world.block_on(world.handle(NODES[node]).topic(topic).subscribe_async(T)).unwrap()
+}
+
+fn publish<M: Serialize + DeserializeOwned + 'static>(world: &mut World, node: usize, topic: &str, message: M) {
+    world.block_on(world.handle(NODES[node]).topic(topic).publish_async(&message)).unwrap();
+}
+
+fn waiting<M: DeserializeOwned>(subscription: &Subscription<M>) -> Vec<Result<M, Missed>> {
+    std::iter::from_fn(|| subscription.next_timeout(Duration::ZERO)).collect()
+}
+
+#[test]
+fn a_message_travels_only_to_nodes_with_a_subscriber() {
+    let mut world = world(1);
+    let [own, first, second] = [0, 1, 1].map(|node| subscribe::<u32>(&mut world, node, "prices"));
+    let other = subscribe::<u32>(&mut world, 2, "news");
+    let publish_ten = |world: &mut World| {
+        world.run_for(SECOND);
+        (0..10u32).for_each(|price| publish(world, 0, "prices", price));
+        world.run_for(SECOND);
+        world.inspect_row(NODES[0], "topics", "sent to peers").unwrap()
+    };
+    assert_eq!(publish_ten(&mut world), "10");
+    [&own, &first, &second].iter().for_each(|it| assert_eq!(waiting(it), Vec::from_iter((0..10).map(Ok))));
+    assert_eq!(waiting(&other), []);
+    drop(first);
+    assert_eq!(publish_ten(&mut world), "20");
+    drop(second);
+    assert_eq!(publish_ten(&mut world), "20");
+}
+
+#[test]
+fn a_slow_subscriber_and_a_slow_link_count_what_was_missed() {
+    for reason in [MissedReason::SlowSubscriber, MissedReason::SlowLink] {
+        let mut world = world(2);
+        let (subscription, mut found) = (subscribe::<Bytes>(&mut world, 1, "large"), Vec::new());
+        if reason == MissedReason::SlowLink {
+            world.block(NODES[0], NODES[1]);
+        }
+        for _ in 0..20 {
+            publish(&mut world, 0, "large", Bytes::from(vec![0; 1_000_000]));
+            world.run_for(SECOND / 50);
+        }
+        world.heal();
+        for _ in 0..1000 {
+            world.run_for(SECOND / 100);
+            found.extend((reason == MissedReason::SlowLink).then(|| waiting(&subscription)).into_iter().flatten());
+        }
+        found.extend(waiting(&subscription));
+        let gap = found.pop().unwrap().map(drop).unwrap_err();
+        assert_eq!((gap.count, gap.reason), (Some(20 - found.iter().flatten().count() as u64), reason));
+    }
+}
+
+#[test]
+fn under_all_faults_each_gap_is_announced_and_the_order_holds() {
+    let mut gaps = 0;
+    for seed in 0..20 {
+        let mut world = world(seed);
+        let subscription = subscribe::<u32>(&mut world, 1, "numbers");
+        world.set_faults(nodewright::sim::FaultPlan::all());
+        let mut published = 0;
+        for _ in 0..300 {
+            if world.is_up(NODES[0]) && !world.is_paused(NODES[0]) {
+                // A call that fails may have published, so its number is not used again.
+                let outcome = world.block_on(world.handle(NODES[0]).topic("numbers").publish_async(&published));
+                published += if outcome.is_ok() { 1 } else { 1000 };
+            }
+            world.run_for(SECOND / 30);
+        }
+        world.heal();
+        world.restart_all();
+        world.run_for(10 * SECOND);
+        let (mut next, mut is_told) = (0, false);
+        for entry in waiting(&subscription).into_iter().chain([Ok(published)]) {
+            match entry {
+                Ok(number) => {
+                    let is_complete = number % 1000 == next % 1000;
+                    assert!(number + 1 >= next && (is_complete || is_told), "seed {seed}: {number}, not {next}");
+                    gaps += u32::from(!is_complete);
+                    (next, is_told) = (number + 1, false);
+                }
+                Err(_) => is_told = true,
+            }
+        }
+    }
+    assert!(gaps > 0);
+}
+
+#[test]
+fn a_wrong_type_is_a_gap_and_wrong_calls_are_refused() {
+    let mut world = world(3);
+    let subscription = subscribe::<u32>(&mut world, 1, "prices");
+    publish(&mut world, 0, "prices", "cheap".to_string());
+    publish(&mut world, 0, "prices", 7);
+    world.run_for(SECOND);
+    let found = waiting(&subscription);
+    assert!(matches!(&found[..], [Err(Missed { reason: MissedReason::Undecodable(_), .. }), Ok(7)]), "{found:?}");
+    let handle = world.handle(NODES[0]);
+    for (name, bytes, text) in [("", 1, "1 to 256"), ("prices", 1 << 20, "limit")] {
+        let refusal = world.block_on(handle.topic(name).publish_async(&"x".repeat(bytes))).unwrap_err();
+        assert!(refusal.to_string().contains(text), "{refusal}");
+    }
+}
+
+#[test]
+fn callbacks_and_iterators_get_all_messages_from_the_start_on() {
+    let (heard, hears) = flume::unbounded();
+    let nodes = start_together(NAMES.map(|name| {
+        let heard = heard.clone();
+        let topics = Topics::default().on("prices", move |price: Result<u32, Missed>| _ = heard.send((name, price)));
+        Node::new(name, 0, 2).has_topics(if name == "beta" { topics } else { Topics::default() }).take()
+    }))
+    .unwrap();
+    let mut subscription = nodes[2].topic::<u32>("prices").subscribe(T).unwrap();
+    (0..1000u32).for_each(|price| nodes[0].topic("prices").publish(&price).unwrap());
+    for price in 0..1000 {
+        assert_eq!((hears.recv_timeout(T), subscription.next_timeout(T)), (Ok(("beta", Ok(price))), Some(Ok(price))));
+    }
+    nodes.iter().rev().for_each(Running::stop);
+    assert_eq!(subscription.next(), None);
+}

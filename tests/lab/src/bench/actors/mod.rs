@@ -1,0 +1,133 @@
+//! Actors: `bench actors` measures calls and memory, and `bench actors-growth` a cluster that grows and shrinks.
+
+mod growth;
+mod hosts;
+pub(super) mod node;
+mod shoppers;
+mod simulated;
+
+use super::clients::ClientLoad;
+use super::cluster::{ClusterOptions, MeshCluster};
+use super::figure::Measurement;
+use super::process_use::ProcessUse;
+use super::rounds::{Measure, Measured, RoundTrip, Throughput};
+use super::{Bench, bytes};
+use hosts::Hosts;
+use node::Work;
+use nodewright::Delivery;
+use std::cell::RefCell;
+use std::io;
+
+/// The state of each measured actor: one pointer.
+const STATE_BYTES: f64 = 8.0;
+
+impl Bench<'_> {
+    pub(super) fn actors(&self, size: usize, live: u64, show: &dyn Fn(Measurement)) -> io::Result<()> {
+        let mut tells = Hosts::start(Work::Echo, 2, size)?;
+        for (name, ours, theirs) in
+            [("ask", "ask go", "request go"), ("ask, short handler", "ask-short go", "request-short go")]
+        {
+            // The same two processes answer both.
+            let asker = RefCell::new(&mut tells.cluster.nodes[1]);
+            let asker = &asker;
+            let round_trip = |question| {
+                Measure(move |time| RoundTrip { asker: &mut asker.borrow_mut(), question, times: 1.0 }.measure(time))
+            };
+            let figure = format!("actors {} {name}", bytes(size));
+            let paired = self.pair(&figure, &mut round_trip(ours), &mut round_trip(theirs))?;
+            let rss_bytes_max = Some(tells.cluster.resident_bytes_max()?);
+            show(Measurement { rss_bytes_max, clients: Some(1), ..self.figure(figure, "us", 2, &paired) });
+        }
+        self.tells(&mut tells, size, show)?;
+        drop(tells);
+        show(self.durable_actors(256, 64)?);
+        show(self.live_actors(live)?);
+        Ok(())
+    }
+
+    fn tells(&self, tells: &mut Hosts, size: usize, show: &dyn Fn(Measurement)) -> io::Result<()> {
+        let mut messages = Hosts::start(Work::Echo, 2, size)?;
+        tells.cluster.nodes[1].ask("flood tells")?;
+        messages.cluster.nodes[1].ask("flood messages")?;
+        let figure = format!("actors {} tell", bytes(size));
+        let [mut ours, mut theirs] = [&mut *tells, &mut messages].map(|it| Throughput {
+            children: &mut it.cluster.nodes,
+            sources: 1..2,
+            sinks: 0..1,
+        });
+        let paired = self.pair(&figure, &mut ours, &mut theirs)?;
+        show(Measurement {
+            rss_bytes_max: Some(tells.cluster.resident_bytes_max()?),
+            ..self.figure(figure, "1/s", 2, &paired)
+        });
+
+        let asker = &RefCell::new(&mut tells.cluster.nodes[1]);
+        let askers = |clients: usize| {
+            Measure(move |time: std::time::Duration| {
+                let [_, _, done, nanos] =
+                    asker.borrow_mut().numbers(&format!("askers {clients} {}", time.as_millis()))?;
+                Ok(super::rounds::TimedSample { value: done as f64 / (nanos as f64 / 1e9), p99_us: None })
+            })
+        };
+        let figure = format!("actors {} ask, 64 clients", bytes(size));
+        let paired = self.pair(&figure, &mut askers(64), &mut askers(1))?;
+        show(Measurement {
+            rss_bytes_max: Some(tells.cluster.resident_bytes_max()?),
+            clients: Some(64),
+            ..self.figure(figure, "1/s", 2, &paired)
+        });
+        Ok(())
+    }
+
+    /// Compares durable actors on three nodes with `bench machine`. Each call stores `size` bytes.
+    fn durable_actors(&self, size: usize, clients: usize) -> io::Result<Measurement> {
+        let mut hosts = Hosts::start(Work::Carts, 3, size)?;
+        let mut machines =
+            MeshCluster::start(&ClusterOptions { machine: true, ..ClusterOptions::new(3, Delivery::Total, size) })?;
+        let figure = format!("actors {} durable, {clients} clients", bytes(size));
+        let mut ours = ClientLoad { child: &mut hosts.cluster.nodes[0], clients };
+        let paired = self.pair(&figure, &mut ours, &mut ClientLoad { child: &mut machines.nodes[0], clients })?;
+        let rss_bytes_max = Some(hosts.cluster.resident_bytes_max()?);
+        Ok(Measurement {
+            rss_bytes_max,
+            p50_us: None,
+            clients: Some(clients),
+            ..self.figure(figure, "1/s", 3, &paired)
+        })
+    }
+
+    /// Measures the memory of each live actor beside its state, and compares it with that in a tenth of the actors.
+    fn live_actors(&self, count: u64) -> io::Result<Measurement> {
+        let each = |count: u64| {
+            let mut hosts = Hosts::start(Work::Echo, 2, 64)?;
+            let process = ProcessUse(hosts.cluster.nodes[0].pid());
+            let before = process.resident_bytes()?;
+            hosts.cluster.nodes[1].ask(&format!("fill {count}"))?;
+            match hosts.cluster.nodes[0].numbers("live")? {
+                [live] if live == count => {}
+                [live] => return Err(io::Error::other(format!("{live} of {count} actors are live"))),
+            }
+            let grown = process.resident_bytes()?.saturating_sub(before);
+            Ok((grown as f64 / count as f64 - STATE_BYTES, process.resident_bytes_max()?))
+        };
+        let ((value, peak), (tenth, _)) = (each(count)?, each(count.div_ceil(10))?);
+        Ok(Measurement {
+            rss_bytes_max: Some(peak),
+            ..single(format!("actors memory, {count} live"), "B", value, tenth, 2)
+        })
+    }
+}
+
+/// Returns a figure that was measured once.
+fn single(figure: String, unit: &'static str, value: f64, roofline: f64, nodes: usize) -> Measurement {
+    Measurement {
+        figure,
+        value,
+        unit,
+        roofline,
+        ratio: value / roofline,
+        nodes: Some(nodes),
+        runs: 1,
+        ..Measurement::default()
+    }
+}

@@ -1,0 +1,66 @@
+//! A large cluster with actors in the simulator.
+
+use super::super::node::name;
+use super::shoppers::Cart;
+use nodewright::Node;
+use nodewright::actor::Actors;
+use nodewright::protocol::replicated_log::ReadStatus;
+use nodewright::sim::{NodeIndex, World};
+use std::io;
+use std::time::Duration;
+
+const VOTERS: usize = 3;
+const IDLE_TIME: Duration = Duration::from_secs(3);
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Rates of a cluster without calls, per second.
+pub(super) struct IdleRates {
+    /// For each node.
+    pub(super) frames: f64,
+    pub(super) entries: f64,
+}
+
+/// Grows a cluster to `nodes`, checks that its carts survive this, and lets it idle.
+pub(super) fn idle(nodes: usize) -> io::Result<IdleRates> {
+    let mut world = World::new(1);
+    let stack = |index| {
+        let mut node = Node::new(name(index), 0, nodes);
+        node.has_replicated_log("data").has_actors(Actors::new(|_| Cart::default()).durable().shards(1024));
+        node.stack().map_err(io::Error::other)
+    };
+    for index in 0..VOTERS {
+        world.add_node(&name(index), stack(index)?);
+    }
+    add_to_carts(&mut world, NodeIndex(0), 1)?;
+    for index in VOTERS..nodes {
+        world.add_joiner(&name(index), stack(index)?);
+    }
+    let row = |world: &mut World, name| world.inspect_row(NodeIndex(0), "actor.cart", name).unwrap_or_default();
+    while row(&mut world, "hosts") != nodes.to_string() || row(&mut world, "moving shards") != "0" {
+        if world.now().since(Default::default()) > 5 * PATIENCE {
+            return Err(io::Error::other(format!("only {} of {nodes} nodes have joined", row(&mut world, "hosts"))));
+        }
+        world.run_for(Duration::from_millis(250));
+    }
+    add_to_carts(&mut world, NodeIndex(nodes - 1), 2)?;
+    let totals = |world: &mut World| {
+        let applied = world.call(NodeIndex(0), ReadStatus, PATIENCE).map_err(io::Error::other)?.applied;
+        io::Result::Ok([world.counts().get("frames").copied().unwrap_or(0), applied])
+    };
+    let before = totals(&mut world)?;
+    world.run_for(IDLE_TIME);
+    let after = totals(&mut world)?;
+    let [frames, entries] = [0, 1].map(|at| (after[at] - before[at]) as f64 / IDLE_TIME.as_secs_f64());
+    Ok(IdleRates { frames: frames / nodes as f64, entries })
+}
+
+fn add_to_carts(world: &mut World, node: NodeIndex, expected: u64) -> io::Result<()> {
+    let carts = world.handle(node).actors::<Cart>();
+    for cart in 0..100 {
+        match world.block_on(carts.ask_async(&format!("cart {cart}"), Some("tea".into()), PATIENCE)) {
+            Ok(items) if items == expected => {}
+            other => return Err(io::Error::other(format!("cart {cart} should have {expected} items: {other:?}"))),
+        }
+    }
+    Ok(())
+}

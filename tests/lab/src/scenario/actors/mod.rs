@@ -1,0 +1,226 @@
+//! Durable actors under all faults, while nodes come and go. Each actor is a list that only grows, so its final state
+//! is the order in which all calls took effect.
+
+mod judge;
+mod tab;
+mod users;
+
+use super::stacks::{NAMES, chosen, millis};
+use super::{Goal, PlantedBug, Scenario, chaos};
+use judge::{DURABLE, ENDS, LINEARIZABLE, ONCE, ORDER, TIMERS};
+use nodewright::Node;
+use nodewright::actor::{Actors, Mutant};
+use nodewright::component::ComponentStack;
+use nodewright::protocol::replicated_log::RemoveMember;
+use nodewright::sim::check::Violation;
+use nodewright::sim::{EventCounts, FaultClass, NodeIndex, RunResult, Setup, World};
+use std::ops::RangeInclusive;
+use std::task::Poll;
+use std::time::Duration;
+use tab::{KEYS, Order, Tab};
+use users::{Awaited, Users};
+
+/// The one scenario.
+pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
+    vec![Box::new(ActorsScenario)]
+}
+
+struct ActorsScenario;
+
+const OUTAGES: &[FaultClass] = &[FaultClass::Crash, FaultClass::Partition];
+const GOALS: [Goal; 11] = [
+    Goal { what: "changes answered", by: &[] },
+    Goal { what: "reads answered", by: &[] },
+    Goal { what: "relayed", by: &[] },
+    Goal { what: "timers fired", by: &[] },
+    Goal { what: "panics", by: &[] },
+    Goal { what: "keys repeated", by: &[] },
+    Goal { what: "joiners", by: &[] },
+    Goal { what: "handed over", by: &[] },
+    Goal { what: "unknown outcomes", by: OUTAGES },
+    Goal { what: "log_snapshot_installed", by: OUTAGES },
+    Goal { what: "all crashed at once", by: &[FaultClass::Crash] },
+];
+
+const fn bug(name: &'static str, property: &'static str, about: &'static str) -> PlantedBug {
+    PlantedBug { name, property, about }
+}
+
+const MUTANTS: [(PlantedBug, Mutant); 7] = [
+    (bug("fence-ignored", LINEARIZABLE, "a former owner answers from its old state"), Mutant::FenceIgnored),
+    (bug("answers-early", DURABLE, "the answer leaves before the state is stored"), Mutant::AnswersEarly),
+    (bug("outcomes-forgotten", ONCE, "a new owner handles a repeated call again"), Mutant::OutcomesForgotten),
+    (bug("keys-forgotten", ONCE, "a new owner does not know the idempotency keys"), Mutant::KeysForgotten),
+    (bug("timers-forgotten", TIMERS, "a new owner does not know the timers"), Mutant::TimersForgotten),
+    (bug("resends-reversed", ORDER, "waiting calls leave in the wrong order"), Mutant::ResendsReversed),
+    (bug("nobody-watches", ENDS, "the shards of a dead host never move"), Mutant::NobodyWatches),
+];
+
+const PLANTED: [PlantedBug; 7] =
+    [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0, MUTANTS[5].0, MUTANTS[6].0];
+
+const FOUNDERS: usize = 3;
+/// How often users act, and look for answers.
+const STEP: Duration = millis(10);
+
+impl Scenario for ActorsScenario {
+    fn name(&self) -> String {
+        "actors".into()
+    }
+
+    fn about(&self) -> &'static str {
+        "each durable key is linearizable, no answered change is lost, and every call ends, while nodes come and go"
+    }
+
+    fn nodes(&self) -> RangeInclusive<usize> {
+        FOUNDERS..=7
+    }
+
+    fn goals(&self) -> &'static [Goal] {
+        &GOALS
+    }
+
+    fn reaches(&self, goal: &Goal, setup: &Setup) -> bool {
+        goal.applies(setup) && (goal.what != "joiners" || setup.nodes > FOUNDERS)
+    }
+
+    fn mutants(&self) -> &'static [PlantedBug] {
+        &PLANTED
+    }
+
+    fn run(&self, setup: &Setup, planted: Option<&PlantedBug>) -> RunResult {
+        let mut run = ActorsRun::new(setup, chosen(&MUTANTS, planted));
+        run.chaos();
+        let result = run.finish().and_then(|lists| judge::judge(run.users.calls(), &lists, &mut run.counts));
+        let mut outcome = RunResult::from((run.world, result));
+        outcome.counts.append(&mut run.counts);
+        outcome
+    }
+}
+
+struct ActorsRun<'a> {
+    setup: &'a Setup,
+    world: World,
+    mutant: Option<Mutant>,
+    users: Users,
+    counts: EventCounts,
+    /// The node that hands its shards over.
+    leaving: Option<(NodeIndex, Awaited<()>)>,
+    /// Nodes that have stopped after a hand-over, and may return.
+    away: Vec<NodeIndex>,
+}
+
+impl<'a> ActorsRun<'a> {
+    fn new(setup: &'a Setup, mutant: Option<Mutant>) -> Self {
+        let (world, users, counts) = (World::new(setup.seed), Users::default(), EventCounts::new());
+        let mut run = ActorsRun { setup, world, mutant, users, counts, leaving: None, away: Vec::new() };
+        for name in &NAMES[..FOUNDERS] {
+            let stack = run.stack(name);
+            run.world.add_node(name, stack);
+        }
+        let faults = setup.draw(&mut run.world.rng().fork(), 2);
+        run.world.run_for(millis(3000));
+        run.world.set_faults(faults);
+        run
+    }
+
+    /// The nodes of one world differ in their settings.
+    fn stack(&mut self, name: &str) -> ComponentStack {
+        let rng = self.world.rng();
+        let actors = Actors::new(|_| Tab::default()).durable().shards(6).planted(self.mutant);
+        let actors = actors.lease(millis(rng.u64(1000..2500))).threads(rng.usize(0..3));
+        let actors = actors.rest_after(millis([100, 60_000][rng.usize(0..2)])).live([2, 1000, 1000][rng.usize(0..3)]);
+        let mut node = Node::new(name, 0, NAMES.len());
+        node.has_replicated_log("data").small_snapshots().has_actors(actors.mailbox([3, 1024][rng.usize(0..2)]));
+        node.stack().expect("the settings are right")
+    }
+
+    fn count(&mut self, what: &'static str) {
+        *self.counts.entry(what).or_insert(0) += 1;
+    }
+
+    fn chaos(&mut self) {
+        let steps = (self.setup.chaos(millis(500)).as_millis() / STEP.as_millis()).max(1) as usize * self.setup.calls;
+        let mut draw = |count: usize| (0..count).map(|_| self.world.rng().usize(0..steps.max(1))).collect::<Vec<_>>();
+        let (joins, leaves, outages) = (draw(self.setup.nodes - FOUNDERS), draw(3), draw(1));
+        let has_outage = self.setup.faults.has(FaultClass::Crash) && self.world.rng().u32(0..5) == 0;
+        for step in 0..steps {
+            joins.iter().filter(|at| **at == step).for_each(|_| self.join());
+            if leaves.contains(&step) && self.leaving.is_none() {
+                let node = NodeIndex(self.world.rng().usize(..) % self.world.len());
+                let handed_over = self.world.handle(node).actors::<Tab>().hand_over_async(millis(3000));
+                self.leaving = Some((node, Awaited::new(handed_over)));
+            }
+            if has_outage && outages.contains(&step) {
+                chaos::crash_all(&mut self.world, &mut self.counts);
+            }
+            self.come_and_go();
+            self.users.act(&mut self.world, &mut self.counts);
+            self.world.run_for(STEP);
+            self.users.collect(&self.world);
+        }
+    }
+
+    fn join(&mut self) {
+        let name = NAMES[self.world.len()];
+        let stack = self.stack(name);
+        self.world.add_joiner(name, stack);
+        self.count("joiners");
+    }
+
+    fn come_and_go(&mut self) {
+        if let Some((node, handed_over)) = &mut self.leaving
+            && let Poll::Ready(outcome) = handed_over.poll()
+        {
+            let node = *node;
+            self.leaving = None;
+            if outcome.is_ok() {
+                self.count("handed over");
+            }
+            if node.0 >= FOUNDERS && self.world.rng().bool() {
+                let remove = RemoveMember { node: self.world.incarnation(node).node };
+                self.world.call_later(NodeIndex(0), remove, millis(3000));
+            }
+            self.world.stop(node);
+            self.away.push(node);
+        }
+        if self.world.rng().u32(0..100) == 0 {
+            self.away.pop().into_iter().for_each(|node| self.world.restart(node, true));
+        }
+    }
+
+    /// Ends the faults, kills a host for good, and returns the final lists.
+    fn finish(&mut self) -> Result<Vec<Vec<u32>>, Violation> {
+        if let Some((node, _)) = self.leaving.take() {
+            self.world.crash(node);
+        }
+        chaos::end(&mut self.world);
+        for _ in 0..800 {
+            self.world.all().for_each(|node| self.world.restart(node, true));
+            self.world.run_for(STEP);
+            self.users.collect(&self.world);
+        }
+        self.read_all()?;
+        self.world.crash(NodeIndex(1));
+        self.read_all()?;
+        // The timers that were due during the last move.
+        self.world.run_for(millis(2000));
+        self.read_all()
+    }
+
+    fn read_all(&mut self) -> Result<Vec<Vec<u32>>, Violation> {
+        let tabs = self.world.handle(NodeIndex(0)).actors::<Tab>();
+        let read = |key: &&str| {
+            let mut attempts = (0..20).map(|_| {
+                self.world.run_for(millis(50));
+                self.world.block_on(tabs.ask_async(key, Order::List, millis(2000)))
+            });
+            let last = attempts.by_ref().take(19).find(Result::is_ok).or_else(|| attempts.next());
+            last.expect("20 attempts").map_err(|error| {
+                let state = self.world.inspect(NodeIndex(0));
+                Violation::new(ENDS, format!("after all faults stopped, {key:?} gives: {error}; {state:?}"))
+            })
+        };
+        KEYS.iter().map(read).collect()
+    }
+}

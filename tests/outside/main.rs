@@ -1,0 +1,15 @@
+//! Compiles actors and topics as modules of another crate.
+#![allow(dead_code, unused_imports, unexpected_cfgs, reason = "the modules are only compiled, without their mutants")]
+
+macro_rules! planted {
+    ($($unused:tt)*) => {
+        false
+    };
+}
+
+#[path = "../../src/actor/mod.rs"]
+mod actor;
+#[path = "../../src/topic/mod.rs"]
+mod topic;
+
+fn main() {}
