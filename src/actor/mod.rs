@@ -48,8 +48,6 @@ const LOG: &str = "nodewright::actor";
 #[cfg(feature = "lab")]
 #[derive(Copy, Clone, PartialEq, Eq, Debug)]
 pub enum Mutant {
-    /// A former owner answers although the ledger has refused its change.
-    FenceIgnored,
     /// The answer leaves before the state is stored.
     AnswersEarly,
     /// A new owner does not know which calls were handled.

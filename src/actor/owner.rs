@@ -271,7 +271,6 @@ impl<A: Actor> Owner<A> {
     /// Takes the shards that the ledger has refused, because they have another owner.
     pub(super) fn stored(&mut self, fenced: Result<Vec<u16>, CallError>, now: Time) {
         let fenced = match fenced {
-            Ok(_) if planted!(self.limits.mutant, FenceIgnored) => Vec::new(),
             Ok(fenced) => fenced,
             Err(error) => return self.storage.failed(error, now),
         };

@@ -82,3 +82,29 @@ impl<A: Actor> StateMachine for Registry<A> {
         Ok(Vec::new())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nodewright::id::{Incarnation, IncarnationNumber, NodeId};
+
+    #[test]
+    fn only_the_present_epoch_stores_and_a_late_copy_changes_nothing() {
+        let mut registry = Registry::<()>::new();
+        for (id, name) in [(1, "alpha"), (2, "beta")] {
+            let incarnation = Incarnation { node: NodeId::from_name(name), number: IncarnationNumber(1) };
+            let host = Host { incarnation, lock: name.into(), is_durable: true, is_leaving: false };
+            assert_eq!(registry.placement.join(id, host, 1, 1, 10 * id), Ok(()));
+        }
+        registry.placement.depart(1, 30);
+        let mut store = |epoch, number, state: &'static str| {
+            let states = [("key".into(), Some(state.into()))].into();
+            let writes = vec![ShardWrite { epoch, number, states, ..ShardWrite::default() }];
+            let fenced = registry.store(&postcard::to_stdvec(&writes).expect("plain values"), 0);
+            (fenced, registry.ledger.state(0, "key"))
+        };
+        assert_eq!(store(10, 1, "former owner"), (Ok(vec![0]), None));
+        assert_eq!(store(30, 2, "new"), (Ok(vec![]), Some("new".into())));
+        assert_eq!(store(30, 1, "late"), (Ok(vec![]), Some("new".into())));
+    }
+}

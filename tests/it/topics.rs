@@ -14,7 +14,7 @@ const NODES: [NodeIndex; 3] = [NodeIndex(0), NodeIndex(1), NodeIndex(2)];
 fn world(seed: u64) -> World {
     let mut world = World::new(seed);
     for name in NAMES {
-        world.add_node(name, Node::new(name, 0, 2).has_topics(Topics::default()).stack().unwrap());
+        world.add_node(name, Node::new(name, 0, 2).has_topics(Topics::default()).stack().expect("a valid node"));
     }
     world
 }
@@ -24,11 +24,11 @@ fn subscribe<M: Serialize + DeserializeOwned + 'static>(
     node: usize,
     topic: &str,
 ) -> Subscription<M> {
-    world.block_on(world.handle(NODES[node]).topic(topic).subscribe_async(T)).unwrap()
+    world.block_on(world.handle(NODES[node]).topic(topic).subscribe_async(T)).expect("subscribed")
 }
 
 fn publish<M: Serialize + DeserializeOwned + 'static>(world: &mut World, node: usize, topic: &str, message: M) {
-    world.block_on(world.handle(NODES[node]).topic(topic).publish_async(&message)).unwrap();
+    world.block_on(world.handle(NODES[node]).topic(topic).publish_async(&message)).expect("published");
 }
 
 fn waiting<M: DeserializeOwned>(subscription: &Subscription<M>) -> Vec<Result<M, Missed>> {

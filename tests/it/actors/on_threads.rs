@@ -47,7 +47,7 @@ impl Actor for Gate {
 
     async fn handle(&mut self, blocks: bool, _: &mut ActorContext<Self>) {
         if blocks {
-            self.0.recv_timeout(2 * T).unwrap();
+            self.0.recv_timeout(2 * T).expect("the test opens the gate");
         }
     }
 }

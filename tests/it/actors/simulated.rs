@@ -10,7 +10,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const FIRST: NodeIndex = NodeIndex(0);
 
 fn stack(name: &str, actors: Actors<List>) -> ComponentStack {
-    Node::new(name, 0, 8).has_replicated_log(name).small_snapshots().has_actors(actors).stack().unwrap()
+    Node::new(name, 0, 8).has_replicated_log(name).small_snapshots().has_actors(actors).stack().expect("a valid node")
 }
 
 fn world(actors: impl Fn() -> Actors<List>) -> World {
@@ -29,7 +29,7 @@ fn ask(world: &mut World, key: &str, order: Order) -> Result<Vec<u64>, CallError
 }
 
 fn tell(world: &mut World, key: &str, order: Order) {
-    world.block_on(world.handle(FIRST).actors::<List>().tell_async(key, order, T)).unwrap();
+    world.block_on(world.handle(FIRST).actors::<List>().tell_async(key, order, T)).expect("accepted");
 }
 
 fn flush(world: &mut World) -> Result<(), CallError> {
@@ -37,12 +37,15 @@ fn flush(world: &mut World) -> Result<(), CallError> {
 }
 
 fn rows(world: &mut World, row: &str) -> Vec<u64> {
-    world.all().map(|node| world.inspect_row(node, "actor.list", row).unwrap().parse().unwrap()).collect()
+    world
+        .all()
+        .map(|node| world.inspect_row(node, "actor.list", row).expect("a row").parse().expect("a number"))
+        .collect()
 }
 
 #[track_caller]
 fn fails(result: Result<Vec<u64>, CallError>, effect: Effect, text: &str) {
-    let error = result.unwrap_err();
+    let error = result.expect_err("the call fails");
     assert!(error.effect() == effect && error.to_string().contains(text), "{error:?}");
 }
 

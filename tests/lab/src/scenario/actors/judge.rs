@@ -9,7 +9,7 @@ use nodewright::sim::EventCounts;
 use nodewright::sim::check::Violation;
 use std::collections::BTreeSet;
 
-pub(super) const LINEARIZABLE: &str = "linearizability";
+const LINEARIZABLE: &str = "linearizability";
 pub(super) const DURABLE: &str = "durability";
 pub(super) const ONCE: &str = "exactly once";
 pub(super) const ORDER: &str = "order of a sender";

@@ -7,7 +7,7 @@ mod users;
 
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
-use judge::{DURABLE, ENDS, LINEARIZABLE, ONCE, ORDER, TIMERS};
+use judge::{DURABLE, ENDS, ONCE, ORDER, TIMERS};
 use nodewright::Node;
 use nodewright::actor::{Actors, Mutant};
 use nodewright::component::ComponentStack;
@@ -46,8 +46,7 @@ const fn bug(name: &'static str, property: &'static str, about: &'static str) ->
     PlantedBug { name, property, about }
 }
 
-const MUTANTS: [(PlantedBug, Mutant); 7] = [
-    (bug("fence-ignored", LINEARIZABLE, "a former owner answers from its old state"), Mutant::FenceIgnored),
+const MUTANTS: [(PlantedBug, Mutant); 6] = [
     (bug("answers-early", DURABLE, "the answer leaves before the state is stored"), Mutant::AnswersEarly),
     (bug("outcomes-forgotten", ONCE, "a new owner handles a repeated call again"), Mutant::OutcomesForgotten),
     (bug("keys-forgotten", ONCE, "a new owner does not know the idempotency keys"), Mutant::KeysForgotten),
@@ -56,8 +55,7 @@ const MUTANTS: [(PlantedBug, Mutant); 7] = [
     (bug("nobody-watches", ENDS, "the shards of a dead host never move"), Mutant::NobodyWatches),
 ];
 
-const PLANTED: [PlantedBug; 7] =
-    [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0, MUTANTS[5].0, MUTANTS[6].0];
+const PLANTED: [PlantedBug; 6] = [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0, MUTANTS[5].0];
 
 const FOUNDERS: usize = 3;
 /// How often users act, and look for answers.
