@@ -83,7 +83,7 @@ impl Placement {
         Ok(())
     }
 
-    /// Asks a host to release its shards. It is removed when it has none.
+    /// Asks a host to release its shards. The host is removed after its last shard.
     pub(super) fn leave(&mut self, id: HostId, index: u64) {
         self.hosts.entry(id).and_modify(|host| host.is_leaving = true);
         self.balance(index);

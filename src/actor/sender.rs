@@ -12,7 +12,7 @@ use nodewright::{Bytes, CallError};
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-/// Limits of all open calls. From half of them on, tells wait.
+/// Limits of all open calls. Above half of a limit, a tell waits for its outcome.
 const CALLS_MAX: usize = 1 << 16;
 pub(super) const CALL_BYTES_MAX: usize = 64 << 20;
 /// Owners store the answers above a lane's floor, so one old call may not hold the floor for ever.

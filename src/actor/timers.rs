@@ -10,7 +10,7 @@ type Name = (Arc<str>, Arc<str>);
 
 #[derive(Clone)]
 pub(super) struct Timer {
-    /// The id of the timer's message. It also tells a timer from one that has replaced it.
+    /// The id of the timer's message. A replaced timer and its successor have different ids.
     pub(super) id: u128,
     pub(super) due: Time,
     pub(super) message: Bytes,
