@@ -5,7 +5,7 @@ use bytes::Bytes;
 use nodewright::protocol::replicated_log::Consistency;
 use nodewright::service::ring::catalog::{self, Answer, Query};
 use nodewright::service::ring::chunk_store;
-use nodewright::service::ring::member::Talk;
+use nodewright::service::ring::member::{RingCallError, Talk};
 use nodewright::sim::check::Violation;
 use nodewright::sim::{NodeIndex, World};
 
@@ -140,7 +140,13 @@ fn readable(run: &mut RingRun<'_>, nodes: &[NodeIndex], rows: &[ListedFile]) -> 
             return Err(Violation::new(NO_CREATION, format!("{row:?} is listed, and nobody pushed it")));
         };
         for node in nodes {
-            let answer = talk(&mut run.world, *node, &format!("FILE GET 0 9999999999 {file}\n"))?;
+            let get = Talk(format!("FILE GET 0 9999999999 {file}\n").into());
+            let answer = match run.world.call(*node, get, millis(60_000)) {
+                Ok(answer) => answer,
+                // A stream has several extents, and the loss of a later one shows only after the first bytes.
+                Err(RingCallError::Cut(why)) => format!("ERR {why}").into(),
+                Err(error) => return Err(Violation::new(TERMINATION, format!("{node:?}: {file:?}: {error:?}"))),
+            };
             if answer.starts_with(b"ERR") {
                 if may_be_lost(run, file) {
                     continue;
