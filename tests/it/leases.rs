@@ -63,6 +63,26 @@ fn keys_last_while_their_node_lives_and_a_watch_sees_their_end() {
 }
 
 #[test]
+fn the_leases_of_a_node_share_their_renewals() {
+    let (mut world, maps) = cluster();
+    let take = |_| {
+        world.run_for(TTL / 30);
+        world.block_on(maps[0].lease_async(TTL, DEADLINE)).expect("a lease")
+    };
+    let leases: Vec<Lease> = (0..8).map(take).collect();
+    world.run_for(TTL);
+    let index = |world: &mut World| world.block_on(maps[0].commit_async(put("a", "1"), DEADLINE));
+    let before = index(&mut world);
+    world.run_for(5 * TTL);
+    let (Ok(TxnOutcome::Done { version: first }), Ok(TxnOutcome::Done { version: last })) = (before, index(&mut world))
+    else {
+        panic!("a write has failed");
+    };
+    assert!((20..=22).contains(&(last - first)), "{first} {last}");
+    assert!(leases.iter().all(Lease::is_valid));
+}
+
+#[test]
 fn a_lease_expires_after_a_restart_of_all_nodes() {
     let (mut world, maps) = cluster();
     let held = lock(&mut world, &maps[0]);

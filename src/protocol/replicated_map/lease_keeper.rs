@@ -177,18 +177,24 @@ impl LeaseKeeper {
                 release_unasked(id, cx);
             }
         }
-        let mut due = Vec::new();
+        let (mut renewable, mut is_due) = (Vec::new(), false);
         for (number, claim) in &mut self.claims {
             claim.watchers.extract_if(.., |it| it.deadline() <= now).for_each(|watcher| watcher.send(Ok(false), cx));
             match claim.stage {
                 Stage::Unasked => claim.ask(*number, cx),
-                Stage::Granted { id, since, .. } if now >= since + claim.lease.ttl() / RENEWALS_PER_TTL => due.push(id),
-                _ => {}
+                Stage::Granted { id, since, .. } => {
+                    let period = claim.lease.ttl() / RENEWALS_PER_TTL;
+                    is_due |= now >= since + period;
+                    // Leases that are half due come along. From then on, those with one period share an entry.
+                    renewable.extend((now >= since + period / 2).then_some(id));
+                }
+                Stage::Asked => {}
             }
         }
-        if !due.is_empty() && !self.is_renewing {
+        if is_due && !self.is_renewing {
             self.is_renewing = true;
-            propose(&LeaseCommand::Renew(due), now + ATTEMPT_TIMEOUT, move |it| LeaseSignal::Renewed(now, it), cx);
+            let renew = LeaseCommand::Renew(renewable);
+            propose(&renew, now + ATTEMPT_TIMEOUT, move |it| LeaseSignal::Renewed(now, it), cx);
         }
     }
 

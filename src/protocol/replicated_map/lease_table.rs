@@ -110,12 +110,17 @@ impl LeaseTable {
 
     /// Returns all leases, unless the list still has the hash `known`.
     pub(super) fn list_if_changed(&self, known: u64) -> Option<LeaseList> {
+        if self.leases_hash == known {
+            return None;
+        }
+        // Each node lists all leases after each renewal, so one pass over the queues replaces a search for each lease.
+        let pairs = self.queues.iter().zip(self.queues.iter().skip(1));
+        let queued: BTreeSet<u64> = pairs.filter(|(before, it)| before.0 == it.0).map(|(_, it)| it.1).collect();
         let listed = |(&id, lease): (&u64, &LeaseRecord)| {
             let LeaseRecord { holder, ttl_ms, renewed, .. } = *lease;
-            ListedLease { id, holder, ttl_ms, renewed, is_queued: self.is_queued(id, lease) }
+            ListedLease { id, holder, ttl_ms, renewed, is_queued: queued.contains(&id) }
         };
-        let hash = self.leases_hash;
-        (hash != known).then(|| LeaseList { hash, leases: self.leases.iter().map(listed).collect() })
+        Some(LeaseList { hash: self.leases_hash, leases: self.leases.iter().map(listed).collect() })
     }
 
     pub(super) fn hash(&self) -> u64 {
