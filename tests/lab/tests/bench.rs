@@ -52,9 +52,11 @@ fn actors_stand_beside_requests_messages_and_machines() {
     check(&figures[0], "actors 64 B ask", "us");
     check(&figures[1], "actors 64 B ask, short handler", "us");
     check(&figures[2], "actors 64 B tell", "1/s");
-    check(&figures[3], "actors 64 B ask, 64 clients", "1/s");
-    assert_eq!(figures[4]["figure"], "actors 256 B durable, 64 clients");
-    check(&figures[5], "actors memory, 50000 live", "B");
+    check(&figures[3], "actors 64 B tell, beside batches", "1/s");
+    check(&figures[4], "actors 64 B ask, 64 clients", "1/s");
+    check(&figures[5], "actors 64 B ask, 64 tasks", "1/s");
+    assert_eq!(figures[6]["figure"], "actors 256 B durable, 64 clients");
+    check(&figures[7], "actors memory, 50000 live", "B");
 }
 
 /// The benchmark fails if a call fails, or if the sum is wrong.

@@ -9,7 +9,7 @@ use super::{simulated, single};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const FIRST: usize = 3;
 /// The default lease of actors.
@@ -103,8 +103,13 @@ impl Bench<'_> {
         let cost = || {
             sleep(3 * CALM);
             let before = process.cpu_seconds()?;
+            let begin = Instant::now();
             sleep(time);
-            let percent = (process.cpu_seconds()? - before) / time.as_secs_f64() * 100.0;
+            // The system counts processor time in ticks, and a ratio needs at least one.
+            while process.cpu_seconds()? <= before {
+                sleep(CALM);
+            }
+            let percent = (process.cpu_seconds()? - before) / begin.elapsed().as_secs_f64() * 100.0;
             io::Result::Ok([process.threads()? as f64, process.resident_bytes()? as f64 / f64::from(1 << 20), percent])
         };
         let small = cost()?;

@@ -46,36 +46,35 @@ impl Bench<'_> {
     }
 
     fn tells(&self, tells: &mut Hosts, size: usize, show: &dyn Fn(Measurement)) -> io::Result<()> {
-        let mut messages = Hosts::start(Work::Echo, 2, size)?;
         tells.cluster.nodes[1].ask("flood tells")?;
-        messages.cluster.nodes[1].ask("flood messages")?;
-        let figure = format!("actors {} tell", bytes(size));
-        let [mut ours, mut theirs] = [&mut *tells, &mut messages].map(|it| Throughput {
-            children: &mut it.cluster.nodes,
-            sources: 1..2,
-            sinks: 0..1,
-        });
-        let paired = self.pair(&figure, &mut ours, &mut theirs)?;
-        show(Measurement {
-            rss_bytes_max: Some(tells.cluster.resident_bytes_max()?),
-            ..self.figure(figure, "1/s", 2, &paired)
-        });
+        for (name, baseline) in [("tell", "flood messages"), ("tell, beside batches", "flood batches")] {
+            let mut messages = Hosts::start(Work::Echo, 2, size)?;
+            messages.cluster.nodes[1].ask(baseline)?;
+            let figure = format!("actors {} {name}", bytes(size));
+            let [mut ours, mut theirs] = [&mut *tells, &mut messages].map(|it| Throughput {
+                children: &mut it.cluster.nodes,
+                sources: 1..2,
+                sinks: 0..1,
+            });
+            let paired = self.pair(&figure, &mut ours, &mut theirs)?;
+            let rss_bytes_max = Some(tells.cluster.resident_bytes_max()?);
+            show(Measurement { rss_bytes_max, ..self.figure(figure, "1/s", 2, &paired) });
+        }
 
         let asker = &RefCell::new(&mut tells.cluster.nodes[1]);
-        let askers = |clients: usize| {
+        let askers = |kind: &'static str, clients: usize| {
             Measure(move |time: std::time::Duration| {
                 let [_, _, done, nanos] =
-                    asker.borrow_mut().numbers(&format!("askers {clients} {}", time.as_millis()))?;
+                    asker.borrow_mut().numbers(&format!("{kind} {clients} {}", time.as_millis()))?;
                 Ok(super::rounds::TimedSample { value: done as f64 / (nanos as f64 / 1e9), p99_us: None })
             })
         };
-        let figure = format!("actors {} ask, 64 clients", bytes(size));
-        let paired = self.pair(&figure, &mut askers(64), &mut askers(1))?;
-        show(Measurement {
-            rss_bytes_max: Some(tells.cluster.resident_bytes_max()?),
-            clients: Some(64),
-            ..self.figure(figure, "1/s", 2, &paired)
-        });
+        for (name, kind) in [("clients", "askers"), ("tasks", "tasks")] {
+            let figure = format!("actors {} ask, 64 {name}", bytes(size));
+            let paired = self.pair(&figure, &mut askers(kind, 64), &mut askers(kind, 1))?;
+            let rss_bytes_max = Some(ProcessUse(asker.borrow().pid()).resident_bytes_max()?);
+            show(Measurement { rss_bytes_max, clients: Some(64), ..self.figure(figure, "1/s", 2, &paired) });
+        }
         Ok(())
     }
 

@@ -11,8 +11,8 @@ use nodewright::{Delivery, Encoding, MessageBody, Node, Running, TypedMessage, T
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
@@ -90,7 +90,7 @@ pub(in super::super) fn run(args: &Args) -> io::Result<()> {
             "request-short" => plain_ping::measure(rest, || request::<1>(&running, first, &payload)),
             "mark" => Ok(counter.mark()),
             "flood" => {
-                flood = Some(flooding(&running, rest == "tells", told.clone(), args.size));
+                flood = Some(flooding(&running, rest, told.clone(), args.size));
                 Ok("made".into())
             }
             "start" | "stop" => flood.as_ref().ok_or(io::ErrorKind::NotFound)?.answer(verb),
@@ -104,6 +104,7 @@ pub(in super::super) fn run(args: &Args) -> io::Result<()> {
                 let (echoes, key, payload) = (echoes.clone(), format!("asked {client}"), payload.clone());
                 move || echoes.ask(&key, payload.clone(), PATIENCE).map(drop).map_err(other)
             }),
+            "tasks" => ask_in_tasks(&running, rest, &payload),
             "clients" if args.work == Work::Carts => clients::measure(rest, |client| {
                 let (carts, key, payload) = (running.actors::<Cart>(), format!("client {client}"), payload.clone());
                 move || carts.ask(&key, Some(payload.clone()), PATIENCE).map(drop).map_err(other)
@@ -151,17 +152,43 @@ fn request<const KIND: usize>(running: &Running, to: NodeId, payload: &Bytes) ->
     running.request::<_, Plain<KIND>>(to, &Plain::<KIND>(payload.clone()), PATIENCE).map(drop).map_err(io::Error::other)
 }
 
-/// Sends numbered tells or typed messages, one call each.
-fn flooding(running: &Running, tells: bool, keys: Vec<String>, size: usize) -> Flood {
-    let (running, echoes, first, mut sent) =
-        (running.clone(), running.actors::<Echo<false>>(), NodeId::from_name(&name(0)), 0u64);
+/// Handles `tasks N MS` as [`clients::measure`] does, with tasks of the node instead of threads, and without latencies.
+fn ask_in_tasks(running: &Running, question: &str, payload: &Bytes) -> io::Result<String> {
+    let numbers: Vec<u64> = question.split(' ').filter_map(|word| word.parse().ok()).collect();
+    let &[tasks, ms] = &numbers[..] else { return Err(io::Error::other(format!("'{question}' is no question"))) };
+    let ((report, reports), begin) = (mpsc::channel(), Instant::now());
+    for task in 0..tasks {
+        let (echoes, report, payload) = (running.actors::<Echo<false>>(), report.clone(), payload.clone());
+        let asking = async move {
+            let (key, mut done) = (format!("asked {task}"), 0u64);
+            while begin.elapsed() < Duration::from_millis(ms) {
+                echoes.ask_async(&key, payload.clone(), PATIENCE).await?;
+                done += 1;
+            }
+            Ok::<_, nodewright::CallError>(done)
+        };
+        running.node_handle().spawn(async move { drop(report.send(asking.await)) }).map_err(io::Error::other)?;
+    }
+    drop(report);
+    let done = reports.iter().sum::<Result<u64, _>>().map_err(io::Error::other)?;
+    Ok(format!("0 0 {done} {}", begin.elapsed().as_nanos()))
+}
+
+/// Sends numbered `tells`, typed `messages` with one call each, or `batches` of typed messages.
+fn flooding(running: &Running, what: &str, keys: Vec<String>, size: usize) -> Flood {
+    let (running, echoes, first) = (running.clone(), running.actors::<Echo<false>>(), NodeId::from_name(&name(0)));
+    let (tells, batches, mut sent) = (what == "tells", what == "batches", 0u64);
     Flood::new(move |on: &AtomicBool| {
+        let mut publisher = running.publisher_to(first).map_err(io::Error::other)?;
         while on.load(Ordering::Relaxed) {
             let mut payload = vec![0x5a; size];
             payload[..8].copy_from_slice(&sent.to_le_bytes());
-            match tells {
-                true => echoes.tell(&keys[sent as usize % KEYS], payload.into(), PATIENCE).map_err(io::Error::other)?,
-                false => drop(running.send_typed(first, &Plain::<2>(payload.into())).map_err(io::Error::other)?),
+            if tells {
+                echoes.tell(&keys[sent as usize % KEYS], payload.into(), PATIENCE).map_err(io::Error::other)?;
+            } else if batches {
+                publisher.push_typed(&Plain::<2>(payload.into())).map_err(io::Error::other)?;
+            } else {
+                running.send_typed(first, &Plain::<2>(payload.into())).map_err(io::Error::other)?;
             }
             sent += 1;
         }
