@@ -177,12 +177,12 @@ impl<A: Actor> ActorHost<A> {
                 self.advance_seat(cx);
             }
             Signal::Seated(proposed_at, outcome) => {
-                self.set_clock(proposed_at, &outcome);
+                self.set_clock(proposed_at, &outcome, now);
                 self.seat.committed(outcome.map(|done| done.output.map(|_| done.at.index)), now);
                 self.poll(cx);
             }
             Signal::Stored(proposed_at, outcome) => {
-                self.set_clock(proposed_at, &outcome);
+                self.set_clock(proposed_at, &outcome, now);
                 self.owner.stored(outcome.and_then(|done| done.output.map_err(CallError::Refused)), now);
             }
             Signal::Watched(host, true) => {
@@ -285,9 +285,10 @@ impl<A: Actor> ActorHost<A> {
         }
     }
 
-    fn set_clock(&mut self, proposed_at: Time, outcome: &Proposed) {
+    fn set_clock(&mut self, proposed_at: Time, outcome: &Proposed, now: Time) {
         if let Ok(done) = outcome {
-            self.clock = Clock { machine: done.at.time, local: proposed_at };
+            let decided_at = if planted!(self.settings.limits.mutant, TimersEarly) { proposed_at } else { now };
+            self.clock = Clock { machine: done.at.time, proposed_at, decided_at };
         }
     }
 

@@ -1,5 +1,6 @@
 //! The trait that users implement, and the context of one message.
 
+use super::wire::wide_hash;
 use nodewright::machine::IdempotencyKey;
 use nodewright::{Encoding, NodeHandle};
 use serde::Serialize;
@@ -9,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The state and the behaviour of one key.
+///
+/// An actor is dropped when it rests, moves or fails, on any thread of its node. So its `Drop` must not block.
 pub trait Actor: Sized + Send + 'static {
     /// Names the type in the cluster: 1 to 48 letters, digits, `_` or `-`. It must never change.
     const NAME: &'static str;
@@ -36,7 +39,8 @@ pub trait Actor: Sized + Send + 'static {
 #[non_exhaustive]
 pub struct ActorContext<A: Actor> {
     key: Arc<str>,
-    message_id: IdempotencyKey,
+    /// Identifies the message among those of this actor.
+    letter_id: u128,
     node: NodeHandle,
     wishes: Wishes<A::Message>,
 }
@@ -59,16 +63,19 @@ impl<A: Actor> ActorContext<A> {
         &self.node
     }
 
-    /// Identifies the message. If a failure makes a handler run again for one message, it gets the same id.
+    /// Identifies the message among those of all actors. If a failure makes a handler run again for one message, it gets the same id.
     ///
     /// Pass it to [`ask_with_key`](super::ActorHandle::ask_with_key), so that a call to another actor has one effect.
+    /// For several calls to one key, use `id ^ 1`, `id ^ 2` and so on.
     pub fn message_id(&self) -> IdempotencyKey {
-        self.message_id
+        // A caller may use one idempotency key for several actors, and these may all call the same actor.
+        wide_hash(&[A::NAME.as_bytes(), self.key.as_bytes(), &self.letter_id.to_le_bytes()])
     }
 
     /// Gives `message` to this actor once, no earlier than `after` from now. Replaces the actor's timer of that name.
     ///
-    /// The timers of a durable actor are stored: they survive a rest, a move and a restart of all nodes.
+    /// The timers of a durable actor are stored: they survive a rest, a move and a restart of all nodes. After a
+    /// move, the time is as right as the nodes' wall clocks agree. If the message's handler panics, the timer is used up.
     pub fn set_timer(&mut self, name: &'static str, after: Duration, message: A::Message) {
         self.wishes.timers.retain(|(other, _)| *other != name);
         self.wishes.timers.push((name, Some((after, message))));
@@ -80,17 +87,17 @@ impl<A: Actor> ActorContext<A> {
         self.wishes.timers.push((name, None));
     }
 
-    /// Deletes the state after this message, and cancels all timers. The next message starts a new actor.
+    /// Deletes the state after this message, and cancels all timers that were set so far. The next message starts a new actor.
     pub fn forget(&mut self) {
         self.wishes = Wishes { forgets: true, timers: Vec::new() };
     }
 
-    pub(super) fn new(key: Arc<str>, message_id: IdempotencyKey, node: NodeHandle) -> Self {
-        ActorContext { key, message_id, node, wishes: Wishes { forgets: false, timers: Vec::new() } }
+    pub(super) fn new(key: Arc<str>, letter_id: u128, node: NodeHandle) -> Self {
+        ActorContext { key, letter_id, node, wishes: Wishes { forgets: false, timers: Vec::new() } }
     }
 
-    pub(super) fn into_wishes(self) -> Wishes<A::Message> {
-        self.wishes
+    pub(super) fn into_wishes(self) -> (u128, Wishes<A::Message>) {
+        (self.letter_id, self.wishes)
     }
 }
 

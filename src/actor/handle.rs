@@ -6,7 +6,7 @@ use super::registry::Registry;
 use super::sender::Envelope;
 use super::settings::Actors;
 use super::turn::to_body;
-use nodewright::machine::IdempotencyKey;
+use nodewright::machine::{Consistency, IdempotencyKey, Read};
 use nodewright::{Bytes, CallError, Node, NodeHandle};
 use std::fmt;
 use std::marker::PhantomData;
@@ -68,12 +68,13 @@ impl<A: Actor> ActorHandle<A> {
         self.submit(envelope::<A>(key, &message, None, true, timeout)).map(drop)
     }
 
-    /// Waits until all earlier tells of this node to these actors have ended.
+    /// Waits until all earlier tells of this node to these actors have ended. In a handler that has told its own key,
+    /// this can only time out.
     ///
     /// # Errors
     /// The error of the first tell that has failed since the last flush, or the timeout.
     pub fn flush(&self, timeout: Duration) -> Result<(), CallError> {
-        self.node.call(Flush::<A>(PhantomData), timeout)
+        self.node.call(Flush::<A>(PhantomData), timeout).map_err(explained::<A>)
     }
 
     /// Moves the shards of this node to the other hosts, without a failed call. Until its next start, the node then only
@@ -83,7 +84,7 @@ impl<A: Actor> ActorHandle<A> {
     /// # Errors
     /// The shards have not moved in time, for example without a majority. The move goes on.
     pub fn hand_over(&self, timeout: Duration) -> Result<(), CallError> {
-        self.node.call(HandOver::<A>(PhantomData), timeout)
+        self.node.call(HandOver::<A>(PhantomData), timeout).map_err(explained::<A>)
     }
 
     /// The future of [`ActorHandle::ask`].
@@ -122,12 +123,14 @@ impl<A: Actor> ActorHandle<A> {
 
     /// The future of [`ActorHandle::flush`].
     pub fn flush_async(&self, timeout: Duration) -> impl Future<Output = Result<(), CallError>> + Send + use<A> {
-        self.node.call_async(Flush::<A>(PhantomData), timeout)
+        let flushed = self.node.call_async(Flush::<A>(PhantomData), timeout);
+        async move { flushed.await.map_err(explained::<A>) }
     }
 
     /// The future of [`ActorHandle::hand_over`].
     pub fn hand_over_async(&self, timeout: Duration) -> impl Future<Output = Result<(), CallError>> + Send + use<A> {
-        self.node.call_async(HandOver::<A>(PhantomData), timeout)
+        let handed_over = self.node.call_async(HandOver::<A>(PhantomData), timeout);
+        async move { handed_over.await.map_err(explained::<A>) }
     }
 
     pub(crate) fn new(node: NodeHandle) -> Self {
@@ -137,11 +140,16 @@ impl<A: Actor> ActorHandle<A> {
     /// Adds the actors to a node.
     pub(crate) fn add(settings: Actors<A>, node: &mut Node) {
         settings.mistakes().for_each(|(call, problem, fix)| _ = node.reject(call, problem, fix));
-        let (settings, handle) = (Arc::new(settings), node.handle());
+        let (hosts, settings, handle) = (settings.limits.hosts, Arc::new(settings), node.handle());
         node.has_state_machine(Registry::<A>::new)
             .has_component(move || ActorHost::new(settings.clone(), handle.clone()));
-        node.before_leave(|node, timeout| {
+        node.before_leave(move |node, timeout| {
             let (actors, until) = (Self::new(node.clone()), node.now() + timeout);
+            // The component takes no call before the first host has joined, and that may never happen.
+            let is_unused = Read::new(Consistency::Stale, |it: &Registry<A>| it.placement().places().is_empty());
+            if !hosts && node.call(is_unused, timeout)? {
+                return Ok(());
+            }
             actors.hand_over(timeout)?;
             // Failed tells are reported as events, and are no reason to stay.
             let _ = actors.flush(until.since(node.now()));

@@ -15,6 +15,7 @@
 // safety of durable actors depends on no clock. Leases only decide when the shards of a silent host move.
 
 mod component;
+mod contained;
 mod definition;
 mod handle;
 mod ledger;
@@ -60,4 +61,10 @@ pub enum Mutant {
     ResendsReversed,
     /// Nobody notices that a host has lost its lease.
     NobodyWatches,
+    /// An owner answers although the ledger has refused its write.
+    FenceIgnored,
+    /// An answer without a change relies on the lease, and does not wait for the log.
+    ReadsTrustLease,
+    /// A new owner reads the times of timers as if its last command had taken no time.
+    TimersEarly,
 }

@@ -40,7 +40,7 @@ struct Hold {
     span: Duration,
 }
 
-pub(super) struct Owner<A> {
+pub(super) struct Owner<A: Actor> {
     limits: Limits,
     shards: Vec<Option<Shard<A>>>,
     /// For each shard, the highest epoch that this node has ended.
@@ -275,7 +275,7 @@ impl<A: Actor> Owner<A> {
             Err(error) => return self.storage.failed(error, now),
         };
         for Change { shard, epoch, caller, mut outcome, .. } in self.storage.stored() {
-            if fenced.contains(&shard) {
+            if fenced.contains(&shard) && !planted!(self.limits.mutant, FenceIgnored) {
                 outcome = Outcome::Moved { may_be_done: true };
                 self.close(shard, epoch);
             }
@@ -381,9 +381,9 @@ impl<A: Actor> Owner<A> {
             let is_done = matches!(change.outcome, Outcome::Done(_));
             *(if is_done { &mut self.handled } else { &mut self.failed }) += 1;
             let is_stored = self.limits.is_durable && (is_done || !change.timers.is_empty());
-            if let Some((to, head)) =
-                change.caller.take_if(|_| !is_stored || planted!(self.limits.mutant, AnswersEarly))
-            {
+            let is_early = planted!(self.limits.mutant, AnswersEarly)
+                || (planted!(self.limits.mutant, ReadsTrustLease) && change.state.is_none());
+            if let Some((to, head)) = change.caller.take_if(|_| !is_stored || is_early) {
                 self.responses.respond(to, head.ticket, change.outcome.clone());
             }
             if is_stored {

@@ -192,7 +192,7 @@ impl Seat {
     fn failed(&mut self, error: &CallError, now: Time) {
         self.free_at = Some(now + RETRY_AFTER);
         if let CallError::Refused(why) = error
-            && self.last_error.replace(why.clone()).as_ref() != Some(why)
+            && self.last_error.replace(why.clone()).is_none()
         {
             log::warn!(target: LOG, "the actors '{}' wait for the log: {why}", self.name);
         }

@@ -38,7 +38,7 @@ pub(super) enum Next<A: Actor> {
     Nothing,
 }
 
-struct Slot<A> {
+struct Slot<A: Actor> {
     /// `None` until it is loaded, and during a turn.
     state: Option<State<A>>,
     /// Exists while the actor is *busy*: it has messages, and waits for a turn or has one.
@@ -53,7 +53,7 @@ struct Mailbox {
     taken: usize,
 }
 
-pub(super) struct Shard<A> {
+pub(super) struct Shard<A: Actor> {
     number: u16,
     epoch: u64,
     limits: Limits,
@@ -207,7 +207,12 @@ impl<A: Actor> Shard<A> {
                 (Source::Timer { name, .. }, Outcome::Refused(why)) => {
                     log::warn!(target: super::LOG, "the timer '{name}' of the actor {} {key:?} waits for a restart: {why}", A::NAME);
                 }
-                (Source::Timer { name, .. }, _) => change.timers.push((name, None)),
+                (Source::Timer { name, .. }, outcome) => {
+                    if let Outcome::Failed(_) = outcome {
+                        log::warn!(target: super::LOG, "the timer '{name}' of the actor {} {key:?} has failed, and is not repeated", A::NAME);
+                    }
+                    change.timers.push((name, None));
+                }
                 (Source::Call((_, head)), Outcome::Done(answer)) => {
                     let remember = |id| self.memory.remember(key, id, &letter.message, answer.clone(), now);
                     change.keyed = head.idempotency_key.map(remember);
@@ -276,7 +281,7 @@ impl<A: Actor> Shard<A> {
 }
 
 /// Turns that are still running stop at their next message or wait, also when the node restarts.
-impl<A> Drop for Shard<A> {
+impl<A: Actor> Drop for Shard<A> {
     fn drop(&mut self) {
         self.tenure.iter().for_each(|tenure| tenure.end());
     }
@@ -305,6 +310,7 @@ impl Letter {
                 (head.idempotency_key.unwrap_or(id), !head.is_tell)
             }
         };
-        Input { message: self.message.clone(), id, deadline: self.deadline, wants_answer }
+        let has_idempotency_key = self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some());
+        Input { message: self.message.clone(), id, deadline: self.deadline, wants_answer, has_idempotency_key }
     }
 }

@@ -39,20 +39,24 @@ pub(super) struct Change {
 }
 
 /// Converts between this node's time and that of the state machine, in which timers are stored.
+///
+/// A command has got the time `machine` between its proposal and its outcome. Each direction takes the end of this span
+/// that makes a timer later.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Clock {
     pub(super) machine: Duration,
-    pub(super) local: Time,
+    pub(super) proposed_at: Time,
+    pub(super) decided_at: Time,
 }
 
 impl Clock {
     pub(super) fn to_local(self, machine_ms: u64) -> Time {
-        self.local + Duration::from_millis(machine_ms).saturating_sub(self.machine)
+        self.decided_at + Duration::from_millis(machine_ms).saturating_sub(self.machine)
     }
 
     fn to_machine_ms(self, local: Time) -> u64 {
         // The time of the machine is rounded down, and a timer must not fire early.
-        (self.machine + local.since(self.local)).as_millis() as u64 + 2
+        (self.machine + local.since(self.proposed_at)).as_millis() as u64 + 2
     }
 }
 
@@ -68,7 +72,7 @@ pub(super) struct Storage {
     /// The earliest time for the next attempt.
     retry_at: Time,
     is_proposing: bool,
-    last_refusal: Option<String>,
+    has_warned: bool,
 }
 
 impl Storage {
@@ -134,7 +138,7 @@ impl Storage {
 
     /// Returns the changes of the command that the log has decided.
     pub(super) fn stored(&mut self) -> Vec<Change> {
-        (self.is_proposing, self.command, self.last_refusal) = (false, None, None);
+        (self.is_proposing, self.command, self.has_warned) = (false, None, false);
         let decided = self.staged.drain(..std::mem::take(&mut self.proposed)).map(|(change, _, bytes)| {
             self.bytes -= bytes;
             self.per_shard.entry(change.shard).and_modify(|count| *count -= 1);
@@ -146,7 +150,7 @@ impl Storage {
     pub(super) fn failed(&mut self, error: CallError, now: Time) {
         (self.is_proposing, self.retry_at) = (false, now + RETRY_AFTER);
         if let CallError::Refused(why) = error
-            && self.last_refusal.replace(why.clone()).as_ref() != Some(&why)
+            && !std::mem::replace(&mut self.has_warned, true)
         {
             log::warn!(target: LOG, "durable actors cannot answer, because the log refuses their states: {why}");
         }

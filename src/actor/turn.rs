@@ -1,10 +1,11 @@
 //! One turn of one actor: runs the user's code for some messages, and catches its panics.
 
 use super::LOG;
+use super::contained::Contained;
 use super::definition::{Actor, ActorContext, Wishes};
 use super::settings::Actors;
 use super::timers::Timer;
-use super::wire::{BODY_BYTES_MAX, Outcome, hash};
+use super::wire::{BODY_BYTES_MAX, Outcome, wide_hash};
 use nodewright::component::{Time, panic_text};
 use nodewright::map::calls::HeldLease;
 use nodewright::{Bytes, NodeHandle};
@@ -40,14 +41,14 @@ impl Tenure {
 
 /// The state of an actor between two turns.
 #[derive(Default)]
-pub(super) enum State<A> {
+pub(super) enum State<A: Actor> {
     /// The next message starts the actor.
     #[default]
     New,
     /// The box keeps this enum small: a node has a million of them.
     Stored(Box<Bytes>),
     Live {
-        actor: Box<A>,
+        actor: Contained<A>,
         is_stored: bool,
     },
 }
@@ -57,6 +58,7 @@ pub(super) struct Input {
     pub(super) id: u128,
     pub(super) deadline: Time,
     pub(super) wants_answer: bool,
+    pub(super) has_idempotency_key: bool,
 }
 
 /// The result of one message.
@@ -74,12 +76,13 @@ impl From<Outcome> for Handled {
     }
 }
 
-type Returned<A> = (Box<A>, ActorContext<A>, <A as Actor>::Answer);
+type Returned<A> = (Contained<A>, ActorContext<A>, <A as Actor>::Answer);
 
 /// A handler that has begun.
 struct Running<A: Actor> {
     future: Pin<Box<dyn Future<Output = Returned<A>> + Send>>,
     wants_answer: bool,
+    has_idempotency_key: bool,
     is_stored: bool,
 }
 
@@ -181,9 +184,13 @@ impl<A: Actor> Turn<A> {
             (State::Live { .. }, _) => {}
             (State::Stored(bytes), Some(codec)) => {
                 let actor = (codec.decode)(bytes).map_err(|why| format!("the stored state is kept, but {why}"))?;
-                self.state = State::Live { actor: Box::new(actor), is_stored: true };
+                self.state = State::Live { actor: Contained::new(actor), is_stored: true };
             }
-            _ => self.state = State::Live { actor: Box::new((settings.start)(&self.key)), is_stored: false },
+            _ => {
+                let actor = guarded(|| Ok((settings.start)(&self.key)))
+                    .map_err(|why| format!("the start function has failed for {} {:?}: {why}", A::NAME, self.key))?;
+                self.state = State::Live { actor: Contained::new(actor), is_stored: false };
+            }
         }
         if let (State::Live { actor, .. }, Some(codec), None) = (&self.state, &settings.codec, &self.saved) {
             self.saved = Some((codec.encode)(actor).map_err(|why| format!("the state {why}"))?.into());
@@ -194,7 +201,12 @@ impl<A: Actor> Turn<A> {
             let answer = actor.handle(message, &mut cx).await;
             (actor, cx, answer)
         });
-        Ok(Running { future, wants_answer: input.wants_answer, is_stored })
+        Ok(Running {
+            future,
+            wants_answer: input.wants_answer,
+            has_idempotency_key: input.has_idempotency_key,
+            is_stored,
+        })
     }
 
     fn resume(&mut self, settings: &Actors<A>, node: &NodeHandle, cx: &mut Context<'_>) -> Poll<()> {
@@ -219,15 +231,16 @@ impl<A: Actor> Turn<A> {
         running: &Running<A>,
     ) -> Result<Handled, String> {
         let (actor, cx, answer) = returned;
-        let message_id = cx.message_id();
-        let Wishes { forgets, timers: wished } = cx.into_wishes();
+        let (letter_id, Wishes { forgets, timers: wished }) = cx.into_wishes();
         let answer = if running.wants_answer { encoded::<A>("the answer", &answer)? } else { Bytes::new() };
         let (mut timers, mut timer_bytes) = (Vec::new(), 0);
         for (name, wish) in wished {
             let timer = wish.map(|(after, message)| {
                 let message = encoded::<A>("a timer's message", &message)?;
                 timer_bytes += name.len() + message.len();
-                Ok::<_, String>(Timer { id: timer_id(message_id, name), due: node.now() + after, message })
+                // A handler that runs again for one message gives its timers the same ids.
+                let id = wide_hash(&[&letter_id.to_le_bytes(), name.as_bytes()]);
+                Ok::<_, String>(Timer { id, due: node.now() + after, message })
             });
             timers.push((name.into(), timer.transpose()?));
         }
@@ -235,13 +248,14 @@ impl<A: Actor> Turn<A> {
         if let (Some(codec), Some(before)) = (&settings.codec, &self.saved) {
             let after =
                 if forgets { Vec::new() } else { (codec.encode)(&actor).map_err(|why| format!("the state {why}"))? };
+            let has_changed = !forgets && after != *before;
+            let is_written = has_changed || forgets || !timers.is_empty() || running.has_idempotency_key;
             let bytes = after.len() + answer.len() + timer_bytes;
-            if bytes > CHANGE_BYTES_MAX {
+            if is_written && bytes > CHANGE_BYTES_MAX {
                 return Err(format!(
-                    "state, answer and timers have {bytes} bytes, and the limit is {CHANGE_BYTES_MAX}"
+                    "state, answer and timers have {bytes} bytes, and the limit is {CHANGE_BYTES_MAX}: use more keys"
                 ));
             }
-            let has_changed = !forgets && after != *before;
             let is_first = !running.is_stored && (has_changed || timer_bytes > 0);
             if self.is_full && (is_first || after.len() > before.len()) {
                 return Err(
@@ -286,12 +300,6 @@ fn encoded<A: Actor>(
     value: &(impl serde::Serialize + serde::de::DeserializeOwned),
 ) -> Result<Bytes, String> {
     to_body::<A>(what, value).map(Bytes::from)
-}
-
-/// A handler that runs again for one message gives its timers the same ids.
-fn timer_id(message_id: u128, name: &str) -> u128 {
-    let half = |salt: u8| u128::from(hash(&[&[salt], &message_id.to_le_bytes()[..], name.as_bytes()].concat()));
-    half(0) << 64 | half(1)
 }
 
 fn guarded<T>(run: impl FnOnce() -> Result<T, String>) -> Result<T, String> {

@@ -112,8 +112,26 @@ pub(super) fn hash(bytes: &[u8]) -> u64 {
     mix(bytes.iter().fold(0xcbf2_9ce4_8422_2325, step))
 }
 
+/// Derives an id. It never changes either, because ids are stored.
+pub(super) fn wide_hash(parts: &[&[u8]]) -> u128 {
+    let step = |(high, low): (u64, u64), byte: u8| (low, high ^ mix(low ^ u64::from(byte)));
+    let bytes = parts.iter().flat_map(|part| (part.len() as u64).to_le_bytes().into_iter().chain(part.iter().copied()));
+    // The zeros carry the last byte into both halves.
+    let (high, low) = bytes.chain([0; 2]).fold((1, 2), step);
+    u128::from(high) << 64 | u128::from(low)
+}
+
 pub(super) fn mix(mut value: u64) -> u64 {
     value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     value ^ (value >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn derived_ids_stay_the_same_and_depend_on_the_borders_of_their_parts() {
+        assert_eq!(super::wide_hash(&[b"cart", b"7"]), 0x6a82_46ac_cbed_6d92_3dc1_edfe_2af2_b6a0);
+        assert_ne!(super::wide_hash(&[b"cart", b"7"]), super::wide_hash(&[b"car", b"t7"]));
+    }
 }

@@ -67,7 +67,8 @@ impl World {
     }
 
     /// Stops the node gracefully and notifies its peers. The machine keeps running, so the next incarnation sees all
-    /// writes, including unsynced writes.
+    /// writes, including unsynced writes. Unlike on threads, the components get no
+    /// [`Input::Stop`](crate::component::Input::Stop), and the messages that are still on their way are lost.
     pub fn stop(&mut self, node: NodeIndex) {
         self.ensure_started();
         if !self.nodes[node.0].up {

@@ -51,6 +51,8 @@ impl Callers {
         let why = conflict.unwrap_or("is a majority of the voters up?");
         for (reply, timeout, not_done) in self.proposals.overdue(cx.now()) {
             let error = match not_done {
+                // The call has used up its time before it reached the log.
+                true if timeout.is_zero() => CallError::Refused(format!("no leader in time: {why}")),
                 true => CallError::Refused(format!("no leader within {timeout:?}: {why}")),
                 false => CallError::TimedOut(timeout),
             };

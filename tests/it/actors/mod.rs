@@ -26,8 +26,19 @@ enum Order {
     Wait(u64),
     /// Asks these keys in a chain, and pushes 1 if that has worked.
     Chain(Vec<String>),
+    /// Pushes 1 to this key twice, with idempotency keys from the message's id.
+    PassOn(String),
     Fill(usize),
     Ignore(String),
+}
+
+/// A list with this number panics when it is dropped.
+const EXPLOSIVE: u64 = 666_666;
+
+impl Drop for List {
+    fn drop(&mut self) {
+        assert!(!self.0.contains(&EXPLOSIVE), "my bug in drop");
+    }
 }
 
 impl Actor for List {
@@ -53,6 +64,12 @@ impl Actor for List {
                     let timeout = Duration::from_secs(2 * keys.len() as u64 + 2);
                     let asked = cx.node().actors::<List>().ask_async(&next, Order::Chain(keys), timeout);
                     self.0.push(asked.await.is_ok().into());
+                }
+            }
+            Order::PassOn(key) => {
+                for id in [cx.message_id(), cx.message_id() ^ 1] {
+                    let asked = cx.node().actors::<List>().ask_with_key_async(&key, id, Order::Push(1), T);
+                    asked.await.expect("an answer");
                 }
             }
             Order::Fill(count) => {

@@ -37,6 +37,14 @@ fn no_call_fails_while_a_node_joins_and_leaves() {
     nodes.iter().for_each(Running::stop);
 }
 
+#[test]
+fn a_node_leaves_although_nobody_has_ever_hosted_its_actors() {
+    let dirs = Directories::new();
+    let nodes = start_together(NAMES.map(|name| node(name, &dirs, lists().hosts(false)))).unwrap();
+    assert_eq!(nodes[2].leave(T), Ok(()));
+    nodes.iter().for_each(Running::stop);
+}
+
 /// With `true`, blocks its thread until the channel has a message.
 struct Gate(flume::Receiver<()>);
 

@@ -1,4 +1,4 @@
-use super::{List, NAMES, Order, T, lists};
+use super::{EXPLOSIVE, List, NAMES, Order, T, lists};
 use nodewright::actor::{Actors, TellFailed};
 use nodewright::component::ComponentStack;
 use nodewright::error::Effect;
@@ -99,6 +99,34 @@ fn a_panic_restarts_one_actor_from_its_stored_state() {
         assert_eq!(world.events::<TellFailed>(FIRST).map(|it| it.2.key.as_str()).collect::<Vec<_>>(), ["a"]);
         assert_eq!((ask(&mut world, "a", Order::Read), ask(&mut world, "b", Order::Read)), (Ok(after), Ok(vec![1])));
     }
+}
+
+#[test]
+fn a_panic_in_drop_harms_nothing() {
+    let mut world = world(|| lists().durable().rest_after(SECOND));
+    fails(ask(&mut world, "unwinds", Order::PushAndPanic(EXPLOSIVE)), Effect::Unknown, "my bug");
+    assert_eq!(ask(&mut world, "rests", Order::Push(EXPLOSIVE)), Ok(vec![EXPLOSIVE]));
+    world.run_for(5 * SECOND);
+    assert_eq!(rows(&mut world, "live actors"), [0, 0, 0]);
+    assert_eq!(ask(&mut world, "rests", Order::Read), Ok(vec![EXPLOSIVE]));
+    assert!(world.all().all(|node| world.component_faults(node).is_empty()));
+}
+
+#[test]
+fn actors_that_get_one_idempotency_key_pass_on_different_ones() {
+    let mut world = world(|| lists().durable());
+    let lists = world.handle(FIRST).actors::<List>();
+    for (key, id) in [("a", 76), ("b", 76), ("a", 77), ("a", 76)] {
+        world.block_on(lists.ask_with_key_async(key, id, Order::PassOn("sum".into()), T)).unwrap();
+    }
+    assert_eq!(ask(&mut world, "sum", Order::Read), Ok(vec![1; 6]));
+}
+
+#[test]
+fn the_largest_states_can_be_read_whole() {
+    let mut world = world(|| lists().durable());
+    ask(&mut world, "large", Order::Fill(90_000)).unwrap();
+    assert_eq!(ask_at(&mut world, 1, "large", Order::Read).map(|list| list.len()), Ok(90_000));
 }
 
 #[test]

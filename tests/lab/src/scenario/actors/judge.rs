@@ -9,11 +9,12 @@ use nodewright::sim::EventCounts;
 use nodewright::sim::check::Violation;
 use std::collections::BTreeSet;
 
-const LINEARIZABLE: &str = "linearizability";
+pub(super) const LINEARIZABLE: &str = "linearizability";
 pub(super) const DURABLE: &str = "durability";
 pub(super) const ONCE: &str = "exactly once";
 pub(super) const ORDER: &str = "order of a sender";
 pub(super) const TIMERS: &str = "timers fire";
+pub(super) const NOT_EARLY: &str = "no timer is early";
 pub(super) const ENDS: &str = "every call ends";
 
 fn check(holds: bool, property: &'static str, what: impl FnOnce() -> String) -> Result<(), Violation> {
@@ -24,7 +25,7 @@ impl UserCall {
     fn id(&self) -> Option<u32> {
         match self.order {
             Order::Append(id) | Order::Remind(id) | Order::Relay(id) | Order::Panic(id) => Some(id),
-            Order::Fire | Order::Count | Order::List => None,
+            Order::Fire(_) | Order::Earliness | Order::Count | Order::List => None,
         }
     }
 

@@ -7,7 +7,7 @@ mod users;
 
 use super::stacks::{NAMES, chosen, millis};
 use super::{Goal, PlantedBug, Scenario, chaos};
-use judge::{DURABLE, ENDS, ONCE, ORDER, TIMERS};
+use judge::{DURABLE, ENDS, LINEARIZABLE, NOT_EARLY, ONCE, ORDER, TIMERS};
 use nodewright::Node;
 use nodewright::actor::{Actors, Mutant};
 use nodewright::component::ComponentStack;
@@ -28,7 +28,7 @@ pub(super) fn scenarios() -> Vec<Box<dyn Scenario>> {
 struct ActorsScenario;
 
 const OUTAGES: &[FaultClass] = &[FaultClass::Crash, FaultClass::Partition];
-const GOALS: [Goal; 11] = [
+const GOALS: [Goal; 12] = [
     Goal { what: "changes answered", by: &[] },
     Goal { what: "reads answered", by: &[] },
     Goal { what: "relayed", by: &[] },
@@ -37,6 +37,7 @@ const GOALS: [Goal; 11] = [
     Goal { what: "keys repeated", by: &[] },
     Goal { what: "joiners", by: &[] },
     Goal { what: "handed over", by: &[] },
+    Goal { what: "ousted", by: &[FaultClass::Jump] },
     Goal { what: "unknown outcomes", by: OUTAGES },
     Goal { what: "log_snapshot_installed", by: OUTAGES },
     Goal { what: "all crashed at once", by: &[FaultClass::Crash] },
@@ -46,20 +47,27 @@ const fn bug(name: &'static str, property: &'static str, about: &'static str) ->
     PlantedBug { name, property, about }
 }
 
-const MUTANTS: [(PlantedBug, Mutant); 6] = [
+const MUTANTS: [(PlantedBug, Mutant); 9] = [
     (bug("answers-early", DURABLE, "the answer leaves before the state is stored"), Mutant::AnswersEarly),
     (bug("outcomes-forgotten", ONCE, "a new owner handles a repeated call again"), Mutant::OutcomesForgotten),
     (bug("keys-forgotten", ONCE, "a new owner does not know the idempotency keys"), Mutant::KeysForgotten),
     (bug("timers-forgotten", TIMERS, "a new owner does not know the timers"), Mutant::TimersForgotten),
     (bug("resends-reversed", ORDER, "waiting calls leave in the wrong order"), Mutant::ResendsReversed),
     (bug("nobody-watches", ENDS, "the shards of a dead host never move"), Mutant::NobodyWatches),
+    (bug("fence-ignored", DURABLE, "a former owner answers what the log has refused"), Mutant::FenceIgnored),
+    (bug("reads-trust-lease", LINEARIZABLE, "a former owner answers from its old state"), Mutant::ReadsTrustLease),
+    (bug("timers-early", NOT_EARLY, "a timer fires too early after a move"), Mutant::TimersEarly),
 ];
 
-const PLANTED: [PlantedBug; 6] = [MUTANTS[0].0, MUTANTS[1].0, MUTANTS[2].0, MUTANTS[3].0, MUTANTS[4].0, MUTANTS[5].0];
+const PLANTED: [PlantedBug; 9] = {
+    let [a, b, c, d, e, f, g, h, i] = MUTANTS;
+    [a.0, b.0, c.0, d.0, e.0, f.0, g.0, h.0, i.0]
+};
 
 const FOUNDERS: usize = 3;
 /// How often users act, and look for answers.
 const STEP: Duration = millis(10);
+const LEASE_MAX_MS: u64 = 2500;
 
 impl Scenario for ActorsScenario {
     fn name(&self) -> String {
@@ -126,7 +134,7 @@ impl<'a> ActorsRun<'a> {
     fn stack(&mut self, name: &str) -> ComponentStack {
         let rng = self.world.rng();
         let actors = Actors::new(|_| Tab::default()).durable().shards(6).planted(self.mutant);
-        let actors = actors.lease(millis(rng.u64(1000..2500))).threads(rng.usize(0..3));
+        let actors = actors.lease(millis(rng.u64(1000..LEASE_MAX_MS))).threads(rng.usize(0..3));
         let actors = actors.rest_after(millis([100, 60_000][rng.usize(0..2)])).live([2, 1000, 1000][rng.usize(0..3)]);
         let mut node = Node::new(name, 0, NAMES.len());
         node.has_replicated_log("data").small_snapshots().has_actors(actors.mailbox([3, 1024][rng.usize(0..2)]));
@@ -140,7 +148,7 @@ impl<'a> ActorsRun<'a> {
     fn chaos(&mut self) {
         let steps = (self.setup.chaos(millis(500)).as_millis() / STEP.as_millis()).max(1) as usize * self.setup.calls;
         let mut draw = |count: usize| (0..count).map(|_| self.world.rng().usize(0..steps.max(1))).collect::<Vec<_>>();
-        let (joins, leaves, outages) = (draw(self.setup.nodes - FOUNDERS), draw(3), draw(1));
+        let (joins, leaves, outages, ousts) = (draw(self.setup.nodes - FOUNDERS), draw(3), draw(1), draw(2));
         let has_outage = self.setup.faults.has(FaultClass::Crash) && self.world.rng().u32(0..5) == 0;
         for step in 0..steps {
             joins.iter().filter(|at| **at == step).for_each(|_| self.join());
@@ -152,10 +160,12 @@ impl<'a> ActorsRun<'a> {
             if has_outage && outages.contains(&step) {
                 chaos::crash_all(&mut self.world, &mut self.counts);
             }
+            if ousts.contains(&step) && self.setup.faults.has(FaultClass::Jump) {
+                self.oust();
+            }
             self.come_and_go();
             self.users.act(&mut self.world, &mut self.counts);
-            self.world.run_for(STEP);
-            self.users.collect(&self.world);
+            self.wait(1);
         }
     }
 
@@ -164,6 +174,30 @@ impl<'a> ActorsRun<'a> {
         let stack = self.stack(name);
         self.world.add_joiner(name, stack);
         self.count("joiners");
+    }
+
+    /// Takes the shards from a host whose lease is still valid by its own clock, so that only the fence protects them.
+    /// The host hears nothing for a moment, and the clock of another node jumps past all leases.
+    fn oust(&mut self) {
+        let (count, first) = (self.world.len(), self.world.rng().usize(..));
+        let (host, hasty) = (NodeIndex(first % count), NodeIndex((first % count + 1) % count));
+        let others: Vec<NodeIndex> = self.world.all().filter(|node| *node != host).collect();
+        others.iter().for_each(|other| self.world.block(*other, host));
+        self.wait(10);
+        self.world.advance_clock(hasty, millis(LEASE_MAX_MS + 100));
+        for _ in 0..self.world.rng().u32(2..6) {
+            self.wait(12);
+            self.users.write_and_read(&self.world, hasty, host);
+        }
+        others.iter().for_each(|other| self.world.unblock(*other, host));
+        self.count("ousted");
+    }
+
+    fn wait(&mut self, steps: usize) {
+        for _ in 0..steps {
+            self.world.run_for(STEP);
+            self.users.collect(&self.world);
+        }
     }
 
     fn come_and_go(&mut self) {
@@ -195,23 +229,26 @@ impl<'a> ActorsRun<'a> {
         chaos::end(&mut self.world);
         for _ in 0..800 {
             self.world.all().for_each(|node| self.world.restart(node, true));
-            self.world.run_for(STEP);
-            self.users.collect(&self.world);
+            self.wait(1);
         }
-        self.read_all()?;
+        self.ask_all(Order::List)?;
         self.world.crash(NodeIndex(1));
-        self.read_all()?;
+        self.ask_all(Order::List)?;
         // The timers that were due during the last move.
         self.world.run_for(millis(2000));
-        self.read_all()
+        let early_us = self.ask_all(Order::Earliness)?.concat();
+        if !self.world.counts().contains_key("clock jumps") && early_us.iter().any(|us| *us > 0) {
+            return Err(Violation::new(NOT_EARLY, format!("the keys' timers were early by {early_us:?} us")));
+        }
+        self.ask_all(Order::List)
     }
 
-    fn read_all(&mut self) -> Result<Vec<Vec<u32>>, Violation> {
+    fn ask_all(&mut self, order: Order) -> Result<Vec<Vec<u32>>, Violation> {
         let tabs = self.world.handle(NodeIndex(0)).actors::<Tab>();
         let read = |key: &&str| {
             let mut attempts = (0..20).map(|_| {
                 self.world.run_for(millis(50));
-                self.world.block_on(tabs.ask_async(key, Order::List, millis(2000)))
+                self.world.block_on(tabs.ask_async(key, order, millis(2000)))
             });
             let last = attempts.by_ref().take(19).find(Result::is_ok).or_else(|| attempts.next());
             last.expect("20 attempts").map_err(|error| {

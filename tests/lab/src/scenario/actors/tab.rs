@@ -14,6 +14,8 @@ pub(super) struct Tab {
     entries: Vec<u32>,
     /// The call whose timer is set.
     reminder: Option<u32>,
+    /// The most that a timer has fired before its time.
+    early_us: u32,
 }
 
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Debug)]
@@ -25,7 +27,9 @@ pub(super) enum Order {
     Relay(u32),
     /// Appends, and panics.
     Panic(u32),
-    Fire,
+    /// With its due time in nanoseconds. Unless they jump, the clocks of all nodes are equal.
+    Fire(u64),
+    Earliness,
     Count,
     List,
 }
@@ -44,7 +48,7 @@ impl Actor for Tab {
                 self.entries.push(id);
                 has_more = *self.reminder.get_or_insert(id) == id;
                 if has_more {
-                    cx.set_timer("reminder", millis(900), Order::Fire);
+                    cx.set_timer("reminder", millis(900), Order::Fire((cx.node().now() + millis(900)).0));
                 }
             }
             Order::Relay(id) => {
@@ -59,8 +63,12 @@ impl Actor for Tab {
                 // Unlike `panic!`, this prints nothing.
                 std::panic::resume_unwind(Box::new("as ordered"));
             }
-            // A second firing would append the same entry as no call.
-            Order::Fire => self.entries.push(self.reminder.take().unwrap_or(0) + FIRED),
+            Order::Fire(due) => {
+                self.early_us = self.early_us.max((due.saturating_sub(cx.node().now().0) / 1000) as u32);
+                // A second firing would append the same entry as no call.
+                self.entries.push(self.reminder.take().unwrap_or(0) + FIRED);
+            }
+            Order::Earliness => return vec![self.early_us],
             Order::Count => {}
             Order::List => return self.entries.clone(),
         }

@@ -81,6 +81,17 @@ impl Users {
         }
     }
 
+    /// Appends to each key through one node, and counts it through another.
+    pub(super) fn write_and_read(&mut self, world: &World, writer: NodeIndex, reader: NodeIndex) {
+        for key in 0..KEYS.len() {
+            for (node, order) in [(writer, Order::Append(self.calls.len() as u32 + 1)), (reader, Order::Count)] {
+                let (sender, asked, timeout) = (world.incarnation(node), world.now(), millis(2000));
+                let call = UserCall { sender, key, order, manner: Manner::Ask, timeout, asked, ended: None };
+                self.begin(call, world, node);
+            }
+        }
+    }
+
     fn begin(&mut self, call: UserCall, world: &World, node: NodeIndex) {
         let (tabs, key) = (world.handle(node).actors::<Tab>(), KEYS[call.key]);
         let answer = match (call.manner, call.order) {
