@@ -104,6 +104,8 @@ const PROPERTIES: &[&str] = &[
     "actors: order of a sender",
     "actors: timers fire",
     "actors: every call ends",
+    "actors: linearizability",
+    "actors: no timer is early",
     "voters: uniform agreement",
     "steering: moves are a tenure apart",
     "steering: an advantage lasts before a move",
@@ -209,6 +211,9 @@ const SIMULATED: &[(&str, &str, &str)] = &[
     ("actors: order of a sender", "actors", "resends-reversed"),
     ("actors: timers fire", "actors", "timers-forgotten"),
     ("actors: every call ends", "actors", "nobody-watches"),
+    ("actors: durability", "actors", "fence-ignored"),
+    ("actors: linearizability", "actors", "reads-trust-lease"),
+    ("actors: no timer is early", "actors", "timers-early"),
 ];
 
 /// Most seeds that a bug may take.

@@ -114,17 +114,21 @@ struct ActorsRun<'a> {
     leaving: Option<(NodeIndex, Awaited<()>)>,
     /// Nodes that have stopped after a hand-over, and may return.
     away: Vec<NodeIndex>,
+    /// Only worlds without jumps of the clocks can tell whether a timer is early.
+    has_jumps: bool,
 }
 
 impl<'a> ActorsRun<'a> {
     fn new(setup: &'a Setup, mutant: Option<Mutant>) -> Self {
-        let (world, users, counts) = (World::new(setup.seed), Users::default(), EventCounts::new());
-        let mut run = ActorsRun { setup, world, mutant, users, counts, leaving: None, away: Vec::new() };
+        let (mut world, users, counts) = (World::new(setup.seed), Users::default(), EventCounts::new());
+        let has_jumps = setup.faults.has(FaultClass::Jump) && world.rng().u32(0..3) > 0;
+        let mut run = ActorsRun { setup, world, mutant, users, counts, leaving: None, away: Vec::new(), has_jumps };
         for name in &NAMES[..FOUNDERS] {
             let stack = run.stack(name);
             run.world.add_node(name, stack);
         }
-        let faults = setup.draw(&mut run.world.rng().fork(), 2);
+        let mut faults = setup.draw(&mut run.world.rng().fork(), 2);
+        faults.jumps = faults.jumps.filter(|_| has_jumps);
         run.world.run_for(millis(3000));
         run.world.set_faults(faults);
         run
@@ -160,7 +164,7 @@ impl<'a> ActorsRun<'a> {
             if has_outage && outages.contains(&step) {
                 chaos::crash_all(&mut self.world, &mut self.counts);
             }
-            if ousts.contains(&step) && self.setup.faults.has(FaultClass::Jump) {
+            if ousts.contains(&step) && self.has_jumps {
                 self.oust();
             }
             self.come_and_go();
@@ -237,7 +241,7 @@ impl<'a> ActorsRun<'a> {
         // The timers that were due during the last move.
         self.world.run_for(millis(2000));
         let early_us = self.ask_all(Order::Earliness)?.concat();
-        if !self.world.counts().contains_key("clock jumps") && early_us.iter().any(|us| *us > 0) {
+        if !self.has_jumps && early_us.iter().any(|us| *us > 0) {
             return Err(Violation::new(NOT_EARLY, format!("the keys' timers were early by {early_us:?} us")));
         }
         self.ask_all(Order::List)
