@@ -14,14 +14,15 @@ impl Node {
     /// cluster can get a new one node by node. A majority of the voters must have the type.
     #[cfg(feature = "actors")]
     pub fn has_actors<A: Actor>(&mut self, actors: Actors<A>) -> &mut Self {
-        ActorHandle::add(actors, self);
-        self
+        self.as_call(".has_actors(..)", |node| ActorHandle::add(actors, node))
     }
 
     /// Adds [topics](crate::guide::topics), with their callbacks. [`Running::topic`] returns the handle of a topic.
+    ///
+    /// The node must not be an observer, which [joins](Node::join) without a log.
     pub fn has_topics(&mut self, topics: Topics) -> &mut Self {
-        topics.add_to(self);
-        self
+        const CALL: &str = ".has_topics(..)";
+        self.needs_full_mesh(CALL).as_call(CALL, |node| topics.add_to(node))
     }
 }
 

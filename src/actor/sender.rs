@@ -274,9 +274,9 @@ impl<W> Open<W> {
         let Envelope { key, timeout, .. } = &self.envelope;
         let why = match route {
             _ if self.is_sent || self.may_be_done => return CallError::TimedOut(*timeout),
-            None => "no node hosts these actors: start one",
-            Some(route) if route.is_closed => "its actor is moving: try again",
-            Some(_) => "its node does not answer, and its actor moves when the lease ends: try again",
+            None => "no node hosts these actors: start one, with `.durable()` if any host ever had that",
+            Some(route) if route.is_closed => "its actor is moving, which needs a majority of the voters: try again",
+            Some(_) => "its node does not answer: try again after the lease, if a majority of the voters is up",
         };
         CallError::Refused(format!("{key:?} was not reached within {timeout:?}, because {why}"))
     }

@@ -123,7 +123,7 @@ impl<A: Actor> Actors<A> {
     }
 
     /// The budget for the stored states, timers and idempotency keys of this type in the whole cluster. Above it,
-    /// messages fail if they would store more. Default: 64 MiB.
+    /// messages fail if they would store more, but timers still run. A burst within 100 ms can pass it. Default: 64 MiB.
     pub fn stored_bytes(mut self, bytes: u64) -> Self {
         self.limits.stored_bytes = bytes;
         self

@@ -6,7 +6,7 @@ use super::memory::Memory;
 use super::settings::Limits;
 use super::storage::{Caller, Change, Clock};
 use super::timers::{Timer, Timers};
-use super::turn::{Handled, Input, State, Tenure, Turn};
+use super::turn::{BUDGET_USED, Handled, Input, State, Tenure, Turn};
 use super::wire::{Outcome, mix};
 use nodewright::Bytes;
 use nodewright::component::Time;
@@ -163,7 +163,7 @@ impl<A: Actor> Shard<A> {
                 }
                 Some(letter) if letter.is_plain() => None,
                 Some(Letter { source: Source::Call((sender, head)), message, .. }) => {
-                    let no_room = || Outcome::Refused("the actors have used their budget for idempotency keys".into());
+                    let no_room = || Outcome::Refused(format!("no room for an idempotency key, because {BUDGET_USED}"));
                     let refusal = (is_full && head.idempotency_key.is_some()).then(no_room);
                     self.memory.recall(*sender, head, &key, message).or(refusal).map(Some)
                 }
@@ -176,11 +176,11 @@ impl<A: Actor> Shard<A> {
                 // The checks above depend on the letters before, so other letters than plain ones must come first.
                 let plain = mailbox.letters.iter().skip(1).take(TURN_MESSAGES_MAX - 1).take_while(|it| it.is_plain());
                 let inputs: VecDeque<Input> =
-                    mailbox.letters.front().into_iter().chain(plain).map(Letter::input).collect();
+                    mailbox.letters.front().into_iter().chain(plain).map(|it| it.input(is_full)).collect();
                 mailbox.taken = inputs.len();
                 self.turns += 1;
                 let state = slot.state.take().unwrap_or_default();
-                return Next::Run(Box::new(Turn::new(self.number, key, tenure.clone(), state, inputs, is_full)));
+                return Next::Run(Box::new(Turn::new(self.number, key, tenure.clone(), state, inputs)));
             };
             let Some(letter) = mailbox.letters.pop_front() else { continue };
             slot.used_at = now;
@@ -301,7 +301,7 @@ impl Letter {
         matches!(&self.source, Source::Call((_, head)) if !head.is_repeat && head.idempotency_key.is_none())
     }
 
-    fn input(&self) -> Input {
+    fn input(&self, is_full: bool) -> Input {
         let (id, wants_answer) = match &self.source {
             Source::Timer { id, .. } => (*id, false),
             Source::Call((sender, head)) => {
@@ -311,6 +311,9 @@ impl Letter {
             }
         };
         let has_idempotency_key = self.caller().is_some_and(|(_, head)| head.idempotency_key.is_some());
-        Input { message: self.message.clone(), id, deadline: self.deadline, wants_answer, has_idempotency_key }
+        // A timer is an answered promise, and has no caller who could try again.
+        let is_over_budget = is_full && self.caller().is_some();
+        let (message, deadline) = (self.message.clone(), self.deadline);
+        Input { message, id, deadline, wants_answer, has_idempotency_key, is_over_budget }
     }
 }

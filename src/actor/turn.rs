@@ -18,6 +18,8 @@ use std::task::{Context, Poll, Waker};
 
 /// Maximum size of what one message stores: state, answer and timers. A command of the log has 1 MiB.
 pub(super) const CHANGE_BYTES_MAX: usize = 900 << 10;
+pub(super) const BUDGET_USED: &str = "the stored actors have used their budget: raise `Actors::stored_bytes`, forget some with a plain \
+     `ask`, or wait 11 minutes for idempotency keys to expire";
 
 /// This node's right to run the actors of one shard, in one epoch.
 pub(super) struct Tenure {
@@ -59,6 +61,8 @@ pub(super) struct Input {
     pub(super) deadline: Time,
     pub(super) wants_answer: bool,
     pub(super) has_idempotency_key: bool,
+    /// The budget of stored bytes is used up, and the message may not store more.
+    pub(super) is_over_budget: bool,
 }
 
 /// The result of one message.
@@ -83,6 +87,7 @@ struct Running<A: Actor> {
     future: Pin<Box<dyn Future<Output = Returned<A>> + Send>>,
     wants_answer: bool,
     has_idempotency_key: bool,
+    is_over_budget: bool,
     is_stored: bool,
 }
 
@@ -90,8 +95,6 @@ pub(super) struct Turn<A: Actor> {
     shard: u16,
     key: Arc<str>,
     tenure: Arc<Tenure>,
-    /// The budget of stored bytes is used up.
-    is_full: bool,
     state: State<A>,
     /// The encoded state of a durable actor before the next or the running message.
     saved: Option<Bytes>,
@@ -107,10 +110,9 @@ impl<A: Actor> Turn<A> {
         tenure: Arc<Tenure>,
         state: State<A>,
         inputs: VecDeque<Input>,
-        is_full: bool,
     ) -> Self {
         let handled = Vec::with_capacity(inputs.len());
-        Turn { shard, key, tenure, is_full, state, saved: None, inputs, running: None, handled }
+        Turn { shard, key, tenure, state, saved: None, inputs, running: None, handled }
     }
 
     pub(super) fn place(&self) -> (u16, &Arc<str>, &Arc<Tenure>) {
@@ -177,13 +179,16 @@ impl<A: Actor> Turn<A> {
         if input.deadline <= now {
             return Err("the actor was busy until the timeout: try again later".into());
         }
-        let message =
-            A::ENCODING.from_bytes(&input.message).map_err(|why| format!("on the actor's node, the message {why}"))?;
+        let message = A::ENCODING.from_bytes(&input.message).map_err(|why| {
+            format!("on the actor's node, the message {why}: compare `Message` and `ENCODING` in both programs")
+        })?;
         // If one of the next steps fails, the state stays as it is.
         match (&self.state, &settings.codec) {
             (State::Live { .. }, _) => {}
             (State::Stored(bytes), Some(codec)) => {
-                let actor = (codec.decode)(bytes).map_err(|why| format!("the stored state is kept, but {why}"))?;
+                let actor = (codec.decode)(bytes).map_err(|why| {
+                    format!("the stored state is kept, but {why}: run the program that has stored it, or a later one")
+                })?;
                 self.state = State::Live { actor: Contained::new(actor), is_stored: true };
             }
             _ => {
@@ -201,12 +206,8 @@ impl<A: Actor> Turn<A> {
             let answer = actor.handle(message, &mut cx).await;
             (actor, cx, answer)
         });
-        Ok(Running {
-            future,
-            wants_answer: input.wants_answer,
-            has_idempotency_key: input.has_idempotency_key,
-            is_stored,
-        })
+        let Input { wants_answer, has_idempotency_key, is_over_budget, .. } = input;
+        Ok(Running { future, wants_answer, has_idempotency_key, is_over_budget, is_stored })
     }
 
     fn resume(&mut self, settings: &Actors<A>, node: &NodeHandle, cx: &mut Context<'_>) -> Poll<()> {
@@ -257,10 +258,8 @@ impl<A: Actor> Turn<A> {
                 ));
             }
             let is_first = !running.is_stored && (has_changed || timer_bytes > 0);
-            if self.is_full && (is_first || after.len() > before.len()) {
-                return Err(
-                    "the stored actors have used their budget: forget some, or raise `Actors::stored_bytes`".into()
-                );
+            if running.is_over_budget && (is_first || after.len() > before.len()) {
+                return Err(BUDGET_USED.into());
             }
             state = has_changed.then(|| Bytes::from(after));
         }

@@ -21,9 +21,20 @@ const NAME_BYTES_MAX: usize = 64;
 #[derive(Default)]
 pub(super) struct MachinesPart {
     types: MachineTypes,
+    /// The builder call that is adding machines now, unless that is [`CALL`].
+    call: Option<&'static str>,
+    /// The call that has added the first machine.
+    first_call: Option<&'static str>,
     snapshot_bytes: Option<u64>,
     #[cfg(feature = "lab")]
     log_mutant: Option<replicated_log::Mutant>,
+}
+
+impl MachinesPart {
+    /// Sets the builder call that errors name, and returns the one before.
+    pub(super) fn set_call(&mut self, call: Option<&'static str>) -> Option<&'static str> {
+        std::mem::replace(&mut self.call, call)
+    }
 }
 
 impl Node {
@@ -33,12 +44,14 @@ impl Node {
     /// The node needs [`Node::has_replicated_log`], at cluster level 2. A node can have several machines, and a running
     /// cluster can get a new one node by node. [`Running::machine`] returns the machine's handle.
     pub fn has_state_machine<M: StateMachine>(&mut self, initial: impl Fn() -> M + Send + Sync + 'static) -> &mut Self {
+        let call = self.parts.machines.call.unwrap_or(CALL);
+        self.parts.machines.first_call.get_or_insert(call);
         if !(1..=NAME_BYTES_MAX).contains(&M::NAME.len()) {
             let problem = format!("the name {:?} is empty or has more than {NAME_BYTES_MAX} bytes", M::NAME);
-            self.bad(CALL, problem, "const NAME: &str = \"bank\";");
+            self.bad(call, problem, "const NAME: &str = \"bank\";");
         }
         if self.parts.machines.types.insert(M::NAME, MachineType::new(initial)).is_some() {
-            self.bad(CALL, format!("two state machines are named '{}'", M::NAME), "give each machine its own NAME");
+            self.bad(call, format!("two state machines are named '{}'", M::NAME), "give each machine its own NAME");
         }
         self
     }
@@ -65,8 +78,8 @@ impl Node {
 impl Part for MachinesPart {
     fn check(&self, node: &Node) -> Vec<Wrong> {
         let problem = "a state machine needs a replicated log, and this node has none";
-        let lacks_log = !self.types.is_empty() && !node.has_log();
-        lacks_log.then(|| Wrong::new(CALL, problem, ".has_replicated_log(\"data\")")).into_iter().collect()
+        let call = self.first_call.filter(|_| !node.has_log());
+        call.map(|call| Wrong::new(call, problem, ".has_replicated_log(\"data\")")).into_iter().collect()
     }
 
     /// Every log has the host, so that a node keeps the commands of machines that it lacks.

@@ -52,6 +52,7 @@ mod document_iter;
 #[cfg(feature = "documents")]
 mod documents;
 mod error;
+mod full_mesh;
 mod handle;
 #[cfg(feature = "http")]
 mod http;
@@ -173,4 +174,5 @@ part::parts! {
     #[cfg(feature = "sharing")]
     sharing: sharing::DirectoryPart,
     overview: overview::OverviewPart,
+    full_mesh: full_mesh::FullMeshPart,
 }

@@ -279,7 +279,8 @@ impl NetComponent for TopicHost {
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
         match input {
             Input::Started(start) => {
-                self.awaited = Some(if start.voter { start.voters.saturating_sub(1) } else { start.voters.max(1) });
+                // A node that joins does not know how many others there are.
+                self.awaited = Some(if start.voter { start.voters.saturating_sub(1) } else { usize::MAX });
                 self.started = cx.now();
                 self.lasting.answer_ring();
                 self.lasting.subscribers().start(cx.now());

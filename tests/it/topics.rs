@@ -130,6 +130,27 @@ fn a_wrong_type_is_a_gap_and_wrong_calls_are_refused() {
 }
 
 #[test]
+fn a_node_that_joins_waits_for_the_subscriptions_of_nodes_that_it_meets_late() {
+    let mut world = world(1);
+    let subscription = subscribe::<u32>(&mut world, 2, "prices");
+    let delta = world.add_joiner("delta", Node::new("delta", 0, 2).has_topics(Topics::default()).stack().unwrap());
+    world.block(delta, NODES[2]);
+    let topic = world.handle(delta).topic::<u32>("prices");
+    world.handle(delta).spawn(async move { topic.publish_async(&7).await.expect("published") }).unwrap();
+    world.run_for(SECOND);
+    world.unblock(delta, NODES[2]);
+    world.run_for(5 * SECOND);
+    assert_eq!(waiting(&subscription), [Ok(7)]);
+}
+
+#[test]
+fn an_observer_cannot_have_topics() {
+    let observer = Node::new("alpha", 0, 2).has_topics(Topics::default()).join(["127.0.0.1:1"]).plan();
+    let report = observer.unwrap_err().to_string();
+    assert!(report.contains(".has_topics(..)") && report.contains("is an observer"), "{report}");
+}
+
+#[test]
 fn callbacks_and_iterators_get_all_messages_from_the_start_on() {
     let (heard, hears) = flume::unbounded();
     let nodes = start_together(NAMES.map(|name| {

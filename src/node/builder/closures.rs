@@ -20,6 +20,15 @@ impl Node {
         self
     }
 
+    /// Runs `add`, and lets errors and plans name `call` for the components and machines that it adds.
+    pub(crate) fn as_call(&mut self, call: &'static str, add: impl FnOnce(&mut Self)) -> &mut Self {
+        let (components, outer) = (self.own.len(), self.parts.machines.set_call(Some(call)));
+        add(self);
+        self.parts.machines.set_call(outer);
+        self.own[components..].iter_mut().for_each(|component| component.call = call.into());
+        self
+    }
+
     /// Calls `call` with every message of this type when it is *delivered*, or with notifications about
     /// nodes. If the node has no delivery with that guarantee, the unordered delivery is added.
     ///

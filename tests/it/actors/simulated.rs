@@ -221,8 +221,10 @@ fn what_is_too_large_changes_nothing() {
     fails(ask(&mut world, &"k".repeat(513), Order::Read), Effect::NotDone, "1 to 512");
     fails(ask(&mut world, "a", Order::Ignore("x".repeat(1 << 20))), Effect::NotDone, "limit");
     fails(ask(&mut world, "a", Order::Fill(120_000)), Effect::Unknown, "limit");
+    ask(&mut world, "timed", Order::Remind(7, 1)).unwrap();
     ask(&mut world, "large", Order::Fill(10_000)).unwrap();
-    world.run_for(SECOND);
+    world.run_for(2 * SECOND);
+    assert_eq!(ask(&mut world, "timed", Order::Read), Ok(vec![7]), "a timer runs above the budget");
     fails(ask(&mut world, "a", Order::Push(2)), Effect::Unknown, "stored_bytes");
     ask(&mut world, "large", Order::Forget).unwrap();
     world.run_for(SECOND);
@@ -244,6 +246,8 @@ fn mistakes_name_their_fix() {
     let plan = Node::new("alpha", 0, 2).has_actors(lists().shards(0).lease(Duration::ZERO)).plan();
     let report = plan.unwrap_err().to_string();
     assert!(["shards(0)", "1 s to 1 h", "has_replicated_log"].iter().all(|it| report.contains(it)), "{report}");
+    let twice = Node::new("alpha", 0, 2).has_actors(lists()).has_actors(lists()).plan().unwrap_err().to_string();
+    assert!(twice.contains("keep one of .has_actors(..)") && !twice.contains("has_state_machine"), "{twice}");
     fails(ask(&mut world(|| lists().hosts(false)), "a", Order::Read), Effect::NotDone, "a node that hosts them");
     let mut world = World::new(1);
     world.add_node("alpha", Node::new("alpha", 0, 2).stack().unwrap());
