@@ -22,8 +22,11 @@ impl Node {
 
     /// Runs `add`, and lets errors and plans name `call` for the components and machines that it adds.
     pub(crate) fn as_call(&mut self, call: &'static str, add: impl FnOnce(&mut Self)) -> &mut Self {
-        let (components, outer) = (self.own.len(), self.parts.machines.set_call(Some(call)));
+        let components = self.own.len();
+        #[cfg(feature = "replicated_log")]
+        let outer = self.parts.machines.set_call(Some(call));
         add(self);
+        #[cfg(feature = "replicated_log")]
         self.parts.machines.set_call(outer);
         self.own[components..].iter_mut().for_each(|component| component.call = call.into());
         self
