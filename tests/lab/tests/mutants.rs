@@ -240,7 +240,9 @@ const FROM: &[(&str, &str, u64)] = &[
     ("stego", "recorded-twice", 1683),
     ("voters", "first-copy", 124),
     ("bank", "lease-read", 23),
-    ("locks", "valid-from-reply", 41),
+    ("locks", "valid-from-reply", 8),
+    ("actors", "fence-ignored", 96),
+    ("actors", "timers-early", 141),
     ("sharing", "grant-resets-count", 78),
 ];
 
