@@ -381,8 +381,8 @@ impl<A: Actor> Owner<A> {
             let is_done = matches!(change.outcome, Outcome::Done(_));
             *(if is_done { &mut self.handled } else { &mut self.failed }) += 1;
             let is_stored = self.limits.is_durable && (is_done || !change.timers.is_empty());
-            let is_early = planted!(self.limits.mutant, AnswersEarly)
-                || (planted!(self.limits.mutant, ReadsTrustLease) && change.state.is_none());
+            let trusts_lease = planted!(self.limits.mutant, ReadsTrustLease);
+            let is_early = planted!(self.limits.mutant, AnswersEarly) || (trusts_lease && change.state.is_none());
             if let Some((to, head)) = change.caller.take_if(|_| !is_stored || is_early) {
                 self.responses.respond(to, head.ticket, change.outcome.clone());
             }
