@@ -29,7 +29,10 @@ fn judge(security: impl Fn() -> Security, alteration: Alteration) -> Result<(), 
     let deadline = Instant::now() + PATIENCE;
     let (mut said, mut sound) = (0u64, 0u64);
     loop {
-        let enough = to_a.done().altered + to_b.done().altered >= ALTERED;
+        // If both nodes dial, all alterations can fall into the connection that is dropped unread.
+        let counters = b.links.counters();
+        let refused = counters.malformed + counters.refused.values().sum::<u64>();
+        let enough = refused > 0 && to_a.done().altered + to_b.done().altered >= ALTERED;
         if enough {
             set(None);
         } else if said < sound + 100 {
@@ -49,12 +52,10 @@ fn judge(security: impl Fn() -> Security, alteration: Alteration) -> Result<(), 
             sound += 1;
         }
         if enough && sound == said {
-            let refused = b.links.counters();
-            let seen = refused.malformed + refused.refused.values().sum::<u64>();
-            return if seen > 0 { Ok(()) } else { Err(format!("nothing was refused: {refused:?}")) };
+            return Ok(());
         }
         if Instant::now() > deadline {
-            return Err(format!("{sound} of {said} arrived"));
+            return Err(format!("{sound} of {said} arrived: {counters:?}"));
         }
     }
 }
