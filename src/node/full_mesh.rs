@@ -4,14 +4,17 @@ use super::builder::Node;
 use super::part::Part;
 use crate::settings::Wrong;
 
-/// The builder call of such a service.
+/// The builder calls of such services.
 #[derive(Default)]
-pub(super) struct FullMeshPart(Option<&'static str>);
+pub(super) struct FullMeshPart(Vec<&'static str>);
 
 impl Node {
-    /// Rejects `call` if the node turns out to be an observer.
-    pub(crate) fn needs_full_mesh(&mut self, call: &'static str) -> &mut Self {
-        self.parts.full_mesh = FullMeshPart(Some(call));
+    /// Declares that a service needs a link to every member. If the node is an observer, which [joins](Node::join)
+    /// without a log, [`Node::plan`] and [`Node::start`] fail with an error that names `call`.
+    ///
+    /// [`Node::as_call`] has an example.
+    pub fn needs_full_mesh(&mut self, call: &'static str) -> &mut Self {
+        self.parts.full_mesh.0.push(call);
         self
     }
 }
@@ -20,7 +23,7 @@ impl Part for FullMeshPart {
     fn check(&self, node: &Node) -> Vec<Wrong> {
         let problem = "a node that joins without a log is an observer, and would reach only one other node";
         let fix = ".has_replicated_log(\"data\") on all nodes, or .has_peers([..]) instead of .join([..])";
-        let call = self.0.filter(|_| !node.joins.is_empty() && !node.is_joiner());
-        call.map(|call| Wrong::new(call, problem, fix)).into_iter().collect()
+        let is_observer = !node.joins.is_empty() && !node.is_joiner();
+        self.0.iter().filter(|_| is_observer).map(|call| Wrong::new(*call, problem, fix)).collect()
     }
 }

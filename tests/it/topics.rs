@@ -132,13 +132,18 @@ fn a_wrong_type_is_a_gap_and_wrong_calls_are_refused() {
 #[test]
 fn a_node_that_joins_waits_for_the_subscriptions_of_nodes_that_it_meets_late() {
     let mut world = world(1);
-    let subscription = subscribe::<u32>(&mut world, 2, "prices");
-    let delta = world.add_joiner("delta", Node::new("delta", 0, 2).has_topics(Topics::default()).stack().unwrap());
-    world.block(delta, NODES[2]);
+    let join = |world: &mut World, name| {
+        world.add_joiner(name, Node::new(name, 0, 4).has_topics(Topics::default()).stack().unwrap())
+    };
+    // The subscriber is no voter, so the number of voters does not tell that it is missing.
+    let late = join(&mut world, "epsilon");
+    let subscription = world.block_on(world.handle(late).topic::<u32>("prices").subscribe_async(T)).unwrap();
+    let delta = join(&mut world, "delta");
+    world.block(delta, late);
     let topic = world.handle(delta).topic::<u32>("prices");
     world.handle(delta).spawn(async move { topic.publish_async(&7).await.expect("published") }).unwrap();
     world.run_for(SECOND);
-    world.unblock(delta, NODES[2]);
+    world.unblock(delta, late);
     world.run_for(5 * SECOND);
     assert_eq!(waiting(&subscription), [Ok(7)]);
 }

@@ -20,8 +20,37 @@ impl Node {
         self
     }
 
-    /// Runs `add`, and lets errors and plans name `call` for the components and machines that it adds.
-    pub(crate) fn as_call(&mut self, call: &'static str, add: impl FnOnce(&mut Self)) -> &mut Self {
+    /// Runs `add`, and lets errors and plans name `call` for the components and machines that it adds. With it, a
+    /// library offers its service as one builder call.
+    ///
+    /// ```
+    /// # use nodewright::component::{Context, Input, Manifest, NetComponent};
+    /// # use nodewright::error::Fault;
+    /// use nodewright::Node;
+    /// # struct Presence;
+    /// # impl NetComponent for Presence {
+    /// #     const NAME: &'static str = "presence";
+    /// #     type Message = ();
+    /// #     type Signal = ();
+    /// #     fn manifest(&self) -> Manifest { Manifest::new(Self::NAME) }
+    /// #     fn handle(&mut self, _: Input<'_, Self>, _: &mut Context<'_, Self>) -> Result<(), Fault> { Ok(()) }
+    /// # }
+    ///
+    /// trait HasPresence {
+    ///     fn has_presence(&mut self) -> &mut Self;
+    /// }
+    ///
+    /// impl HasPresence for Node {
+    ///     fn has_presence(&mut self) -> &mut Self {
+    ///         const CALL: &str = ".has_presence()";
+    ///         self.needs_full_mesh(CALL).as_call(CALL, |node| _ = node.has_component(|| Presence))
+    ///     }
+    /// }
+    ///
+    /// let observer = Node::new("alpha", 0, 2).has_presence().join(["127.0.0.1:7001"]).plan();
+    /// assert!(observer.unwrap_err().to_string().contains(".has_presence()"));
+    /// ```
+    pub fn as_call(&mut self, call: &'static str, add: impl FnOnce(&mut Self)) -> &mut Self {
         let components = self.own.len();
         #[cfg(feature = "replicated_log")]
         let outer = self.parts.machines.set_call(Some(call));
