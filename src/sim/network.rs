@@ -438,7 +438,7 @@ impl World {
             return;
         }
         *last = incarnation.number.0;
-        let peer = self.nodes.iter().position(|other| other.id == incarnation.node);
+        let peer = self.index_of(incarnation.node);
         let side = peer.and_then(|peer| self.nodes[at].sides[peer].as_mut());
         if let Some(side) = side {
             match side.link.peer() {

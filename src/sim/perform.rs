@@ -188,7 +188,11 @@ impl World {
 
     fn push_block(&mut self, node: usize, component: Kind, to: To, lane: Lane, block: Vec<u8>) {
         let block = Bytes::from(block);
-        for peer in 0..self.nodes.len() {
+        let candidates = match to {
+            To::All => 0..self.nodes.len(),
+            To::Incarnation(to) => self.index_of(to.node).map_or(0..0, |peer| peer..peer + 1),
+        };
+        for peer in candidates {
             let voter = self.nodes[peer].voter;
             let Some(side) = self.nodes[node].sides[peer].as_mut() else { continue };
             let meant = match to {

@@ -17,7 +17,7 @@ use crate::component::{
 use crate::envelope::Content;
 use crate::error::{CallError, Fault};
 use crate::event::Event;
-use crate::id::{Incarnation, Kind, MessageId};
+use crate::id::{Incarnation, Kind, MessageId, NodeId};
 use crate::protocol::link;
 use crate::time::Time;
 use bytes::Bytes;
@@ -69,6 +69,7 @@ pub struct World {
     pub(super) disk_rng: fastrand::Rng,
     pub(super) queue: EventQueue,
     pub(super) nodes: Vec<SimNode>,
+    by_id: BTreeMap<NodeId, usize>,
     pub(super) network: SimNetwork,
     pub(super) faults: FaultPlan,
     /// Increases whenever a chaos phase starts or ends. Random faults are injected while this is odd.
@@ -93,6 +94,7 @@ impl World {
             disk_rng: fastrand::Rng::with_seed(seed ^ DISK),
             queue: EventQueue::default(),
             nodes: Vec::new(),
+            by_id: BTreeMap::new(),
             faults: FaultPlan::none(),
             phase: 0,
             trace: SimTrace::default(),
@@ -272,12 +274,12 @@ impl World {
     }
 
     /// The ids of the voters.
-    pub fn voters(&self) -> std::collections::BTreeSet<crate::id::NodeId> {
+    pub fn voters(&self) -> std::collections::BTreeSet<NodeId> {
         self.nodes.iter().filter(|node| node.voter).map(|node| node.id).collect()
     }
 
     /// Returns the ids of all nodes without a vote: observers and joining nodes.
-    pub fn observers(&self) -> std::collections::BTreeSet<crate::id::NodeId> {
+    pub fn observers(&self) -> std::collections::BTreeSet<NodeId> {
         self.nodes.iter().filter(|node| !node.voter).map(|node| node.id).collect()
     }
 
@@ -495,7 +497,7 @@ impl World {
 
     fn add(&mut self, name: &str, stack: ComponentStack, sync_source: Option<usize>) -> NodeIndex {
         let node = SimNode::new(name, stack, sync_source);
-        assert!(self.nodes.iter().all(|other| other.id != node.id), "two nodes have the name '{name}'");
+        assert!(self.by_id.insert(node.id, self.nodes.len()).is_none(), "two nodes have the name '{name}'");
         self.trace.name_node(node.id, node.name.clone(), sync_source.is_none());
         for factory in &node.stack.factories {
             self.trace.name_kind(factory.manifest().name);
@@ -507,6 +509,10 @@ impl World {
             node.sides.resize_with(self.network.len(), || None);
         }
         NodeIndex(self.nodes.len() - 1)
+    }
+
+    pub(super) fn index_of(&self, node: NodeId) -> Option<usize> {
+        self.by_id.get(&node).copied()
     }
 
     /// Starts the nodes once. Then takes the orders of handles, so that they precede the test's next action.

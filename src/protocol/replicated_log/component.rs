@@ -253,10 +253,11 @@ impl ReplicatedLog {
         }
         match (message, &mut self.phase) {
             (LogMessage::Hello(hello), phase) => {
+                let met = hello.replica;
                 if !self.peers.meet(from, hello, body) {
                     self.junk += 1;
                 } else if let Phase::Running(replica) = phase {
-                    replica.meet(&mut self.peers, cx)?;
+                    replica.meet(&[met], &mut self.peers, cx)?;
                 }
             }
             (LogMessage::Prepared(_, answer), _) => {

@@ -191,7 +191,12 @@ impl Engine {
 
     /// Whether a change of the membership is under way.
     pub(super) fn is_changing(&self) -> bool {
-        self.raw.raft.has_pending_conf() || self.raw.raft.lead_transferee.is_some()
+        self.raw.raft.has_pending_conf() || self.is_transferring()
+    }
+
+    /// Whether this replica is passing its leadership on.
+    pub(super) fn is_transferring(&self) -> bool {
+        self.raw.raft.lead_transferee.is_some()
     }
 
     /// Starts a leadership transfer if this replica leads. The transfer may fail silently.

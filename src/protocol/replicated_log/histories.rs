@@ -2,7 +2,8 @@
 //!
 //! Consensus assumes that a majority keeps what it has synced. If older copies of their directories are put back, the
 //! same index and term can hold two different entries, and the engine does not notice. So each replica reports its
-//! [`Position`] at the first contact, and in each round after a change. Two replicas differ if:
+//! [`Position`] at the first contact, and in each round after a change. Only voters decide, so two learners report no
+//! changes to each other. Two replicas differ if:
 //!
 //! - they have committed different entries at one index, or
 //! - a leader lacks an entry that was committed in its own or an earlier term, or
@@ -18,6 +19,7 @@ use super::signal::Host;
 use super::state::ReplicatedState;
 use crate::component::Context;
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 
 /// Rounds after which a replica without a leader yields to a side that has one. A leader without a majority resigns
 /// within 3 rounds, and an election takes up to 4.
@@ -47,20 +49,40 @@ fn position(engine: &Engine, state: &ReplicatedState) -> Position {
 }
 
 impl Histories {
-    /// Sends this replica's position to all peers: at a first contact, or if it has changed.
-    pub(super) fn report(
+    /// Sends this replica's position to the replicas of a first contact.
+    pub(super) fn greet(
         &mut self,
-        is_contact: bool,
+        replicas: &[u64],
         engine: &Engine,
         state: &ReplicatedState,
         peers: &Group,
         cx: &mut Context<'_, impl Host>,
     ) {
         let now = position(engine, state);
-        if self.reported.replace(now) != Some(now) || is_contact {
-            for replica in peers.replicas() {
-                peers.tell(replica, LogMessage::Position(state.founders.group(), now), cx);
-            }
+        // The next round must report to this peer too, even if the position returns to the last reported one.
+        self.reported.take_if(|reported| *reported != now);
+        for replica in replicas {
+            peers.tell(*replica, LogMessage::Position(state.founders.group(), now), cx);
+        }
+    }
+
+    /// Sends the position of the replica `me` to its peers, if it has changed.
+    pub(super) fn report(
+        &mut self,
+        me: u64,
+        engine: &Engine,
+        state: &ReplicatedState,
+        peers: &Group,
+        cx: &mut Context<'_, impl Host>,
+    ) {
+        let now = position(engine, state);
+        if self.reported.replace(now) == Some(now) {
+            return;
+        }
+        // A replica that lags may not know yet that its leader votes.
+        let is_learner = |id: u64| state.members.contains_key(&id) && !state.conf.votes(id) && id != engine.leader();
+        for replica in peers.replicas().filter(|replica| !is_learner(me) || !is_learner(*replica)) {
+            peers.tell(replica, LogMessage::Position(state.founders.group(), now), cx);
         }
     }
 
@@ -85,9 +107,10 @@ impl Histories {
         self.differing.remove(&replica);
     }
 
-    /// Compares the log and the state with the newest reports.
+    /// Compares the log and the state with the newest reports of these replicas.
     pub(super) fn compare(
         &mut self,
+        replicas: impl RangeBounds<u64>,
         engine: &Engine,
         state: &ReplicatedState,
         peers: &Group,
@@ -100,7 +123,8 @@ impl Histories {
             }
             theirs.state.is_some_and(|theirs| contradicts(state, theirs)).then_some(state.applied)
         };
-        let found: Vec<_> = self.positions.iter().filter_map(|(id, theirs)| Some((*id, conflict(theirs)?))).collect();
+        let found: Vec<_> =
+            self.positions.range(replicas).filter_map(|(id, theirs)| Some((*id, conflict(theirs)?))).collect();
         for (replica, index) in found {
             self.found(replica, index, state, peers, cx);
         }

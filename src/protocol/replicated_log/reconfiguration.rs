@@ -12,6 +12,7 @@ use crate::component::Reply;
 use crate::id::NodeId;
 use crate::time::Time;
 use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// A replica has caught up if it is at most this many entries behind the leader.
@@ -69,6 +70,38 @@ impl Reconfigurations {
     pub(super) fn overdue(&mut self, now: Time) -> Vec<(Reply<RemoveMember>, Duration)> {
         let over = self.0.extract_if(.., |(_, reply, _)| reply.deadline() <= now);
         over.map(|(_, reply, timeout)| (reply, timeout)).collect()
+    }
+}
+
+/// The requests that have reached the leader during another change. Without them, nodes that start together would join
+/// at the pace of their repetitions.
+#[derive(Default)]
+pub(super) struct Backlog(VecDeque<ReconfigRequest>);
+
+impl Backlog {
+    /// Performs a request, now or after the present change, if the replica `me` leads.
+    pub(super) fn offer(&mut self, request: ReconfigRequest, me: u64, state: &ReplicatedState, engine: &mut Engine) {
+        // A transfer holds all writes, so a failed one must not be followed by the next at once.
+        let must_wait = engine.leads() && engine.is_changing() && !engine.is_transferring();
+        if !must_wait {
+            perform(&request, me, state, engine);
+        } else if self.0.len() < super::MEMBERS_MAX && !self.0.contains(&request) {
+            self.0.push_back(request);
+        }
+    }
+
+    /// Goes on with the waiting requests, until one begins a change. Returns whether any was taken.
+    pub(super) fn resume(&mut self, me: u64, state: &ReplicatedState, engine: &mut Engine) -> bool {
+        if !engine.leads() {
+            self.0.clear();
+        }
+        let waiting = self.0.len();
+        while !engine.is_changing()
+            && let Some(request) = self.0.pop_front()
+        {
+            perform(&request, me, state, engine);
+        }
+        self.0.len() < waiting
     }
 }
 

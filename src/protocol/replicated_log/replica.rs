@@ -28,7 +28,7 @@ use super::persist_queue::{PersistQueue, Round};
 use super::pieces::Pieces;
 use super::queries::Queries;
 use super::reads::Reads;
-use super::reconfiguration::{self, ReconfigRequest, Reconfigurations};
+use super::reconfiguration::{self, Backlog, ReconfigRequest, Reconfigurations};
 use super::recovery::RecoveredLog;
 use super::signal::{Halt, Host};
 use super::snapshot_meta::SnapshotMeta;
@@ -68,6 +68,7 @@ pub(super) struct Replica {
     histories: Histories,
     hashes: StateHashes,
     leadership: Leadership,
+    backlog: Backlog,
     queries: Queries,
     pace: Pace,
     attendance: Attendance,
@@ -152,6 +153,7 @@ impl Replica {
             transfers: SnapshotTransfers::new(config.clone()),
             hashes: StateHashes::default(),
             leadership: Leadership::default(),
+            backlog: Backlog::default(),
             queries: Queries::default(),
             pace: Pace::default(),
             attendance: Attendance::default(),
@@ -173,7 +175,7 @@ impl Replica {
     ) -> Result<(), Halt> {
         first.start(&mut self.log, cx);
         self.introduce(peers, cx);
-        self.meet(peers, cx)
+        self.meet(&peers.replicas().collect::<Vec<_>>(), peers, cx)
     }
 
     /// Tells all peers this replica's id, group and level.
@@ -181,11 +183,16 @@ impl Replica {
         peers.introduce(self.id, self.applier.state(), cx);
     }
 
-    /// Handles new hellos: reports to the peers, or founds or joins a group if this replica has none.
-    pub(super) fn meet(&mut self, peers: &mut Group, cx: &mut Context<'_, impl Host>) -> Result<(), Halt> {
+    /// Handles the new hellos of `replicas`: reports to them, or founds or joins a group if this replica has none.
+    pub(super) fn meet(
+        &mut self,
+        replicas: &[u64],
+        peers: &mut Group,
+        cx: &mut Context<'_, impl Host>,
+    ) -> Result<(), Halt> {
         if let (Some(engine), Some(state)) = (&self.engine, self.applier.state()) {
             // The report leaves before the first message of the engine, so the peer compares before it follows.
-            self.histories.report(true, engine, state, peers, cx);
+            self.histories.greet(replicas, engine, state, peers, cx);
             self.has_new_hellos = true;
             return Ok(());
         }
@@ -240,7 +247,9 @@ impl Replica {
         match message {
             LogMessage::Position(_, position) => {
                 self.histories.record(sender.replica, position);
-                self.compare_histories(peers, cx);
+                if let (Some(engine), Some(state)) = (&self.engine, self.applier.state()) {
+                    self.histories.compare(sender.replica..=sender.replica, engine, state, peers, cx);
+                }
             }
             LogMessage::Differs(_, index) => self.histories.told(sender.replica, index),
             _ if self.histories.differs(sender.replica) => {}
@@ -281,12 +290,6 @@ impl Replica {
     pub(super) fn prepare(&mut self, level: Option<u8>, cx: &mut Context<'_, impl Host>) -> Readiness {
         let folder_level = self.marks.mark(level.filter(|level| *level <= self.config.level_max), cx);
         Readiness { folder_level, doubts_limits: self.marks.doubt().is_some() }
-    }
-
-    fn compare_histories(&mut self, peers: &Group, cx: &mut Context<'_, impl Host>) {
-        if let (Some(engine), Some(state)) = (&self.engine, self.applier.state()) {
-            self.histories.compare(engine, state, peers, cx);
-        }
     }
 
     fn step(&mut self, message: &WireMessage) -> bool {
@@ -438,8 +441,8 @@ impl Replica {
                 }
                 send_clock(engine, state, peers, cx);
                 self.leadership.count_period(engine, state, cx.me(), cx.now());
-                self.histories.report(false, engine, state, peers, cx);
-                self.histories.compare(engine, state, peers, cx);
+                self.histories.report(self.id, engine, state, peers, cx);
+                self.histories.compare(.., engine, state, peers, cx);
                 self.histories.count_round(engine);
                 self.pressure.count_round(state.founders.group(), peers, cx);
             }
@@ -479,7 +482,7 @@ impl Replica {
 
     fn reconfigure(&mut self, request: &ReconfigRequest) {
         if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
-            reconfiguration::perform(request, self.id, state, engine);
+            self.backlog.offer(*request, self.id, state, engine);
         }
     }
 
@@ -517,6 +520,9 @@ impl Replica {
                 cx.perform_effects();
             }
             moved |= self.apply(peers, callers, cx)?;
+            if let (Some(engine), Some(state)) = (&mut self.engine, self.applier.state()) {
+                moved |= self.backlog.resume(self.id, state, engine);
+            }
         }
         // The engine has ignored a snapshot that is still here.
         self.arrived = None;
@@ -700,7 +706,7 @@ impl Replica {
             && self.leadership.publish(engine, leader, cx)
             && let Some(state) = self.applier.state()
         {
-            self.histories.compare(engine, state, peers, cx);
+            self.histories.compare(.., engine, state, peers, cx);
             send_clock(engine, state, peers, cx);
         }
     }

@@ -19,11 +19,15 @@ pub(super) struct StateHashes {
 }
 
 impl StateHashes {
-    /// Sends the hash of the replica `me` to all members, if its state is at a comparison point.
+    /// Records the hash of the replica `me`, if its state is at a comparison point. A voter sends its hash to all
+    /// members; the hashes of learners decide nothing.
     pub(super) fn share(&mut self, me: u64, state: &ReplicatedState, peers: &Group, cx: &mut Context<'_, impl Host>) {
         if state.applied.is_multiple_of(HASH_EVERY) && !state.is_undecided() {
             let (index, hash, group) = (state.applied, state.hash(), state.founders.group());
             self.record(me, index, hash);
+            if !state.conf.votes(me) {
+                return;
+            }
             for peer in state.members.keys().filter_map(|id| peers.incarnation(*id)) {
                 cx.send(To::Incarnation(peer), Lane::Control, &Message(LogMessage::Hash { group, index, hash }));
             }

@@ -66,7 +66,7 @@ fn carts_keep_their_sum_while_processes_join_die_pause_and_leave() {
     let figures = bench(&["actors-growth", "--grow-to", "6,5,8"]);
     let sum = figures.iter().find(|it| it["figure"] == "actors sum of all carts").expect("a figure");
     assert!(sum["value"].as_f64() > Some(0.0) && sum["value"] == sum["roofline"], "{sum:?}");
-    assert_eq!(figures.len(), 10, "{figures:?}");
+    assert_eq!(figures.len(), 11, "{figures:?}");
 }
 
 #[test]

@@ -339,6 +339,51 @@ impl nodewright::protocol::replicated_log::StateMachine for Null {
     }
 }
 
+/// Returns a group of three that so many further nodes begin to join.
+fn crowd(joiners: usize) -> World {
+    let mut world = world(3, Config::default);
+    for number in 0..joiners {
+        let stack = ComponentStack { factories: vec![Factory::new(|| ReplicatedLog::new(Config::default()))] };
+        world.add_joiner(&format!("joiner-{number}"), stack);
+    }
+    world
+}
+
+fn members(world: &mut World) -> usize {
+    let ReplicaStatus { voters, learners, .. } = status(world, NODES[0]);
+    voters.len() + learners.len()
+}
+
+#[test]
+fn many_nodes_join_and_are_removed_without_waiting_for_repeated_requests() {
+    let mut world = crowd(20);
+    world.run_for(seconds(2));
+    assert_eq!(members(&mut world), 23);
+    for joiner in 3..23 {
+        let node = world.incarnation(NodeIndex(joiner)).node;
+        let _removal = world.call_later(NODES[0], RemoveMember { node }, seconds(30));
+    }
+    world.run_for(seconds(2));
+    assert_eq!(members(&mut world), 3);
+}
+
+#[test]
+fn the_traffic_of_the_log_grows_with_the_learners_and_not_with_their_square() {
+    let frames = |nodes: usize| {
+        let mut world = crowd(nodes - 3);
+        world.run_for(seconds(4));
+        assert_eq!(members(&mut world), nodes);
+        let before = world.counts()["frames"];
+        for _ in 0..5 {
+            (0..64).for_each(|_| _ = world.broadcast(NODES[0], log(), "news"));
+            world.run_for(Duration::from_millis(450));
+        }
+        world.counts()["frames"] - before
+    };
+    let (small, large) = (frames(12), frames(48));
+    assert!(large < 6 * small, "{small} frames among 12 nodes, {large} among 48");
+}
+
 #[test]
 fn a_node_in_nobodys_list_joins_votes_learns_and_leaves() {
     let mut world = world(21, Config::default);

@@ -32,9 +32,11 @@ impl Bench<'_> {
     ) -> io::Result<()> {
         self.grow_and_shrink(loaded, show)?;
         self.idle_cost(idle, show)?;
-        self.terminal.progress(&format!("simulating {simulated} nodes"));
-        let (small, large) = (simulated::idle(FIRST)?, simulated::idle(simulated)?);
+        let costs = |nodes| simulated::costs(nodes, |text| self.terminal.progress(text));
+        let (small, one_more, large) = (costs(FIRST)?, costs(FIRST + 1)?, costs(simulated)?);
         self.terminal.progress_done();
+        let [all, one] = [&large, &one_more].map(|it| it.growth.as_secs_f64() * 1e3);
+        show(single("simulated growth: all nodes join".into(), "ms", all, one, simulated));
         show(single("simulated idle: frames that a node sends".into(), "1/s", large.frames, small.frames, simulated));
         show(single("simulated idle: entries of the log".into(), "1/s", large.entries, small.entries, simulated));
         Ok(())

@@ -13,15 +13,18 @@ const VOTERS: usize = 3;
 const IDLE_TIME: Duration = Duration::from_secs(3);
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Rates of a cluster without calls, per second.
-pub(super) struct IdleRates {
-    /// For each node.
+/// What a cluster of one size costs, in simulated time.
+pub(super) struct Costs {
+    /// From the start of the further nodes until all shards have arrived.
+    pub(super) growth: Duration,
+    /// The frames per second that each node sends without calls.
     pub(super) frames: f64,
+    /// The entries per second without calls.
     pub(super) entries: f64,
 }
 
 /// Grows a cluster to `nodes`, checks that its carts survive this, and lets it idle.
-pub(super) fn idle(nodes: usize) -> io::Result<IdleRates> {
+pub(super) fn costs(nodes: usize, progress: impl Fn(&str)) -> io::Result<Costs> {
     let mut world = World::new(1);
     let stack = |index| {
         let mut node = Node::new(name(index), 0, nodes);
@@ -32,16 +35,22 @@ pub(super) fn idle(nodes: usize) -> io::Result<IdleRates> {
         world.add_node(&name(index), stack(index)?);
     }
     add_to_carts(&mut world, NodeIndex(0), 1)?;
+    let begin = world.now();
     for index in VOTERS..nodes {
         world.add_joiner(&name(index), stack(index)?);
     }
     let row = |world: &mut World, name| world.inspect_row(NodeIndex(0), "actor.cart", name).unwrap_or_default();
     while row(&mut world, "hosts") != nodes.to_string() || row(&mut world, "moving shards") != "0" {
-        if world.now().since(Default::default()) > 5 * PATIENCE {
-            return Err(io::Error::other(format!("only {} of {nodes} nodes have joined", row(&mut world, "hosts"))));
+        let (passed, hosts) = (world.now().since(begin), row(&mut world, "hosts"));
+        let joined = format!("{hosts} of {nodes} simulated nodes have joined after {passed:.1?}");
+        if passed > PATIENCE {
+            return Err(io::Error::other(format!("only {joined}")));
         }
-        world.run_for(Duration::from_millis(250));
+        progress(&joined);
+        world.run_for(Duration::from_millis(100));
     }
+    let growth = world.now().since(begin);
+    progress(&format!("simulating {nodes} nodes"));
     add_to_carts(&mut world, NodeIndex(nodes - 1), 2)?;
     let totals = |world: &mut World| {
         let applied = world.call(NodeIndex(0), ReadStatus, PATIENCE).map_err(io::Error::other)?.applied;
@@ -51,7 +60,7 @@ pub(super) fn idle(nodes: usize) -> io::Result<IdleRates> {
     world.run_for(IDLE_TIME);
     let after = totals(&mut world)?;
     let [frames, entries] = [0, 1].map(|at| (after[at] - before[at]) as f64 / IDLE_TIME.as_secs_f64());
-    Ok(IdleRates { frames: frames / nodes as f64, entries })
+    Ok(Costs { growth, frames: frames / nodes as f64, entries })
 }
 
 fn add_to_carts(world: &mut World, node: NodeIndex, expected: u64) -> io::Result<()> {
