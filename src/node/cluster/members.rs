@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+/// A removal checks after this time whether it is still possible, because other members may have left.
+const REMOVAL_STEP: Duration = Duration::from_secs(2);
+
 /// A member of a cluster, as one node sees it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -126,11 +129,14 @@ impl Running {
     pub fn remove_member(&self, node: &str, timeout: Duration) -> Result<(), CallError> {
         let until = Instant::now() + timeout;
         let id = named(&self.latest_members(timeout)?, node).map_err(CallError::Refused)?.id;
+        let mut has_begun = false;
         loop {
-            match self.advance_removal(id, false, until.saturating_duration_since(Instant::now()))? {
-                Removal::Done => return Ok(()),
-                Removal::Waiting(why) if Instant::now() >= until => return Err(CallError::Failed(why)),
-                Removal::Waiting(_) => {}
+            match self.advance_removal(id, false, until.saturating_duration_since(Instant::now())) {
+                Ok(Removal::Done) => return Ok(()),
+                Ok(Removal::Waiting(why)) if Instant::now() >= until => return Err(CallError::Failed(why)),
+                Ok(Removal::Waiting(_)) => has_begun = true,
+                Err(CallError::Refused(why)) if has_begun => return Err(CallError::Failed(why)),
+                Err(error) => return Err(error),
             }
         }
     }
@@ -146,7 +152,8 @@ impl Running {
     /// ```
     ///
     /// # Errors
-    /// As [`Running::remove_member`]. The node keeps running then.
+    /// As [`Running::remove_member`]. The node keeps running then. Once it has handed its actors over, it hosts none
+    /// until its next start. If all nodes leave together, the last one gets an error, and keeps the data.
     pub fn leave(&self, timeout: Duration) -> Result<(), CallError> {
         let (me, until) = (self.incarnation().node, Instant::now() + timeout);
         let left = || until.saturating_duration_since(Instant::now());
@@ -162,7 +169,14 @@ impl Running {
             self.node.before_leave.iter().try_for_each(|step| step(&self.node.node_handle, left()))?;
         }
         if is_member {
-            self.remove_member(&me.to_string(), left())?;
+            self.remove_member(&me.to_string(), left()).map_err(|error| match error {
+                CallError::Refused(why) | CallError::Failed(why) if !self.node.before_leave.is_empty() => {
+                    CallError::Failed(format!(
+                        "{why}. This node has handed its work over already: repeat `leave`, or restart it to let it work"
+                    ))
+                }
+                error => error,
+            })?;
         }
         self.stop();
         Ok(())
@@ -204,7 +218,7 @@ impl Running {
         if let Some(why) = moved? {
             return Ok(Removal::Waiting(why));
         }
-        match self.log_remove(id, until.saturating_duration_since(Instant::now())) {
+        match self.log_remove(id, until.saturating_duration_since(Instant::now()).min(REMOVAL_STEP)) {
             _ if has_left() => Ok(Removal::Done),
             Ok(()) => Ok(Removal::Done),
             Err(CallError::TimedOut(_)) => Ok(Removal::Waiting(format!("{} still has its vote", member.name))),

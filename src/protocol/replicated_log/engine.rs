@@ -306,6 +306,11 @@ impl Engine {
         self.raw.raft.state == StateRole::Leader
     }
 
+    /// Returns the ticks since this replica became the leader.
+    pub(super) fn led_ticks(&self) -> usize {
+        self.led_ticks
+    }
+
     /// Returns whether the election timer has ended, and the next term has not begun.
     pub(super) fn asks_for_pre_votes(&self) -> bool {
         self.raw.raft.state == StateRole::PreCandidate

@@ -17,6 +17,9 @@ use std::time::Duration;
 
 /// A replica has caught up if it is at most this many entries behind the leader.
 const BEHIND_MAX: u64 = 64;
+/// A leader that wants to leave first leads for so many ticks, in which the others repeat their requests twice.
+/// Otherwise voters that leave together would pass the leadership around, and nobody would be removed.
+const TENURE_TICKS_MIN: usize = 40;
 
 /// A requested change of the group.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,18 +93,22 @@ impl Backlog {
         }
     }
 
-    /// Goes on with the waiting requests, until one begins a change. Returns whether any was taken.
+    /// Goes on with the waiting requests, until a change begins. Returns whether the engine may have new work.
     pub(super) fn resume(&mut self, me: u64, state: &ReplicatedState, engine: &mut Engine) -> bool {
         if !engine.leads() {
             self.0.clear();
         }
-        let waiting = self.0.len();
+        if self.0.is_empty() || engine.is_changing() {
+            return false;
+        }
+        // Otherwise a row of removals would leave the data on few voters, although learners are ready.
+        promote(state, engine);
         while !engine.is_changing()
             && let Some(request) = self.0.pop_front()
         {
             perform(&request, me, state, engine);
         }
-        self.0.len() < waiting
+        true
     }
 }
 
@@ -173,6 +180,9 @@ fn act(wish: &ReconfigRequest, me: u64, state: &ReplicatedState, engine: &Engine
         }
         ReconfigRequest::Join(_) => ReconfigAction::Nothing,
         ReconfigRequest::Remove(replica) if !state.members.contains_key(replica) => ReconfigAction::Nothing,
+        ReconfigRequest::Remove(replica) if *replica == me && engine.led_ticks() < TENURE_TICKS_MIN => {
+            ReconfigAction::Nothing
+        }
         // A leader transfers its leadership before its removal. The last voter cannot be removed.
         ReconfigRequest::Remove(replica) if *replica == me => {
             best_other(me, state, engine).map_or(ReconfigAction::Nothing, ReconfigAction::Transfer)

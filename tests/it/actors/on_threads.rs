@@ -45,6 +45,18 @@ fn a_node_leaves_although_nobody_has_ever_hosted_its_actors() {
     nodes.iter().for_each(Running::stop);
 }
 
+#[test]
+fn of_nodes_that_all_leave_together_one_stays_and_says_why() {
+    let dirs = Directories::new();
+    let nodes = start_together(NAMES.map(|name| node(name, &dirs, lists()))).unwrap();
+    let errors: Vec<String> = std::thread::scope(|scope| {
+        let leaving: Vec<_> = nodes.iter().map(|node| scope.spawn(|| node.leave(T))).collect();
+        leaving.into_iter().filter_map(|it| it.join().unwrap().err()).map(|error| error.to_string()).collect()
+    });
+    assert!(matches!(&errors[..], [only] if only.contains("is the only voter")), "{errors:?}");
+    nodes.iter().for_each(Running::stop);
+}
+
 /// With `true`, blocks its thread until the channel has a message.
 struct Gate(flume::Receiver<()>);
 

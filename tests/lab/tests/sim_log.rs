@@ -367,6 +367,42 @@ fn many_nodes_join_and_are_removed_without_waiting_for_repeated_requests() {
     assert_eq!(members(&mut world), 3);
 }
 
+/// Lets each of these nodes ask for its own removal, at the same time.
+fn leave_together(world: &mut World, nodes: impl IntoIterator<Item = NodeIndex>) {
+    for at in nodes {
+        let _removal = world.call_later(at, RemoveMember { node: world.incarnation(at).node }, seconds(30));
+    }
+}
+
+#[test]
+fn leaders_that_leave_together_do_not_pass_the_leadership_around() {
+    for seed in 0..10 {
+        let mut world = world(seed, Config::default);
+        leave_together(&mut world, NODES);
+        world.run_for(seconds(3));
+        let staying = NODES.into_iter().filter(|node| status(&mut world, *node).unusable.is_none()).count();
+        assert_eq!(staying, 1, "seed {seed}");
+    }
+}
+
+#[test]
+fn learners_get_the_votes_while_voters_leave_together() {
+    let mut world = crowd(6);
+    world.run_for(seconds(4));
+    let leader = leader(&mut world);
+    let ReplicaStatus { voters, .. } = status(&mut world, leader);
+    let votes = |at: &NodeIndex| voters.iter().any(|voter| voter.node == world.incarnation(*at).node);
+    let leaving: Vec<NodeIndex> = world.all().filter(votes).filter(|at| *at != leader).collect();
+    assert_eq!(leaving.len(), 4);
+    leave_together(&mut world, leaving);
+    for _ in 0..1000 {
+        world.run_for(Duration::from_millis(1));
+        assert!(status(&mut world, leader).voters.len() >= 4);
+    }
+    let ReplicaStatus { voters, learners, .. } = status(&mut world, leader);
+    assert_eq!((voters.len(), learners.len()), (5, 0));
+}
+
 #[test]
 fn the_traffic_of_the_log_grows_with_the_learners_and_not_with_their_square() {
     let frames = |nodes: usize| {
