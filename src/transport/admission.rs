@@ -272,18 +272,14 @@ impl PeerRegistry {
 
     /// Returns the link for a peer without a slot: an observer, a joining node or a seed node.
     fn without_slot(&self, node: NodeId) -> Result<Arc<PeerLink>, HandshakeError> {
-        match self.known.get(&node) {
-            Some(known) => Ok(known.peer.clone()),
-            None => self.room().map(|()| Arc::new(PeerLink::new(self.link, self.clock, self.watch.clone()))),
+        if let Some(known) = self.known.get(&node) {
+            return Ok(known.peer.clone());
         }
-    }
-
-    fn room(&self) -> Result<(), HandshakeError> {
         let members = self.known.values().filter(|known| !known.client).count();
         if members >= self.max_peers {
             return Err(HandshakeError::TooManyPeers { name: self.mine.name.clone(), max: self.max_peers as u32 });
         }
-        Ok(())
+        Ok(Arc::new(PeerLink::new(self.link, self.clock, self.watch.clone())))
     }
 
     fn voter(
@@ -329,9 +325,7 @@ impl PeerRegistry {
             }
             _ => {}
         }
-        if !self.known.contains_key(&node) {
-            self.room()?;
-        }
+        // The limit is not checked: nodes that came earlier must not keep the configured voters apart.
         self.slots[at].bound = Some(node);
         Ok(self.slots[at].peer.clone())
     }

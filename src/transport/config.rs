@@ -36,7 +36,8 @@ pub struct Config {
     pub joiner: bool,
     /// File in which a joining node stores the members' addresses. Read by [`super::known_members`].
     pub members_file: Option<PathBuf>,
-    /// Maximum number of connected peers, excluding clients. Further peers are rejected with an error.
+    /// Maximum number of connected peers, excluding clients. Further peers are rejected with an error, unless
+    /// they are configured voters.
     pub max_peers: usize,
     /// Authentication and encryption of the links.
     pub security: Security,

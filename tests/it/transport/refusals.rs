@@ -315,6 +315,23 @@ fn more_peers_than_the_most_are_refused_by_name() {
 }
 
 #[test]
+fn a_configured_peer_connects_although_another_node_has_taken_the_last_place() {
+    let security = secured(&secret());
+    let mut narrow = config("alpha", &security);
+    narrow.max_peers = 1;
+    let ((mut a, a_incarnation), (mut b, b_incarnation)) = (bind(narrow), bind(config("beta", &security)));
+    a.set_peers(vec![b.local_addr().into()]).expect("one");
+    b.set_peers(vec![a.local_addr().into()]).expect("one");
+    let mut early = config("early", &security);
+    early.join = vec![a.local_addr().into()];
+    let (a, (early, early_incarnation)) = (start(a, a_incarnation), bind(early));
+    let early = start(early, early_incarnation);
+    a.sink.wait_joined(early.incarnation);
+    let b = start(b, b_incarnation);
+    a.sink.wait_joined(b.incarnation);
+}
+
+#[test]
 fn more_clients_than_the_most_are_refused_and_places_come_free() {
     let (a, security) = alone(|a| a.limits.clients_max = 1);
     let first = ClientLink::connect(a.links.local_addr(), &security, PATIENCE).expect("let in");
