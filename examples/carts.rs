@@ -49,7 +49,7 @@ impl Actor for Cart {
 }
 
 fn shop(name: &str, dir: &Path) -> Node {
-    let mut node = Node::new(name, 0, 8);
+    let mut node = Node::new(name, 0, 64);
     node.has_replicated_log(dir.join(name)).has_topics(Topics::default());
     node.has_actors(Actors::new(|_key| Cart::default()).durable()).take()
 }

@@ -8,7 +8,7 @@ use super::placement::{HostId, Place, Placement};
 use super::pool::{Pool, SLICE};
 use super::registry::{Command, Registry};
 use super::seat::{Seat, Step};
-use super::sender::{CALL_BYTES_MAX, Ended, Envelope, Sender};
+use super::sender::{CALL_BYTES_MAX, Ended, Envelope, NO_HOST, Sender};
 use super::settings::Actors;
 use super::storage::{Clock, STAGED_BYTES_MAX};
 use super::tells::{TellFailed, Tells};
@@ -21,6 +21,7 @@ use nodewright::error::Fault;
 use nodewright::event::EventType;
 use nodewright::id::Incarnation;
 use nodewright::machine::{Committed, Consistency, Propose, Read};
+use nodewright::map::ReplicaDisabled;
 use nodewright::map::calls::{AcquireLease, HeldLease};
 use nodewright::overview::Gauges;
 use nodewright::{Bytes, CallError, NodeHandle, Suspicion};
@@ -117,6 +118,8 @@ pub(super) struct ActorHost<A: Actor> {
     /// The times of the alarms `Deadline` and `ActorTimer`.
     alarms: [Option<Time>; 2],
     is_polling: bool,
+    /// Why this node's log has stopped. The placement is outdated from then on.
+    log_disabled: Option<String>,
     /// The number of tells that wait for others; `None` if the next flush must send.
     lingering: Option<usize>,
     /// The handovers to read again at the next tick.
@@ -144,6 +147,7 @@ impl<A: Actor> ActorHost<A> {
             unacknowledged: BTreeMap::new(),
             alarms: [None; 2],
             is_polling: false,
+            log_disabled: None,
             lingering: None,
             reopen: Vec::new(),
             handing_over: Vec::new(),
@@ -222,6 +226,7 @@ impl<A: Actor> ActorHost<A> {
     fn show(&mut self, cx: Cx<'_, '_, A>) {
         let [shards, live, handled, failed] = self.owner.counts();
         let rate = (handled - self.shown.2) as f64 / cx.now().since(self.shown.1).as_secs_f64();
+        let is_unhosted = self.placement.hosts().is_empty() && !self.placement.places().is_empty();
         let gauges = Gauges::new("actors", A::NAME)
             .with("shards", shards)
             .with("live", live)
@@ -229,7 +234,8 @@ impl<A: Actor> ActorHost<A> {
             .with("messages_total", handled)
             .with("failures_total", failed)
             .with("open_calls", self.sender.len() as u64)
-            .with("stored_bytes", self.owner.stored_bytes());
+            .with("stored_bytes", self.owner.stored_bytes())
+            .warn(self.seat.last_error().or(is_unhosted.then_some(NO_HOST)));
         if self.shown.0.as_ref() != Some(&gauges) {
             cx.publish(gauges.clone());
         }
@@ -432,6 +438,10 @@ fn read_handover<A: Actor>((shard, epoch): (u16, u64), cx: Cx<'_, '_, A>) {
 
 impl<A: Actor> Answers<Submit<A>> for ActorHost<A> {
     fn answer(&mut self, Submit(envelope, _): Submit<A>, reply: Reply<Submit<A>>, cx: Cx<'_, '_, A>) {
+        if let Some(why) = &self.log_disabled {
+            return reply
+                .send(Err(CallError::Refused(format!("this node cannot find actors without its log: {why}"))), cx);
+        }
         let (is_tell, deadline, mut is_accepted) = (envelope.is_tell, reply.deadline(), false);
         let opened = self.sender.open(envelope, deadline, |must_wait| {
             is_accepted = is_tell && !must_wait;
@@ -475,7 +485,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
     fn manifest(&self) -> Manifest {
         Manifest {
             requires: vec!["failure_detector"],
-            subscribes: vec![EventType::of::<Suspicion>()],
+            subscribes: vec![EventType::of::<Suspicion>(), EventType::of::<ReplicaDisabled>()],
             run_mode: RunMode::Inline,
             // Owners recognise a repeated call by the sender's incarnation and its number.
             restart_policy: RestartPolicy::RestartNode,
@@ -492,7 +502,7 @@ impl<A: Actor> NetComponent for ActorHost<A> {
 
     /// The number of shards comes from the log.
     fn is_ready(&self) -> bool {
-        !self.placement.places().is_empty()
+        !self.placement.places().is_empty() || self.log_disabled.is_some()
     }
 
     fn handle(&mut self, input: Input<'_, Self>, cx: &mut Context<'_, Self>) -> Result<(), Fault> {
@@ -507,6 +517,11 @@ impl<A: Actor> NetComponent for ActorHost<A> {
                 self.unacknowledged.entry(incarnation).and_modify(|open| *open = open.saturating_sub(bytes));
             }
             Input::Peer(PeerChange::Ended { incarnation, .. }) => _ = self.unacknowledged.remove(incarnation),
+            Input::Event(event) => {
+                if let Some(disabled) = event.get::<ReplicaDisabled>() {
+                    self.log_disabled = Some(disabled.why.clone());
+                }
+            }
             Input::Stop => self.owner.close_all(),
             _ => {}
         }

@@ -18,6 +18,9 @@ pub(super) const CALL_BYTES_MAX: usize = 64 << 20;
 /// Owners store the answers above a lane's floor, so one old call may not hold the floor for ever.
 const SPAN_MAX: u64 = 1 << 16;
 
+pub(super) const NO_HOST: &str =
+    "no node hosts these actors: start or restart one, with `.durable()` if any host ever had that";
+
 /// A message for an actor.
 pub(super) struct Envelope {
     pub(super) key: Box<str>,
@@ -274,9 +277,9 @@ impl<W> Open<W> {
         let Envelope { key, timeout, .. } = &self.envelope;
         let why = match route {
             _ if self.is_sent || self.may_be_done => return CallError::TimedOut(*timeout),
-            None => "no node hosts these actors: start one, with `.durable()` if any host ever had that",
+            None => NO_HOST,
             Some(route) if route.is_closed => "its actor is moving, which needs a majority of the voters: try again",
-            Some(_) => "its node does not answer: try again after the lease, if a majority of the voters is up",
+            Some(_) => "its node does not answer: try again after the lease; if this lasts, see `nodewright status`",
         };
         CallError::Refused(format!("{key:?} was not reached within {timeout:?}, because {why}"))
     }

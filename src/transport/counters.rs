@@ -84,6 +84,11 @@ impl Links {
         registry.peers().iter().map(info).collect()
     }
 
+    /// Returns why a link of this node is missing, while a limit of peers is the cause.
+    pub(crate) fn peer_limit_warning(&self) -> Option<String> {
+        self.shared.counters.peer_limit(self.shared.limits.redial_after_max)
+    }
+
     /// Counts since the start.
     pub fn counters(&self) -> TransportCounters {
         let counts = &self.shared.counters;

@@ -139,7 +139,7 @@ pub enum HandshakeError {
         at_least: u64,
     },
     /// The peer limit is reached.
-    #[error("{name} already has {max} peers, which is its limit")]
+    #[error("{name} already has {max} peers, which is its limit: raise `most_peers` on all nodes, or run fewer")]
     TooManyPeers {
         /// The refusing node.
         name: String,

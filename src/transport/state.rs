@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::{Duration, Instant};
 
 /// Counters for monitoring.
 #[derive(Debug, Default)]
@@ -26,6 +27,8 @@ pub(super) struct HandshakeCounts {
     pub(super) refused: Mutex<BTreeMap<&'static str, u64>>,
     /// Refused here because of another key than the pinned one, by pinned name.
     pub(super) impostors: Mutex<BTreeMap<String, u64>>,
+    /// The last refusal for too many peers, by either side.
+    peer_limit: Mutex<Option<(Instant, String)>>,
     pub(super) malformed: AtomicU64,
     pub(super) sessions: AtomicU64,
 }
@@ -37,6 +40,11 @@ impl HandshakeCounts {
         let count = refused.entry(reason).or_default();
         *count += 1;
         *count
+    }
+
+    /// Returns the last refusal for too many peers, unless the refused node has stopped dialling.
+    pub(super) fn peer_limit(&self, redial_after_max: Duration) -> Option<String> {
+        lock(&self.peer_limit).clone().filter(|(at, _)| at.elapsed() < 5 * redial_after_max).map(|(_, why)| why)
     }
 
     /// Counts a peer that used a pinned name with the wrong key.
@@ -229,6 +237,9 @@ impl TransportState {
         let mut count = self.counters.refused(refusal.name());
         if let (true, HandshakeError::PinnedKey { name, .. }) = (by_us, refusal) {
             count = self.counters.impostor(name); // Count per name, so that each name appears in the log.
+        }
+        if let HandshakeError::TooManyPeers { .. } = refusal {
+            *lock(&self.counters.peer_limit) = Some((Instant::now(), refusal.to_string()));
         }
         let side = if by_us { "refused" } else { "is refused by" };
         let level = match refusal {

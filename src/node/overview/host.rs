@@ -40,6 +40,10 @@ impl Host for ThisMachine {
         self.certificate.get()?.warning()
     }
 
+    fn peer_limit_warning(&self) -> Option<String> {
+        self.runtime.get()?.links()?.peer_limit_warning()
+    }
+
     fn delivered(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
     }

@@ -177,7 +177,8 @@ impl ClusterMonitor {
         self.messages_sent += 1;
         let body = match &message.content {
             Content::Report { report, .. } => {
-                postcard::to_stdvec(&(report.shortage, &report.certificate_warning, &report.gauges)).ok()
+                let warnings = (report.shortage, &report.certificate_warning);
+                postcard::to_stdvec(&(warnings, &report.gauges, &report.peer_limit_warning)).ok()
             }
             _ => None,
         };

@@ -57,6 +57,8 @@ pub trait Host: Send + Sync {
     fn shortage(&self) -> Option<Shortage>;
     /// Returns why the TLS certificate needs an operator.
     fn certificate_warning(&self) -> Option<String>;
+    /// Returns which limit of peers keeps this node from another one.
+    fn peer_limit_warning(&self) -> Option<String>;
     /// Returns the number of broadcast messages that the user has received.
     fn delivered(&self) -> u64;
     fn components(&self) -> Vec<ComponentOverview>;
@@ -225,6 +227,7 @@ impl ClusterMonitor {
         NodeReport {
             shortage,
             certificate_warning: self.config.host.as_ref().and_then(|host| host.certificate_warning()),
+            peer_limit_warning: self.config.host.as_ref().and_then(|host| host.peer_limit_warning()),
             up_for_ms: elapsed_ms(self.started, now),
             steady_ms: elapsed_ms(self.contacts.changed_at.max(self.started), now),
             contacts: self.contacts.report(),
@@ -333,7 +336,8 @@ impl NetComponent for ClusterMonitor {
                 if let Content::Report { report, .. } = &mut head.content {
                     let (warnings, rest) = postcard::take_from_bytes(&body).unwrap_or_default();
                     (report.shortage, report.certificate_warning) = warnings;
-                    let gauges: Vec<Gauges> = postcard::from_bytes(rest).unwrap_or_default();
+                    let gauges: Vec<Gauges>;
+                    (gauges, report.peer_limit_warning) = postcard::from_bytes(rest).unwrap_or_default();
                     report.gauges = gauges.iter().take(GAUGES_MAX).map(Gauges::limited).collect();
                 }
                 self.receive(from.node, head, cx);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 pub(super) const GAUGES_MAX: usize = 64;
 const VALUES_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 48;
+const WARNING_CHARS_MAX: usize = 240;
 
 /// An event with the present numbers of a service on one node. `status`, the page and `/metrics` show the last one.
 ///
@@ -30,6 +31,8 @@ pub struct Gauges {
     pub name: String,
     /// The values with their names. A name that ends in `_total` marks a counter, and `_bytes` a size.
     pub values: Vec<(String, u64)>,
+    /// Why the service needs an operator: see [`Gauges::warn`].
+    pub warning: Option<String>,
 }
 
 /// The [`Gauges`] of one node, from [`Running::gauges`](crate::Running::gauges).
@@ -53,13 +56,22 @@ pub struct GaugeTable {
 impl Gauges {
     /// Creates gauges without values.
     pub fn new(kind: &str, name: &str) -> Self {
-        Gauges { kind: plain(kind), name: name.chars().take(NAME_BYTES_MAX).collect(), values: Vec::new() }
+        let name = name.chars().take(NAME_BYTES_MAX).collect();
+        Gauges { kind: plain(kind), name, values: Vec::new(), warning: None }
     }
 
     /// Adds a value.
     #[must_use]
     pub fn with(mut self, name: &str, value: u64) -> Self {
         self.values.push((plain(name), value));
+        self
+    }
+
+    /// With `Some`, the verdict of `status` and of the page is "Needs a look", unless something worse applies. The text
+    /// should name the cause and the next step. It is cut to 240 characters.
+    #[must_use]
+    pub fn warn(mut self, warning: Option<&str>) -> Self {
+        self.warning = warning.map(|text| text.chars().take(WARNING_CHARS_MAX).collect());
         self
     }
 
@@ -71,9 +83,11 @@ impl Gauges {
     /// Applies the limits: the fields are public, and peers send them.
     pub(super) fn limited(&self) -> Self {
         let values = self.values.iter().take(VALUES_MAX);
-        values.fold(Gauges::new(&self.kind, &self.name), |all, (name, value)| match all.get(&plain(name)) {
-            Some(_) => all,
-            None => all.with(name, *value),
+        values.fold(Gauges::new(&self.kind, &self.name).warn(self.warning.as_deref()), |all, (name, value)| {
+            match all.get(&plain(name)) {
+                Some(_) => all,
+                None => all.with(name, *value),
+            }
         })
     }
 }

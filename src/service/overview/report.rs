@@ -37,6 +37,9 @@ values! {
         /// Follows in the body.
         #[serde(skip)]
         pub gauges: Vec<super::gauges::Gauges>,
+        /// The last part of the body.
+        #[serde(skip)]
+        pub peer_limit_warning: Option<String>,
     }
 
     /// A node's view of one peer.

@@ -56,7 +56,8 @@ pub enum Situation {
     LogDisabled,
     /// The log has no leader.
     NobodyLeads,
-    /// Something runs out: a disk, inodes, file descriptors, the budget of the documents, or a certificate.
+    /// Something runs out: a disk, inodes, file descriptors, peers, the budget of the documents, or a certificate.
+    /// Or a service warns.
     NearlyFull,
     /// A node is copying file parts or log entries.
     CatchingUp,

@@ -25,6 +25,8 @@ pub(super) fn verdict(survey: &Survey<'_>, files: Option<&FileTally>, rows: &[No
         Evidence::nobody_leads,
         Evidence::nearly_full,
         Evidence::budget_used,
+        Evidence::peer_limit,
+        Evidence::service_warns,
         Evidence::certificate,
         Evidence::catching_up,
         Evidence::unanswered,
@@ -170,7 +172,8 @@ impl Evidence<'_> {
             (0, _) => (format!("{name} no longer hears {whom}, though it is heard."), "enters"),
             _ => (format!("{name} is no longer heard by {by}, and does not hear {whom}."), "enters and leaves"),
         };
-        let action = self.and_keep_running(&format!("Check what {way} {name}'s network."));
+        let action = self.peer_limit_reason().unwrap_or(format!("Check what {way} {name}'s network."));
+        let action = self.and_keep_running(&action);
         let texts = [&headline, "It is running, and reaches other nodes.", &self.writes_now(), &action];
         Some(stated(Situation::OneWay, std::slice::from_ref(name), texts))
     }
@@ -255,6 +258,25 @@ impl Evidence<'_> {
         let consequence = "Writes that would exceed the budget are refused. Reads and deletions go on.";
         let action = "Delete documents, or run `nodewright limits --set documents.bytes_max=SIZE`.";
         Some(stated(Situation::NearlyFull, &[], [&headline, "", consequence, action]))
+    }
+
+    fn peer_limit(&self) -> Option<ClusterVerdict> {
+        let consequence = "Calls and messages between such nodes do not arrive.";
+        let texts = ["Some nodes cannot connect to each other.", &self.peer_limit_reason()?, consequence, ""];
+        Some(stated(Situation::NearlyFull, &[], texts))
+    }
+
+    fn peer_limit_reason(&self) -> Option<String> {
+        self.survey.all().find_map(|node| node.report()?.peer_limit_warning.as_ref()).map(|why| format!("{why}."))
+    }
+
+    fn service_warns(&self) -> Option<ClusterVerdict> {
+        let reports = self.survey.all().filter_map(|node| node.report());
+        let mut all = reports.flat_map(|report| report.gauges.iter().map(|gauges| (&report.name, gauges)));
+        let (name, gauges, why) = all.find_map(|(name, gauges)| Some((name, gauges, gauges.warning.as_ref()?)))?;
+        let headline = format!("The service {} '{}' needs a look.", gauges.kind, gauges.name);
+        let reason = format!("{name} reports: {why}.");
+        Some(stated(Situation::NearlyFull, std::slice::from_ref(name), [&headline, &reason, "", ""]))
     }
 
     fn certificate(&self) -> Option<ClusterVerdict> {

@@ -57,6 +57,35 @@ fn of_nodes_that_all_leave_together_one_stays_and_says_why() {
     nodes.iter().for_each(Running::stop);
 }
 
+/// Waits until the verdict of `node` gives this reason.
+fn await_reason(node: &Running, reason: &str) {
+    let verdict = || node.overview().expect("the node has an overview").verdict;
+    let is_given = || verdict().reason.contains(reason) || (std::thread::sleep(T / 600), false).1;
+    assert!((0..600).any(|_| is_given()), "{:?}", verdict());
+}
+
+#[test]
+fn the_verdict_names_a_lack_of_hosts_and_a_limit_of_peers() {
+    let dirs = Directories::new();
+    let start = |name: &str, seed: Option<String>| {
+        let mut node = Node::new(name, 0, 1);
+        node.has_replicated_log(dirs.path().join(name)).has_actors(lists()).has_overview();
+        seed.into_iter().for_each(|seed| _ = node.join([seed]));
+        node.start().unwrap()
+    };
+    let alpha = start("alpha", None);
+    alpha.actors::<List>().ask("key", Order::Read, T).unwrap();
+    alpha.actors::<List>().hand_over(T).unwrap();
+    await_reason(&alpha, "no node hosts these actors");
+
+    let seed = alpha.local_addr().map(|address| address.to_string());
+    let beta = start("beta", seed.clone());
+    beta.actors::<List>().ask("key", Order::Read, T).unwrap();
+    let gamma = start("gamma", seed);
+    await_reason(&beta, "alpha already has 1 peers, which is its limit: raise `most_peers`");
+    [alpha, beta, gamma].iter().for_each(Running::stop);
+}
+
 /// With `true`, blocks its thread until the channel has a message.
 struct Gate(flume::Receiver<()>);
 

@@ -253,3 +253,17 @@ fn mistakes_name_their_fix() {
     world.add_node("alpha", Node::new("alpha", 0, 2).stack().unwrap());
     fails(ask(&mut world, "a", Order::Read), Effect::NotDone, ".has_actors(..)");
 }
+
+#[test]
+fn a_removed_node_refuses_calls_and_says_why_also_after_a_restart() {
+    let mut world = world(|| lists().durable());
+    let node = world.incarnation(NodeIndex(2)).node;
+    world.call(FIRST, nodewright::protocol::replicated_log::RemoveMember { node }, T).unwrap();
+    for _ in 0..2 {
+        world.run_for(2 * SECOND);
+        let refusal = ask_at(&mut world, 2, "key", Order::Read).unwrap_err();
+        assert!(refusal.effect() == Effect::NotDone && refusal.to_string().contains("removed"), "{refusal}");
+        world.crash(NodeIndex(2));
+        world.restart(NodeIndex(2), true);
+    }
+}
