@@ -367,6 +367,31 @@ fn many_nodes_join_and_are_removed_without_waiting_for_repeated_requests() {
     assert_eq!(members(&mut world), 3);
 }
 
+#[test]
+fn a_replica_that_is_removed_while_it_joins_does_not_stay_a_member() {
+    let mut hits = 0;
+    // The leader must have taken a snapshot for the joiner, and that snapshot must not have arrived yet.
+    for delay_ms in 0..20 {
+        let (mut world, joiner) = (crowd(1), NodeIndex(3));
+        while members(&mut world) < 4 {
+            world.run_for(Duration::from_millis(1));
+        }
+        world.run_for(Duration::from_millis(delay_ms));
+        NODES.iter().for_each(|node| world.block(*node, joiner));
+        let node = world.incarnation(joiner).node;
+        world.call(NODES[0], RemoveMember { node }, seconds(5)).expect("removed");
+        world.run_for(seconds(1));
+        let is_added_again = members(&mut world) == 4;
+        NODES.iter().for_each(|node| world.unblock(*node, joiner));
+        world.run_for(seconds(5));
+        if status(&mut world, joiner).unusable.is_some() {
+            assert_eq!(members(&mut world), 3, "after {delay_ms} ms");
+            hits += u32::from(is_added_again);
+        }
+    }
+    assert!(hits > 0, "no repeated request has added a replica that then applied its removal");
+}
+
 /// Lets each of these nodes ask for its own removal, at the same time.
 fn leave_together(world: &mut World, nodes: impl IntoIterator<Item = NodeIndex>) {
     for at in nodes {

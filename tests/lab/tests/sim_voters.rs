@@ -18,14 +18,6 @@ fn what_anyone_delivered_all_deliver_while_the_voters_change() {
     explored.unwrap_or_else(|failure| panic!("voters: {failure}"));
 }
 
-/// In this world, beta is removed before it has its first snapshot, and its request to join adds it again.
-#[test]
-fn a_replica_that_is_removed_while_it_joins_does_not_stay_a_member() {
-    let scenario = scenario::find("voters").expect("a shipped scenario");
-    let run = scenario.run(&Setup::default().seeded(34_000_574_325_492), None);
-    assert_eq!((run.result, run.counts["removed"], run.counts["taken in again"]), (Ok(()), 3, 3));
-}
-
 /// In these worlds, the log changes the voters several times while a voter is cut off, and the new voters have not joined.
 #[test]
 fn the_voters_join_although_the_log_has_changed_them_faster_than_they_could_switch() {
