@@ -20,7 +20,7 @@ fn acknowledged_files_are_there_and_copies_are_repaired() {
 #[test]
 fn a_world_destroys_fewer_copies_than_a_part_has() {
     let scenario = find("ring").expect("shipped");
-    let batch = seeds("sim_ring::a_world_destroys_fewer_copies_than_a_part_has", 69..70)
+    let batch = seeds("sim_ring::a_world_destroys_fewer_copies_than_a_part_has", 62..63)
         .must_happen(&["disks kept because of unreported damage"]);
     let setup = Setup { nodes: 3, calls: 12, chaos: 50, ..Setup::default() };
     let run = batch.start_with(setup, scenario.smallest()).explore(|setup| scenario.run(setup, None));
