@@ -22,7 +22,10 @@ use bytes::Bytes;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+/// The pause between two attempts of a refresh.
+const REFRESH_PAUSE: Duration = Duration::from_millis(50);
 
 /// Everything that runs for one profile.
 #[derive(Debug)]
@@ -119,9 +122,15 @@ impl Peer {
     /// Blocks until the catalog has all changes that anybody completed before this call. The catalog also follows the
     /// directory without this call, a few milliseconds later.
     pub fn refresh(&self) -> Result<(), SharingError> {
-        match self.nodes.node.call(PeerOperation::Refresh, self.timeout) {
-            Err(SharingError::Unknown) => Err(SharingError::Unreachable), // a refresh changes nothing
-            outcome => outcome,
+        let begin = Instant::now();
+        loop {
+            let left = || self.timeout.saturating_sub(begin.elapsed());
+            match self.nodes.node.call(PeerOperation::Refresh, left()) {
+                // One attempt waits only briefly for the catalog to follow the answer.
+                Err(SharingError::Unreachable) if left() > REFRESH_PAUSE => std::thread::sleep(REFRESH_PAUSE),
+                Err(SharingError::Unknown) => return Err(SharingError::Unreachable), // a refresh changes nothing
+                outcome => return outcome,
+            }
         }
     }
 
