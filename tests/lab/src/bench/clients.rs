@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 /// Handles `clients N MS`, with clients created by `make`. Replies with the median and 99th percentile latency,
 /// the number of operations and the elapsed time. Times are in nanoseconds. The warm-up takes another tenth of `MS`.
+/// Each client goes on until it has measured one operation.
 pub(super) fn measure<C: FnMut() -> io::Result<()> + Send>(
     question: &str,
     mut make: impl FnMut(usize) -> C,
@@ -25,7 +26,7 @@ pub(super) fn measure<C: FnMut() -> io::Result<()> + Send>(
             .map(|mut client| {
                 scope.spawn(move || -> io::Result<Vec<u64>> {
                     let mut nanos = Vec::new();
-                    while begin.elapsed() < warm + time {
+                    while nanos.is_empty() || begin.elapsed() < warm + time {
                         let at = Instant::now();
                         client()?;
                         if at.duration_since(begin) >= warm {

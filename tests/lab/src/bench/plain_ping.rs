@@ -59,7 +59,7 @@ pub(super) fn ping(size: usize, port: u16, pinned: bool) -> io::Result<()> {
 }
 
 /// Handles `go MS`: repeats `round_trip` for `MS` milliseconds, after a warm-up of a tenth of that time.
-/// Replies with the median and 99th percentile in nanoseconds, and the number of round trips.
+/// Replies with the median and 99th percentile in nanoseconds, and the number of round trips, which is at least 1.
 pub(super) fn measure(question: &str, mut round_trip: impl FnMut() -> io::Result<()>) -> io::Result<String> {
     let asked = question.strip_prefix("go ").and_then(|ms| ms.parse().ok());
     let wanted = Duration::from_millis(asked.ok_or_else(|| io::Error::other(format!("'{question}' is no question")))?);
@@ -69,7 +69,7 @@ pub(super) fn measure(question: &str, mut round_trip: impl FnMut() -> io::Result
         round_trip()?;
     }
     let begin = Instant::now();
-    while begin.elapsed() < wanted {
+    while nanos.is_empty() || begin.elapsed() < wanted {
         let at = Instant::now();
         round_trip()?;
         nanos.push(at.elapsed().as_nanos() as u64);

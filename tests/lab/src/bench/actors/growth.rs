@@ -48,7 +48,12 @@ impl Bench<'_> {
         calls(&mut hosts, "shop")?;
         let phase = |hosts: &mut Hosts, name: &str, baseline_ms: Option<f64>| {
             sleep(CALM);
-            let Calls { longest_ms, .. } = calls(hosts, "shop")?;
+            let mut longest_ms = calls(hosts, "shop")?.longest_ms;
+            // A phase lasts until a call has ended. Each call ends at its timeout at the latest.
+            while longest_ms == 0.0 {
+                sleep(CALM);
+                longest_ms = calls(hosts, "shop")?.longest_ms;
+            }
             let nodes = hosts.cluster.nodes.len();
             baseline_ms
                 .into_iter()

@@ -161,7 +161,7 @@ fn ask_in_tasks(running: &Running, question: &str, payload: &Bytes) -> io::Resul
         let (echoes, report, payload) = (running.actors::<Echo<false>>(), report.clone(), payload.clone());
         let asking = async move {
             let (key, mut done) = (format!("asked {task}"), 0u64);
-            while begin.elapsed() < Duration::from_millis(ms) {
+            while done == 0 || begin.elapsed() < Duration::from_millis(ms) {
                 echoes.ask_async(&key, payload.clone(), PATIENCE).await?;
                 done += 1;
             }

@@ -70,7 +70,8 @@ fn single(figure: &str, unit: &'static str, value: f64, roofline: f64) -> Measur
 /// Kills and starts the only node. Returns its processor time until it serves, in seconds.
 fn restart(store: &mut Nodewright) -> io::Result<f64> {
     store.restart()?;
-    store.bytes(0).and_then(|_| store.servers[0].used().cpu_seconds())
+    store.bytes(0)?;
+    Ok(store.servers[0].used().cpu_seconds()?.max(1.0 / TICKS_PER_SECOND))
 }
 
 impl Bench<'_> {
